@@ -16,6 +16,7 @@ pub fn main() {
     choose_linker();
     println!("cargo:rerun-if-env-changed={COMMIT}");
     println!("cargo:rustc-env=BUILT_FROM={}", std::env::var(COMMIT).ok().or_else(commit).unwrap_or_default());
+
     // `--icf=all` makes the linker merge identical functions. A fifth of all functions are duplicates, and their pages
     // would add to the memory use of every daemon.
     if variable("PROFILE") == "release" && links_with_lld() {
@@ -36,6 +37,7 @@ fn order_code() {
         println!("cargo:rerun-if-changed={}", script.display());
         println!("cargo:rustc-link-arg-bins=-T{}", script.display());
     }
+
     println!("cargo:rerun-if-env-changed={LINKER_MAP}");
     if let Ok(map) = std::env::var(LINKER_MAP) {
         println!("cargo:rustc-link-arg-bins=-Wl,--no-demangle,-Map={map}");
@@ -67,6 +69,7 @@ fn commit() -> Option<String> {
     // Checks that git tracks this file, because a source archive may be unpacked inside the repository of another
     // project.
     git(&["ls-files", "--error-unmatch", "build.rs"])?;
+
     // git appends a line to `logs/HEAD` for each commit and checkout. Missing files are skipped, because cargo would
     // treat them as changed in every build.
     for file in ["HEAD", "logs/HEAD"] {
@@ -74,6 +77,7 @@ fn commit() -> Option<String> {
             println!("cargo:rerun-if-changed={path}");
         }
     }
+
     git(&["rev-parse", "--short=7", "HEAD"])
 }
 

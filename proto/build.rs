@@ -240,6 +240,7 @@ fn descriptors(out: &Path) -> FileDescriptorSet {
     command.arg("--include_imports").arg("--include_source_info");
     command.arg(format!("--descriptor_set_out={}", file.display())).arg(format!("-I{}", root.display()));
     command.args([CORE, API, DOCUMENTS].iter().filter(|name| root.join(name).exists()));
+
     let output = match command.output() {
         Ok(output) => output,
         Err(error) => fail(&format!(
@@ -250,6 +251,7 @@ fn descriptors(out: &Path) -> FileDescriptorSet {
     if !output.status.success() {
         fail(&format!("protoc refuses the .proto files:\n{}", String::from_utf8_lossy(&output.stderr)));
     }
+
     let bytes = fs::read(&file).expect("protoc wrote its output");
     FileDescriptorSet::decode(bytes.as_slice()).expect("protoc writes a FileDescriptorSet")
 }
@@ -323,6 +325,7 @@ fn serde_attribute(message: &DescriptorProto, field: &FieldDescriptorProto) -> S
     if !is_in_json(message, field) {
         return "#[serde(skip)]".to_owned();
     }
+
     let shape = shape(message, field);
     let mut parts = vec![format!("rename = \"{}\"", field.name())];
     if !ALWAYS.contains(&format!("{}.{}", message.name(), field.name()).as_str()) {
@@ -331,6 +334,7 @@ fn serde_attribute(message: &DescriptorProto, field: &FieldDescriptorProto) -> S
     if (message.name(), field.name()) == ("PersistentVolumeClaimTemplate", "spec") {
         parts.push(r#"deserialize_with = "crate::claim_class::template_spec""#.to_owned());
     }
+
     match (shape.kind, shape.quantity, shape.map) {
         (_, true, true) => parts.push(r#"deserialize_with = "crate::json::quantity_map""#.to_owned()),
         (_, true, false) => parts.push(r#"deserialize_with = "crate::json::quantity""#.to_owned()),
@@ -338,6 +342,7 @@ fn serde_attribute(message: &DescriptorProto, field: &FieldDescriptorProto) -> S
         (Type::Bytes, _, false) => fail(&format!("no JSON form for bytes field {}", field.name())),
         _ => {}
     }
+
     format!("#[serde({})]", parts.join(", "))
 }
 
@@ -373,6 +378,7 @@ fn schema(messages: &[DescriptorProto]) -> String {
         }
         text += "] };\n";
     }
+
     text += "/// All messages of core.proto and documents.proto that are JSON objects.\npub static MESSAGES: &[&Message] = &[\n";
     for message in messages.iter().filter(|message| !SCALARS.contains(&message.name())) {
         text += &format!("    &{},\n", ident(message));

@@ -43,5 +43,6 @@ fn snake_case(name: &str) -> String {
         follows_lower_case = letter.is_ascii_lowercase();
         snake.push(letter.to_ascii_lowercase());
     }
+
     snake
 }

@@ -321,6 +321,7 @@ async fn lists_hold_one_revision_over_their_pages() {
         if page.r#continue.is_empty() {
             break;
         }
+
         request.r#continue = page.r#continue;
         // The later pages must not show changes that are made after the first page.
         let mut force = delete("Pod", "default", "p8");
@@ -373,6 +374,7 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
             }
         }
     }
+
     let storage = Storage::connect(&[away(), away()], &Default::default(), 128).expect("addresses");
     let error = storage.put(vec![KeyWrite::Delete(b"/other/x".to_vec())]).await.expect_err("nobody is there");
     assert!(matches!(error, StoreError::Unavailable { .. }), "nothing was sent: {error}");
@@ -399,6 +401,7 @@ async fn a_feed_does_not_miss_a_deletion_at_the_revision_of_a_compaction() {
 async fn a_well_known_namespace_is_there_for_the_first_who_needs_it() {
     let cluster = Cluster::start().await;
     let mut objects = cluster.server.objects().await;
+
     // Only the start creates `kube-node-lease` in the background, so after its deletion only the request can.
     eventually("the namespace is deleted", || async {
         let deleted = cluster.server.objects().await.delete(delete("Namespace", "", "kube-node-lease")).await;
@@ -406,6 +409,7 @@ async fn a_well_known_namespace_is_there_for_the_first_who_needs_it() {
     })
     .await;
     until_gone(&cluster.server, "Namespace", "", "kube-node-lease").await;
+
     for name in ["default", "kube-node-lease"] {
         let mut first = pod("first", "1m", "1Mi");
         first.metadata.get_or_insert_default().namespace = name.into();
@@ -414,6 +418,7 @@ async fn a_well_known_namespace_is_there_for_the_first_who_needs_it() {
         let revision = |object: &Object| object.meta().resource_version.parse::<i64>().expect("a revision");
         assert!(revision(&namespace) < revision(&made), "{namespace:?}");
     }
+
     let mut elsewhere = pod("second", "1m", "1Mi");
     elsewhere.metadata.get_or_insert_default().namespace = "absent".into();
     let error = objects.create(create(elsewhere)).await.expect_err("no other is made by itself");
@@ -466,12 +471,14 @@ async fn a_namespace_that_is_let_go_still_waits_for_its_pods() {
     let meta = namespace.metadata.get_or_insert_default();
     (meta.name, meta.finalizers) = ("team".into(), vec!["example.com/held".into()]);
     objects.create(create(namespace)).await.expect("made");
+
     let mut member = pod("a", "1m", "1Mi");
     member.metadata.get_or_insert_default().namespace = "team".into();
     let member = create_pod(server, member).await;
     let request = BindBatchRequest { items: vec![item(&member, "n1")], mode: 0, scheduler: "t".into() };
     let results = server.scheduling().await.bind_batch(request).await.expect("answered").into_inner().results;
     assert_eq!(results[0].code(), Code::Bound, "{results:?}");
+
     objects.delete(delete("Namespace", "", "team")).await.expect("marked");
     let release = PatchRequest {
         kind: "Namespace".into(),
@@ -480,6 +487,7 @@ async fn a_namespace_that_is_let_go_still_waits_for_its_pods() {
         ..PatchRequest::default()
     };
     objects.patch(release).await.expect("let go");
+
     // No agent ends the pod, so the namespace must stay.
     objects.get(get("Namespace", "", "team")).await.expect("it has a pod");
     let mut force = delete("Pod", "team", "a");
@@ -561,25 +569,31 @@ async fn priorities_are_resolved_and_nodes_go() {
     class.metadata.get_or_insert_default().name = "high".into();
     objects.create(create(class)).await.expect("made");
     register(server, node("n1", "1", "1Gi", "10")).await;
+
     let mut urgent = pod("urgent", "700m", "1Mi");
     urgent.spec_mut().priority_class_name = "high".into();
+
     // This must work even if the server's cache does not have the new priority class yet.
     let urgent = create_pod(server, urgent).await;
     assert_eq!(urgent.spec().priority, Some(7));
+
     let bind = |pod: &Pod| BindBatchRequest { items: vec![item(pod, "n1")], mode: 0, scheduler: "t".into() };
     let mut scheduling = server.scheduling().await;
     let results = scheduling.bind_batch(bind(&urgent)).await.expect("answered").into_inner().results;
     assert_eq!(results[0].code(), Code::Bound, "{results:?}");
+
     objects.delete(delete("Node", "", "n1")).await.expect("deleted");
     let later = create_pod(server, pod("later", "1m", "1Mi")).await;
     let results = scheduling.bind_batch(bind(&later)).await.expect("answered").into_inner().results;
     assert_eq!(results[0].code(), Code::NodeGone, "{results:?}");
+
     // The store's record of a node's used resources (its ledger) stays until the node's last pod is gone. So the old
     // pod must still count on a new node with the same name.
     register(server, node("n1", "1", "1Gi", "10")).await;
     let large = create_pod(server, pod("large", "400m", "1Mi")).await;
     let results = scheduling.bind_batch(bind(&large)).await.expect("answered").into_inner().results;
     assert_eq!((results[0].code(), results[0].message.as_str()), (Code::NoFit, "n1: cpu short by 100m"));
+
     objects.delete(delete("Node", "", "n1")).await.expect("deleted");
     // A server that answers a list request has seen all earlier changes, so it knows that the node is gone.
     objects.list(list("Node")).await.expect("listed");
@@ -596,6 +610,7 @@ async fn many_pods_of_one_node_end_at_once_and_give_everything_back() {
     for name in &names {
         pods.push(create_pod(&cluster.server, pod(name, "1", "1Mi")).await);
     }
+
     let mut scheduling = cluster.server.scheduling().await;
     let mut bind = async |pods: &[Pod]| {
         let items = pods.iter().map(|pod| item(pod, "n")).collect();
@@ -604,6 +619,7 @@ async fn many_pods_of_one_node_end_at_once_and_give_everything_back() {
         answer.results.into_iter().map(|result| result.code()).collect::<Vec<Code>>()
     };
     assert_eq!(bind(&pods).await, vec![Code::Bound; 64]);
+
     // Each of these deletions changes the node's record of used resources, so they compete for one key in the store.
     let ends = names.iter().map(|name| {
         let server = &cluster.server;
@@ -617,6 +633,7 @@ async fn many_pods_of_one_node_end_at_once_and_give_everything_back() {
     while let Some(end) = ends.next().await {
         assert!(end.expect("it ends, however many do"));
     }
+
     let whole = create_pod(&cluster.server, pod("whole", "64", "1Gi")).await;
     assert_eq!(bind(&[whole]).await, [Code::Bound], "the node is as empty as at first");
 }
@@ -629,13 +646,16 @@ async fn the_server_outlives_the_store_and_watches_go_on() {
     let mut events = objects.watch(watch("Pod", 0)).await.expect("watch").into_inner();
     assert_eq!(next(&mut events).await.object.expect("object").meta().name, "before");
     assert_eq!(next(&mut events).await.r#type(), Type::Bookmark);
+
     cluster.etcd.kill();
     let status: Status = objects.get(get("Pod", "default", "before")).await.expect_err("no store");
     assert_eq!(status.code(), Grpc::Unavailable, "{status}");
     assert!(status.message().contains("the store cannot be reached"), "{status}");
+
     let mut stale = list("Pod");
     stale.allow_stale = true;
     assert_eq!(objects.list(stale).await.expect("from the cache").into_inner().items.len(), 1);
+
     cluster.etcd.run();
     eventually("the store is reached again", || {
         let mut objects = objects.clone();
@@ -703,6 +723,7 @@ async fn a_namespace_refuses_pods_that_its_standard_forbids() {
     };
     let wrong = objects.create(namespace("wrong", "strict")).await.expect_err("no level");
     assert!(wrong.message().contains("pod-security.kubernetes.io/enforce"), "{wrong}");
+
     objects.create(namespace("safe", "baseline")).await.expect("the namespace is created");
     let in_namespace = |name: &str, host_network: bool| {
         let mut pod = pod(name, "1", "1Gi");
@@ -733,11 +754,13 @@ async fn an_upgrade_ends_no_pod_whose_owner_is_missing() {
         pod.metadata.get_or_insert_default().owner_references.push(owner);
         pod
     };
+
     let Cluster { etcd, server } = Cluster::with(|config| config.settings.values.has_controllers = false).await;
     create_pod(&server, exported("old")).await;
     server.stop().await;
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
     storage.put(vec![KeyWrite::Delete(minipod_apiserver_storage::keys::old_dependents())]).await.expect("deleted");
+
     // The first start makes the list, and the second one reads it.
     for name in ["new", "newer"] {
         let server = Server::start(config(&etcd)).await;

@@ -30,6 +30,7 @@ async fn bind_all(server: &Server, pods: Vec<Item>, seed: u64) -> BTreeMap<Code,
     let mut open: Vec<String> = (0..NODES).map(|n| format!("node-{n}")).collect();
     let mut left = pods;
     let mut seen = BTreeMap::new();
+
     while !left.is_empty() && !open.is_empty() {
         let mut items = Vec::new();
         for _ in 0..64.min(left.len()) {
@@ -37,6 +38,7 @@ async fn bind_all(server: &Server, pods: Vec<Item>, seed: u64) -> BTreeMap<Code,
             item.node = open[test_rng.roll(open.len())].clone();
             items.push(item);
         }
+
         let request = BindBatchRequest { items: items.clone(), mode: 0, scheduler: format!("binder-{seed}") };
         let results = match scheduling.bind_batch(request).await {
             Ok(answer) => answer.into_inner().results,
@@ -50,6 +52,7 @@ async fn bind_all(server: &Server, pods: Vec<Item>, seed: u64) -> BTreeMap<Code,
             }
         };
         assert_eq!(results.len(), items.len());
+
         for (item, result) in items.into_iter().zip(results) {
             *seen.entry(result.code()).or_default() += 1;
             match result.code() {
@@ -65,6 +68,7 @@ async fn bind_all(server: &Server, pods: Vec<Item>, seed: u64) -> BTreeMap<Code,
             }
         }
     }
+
     seen
 }
 
@@ -109,6 +113,7 @@ impl World {
                 }
             }
         }
+
         for (node, ledger) in &self.ledgers {
             assert_eq!(ledger.used, sums.remove(node.as_str()).unwrap_or_default(), "{node} at revision {revision}");
             for (resource, used) in &ledger.used {
@@ -119,6 +124,7 @@ impl World {
                 );
             }
         }
+
         assert!(sums.is_empty(), "revision {revision}: pods on nodes without a ledger: {:?}", sums.keys());
     }
 }
@@ -134,6 +140,7 @@ async fn make_pods(server: &Server, count: usize) -> Vec<Item> {
         let revision = meta.resource_version.parse().expect("a number");
         items.push(Item { namespace: "default".into(), pod, uid, revision, node: String::new() });
     }
+
     items
 }
 
@@ -192,6 +199,7 @@ async fn a_store_that_dies_loses_no_binding_and_makes_none_twice() {
     for n in 0..NODES {
         register(&cluster.server, node(&format!("node-{n}"), "1", "30Gi", "100")).await;
     }
+
     let items = make_pods(&cluster.server, 600).await;
     let Cluster { etcd, server } = &mut cluster;
     let binders = (1..=BINDERS).map(|seed| bind_all(if seed % 2 == 0 { server } else { &second }, items.clone(), seed));
@@ -206,6 +214,7 @@ async fn a_store_that_dies_loses_no_binding_and_makes_none_twice() {
     };
     let (mut seen, ()) = tokio::join!(futures_util::future::join_all(binders), outages);
     seen.push(bind_all(server, items.clone(), 99).await);
+
     let acked: usize = seen.iter().filter_map(|codes| codes.get(&Code::Bound)).sum();
     let (world, last) = check_history(&cluster).await;
     eprintln!("{acked} bindings told of, {} in the store, {last} revisions checked; {seen:?}", world.first_nodes.len());

@@ -247,6 +247,7 @@ fn only_an_agent_a_lease_or_an_administrator_proves_the_end_of_pods() {
     let unleased = group(with_standby(claim("data", "a"), 0), false);
     let mut deleted_by_force = Group { pods: Vec::new(), ..unleased.clone() };
     deleted_by_force.claims[0].change_data(|data| data.no_failover = "pod p runs without a lease".into());
+
     let manual = Group { pods: Vec::new(), claims: vec![claim("data", "a")] };
     for (node, has_lease_ended, group, want) in [
         (Some(node("a")), true, &leased, Proof::FromAgent),
@@ -291,12 +292,14 @@ fn a_former_copy_is_deleted_only_while_the_new_one_is_there() {
             record::announce_copy(data, "b", Role::Partial, at(0));
             record::hold(data, &hold, at(0));
         });
+
         let mut world = World::default();
         assert_eq!(
             world.put(node("a")).put(node("b")).put(moved.clone()).actions(),
             [(Action::Tidy, 0)],
             "an orphan's hold"
         );
+
         record::commit(
             &mut moved,
             &Commit { hold: &hold, path: "/n_data_1.data", former, takes_standby: false, now: at(100) },
@@ -304,9 +307,11 @@ fn a_former_copy_is_deleted_only_while_the_new_one_is_there() {
         let spares: Vec<_> = moved.data().spares.into_iter().map(|it| (it.node, it.epoch, it.role)).collect();
         assert_eq!((moved.node(), moved.data().hold, spares), (Some("b"), None, vec![("a".to_owned(), 0, former)]));
         assert_eq!(world.put(moved.clone()).actions(), [(Action::Tidy, 0)], "it is retired at once");
+
         moved.change_data(|data| data.spares[0].path = "/.former".into());
         assert_eq!(world.put(moved.clone()).actions(), Vec::from_iter(counted_at.map(|at| (Action::Tidy, at))));
         assert_eq!(world.put(silent("b")).actions(), []);
+
         moved.mark_lost();
         assert_eq!(world.put(node("b")).put(moved).actions(), []);
     }
@@ -403,6 +408,7 @@ fn a_node_needs_a_pod_that_tolerates_it_and_comes_first_with_the_images() {
         node.status_mut().images.push(ContainerImage { names: vec![image.into()], size_bytes: 1 });
         world.put(node);
     }
+
     world.put(parse(SCALED_DOWN));
     for (name, want) in [("data-db-x", "a b"), ("data-db-1", "c a b")] {
         let mut group = Group::of(&world, vec![claim(name, "a")]);
@@ -422,6 +428,7 @@ fn a_node_gets_only_the_logins_of_the_pods_secrets() {
     let spec =
         "containers: [{name: c, image: app, imagePullPolicy: Always}], imagePullSecrets: [{name: s}, {name: gone}]";
     world.pod("p", "data", spec).pod("q", "data", spec);
+
     let wanted = wanted_by(&world, &Group::of(&world, vec![claim("data", "a")]).pods);
     let want = serde_json::json!([{"reference": "app", "policy": "Always", "secrets": [{".dockercfg": "{}"}]}]);
     assert_eq!(serde_json::json!(wanted), want);
@@ -439,6 +446,7 @@ fn pods_templates_and_sidecars_name_images() {
         "{apiVersion: minipod.dev/v1, kind: ClusterSidecar, metadata: {name: s}, \
          spec: {container: {image: 'me/log:2'}}}",
     ));
+
     let named = ["docker.io/library/mariadb:latest", "sha256:12", "r:5000/model:latest", "docker.io/me/log:2"];
     let others = ["docker.io/library/mariadb:10", "docker.io/library/init:1", "r:5000/me/log:2"];
     assert_eq!(named_among(&world, named.into_iter().chain(others).map(str::to_owned).collect()), named);
@@ -459,6 +467,7 @@ fn change(claim: &mut Claim, sort: &str, node: &str) {
         "move" => {}
         _ => record::note_restore(claim, &hold),
     }
+
     record::commit(
         claim,
         &Commit { hold: &hold, path: "/new", former: Role::Replaced, takes_standby: false, now: at(0) },
@@ -500,6 +509,7 @@ fn no_limit_deletes_a_copy_that_may_be_the_last_or_is_of_an_earlier_release() {
         ..Spare::default()
     }));
     assert_eq!(record::surplus_of_replaced(&data), []);
+
     data.spares.iter_mut().for_each(|spare| spare.by_restore = Some(false));
     for (target, is_whole, want) in [("b", true, &[1, 5, 6][..]), ("c", true, &[1, 5, 6, 7]), ("c", false, &[7])] {
         let surplus = record::surplus(&data, Some(target), is_whole);
@@ -569,6 +579,7 @@ fn a_restore_refuses_only_known_damage_and_a_known_lack_of_room() {
         let copy = ClaimCopy { name: "vm".into(), bytes: 900, disk_bytes, damage, ..ClaimCopy::default() };
         Manifest { name: name.into(), claims: vec![copy], ..Manifest::default() }
     });
+
     let into = CopyName { name: "vm".into(), uid: "new".into(), disk_bytes: Some(100), ..CopyName::default() };
     let [old, overfull, large, torn] = all.each_ref().map(|backup| saved_copy(&all, backup, "vm", &into));
     assert!(old.is_ok() && overfull.is_ok() && large.expect_err("too large").message().contains("too small"));
@@ -608,6 +619,7 @@ fn a_namespace_keeps_only_its_newest_finished_requests() {
         });
         world.put(Object::from_json(Kind::VolumeRestore, json).expect("an object"));
     }
+
     let due = agenda(&world, Timers::steady(1_000_000)).into_iter().filter(|(_, due_ms)| *due_ms <= 1_000_000);
     assert_eq!(Vec::from_iter(due.map(|(job, _)| (job.action, job.key))), [(Action::Expire, "busy/at-1".to_owned())]);
 }

@@ -33,6 +33,7 @@ fn jobs_get_their_turns_in_order_and_hold_nothing_while_they_wait() {
     let [mut cancelled, mut first, mut second] = ["a", "b a", "a b"].map(|text| turns.take(names(text)).boxed());
     assert!([&mut cancelled, &mut first, &mut second].iter_mut().all(|job| job.now_or_never().is_none()));
     assert!(turns.try_take(names("b")).is_some() && turns.try_take(names("a")).is_none());
+
     drop((running, cancelled));
     assert!((&mut second).now_or_never().is_none());
     assert!(first.now_or_never().is_some());

@@ -117,6 +117,7 @@ async fn whoever_binds_a_claim_is_on_one_node() {
                 _ => {}
             }
         }
+
         for pod in bound {
             let Some(node) = pod.node_name() else { continue };
             placed += 1;
@@ -141,11 +142,13 @@ async fn a_claim_for_one_pod_has_one_at_a_time_whoever_binds() {
     for name in ["a", "b"] {
         register(servers[0], node(name, "64", "64Gi", "200")).await;
     }
+
     servers[0].objects().await.create(create(claim_for_one_pod("data"))).await.expect("created");
     let mut waiting = Vec::new();
     for number in 0..12 {
         waiting.push(create_pod(servers[0], user_of(&format!("db-{number}"), &["data".into()])).await);
     }
+
     let mut homes = BTreeSet::new();
     for round in 0..3 {
         // Try to bind all pods concurrently, to both nodes and through both servers. Once the claim is on a node, the
@@ -157,6 +160,7 @@ async fn a_claim_for_one_pod_has_one_at_a_time_whoever_binds() {
         let results = join_all(attempts).await;
         let bound: Vec<usize> = (0..results.len()).filter(|at| results[*at].0 == Code::Bound).collect();
         assert_eq!(bound.len(), 1, "{round}: {results:?}");
+
         let user = waiting.remove(bound[0] / 2);
         homes.insert(["a", "b"][bound[0] % 2]);
         let expected_reason = format!("is used by pod {:?}", user.name());
@@ -164,6 +168,7 @@ async fn a_claim_for_one_pod_has_one_at_a_time_whoever_binds() {
         let home = homes.first().copied().expect("a node");
         let (code, why) = bind(servers[1], vec![item(&next, home)], Mode::Each).await.remove(0);
         assert!(code == Code::NoFit && why.contains(&expected_reason), "{code:?}: {why}");
+
         // The claim must become free when its pod has ended, and also when the pod is deleted.
         if round == 0 {
             let found = servers[0].objects().await.get(get("Pod", "default", user.name())).await.expect("there");
@@ -177,6 +182,7 @@ async fn a_claim_for_one_pod_has_one_at_a_time_whoever_binds() {
             servers[0].objects().await.delete(force).await.expect("gone");
         }
     }
+
     assert_eq!(homes.len(), 1, "its data stays where it is");
 }
 
@@ -329,6 +335,7 @@ async fn a_deleted_claim_without_its_protection_goes_when_its_pod_has_finished()
     server.objects().await.create(create(claim("data"))).await.expect("created");
     let user = create_pod(server, user_of("user", &["data".into()])).await;
     assert_eq!(bind(server, vec![item(&user, "a")], Mode::Each).await, [(Code::Bound, String::new())]);
+
     server.objects().await.delete(delete("PersistentVolumeClaim", "default", "data")).await.expect("marked");
     let patch = |kind: &str, name: &str, merge_patch: &str| PatchRequest {
         kind: kind.into(),
@@ -339,10 +346,12 @@ async fn a_deleted_claim_without_its_protection_goes_when_its_pod_has_finished()
     };
     let unprotect = patch("PersistentVolumeClaim", "data", r#"{"metadata":{"finalizers":null}}"#);
     server.objects().await.patch(unprotect).await.expect("unprotected");
+
     // The node is deleted, so the claim does not wait for an agent.
     server.objects().await.delete(delete("Node", "", "a")).await.expect("gone");
     server.objects().await.list(list("Node")).await.expect("listed");
     assert!(read(server, "data").await.is_ok(), "the pod has not finished");
+
     server.objects().await.patch(patch("Pod", "user", r#"{"status":{"phase":"Succeeded"}}"#)).await.expect("ended");
     until_gone(server, "PersistentVolumeClaim", "default", "data").await;
     server.objects().await.get(get("Pod", "default", "user")).await.expect("the pod stays");
@@ -356,12 +365,14 @@ async fn a_claim_that_is_let_go_still_waits_for_its_data() {
     let mut held = claim("data");
     held.meta_mut().finalizers = vec!["example.com/backup".into()];
     server.objects().await.create(create(held)).await.expect("created");
+
     let user = create_pod(server, user_of("user", &["data".into()])).await;
     assert_eq!(bind(server, vec![item(&user, "a")], Mode::Each).await, [(Code::Bound, String::new())]);
     let mut force = delete("Pod", "default", "user");
     force.grace_period_seconds = Some(0);
     server.objects().await.delete(force).await.expect("gone");
     server.objects().await.delete(delete("PersistentVolumeClaim", "default", "data")).await.expect("marked");
+
     let patch = PatchRequest {
         kind: "PersistentVolumeClaim".into(),
         namespace: "default".into(),
@@ -370,6 +381,7 @@ async fn a_claim_that_is_let_go_still_waits_for_its_data() {
         status: false,
     };
     server.objects().await.patch(patch).await.expect("let go");
+
     // The node has no agent that could remove the data, so the claim must stay.
     assert_eq!(read(server, "data").await.expect("it is still there").node(), Some("a"));
     server.objects().await.delete(delete("Node", "", "a")).await.expect("gone");
@@ -424,14 +436,17 @@ async fn a_reserved_volume_is_bound_and_stays_until_its_claim_is_gone() {
     server.objects().await.create(create(volume)).await.expect("created");
     server.objects().await.list(list("PersistentVolume")).await.expect("the cache has the volume");
     server.objects().await.create(create(claim("data"))).await.expect("created");
+
     let user = create_pod(server, user_of("user", &["data".into()])).await;
     let (code, why) = bind(server, vec![item(&user, "a")], Mode::Each).await.remove(0);
     assert!(code == Code::NoFit && (why.contains("not bound") || why.contains("too old")), "{code:?}: {why}");
+
     eventually("the binding", || async {
         let status = read(server, "data").await.expect("there").status.unwrap_or_default();
         if status.phase == claims::BOUND && status.capacity["storage"] == "2Gi" { Ok(()) } else { Err(status.phase) }
     })
     .await;
+
     let deleted = server.objects().await.delete(delete("PersistentVolume", "", "nas")).await.expect("marked");
     assert!(!deleted.into_inner().gone);
     server.objects().await.delete(delete("PersistentVolumeClaim", "default", "data")).await.expect("marked");

@@ -68,6 +68,7 @@ async fn join(server: &Server, name: &str, room_bytes: u64) -> SharedNode {
     let architecture = if name == "arm" { "arm64" } else { "amd64" };
     registered.status_mut().node_info.get_or_insert_default().architecture = architecture.into();
     register(server, registered).await;
+
     let state = Arc::new(Mutex::new(FakeNode { room_bytes, ..FakeNode::default() }));
     let (send, messages) = mpsc::channel(1);
     let hello = agent_message::Message::Hello(AgentHello { node: name.into(), ..AgentHello::default() });
@@ -115,6 +116,7 @@ async fn serve(mut client: NodesClient<Channel>, open: OpenStream, node: SharedN
     for frame in answer.into_iter().chain([Frame::End(TunnelEnd { code: code as i32, message: "fake".into() })]) {
         let _ = send.send(TunnelFrame { frame: Some(frame) }).await;
     }
+
     while let Ok(Some(_)) = inbound.message().await {}
 }
 
@@ -124,6 +126,7 @@ async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &Sha
         let Ok(Some(TunnelFrame { frame: Some(Frame::Data(data)) })) = inbound.message().await else { break };
         received.extend(data);
     }
+
     let mut node = lock(node);
     let digits = |blobs: &[ImageBlob]| Vec::from_iter(blobs.iter().map(|blob| digit_of(&blob.digest)));
     match order {
@@ -176,6 +179,7 @@ async fn try_load(
     let start = ClusterImageLoadStart { files: files.collect(), name: NAME.into(), on_demand, ..Default::default() };
     let (send, requests) = mpsc::channel(16);
     send.send(ClusterImageLoadRequest { message: Some(Message::Start(start)) }).await.expect("room");
+
     let mut client = ClusterImagesClient::new(server.channel().await);
     let mut answers = client.load(ReceiverStream::new(requests)).await?.into_inner();
     let Some(News::Wanted(wanted)) = answers.message().await?.and_then(|news| news.news) else { panic!("no list") };
@@ -183,6 +187,7 @@ async fn try_load(
     for digit in wanted.chars().take(limit) {
         send.send(ClusterImageLoadRequest { message: Some(Message::Data(content(digit))) }).await.expect("open");
     }
+
     drop(send);
     let Some(News::Summary(summary)) = answers.message().await?.and_then(|news| news.news) else { panic!("no end") };
     Ok((wanted, summary))

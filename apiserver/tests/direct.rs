@@ -31,12 +31,14 @@ fn part(test_rng: &mut TestRng, keys: std::ops::Range<usize>, seen: &[i64]) -> P
             1 => part.guards.push(Guard::new(key(number), test_rng.roll(3) as i64)),
             _ => part.guards.push(Guard::new(key(number), seen[number])),
         }
+
         match test_rng.roll(6) {
             0 => part.writes.push(KeyWrite::Delete(key(number))),
             1 => {}
             sort => part.writes.push(KeyWrite::Put(key(number), vec![b'v'; sort * sort * 60])),
         }
     }
+
     part
 }
 
@@ -68,11 +70,13 @@ async fn a_transaction_ends_the_same_with_and_without_a_client_between() {
             assert_eq!(ends[0], ends[1], "round {round}");
             continue;
         }
+
         // The parts of one transaction must have no key in common.
         let parts: Vec<Part> = (0..KEYS / 3).map(|at| part(&mut test_rng, at * 3..at * 3 + 3, &seen)).collect();
         let ends =
             [by_client.txn_each(&parts).await.expect("carried out"), own.txn_each(&parts).await.expect("carried out")];
         assert_eq!(ends[0], ends[1], "round {round}: {parts:?}");
+
         for end in &ends[0] {
             match end {
                 CommitOutcome::Done { .. } => done += 1,
@@ -108,10 +112,12 @@ async fn all_who_ask_first_at_the_same_time_agree_on_the_clusters_id() {
                 })
             })
             .collect();
+
         let mut ids = Vec::new();
         for asked in asking {
             ids.push(asked.await.expect("no panic").expect("an id").expect("the store has room"));
         }
+
         ids.dedup();
         assert_eq!(ids.len(), 1, "{ids:?}");
     }

@@ -240,10 +240,12 @@ async fn a_node_registers_again_when_an_old_server_has_dropped_its_key() {
     let (mut agent, _) = Agent::join(server, node_at(1, "203.0.113.1")).await;
     let mut node = stored(server, "n1").await;
     node.status_mut().network = None;
+
     let write = KeyWrite::Put(keys::object(Kind::Node, "n1"), node.encode_to_vec());
     store_of(&cluster).put(vec![write]).await.expect("written");
     set(server, Prepared).await.expect("the agent is not too old");
     assert_refused(agent.routes(|_| false).await.map(drop), Code::Unavailable, "register again");
+
     let mut unregistered = Agent::open(server, agent.node.clone()).await;
     assert_refused(unregistered.routes(|_| true).await.map(drop), Code::Unavailable, "register again");
     assert!(register(server, agent.node).await.node.expect("the node").network().is_some());

@@ -40,6 +40,7 @@ async fn running(server: &Server, name: &str) -> Pod {
     made.meta_mut().labels.insert("app".into(), "web".into());
     made.spec_mut().node_name = "n".into();
     let mut objects = server.objects().await;
+
     // A scheduler binds the pod later, so it is created without a node.
     made.spec_mut().node_name.clear();
     let made = Pod::try_from(objects.create(create(made)).await.expect("created").into_inner()).expect("a pod");
@@ -144,6 +145,7 @@ async fn a_budget_counts_the_replicas_of_a_deployment() {
         let json = json!({"kind": kind, "metadata": {"namespace": "default", "name": name}, "spec": spec});
         let mut document = Document::from_json(json).expect("an object");
         document.meta_mut().owner_references = owners.to_vec();
+
         let uid = objects.create(create(document)).await.expect("created").into_inner().meta().uid.clone();
         let api_version = "apps/v1".to_owned();
         let controller = Some(true);
@@ -221,6 +223,7 @@ async fn preemption_marks_with_grace_and_says_why() {
         Victim { namespace: "default".into(), pod: "low".into(), uid: victim.uid().into() },
         Victim { namespace: "default".into(), pod: "gone".into(), uid: "gone".into() },
     ];
+
     let high = server.objects().await.create(create(pod("high", "4", "1Mi"))).await.expect("created").into_inner();
     let nominee = |node: &str, seen: &str| Nominee {
         namespace: "default".into(),
@@ -235,20 +238,25 @@ async fn preemption_marks_with_grace_and_says_why() {
         preemptor: "default/high".into(),
         scheduler: "default-scheduler".into(),
     };
+
     let mut scheduling = server.scheduling().await;
     let answer = scheduling.preempt(request.clone()).await.expect("done").into_inner();
     assert!(answer.failures.is_empty(), "{answer:?}");
+
     let now = server.objects().await.get(get("Pod", "default", "low")).await.expect("it has its grace").into_inner();
     let pod = now.as_pod().expect("a pod");
     assert_eq!(pod.meta().deletion_grace_period_seconds, Some(30));
+
     let target = pod.condition("DisruptionTarget").expect("the condition");
     assert_eq!(target.reason, "PreemptionByScheduler");
     assert!(target.message.contains("default/high"), "{}", target.message);
+
     let nominated = || async {
         let high = server.objects().await.get(get("Pod", "default", "high")).await.expect("it waits").into_inner();
         high.as_pod().expect("a pod").status().nominated_node_name.clone()
     };
     assert_eq!(nominated().await, "n");
+
     // The preemption has nominated the node `n` for the waiting pod. Another scheduler does not know this, and preempts
     // for the same pod on `m`. The server must refuse this request and must not end its victim.
     let other = running(server, "other").await;
@@ -256,11 +264,14 @@ async fn preemption_marks_with_grace_and_says_why() {
     let late = PreemptRequest { victims: victims.clone(), nominees: vec![nominee("m", "")], ..request.clone() };
     let answer = scheduling.preempt(late).await.expect("answered").into_inner();
     assert!(answer.failures[0].message.contains("it is n"), "{answer:?}");
+
     let now = server.objects().await.get(get("Pod", "default", "other")).await.expect("it runs on").into_inner();
     assert!(now.meta().deletion_timestamp.is_none());
+
     // A scheduler that knows the nomination may change it or remove it.
     let better = PreemptRequest { victims: vec![], nominees: vec![nominee("m", "n")], ..request.clone() };
     assert!(scheduling.preempt(better).await.expect("answered").into_inner().failures.is_empty());
+
     for (outdated, left) in [("n", "m"), ("m", "")] {
         let item = report_unschedulable_request::Item {
             namespace: "default".into(),
@@ -274,9 +285,11 @@ async fn preemption_marks_with_grace_and_says_why() {
         scheduling.report_unschedulable(report).await.expect("reported");
         assert_eq!(nominated().await, left, "{outdated}");
     }
+
     // A victim that is already ending is not an error.
     let again = PreemptRequest { nominees: vec![], ..request };
     assert!(scheduling.preempt(again).await.expect("done").into_inner().failures.is_empty());
+
     eventually("an event says so", || async {
         let events =
             server.objects().await.list(list("Event")).await.map_err(|status| status.to_string())?.into_inner();

@@ -64,6 +64,7 @@ impl Agent {
         let (send, messages) = mpsc::channel(16);
         let hello = AgentHello { node: name.into(), runs_gateway: true, ..AgentHello::default() };
         send.send(AgentMessage { message: Some(Message::Hello(hello)) }).await.expect("room");
+
         let session = server.nodes().await.session(ReceiverStream::new(messages)).await;
         let mut session = session.expect("the session begins").into_inner();
         let table = Arc::new(Mutex::new(Table::default()));
@@ -287,6 +288,7 @@ async fn a_guarded_route_serves_only_while_its_secret_exists() {
     admin["metadata"]["annotations"] =
         json!({"nginx.ingress.kubernetes.io/auth-type": "basic", "nginx.ingress.kubernetes.io/auth-secret": "users"});
     add(server, admin).await;
+
     let is_refused = |table: &Table| table.site("h").is_some_and(|site| site.routes[0].action == Action::Refuse);
     agent.until("the route is refused", is_refused).await;
     let file = json!({"auth": "ann:$apr1$saltsalt$0123456789abcdefghijkl"});
@@ -356,21 +358,25 @@ async fn two_servers_agree_and_write_each_result_once() {
     let servers = [&cluster.server, &Server::start(config(&cluster.etcd)).await];
     let second = Agent::connect(servers[1], "n2", "192.0.2.2").await;
     first.report_ports(&[80, 443]).await;
+
     let hosts: Vec<String> = (0..HOST_COUNT).map(|number| format!("h{number}")).collect();
     for host in &hosts {
         let one = ingress(&format!("a/{host}"), host);
         let other = ingress(&format!("b/{host}"), host);
         tokio::join!(add(servers[0], one), add(servers[1], other));
     }
+
     let table = first.until("all hosts have come", |it| hosts.iter().all(|host| it.site(host).is_some())).await;
     second.until("both servers agree", |it| hosts.iter().all(|host| it.sources(host) == table.sources(host))).await;
     for host in &hosts {
         let [source] = table.sources(host)[..] else { panic!("{host} has the routes of two teams") };
         until_field(servers[0], "Ingress", source, ADDRESSES, json!([{"ip": "192.0.2.1"}])).await;
     }
+
     let history = cluster.history().await;
     let keys = || history.iter().flat_map(|(_, events)| events).map(|event| String::from_utf8_lossy(&event.key));
     assert!((1..=HOST_COUNT).contains(&keys().filter(|key| key.ends_with(HOSTS)).count()));
+
     let of_ingresses = keys().filter(|key| hosts.iter().any(|host| key.ends_with(&format!("/{host}"))));
     assert_eq!(of_ingresses.count(), 3 * HOST_COUNT, "two creations and one status for each host");
 }
@@ -403,11 +409,13 @@ async fn a_write_warns_of_all_that_will_not_be_served() {
     let (cluster, agent) = start().await;
     let server = &cluster.server;
     assert_eq!(add(server, ingress("a/shop", "shop.example")).await, "[]");
+
     agent.until("the site has come", |it| it.site("shop.example").is_some()).await;
     let mut pattern = ingress("b/pattern", "b.example");
     pattern["metadata"]["annotations"] = json!({"nginx.ingress.kubernetes.io/use-regex": "true"});
     pattern["spec"]["rules"][0]["http"]["paths"][0]["path"] = json!("/((?!api).*)");
     let class = json!({"controller": minipod_routing::CONTROLLER});
+
     for (object, part) in [
         (ingress("b/taken", "shop.example"), "another namespace has the record"),
         (ingress("b/wild", "*.b.example"), "other namespaces have routes too"),
@@ -417,6 +425,7 @@ async fn a_write_warns_of_all_that_will_not_be_served() {
         let warnings = add(server, object).await;
         assert!(warnings.contains(part), "{warnings}");
     }
+
     // The first Ingress of the other namespace is refused, and a later one has a host.
     remove(server, "Ingress", "b/pattern").await;
     add(server, ingress("b/under", "under.example")).await;
@@ -434,12 +443,14 @@ async fn a_route_follows_its_grant_its_headers_and_its_class() {
         |table: &Table| table.site("shop.example").map(|site| json!(site.routes).to_string()).unwrap_or_default();
     add(server, service("b/door", json!({"ports": [{"port": 80}]}))).await;
     add(server, with(object("v1", "ConfigMap", "a/headers"), "data", json!({"X-Tea": "green"}))).await;
+
     let mut shop = ingress("a/shop", "shop.example");
     shop["metadata"]["annotations"] = json!({
         "nginx.ingress.kubernetes.io/auth-url": "http://door.b.svc/",
         "nginx.ingress.kubernetes.io/custom-headers": "a/headers",
     });
     assert!(add(server, shop).await.contains("login-servers=b/door"));
+
     for (kind, key, change, part) in [
         ("Service", "b/door", annotate("minipod.dev/login-server-for", json!("a")), "green"),
         ("ConfigMap", "a/headers", json!({"data": {"X-Tea": "black"}}), "black"),

@@ -17,6 +17,7 @@ async fn create_all(servers: &[&Server], names: &[(String, String)]) -> Vec<Resu
     for server in servers {
         channels.push(server.objects().await);
     }
+
     let mut calls = JoinSet::new();
     for (index, (namespace, name)) in names.iter().enumerate() {
         let mut api = channels[index % channels.len()].clone();
@@ -24,6 +25,7 @@ async fn create_all(servers: &[&Server], names: &[(String, String)]) -> Vec<Resu
         pod.metadata.get_or_insert_default().namespace.clone_from(namespace);
         calls.spawn(async move { (index, api.create(create(pod)).await.map(tonic::Response::into_inner)) });
     }
+
     let mut outcomes: Vec<Option<Result<Object, Status>>> = names.iter().map(|_| None).collect();
     while let Some(call) = calls.join_next().await {
         let (index, outcome) = call.expect("the call ends");
@@ -48,6 +50,7 @@ async fn stored_pods(cluster: &Cluster) -> BTreeMap<String, (i64, String)> {
             assert!(stored_pods.insert(name.to_owned(), (revision, uid)).is_none(), "{name} was written twice");
         }
     }
+
     stored_pods
 }
 
@@ -122,9 +125,11 @@ async fn a_name_that_is_taken_costs_the_others_nothing() {
         if event.r#type() != Type::Added {
             continue;
         }
+
         let object = event.object.expect("an object");
         let revision: i64 = object.meta().resource_version.parse().expect("a number");
         assert!(event.revision == 0 || revision >= last, "{} of {revision} comes after {last}", object.meta().name);
+
         last = if event.revision == 0 { 0 } else { revision };
         assert!(event.revision == 0 || event.revision == revision || event.revision == revision - 1);
         assert!(seen.insert(object.key(), (revision, object.meta().uid.clone())).is_none(), "{} twice", object.key());
@@ -136,15 +141,18 @@ async fn a_name_that_is_taken_costs_the_others_nothing() {
 async fn of_two_servers_that_make_the_same_names_at_once_one_makes_each() {
     let cluster = Cluster::start().await;
     let other = Server::start(config(&cluster.etcd)).await;
+
     // Otherwise each request would first try to create the namespace.
     for server in [&cluster.server, &other] {
         server.until_default_namespace().await;
     }
+
     // Each server gets each name once and in the same order, so that their transactions conflict.
     let names = in_default((0..300).map(|index| format!("pod-{}", index / 2)));
     let outcomes = create_all(&[&cluster.server, &other], &names).await;
     assert_stored(&stored_pods(&cluster).await, &names, &outcomes);
     assert_eq!(codes(&outcomes), [(Code::Ok, 150), (Code::AlreadyExists, 150)].into());
+
     for pair in outcomes.chunks(2) {
         assert_eq!(pair.iter().filter(|outcome| outcome.is_ok()).count(), 1);
     }
@@ -158,6 +166,7 @@ async fn a_namespace_that_goes_takes_nobody_elses_creates_with_it() {
     let mut namespace = Namespace::default();
     namespace.metadata.get_or_insert_default().name = "going".into();
     api.create(create(namespace)).await.expect("the namespace");
+
     let names: Vec<(String, String)> = (0..400)
         .map(|index| (if index % 2 == 0 { "default" } else { "going" }.to_owned(), format!("pod-{index}")))
         .collect();
@@ -165,9 +174,11 @@ async fn a_namespace_that_goes_takes_nobody_elses_creates_with_it() {
         let mut api = cluster.server.objects().await;
         api.delete(delete("Namespace", "", "going")).await.expect("it is deleted")
     };
+
     let servers = [&cluster.server];
     let (early, late) = names.split_at(200);
     let (mut outcomes, _) = tokio::join!(create_all(&servers, early), deleting);
+
     // These requests come after the namespace was marked for deletion, so the server must refuse them.
     outcomes.extend(create_all(&servers, late).await);
     for ((namespace, name), outcome) in names.iter().zip(&outcomes) {
@@ -179,6 +190,7 @@ async fn a_namespace_that_goes_takes_nobody_elses_creates_with_it() {
             }
         }
     }
+
     assert!(outcomes.iter().any(Result::is_err), "the namespace went after all creates: nothing was tried");
     // Pods that were created just before the namespace was marked for deletion must be deleted with it.
     eventually("the namespace is gone", || async {
@@ -189,6 +201,7 @@ async fn a_namespace_that_goes_takes_nobody_elses_creates_with_it() {
         }
     })
     .await;
+
     let left = api.list(list("Pod")).await.expect("a list").into_inner().items;
     assert_eq!(left.len(), 200);
     assert!(left.iter().all(|object| object.meta().namespace == "default"));

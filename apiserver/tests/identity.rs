@@ -58,6 +58,7 @@ impl Secure {
         });
         let cluster = cluster.await;
         let pki = cluster.server.pki.wait().await;
+
         // The server checks the login of a node only with a filled cache.
         cluster.server.until_cache_is_filled().await;
         let authority = Authority::from_pem(&pki.shared.authority_certificate, &pki.shared.authority_key);
@@ -109,6 +110,7 @@ impl Secure {
             machine: machine.to_owned(),
             ..JoinRequest::default()
         };
+
         let stranger = self.channel(&Credentials::none(Trust::Fingerprint(token.authority)));
         let joined = IdentitiesClient::new(stranger).join(request).await?.into_inner();
         Ok(KeyAndCertificate { certificate: joined.certificate, key })
@@ -167,6 +169,7 @@ async fn requests_that_are_not_grpc_need_a_login_too() {
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         config
     }));
+
     for (path, code, body) in [
         ("/version", "200", "\"minor\":\"36\""),
         ("/livez", "200", "ok"),
@@ -191,16 +194,20 @@ async fn a_user_without_roles_learns_which_role_would_help() {
     let eve = || secure.user("eve", "");
     let who = IdentitiesClient::new(eve()).who_am_i(WhoAmIRequest {}).await.expect("a login").into_inner();
     assert_eq!((who.user.as_str(), who.groups.as_slice()), ("eve", &["system:authenticated".to_owned()][..]));
+
     let refused = list_pods(eve()).await.expect_err("no role");
     assert_eq!(refused.code(), Code::PermissionDenied);
     assert!(refused.message().contains("\"eve\" cannot list pods") && refused.message().contains("view"), "{refused}");
+
     let question = CanIRequest { verb: "delete".into(), resource: "pods".into(), ..CanIRequest::default() };
     let answer = IdentitiesClient::new(eve()).can_i(question.clone()).await.expect("an answer").into_inner();
     assert!(!answer.allowed && answer.reason.contains("cannot delete pods"), "{answer:?}");
+
     // Asking about another user's rights needs a right of its own, which eve lacks.
     let about = CanIRequest { user: "admin".into(), groups: vec![MASTERS.into()], ..question };
     let refused = IdentitiesClient::new(eve()).can_i(about.clone()).await.expect_err("not for eve");
     assert_eq!(refused.code(), Code::PermissionDenied);
+
     let answer = IdentitiesClient::new(secure.user("admin", MASTERS)).can_i(about).await.expect("an answer");
     assert!(answer.into_inner().allowed);
 }
@@ -292,10 +299,12 @@ async fn an_old_api_server_cannot_join_an_encrypted_cluster() {
         |token: &JoinToken| JoinRequest { token: token.bootstrap.to_string(), dry_run: true, ..JoinRequest::default() };
     let mut api = IdentitiesClient::new(secure.channel(&Credentials::none(secure.trust())));
     api.join(of_old_client(&for_server)).await.expect("a plain cluster");
+
     let on = SetEncryptionStageRequest { stage: EncryptionStage::On.into(), ..SetEncryptionStageRequest::default() };
     EncryptionClient::new(secure.user("admin", MASTERS)).set_stage(on).await.expect("a cluster without nodes");
     let refused = api.join(of_old_client(&for_server)).await.expect_err("it would drop the nodes' keys");
     assert!(refused.message().contains("install the cluster's version"), "{refused}");
+
     api.join(of_old_client(&for_node)).await.expect("the registration judges an agent");
     daemon::examine(&for_server).await.expect("a client of this release");
 }
@@ -309,9 +318,11 @@ async fn the_secure_port_takes_both_families_and_sees_plain_ipv4_addresses() {
     });
     let mut secure = secure.await;
     secure.address.set_ip(Ipv6Addr::LOCALHOST.into());
+
     let token = secure.join_token("node", 1).await;
     let port = secure.address.port();
     assert_eq!(token.servers[0], format!("[::1]:{port}"));
+
     for (host, seen) in [("[::1]", "::1"), ("127.0.0.1", "127.0.0.1")] {
         let token = JoinToken { servers: vec![format!("{host}:{port}")], ..token.clone() };
         assert_eq!(daemon::examine(&token).await.expect(host).seen_address, seen);
@@ -326,6 +337,7 @@ async fn a_second_server_gets_the_same_ca() {
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     config.secure = Some(SecureListen { address, or_any_port: false });
     config.pki = Settings { dir: files.path().join("pki"), ..Settings::default() };
+
     let second = support::Server::start(config).await;
     let pki = tokio::time::timeout(PATIENCE, second.pki.wait()).await.expect("the CA in time");
     assert_eq!(pki.authority.certificate(), secure.authority.certificate());

@@ -44,6 +44,7 @@ async fn lease(server: &Server, boot_id: &str, pods: &[&Pod]) -> LeaseGrant {
     let messages = [hello, Message::LeaseRequest(request)].map(|message| AgentMessage { message: Some(message) });
     let messages = tokio_stream::iter(messages).chain(tokio_stream::pending());
     let mut answers = server.nodes().await.session(messages).await.expect("a session").into_inner();
+
     loop {
         let answer = answers.message().await.expect("the session goes on").expect("a message");
         if let Some(server_message::Message::LeaseGrant(grant)) = answer.message {

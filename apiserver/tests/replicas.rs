@@ -40,6 +40,7 @@ impl Servers {
             members.iter().map(|member| format!("{}=https://127.0.0.1:{}", member.name, free_port())).collect();
         let peers = peers.join(",");
         certs::make(&root.path().join("certs"), &parse_members(&peers).expect("members"), 1).expect("certificates");
+
         let mut servers = Servers { root, peers, members };
         (0..3).for_each(|index| servers.run(index));
         servers
@@ -82,6 +83,7 @@ impl Servers {
         let mut child = self.members[index].child.take().expect("it runs");
         let kill_status = Command::new("kill").args(["-TERM", &child.id().to_string()]).status().expect("kill runs");
         assert!(kill_status.success());
+
         let deadline = Instant::now() + PATIENCE;
         loop {
             if let Some(status) = child.try_wait().expect("it is ours") {

@@ -78,6 +78,7 @@ async fn report_applied(server: &Server, name: &str, cpu: &str) {
     pod.metadata.get_or_insert_default().resource_version.clear();
     let condition = PodCondition { r#type: PENDING.into(), status: "True".into(), ..PodCondition::default() };
     let status: &mut PodStatus = pod.status_mut();
+
     // An agent that does not know the server's latest decision repeats outdated values. The server must ignore them.
     status.conditions.push(condition);
     let one = &mut status.container_statuses[0];
@@ -184,6 +185,7 @@ async fn a_wish_of_a_container_without_requests_takes_no_room() {
     let server = &cluster.server;
     register(server, node("n", "14", "1Gi", "110")).await;
     assert_eq!(bind(server, &create_pod(server, pod("other", "10", "1Mi")).await, "n").await.0, Code::Bound);
+
     let mut two = pod("two", "1", "1Mi");
     let idle =
         minipod_proto::v1::Container { name: "idle".into(), resources: None, ..two.spec().containers[0].clone() };
@@ -191,13 +193,16 @@ async fn a_wish_of_a_container_without_requests_takes_no_room() {
     let two = create_pod(server, two).await;
     assert_eq!(bind(server, &two, "n").await.0, Code::Bound);
     assert_eq!(resize_state(&resize(server, "two", "9").await), strings(DEFERRED, "9", "1"));
+
     let mut second = wish("two", "3");
     second.containers[0].name = "idle".into();
     let wished = server.objects().await.resize(second).await.expect("resized").into_inner();
     assert_eq!(resize_state(&Pod::try_from(wished).expect("a pod")), strings(DEFERRED, "9", "1"));
     assert!(fits(server, "x1", "3").await);
+
     report_applied(server, "two", "1").await;
     assert!(fits(server, "x2", "3").await && !fits(server, "x3", "3100m").await);
+
     // Replace the waiting request with one that fits.
     resize(server, "two", "1").await;
     assert!(!fits(server, "x4", "100m").await, "both containers have what they wished for");
@@ -211,6 +216,7 @@ async fn a_wish_that_waits_is_granted_when_room_comes() {
     let (send, messages) = mpsc::channel(16);
     let hello = AgentHello { node: "n".into(), boot_id: "b".into(), ..AgentHello::default() };
     send.send(AgentMessage { message: Some(agent_message::Message::Hello(hello)) }).await.expect("room");
+
     let _session = server.nodes().await.session(ReceiverStream::new(messages)).await.expect("a session");
     let mut low = pod("low", "1", "1Mi");
     low.metadata.get_or_insert_default().labels.insert("app".into(), "low".into());
@@ -220,6 +226,7 @@ async fn a_wish_that_waits_is_granted_when_room_comes() {
         assert_eq!(bind(server, &pod, "n").await.0, Code::Bound);
         pods.push(pod);
     }
+
     assert_eq!(resize_state(&resize(server, "low", "3").await), strings(DEFERRED, "3", "1"));
     let mut objects = server.objects().await;
     let force = minipod_proto::v1::DeleteRequest { grace_period_seconds: Some(0), ..delete("Pod", "default", "other") };
@@ -247,6 +254,7 @@ async fn wishes_that_make_no_sense_are_refused() {
     let uid = ResizeRequest { uid: "another".into(), ..wish("a", "2") };
     let stale = ResizeRequest { resource_version: "1".into(), ..wish("a", "2") };
     let nobody = ResizeRequest { containers: Vec::new(), ..wish("a", "2") };
+
     for (request, code, part) in [
         (wish("b", "2"), Grpc::NotFound, "default/b"),
         (uid, Grpc::FailedPrecondition, "uid"),
@@ -258,11 +266,14 @@ async fn wishes_that_make_no_sense_are_refused() {
         assert_eq!(status.code(), code, "{status}");
         assert!(status.message().contains(part), "{status}");
     }
+
     let dry = ResizeRequest { dry_run: true, ..wish("a", "2") };
     let answer = Pod::try_from(objects.resize(dry).await.expect("fine").into_inner()).expect("a pod");
     assert_eq!(resize_state(&answer).1, "2");
+
     let object = objects.get(get("Pod", "default", "a")).await.expect("there").into_inner();
     assert_eq!(object.meta().resource_version, made.meta().resource_version, "nothing was stored");
+
     // A normal update cannot change the resources, and the error names the command that can.
     let mut changed = made.clone();
     changed.spec_mut().containers[0].resources.get_or_insert_default().requests.insert("cpu".into(), "2".into());

@@ -90,6 +90,7 @@ impl Pair {
         config.store = StoreAt::Etcd(vec![start_delaying_proxy(cluster.etcd.address(), late).await]);
         let second = Server::start(config).await;
         let mut made = Vec::new();
+
         for (name, zone) in nodes {
             let mut node = node(name, "16", "65536Mi", "5000");
             let labels = &mut node.metadata.get_or_insert_default().labels;
@@ -98,6 +99,7 @@ impl Pair {
             register(&cluster.server, node.clone()).await;
             made.push(node);
         }
+
         // Wait until both servers know the nodes. After this, only pods change.
         for server in [&cluster.server, &second] {
             let objects = server.objects().await;
@@ -109,6 +111,7 @@ impl Pair {
             })
             .await;
         }
+
         Pair { cluster, second, nodes: made }
     }
 
@@ -247,6 +250,7 @@ async fn each_rule_holds_in_either_order_at_a_server_that_is_behind() {
     let pair = Pair::start(LATE, &NODES).await;
     let mut servers = pair.schedulings().await;
     let mut n = 0;
+
     // Try all four combinations of the pod that is bound first and the server that binds it. Then immediately ask the
     // other server to bind the other pod.
     for (first, server) in [(0, 0), (1, 0), (0, 1), (1, 1)] {
@@ -256,19 +260,23 @@ async fn each_rule_holds_in_either_order_at_a_server_that_is_behind() {
             let both = [(pair.create(one.0).await, one.1), (pair.create(two.0).await, two.1)];
             let early = &both[first];
             let late = &both[1 - first];
+
             // Wait until both servers know the pods. Otherwise the late server would read them from the store, and so
             // get up to date.
             pair.until_current().await;
             let binding = bind_one(&mut servers[server], &early.0, early.1).await;
             assert_eq!(binding.code(), Code::Bound, "{name}, first {first}, server {server}: {}", binding.message);
+
             let binding = bind_one(&mut servers[1 - server], &late.0, late.1).await;
             let want = if may_follow(name, first) { Code::Bound } else { Code::RuleBroken };
             assert_eq!(binding.code(), want, "{name}, first {first}, server {server}: {}", binding.message);
+
             if want == Code::RuleBroken {
                 assert!(binding.message.starts_with(&format!("{}: ", late.1)), "{name}: {}", binding.message);
             }
         }
     }
+
     assert!(pair.check_history().await > 4 * 5);
 }
 
@@ -282,6 +290,7 @@ async fn of_two_that_race_one_is_bound() {
             let [(first, here), (second, there)] = pods;
             let first = pair.create(first).await;
             let second = pair.create(second).await;
+
             // Vary which of the two requests is slightly earlier.
             let pause = |yes: bool| tokio::time::sleep(Duration::from_micros(if yes { 300 } else { 0 }));
             let (a, b) = tokio::join!(
@@ -300,6 +309,7 @@ async fn of_two_that_race_one_is_bound() {
             won = [won[0] + bound[0], won[1] + bound[1]];
         }
     }
+
     let bindings = pair.check_history().await;
     eprintln!("{bindings} bindings checked; the first was bound {} times, the second {}", won[0], won[1]);
     assert!(won[0] > 0 && won[1] > 0, "{won:?}: no race");
@@ -353,9 +363,11 @@ async fn propose(mut scheduling: SchedulingClient<Channel>, pods: &[Pod], seed: 
                 items.push(item(pod, NODES[test_rng.roll(NODES.len())].0));
             }
         }
+
         if items.is_empty() {
             break;
         }
+
         let results = bind(&mut scheduling, items.clone(), i32::from(all)).await;
         for (item, result) in items.iter().zip(results) {
             *seen.entry(result.code()).or_default() += 1;
@@ -366,6 +378,7 @@ async fn propose(mut scheduling: SchedulingClient<Channel>, pods: &[Pod], seed: 
             }
         }
     }
+
     seen
 }
 
@@ -376,6 +389,7 @@ async fn eight_binders_that_propose_anything_break_no_rule() {
     for n in 0..240 {
         let app = format!("app{}", n % 24);
         let one = labelled(&format!("p{n}"), &app);
+
         // Some rules concern pods of another kind, which may have no rules or different ones.
         let next = format!("app{}", (n + 1) % 24);
         pods.push(
@@ -392,6 +406,7 @@ async fn eight_binders_that_propose_anything_break_no_rule() {
             .await,
         );
     }
+
     let began = std::time::Instant::now();
     let [one, two] = pair.schedulings().await;
     let binders = (1..=8).map(|seed| propose(if seed % 2 == 0 { one.clone() } else { two.clone() }, &pods, seed));
@@ -412,6 +427,7 @@ async fn announcements_come_and_go_and_no_rule_is_forgotten() {
     let mut servers = pair.schedulings().await;
     let lasting = pair.create(away(labelled("lasting", "lasting"), "victim", "zone")).await;
     assert_eq!(bind_one(&mut servers[0], &lasting, "a1").await.code(), Code::Bound);
+
     let mut objects = pair.cluster.server.objects().await;
     for n in 0..150 {
         let name = format!("passing{n}");
@@ -422,15 +438,18 @@ async fn announcements_come_and_go_and_no_rule_is_forgotten() {
         request.grace_period_seconds = Some(0);
         objects.delete(request).await.expect("deleted");
     }
+
     let storage = Storage::connect(&[pair.cluster.etcd.address()], &Default::default(), 128).expect("the store");
     let (item, _) = storage.get(keys::registered_rules()).await.expect("read");
     let registered_rules =
         minipod_apiserver_cache::rules::registered_rules::RegisteredRules::decode(&item.expect("announcements").value);
     let left = registered_rules.expect("readable").len();
     assert!((1..=70).contains(&left), "{left} announcements, but one rule is left");
+
     let victim = pair.create(labelled("victim", "victim")).await;
     let binding = bind_one(&mut servers[1], &victim, "a2").await;
     assert_eq!(binding.code(), Code::RuleBroken, "{}", binding.message);
+
     let binding = bind_one(&mut servers[1], &victim, "b2").await;
     assert_eq!(binding.code(), Code::Bound, "{}", binding.message);
 }
@@ -450,6 +469,7 @@ async fn a_server_that_is_far_behind_is_not_starved() {
     };
     let first = pair.create(flock("first".into())).await;
     assert_eq!(bind_one(&mut prompt, &first, "a1").await.code(), Code::Bound);
+
     let slow = pair.create(flock("slow".into())).await;
     let objects = pair.cluster.server.objects().await;
     let create_other = |n: usize| {
@@ -462,6 +482,7 @@ async fn a_server_that_is_far_behind_is_not_starved() {
         64,
     ))
     .await;
+
     // Wait until both servers know the pods and the announcement of their rule.
     pair.until_current().await;
     let (stop_sender, mut stop_receiver) = tokio::sync::watch::channel(false);
@@ -478,6 +499,7 @@ async fn a_server_that_is_far_behind_is_not_starved() {
         }
         bound
     });
+
     let result = bind_one(&mut late, &slow, "a1").await;
     let _ = stop_sender.send(true);
     let bound = other_binder.await.expect("the others go on");

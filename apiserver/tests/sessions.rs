@@ -117,6 +117,7 @@ impl Agent {
             finished,
         };
         self.send_message(agent_message::Message::PodStatus(report)).await;
+
         loop {
             match self.next_message().await {
                 server_message::Message::PodStatusAck(ack) => {
@@ -215,6 +216,7 @@ async fn the_watch_of_a_scheduler_skips_reports_until_the_pod_ends() {
     let web = bound_pod(server, "web", "n1").await;
     let mut agent = Agent::connect(server, "n1").await;
     assert_eq!(agent.snapshot().await, ["web"]);
+
     let mut watches = Vec::new();
     for (skip_routine_changes, expected) in [(false, "Pending Running Failed"), (true, "Pending Failed")] {
         let request = minipod_proto::v1::WatchRequest { skip_routine_changes, ..watch("Pod", 0) };
@@ -223,6 +225,7 @@ async fn the_watch_of_a_scheduler_skips_reports_until_the_pod_ends() {
     for (phase, sequence) in [("Running", 1), ("Failed", 2)] {
         assert_eq!(agent.report(&web, phase, sequence, false).await, "");
     }
+
     for (mut events, expected) in watches {
         let mut phases: Vec<String> = Vec::new();
         while phases.last().is_none_or(|last| last != "Failed") {
@@ -232,6 +235,7 @@ async fn the_watch_of_a_scheduler_skips_reports_until_the_pod_ends() {
         }
         assert_eq!(phases.join(" "), expected);
     }
+
     assert_eq!(used_pods(&cluster, "n1").await, 0);
 }
 
@@ -357,6 +361,7 @@ async fn the_service_kubernetes_comes_back_and_follows_a_range_that_another_serv
             if found["spec"]["clusterIP"] == api_address { Ok(()) } else { Err(found.to_string()) }
         })
         .await;
+
         let hello = AgentHello { node: "n1".into(), wants_network_rules: true, ..AgentHello::default() };
         let mut agent = Agent::with_hello(server, hello).await;
         loop {
@@ -368,6 +373,7 @@ async fn the_service_kubernetes_comes_back_and_follows_a_range_that_another_serv
         }
     };
     until_reserved("10.43.0.0/16", "10.43.0.1").await;
+
     let deletion = crate::support::delete("Service", "default", "kubernetes");
     server.objects().await.delete(deletion).await.expect("the Service is deleted");
     until_reserved("10.43.0.0/16", "10.43.0.1").await;
@@ -384,6 +390,7 @@ async fn a_session_tells_what_its_pods_refer_to_and_nothing_else() {
     for name in ["n1", "n2"] {
         register(server, node(name, "4", "4Gi", "10")).await;
     }
+
     let map = |name: &str, value: &str| {
         let metadata = ObjectMeta { name: name.into(), namespace: "default".into(), ..ObjectMeta::default() };
         let data = [("k".to_owned(), value.to_owned())].into();
@@ -392,12 +399,14 @@ async fn a_session_tells_what_its_pods_refer_to_and_nothing_else() {
     for name in ["used", "foreign", "nobodys"] {
         server.objects().await.create(create(map(name, "1"))).await.expect("created");
     }
+
     for (name, refers, node) in [("p1", "used", "n1"), ("p2", "foreign", "n2"), ("p3", "late", "n1")] {
         let mut pod = pod(name, "100m", "64Mi");
         let config_map_ref = Some(ConfigMapEnvSource { name: refers.into(), optional: None });
         pod.spec_mut().containers[0].env_from = vec![EnvFromSource { config_map_ref, ..EnvFromSource::default() }];
         bound(server, pod, node).await;
     }
+
     let update = |map: ConfigMap| UpdateRequest { object: Some(map.into()), dry_run: false };
     let describe = |message: server_message::Message| match message {
         server_message::Message::ConfigMap(map) => {
@@ -408,17 +417,21 @@ async fn a_session_tells_what_its_pods_refer_to_and_nothing_else() {
         server_message::Message::PodUpsert(_) => "pod changed".to_owned(),
         other => panic!("{other:?}"),
     };
+
     let mut agent = Agent::connect(server, "n1").await;
     assert_eq!(describe(agent.next_message().await), "used=1", "before the pod that needs it");
     assert_eq!(agent.snapshot().await, ["p1", "p3"]);
+
     server.objects().await.update(update(map("foreign", "2"))).await.expect("updated");
     server.objects().await.update(update(map("nobodys", "2"))).await.expect("updated");
     server.objects().await.update(update(map("used", "2"))).await.expect("updated");
     assert_eq!(describe(agent.next_message().await), "used=2", "the others are not this node's");
+
     server.objects().await.create(create(map("late", "1"))).await.expect("created");
     assert_eq!(describe(agent.next_message().await), "late=1");
     server.objects().await.delete(delete("ConfigMap", "default", "late")).await.expect("deleted");
     assert_eq!(describe(agent.next_message().await), "ConfigMap default/late gone");
+
     let mut force = delete("Pod", "default", "p1");
     force.grace_period_seconds = Some(0);
     server.objects().await.delete(force).await.expect("deleted");
@@ -597,6 +610,7 @@ async fn the_only_server_writes_nothing_while_its_node_rests() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let etcd = Etcd::start();
     let store = minipod_apiserver::serve::StoreAt::Embedded(dir.path().join("store"));
+
     // With this grace, a summary is due every second.
     let node_grace = Duration::from_secs(3);
     let server = Server::start(minipod_apiserver::serve::Config { store, node_grace, ..config(&etcd) }).await;
@@ -614,6 +628,7 @@ async fn the_only_server_writes_nothing_while_its_node_rests() {
     })
     .await;
     assert!(stored_node(&server, "n1").await.is_ready());
+
     drop(agent);
     server.stop().await;
 }
@@ -625,6 +640,7 @@ async fn a_node_that_speaks_is_ready_whoever_takes_it_for_silent() {
     register(server, node("n1", "4", "4Gi", "10")).await;
     let mut agent = Agent::connect(server, "n1").await;
     agent.snapshot().await;
+
     // Mark the node as silent, as another server does when it has not heard from the node in time.
     let mut marked = stored_node(server, "n1").await;
     marked.metadata.get_or_insert_default().resource_version.clear();
@@ -632,6 +648,7 @@ async fn a_node_that_speaks_is_ready_whoever_takes_it_for_silent() {
     let request = UpdateRequest { object: Some(marked.into()), dry_run: false };
     let written = server.objects().await.update_status(request).await.expect("written").into_inner();
     assert!(!Node::try_from(written).expect("a node").is_ready());
+
     eventually("the node is ready again, in the same session", || async {
         let node = stored_node(server, "n1").await;
         if node.is_ready() { Ok(()) } else { Err(format!("{:?}", node.status().conditions)) }
@@ -787,12 +804,14 @@ async fn break_a_load_off(server: &Server, agent: &mut Agent) {
     let message = |message| ImageLoadRequest { message: Some(message) };
     upload.send(message(image_load_request::Message::Start(ImageLoadStart::default()))).await.expect("room");
     upload.send(message(image_load_request::Message::Data("half".into()))).await.expect("room");
+
     let (id, _, _) = next_tunnel_request(agent).await;
     let (_send, mut inbound) = answer(server, id).await;
     drop(upload);
     while let Ok(Some(frame)) = inbound.message().await {
         assert!(matches!(frame.frame, Some(Frame::Data(_))), "{frame:?}");
     }
+
     let summary = loading.await.expect("the user goes on").expect("answered").into_inner();
     assert_eq!(summary.nodes[0].error, "the upload broke off");
 }
@@ -805,12 +824,14 @@ async fn load_an_image(server: &Server, agent: &mut Agent) {
     let message = |message| ImageLoadRequest { message: Some(message) };
     upload.send(message(image_load_request::Message::Start(ImageLoadStart::default()))).await.expect("room");
     upload.send(message(image_load_request::Message::Data("half".into()))).await.expect("room");
+
     let (id, _, request) = next_tunnel_request(agent).await;
     assert!(matches!(request, open_stream::Request::ImageLoad(_)));
     let (send, mut inbound) = answer(server, id).await;
     upload.send(message(image_load_request::Message::Data("rest".into()))).await.expect("room");
     upload.send(message(image_load_request::Message::Complete(true))).await.expect("room");
     drop(upload);
+
     let mut file = Vec::new();
     loop {
         match inbound.message().await.expect("open").expect("a frame").frame.expect("a frame") {
@@ -819,6 +840,7 @@ async fn load_an_image(server: &Server, agent: &mut Agent) {
             other => panic!("{other:?}"),
         }
     }
+
     assert_eq!(file, b"halfrest");
     let image = ImageInfo {
         names: vec!["i:1".into()],
@@ -961,6 +983,7 @@ async fn relays_are_for_servers_alone(server: &Server) {
         let frames = tokio_stream::once(RelayFrame { frame: Some(frame) });
         relays.relay(frames).await.expect_err("refused").code()
     };
+
     let open =
         || OpenStream { request: Some(open_stream::Request::Logs(LogsRequest::default())), ..Default::default() };
     let start = RelayStart { node: "n1".into(), open: Some(open()), ..RelayStart::default() };
@@ -976,12 +999,14 @@ async fn a_report_takes_back_nothing_that_others_have_said() {
     let pod = bound_pod(server, "gated", "n1").await;
     let mut agent = Agent::connect(server, "n1").await;
     agent.snapshot().await;
+
     let gate = "example.com/up";
     let mut open = stored_pod(server, "gated").await.expect("there");
     open.metadata.get_or_insert_default().resource_version.clear();
     open.status_mut().set_condition(gate, "True", "", "", minipod_proto::v1::Time::default());
     let request = UpdateRequest { object: Some(open.into()), dry_run: false };
     server.objects().await.update_status(request).await.expect("written");
+
     // The agent sends this report before it has seen the new condition.
     assert_eq!(agent.report(&pod, "Running", 1, false).await, "");
     let stored = stored_pod(server, "gated").await.expect("there");
@@ -999,6 +1024,7 @@ async fn a_cluster_that_has_forgotten_its_nodes_gives_them_their_ranges_again() 
         pod_cidr: range.to_owned(),
         ..Default::default()
     };
+
     for (request, range) in [
         (had("second", "10.1.1.0/24"), "10.1.1.0/24"),
         // A new node gets a free range, but not one that an existing node has kept.
@@ -1026,6 +1052,7 @@ async fn two_machines_of_one_name_do_not_take_the_node_from_each_other() {
     for _ in 0..2 {
         nodes.register(machine("a")).await.expect("registered, also when its agent starts again");
     }
+
     let refused = nodes.register(machine("b")).await.expect_err("a is there");
     assert_eq!(refused.code(), Grpc::FailedPrecondition, "{refused}");
     eventually("b takes the place of a, which is gone", || {

@@ -210,6 +210,7 @@ async fn two_servers_attach_each_volume_to_one_node() {
     for number in 0..VOLUMES {
         until(server, 1, ATTACHMENT, &format!("\"v{number}\"")).await;
     }
+
     assert_eq!(all(server, ATTACHMENT).await.len(), VOLUMES);
 }
 
@@ -262,6 +263,7 @@ async fn claims_that_come_at_once_get_a_free_volume_each_from_two_servers() {
     for name in &names {
         add(server, "PersistentVolume", name, &volume).await;
     }
+
     futures_util::future::join_all(names[..CLAIMS].iter().map(|name| add(server, CLAIM, name, &claim))).await;
     until(server, CLAIMS, CLAIM, r#""phase":"Bound""#).await;
     until(server, CLAIMS, "PersistentVolume", r#""phase":"Bound""#).await;
@@ -282,6 +284,7 @@ async fn a_hanging_webhook_for_ephemeral_claims_delays_no_other_controller() {
         "rules": [{"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["persistentvolumeclaims"]}],
     });
     add(server, "ValidatingWebhookConfiguration", "hangs", &format!("webhooks: [{webhook}]")).await;
+
     let spec = "spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}";
     let template = format!("{{metadata: {{labels: {{hangs: 'yes'}}}}, {spec}}}");
     let volume = format!("{{name: tmp, ephemeral: {{volumeClaimTemplate: {template}}}}}");
@@ -289,6 +292,7 @@ async fn a_hanging_webhook_for_ephemeral_claims_delays_no_other_controller() {
     for number in 0..8 * (PATIENCE.as_secs() / 30 + 2) {
         add(server, "Pod", &format!("waiting-{number}"), &spec).await;
     }
+
     let _call = tokio::time::timeout(PATIENCE, listener.accept()).await.expect("the server calls the webhook");
     add_claim(server, "disk", claims::ONE_NODE).await;
     provision(server, "disk", claims::ONE_NODE).await;

@@ -187,6 +187,7 @@ impl Exec {
                 | exec_frame::Frame::Resize(_) => {}
             }
         }
+
         let message = "the stream ended before the process did".to_owned();
         Err(ClientError::Answer { operation: self.frames.operation.clone(), message })
     }
@@ -383,6 +384,7 @@ impl Client {
         let (frames, sender) =
             self.open_duplex(operation, first, |mut access, frames| async move { access.attach(frames).await }).await?;
         let terminal = tty.then(|| sender.clone());
+
         // When the client's frames end, the API server ends the process's input. So the sender is kept even if the
         // client sends no input.
         let (stdin, idle_sender) = if with_stdin { (Some(sender), None) } else { (None, Some(sender)) };
@@ -416,6 +418,7 @@ impl Client {
                 stream::pending().right_stream()
             }
         });
+
         // A tonic server cannot distinguish a cancelled request from a complete one. Only this message says that the
         // file is complete.
         let last = message(image_load_request::Message::Complete(true));

@@ -363,10 +363,12 @@ impl<K: Resource> Table<K> {
                 }
             }
         }
+
         let missing = std::mem::replace(&mut self.objects, objects);
         gone.extend(missing.into_iter().map(|(key, kept)| (key.clone(), kept.into_object(&key))));
         self.revision = revision;
         gone.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+
         // Deletions come first. A subscriber that adds up the resources of pods must release those of deleted pods
         // before it counts new pods.
         let gone = gone.into_iter().map(|(_, object)| Delta::Deleted(object));
@@ -477,6 +479,7 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
             }
             Input::Failed { .. } | Input::Ended | Input::Waited => return,
         }
+
         // Every successful call removes the error. Even after a list alone, the cache is up to date.
         self.status.send_if_modified(|status| status.trouble.take().is_some());
     }
@@ -543,6 +546,7 @@ mod tests {
         assert_eq!(shown(&table.apply(upsert(pod("a", "1", 2)))), "+a/1");
         assert_eq!(shown(&table.apply(upsert(pod("a", "1", 3)))), "~a@2->3");
         assert_eq!(shown(&table.apply(upsert(pod("a", "2", 4)))), "-a/1 +a/2");
+
         let remove = |pod: Pod| Output::Remove { revision: pod.revision(), object: pod };
         assert_eq!(shown(&table.apply(remove(pod("a", "2", 5)))), "-a/2");
         assert_eq!(shown(&table.apply(remove(pod("a", "2", 5)))), "");

@@ -412,6 +412,7 @@ impl Client {
             }
             results.extend(self.create_batch(batch, dry_run).await);
         }
+
         results
     }
 
@@ -423,6 +424,7 @@ impl Client {
             let request = CreateManyRequest { objects, dry_run };
             let call = |mut api: ObjectsClient<Transport>, request| async move { api.create_many(request).await };
             let all = Operation::new("create", format!("{} objects", operations.len()));
+
             match self.objects(all, Retry::NeverSent, request.clone(), call).await {
                 Ok(answer) => {
                     let mut results = answer.results.into_iter();
@@ -596,6 +598,7 @@ impl Client {
             let message = format!("{} results for {item_count} items", answer.results.len());
             return Err(ClientError::Answer { operation, message });
         }
+
         Ok(answer)
     }
 

@@ -178,6 +178,7 @@ impl Client {
         let begun = Instant::now();
         let mut pauses = Backoff::new(ROUND_PAUSE.0, ROUND_PAUSE.1);
         self.choose().await;
+
         loop {
             let index = shared.current.load(Ordering::Relaxed) % shared.servers.len();
             let was_plain = shared.servers[index].is_plain();
@@ -204,6 +205,7 @@ impl Client {
                 shared.servers[index].record_answer();
                 return Err(self.failure(operation, status));
             }
+
             self.fail_over(index);
             match tries.failed(!never_sent(&status), begun.elapsed()) {
                 Next::Elsewhere => {}
@@ -223,11 +225,13 @@ impl Client {
             if servers[index].answered_lately() {
                 return;
             }
+
             let request = GetRequest {
                 kind: Kind::Namespace.name().to_owned(),
                 namespace: String::new(),
                 name: "default".to_owned(),
             };
+
             let mut api = objects_client(servers[index].channel());
             match tokio::time::timeout(PROBE_TIMEOUT, api.get(request)).await {
                 Ok(Err(status)) if is_unavailable(&status) => self.fail_over(index),

@@ -92,9 +92,11 @@ impl DaemonLogin {
                 joined => joined?,
             }
         }
+
         if !path.exists() {
             return Ok(None);
         }
+
         let file = Kubeconfig::read(path)?;
         let login = file.login(None, path)?;
         let servers = file.servers().map(str::to_owned).collect();
@@ -137,6 +139,7 @@ impl DaemonLogin {
             tracing::warn!(file = %self.path.display(), "the daemon's certificate is not renewed: the file has none");
             return;
         };
+
         let mut last: Option<Attempt> = None;
         loop {
             let now = minipod_clock::now();
@@ -335,6 +338,7 @@ async fn request_certificate(
         joining: Some(joining),
         ..JoinRequest::default()
     };
+
     let mut pauses = Backoff::new(JOIN_BACKOFF.0, JOIN_BACKOFF.1);
     loop {
         match ask_each(token, &request).await? {
@@ -404,6 +408,7 @@ fn machine_id(path: &Path) -> Result<String, JoinError> {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
         _ => {}
     }
+
     let random =
         BootstrapToken::generate().ok_or_else(|| failed(std::io::Error::other("the system has no randomness")))?;
     file.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(failed)?;

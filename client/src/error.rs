@@ -188,6 +188,7 @@ impl ClientError {
                 message: format!("the connection broke: {}", causes(status)),
             };
         }
+
         let message = match status.message() {
             "" => status.code().description().to_owned(),
             text => text.to_owned(),

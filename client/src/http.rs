@@ -52,6 +52,7 @@ async fn send(mut channel: Transport, request: &HttpRequest) -> Result<Response<
     std::future::poll_fn(|context| Service::<http::Request<Body>>::poll_ready(&mut channel, context))
         .await
         .map_err(|error| Status::from_error(error.into()))?;
+
     let (head, body) = channel.call(request).await.map_err(|error| Status::from_error(error.into()))?.into_parts();
     let body = Limited::new(body, MAX_MESSAGE_BYTES).collect().await.map_err(Status::from_error)?.to_bytes();
     let json: Json =
@@ -59,6 +60,7 @@ async fn send(mut channel: Transport, request: &HttpRequest) -> Result<Response<
     if !head.status.is_success() {
         return Err(status(head.status.as_u16(), &json));
     }
+
     let mut answer = Response::new(json);
     for warning in head.headers.get_all(http::header::WARNING) {
         let quoted = warning.to_str().ok().and_then(|text| text.strip_prefix("299 - "));
@@ -68,6 +70,7 @@ async fn send(mut channel: Transport, request: &HttpRequest) -> Result<Response<
             answer.metadata_mut().append(WARNING, text);
         }
     }
+
     Ok(answer)
 }
 

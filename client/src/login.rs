@@ -44,6 +44,7 @@ pub fn find_context(
         let is_paired = servers.split(',').any(|own| is_same_server(own, server));
         in_file(&path, token, |context| is_paired || names_server(context))
     };
+
     // The login of the local API server also applies to `localhost` with the same port, whichever host its file names.
     let is_local = |context: &ResolvedContext| {
         let port = context.login.server.rsplit(':').next().unwrap_or_default();

@@ -229,6 +229,7 @@ impl<K: Clone + Eq + Hash> Core<K> {
                 return self.enqueue(key.clone(), now + backoff.next_wait(), Some(backoff));
             }
         }
+
         if let KeyState::InProgress(Some(again)) = entry.state {
             self.add(key.clone(), again);
         }
@@ -269,10 +270,12 @@ mod tests {
         for name in ["a", "b", "a", "a"] {
             core.add(name, now);
         }
+
         assert_eq!(key(core.take(now)), Some("a"));
         core.add("a", now);
         assert_eq!(key(core.take(now)), Some("b"));
         assert_eq!(key(core.take(now)), None, "a is in hands");
+
         core.finish(&"a", Outcome::Done, now);
         assert_eq!(key(core.take(now)), Some("a"), "it came again while it was in hands");
         core.finish(&"a", Outcome::Done, now);
@@ -290,6 +293,7 @@ mod tests {
         core.add("a", at(20));
         assert_eq!(key(core.take(at(4))), None);
         assert_eq!(key(core.take(at(5))), Some("a"));
+
         core.finish(&"a", Outcome::Again(Duration::from_secs(3)), at(6));
         assert_eq!(key(core.take(at(8))), None);
         assert_eq!(key(core.take(at(9))), Some("a"));
@@ -308,10 +312,12 @@ mod tests {
             assert_eq!(key(core.take(now + ceiling / 2 - Duration::from_millis(1))), None, "{ceiling:?}");
             now += ceiling;
         }
+
         assert_eq!(key(core.take(now)), Some("a"));
         core.finish(&"a", Outcome::Done, now);
         core.add("a", now);
         assert_eq!(key(core.take(now)), Some("a"));
+
         core.finish(&"a", Outcome::Failed, now);
         assert_eq!(key(core.take(now + Duration::from_secs(1))), Some("a"));
     }
@@ -323,6 +329,7 @@ mod tests {
         core.add("a", now);
         core.remove(&"a");
         assert_eq!(key(core.take(now)), None);
+
         core.add("a", now);
         assert_eq!(key(core.take(now)), Some("a"));
         core.add("a", now);
@@ -356,12 +363,14 @@ mod tests {
                 })
             })
             .collect();
+
         for round in 0..200_u32 {
             queue.add(round % 20);
             if round % 7 == 0 {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
+
         let late = Instant::now() + Duration::from_secs(10);
         while *done.lock().unwrap() < 200 {
             assert!(Instant::now() < late, "only {} jobs were done", *done.lock().unwrap());
@@ -382,11 +391,13 @@ mod tests {
         let job = queue.next().await;
         assert_eq!(*job.key(), "soon");
         assert!(start.elapsed() >= Duration::from_millis(20));
+
         job.done();
         let waiting = tokio::spawn({
             let queue = queue.clone();
             async move { *queue.next().await.key() }
         });
+
         tokio::task::yield_now().await;
         queue.add("late");
         assert_eq!(waiting.await.unwrap(), "late", "moved forward");

@@ -30,6 +30,7 @@ impl Servers {
             }
             servers.push(address);
         }
+
         if servers.is_empty() {
             return Err(ClientError::Address { address: String::new(), message: "no address is given".to_owned() });
         }
@@ -67,16 +68,19 @@ fn normalize_address(address: &str) -> Result<String, &'static str> {
     if address.is_empty() {
         return Err("an address is empty");
     }
+
     let (scheme, rest, default_port) = match address.split_once("://") {
         Some(("http", rest)) => ("http", rest, DEFAULT_PORT),
         Some(("https", rest)) => ("https", rest, DEFAULT_SECURE_PORT),
         Some(_) => return Err("the scheme is not supported"),
         None => ("http", address, DEFAULT_PORT),
     };
+
     let authority = rest.strip_suffix('/').unwrap_or(rest);
     if authority.contains(|c: char| "/?#@ ".contains(c)) {
         return Err("there is more than a host and a port");
     }
+
     // Colons inside the brackets of an IPv6 address do not begin a port.
     let has_port = authority.rfind(':') > authority.rfind(']');
     let authority = if has_port { authority.to_owned() } else { format!("{authority}:{default_port}") };
@@ -91,6 +95,7 @@ fn normalize_address(address: &str) -> Result<String, &'static str> {
     if port.parse::<u16>().ok().is_none_or(|port| port == 0) {
         return Err("the port is not between 1 and 65535");
     }
+
     Ok(format!("{scheme}://{authority}"))
 }
 
@@ -134,11 +139,13 @@ impl Tries {
         if sent && self.retry == Retry::NeverSent {
             return Next::GiveUp;
         }
+
         // The connection to a single server may just have gone stale, so a read tries once more. A caller that wants to
         // wait longer for a single server has to repeat the call itself.
         if self.servers == 1 {
             return if self.retry == Retry::Always && self.failed == 1 { Next::Elsewhere } else { Next::GiveUp };
         }
+
         match self.failed % self.servers {
             0 if elapsed >= RETRY_WINDOW => Next::GiveUp,
             0 => Next::Pause,
@@ -189,6 +196,7 @@ mod tests {
             assert!(said.starts_with(&named) && said.contains(why), "{text:?}: {said}");
             assert!(said.ends_with("want http://HOST:PORT, several separated by commas"), "{said}");
         }
+
         assert!(Servers::new([]).expect_err("none").to_string().contains("no address is given"));
     }
 
@@ -198,6 +206,7 @@ mod tests {
         use Retry::{Always, NeverSent};
         let early = Duration::ZERO;
         let late = RETRY_WINDOW;
+
         // Number of servers, kind of call, and the failed tries. For each try: whether the request was sent, the
         // elapsed time, and the next step.
         type Steps<'a> = &'a [(bool, Duration, Next)];
@@ -216,6 +225,7 @@ mod tests {
             (3, NeverSent, &[(false, early, Elsewhere), (true, early, GiveUp)]),
             (2, NeverSent, &[(false, early, Elsewhere), (false, late, GiveUp)]),
         ];
+
         for (servers, retry, steps) in table {
             let mut tries = Tries::new(*servers, *retry);
             for (step, (sent, elapsed, next)) in steps.iter().enumerate() {

@@ -53,6 +53,7 @@ async fn many_are_created_with_few_calls_and_each_has_its_own_answer() {
     let pods = (0..1_200).map(|index| pod(&format!("p-{index}")).into()).collect();
     let results = client.create_many(pods, false).await;
     assert_eq!(results.len(), 1_200);
+
     for (index, result) in results.iter().enumerate() {
         match result {
             Ok(created) => {
@@ -65,6 +66,7 @@ async fn many_are_created_with_few_calls_and_each_has_its_own_answer() {
             }
         }
     }
+
     assert_eq!(fake.calls("create_many") - before, 3, "500 in a call");
     fake.fail_next(&[Code::PermissionDenied]);
     let results = client.create_many(vec![pod("x").into(), pod("y").into()], false).await;
@@ -108,16 +110,20 @@ async fn errors_say_what_was_done_and_what_to_do() {
     let (fake, client) = fake().await;
     let error = client.get::<Pod>("default", "nope").await.unwrap_err();
     assert_eq!(error.to_string(), r#"get Pod default/nope: Pod "default/nope" not found"#);
+
     let error = client.list::<Pod>(&Query::all().with_fields("spec.colour=red")).await.unwrap_err();
     assert!(matches!(&error, ClientError::Invalid { problems, .. } if problems.len() == 1), "{error}");
     assert!(error.to_string().contains("spec.colour"), "{error}");
+
     let address = fake.url();
     drop(fake);
     let error = client.create(pod("a")).await.unwrap_err();
     assert!(error.is_transient(), "{error:?}");
+
     let error = Client::new(&Options::servers("127.0.0.1:1")).unwrap().create(pod("a")).await.unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error:?}");
     assert!(error.to_string().contains("http://127.0.0.1:1") && error.hint().is_some(), "{error} ({address})");
+
     for bad in ["ftp://x", "http://", "https://", "a b"] {
         let error = Client::new(&Options::servers(bad)).unwrap_err();
         assert!(matches!(error, ClientError::Address { .. }), "{bad}: {error}");
@@ -131,6 +137,7 @@ async fn lists_have_all_pages_at_one_revision() {
     for index in 0..25 {
         fake.put(labelled(&format!("p{index:02}"), if index % 2 == 0 { "even" } else { "odd" }));
     }
+
     fake.page(4);
     let list = client.list::<Pod>(&Query::namespace("default")).await.unwrap();
     assert_eq!((list.items.len(), list.revision), (25, fake.revision()));
@@ -148,6 +155,7 @@ async fn a_watch_tells_changes_in_order() {
     fake.put(labelled("a", "other"));
     fake.put(labelled("a", "web"));
     fake.remove(Kind::Pod, "default/a");
+
     let mut seen = Vec::new();
     while seen.len() < 5 {
         let change = timeout(PATIENCE, watch.next()).await.expect("five events").unwrap().unwrap();
@@ -158,9 +166,11 @@ async fn a_watch_tells_changes_in_order() {
             ChangeKind::Bookmark => "bookmark".to_owned(),
         });
     }
+
     assert_eq!(seen, ["+a", "bookmark", "-a", "+a", "-a"]);
     fake.break_streams();
     assert!(matches!(watch.next().await, Err(ClientError::Unavailable { .. })));
+
     fake.compact();
     assert!(client.watch::<Pod>(&Query::all(), 2).await.unwrap_err().is_expired());
 }
@@ -171,26 +181,32 @@ async fn a_lost_server_is_left_for_the_next_one() {
     fake.put(pod("a"));
     let options = Options::servers(&format!("127.0.0.1:1,{}", fake.url()));
     let client = Client::new(&options).unwrap();
+
     // This works for writes too, because the first server was never reached.
     client.create(pod("b")).await.unwrap();
     assert_eq!(client.list::<Pod>(&Query::all()).await.unwrap().items.len(), 2);
+
     // If a server answers UNAVAILABLE, the client repeats a read at the next server, but not a write.
     fake.fail_next(&[Code::Unavailable]);
     let options = Options::servers(&format!("{},{}", fake.url(), fake.url().replace("127.0.0.1", "localhost")));
     let client = Client::new(&options).unwrap();
     client.get::<Pod>("default", "a").await.unwrap();
     fake.fail_next(&[Code::Unavailable]);
+
     let error = client.create(pod("c")).await.unwrap_err();
     assert!(matches!(error, ClientError::Unavailable { .. }), "{error:?}");
     assert_eq!(fake.stored(Kind::Pod, "default/c"), None);
+
     // If all servers are away for a moment, the client tries them again, even with a write.
     let address = fake.address();
     let client = Client::new(&Options::servers(&format!("127.0.0.1:1,{address}"))).unwrap();
     drop(fake);
+
     // The fake's listener closes a moment later. Until then it accepts requests and answers none.
     while tokio::net::TcpStream::connect(address).await.is_ok() {
         sleep(Duration::from_millis(10)).await;
     }
+
     let back = tokio::spawn(async move {
         sleep(Duration::from_millis(200)).await;
         let mut started = Fake::start_on(address).await;
@@ -200,9 +216,11 @@ async fn a_lost_server_is_left_for_the_next_one() {
         }
         started.unwrap()
     });
+
     client.create(pod("d")).await.unwrap();
     let fake = back.await.unwrap();
     assert!(fake.stored(Kind::Pod, "default/d").is_some());
+
     let mut node = Node::default();
     node.meta_mut().name = "node-a".into();
     fake.put(node);
@@ -305,6 +323,7 @@ async fn disorder(seed: u64) {
     let (cache, deltas) = Reflector::<Pod>::new(&client, Query::all()).start_with_deltas();
     let mut follower = Follower { deltas, state: BTreeMap::new() };
     let mut test_rng = TestRng(seed);
+
     for _ in 0..600 {
         let name = format!("p{}", test_rng.roll(40));
         match test_rng.roll(100) {
@@ -318,6 +337,7 @@ async fn disorder(seed: u64) {
         }
         follower.drain();
     }
+
     fake.heal();
     eventually(|| {
         follower.drain();
@@ -342,10 +362,12 @@ async fn the_cache_survives_a_restart_of_its_server() {
     let cache = Reflector::<Pod>::new(&client, Query::all()).start();
     timeout(PATIENCE, cache.synced()).await.expect("the first list");
     assert_eq!(cache.len(), 2);
+
     let address = fake.address();
     drop(fake);
     eventually(|| cache.trouble().is_none().then(|| "no trouble is told".to_owned())).await;
     assert_eq!(cache.len(), 2, "what is known stays known");
+
     // A server with another history: its revision is older than the one that the cache asks for.
     let mut started = Fake::start_on(address).await;
     let late = Instant::now() + PATIENCE;
@@ -353,10 +375,12 @@ async fn the_cache_survives_a_restart_of_its_server() {
         sleep(Duration::from_millis(10)).await;
         started = Fake::start_on(address).await;
     }
+
     let fake = started.expect("the port is free again");
     for _ in 0..10 {
         fake.put(pod("c"));
     }
+
     fake.compact();
     fake.put(pod("c"));
     eventually(|| {
@@ -375,6 +399,7 @@ async fn a_slow_subscriber_loses_nothing() {
     for round in 0..(2 * crate::cache::SUBSCRIBER_QUEUE) {
         fake.put(pod(&format!("p{}", round % 40)));
     }
+
     // Nobody reads the deltas, so the reflector waits with a full queue.
     sleep(Duration::from_millis(100)).await;
     eventually(|| {
@@ -419,6 +444,7 @@ async fn readers_who_pause_keep_no_other_from_reading() {
     let (fake, client) = fake().await;
     fake.log("default/a/long", &"x".repeat(600_000));
     fake.log("default/a/short", "heard\n");
+
     // Each log has more unread data than fits into the flow-control window of a stream.
     let mut paused = Vec::new();
     for _ in 0..6 {
@@ -426,6 +452,7 @@ async fn readers_who_pause_keep_no_other_from_reading() {
         assert!(logs.next().await.unwrap().is_some());
         paused.push(logs);
     }
+
     let mut logs = client.logs(log_of("short")).await.unwrap();
     let first = timeout(PATIENCE, logs.next()).await.expect("it is not held up").unwrap();
     assert_eq!(first.as_deref(), Some(&b"heard\n"[..]));
@@ -442,6 +469,7 @@ async fn many_small_pieces_wait_for_their_reader() {
     for sent in 0..all {
         assert!(writer.send(Bytes::from_static(b"x")).await, "the connection has ended after {sent}");
     }
+
     let mut read = 0;
     while read < all {
         match reader.next().await.unwrap() {
@@ -470,20 +498,24 @@ async fn exec_goes_both_ways() {
     let mut exec = client.exec(start(&["cat"], true)).await.unwrap();
     let stdin = exec.take_stdin().expect("asked for");
     assert!(exec.take_stdin().is_none());
+
     let writer = tokio::spawn(async move {
         for _ in 0..100 {
             assert!(stdin.write(Bytes::from(vec![b'x'; 10_000])).await);
         }
         stdin.close().await;
     });
+
     let mut bytes = 0;
     let code = loop_until_exit(&mut exec).await;
     bytes += code.0;
     writer.await.unwrap();
     assert_eq!((bytes, code.1), (1_000_000, 0));
+
     let mut exec = client.exec(start(&["exit", "7"], false)).await.unwrap();
     assert!(exec.take_stdin().is_none());
     assert_eq!(exec.next().await.unwrap(), ExecOutput::Exit(7));
+
     let mut exec = client.exec(start(&["nope"], false)).await.unwrap();
     let error = exec.next().await.unwrap_err();
     assert!(error.to_string().contains("no such file"), "{error}");
@@ -509,9 +541,11 @@ async fn an_image_is_loaded_whole_or_not_at_all() {
     let summary = client.load_image(ImageLoadStart::default(), stream::iter(pieces)).await.unwrap();
     assert_eq!(summary.nodes[0].images[0].size_bytes, 3_000_000);
     assert_eq!(client.list_images(Vec::new()).await.unwrap().nodes[0].images.len(), 1);
+
     let broken = vec![Ok(Bytes::from_static(b"half")), Err(io::Error::other("the disk is gone"))];
     let error = client.load_image(ImageLoadStart::default(), stream::iter(broken)).await.unwrap_err();
     assert!(matches!(error, ClientError::Input { .. }), "{error:?}");
+
     sleep(Duration::from_millis(50)).await;
     assert_eq!(fake.images().len(), 1, "half an image is not stored");
 }

@@ -62,6 +62,7 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
             .initial_stream_window_size(1 << 20)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
     };
+
     let is_secure = address.starts_with("https://");
     let found = if is_secure && options.credentials.is_none() {
         let token = options.token.as_ref().map(|token| token.0.as_str());
@@ -82,6 +83,7 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
     if let Some(name) = &options.field_manager {
         headers.add(FIELD_MANAGER, name).map_err(bad)?;
     }
+
     if !is_secure {
         if proxy.is_some() {
             return Err(bad("only an https:// address goes through a proxy".to_owned()));
@@ -89,6 +91,7 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
         let endpoint = Endpoint::from_shared(address.to_owned()).map_err(|error| bad(error.to_string()))?;
         return Ok(InterceptedService::new(set_up(endpoint).connect_lazy(), headers));
     }
+
     let unusable = |error: TlsError| bad(format!("its login cannot be used: {error}"));
     let of_found = || found.as_ref().map(|found| Credentials::of(&found.login));
     let credentials = options.credentials.clone().map(Ok).or_else(of_found).transpose().map_err(unusable)?;
@@ -98,9 +101,11 @@ pub(crate) fn transport(address: &str, options: &Options) -> Result<Transport, C
         // would prefer the certificate to the token.
         (credentials.own, credentials.token) = (None, Some(token.clone()));
     }
+
     if let Some(token) = &credentials.token {
         headers.add(AUTHORIZATION, &format!("Bearer {}", token.0)).map_err(bad)?;
     }
+
     let channel = match proxy {
         Some(proxy) => {
             let config = tls::client(&credentials.trust, credentials.own).map_err(unusable)?;

@@ -61,6 +61,7 @@ impl<T> Watch<T> {
         if kind == watch_event::Type::Bookmark {
             return Ok(Change { kind: ChangeKind::Bookmark, revision: event.revision });
         }
+
         let object = event.object.ok_or_else(|| wrong("an event without object"))?;
         let object = (self.convert)(object, operation)?;
         let kind = match kind {

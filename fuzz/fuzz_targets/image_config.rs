@@ -28,6 +28,7 @@ fn tar(files: &[(&str, &[u8])]) -> Vec<u8> {
         header.set_mtime(0);
         archive.append_data(&mut header, name, *content).expect("in memory");
     }
+
     archive.into_inner().expect("in memory")
 }
 

@@ -145,6 +145,7 @@ impl Layer {
             EntryType::GNULongName,
             EntryType::GNULongLink,
         ];
+
         let mut out = Vec::new();
         for item in &self.items {
             let mut header = Header::new_gnu();
@@ -152,6 +153,7 @@ impl Layer {
                 kind @ 0..200 => KINDS[usize::from(kind) % KINDS.len()],
                 other => EntryType::new(other),
             });
+
             let old = header.as_old_mut();
             copy(&mut old.name, &item.name.bytes());
             copy(&mut old.linkname, &item.link.bytes());
@@ -159,6 +161,7 @@ impl Layer {
             header.set_uid(u64::from(item.mode));
             header.set_gid(0);
             header.set_mtime(u64::from(item.mode));
+
             let content = item.content.bytes();
             let size = if WRONG_SIZE.contains(&item.flaw) { u64::from(item.size) } else { content.len() as u64 };
             header.set_size(size);
@@ -166,13 +169,16 @@ impl Layer {
             if item.flaw == WRONG_CHECKSUM {
                 header.as_mut_bytes()[0] ^= 1;
             }
+
             out.extend_from_slice(header.as_bytes());
             out.extend_from_slice(&content);
             out.resize(out.len().next_multiple_of(512), 0);
         }
+
         out.extend_from_slice(&self.rest);
         out.resize(out.len() + 1024, 0);
         out = self.packing.pack(out);
+
         // Half of the archives stay complete.
         if let Some(cut) = self.cut.checked_sub(1 << 15) {
             out.truncate(usize::from(cut));

@@ -44,9 +44,11 @@ mod tests {
         let programs = prefix.path().join("bin");
         let installed = prefix.path().join("share/minipod/images");
         let lack = || images(&programs).unwrap_err().to_string();
+
         // Tests run in the crate's directory, which has no images.
         let in_checkout = std::env::current_dir().unwrap().join("target/images");
         assert_eq!(lack(), format!("found no example images in {}", in_checkout.display()));
+
         std::fs::create_dir_all(&installed).unwrap();
         assert_eq!(lack(), format!("found no example images in {}", installed.display()));
         std::fs::write(installed.join(IMAGES[0]), "").unwrap();

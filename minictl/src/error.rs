@@ -157,6 +157,7 @@ impl CliError {
             }
             cause = error.source();
         }
+
         sentence
     }
 
@@ -167,15 +168,18 @@ impl CliError {
             CliError::Client(error @ ClientError::NotFound { operation, message }) => {
                 let kind = |text: &str| Kind::from_name(text.split_whitespace().next().unwrap_or("Pod"));
                 let requested = kind(operation.object());
+
                 // A message that does not begin with a kind is about a file in a container or an old log. The pod
                 // itself exists, so there is no hint.
                 kind(message)?;
+
                 // The missing object is the namespace, and not the object that the user wanted to create in that
                 // namespace.
                 if kind(message) == Some(Kind::Namespace) && requested != Some(Kind::Namespace) {
                     let name = message.split_whitespace().nth(1).unwrap_or("NAME");
                     return Some(format!("make it: minictl create namespace {name}"));
                 }
+
                 let hint = requested.map(|kind| {
                     let all = if kind.namespaced() { " -A" } else { "" };
                     format!("see what there is: minictl get {}{all}", kind.plural())

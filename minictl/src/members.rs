@@ -41,8 +41,10 @@ pub fn check_absence(members: &[StoreMember], leaving: &StoreMember, absence: Ab
     if leaving.is_learner {
         return Ok(());
     }
+
     let others = other_voters(members, leaving);
     let majority = |voters: usize| voters / 2 + 1;
+
     // The present members decide a removal, and the leaving member has a vote in that.
     let has_own_vote = absence == Absence::Removed && answers(leaving);
     let needed = majority(if has_own_vote { others.len() } else { others.len() + 1 });
@@ -52,6 +54,7 @@ pub fn check_absence(members: &[StoreMember], leaving: &StoreMember, absence: Ab
     if answering >= needed {
         return Ok(());
     }
+
     let names = if silent.is_empty() { String::new() } else { format!(" (silent: {})", silent.join(", ")) };
     Err(format!(
         "without the API server {} the cluster stops: its store needs {needed} other members that answer, and has \
@@ -92,6 +95,7 @@ pub async fn remove(servers: &[Client], leaving: &StoreMember) -> Result<Vec<Sto
             return Ok(remaining);
         }
     }
+
     let reasons: Vec<String> = errors.iter().map(ClientError::to_string).collect();
     Err(CliError::usage(
         format!("member {} stays in the store: {}", leaving.name, reasons.join("; ")),
@@ -144,6 +148,7 @@ mod tests {
                 [Absence::Stays, Absence::Removed].map(|absence| check_absence(&all, &all[0], absence).is_ok());
             assert_eq!(allowed, [may_stay, may_be_removed], "{text}");
         }
+
         let all = members("a -b c");
         let refusal = check_absence(&all, &all[0], Absence::Removed).expect_err("b is silent");
         assert!(refusal.ends_with("needs 2 other members that answer, and has 1 (silent: b)"), "{refusal}");

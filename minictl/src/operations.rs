@@ -72,6 +72,7 @@ pub async fn start(connection: &Connection, kind: Kind, object: &Object) -> Resu
             None => {}
         }
     }
+
     connection.client.create_object(object.clone(), false).await
 }
 
@@ -114,6 +115,7 @@ pub async fn follow(
             meter.show(&status);
             None
         });
+
         match waited.await {
             Err(CliError::Client(error)) if waiting::is_temporary(&error) => {
                 let now = Instant::now();
@@ -125,6 +127,7 @@ pub async fn follow(
             ended => break ended?,
         }
     };
+
     meter.line.clear();
     match ended {
         Some(Some(object)) if progress(&object).phase == Phase::Succeeded => {
@@ -201,16 +204,19 @@ impl Meter {
             print_stderr!("{}: {state}", self.name);
             state.clone_into(&mut self.state);
         }
+
         if status.phase != Phase::Copying || status.total_bytes == 0 {
             self.origin = None;
             return;
         }
+
         let now = Instant::now();
         // A further pass counts from 0 again.
         self.origin.take_if(|(_, bytes)| *bytes > status.done_bytes);
         let (since, bytes) = *self.origin.get_or_insert((now, status.done_bytes));
         let speed = Speed { bytes: status.done_bytes - bytes, time: now - since };
         let line = copying::line(status.done_bytes, status.total_bytes, speed);
+
         if self.overwrites {
             self.line.show(&line);
         } else if self.printed_at.is_none_or(|at| now - at >= PLAIN_INTERVAL) {

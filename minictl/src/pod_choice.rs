@@ -76,6 +76,7 @@ pub async fn select(
             sleep(PAUSE).await;
             continue;
         }
+
         let mut pods = pods.into_iter();
         return match (pods.next(), timeout) {
             (Some(first), Some(timeout)) if first.phase() == Phase::Pending && !timeout.is_zero() => {
@@ -190,6 +191,7 @@ mod tests {
                 phase => pod.status_mut().phase = phase.into(),
             }
         }
+
         pod
     }
 

@@ -18,6 +18,7 @@ impl OutdatedStatus {
         if workload.kind_of() != Some(Kind::Deployment) {
             return OutdatedStatus(None);
         }
+
         let seen = release::seen_sources(workload);
         for (source, version) in &seen.0 {
             let is_seen =
@@ -29,6 +30,7 @@ impl OutdatedStatus {
                 return OutdatedStatus(Some(seen));
             }
         }
+
         OutdatedStatus(None)
     }
 
@@ -58,6 +60,7 @@ pub async fn quoted_log(connection: &Connection, request: LogsRequest, container
             output.extend_from_slice(&data);
         }
     }
+
     let output = String::from_utf8_lossy(&output);
     let lines = output.lines().map(|line| format!("  | {line}"));
     let all = (!output.trim().is_empty()).then_some(heading).into_iter().chain(lines);

@@ -57,6 +57,7 @@ pub async fn discover(connection: &Connection) -> Result<Vec<HttpResource>, CliE
             }
         }
     }
+
     Ok(all)
 }
 
@@ -76,12 +77,14 @@ impl Catalog {
         let (None, Some(Document { api_version, kind, .. })) = (object.kind_of(), object.as_document()) else {
             return Ok((HttpResource::of(object.kind_of().unwrap_or(Kind::Custom)), own));
         };
+
         let find = |all: &[HttpResource]| {
             all.iter().find(|resource| resource.api_version == *api_version && resource.kind == *kind).cloned()
         };
         if find(&self.0).is_none() {
             self.0 = discover(connection).await?;
         }
+
         let missing = || format!("{}: the cluster has no kind {kind:?} in {api_version:?}", objects::name(object));
         let resource =
             find(&self.0).ok_or_else(|| CliError::usage(missing(), "apply its CustomResourceDefinition first"))?;
@@ -93,6 +96,7 @@ impl Catalog {
             );
             return Err(CliError::usage(message, "leave out one of them"));
         }
+
         Ok((resource, if own.is_empty() { connection.namespace.clone() } else { own }))
     }
 }
@@ -143,6 +147,7 @@ impl HttpResource {
         } else {
             String::new()
         };
+
         let given = parameters.iter().filter(|(_, value)| !value.is_empty());
         let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
         format!("{}{namespace}/{}/{}{suffix}?{query}", prefix(&self.api_version), self.plural, escaped(name))
@@ -178,6 +183,7 @@ impl HttpResource {
             ("fieldSelector", &select.field_selector),
             ("includeObject", "Object"),
         ];
+
         let all = [String::new()];
         let mut answers = Vec::new();
         for name in if names.is_empty() { &all } else { names } {
@@ -185,6 +191,7 @@ impl HttpResource {
             answers
                 .push(self.send(connection, "get", name, &HttpRequest { media_type, ..HttpRequest::get(path) }).await?);
         }
+
         Ok(answers)
     }
 

@@ -80,6 +80,7 @@ mod tests {
         for good in ["shop", "shop.example.org", "*.example.org", "xn--bcher-kva.example", "1.example"] {
             assert_eq!(host(good).as_deref(), Ok(good));
         }
+
         for (bad, advice) in [
             ("https://Shop.example.org/cart", "a path or a last dot: shop.example.org"),
             ("shop.localhost:8080", "a path or a last dot: shop.localhost"),
@@ -109,6 +110,7 @@ mod tests {
             accepted += 1;
             assert!(name == text && names::dns_subdomain(name.strip_prefix("*.").unwrap_or(&name)).is_ok(), "{text}");
         }
+
         assert!(accepted > 500, "{accepted}");
     }
 

@@ -77,6 +77,7 @@ pub fn parse(words: &[String]) -> Result<Vec<Target>, CliError> {
         }
         return Ok(targets);
     }
+
     let kinds = first.split(',').map(kind_of).collect::<Result<Vec<Kind>, CliError>>()?;
     let names: Vec<String> = words.iter().skip(1).cloned().collect();
     if kinds.len() > 1 && !names.is_empty() {
@@ -167,6 +168,7 @@ pub async fn choose(
         let named = |name| ChosenObject { kind, namespace: namespace.clone(), name, object: None };
         chosen.extend(names.into_iter().map(named));
     }
+
     Ok(chosen)
 }
 
@@ -263,6 +265,7 @@ mod tests {
             };
             assert_eq!(found, expected, "{words}");
         }
+
         assert_eq!(parse(&["svc".to_owned()]).unwrap()[0].kind, Kind::Service);
         assert_eq!(pod_name("pod/a").unwrap(), "a");
         assert!(pod_name("node/a").is_err());

@@ -94,12 +94,14 @@ pub async fn until_all<T>(
             }
             Err(error) => return Err(error.into()),
         };
+
         (has_answered, outage_since) = (true, None);
         let by_name = list.items.into_iter().map(|object| (object.meta().name.clone(), Arc::new(object))).collect();
         let mut found = WatchedObjects { by_name, revision: list.revision };
         if let Some(result) = check(&found) {
             return Ok(result);
         }
+
         if let Ok(mut watch) = connection.client.watch_objects(kind, query, list.revision).await {
             while let Ok(Some(change)) = watch.next().await {
                 match change.kind {
@@ -180,6 +182,7 @@ pub async fn for_start(
         last = summary(pod).status;
         (has_started(pod, container) || pod.is_terminal()).then(|| Some(pod.clone()))
     });
+
     match waiting.await? {
         Some(Some(pod)) => Ok(pod),
         // The pod does not exist. Reading the pod again produces the usual "not found" error.

@@ -57,6 +57,7 @@ impl Visit {
         if let Ok(name) = targets::pod_name(word) {
             return self.wake_pod(connection, &connection.namespace, name).await;
         }
+
         let object = pod_choice::selecting(connection, word).await?;
         let found = sleepers::behind(connection, &object).await;
         if let Some(sleeper) = found.iter().filter(|it| it.lacks_pods()).min_by_key(|it| it.cannot_wake.is_some()) {
@@ -67,6 +68,7 @@ impl Visit {
                 self.wake_and_wait(connection, sleeper, Want::OneOf(&object)).await?;
             }
         }
+
         Ok(found.iter().any(Sleeper::can_stop).then_some(object))
     }
 
@@ -80,12 +82,14 @@ impl Visit {
         let Some(set) = sleepers::set_of(connection, namespace, name).await.filter(Sleeper::can_stop) else {
             return Ok(None);
         };
+
         // The set counts as woken with its first pod, while the others still start.
         let age_s = Time::from(minipod_clock::now()).seconds.abs_diff(set.sleeping.since.seconds);
         let still_starts = set.sleeping.state == State::Woken && age_s < set.time_to_wake().as_secs();
         if set.lacks_pods() || still_starts {
             self.wake_and_wait(connection, &set, Want::Named(name)).await?;
         }
+
         Ok(Some(set.object))
     }
 
@@ -101,6 +105,7 @@ impl Visit {
                 result => result?,
             }
         }
+
         if sleeper.lacks_pods() && !self.is_quiet && std::io::stderr().is_terminal() {
             print_stderr!("{} wakes", sleeper.name());
         }
@@ -137,6 +142,7 @@ pub async fn until_awake(
             let facts = Facts { sleeper: now.as_ref(), replicas: now.as_ref().unwrap_or(sleeper).replicas, pods };
             Ok::<Next, CliError>(facts.decide(want, begun.elapsed(), timeout))
         };
+
         match look.await {
             Ok(Next::Go) => return Ok(()),
             Ok(Next::Fail(why)) => {
@@ -180,15 +186,18 @@ impl Facts<'_> {
         let serves = |pod: &&Pod| is_ready(pod) && !(wants_all && Depth::Freeze.is_reached_by(pod));
         let ready = self.pods.iter().filter(serves).count();
         let state = self.sleeper.map_or(State::Awake, |it| it.sleeping.state);
+
         // Until the controller has seen the wake, it may still delete a ready pod.
         if ready >= wanted && !(state.is_down() || state.is_stopping() || state.is_asleep()) {
             return Next::Go;
         }
+
         let is_late = waited >= timeout;
         // The user may want to look into the pod because it does not become ready.
         if !wants_all && (is_late || state == State::WakeFailed) && self.pods.iter().any(has_process) {
             return Next::Go;
         }
+
         let obstacle = self.sleeper.and_then(|it| it.cannot_wake.as_ref());
         match obstacle.filter(|it| it.cause != Obstacle::NoReadyPod) {
             // The condition may still name an obstacle that the user has removed a moment ago.
@@ -237,6 +246,7 @@ mod tests {
         let one = Want::OneOf(&object);
         let all = Want::All;
         let second = Want::Named("db-1");
+
         for (state, cause, pods, want, waited_s, expected) in [
             (Stopped, None, "ready ready", one, 0, "Wait"),
             (Waking, None, "unready", one, 0, "Wait"),
@@ -262,6 +272,7 @@ mod tests {
                 cannot_wake: cause.map(|cause| CannotWake { cause, since, message: "the cause".into() }),
                 replicas: 2,
             };
+
             let made = pods.split_whitespace().enumerate().map(pod).collect();
             let facts = Facts { sleeper: Some(&sleeper), replicas: 2, pods: made };
             let next = facts.decide(want, Duration::from_secs(waited_s), Duration::from_secs(60));

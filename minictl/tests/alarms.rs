@@ -94,6 +94,7 @@ async fn mistakes_are_refused_without_showing_the_url() {
         assert!(ran.code != Some(0) && ran.stderr.contains(wanted), "{words:?}: {}", ran.stderr);
         assert!(!ran.stderr.contains("hidden") && ran.stdout.is_empty(), "{words:?}: {}", ran.stderr);
     }
+
     assert_eq!((stored(&fake, "phone"), secret(&fake)), (None, None));
 }
 

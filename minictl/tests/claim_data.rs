@@ -29,6 +29,7 @@ async fn cluster() -> Fake {
     let mut claim = object(Kind::PersistentVolumeClaim, "data", "").as_claim().unwrap().clone();
     claim.bind("node-a");
     fake.put(claim);
+
     let spec = "spec: {nodeName: node-a, volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}";
     fake.put(object(Kind::Pod, "db", spec));
     fake.put(object(Kind::BackupDestination, "nas", "spec: {directory: {node: node-a, path: /b}}"));
@@ -117,6 +118,7 @@ async fn wrong_names_get_the_right_ones() {
     ] {
         fails_with(&run(&fake, words).await, part);
     }
+
     assert!(ok(&minictl(&fake, &["volume", "list"]).await).contains("data    node-a   Bound"));
     assert!(ok(&minictl(&fake, &["why", "pvc/data"]).await).contains("last backup: none"));
 }
@@ -156,6 +158,7 @@ async fn a_destination_keeps_its_password_and_is_saved_only_if_it_can_be_read() 
     fails_with(&refused, "the directory does not exist");
     assert!(!refused.stderr.contains("--password-file"), "{}", refused.stderr);
     assert_eq!(fake.stored(Kind::BackupDestination, "new"), None);
+
     fake.put_backup(BackupSummary::default(), Vec::new());
     assert!(ok(&define("b").await).contains("created"));
     assert!(ok(&define("b").await).contains("configured"));
@@ -185,6 +188,7 @@ async fn a_restore_replaces_nothing_and_makes_no_claim_empty() {
         json_of(Kind::ConfigMap, "settings", "data: {color: old}"),
         json_of(Kind::BackupPlan, "nightly", "spec: {schedule: '@daily'}"),
     ];
+
     let copy = |name: &str, group| backup_summary::Claim { name: name.into(), group, ..Default::default() };
     let summary =
         BackupSummary { name: "b".into(), claims: vec![copy("data", 0), copy("uploads", 1)], ..Default::default() };
@@ -197,6 +201,7 @@ async fn a_restore_replaces_nothing_and_makes_no_claim_empty() {
     };
     let (ran, ()) = tokio::join!(minictl(&fake, &["backup", "restore", "latest"]), server);
     fails_with(&ran, "statefulset/csi is left out");
+
     let uploads = fake.stored(Kind::PersistentVolumeClaim, "default/uploads").unwrap();
     assert!(uploads.as_claim().unwrap().meta().annotations.contains_key(claim_data::AWAIT_RESTORE));
     assert_eq!(fake.stored(Kind::PersistentVolumeClaim, "default/disk-csi-0"), None);
@@ -233,16 +238,19 @@ async fn verify_and_prune_go_on_after_a_failure() {
     for (namespace, damage) in [("away", ""), ("bank", "a block\x1b is gone"), ("shop", "")] {
         fake.put_backup_in(namespace, backup("b-1", damage), Vec::new());
     }
+
     fake.break_repository("away");
     let healthy = printed(&fake, "backup verify -n shop --percent 50").await;
     assert_eq!(healthy, "namespace shop: 1 backup, 1.0KiB of 2.0KiB read, no damage found");
     assert_eq!(run(&fake, "backup verify -n bank").await.code, Some(1));
+
     let all = run(&fake, "backup verify --cluster").await;
     fails_with(&all, "2 of 4 failed");
     for part in ["bank: backup b-1 is damaged: claim data: a block\\u{1b}", "shop: 1 backup, 2.0KiB of", "the cluster:"]
     {
         assert!(all.stdout.contains(part), "{part}: {}", all.stdout);
     }
+
     let pruned = run(&fake, "backup prune --cluster").await;
     fails_with(&pruned, "1 of 4 failed");
     assert!(pruned.stdout.contains("namespace shop: 0B freed, 2.0KiB used"), "{}", pruned.stdout);
@@ -270,6 +278,7 @@ async fn a_backup_that_lacks_claims_is_never_called_complete() {
     let summary =
         BackupSummary { name: "b-1".into(), missing, total_claims: 3, total_bytes: 1024, ..Default::default() };
     fake.put_backup_in("", summary, Vec::new());
+
     for (status, code) in [
         (json!({"phase": "Failed", "unfinished": "b-1"}), 1),
         (json!({"phase": "Succeeded", "lastBackup": "b-1", "warnings": ["claim shop/db is Lost"]}), 0),
@@ -280,6 +289,7 @@ async fn a_backup_that_lacks_claims_is_never_called_complete() {
         assert!(told.contains("has 3 claims, and lacks claim shop/db, namespace bank"), "{told}");
         assert_eq!(ran.code, Some(code));
     }
+
     assert!(printed(&fake, "backup list --cluster").await.ends_with("3 1.0KiB no 0"));
 }
 
@@ -290,11 +300,13 @@ async fn a_schedule_is_changed_suspended_and_resumed() {
     let spec = || fake.stored(Kind::BackupPlan, "default/nightly").unwrap().to_json()["spec"].clone();
     printed(&fake, "backup create nightly --schedule @daily --keep-daily 7 --exclude-claim a --exclude-path /b").await;
     assert_eq!(spec()["keep"], 7);
+
     let changed = run(&fake, "backup create nightly --schedule @daily --keep-weekly 4").await;
     assert!(ok(&changed).contains("configured") && changed.stderr.contains("hooks get your rights"));
     printed(&fake, "backup suspend nightly").await;
     printed(&fake, "backup create nightly --schedule @daily --keep-weekly 0 --keep-monthly 6").await;
     fails_with(&run(&fake, "backup resume nightly").await, r#"with your rights: ["sync"]"#);
+
     let found = ["keepDaily", "keepWeekly", "keepMonthly", "exclude", "suspend"].map(|field| spec()[field].clone());
     assert_eq!(json!(found), json!([7, null, 6, [{"claim": "a"}, {"path": "/b"}], true]));
     printed(&fake, "backup resume nightly --run-hooks").await;

@@ -38,11 +38,13 @@ async fn apply_tells_created_configured_and_unchanged() {
     assert_eq!(fake.stored(Kind::Pod, "default/web"), None);
     assert_eq!(ok(&minictl(&fake, &["apply", "-f", &path]).await), "pod/web created\nconfigmap/settings created\n");
     assert_eq!(ok(&minictl(&fake, &["apply", "-f", &path]).await), "pod/web unchanged\nconfigmap/settings unchanged\n");
+
     let revision = fake.revision();
     let changed = MANIFEST.replace("red", "blue");
     let from_stdin = minictl_with_input(&fake, &["apply", "-f", "-"], changed.as_bytes()).await;
     assert_eq!(ok(&from_stdin), "pod/web unchanged\nconfigmap/settings configured\n");
     assert_eq!(fake.revision(), revision + 1);
+
     let without_label = changed.replace(", labels: {app: web}", "");
     let path = file(dir.path(), "m.yaml", &without_label);
     assert_eq!(
@@ -50,6 +52,7 @@ async fn apply_tells_created_configured_and_unchanged() {
         "pod/web configured\nconfigmap/settings unchanged\n"
     );
     assert!(fake.stored(Kind::Pod, "default/web").unwrap().meta().labels.is_empty());
+
     let elsewhere = minictl(&fake, &["apply", "-n", "other", "-f", &path]).await;
     assert_eq!(ok(&elsewhere), "pod/web created\nconfigmap/settings created\n");
     assert!(fake.stored(Kind::Pod, "other/web").is_some());
@@ -65,6 +68,7 @@ async fn apply_prints_the_objects_that_result() {
     for value in ["new", "new", "changed"] {
         assert_eq!(ok(&apply(value, "jsonpath={.kind} {.data.k}").await), format!("ConfigMap {value}"));
     }
+
     assert_eq!(ok(&apply("changed", "name").await), "configmap/a\n");
     assert_eq!(apply("other", "wide").await.code, Some(2));
 }
@@ -169,6 +173,7 @@ async fn a_bad_manifest_is_told_whole_and_nothing_is_sent() {
     let path = file(dir.path(), "bad.yaml", &bad);
     let ran = minictl(&fake, &["apply", "-f", &path]).await;
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(1), ""));
+
     for part in ["bad.yaml", "spec.containers[0].imag", "date", "line 5", "line 10", "hint: nothing was sent"] {
         assert!(ran.stderr.contains(part), "{part:?} is missing: {}", ran.stderr);
     }
@@ -180,6 +185,7 @@ async fn get_prints_data_on_stdout_and_the_rest_on_stderr() {
     let fake = fake().await;
     let nothing = minictl(&fake, &["get", "pods"]).await;
     assert_eq!((ok(&nothing), nothing.stderr.as_str()), ("", "nothing found in namespace default\n"));
+
     fake.put(running("a"));
     fake.put(pod("b\u{1b}[2J"));
     let table = minictl(&fake, &["get", "pods"]).await;
@@ -190,9 +196,11 @@ async fn get_prints_data_on_stdout_and_the_rest_on_stderr() {
     assert_eq!(words(lines[1]), ["a", "0/2", "Running", "0"]);
     assert!(!table.stdout.contains('\u{1b}') && table.stderr.is_empty(), "{}", table.stdout);
     assert_eq!(ok(&minictl(&fake, &["get", "pod/a", "-o", "name"]).await), "pod/a\n");
+
     let json: serde_json::Value =
         serde_json::from_str(ok(&minictl(&fake, &["get", "po", "a", "-o", "json"]).await)).unwrap();
     assert_eq!((json["kind"].as_str(), json["metadata"]["name"].as_str()), (Some("Pod"), Some("a")));
+
     let list: serde_json::Value =
         serde_json::from_str(ok(&minictl(&fake, &["get", "po", "-A", "-o", "json"]).await)).unwrap();
     assert_eq!((list["kind"].as_str(), list["items"].as_array().map(Vec::len)), (Some("List"), Some(2)));
@@ -200,6 +208,7 @@ async fn get_prints_data_on_stdout_and_the_rest_on_stderr() {
         ok(&minictl(&fake, &["get", "pods", "--field-selector", "status.phase=Running", "--no-headers"]).await)
             .starts_with("a ")
     );
+
     let missing = minictl(&fake, &["get", "pod", "nope"]).await;
     assert_eq!((missing.code, missing.stdout.as_str()), (Some(1), ""));
     assert!(
@@ -207,6 +216,7 @@ async fn get_prints_data_on_stdout_and_the_rest_on_stderr() {
         "{}",
         missing.stderr
     );
+
     let unknown = minictl(&fake, &["get", "potatoes"]).await;
     assert_eq!(unknown.code, Some(2));
     assert!(unknown.stderr.contains("\"potatoes\"") && unknown.stderr.contains("api-resources"), "{}", unknown.stderr);
@@ -218,6 +228,7 @@ async fn an_unreachable_server_is_named_with_a_hint() {
     assert!(ok(&ran(version)).starts_with("minictl: "));
     let help = command("http://127.0.0.1:1", &["help", "logs"]).output().expect("minictl starts");
     assert!(ok(&ran(help)).contains("--since"));
+
     let output = command("http://127.0.0.1:1", &["get", "pods"]).output().expect("minictl starts");
     let ran = ran(output);
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(1), ""));
@@ -237,6 +248,7 @@ async fn delete_waits_until_the_pod_is_gone() {
     assert_eq!((not_yet.code, not_yet.stdout.as_str()), (Some(1), "pod \"a\" deleted\n"));
     assert!(not_yet.stderr.contains("Terminating"), "{}", not_yet.stderr);
     assert_eq!(ok(&minictl(&fake, &["delete", "pod", "a", "--wait=false"]).await), "pod \"a\" deleted\n");
+
     let forced = minictl(&fake, &["delete", "pod/a", "--force", "--grace-period=0"]).await;
     assert_eq!(ok(&forced), "pod \"a\" deleted (force)\n");
     assert!(forced.stderr.contains("warning: the objects are removed at once"), "{}", forced.stderr);
@@ -244,11 +256,13 @@ async fn delete_waits_until_the_pod_is_gone() {
     assert_eq!(minictl(&fake, &["delete", "pod", "a"]).await.code, Some(1));
     assert_eq!(ok(&minictl(&fake, &["delete", "pod", "a", "--ignore-not-found"]).await), "");
     assert_eq!(minictl(&fake, &["delete", "pods"]).await.code, Some(2), "all pods only when that is said");
+
     let mut elsewhere = pod("c");
     elsewhere.meta_mut().namespace = "other".into();
     fake.put(elsewhere);
     assert_eq!(ok(&minictl(&fake, &["delete", "pods", "--all", "-n", ""]).await), "pod \"b\" deleted\n");
     assert!(fake.stored(Kind::Pod, "other/c").is_some(), "no namespace is not all of them");
+
     fake.put(pod("b"));
     assert_eq!(ok(&minictl(&fake, &["delete", "pods", "--all"]).await), "pod \"b\" deleted\n");
 }
@@ -267,6 +281,7 @@ async fn no_grace_is_a_second_and_no_timeout_has_no_end() {
         fake.remove(Kind::Pod, "default/a");
         grace
     };
+
     let words = ["delete", "pod", "a", "--grace-period=0", "--timeout=0"];
     let (deleted, grace) = tokio::join!(minictl(&fake, &words), ending);
     assert_eq!((ok(&deleted), grace), ("pod \"a\" deleted\n", Some(1)), "{}", deleted.stderr);
@@ -284,11 +299,13 @@ async fn watch_goes_on_and_survives_a_broken_stream() {
         let lines = std::io::BufReader::new(stdout).lines();
         lines.take(3).map(|line| line.expect("UTF-8")).collect::<Vec<String>>()
     });
+
     let late = tokio::time::Instant::now() + PATIENCE;
     while fake.calls("watch") == 0 {
         assert!(tokio::time::Instant::now() < late, "it never watched");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
+
     fake.put(pod("b"));
     fake.break_streams();
     fake.put(pod("c"));
@@ -304,17 +321,21 @@ async fn logs_pass_raw_to_what_is_no_terminal() {
     fake.put(running("a"));
     fake.log("default/a/main", "one\u{1b}[2J\ntwo\n");
     assert_eq!(ok(&minictl(&fake, &["logs", "a"]).await), "one\u{1b}[2J\ntwo\n");
+
     ok(&minictl(
         &fake,
         &["logs", "pod/a", "-c", "main", "--tail=5", "--since=1m", "--timestamps", "-p", "--limit-bytes=9"],
     )
     .await);
+
     let request = fake.log_requests().pop().unwrap();
     assert_eq!((request.tail_lines, request.since_seconds, request.limit_bytes), (Some(5), Some(60), Some(9)));
     assert!(request.timestamps && request.previous && !request.follow);
+
     fake.miss_lines(1234);
     let overtaken = minictl(&fake, &["logs", "a"]).await;
     assert!(overtaken.stderr.contains("1234 lines of a/main"), "{}", overtaken.stderr);
+
     let missing = minictl(&fake, &["logs", "a", "-c", "other"]).await;
     assert!(missing.code == Some(1) && missing.stderr.contains("other"), "{}", missing.stderr);
 }
@@ -328,18 +349,22 @@ async fn logs_of_many() {
         fake.put(pod);
         fake.log(&format!("default/{name}/main"), &format!("one of {name}\ntwo of {name}\n"));
     }
+
     let many = minictl(&fake, &["logs", "-l", "app=web", "-c", "main", "--prefix"]).await;
     let want = "[pod/a/main] one of a\n[pod/a/main] two of a\n[pod/b/main] one of b\n[pod/b/main] two of b\n";
     assert_eq!(ok(&many), want);
     assert!(fake.log_requests().iter().all(|request| request.tail_lines == Some(10)));
+
     ok(&minictl(&fake, &["logs", "a", "--since-time=2026-01-31T12:00:00Z", "--tail=-1"]).await);
     let request = fake.log_requests().pop().unwrap();
     assert_eq!((request.since_time.map(|time| time.seconds), request.tail_lines), (Some(1_769_860_800), None));
+
     let few = minictl(&fake, &["logs", "-f", "-l", "app=web", "--max-log-requests=1"]).await;
     assert!(few.code == Some(2) && few.stderr.contains("--max-log-requests=2"), "{}", few.stderr);
     for wrong in [&["logs"][..], &["logs", "a", "-l", "app=web"], &["logs", "a", "--since-time=noon"]] {
         assert_eq!(minictl(&fake, wrong).await.code, Some(2), "{wrong:?}");
     }
+
     let none = minictl(&fake, &["logs", "-l", "app=none"]).await;
     assert!(none.code == Some(0) && none.stderr.contains("no pods match"), "{}", none.stderr);
 }
@@ -364,6 +389,7 @@ async fn port_forward_carries_connections_and_tells_what_goes_wrong() {
         };
         let echo = port(" -> 7");
         let closed = port(" -> 9");
+
         for text in ["first", "second"] {
             let mut stream = std::net::TcpStream::connect(&echo).expect("it listens");
             stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
@@ -373,12 +399,15 @@ async fn port_forward_carries_connections_and_tells_what_goes_wrong() {
             std::io::Read::read_to_string(&mut stream, &mut answer).expect("answered and closed");
             assert_eq!(answer, text);
         }
+
         let mut stream = std::net::TcpStream::connect(&closed).expect("it listens");
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+
         // The connection ends or is reset. In both cases no data arrives.
         let mut nothing = Vec::new();
         let _ = std::io::Read::read_to_end(&mut stream, &mut nothing);
         assert!(nothing.is_empty());
+
         let mut told = String::new();
         std::io::BufRead::read_line(&mut std::io::BufReader::new(stderr), &mut told).expect("UTF-8");
         told
@@ -392,11 +421,13 @@ async fn exec_passes_input_output_and_the_exit_code() {
     let fake = fake().await;
     fake.put(running("a"));
     assert_eq!(ok(&minictl(&fake, &["exec", "a", "--", "echo", "-n", "x"]).await), "-n x\n");
+
     let cat = minictl_with_input(&fake, &["exec", "-i", "a", "-c", "log", "--", "cat"], &vec![b'y'; 200_000]).await;
     assert_eq!(ok(&cat).len(), 200_000);
     let failed = minictl(&fake, &["exec", "a", "--", "err", "no"]).await;
     assert_eq!((failed.code, failed.stdout.as_str(), failed.stderr.as_str()), (Some(1), "", "no\n"));
     assert_eq!(minictl(&fake, &["exec", "a", "--", "exit", "42"]).await.code, Some(42));
+
     let unknown = minictl(&fake, &["exec", "a", "--", "nope"]).await;
     assert!(unknown.code == Some(1) && unknown.stderr.contains("no such file"), "{}", unknown.stderr);
     let tty = minictl(&fake, &["exec", "-it", "a", "--", "exit", "3"]).await;
@@ -474,14 +505,17 @@ async fn files_are_copied_in_and_out_and_nothing_leaves_its_place() {
 async fn a_debug_container_is_added_and_attached_to() {
     let fake = fake().await;
     let mut pod = running("a");
+
     // The node would soon report this state.
     let state = ContainerState { running: Some(ContainerStateRunning::default()), ..ContainerState::default() };
     let status = ContainerStatus { name: "d".into(), state: Some(state), ..ContainerStatus::default() };
     pod.status_mut().ephemeral_container_statuses = vec![status];
     fake.put(pod);
+
     let words = ["debug", "a", "-i", "--image=busybox", "-c", "d", "--target=log", "--env", "A=b", "--", "sh"];
     let debug = minictl_with_input(&fake, &words, b"typed").await;
     assert_eq!((debug.code, debug.stdout.as_str()), (Some(5), "typed"), "{}", debug.stderr);
+
     let pod = fake_pod(&fake, "a").await;
     let added = &pod.spec().ephemeral_containers[0];
     assert_eq!(
@@ -489,9 +523,11 @@ async fn a_debug_container_is_added_and_attached_to() {
         ("d", "busybox", "log")
     );
     assert_eq!((added.command[0].as_str(), added.stdin, added.tty), ("sh", true, false));
+
     // Without -i minictl only adds the container, and generates its name.
     let second = minictl(&fake, &["debug", "a", "--image=busybox", "--profile=sysadmin"]).await;
     assert!(second.stderr.contains("debugger-"), "{}", second.stderr);
+
     let pod = fake_pod(&fake, "a").await;
     assert_eq!(pod.spec().ephemeral_containers.len(), 2);
     assert_eq!(minictl(&fake, &["debug", "nobody", "--image=busybox"]).await.code, Some(1));
@@ -504,10 +540,12 @@ async fn attach_passes_input_and_output_as_the_manifest_has_them() {
     pod.spec_mut().containers[0].stdin = true;
     let name = pod.spec().containers[0].name.clone();
     fake.put(pod);
+
     let cat = minictl_with_input(&fake, &["attach", "-i", "a", "-c", &name], &vec![b'y'; 200_000]).await;
     assert_eq!((cat.code, cat.stdout.len()), (Some(5), 200_000), "{}", cat.stderr);
     let output = minictl(&fake, &["attach", "a", "-c", &name]).await;
     assert_eq!((output.code, output.stdout.as_str()), (Some(4), "attached\n"));
+
     fake.put(running("b"));
     let closed = minictl(&fake, &["attach", "-it", "b"]).await;
     assert!(closed.stderr.contains("takes no input") && closed.stderr.contains("has no terminal"), "{}", closed.stderr);
@@ -526,9 +564,11 @@ async fn images_are_loaded_and_listed() {
     )
     .await;
     assert!(ok(&loaded).contains("node-a   minipod.local/x:1"), "{}", loaded.stdout);
+
     let (start, bytes) = fake.images().pop().unwrap();
     assert_eq!((start.entrypoint, bytes.len()), (vec!["/x".to_owned(), "-v".to_owned()], 1 << 20));
     assert!(ok(&minictl(&fake, &["image", "ls"]).await).contains("1.0MiB"));
+
     let piped = minictl_with_input(&fake, &["image", "load", "-"], b"abc").await;
     assert!(ok(&piped).contains("3B"), "{}", piped.stdout);
     let missing = minictl(&fake, &["image", "load", "/does/not/exist"]).await;
@@ -543,6 +583,7 @@ async fn describe_and_why_bring_the_events() {
     waiting.status_mut().set_condition("PodScheduled", "False", "Unschedulable", message, Time::from_unix(1, 0));
     waiting.meta_mut().uid = "u1".into();
     fake.put(waiting);
+
     let about = ObjectReference {
         kind: "Pod".into(),
         namespace: "default".into(),
@@ -558,21 +599,25 @@ async fn describe_and_why_bring_the_events() {
     };
     (event.meta_mut().name, event.meta_mut().namespace) = ("a.1".into(), "default".into());
     fake.put(event);
+
     for words in [&["describe", "pod", "a"][..], &["why", "a"], &["why", "pod/a"]] {
         let ran = minictl(&fake, words).await;
         for part in ["node-a: memory short by 1Gi", "FailedScheduling"] {
             assert!(ok(&ran).contains(part), "{words:?} has no {part:?}: {}", ran.stdout);
         }
     }
+
     assert!(ok(&minictl(&fake, &["describe", "node", "node-a"]).await).contains("Ready"));
     fake.put(running("b"));
     assert_eq!(ok(&minictl(&fake, &["why", "b"]).await), "pod default/b: Running, on node-a\n");
+
     let mut silent = Node::default();
     silent.meta_mut().name = "node-a".into();
     silent.status_mut().set_condition("Ready", "Unknown", "NodeSilent", "not heard of", Time::from_unix(1, 0));
     fake.put(silent);
     let why = minictl(&fake, &["why", "b"]).await;
     assert!(ok(&why).contains("node node-a is not ready"), "{}", why.stdout);
+
     let deleted = minictl(&fake, &["delete", "pod", "b", "--timeout", "1s"]).await;
     assert!(deleted.stderr.contains("node node-a is silent"), "{}", deleted.stderr);
 }
@@ -585,6 +630,7 @@ async fn nodes_are_cordoned_and_given_back() {
     assert!(ok(&minictl(&fake, &["node", "list"]).await).contains("Ready,SchedulingDisabled"));
     assert_eq!(ok(&minictl(&fake, &["node", "uncordon", "node/node-a"]).await), "node/node-a uncordoned\n");
     assert_eq!(minictl(&fake, &["cordon", "nope"]).await.code, Some(1));
+
     ok(&minictl(&fake, &["label", "node", "node-a", "pool=old"]).await);
     assert_eq!(ok(&minictl(&fake, &["cordon", "-l", "pool=old"]).await), "node/node-a cordoned\n");
     for wrong in
@@ -620,10 +666,12 @@ async fn contexts_are_kept_in_the_file() {
     assert_eq!(ok(&run(&["get", "pods", "-o", "name"], None)), "pod/a\n");
     assert_eq!(ok(&run(&["config", "use-context", "there"], None)), "context \"there\" is in use\n");
     assert_eq!(run(&["get", "pods"], None).code, Some(1));
+
     let changed = run(&["config", "set-context", "--current", "--namespace=y"], None);
     assert_eq!(ok(&changed), "context \"there\" changed\n");
     assert!(ok(&run(&["config", "get-contexts"], None)).lines().any(|line| line.ends_with("   y")));
     assert_eq!(ok(&run(&["--context", "here", "get", "pods", "-o", "name"], None)), "pod/a\n");
+
     let unknown = run(&["config", "use-context", "nowhere"], None);
     assert!(unknown.code == Some(2) && unknown.stderr.contains("here, there"), "{}", unknown.stderr);
     let bad = run(&["config", "set-context", "bad", "--server", "ftp://x"], None);

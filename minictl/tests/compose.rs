@@ -139,6 +139,7 @@ async fn up_changes_nothing_if_a_check_fails() {
         let refused = compose(&fake, &project(text), words).await;
         assert!(refused.code != Some(0) && refused.stderr.contains(expected), "{words}: {}", refused.stderr);
     }
+
     assert_eq!(fake.revision(), revision);
 }
 
@@ -203,6 +204,7 @@ async fn config_needs_no_cluster_and_apply_points_to_up() {
     let run = |words: &[&str]| ran(command("no server", words).current_dir(&dir).output().expect("minictl starts"));
     let hidden = run(&["compose", "config"]);
     let shown = run(&["compose", "config", "--show-secrets"]);
+
     // The value of PASSWORD in base64.
     assert!(
         !ok(&hidden).contains("c2VzYW1l")
@@ -212,6 +214,7 @@ async fn config_needs_no_cluster_and_apply_points_to_up() {
     assert!(ok(&shown).contains("c2VzYW1l") && manifest::parse(&hidden.stdout).is_err());
     assert_eq!(manifest::parse(&shown.stdout).expect("objects")[0].kind_of(), Some(Kind::Namespace));
     assert_eq!(ok(&run(&["compose", "config", "--services", "web"])), "db\nweb\n");
+
     let applied =
         minictl(&fake().await, &["apply", "-f", &dir.path().join("compose.yaml").display().to_string()]).await;
     assert!(applied.code == Some(1) && applied.stderr.contains("minictl compose up"), "{}", applied.stderr);

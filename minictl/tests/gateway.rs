@@ -111,6 +111,7 @@ async fn expose_writes_nothing_for_a_wrong_wish() {
     ] {
         refused(&fake, &format!("expose deployment/shop {options}"), part).await;
     }
+
     refused(&fake, "expose service/own", "add --host").await;
 }
 
@@ -139,9 +140,11 @@ async fn an_administrator_gives_and_releases_hosts() {
     refused(&fake, "gateway give a.example taem", "taem").await;
     refused(&fake, "gateway release x.example", "no namespace has the host").await;
     assert!(run(&fake, "gateway give a.example team").await.stderr.contains("old loses"));
+
     for line in ["gateway give *.example team", "gateway give * team", "gateway release *"] {
         ok(&run(&fake, line).await);
     }
+
     assert_eq!(data(&fake, "minipod-gateway-hosts")["_.example"], "team");
     let want = "HOST        NAMESPACE   STATE\n*.example   team        given\na.example   team        given\n\
         b.example   old         unused, kept until 2030-01-01T00:00:00Z\nc.example   old         in use\n";
@@ -159,6 +162,7 @@ async fn an_administrator_changes_settings() {
     ok(&run(&fake, &format!("gateway set acme-ca=@{path} outside-backends=allow node-label-")).await);
     ok(&run(&fake, "gateway set outside-backends- acme-email=a@example.org").await);
     assert_eq!(data(&fake, "minipod-gateway"), json!({"acme-ca": pem, "acme-email": "a@example.org"}));
+
     let listed = run(&fake, "gateway settings").await;
     assert!(ok(&listed).contains("<3 lines>") && listed.stdout.contains("a@example.org"), "{}", listed.stdout);
 }
@@ -174,6 +178,7 @@ async fn check_has_a_verdict_for_each_ingress_and_writes_nothing() {
         let spec = json!({"ingressClassName": "nginx", "rules": [rule(name, &["/"], 80)]});
         json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": spec})
     };
+
     let items = [
         ("closed", "configuration-snippet", "deny all;"),
         ("pages", "custom-http-errors", "404"),
@@ -183,6 +188,7 @@ async fn check_has_a_verdict_for_each_ingress_and_writes_nothing() {
     let list = format!("\u{feff}{:#}", json!({"apiVersion": "v1", "kind": "List", "items": items.map(ingress)}));
     let before = fake.revision();
     let later = "served as before, once its objects exist";
+
     for (flag, same, taken) in [("-R", "served as before", "NOT served as before"), ("--offline", later, later)] {
         let ran =
             minictl_with_input(&fake, &["gateway", "check", "-f", "-", flag], list.replace('\n', "\r\n").as_bytes())
@@ -193,6 +199,7 @@ async fn check_has_a_verdict_for_each_ingress_and_writes_nothing() {
         assert!(ran.code == Some(1) && ran.stdout.contains("write allowlist-source-range"), "{}", ran.stdout);
         assert!(ran.stderr.contains("needs an IngressClass"), "{}", ran.stderr);
     }
+
     assert_eq!(fake.revision(), before);
     let nameless = ingress(items[0]).to_string().replace(r#""name":"closed""#, r#""name":"""#);
     let ran = minictl_with_input(&fake, &["gateway", "check", "-f", "-"], nameless.as_bytes()).await;

@@ -13,6 +13,7 @@ fn gone(fake: &Fake, (name, uid): (&str, &str), hours_ago: i64, exit_code: i32) 
     for container in ["init", "app"] {
         fake.log(&format!("default/{uid}/{container}"), &format!("{container} of {uid}\n"));
     }
+
     GonePod {
         namespace: "default".into(),
         name: name.into(),
@@ -43,6 +44,7 @@ async fn gone_pods_are_found_by_their_name_or_their_workload() {
     fake.log("default/b/main", "alive\n");
     logs(&fake, "mistyped").await;
     assert_eq!(fake.calls("find_gone_pods"), 0, "only --gone asks the nodes");
+
     for (words, stdout, stderr) in [
         ("a --gone", "app of new\n", "pod a is gone. It ended 4h ago"),
         ("a --gone --all-containers", "init of new\napp of new\n", "the gone pods of node node-b are missing"),
@@ -58,14 +60,17 @@ async fn gone_pods_are_found_by_their_name_or_their_workload() {
         assert_eq!(ok(&ran), stdout, "{words}");
         assert!(ran.stderr.contains(stderr) && !ran.stderr.contains('\u{1b}'), "{words}: {}", ran.stderr);
     }
+
     ok(&logs(&fake, "a --gone --tail=5 --timestamps --since=1m").await);
     let request = fake.log_requests().pop().expect("a request");
     assert_eq!((request.tail_lines, request.timestamps, request.since_seconds), (Some(5), true, Some(60)));
+
     for words in ["--gone", "cronjob/night --list"] {
         let ran = logs(&fake, words).await;
         let uids: Vec<&str> = ok(&ran).lines().filter_map(|row| row.split_whitespace().nth(1)).collect();
         assert_eq!(uids, ["UID", "new", "mid", "old"], "{words}");
     }
+
     for (words, code, stderr) in [
         // A script that waits for the next pod of this name must not get the lines of the last one.
         ("a", 1, "minictl logs a --gone -n default"),

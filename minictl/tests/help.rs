@@ -27,6 +27,7 @@ async fn the_completion_knows_the_cluster() {
     for pod in [running("web-1"), running("web-2"), running("web-$(id)"), elsewhere] {
         fake.put(pod);
     }
+
     let mut node = minipod_proto::v1::Node::default();
     node.meta_mut().name = "rack-1".into();
     fake.put(node);
@@ -36,6 +37,7 @@ async fn the_completion_knows_the_cluster() {
         object.meta_mut().expect("metadata").name = name.into();
         fake.put(object);
     }
+
     let dir = tempfile::tempdir().expect("a directory");
     let config = dir.path().join("config.yaml");
     std::fs::write(&config, "contexts: [{name: home}, {name: gone, server: 'http://127.0.0.1:1'}]").expect("written");

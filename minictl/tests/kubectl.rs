@@ -52,6 +52,7 @@ async fn port_forward_ends_with_its_pod() {
             port.unwrap_or_else(|| panic!("{line}")).parse::<u16>().expect("a port")
         };
         assert_eq!(port(&first, "127.0.0.1"), port(&second, "[::1]"));
+
         let mut stream = std::net::TcpStream::connect(("::1", port(&second, "[::1]"))).expect("it listens");
         stream.write_all(b"x").expect("sent");
         drop(stream);
@@ -68,6 +69,7 @@ async fn port_forward_ends_with_its_pod() {
                 fake.put(other);
             }
         }
+
         let ended = tokio::task::spawn_blocking(move || {
             let code = child.0.wait().expect("it ends").code();
             let mut said = String::new();
@@ -81,9 +83,11 @@ async fn port_forward_ends_with_its_pod() {
         );
         fake.remove(Kind::Pod, "default/web");
     }
+
     fake.put(pod("new"));
     let early = minictl(&fake, &["port-forward", "new", "7"]).await;
     assert!(early.code == Some(2) && early.stderr.contains("not running: Pending"), "{}", early.stderr);
+
     fake.put(web);
     let unknown = minictl(&fake, &["port-forward", "web", "8080:http"]).await;
     assert!(unknown.code == Some(2) && unknown.stderr.contains("its ports are: echo"), "{}", unknown.stderr);
@@ -125,6 +129,7 @@ async fn commands_wait_for_a_pod_that_starts() {
     fake.log("default/a/main", "begun\n");
     let late = minictl(&fake, &["exec", "a", "--pod-running-timeout=100ms", "--", "echo", "x"]).await;
     assert!(late.code == Some(1) && late.stderr.contains("last seen: Pending"), "{}", late.stderr);
+
     for (round, words) in [
         &["exec", "a", "--pod-running-timeout=1m", "--", "echo", "begun"][..],
         &["logs", "a", "--pod-running-timeout=1m"],
@@ -147,6 +152,7 @@ async fn commands_wait_for_a_pod_that_starts() {
         let (ran, ()) = tokio::join!(waiting, starting);
         assert!(ok(&ran).ends_with("begun\n"), "{words:?}: {}", ran.stdout);
     }
+
     assert_eq!(minictl(&fake, &["exec", "none", "--pod-running-timeout=1m", "--", "x"]).await.code, Some(1));
 }
 
@@ -161,16 +167,19 @@ async fn exec_takes_a_manifest_and_can_be_quiet() {
         "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: main, image: x}]}}",
     );
     assert_eq!(ok(&minictl(&fake, &["exec", "-f", &path, "--", "echo", "x"]).await), "x\n");
+
     let quiet = minictl(&fake, &["exec", "-qit", "a", "--", "echo", "x"]).await;
     assert_eq!((ok(&quiet), quiet.stderr.as_str()), ("x\n", ""));
     let quiet = minictl(&fake, &["attach", "-qit", "a"]).await;
     assert_eq!((quiet.code, quiet.stderr.as_str()), (Some(4), ""));
+
     for (words, says) in [
         (&["exec", "a", "echo", "x", "y"][..], "x y\n"),
         (&["exec", "a", "-c", "main", "echo", "-c", "x", "--quiet=true", "--", "y"], "-c x --quiet=true -- y\n"),
     ] {
         assert_eq!(ok(&minictl(&fake, words).await), says, "{words:?}");
     }
+
     for wrong in [&["exec", "--", "echo", "x"][..], &["exec", "a"], &["exec", "a", "--contianer", "main", "echo"]] {
         assert_eq!(minictl(&fake, wrong).await.code, Some(2), "{wrong:?}");
     }
@@ -231,6 +240,7 @@ async fn a_watch_says_what_happened_to_each_object() {
         let mut child = Running(command(&fake.url(), &words).spawn().expect("starts"));
         let output = BufReader::new(child.0.stdout.take().expect("piped")).lines();
         called(&fake, "watch", number + 1).await;
+
         let mut changed = running("a");
         changed.meta_mut().labels.insert("turn".into(), number.to_string());
         fake.put(changed);
@@ -238,6 +248,7 @@ async fn a_watch_says_what_happened_to_each_object() {
         let read = move || output.take(lines).map(|line| line.expect("UTF-8")).collect::<Vec<String>>().join("|");
         assert_eq!(tokio::task::spawn_blocking(read).await.expect("read"), expected, "{format}");
     }
+
     let alone = minictl(&fake, &["get", "pods", "--output-watch-events"]).await;
     assert!(alone.code == Some(2) && alone.stderr.contains("add -w"), "{}", alone.stderr);
 }
@@ -303,6 +314,7 @@ async fn a_drain_ends_when_no_pod_is_left() {
         // This pod was already on its way to the node when the node was cordoned.
         fake.put(running("late"));
         fake.remove(Kind::Pod, "default/early");
+
         // This pod was put on the node to maintain it.
         let mut keeper = running("keeper");
         keeper.spec_mut().tolerations = vec![Toleration { operator: "Exists".into(), ..Toleration::default() }];
@@ -310,6 +322,7 @@ async fn a_drain_ends_when_no_pod_is_left() {
         evicted("default/late").await;
         fake.remove(Kind::Pod, "default/late");
     };
+
     let words = ["drain", "node-a", "--ignore-daemonsets", "--force", "--timeout=0"];
     let (drained, ()) = tokio::join!(minictl(&fake, &words), ending);
     let lines: Vec<&str> = ok(&drained).lines().collect();
@@ -398,22 +411,27 @@ async fn an_object_is_edited() {
     let mut map = ConfigMap { data: [("colour".into(), "red".into())].into(), ..ConfigMap::default() };
     (map.meta_mut().name, map.meta_mut().namespace) = ("settings".into(), "default".into());
     fake.put(map);
+
     let edit = |editor: &str| {
         let mut command = command(&fake.url(), &["edit", "cm", "settings"]);
         command.env("EDITOR", editor).env("TMPDIR", dir.path()).env("PATH", "/usr/bin:/bin");
         ran(command.output().expect("minictl starts"))
     };
+
     // Ctrl-C in an editor also sends an interrupt to minictl. Here the editor's command sends it.
     assert_eq!(ok(&edit("kill -s INT $PPID; sed -i s/red/blue/")), "configmap/settings edited\n");
     let stored = serde_json::to_value(fake.stored(Kind::ConfigMap, "default/settings")).unwrap();
     assert_eq!(stored["data"]["colour"], "blue");
+
     let same = edit("true");
     assert!(ok(&same).is_empty() && same.stderr.contains("stays as it is"), "{}", same.stderr);
     assert_eq!(edit("false").code, Some(2));
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no draft is left");
+
     let wrong = edit("sed -i s/data/date/");
     assert!(wrong.code == Some(2) && wrong.stderr.contains("minictl replace -f"), "{}", wrong.stderr);
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1, "what was typed is kept");
+
     let died = edit("sh -c 'sed -i s/blue/green/ \"$1\"; exit 1' sh");
     assert!(died.code == Some(2) && died.stderr.contains("what was written is in"), "{}", died.stderr);
 }
@@ -462,6 +480,7 @@ async fn events_are_of_an_object_or_of_a_type() {
         (event.meta_mut().name, event.meta_mut().namespace) = (name.into(), "default".into());
         fake.put(event);
     }
+
     for (words, count) in [
         (&["events"][..], 3),
         (&["events", "--for=pod/a"], 2),
@@ -471,6 +490,7 @@ async fn events_are_of_an_object_or_of_a_type() {
         let words: Vec<&str> = words.iter().copied().chain(["--no-headers"]).collect();
         assert_eq!(ok(&minictl(&fake, &words).await).lines().count(), count, "{words:?}");
     }
+
     assert_eq!(minictl(&fake, &["events", "--types=Error"]).await.code, Some(2));
 }
 
@@ -481,11 +501,13 @@ async fn copies_begin_at_the_working_directory_and_again_when_they_broke() {
     fake.put(running("a"));
     let path = file(dir.path(), "f", "content");
     ok(&minictl(&fake, &["cp", "--no-preserve", &path, "a:tmp/x"]).await);
+
     let sent = fake.copied_in().pop().expect("a copy");
     assert!(matches!(&sent[0], Frame::Start(start) if start.path == "tmp/x" && start.fresh), "{:?}", sent[0]);
     fake.fail_next(&[Code::Unavailable]);
     let broken = minictl(&fake, &["cp", "-c", "main", &path, "a:/x"]).await;
     assert_eq!((broken.code, fake.copied_in().len()), (Some(1), 1), "{}", broken.stderr);
+
     fake.fail_next(&[Code::Unavailable]);
     let again = minictl(&fake, &["cp", "-c", "main", "--retries=1", &path, "a:/x"]).await;
     assert!(again.code == Some(0) && again.stderr.contains("copying again"), "{}", again.stderr);
@@ -501,17 +523,21 @@ async fn debugging_in_a_copy_and_on_a_node() {
     let copied =
         minictl(&fake, &["debug", "web", "--copy-to=look", "--image=busybox", "--set-image=main=x:debug"]).await;
     assert!(ok(&copied).is_empty() && copied.stderr.contains("minictl delete pod look"), "{}", copied.stderr);
+
     let copy = fake_pod(&fake, "look").await;
     let images: Vec<&str> = copy.spec().containers.iter().map(|one| one.image.as_str()).collect();
     assert_eq!(images, ["x:debug", "x", "busybox"]);
     assert!(copy.meta().labels.is_empty() && copy.spec().node_name.is_empty());
+
     let taken = ["debug", "web", "--copy-to=look", "--image=busybox", "--replace"];
     assert_eq!(minictl(&fake, &taken).await.code, Some(1));
     assert!(fake_pod(&fake, "web").await.meta().deletion_timestamp.is_none(), "no copy, and the pod is there");
+
     let quiet = minictl(&fake, &["debug", "node/node-a", "-q", "--image=busybox", "-c", "look"]).await;
     assert_eq!((ok(&quiet), quiet.stderr.as_str()), ("", ""));
     let pods = minictl(&fake, &["get", "pods", "-o", "name"]).await;
     assert!(ok(&pods).contains("pod/node-debugger-"), "{}", pods.stdout);
+
     for wrong in
         [&["debug", "web"][..], &["debug", "node/none", "--image=x"], &["debug", "web", "--image=x", "--replace"]]
     {

@@ -18,6 +18,7 @@ fn two_problems() -> ProblemList {
         command: "minictl why node/m2".into(),
         ..Problem::default()
     };
+
     let crashing = Problem {
         kind: "PodCrashing".into(),
         severity: "warning".into(),
@@ -111,6 +112,7 @@ fn the_commands_that_problems_suggest_are_understood() {
     let expected = stories.iter().flat_map(|text| text.lines()).flat_map(|line| line.split(" // "));
     let commands: Vec<&str> = expected.filter_map(|problem| Some(problem.split_once("> minictl ")?.1)).collect();
     assert!(commands.len() > 10, "{commands:?}");
+
     let mut parser = minictl::cli::command();
     for line in commands {
         let words = line.split(' ').map(|word| word.trim_matches('\''));

@@ -23,6 +23,7 @@ fn put_deployment(fake: &Fake, image: &str, phase: &str, settled: (&str, i64)) {
     let annotations = json!({
         "minipod.dev/release": "Guarded", "minipod.dev/release-enforced": "true", "minipod.dev/release-record": record,
     });
+
     let conditions = json!([
         {"type": "Released", "reason": phase, "message": "it exits\u{1b}"},
         {"type": "SourcesSettled", "status": settled.0, "message": format!("ConfigMap/m={}", settled.1)},
@@ -30,6 +31,7 @@ fn put_deployment(fake: &Fake, image: &str, phase: &str, settled: (&str, i64)) {
     let status = json!({
         "observedGeneration": 1, "replicas": 1, "updatedReplicas": 1, "availableReplicas": 1, "conditions": conditions,
     });
+
     let metadata = json!({"name": "a", "uid": "u", "generation": 1, "annotations": annotations});
     let spec = json!({"replicas": 1, "template": template(image)});
     put(fake, Kind::Deployment, json!({"metadata": metadata, "spec": spec, "status": status}));
@@ -99,6 +101,7 @@ async fn why_leads_to_the_kept_log_of_the_pod_that_has_made_a_release_fail() {
     let annotations = json!({
         "minipod.dev/release": "Guarded", "minipod.dev/release-enforced": "true", "minipod.dev/release-record": record,
     });
+
     let spec = json!({"replicas": 1, "selector": {"matchLabels": {"app": "a"}}, "template": template("i")});
     put(&fake, Kind::Deployment, json!({"metadata": {"name": "a", "annotations": annotations}, "spec": spec}));
     let ran = minictl(&fake, &["why", "deploy/a"]).await;

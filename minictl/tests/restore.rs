@@ -36,6 +36,7 @@ async fn cluster(claims: &[(&str, &str)], others: &[Object]) -> Fake {
         }
         fake.put(claim);
     }
+
     let saved = ["db", "log", "web"].map(|name| object(Kind::PersistentVolumeClaim, name, "spec: {}"));
     let saved = saved.iter().chain(others).map(|object| object.to_json().to_string());
     let saved = Vec::from_iter(saved.map(|json| BackupObject { json, ..Default::default() }));
@@ -48,6 +49,7 @@ async fn cluster(claims: &[(&str, &str)], others: &[Object]) -> Fake {
     for (name, time_ms, claims) in [("first", 2, copies.to_vec()), ("second", 1, copies[2..].to_vec())] {
         fake.put_backup(BackupSummary { name: name.into(), time_ms, claims, ..Default::default() }, saved.clone());
     }
+
     fake
 }
 
@@ -71,6 +73,7 @@ async fn restore_with(fake: &Fake, words: &str, end: &Progress) -> (Ran, String)
                     perform(fake, &object, &keys, end);
                 }
             }
+
             for object in client.list_objects(Kind::VolumeMove, &Query::all()).await.unwrap().items {
                 if VolumeMove::read(&object).unwrap().status.phase == Phase::Waiting {
                     let data_time = Some(Time::from(SystemTime::now()).plus_seconds(-5 * 3_600 - 1));
@@ -81,6 +84,7 @@ async fn restore_with(fake: &Fake, words: &str, end: &Progress) -> (Ran, String)
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
+
     let words = Vec::from_iter(["backup", "restore"].into_iter().chain(words.split(' ')));
     let ran = tokio::select! { ran = minictl(fake, &words) => ran, never = server => never };
     filled.sort();
@@ -99,6 +103,7 @@ fn perform(fake: &Fake, request: &Object, claims: &[String], end: &Progress) {
         });
         fake.put(claim);
     }
+
     let mut json = request.to_json();
     json["status"] = json!(end);
     fake.put(Object::from_json(request.kind_of().unwrap(), json).unwrap());
@@ -117,6 +122,7 @@ async fn the_table_says_what_this_restore_has_done() {
         let row = row(&restore(&fake, "latest --cluster").await.0);
         assert!(row.starts_with(want), "{row}");
     }
+
     for (claim, want) in [(Some("web"), "default web standby copy node-a - 5h"), (None, "default web MISSING")] {
         let refusal = Progress { phase: Phase::Failed, newer_standby: claim.map(str::to_owned), ..Progress::default() };
         let row = row(&restore_with(&cluster(&[("web", "lost")], &[]).await, "latest --cluster", &refusal).await.0);
@@ -189,6 +195,7 @@ async fn only_the_original_namespace_gets_its_volume_again() {
     ];
     let fake = cluster(&[], &saved).await;
     fake.put(object(Kind::PersistentVolume, "disk", "spec: {claimRef: {namespace: default, name: media, uid: old}}"));
+
     for (words, namespace, volume, former_claim) in
         [("latest --into-namespace trial", "trial", "", json!("old")), ("latest", "default", "disk", json!(null))]
     {
@@ -200,6 +207,7 @@ async fn only_the_original_namespace_gets_its_volume_again() {
         let plan = fake.stored(Kind::BackupPlan, &format!("{namespace}/nightly")).unwrap();
         assert!(BackupPlan::read(&plan).unwrap().spec.suspend);
     }
+
     let (ran, _) = restore(&fake, "latest -n other --into-namespace default").await;
     assert!(ran.stderr.contains("the namespace is in use"), "{}", ran.stderr);
     assert_eq!(fake.stored(Kind::NetworkPolicy, "default/minipod-rehearsal"), None);
@@ -220,6 +228,7 @@ async fn a_sidecar_comes_back_with_a_revision_that_has_worked() {
     });
     let fake = cluster(&[], &saved).await;
     ok(&restore(&fake, "latest").await.0);
+
     for (name, _, _, image) in cases {
         let stored = fake.stored(Kind::Sidecar, &format!("default/{name}"));
         let spec = stored.map(|it| Sidecar::read(it.as_document().unwrap()).unwrap().spec);

@@ -41,6 +41,7 @@ async fn undo_replaces_the_whole_template_and_nothing_else() {
     assert!(missing.code != Some(0) && missing.stderr.contains("has no revision 7"), "{}", missing.stderr);
     assert_ne!(after(&fake, "restart").await.spec.template.restarted_at, "");
     assert!(after(&fake, "pause").await.spec.paused);
+
     let undone = after(&fake, "undo").await;
     assert_eq!(undone.spec.template, undone.status.revisions[0].template);
     assert!(undone.spec.paused && undone.spec.selector.is_some());

@@ -109,6 +109,7 @@ async fn the_terminal_is_given_back_after_a_signal() {
     for (signal, code) in [("TERM", 143), ("HUP", 129), ("INT", 130), ("QUIT", 131)] {
         let mut stage = Stage::with(&fake.url(), &["exec", "-it", "web", "--", "cat"]);
         stage.until_raw().await;
+
         // All keys reach the remote program. On a terminal that is not raw, this one would send a signal.
         stage.keyboard.write_all(b"\x03hello").expect("typed");
         let deadline = Instant::now() + PATIENCE;
@@ -117,6 +118,7 @@ async fn the_terminal_is_given_back_after_a_signal() {
             assert!(Instant::now() < deadline, "{shown:?}");
             shown.push_str(&stage.shown());
         }
+
         let pid = stage.minictl.id().to_string();
         assert!(Command::new("kill").args(["-s", signal, &pid]).status().expect("kill").success());
         assert_eq!(stage.exit_code().await, Some(code), "{signal}");
@@ -137,10 +139,12 @@ async fn the_progress_of_a_release_stays_in_one_line_until_the_pods_are_back() {
         }
         fake.put(sidecars::release(next));
     }
+
     assert_eq!(stage.exit_code().await, Some(1));
     while !shown.contains('\n') {
         shown += &stage.shown();
     }
+
     assert_eq!(shown.matches("\r\x1b[K").count(), 3, "{shown:?}");
     assert!(shown.contains(r"is not rolled out: RolledBack\u{1b}"), "{shown:?}");
 }

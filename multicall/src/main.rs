@@ -76,6 +76,7 @@ fn main() -> ExitCode {
     if let Some(part) = PARTS.iter().find(|part| called.is_some_and(|name| name == part.name)) {
         return part.run(words);
     }
+
     let first = words.get(1).map_or("--help".into(), |word| word.to_string_lossy());
     if let Some(part) = PARTS.iter().find(|part| first == part.word || first == part.name) {
         return start(part, &words[2..]);
@@ -115,6 +116,7 @@ fn own_command(words: Vec<OsString>) -> ExitCode {
     let Some(dir) = matches.subcommand().and_then(|(_, matches)| matches.get_one::<String>("DIR")) else {
         return ExitCode::FAILURE;
     };
+
     let written = clap_mangen::Man::new(command())
         .generate_to(dir)
         .and_then(|_| PARTS.iter().try_for_each(|part| clap_mangen::generate_to((part.command)(), dir)));

@@ -34,6 +34,7 @@ fn traces_name_the_part() {
     let endpoint = format!("http://{}", collector.local_addr().expect("an address"));
     let login = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(login.path(), "[").expect("written");
+
     for (name, first) in [("minipod-scheduler", &[][..]), ("minipod", &["scheduler"])] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_minipod"));
         command.arg0(name).args(first).arg("--kubeconfig").arg(login.path());

@@ -26,6 +26,7 @@ async fn measure(pods: usize) {
     node.start(&[]);
     let session = || (node.api.sessions() >= 1).then_some(());
     node.api.wait_for("a session", session, || node.agent_log()).await;
+
     let mut starts = Vec::new();
     let mut ends = Vec::new();
     for number in 0..pods {
@@ -36,6 +37,7 @@ async fn measure(pods: usize) {
             0,
             &[("i:init", "true"), ("a:one", "exec sleep 1000"), ("a:two", "exec sleep 1000")],
         );
+
         let began = Instant::now();
         node.api.put(pod).await;
         node.wait_running(&uid).await;
@@ -45,6 +47,7 @@ async fn measure(pods: usize) {
         node.wait_finished(&uid).await;
         ends.push(began.elapsed());
     }
+
     // Leave out the first two pods. They are slower, because the files are not in the page cache yet and the agent has
     // to create the parent cgroups.
     print_distribution("start_ms", &mut starts[pods.min(3) - 1..]);
@@ -72,6 +75,7 @@ fn print_steps() {
     let mut text = String::new();
     connection.read_to_string(&mut text).expect("read");
     let mut steps: BTreeMap<String, (f64, f64)> = BTreeMap::new();
+
     for line in text.lines() {
         let Some((name, value)) = line.rsplit_once(' ') else { continue };
         let value: f64 = value.parse().unwrap_or(0.0);
@@ -85,6 +89,7 @@ fn print_steps() {
             println!("{line}");
         }
     }
+
     for (step, (sum, count)) in steps {
         println!("{step}: {:.2} ms on average, {count} times", sum / count * 1e3);
     }

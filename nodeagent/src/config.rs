@@ -310,10 +310,12 @@ impl Config {
                 "the registry's login is kept by a credential helper, which the agent does not run"
             );
         }
+
         let mut mirrors: BTreeMap<String, Vec<Address>> = BTreeMap::new();
         for (registry, mirror) in &self.registry_mirrors {
             mirrors.entry(registry.clone()).or_default().extend(mirror.iter().cloned());
         }
+
         Ok(Registries {
             plain_http: self.registry_http.clone(),
             plain_http_on_loopback: self.registry_http_localhost,
@@ -358,6 +360,7 @@ impl Config {
         if low >= high {
             return Err(format!("--image-gc-low-threshold: {low}, want less than the high threshold of {high}"));
         }
+
         Ok(gc::Policy {
             high_percent: high,
             low_percent: low,
@@ -451,6 +454,7 @@ mod tests {
         assert_eq!((config.taints[0].key.as_str(), config.taints[0].value.as_str()), ("a", "b"));
         assert_eq!((config.wireguard_port, config.path_mtu, config.behind_nat), (7657, None, false));
         assert!(parse(&["--behind-nat", "--path-mtu", "1280"]).expect("fine").behind_nat);
+
         for bad in [
             &["--allocatable", "cpu=-1"][..],
             &["--allocatable", "cpu"],
@@ -508,6 +512,7 @@ mod tests {
         ]);
         let registries = config.and_then(|config| config.registries()).expect("fine");
         assert_eq!(registries.plain_http, ["a:5000", "b"]);
+
         let mirrors = ["http://a:5000", "b/cache", "b/cache/v2"].map(|text| Address::parse(text).expect(text));
         assert_eq!(registries.mirrors["docker.io"], mirrors);
         assert!(registries.plain_http_on_loopback);

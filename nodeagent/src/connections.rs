@@ -42,6 +42,7 @@ mod tests {
         let mut many: Vec<_> = (0..2 * MAX_CONNECTIONS).map(|_| open(2)).collect();
         let late = open(3);
         assert_eq!(connections.0.len(), MAX_CONNECTIONS);
+
         let is_kept = |id| connections.0.iter().any(|(_, task)| task.id() == id);
         assert!(is_kept(early.id()) && is_kept(late.id()) && !is_kept(many[0].id()));
         assert!(many.remove(0).await.is_err_and(|error| error.is_cancelled()));

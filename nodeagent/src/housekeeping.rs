@@ -99,10 +99,12 @@ impl Housekeeper {
         let rules = &self.settings.eviction;
         let kept_logs = &self.host.kept_logs;
         let mut values = signals(&self.settings.data_dir);
+
         // The logs of gone pods go first, and in the same round. So new ones cannot put off an eviction.
         if eviction::is_disk_short(rules, &values) && kept_logs.give_up(Timers::now()) {
             values = signals(&self.settings.data_dir);
         }
+
         kept_logs.pause(eviction::is_disk_short(rules, &values));
         let (conditions, crossed) = eviction::observe(rules, &mut self.history, &values, boot_ms());
         self.host.node.note(|node| node.conditions = conditions);
@@ -120,14 +122,17 @@ impl Housekeeper {
                 evicted = true;
             }
         }
+
         let disk_is_short = crossed.is_some_and(|crossed| crossed.signal().is_disk());
         // Unused images are removed before any pod is evicted.
         let freed = self.remove_images(disk_is_short);
+
         // Evict no more pods while the shortage may end without another eviction. An eviction above may have ended the
         // shortage, which only the next round can measure. Removing images may also end a shortage of disk: either some
         // images were just removed (`freed` is `Some(true)`), or the agent does not know yet which images are unused
         // (`None`).
         let Some(crossed) = crossed.filter(|_| !(evicted || disk_is_short && freed != Some(false))) else { return };
+
         // The agent removes a pod's data directory after the pod's processes have ended. So an evicted pod without this
         // directory has freed its memory and its disk space.
         let paths = &self.host.paths;
@@ -135,6 +140,7 @@ impl Housekeeper {
             tracing::info!(signal = %crossed.signal(), "the node is short until a pod that was evicted has ended");
             return;
         }
+
         tracing::warn!(signal = %crossed.signal(), "the node runs short");
         let uses = pods.iter().map(|(uid, pod)| (uid.clone(), self.pod_use(uid, pod, disk_is_short)));
         match eviction::choose(&self.settings.eviction, &crossed, &uses.collect()) {
@@ -159,6 +165,7 @@ impl Housekeeper {
             tracing::debug!("not all pods are known yet: every image stays");
             return None;
         }
+
         let disk = FileSystem::of(&self.settings.data_dir).unwrap_or_default();
         let store = &self.host.images.store;
         let plan = |images: &[gc::Candidate]| {
@@ -166,6 +173,7 @@ impl Housekeeper {
             gc::plan(&self.settings.images, (disk.capacity_bytes, disk.available_bytes), images, times, disk_is_short)
         };
         let choose = |all: &[gc::Candidate]| self.named_images.choose(&self.host.images, all, disk_is_short, plan);
+
         match self.host.images.remove_unused(Remover::Collection, choose) {
             Ok(removed) => Some(dropped_blobs || !removed.is_empty()),
             Err(error) => {
@@ -194,6 +202,7 @@ impl Housekeeper {
                 use_of(on_disk, requests.ephemeral_bytes),
             )
         };
+
         let spec = pod.spec();
         let requests: Resources = pod_requests(spec).unwrap_or_default();
         PodUse {
@@ -217,6 +226,7 @@ impl Housekeeper {
             all = all.and(usage);
             usage.bytes
         };
+
         let spec = pod.spec();
         let containers = spec.all_containers().map(|container| {
             let name = &container.name;
@@ -241,12 +251,14 @@ fn signals(data_dir: &Path) -> BTreeMap<Signal, SignalValue> {
     if total > 0 {
         all.insert(Signal::MemoryAvailable, SignalValue { available, capacity: total });
     }
+
     if let Some((max_tasks, running)) = tasks() {
         all.insert(
             Signal::PidAvailable,
             SignalValue { available: max_tasks.saturating_sub(running), capacity: max_tasks },
         );
     }
+
     if let Some(disk) = FileSystem::of(data_dir) {
         let bytes = SignalValue { available: disk.available_bytes, capacity: disk.capacity_bytes };
         all.extend([(Signal::NodefsAvailable, bytes), (Signal::ImagefsAvailable, bytes)]);
@@ -256,5 +268,6 @@ fn signals(data_dir: &Path) -> BTreeMap<Signal, SignalValue> {
             all.extend([(Signal::NodefsInodesFree, inodes), (Signal::ImagefsInodesFree, inodes)]);
         }
     }
+
     all
 }

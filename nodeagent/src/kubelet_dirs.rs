@@ -139,6 +139,7 @@ impl KubeletDirs {
             self.share(&top).map_err(file_error("make a shared mount of", &top))?;
             self.0.is_prepared.send_replace(true);
         }
+
         Ok(())
     }
 

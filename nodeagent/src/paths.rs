@@ -232,6 +232,7 @@ impl Paths {
             self.kept_logs(),
             self.generated(),
         ]);
+
         // The images' layers, and the files of the pod network and of the node's login.
         all.extend(["layers", "ipam", "ports"].map(|name| self.data.join(name)));
         all.extend(self.login_files());
@@ -382,6 +383,7 @@ mod tests {
             dir.file_name().expect("a name").to_string_lossy().into_owned()
         };
         assert_eq!(logs("ns", "web", "u"), "ns_web_u");
+
         let namespace = "n".repeat(63);
         let uid = "0b9d3a55-7a47-4a35-9d52-7a2c9a0a6f0e";
         let longest = logs(&namespace, &"p".repeat(253), uid);

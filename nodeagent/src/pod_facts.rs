@@ -57,6 +57,7 @@ pub fn field_ref(pod: &Pod, path: &str, facts: &PodFacts) -> Option<String> {
         };
         return Some(map.get(key).cloned().unwrap_or_default());
     }
+
     let account = || pod.spec.as_ref().map_or_else(String::new, |spec| spec.service_account_name.clone());
     Some(match path {
         "metadata.name" => meta.name.clone(),
@@ -86,6 +87,7 @@ pub fn resource_field_ref(
         "requests" => requirements.requests.get(name).or_else(|| requirements.limits.get(name)),
         _ => None,
     });
+
     let read = |text: &String| text.parse::<Quantity>().ok();
     let stated = stated.and_then(read);
     let of_pod = || {
@@ -97,9 +99,11 @@ pub fn resource_field_ref(
         "requests" => Some(stated.unwrap_or(Quantity::ZERO)),
         _ => None,
     }?;
+
     let divisor = divisor.parse::<Quantity>().ok().filter(|divisor| divisor.sign() > 0);
     let divisor = divisor.unwrap_or_else(|| Quantity::from_units(1));
     let in_milli = |quantity: Quantity| i128::from(quantity.milli_value_ceil());
+
     // In thousandths, values from about 9 PB on would overflow 64 bits. Whole units are precise enough for such values.
     let (value, by) = if quantity.value_ceil() < i64::MAX / 1000 {
         (in_milli(quantity), in_milli(divisor))
@@ -143,6 +147,7 @@ mod tests {
     fn a_limit_that_the_container_has_not_is_the_pods_then_the_nodes() {
         let node = ["cpu", "memory", "ephemeral-storage"].map(|name| (name.to_owned(), Quantity::from_units(8)));
         let node = BTreeMap::from(node);
+
         // The container's limits; the pod's limits; the values of limits.cpu, limits.memory and
         // limits.ephemeral-storage.
         for (own, of_pod, expected) in [

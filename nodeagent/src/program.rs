@@ -41,10 +41,12 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
         Some(moving_addresses::process::FLAG) => return end(moving_addresses::process::serve(&words[2..])),
         _ => {}
     }
+
     let (config, has_servers) = Config::read(words);
     if let Some(extent) = config.reset {
         return end(reset::run(&config, extent));
     }
+
     let _failpoints = failpoints::arm();
     // Two threads are enough: the pods' tasks mostly wait, and blocking calls have threads of their own.
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -83,6 +85,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     if let Err(error) = Cgroups::mount_own_hierarchy() {
         tracing::warn!(error = report::chain(&error), "pods may not start with this container's cgroups");
     }
+
     let shutdown = Shutdown::on_signals().map_err(|error| format!("take signals: {error}"))?;
     let mut power_off = signal(SignalKind::from_raw(libc::SIGPWR)).map_err(|error| format!("take signals: {error}"))?;
     let periods = config.shutdown_periods()?;
@@ -104,6 +107,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     if let Some(login) = login.as_ref().filter(|_| !has_servers) {
         config.server = Servers::new(login.servers.iter().map(String::as_str)).map_err(|error| error.to_string())?;
     }
+
     let dialer = Dialer { credentials: login.as_ref().map(|login| login.credentials.clone()) };
     let agent = Arc::new(Agent::new(&config, dialer).map_err(|error| report::chain(&error))?);
     if let Some(login) = login {
@@ -113,6 +117,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         let agent = agent.clone();
         tokio::spawn(async move { login.keep_renewed_at(|| agent.known_servers()).await });
     }
+
     serve_metrics(&agent, &config, shutdown.clone()).await?;
     agent.open_kubelet_port(&config).await?;
     agent.prepare_machine(&config);
@@ -120,12 +125,14 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     agent.host.policies.apply().await;
     agent.reserve_servers();
     agent.host.services.apply().await;
+
     // Before the registration, so that the node's status keeps a gateway that runs.
     let gateway = agent.gateway.apply().await;
     agent.host.node.note(|node| node.gateway = gateway);
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
     tracing::info!(node = agent.host.node.name, adopted, "the agent is up");
+
     let mut is_shut_down = false;
     let until_end = async {
         tokio::select! {
@@ -175,12 +182,14 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.warnings.keep() => {}
         () = until_end => {}
     }
+
     let pods = agent.drain(DRAIN_TIMEOUT).await;
     if is_shut_down {
         tracing::info!(pods, "the agent ends; its pods wait for its next start");
     } else {
         tracing::info!(pods, "the agent ends; its pods run on");
     }
+
     telemetry::flush();
     Ok(())
 }

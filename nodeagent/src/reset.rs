@@ -48,10 +48,12 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     unmount_below(&paths.pods_data())?;
     unmount_below(&paths.generated())?;
     unmount_below(&paths.claims().join(crate::volumes::disk::DISKS))?;
+
     let kubelet_dirs = KubeletDirs::choose(config.kubelet_view(), &paths);
     for dir in kubelet_dirs.mount_roots(&paths) {
         unmount_below(&dir)?;
     }
+
     remove_run_dir(&config.run_dir, &paths)?;
     if extent == ResetExtent::All {
         remove_data_dir(&kubelet_dirs, &paths)?;
@@ -61,6 +63,7 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
             fs::remove_file(&mark.0).map_err(file_error("remove", &mark.0))?;
         }
     }
+
     Ok(())
 }
 
@@ -101,6 +104,7 @@ fn remove_kubelet_dirs(dirs: &KubeletDirs, paths: &Paths) -> Outcome {
     if paths.logs().read_link().is_ok_and(|target| target == dirs.pod_logs()) {
         remove_tree(&dirs.pod_logs())?;
     }
+
     remove_tree(&crate::node::gateway::access_log::directory(dirs))?;
     dirs.prune_log_links(None);
     for dir in [dirs.pod_logs(), dirs.container_logs()] {
@@ -114,8 +118,10 @@ fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
     if Path::new(cgroup_root).file_name().is_none() {
         return Err(format!("--cgroup-root: {cgroup_root:?}, want the name of the pods' cgroup").into());
     }
+
     // With cgroup version 1, a frozen process cannot be killed.
     crate::freezer::Freezer::new(cgroup_root).thaw_all();
+
     // The supervisors are killed first, so that none of them starts a process meanwhile.
     if let Ok(pods) = paths.pods_run().canonicalize() {
         for (pid, _) in running_supervisors(&pods)? {
@@ -123,6 +129,7 @@ fn kill_pods(paths: &Paths, cgroup_root: &str) -> Outcome {
             let _ = Pidfd::open(pid).and_then(|supervisor| supervisor.signal(libc::SIGKILL));
         }
     }
+
     let all_pods = match Cgroups::detect() {
         // No pod can have started on such a machine.
         Err(error) if error.source.kind() == std::io::ErrorKind::Unsupported => return Ok(()),

@@ -50,6 +50,7 @@ fn pod_of(uid: &str, extra_spec: &str, containers: &[(&str, &str, &str)]) -> min
              securityContext: {context}\n      command: [\"sh\", \"-c\", {script:?}]\n"
         );
     }
+
     pod(&yaml, uid)
 }
 
@@ -139,11 +140,13 @@ async fn check_refusal(node: &Node) {
         node.wait_event(uid, "AppArmor").await;
         assert!(!node.api.events(uid).iter().any(|reason| reason == "Started"));
     }
+
     let free = "{appArmorProfile: {type: Unconfined}}";
     node.api.put(pod_of("uid-free", "", &[("app", free, "echo end"), ("other", "{}", "echo end")])).await;
     for name in ["app", "other"] {
         node.wait_log("uid-free", name, "end\n").await;
     }
+
     for uid in ["uid-own", "uid-pod", "uid-free"] {
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;

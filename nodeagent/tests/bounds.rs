@@ -93,11 +93,13 @@ fn parameters_that_a_node_does_not_allow_are_refused() {
         node.api.put(pod_with_sysctl("uid-allowed", "net.core.somaxconn", "77")).await;
         node.api.put(pod_with_sysctl("uid-safe", "net.ipv4.tcp_syncookies", "1")).await;
         node.api.put(pod_with_sysctl("uid-unsafe", "net.ipv4.ip_forward", "1")).await;
+
         let failed = |status: &PodStatus| status.phase == "Failed";
         let status = node.wait("uid-unsafe", "refusal", failed).await;
         assert_eq!(status.reason, "SysctlForbidden");
         assert!(status.container_statuses.is_empty(), "nothing is being created: {status:#?}");
         assert!(status.message.contains("\"net.ipv4.ip_forward\" not allowlisted"), "{}", status.message);
+
         node.wait_running("uid-allowed").await;
         node.wait_log("uid-allowed", "app", "77").await;
         node.wait_running("uid-safe").await;

@@ -90,9 +90,11 @@ fn a_pod_that_is_corrected_starts_from_its_new_image() {
         let stuck = |status: &PodStatus| waiting_reason(container(status, "first")) == Some("ErrImageNeverPull");
         node.wait(uid, "the image that is not there", stuck).await;
         node.api.put(with_image(&valid_pod, true, OTHER_IMAGE)).await;
+
         let status = node.wait_running(uid).await;
         let first = container(&status, "first");
         assert_eq!((first.restart_count, first.image.as_str()), (0, OTHER_IMAGE));
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -108,6 +110,7 @@ fn back_off_goes_on_where_it_was_when_the_agent_starts_again() {
         node.start(&[]);
         let uid = "uid-back-off";
         node.api.put(scripts(uid, "Always", 0, &[("a:app", "echo run; exit 3")])).await;
+
         let is_backing_off = |restarts: i32, delay: &'static str| {
             move |status: &PodStatus| {
                 let app = container(status, "app");
@@ -116,12 +119,14 @@ fn back_off_goes_on_where_it_was_when_the_agent_starts_again() {
             }
         };
         node.wait(uid, "a first wait", is_backing_off(1, "back-off 10s")).await;
+
         // While the container waits for its restart, the run that has ended is both the current and the previous one.
         // So both requests must return its log.
         for previous in [false, true] {
             let request = LogsRequest { previous, ..LogsRequest::default() };
             assert_eq!(node.api.logs(uid, request).await, ("run\n".to_owned(), String::new()), "previous {previous}");
         }
+
         node.end(Signal::SIGKILL);
         node.start(&[]);
         node.wait(uid, "a second wait, twice as long", is_backing_off(2, "back-off 20s")).await;
@@ -141,11 +146,13 @@ fn an_active_deadline_holds_across_agents() {
             pod.spec_mut().active_deadline_seconds = Some(seconds);
             pod
         };
+
         let uids = ["uid-deadline", "uid-passed-unseen"];
         for (uid, seconds) in uids.iter().zip([9, 5]) {
             node.api.put(pod_with_deadline(uid, seconds)).await;
             node.wait_running(uid).await;
         }
+
         node.end(Signal::SIGKILL);
         tokio::time::sleep(std::time::Duration::from_secs(5)).await;
         node.start(&[]);
@@ -153,12 +160,15 @@ fn an_active_deadline_holds_across_agents() {
             let failed = |status: &PodStatus| status.phase == "Failed";
             let status = node.wait(uid, "the deadline", failed).await;
             assert_eq!(status.reason, "DeadlineExceeded");
+
             node.wait_event(uid, "DeadlineExceeded").await;
             assert_eq!(status.observed_generation, 7);
             assert!(status.conditions.iter().all(|condition| condition.observed_generation == 7), "{status:#?}");
+
             for name in ["side", "app"] {
                 assert_ne!(terminated(container(&status, name)).expect("ended").exit_code, 0, "{name}");
             }
+
             node.api.delete(uid, 0).await;
             node.wait_finished(uid).await;
             node.wait_gone(uid).await;
@@ -176,6 +186,7 @@ fn apps_with_policies_of_their_own_get_a_new_sandbox() {
         node.api.put(pod).await;
         node.wait_running(uid).await;
         kill_9(node.pause_pid(uid));
+
         let status = node
             .wait(uid, "the one that restarts", |status| {
                 let always = container(status, "always");
@@ -184,6 +195,7 @@ fn apps_with_policies_of_their_own_get_a_new_sandbox() {
             .await;
         assert_eq!(status.phase, "Running");
         assert_eq!(terminated(container(&status, "once")).expect("ended for good").exit_code, 137);
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;

@@ -24,6 +24,7 @@ fn rootfs(version: &str) -> (Vec<u8>, ImageBlob) {
     header.set_gid(0);
     header.set_mtime(1);
     tar.append_data(&mut header, "version", version.as_bytes()).expect("append");
+
     let bytes = tar.into_inner().expect("a tar");
     let blob = ImageBlob { digest: Digest::from_hash(&Sha256::digest(&bytes)).to_string(), bytes: bytes.len() as u64 };
     (bytes, blob)
@@ -36,6 +37,7 @@ async fn ask(node: &Node, request: Request, data: &[u8]) -> (Vec<Frame>, Code) {
     for piece in data.chunks(100_000) {
         tunnel.send(Frame::Data(piece.to_vec().into())).await;
     }
+
     loop {
         match tunnel.next().await.expect("an end") {
             Frame::End(end) => return (frames, Code::from(end.code)),

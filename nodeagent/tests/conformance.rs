@@ -24,6 +24,7 @@ fn row(number: usize, block: &str) -> Row {
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, labels: {{of: the row}}, annotations: {{note: 'a \"word\"'}}}}\nspec:\n  \
          restartPolicy: Never\n  terminationGracePeriodSeconds: 0\n"
     );
+
     let lines = |mark: &'static str| input.lines().filter_map(move |line| line.strip_prefix(mark));
     lines("P ").for_each(|line| yaml += &format!("  {line}\n"));
     yaml += "  containers:\n  - name: app\n    image: minipod.local/busybox\n    imagePullPolicy: Never\n";
@@ -33,6 +34,7 @@ fn row(number: usize, block: &str) -> Row {
         let script = serde_json::to_string(&script.join("\n")).expect("a string");
         yaml += &format!("    command: [sh, -c, {script}]\n");
     }
+
     lines("D ").for_each(|line| yaml += &format!("  {line}\n"));
     let expected = expected.trim_end().replace("$NAME", &name).replace("$UID", &uid);
     Row { title: title.to_owned(), pod: pod(&yaml, &uid), uid, expected }
@@ -85,10 +87,12 @@ fn what_kubernetes_asks_of_a_pod() {
         let rows: Vec<Row> =
             table.split("\n=== ").skip(1).enumerate().map(|(number, block)| row(number, block)).collect();
         assert!(rows.len() > 40, "{}", rows.len());
+
         let mut unstarted = rows.iter();
         for row in unstarted.by_ref().take(AHEAD) {
             node.api.put(row.pod.clone()).await;
         }
+
         let mut failures = Vec::new();
         for row in &rows {
             if let Some(next) = unstarted.next() {
@@ -100,6 +104,7 @@ fn what_kubernetes_asks_of_a_pod() {
                 failures.push(format!("{}: said\n{output}\ninstead of\n{}\n", row.title, row.expected));
             }
         }
+
         assert!(failures.is_empty(), "{}", failures.join("\n"));
         remove_pods(&node, rows.iter().map(|row| row.uid.as_str())).await;
     });
@@ -128,6 +133,7 @@ fn empty_dirs_of_both_kinds_hold_files_of_every_mode_and_user() {
                 }
             }
         }
+
         for (uid, expected) in &cases {
             node.wait(uid, "its end", ended("app")).await;
             assert_eq!(node.log(uid, "app", 0), *expected, "{uid}");
@@ -151,12 +157,14 @@ fn optional_values_come_change_and_go_in_running_pods() {
         ] {
             node.api.put_source(key, source).await;
         }
+
         let kinds = [
             "configMap: {name: NAME, optional: true}",
             "secret: {secretName: NAME, optional: true}",
             "projected: {sources: [{configMap: {name: NAME, optional: true}}]}",
             "projected: {sources: [{secret: {name: NAME, optional: true}}]}",
         ];
+
         let mut uids = Vec::new();
         for (number, kind) in kinds.iter().enumerate() {
             let uid = format!("uid-optional-{number}");
@@ -176,9 +184,11 @@ fn optional_values_come_change_and_go_in_running_pods() {
             node.api.put(pod(&yaml, &uid)).await;
             uids.push(uid);
         }
+
         for uid in &uids {
             node.wait_log(uid, "app", "now one one -\n").await;
         }
+
         let two = [("data", "two")];
         let gone = |kind: &str| {
             ToAgent::SourceGone(SourceGone { kind: kind.into(), namespace: "default".into(), name: "goes".into() })
@@ -193,6 +203,7 @@ fn optional_values_come_change_and_go_in_running_pods() {
         ] {
             node.api.put_source(key, source).await;
         }
+
         for uid in &uids {
             node.wait_log(uid, "app", "now - two one\n").await;
         }

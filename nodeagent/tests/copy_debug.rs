@@ -59,6 +59,7 @@ async fn copy_in(node: &Node, uid: &str, (container, path, name): (&str, &str, &
     let mut unconfirmed_bytes = 0_usize;
     let mut done = false;
     let mut parts = parts.into_iter().map(part).peekable();
+
     loop {
         while unconfirmed_bytes < CREDIT
             && let Some(frame) = parts.next()
@@ -68,6 +69,7 @@ async fn copy_in(node: &Node, uid: &str, (container, path, name): (&str, &str, &
             }
             tunnel.send(frame).await;
         }
+
         match tunnel.next().await {
             Some(Frame::Taken(bytes)) => unconfirmed_bytes -= usize::try_from(bytes).expect("few"),
             Some(Frame::Copy(CopyFrame { frame: Some(Part::Done(true)) })) => done = true,
@@ -243,9 +245,11 @@ fn files_of_a_pod_with_users_of_its_own() {
         node.api.put(pod).await;
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "ready").await;
+
         // Root in the container can read a file of another user of the pod.
         let (parts, end) = copy_out(&node, uid, "app", "/tree").await;
         assert_eq!((content(&parts).as_slice(), end.as_str()), (&b"x\n"[..], ""));
+
         let owner = |name: &str| {
             let found = parts.iter().find_map(|part| match part {
                 Part::Entry(entry) if entry.path == name.as_bytes() => Some((entry.uid, entry.gid)),
@@ -254,17 +258,21 @@ fn files_of_a_pod_with_users_of_its_own() {
             found.unwrap_or_else(|| panic!("no entry {name:?}"))
         };
         assert_eq!((owner(""), owner("file")), ((0, 0), (7, 8)));
+
         let file = || vec![entry("", Kind::File, ""), data("x"), Part::Complete(true)];
         assert_eq!(copy_in(&node, uid, ("app", "/v/in", "came"), file()).await, "");
         let stat_tunnel = node.api.open(uid, exec("app", &["stat", "-c", "%u:%g %a", "/v/in/came"])).await;
         assert_eq!(stdout(stat_tunnel).await, "1234:2345 640\n");
+
         let on_disk = node.data_dir().join("pods").join(uid).join("volumes/v/in/came").metadata().expect("came");
         assert_eq!((on_disk.uid(), on_disk.gid()), (1234, 2345));
+
         // A user who is not root becomes the owner of the copied files.
         assert_eq!(copy_in(&node, uid, ("user", "/tmp", "mine"), file()).await, "");
         let stat_tunnel = node.api.open(uid, exec("user", &["stat", "-c", "%u", "/tmp/mine"])).await;
         assert_eq!(stdout(stat_tunnel).await, "1000\n");
         assert!(copy_in(&node, uid, ("user", "/etc", "mine"), file()).await.contains("Permission denied"));
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -312,6 +320,7 @@ fn debug_containers_join_a_running_pod() {
         let pod = scripts(uid, "Always", 1, &[("a:app", "exec sleep 1234"), ("a:other", "sleep 1000")]);
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
+
         let before = node.processes(uid);
         let script = "tr '\\0' ' ' </proc/1/cmdline; echo; hostname; read line; echo got $line; exit 5";
         let pod = with_debug(&pod, "d1", "app", script);
@@ -322,44 +331,53 @@ fn debug_containers_join_a_running_pod() {
         };
         let status = node.wait(uid, "d1 running", |status| running(&state(status, "d1")).is_some()).await;
         assert_eq!((status.phase.as_str(), status.container_statuses.len()), ("Running", 2));
+
         // The debug container sees the target's processes. It shares the pod's network and host name.
         let log = node.wait_log(uid, "d1", uid).await;
         assert_eq!(log, format!("sleep 1234 \n{uid}\n"));
+
         // Add a second debug container without a target.
         let pod = with_debug(&pod, "d2", "", "cat /proc/1/comm; exec sleep 1000");
         node.api.put(pod.clone()).await;
         assert_eq!(node.wait_log(uid, "d2", "\n").await, "sh\n");
+
         // A user attaches to the first one and ends it. The status must show its exit code.
         let attach = AttachStart { container: "d1".into(), stdin: true, ..AttachStart::default() };
         let tunnel = node.api.open(uid, Request::Attach(attach)).await;
         tunnel.send(Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdin("hello\n".into())) })).await;
         assert_eq!(stdout(tunnel).await, "got hello\n");
+
         let status = node.wait(uid, "d1 ended", |status| terminated(&state(status, "d1")).is_some()).await;
         assert_eq!(terminated(&state(&status, "d1")).map(|ended| ended.exit_code), Some(5));
         let ready = status.conditions.iter().find(|condition| condition.r#type == "Ready").expect("Ready");
         assert_eq!((status.phase.as_str(), ready.status.as_str()), ("Running", "True"), "it counts for nothing");
         assert_eq!(state(&status, "d1").restart_count, 0);
+
         // The other containers must not have restarted. A new agent must not start the ended debug container again.
         let others = |all: Vec<(String, u32, u64)>| -> Vec<_> {
             all.into_iter().filter(|(name, _, _)| !name.starts_with('d')).collect()
         };
         assert_eq!(others(node.processes(uid)), others(before));
+
         let mut node = node;
         node.end(nix::sys::signal::Signal::SIGKILL);
         node.start(&[]);
         let status = node.wait(uid, "d1 still ended", |status| terminated(&state(status, "d1")).is_some()).await;
         assert!(running(&state(&status, "d2")).is_some() && state(&status, "d1").restart_count == 0);
+
         // When the target ends, the kernel also kills the debug container in its PID namespace. The target restarts,
         // but the debug container does not.
         let pod = with_debug(&pod, "d3", "app", "sleep 1000");
         node.api.put(pod).await;
         node.wait(uid, "d3 running", |status| running(&state(status, "d3")).is_some()).await;
         kill_9(node.pid(uid, "app"));
+
         let again = |status: &minipod_proto::v1::PodStatus| {
             terminated(&state(status, "d3")).is_some() && container(status, "app").restart_count == 1
         };
         let status = node.wait(uid, "d3 ended and app again", again).await;
         assert_eq!(terminated(&state(&status, "d3")).map(|ended| ended.exit_code), Some(137));
+
         node.api.delete(uid, 1).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -376,6 +394,7 @@ fn files_that_are_set_as_they_were_sent() {
         pod.spec_mut().containers[0].security_context.get_or_insert_default().read_only_root_filesystem = Some(true);
         node.api.put(pod).await;
         node.wait_running(uid).await;
+
         let file = |mode: u32| {
             let entry = CopyEntry { mode, kind: Kind::File.into(), ..CopyEntry::default() };
             vec![Part::Entry(entry), data("x"), Part::Complete(true)]
@@ -383,6 +402,7 @@ fn files_that_are_set_as_they_were_sent() {
         let refused = copy_in(&node, uid, ("app", "/etc", "x"), file(0o644)).await;
         assert!(refused.contains("Read-only file system"), "{refused}");
         assert_eq!(copy_in(&node, uid, ("app", "/v", "x"), file(0o4777)).await, "");
+
         let copied_file = node.data_dir().join("pods").join(uid).join("volumes/v/x");
         assert_eq!(std::fs::metadata(copied_file).expect("made").permissions().mode() & 0o7777, 0o4777);
     });
@@ -393,6 +413,7 @@ fn paths_begin_at_the_working_directory_and_files_may_be_fresh() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-here";
+
         // Relative paths start at the container's configured working directory, even if its program has changed to
         // another one.
         let mut pod = scripts(uid, "Always", 0, &[("a:app", "echo here >file; cd /; echo ready; sleep 1000")]);
@@ -404,6 +425,7 @@ fn paths_begin_at_the_working_directory_and_files_may_be_fresh() {
             let (parts, end) = copy_out(&node, uid, "app", path).await;
             assert_eq!((content(&parts).as_slice(), end.as_str()), (&b"here\n"[..], ""), "{path}");
         }
+
         for (fresh, want) in [(false, "1234 2345 640"), (true, "0 0 640")] {
             let start =
                 CopyStart { path: "made".into(), name: "f".into(), upload: true, fresh, ..CopyStart::default() };

@@ -30,6 +30,7 @@ async fn die_at(node: &mut Node, name: &str, uid: &str, deletion: bool) -> bool 
         ("s:side", "echo side >> /v/ran; sleep 1000"),
         ("a:app", "echo app >> /v/ran; sleep 1000"),
     ];
+
     let armed = [("FAILPOINTS", armed.as_str())];
     node.start(if deletion { &[] } else { &armed });
     node.api.put(scripts(uid, "Always", 0, &once)).await;
@@ -41,18 +42,22 @@ async fn die_at(node: &mut Node, name: &str, uid: &str, deletion: bool) -> bool 
             node.start(&[]);
         }
     }
+
     node.wait(uid, &format!("running with {name}"), all_running).await;
     let ran = node.data_dir().join("pods").join(uid).join("volumes/v/ran");
     let all = || Some(std::fs::read_to_string(&ran).unwrap_or_default()).filter(|text| text.lines().count() >= 3);
     let ran = node.api.wait_for("all three", all, || node.agent_log()).await;
+
     // The sidecar starts before the app, but its script may write later.
     let mut words: Vec<&str> = ran.lines().collect();
     words[1..].sort_unstable();
     assert_eq!(words, ["first", "app", "side"], "everything ran once ({name})");
+
     if deletion {
         node.end(Signal::SIGKILL);
         node.start(&armed);
     }
+
     node.api.delete(uid, 0).await;
     if deletion {
         died = wait_until_it_dies_or(node, |node| node.api.is_finished(uid)).await;
@@ -60,6 +65,7 @@ async fn die_at(node: &mut Node, name: &str, uid: &str, deletion: bool) -> bool 
             node.start(&[]);
         }
     }
+
     node.wait_finished(uid).await;
     node.wait_gone(uid).await;
     node.end(Signal::SIGKILL);
@@ -91,6 +97,7 @@ fn names(deletion: bool) -> Vec<&'static str> {
             .iter()
             .any(|part| name.contains(part))
     };
+
     let has_own_test = |name: &&str| {
         ["clean-up-shim", "post-start", "pre-stop", "resize", "await-listener", "remove-helper"]
             .iter()
@@ -134,6 +141,7 @@ fn an_agent_that_dies_while_it_cleans_up_goes_on_where_it_was() {
     on_a_node(move || async move {
         let mut node = Node::new().await;
         node.program = program;
+
         // The third case kills the supervisor while no agent runs. The next agent must detect this and save the
         // results.
         let cases = [("before:clean-up-shim", false), ("after:clean-up-shim", false), ("after:clean-up-shim", true)];
@@ -147,10 +155,12 @@ fn an_agent_that_dies_while_it_cleans_up_goes_on_where_it_was() {
             if while_agent_is_down {
                 node.end(Signal::SIGKILL);
             }
+
             kill_9(node.shim_pid(&uid));
             if while_agent_is_down {
                 node.start(&armed);
             }
+
             assert!(wait_until_it_dies_or(&mut node, |_| false).await);
             node.start(&[]);
             let again = |status: &PodStatus| all_running(status) && container(status, "app").restart_count == 1;
@@ -160,12 +170,14 @@ fn an_agent_that_dies_while_it_cleans_up_goes_on_where_it_was() {
             node.wait_gone(&uid).await;
             node.end(Signal::SIGKILL);
         }
+
         for (number, name) in ["before:remove-pod-data", "after:remove-pod-data"].into_iter().enumerate() {
             let uid = format!("uid-done-{number}x");
             let armed = format!("{name}=return");
             node.start(&[("FAILPOINTS", armed.as_str())]);
             node.api.put(scripts(&uid, "Never", 0, &[("a:app", "exit 0")])).await;
             assert!(wait_until_it_dies_or(&mut node, |_| false).await);
+
             node.start(&[]);
             node.wait(&uid, "Succeeded", |status| status.phase == "Succeeded").await;
             node.api.delete(&uid, 0).await;
@@ -200,6 +212,7 @@ fn an_agent_that_dies_at_a_hook_runs_it_again_and_restarts_nothing() {
             let lifecycle = Lifecycle { post_start, pre_stop, ..Lifecycle::default() };
             pod.spec_mut().containers[0].lifecycle = Some(Box::new(lifecycle));
             node.api.put(pod).await;
+
             let started = |status: &PodStatus| {
                 status.container_statuses.iter().all(|app| app.started == Some(true)) && all_running(status)
             };
@@ -207,6 +220,7 @@ fn an_agent_that_dies_at_a_hook_runs_it_again_and_restarts_nothing() {
                 assert!(wait_until_it_dies_or(&mut node, |_| false).await);
                 node.start(&[]);
             }
+
             let status = node.wait(&uid, &format!("started with {name}"), started).await;
             assert_eq!(container(&status, "app").restart_count, 0);
             std::fs::hard_link(node.data_dir().join(format!("logs/default_{uid}_{uid}/app/0.log")), &saved_log)
@@ -216,6 +230,7 @@ fn an_agent_that_dies_at_a_hook_runs_it_again_and_restarts_nothing() {
                 assert!(wait_until_it_dies_or(&mut node, |_| false).await);
                 node.start(&[]);
             }
+
             node.wait_finished(&uid).await;
             node.wait_gone(&uid).await;
             node.end(Signal::SIGKILL);
@@ -242,14 +257,17 @@ fn an_agent_that_dies_at_a_resize_resizes_and_restarts_nothing() {
             pod.spec_mut().containers[0].resources = requirements("100m", "32Mi");
             node.api.put(pod.clone()).await;
             node.wait(&uid, &format!("running with {name}"), all_running).await;
+
             let before = node.pid(&uid, "app");
             let wanted = requirements("200m", "64Mi");
             node.api.put(resized(&pod, wanted.clone())).await;
             assert!(wait_until_it_dies_or(&mut node, |_| false).await);
+
             node.start(&[]);
             let done = |status: &PodStatus| in_force(status, "app") == wanted;
             let status = node.wait(&uid, &format!("resized after {name}"), done).await;
             assert_eq!((container(&status, "app").restart_count, node.pid(&uid, "app")), (0, before));
+
             node.api.delete(&uid, 0).await;
             node.wait_finished(&uid).await;
             node.wait_gone(&uid).await;

@@ -38,6 +38,7 @@ fn containers_see_their_pods_names_aliases_and_resolvers() {
             options: vec![PodDnsConfigOption { name: "ndots".into(), value: Some("2".into()) }],
         }));
         node.api.put(pod).await;
+
         let status = node.wait_running("uid-names").await;
         for name in ["app", "other"] {
             let log = node.wait_log("uid-names", name, "end").await;
@@ -55,6 +56,7 @@ fn containers_see_their_pods_names_aliases_and_resolvers() {
             }
             assert!(!log.contains("192.0.2.56"), "resolvers read three\n{log}");
         }
+
         // The agent must report with an event that it left out some entries.
         node.wait_event("uid-names", "DNSConfigForming").await;
         remove(&node, &["uid-names".to_owned()]).await;
@@ -77,6 +79,7 @@ fn last_words_are_the_files_or_the_logs() {
             ("own", "FallbackToLogsOnError", "echo log; echo -n own > /dev/termination-log; exit 3", "own"),
             ("fine", "FallbackToLogsOnError", "echo log; exit 0", ""),
         ];
+
         // A single container may have a message of 4 KiB, or 2 KiB if it comes from the log. This also holds for one
         // long line, which the log stores in several pieces.
         let alone = scripts("uid-alone", "Never", 0, &[("a:long", cases[2].2)]);
@@ -86,6 +89,7 @@ fn last_words_are_the_files_or_the_logs() {
         for pod in [alone, line] {
             node.api.put(pod).await;
         }
+
         let containers: Vec<(String, &str)> =
             cases.iter().map(|(name, _, script, _)| (format!("a:{name}"), *script)).collect();
         let containers: Vec<(&str, &str)> = containers.iter().map(|(name, script)| (name.as_str(), *script)).collect();
@@ -96,6 +100,7 @@ fn last_words_are_the_files_or_the_logs() {
                 let context = SecurityContext { run_as_user: Some(1000), ..SecurityContext::default() };
                 container.security_context = Some(Box::new(context));
             }
+
             if *name == "own" {
                 container.termination_message_path = "/last/words".to_owned();
                 // A volume that is mounted on a parent directory must not hide the file.
@@ -104,12 +109,14 @@ fn last_words_are_the_files_or_the_logs() {
                 container.args = vec![container.args[0].replace("/dev/termination-log", "/last/words")];
             }
         }
+
         node.api.put(pod).await;
         let has_failed = |status: &PodStatus| status.phase == "Failed";
         let status = node.wait("uid-words", "the end of all", has_failed).await;
         for (name, _, _, expected) in &cases {
             assert_eq!(terminated(container(&status, name)).expect("ended").message, *expected, "{name}");
         }
+
         let termination_message = async |uid: &str, name: &'static str| {
             let status = node.wait(uid, "its end", ended(name)).await;
             terminated(container(&status, name)).expect("ended").message.clone()
@@ -128,11 +135,13 @@ fn a_container_waits_while_its_sub_path_leads_out_of_the_volume() {
         let mut pod = scripts("uid-part", "Never", 0, &parts);
         pod.spec_mut().containers[1].volume_mounts[0].sub_path = "part".into();
         node.api.put(pod).await;
+
         let waits = |status: &PodStatus| {
             waiting_reason(container(status, "app")) == Some("CreateContainerConfigError")
                 && container(status, "mender").ready
         };
         node.wait("uid-part", "the reason", waits).await;
+
         let command = ["rm", "/v/part"].map(str::to_owned).to_vec();
         let start = ExecStart { container: "mender".into(), command, ..ExecStart::default() };
         let mut tunnel = node.api.open("uid-part", Request::Exec(start)).await;
@@ -198,6 +207,7 @@ fn volumes_of_values_by_the_dozen_are_all_there() {
                 ConfigMap { metadata, data: [("value".into(), format!("{number}\n"))].into(), ..ConfigMap::default() };
             node.api.put_source(&name, ToAgent::ConfigMap(map)).await;
         }
+
         let uids: Vec<String> = (0..5).map(|number| format!("uid-dozens-{number}")).collect();
         let pod_of = |uid: &str| -> Pod {
             let mut pod = scripts(uid, "Never", 0, &[("a:app", "cat /many/*/value | sort -n | tr '\\n' ' '")]);
@@ -215,6 +225,7 @@ fn volumes_of_values_by_the_dozen_are_all_there() {
         for uid in &uids {
             node.api.put(pod_of(uid)).await;
         }
+
         let all: String = (0..maps).map(|number| format!("{number} ")).collect();
         for uid in &uids {
             let status = node.wait(uid, "success", |status| status.phase == "Succeeded").await;
@@ -239,6 +250,7 @@ fn slips_in_manifests_are_told_by_name() {
             ..ConfigMap::default()
         };
         node.api.put_source("default/greeting", ToAgent::ConfigMap(map)).await;
+
         let mut pod = scripts("uid-slip", "Never", 0, &[("a:app", "ls -ld /hello.ini; exec sleep 1000")]);
         let spec = pod.spec_mut();
         let config_map = Some(ConfigMapVolumeSource { name: "greeting".into(), ..ConfigMapVolumeSource::default() });
@@ -249,10 +261,12 @@ fn slips_in_manifests_are_told_by_name() {
             sub_path: "helo.ini".into(),
             ..VolumeMount::default()
         });
+
         let mut tiny = scripts("uid-tiny", "Never", 0, &[("a:shop", "exec sleep 1000")]);
         tiny.spec_mut().containers[0].resources = requirements("1", "128m");
         node.api.put(pod).await;
         node.api.put(tiny).await;
+
         // This pod has enough memory to start; then it runs out of memory.
         let mut small = scripts("uid-small", "Never", 0, &[("a:shop", "exec tail /dev/zero"), ("a:other", "exit 0")]);
         small.spec_mut().containers[0].resources = requirements("1", "5Mi");
@@ -260,6 +274,7 @@ fn slips_in_manifests_are_told_by_name() {
         let status = node.wait("uid-small", "its end", ended("shop")).await;
         let end = terminated(container(&status, "shop")).expect("ended");
         assert!(end.reason == "OOMKilled" && end.message.contains("memory of container shop is \"5Mi\""), "{end:?}");
+
         node.wait_log("uid-slip", "app", "drwx").await;
         for (uid, reason, part) in [
             (
@@ -297,6 +312,7 @@ fn a_directory_of_the_node_outlives_its_pods() {
             spec.containers[0].volume_mounts.push(mount);
             pod
         };
+
         let succeeded = |status: &PodStatus| status.phase == "Succeeded";
         for (uid, script, lines) in
             [("uid-first", "echo one >> /kept/data", 1), ("uid-second", "echo two >> /kept/data", 2)]

@@ -23,6 +23,7 @@ async fn upload(node: &Node, volume: &str, parts: Vec<Part>) -> Result<bool, Str
     for part in parts {
         tunnel.send(Frame::Copy(CopyFrame { frame: Some(part) })).await;
     }
+
     loop {
         match tunnel.next().await {
             Some(Frame::Taken(_)) => {}
@@ -63,17 +64,20 @@ spec:
 "#
         );
         node.api.put(pod(&yaml, UID)).await;
+
         let waits =
             |status: &PodStatus| status.container_statuses.first().and_then(waiting_reason) == Some(AWAITS_UPLOAD);
         node.wait(UID, "the wait for an upload", waits).await;
         let top = entry("", Kind::Directory);
         let end = Part::Complete(true);
         assert!(upload(&node, "bin", vec![]).await.expect_err("refused").contains("has no Upload"));
+
         let broken = vec![top.clone(), entry("half", Kind::File), entry("../out", Kind::File)];
         assert!(upload(&node, "site", broken).await.expect_err("refused").contains("leads out"));
         assert_eq!(upload(&node, "void", vec![top.clone(), end.clone()]).await, Ok(true));
         assert_eq!(upload(&node, "void", vec![]).await, Ok(false));
         assert_eq!(upload(&node, "site", vec![top, entry("page", Kind::File), end]).await, Ok(true));
+
         // The shell itself comes from the volume at /bin.
         assert_eq!(node.wait_log(UID, "app", "end\n").await, "/new 0:0 777\n/site/page 12:34 640\npage\nend\n");
         node.api.delete(UID, 0).await;

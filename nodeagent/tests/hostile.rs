@@ -39,10 +39,12 @@ fn an_image_whose_config_is_endless_costs_its_own_pod_alone() {
             ("signal", format!(r#","StopSignal":"{}""#, text("s"))),
             ("labels", format!(r#","Labels":{{"a":"{}"}}"#, text("l"))),
         ];
+
         let mut answers = BTreeMap::new();
         for (name, more) in &images {
             add(&mut answers, &format!("x/{name}"), more);
         }
+
         let registry = Liar::start(answers);
         let mut node = Node::new().await;
         node.flags.push(format!("--registry-http={}", registry.host));
@@ -53,8 +55,10 @@ fn an_image_whose_config_is_endless_costs_its_own_pod_alone() {
                  terminationGracePeriodSeconds: 0\n  containers:\n    - {{name: app, image: '{}/x/{name}:1'}}\n",
                 registry.host
             );
+
             let uid = format!("uid-{name}");
             node.api.put(pod(&yaml, &uid)).await;
+
             // None of these containers can run. The status must say why.
             let has_reason = |status: &PodStatus| {
                 let app = container(status, "app");
@@ -65,10 +69,12 @@ fn an_image_whose_config_is_endless_costs_its_own_pod_alone() {
             let status = node.wait(&uid, "why it does not run", has_reason).await;
             assert!(status.encoded_len() < MAX_STATUS_BYTES, "{name}: {} bytes of status", status.encoded_len());
         }
+
         // The agent must still run, report and start other pods.
         node.api.put(scripts("uid-other", "Never", 0, &[("a:app", "echo fine")])).await;
         let status = node.wait("uid-other", "its end", ended("app")).await;
         assert_eq!(terminated(container(&status, "app")).map(|end| end.exit_code), Some(0));
+
         let uids = images.iter().map(|(name, _)| format!("uid-{name}")).chain(["uid-other".to_owned()]);
         for uid in uids {
             node.api.delete(&uid, 0).await;
@@ -83,6 +89,7 @@ fn directories_deeper_than_any_path_go_with_their_pod() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-deep";
+
         // Makes directories three times as deep as the longest possible path, in a volume and in the container's root.
         // The script moves each tree to the end of the next one.
         let script = "long=$(printf 'd/%.0s' $(seq 1900)); for at in /v /deep; do mkdir -p $at; cd $at; mkdir -p a/$long; \
@@ -90,9 +97,11 @@ fn directories_deeper_than_any_path_go_with_their_pod() {
                       echo made; sleep 1000";
         node.api.put(scripts(uid, "Never", 0, &[("a:app", script)])).await;
         node.wait_log(uid, "app", "made").await;
+
         // The agent must survive measuring these directories.
         let agent = node.agent_pid();
         node.api.delete(uid, 0).await;
+
         // The removal can take long: on a file system that reports every freed block to the disk (ext4 with `discard`),
         // removing a directory takes milliseconds.
         let began = std::time::Instant::now();
@@ -100,10 +109,12 @@ fn directories_deeper_than_any_path_go_with_their_pod() {
             assert!(began.elapsed().as_secs() < 300, "the pod does not end\n{}", node.agent_log());
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
+
         node.wait_gone(uid).await;
         node.api.put(scripts("uid-other", "Never", 0, &[("a:app", "echo fine")])).await;
         node.wait_log("uid-other", "app", "fine").await;
         assert_eq!(node.agent_pid(), agent);
+
         node.api.delete("uid-other", 0).await;
         node.wait_finished("uid-other").await;
         node.wait_gone("uid-other").await;

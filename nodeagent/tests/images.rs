@@ -74,20 +74,24 @@ fn a_full_disk_costs_the_images_that_nobody_uses() {
     on_a_node(|| async {
         let mut node = Node::new().await;
         node.flags.retain(|flag| !flag.starts_with("--image-gc"));
+
         // With these thresholds, the disk always counts as full.
         let flags = ["--image-gc-high-threshold=1", "--image-gc-low-threshold=0", "--image-minimum-gc-age=3s"];
         node.flags.extend(flags.map(str::to_owned));
         node.flags.push("--housekeeping-interval-ms=300".to_owned());
         node.api.put(scripts("uid-user", "Always", 1, &[("a:app", "sleep 1000")])).await;
+
         let before = layers(&node).len();
         node.start(&[]);
         node.wait_running("uid-user").await;
         wait_images(&node, &[BUSYBOX]).await;
         wait_layers(&node, before - 1).await;
+
         let running = node.wait_running("uid-user").await;
         assert_eq!(container(&running, "app").restart_count, 0);
         node.api.delete("uid-user", 1).await;
         node.wait_finished("uid-user").await;
+
         // No pod uses the image any more, and it is older than the minimum age.
         wait_images(&node, &[]).await;
         wait_layers(&node, 0).await;
@@ -131,6 +135,7 @@ fn prune_removes_what_no_pod_uses_and_what_it_is_asked_to() {
         assert_eq!(names(&node).await, [BUSYBOX, TOOLBOX]);
         assert_eq!(image_names_in_answer(&node, prune(true)).await, [TOOLBOX]);
         assert_eq!(names(&node).await, [BUSYBOX]);
+
         node.api.delete("uid-user", 1).await;
         node.wait_finished("uid-user").await;
         node.wait_gone("uid-user").await;
@@ -189,6 +194,7 @@ fn an_image_is_removed_by_its_names_and_never_from_under_a_pod() {
             Request::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images: vec![image.to_owned()] })
         };
         assert_eq!(image_names_in_answer(&node, remove("minipod.local/none")).await, Vec::<String>::new());
+
         let mut tunnel = node.api.open("", remove("minipod.local/busybox")).await;
         match tunnel.next().await {
             Some(Frame::End(end)) => {
@@ -197,6 +203,7 @@ fn an_image_is_removed_by_its_names_and_never_from_under_a_pod() {
             }
             other => panic!("{other:?}"),
         }
+
         assert_eq!(image_names_in_answer(&node, remove("minipod.local/toolbox")).await, [TOOLBOX]);
         assert_eq!(names(&node).await, [BUSYBOX]);
         wait_layers(&node, 1).await;
@@ -441,10 +448,12 @@ fn a_volume_waits_for_its_image_and_says_so_no_longer_than_that() {
             let mount = VolumeMount { name: name.into(), mount_path: path, ..VolumeMount::default() };
             spec.containers[0].volume_mounts.push(mount);
         }
+
         node.api.put(pod).await;
         let waits =
             |reason: &'static str| move |status: &PodStatus| waiting_reason(container(status, "app")) == Some(reason);
         node.wait(uid, "the failure", waits("ErrImagePull")).await;
+
         // Any update makes the agent check the pod again.
         let config_map = |name: &str| {
             let metadata = ObjectMeta { name: name.into(), namespace: "default".into(), ..ObjectMeta::default() };
@@ -452,18 +461,22 @@ fn a_volume_waits_for_its_image_and_says_so_no_longer_than_that() {
             ToAgent::ConfigMap(ConfigMap { metadata: Some(metadata), data, ..ConfigMap::default() })
         };
         node.api.put_source("other", config_map("other")).await;
+
         let status = node.wait(uid, "the back-off", waits("ImagePullBackOff")).await;
         let reported = format!("{:?}", container(&status, "app").state);
         assert!(reported.contains(&address.to_string()), "{reported}");
+
         let registry = Registry::at(address);
         registry.push(&images()[0], "busybox:1");
         node.api.put_source("other", config_map("another")).await;
+
         // The image is there now. The pod still waits, but only for the config map, so the reason must change.
         node.wait(uid, "the map is missing", waits("ContainerCreating")).await;
         let missing =
             || node.api.told(uid, "FailedMount").iter().any(|reported| reported.contains("late")).then_some(());
         node.api.wait_for("the missing map as an event", missing, || node.agent_log()).await;
         assert!(node.api.told(uid, "Pulled").iter().any(|reported| reported.contains(&address.to_string())));
+
         node.api.put_source("late", config_map("late")).await;
         node.wait_log(uid, "app", "all here").await;
         node.api.delete(uid, 0).await;

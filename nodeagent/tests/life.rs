@@ -18,6 +18,7 @@ fn the_example_of_four_containers_restarts_only_what_was_killed() {
         node.api.put(example("helloworld")).await;
         let status = node.wait_running(uid).await;
         assert!(status.pod_ip.starts_with("10.231.7."), "{}", status.pod_ip);
+
         let log = node.wait_log(uid, "log", "compute: 2 * 2 = 4").await;
         assert!(log.contains("hello from api to request"), "{log}");
         let before = node.processes(uid);
@@ -27,6 +28,7 @@ fn the_example_of_four_containers_restarts_only_what_was_killed() {
                 status.lines().find(|line| line.starts_with("NSpid:")).and_then(|line| line.split('\t').next_back());
             assert_eq!(own, Some("1"), "{name} is PID 1 of its own");
         }
+
         kill_9(node.pid(uid, "main"));
         let status = node
             .wait(uid, "main running again", |status| {
@@ -36,11 +38,13 @@ fn the_example_of_four_containers_restarts_only_what_was_killed() {
             .await;
         let ended = last(container(&status, "main")).expect("last state");
         assert_eq!((ended.exit_code, ended.signal, ended.reason.as_str()), (137, 9, "Error"));
+
         let after = node.processes(uid);
         let others = |all: &[(String, u32, u64)]| -> Vec<(String, u32, u64)> {
             all.iter().filter(|(name, _, _)| name != "main").cloned().collect()
         };
         assert_eq!(others(&before), others(&after));
+
         node.api.delete(uid, 5).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -58,6 +62,7 @@ fn the_examples_of_one_node_run_side_by_side() {
         for name in &names[..3] {
             node.wait_running(&format!("uid-{name}")).await;
         }
+
         node.wait_log("uid-co-scheduling", "log-collector", "app: event 2").await;
         // Both containers share one network, so they must see the same MAC and IP address, and one must be able to
         // fetch the page that the other one wrote.
@@ -67,10 +72,12 @@ fn the_examples_of_one_node_run_side_by_side() {
             |log: &str| log.split(" and have ").nth(1).and_then(|rest| rest.lines().next()).map(str::to_owned);
         assert_eq!(addresses(&writer), addresses(&reader), "{writer}{reader}");
         assert!(writer.contains("I am PID 1 ") && reader.contains("I am PID 1 "));
+
         let status = node.wait_running("uid-init-order").await;
         node.wait_log("uid-init-order", "app", "started after: first second third").await;
         let restarts = ["first", "second", "third"].map(|name| container(&status, name).restart_count);
         assert_eq!(restarts, [0, 1, 0]);
+
         let status = node.wait("uid-sidecar", "Succeeded", |status| status.phase == "Succeeded").await;
         assert_eq!(terminated(container(&status, "app")).map(|end| end.exit_code), Some(0));
         let collected = node.wait_log("uid-sidecar", "log-collector", "lines collected").await;
@@ -80,6 +87,7 @@ fn the_examples_of_one_node_run_side_by_side() {
             ("log-collector: ready before the app", "log-collector: the app ended, 5 lines collected")
         );
         assert!(lines.contains(&"app: line 5 of 5"));
+
         for name in names {
             node.api.delete(&format!("uid-{name}"), 5).await;
         }
@@ -105,15 +113,18 @@ fn a_container_that_keeps_failing_backs_off() {
         let ended = last(container(&status, "bad")).expect("last state");
         assert_eq!((ended.exit_code, ended.message.as_str()), (3, "last words\n"));
         assert_eq!((status.phase.as_str(), container(&status, "good").restart_count), ("Running", 0));
+
         node.wait_event("uid-crash", "BackOff").await;
         let missing = scripts("uid-missing", "Never", 1, &[("a:x", "true")]);
         let mut missing = missing;
         missing.spec_mut().containers[0].command = vec!["/nonsense".into()];
         node.api.put(missing).await;
+
         let status = node.wait("uid-missing", "Failed", |status| status.phase == "Failed").await;
         let ended = terminated(container(&status, "x")).expect("terminated");
         assert_eq!((ended.exit_code, ended.reason.as_str()), (128, "StartError"));
         assert!(ended.message.contains("/nonsense") && ended.message.contains("No such file"), "{}", ended.message);
+
         for uid in ["uid-crash", "uid-missing"] {
             node.api.delete(uid, 1).await;
             node.wait_finished(uid).await;
@@ -135,6 +146,7 @@ fn ends_are_in_order_and_within_the_grace() {
         node.api
             .put(scripts("uid-order", "Always", 20, &[("s:one", &one), ("s:two", &two), ("a:app", handles_term)]))
             .await;
+
         let ignores_term = "trap '' TERM; while :; do sleep 0.05; done";
         node.api.put(scripts("uid-stubborn", "Always", 1, &[("a:app", ignores_term)])).await;
         node.wait_running("uid-order").await;
@@ -145,20 +157,24 @@ fn ends_are_in_order_and_within_the_grace() {
         for container in ["one", "two", "app"] {
             node.wait_trap("uid-order", container).await;
         }
+
         node.wait_trap("uid-stubborn", "app").await;
         let began = std::time::Instant::now();
         node.api.delete("uid-order", 20).await;
         node.wait_finished("uid-order").await;
         assert!(began.elapsed().as_secs() < 10, "nobody had to be killed");
+
         let text = std::fs::read_to_string(&saved_log).expect("read");
         let order: Vec<&str> = text.lines().filter_map(|line| line.split(' ').nth(3)).collect();
         assert_eq!(order, ["app", "two", "one"], "{text}");
+
         std::fs::remove_file(saved_log).expect("remove");
         let began = std::time::Instant::now();
         node.api.delete("uid-stubborn", 1).await;
         node.wait_finished("uid-stubborn").await;
         let took = began.elapsed().as_millis();
         assert!((1900..6000).contains(&took), "killed after the minimum of two seconds, not after {took} ms");
+
         for uid in ["uid-order", "uid-stubborn"] {
             node.wait_gone(uid).await;
         }
@@ -171,6 +187,7 @@ fn the_agents_death_restarts_nothing_and_loses_nothing() {
         let mut node = Node::with_agent().await;
         let uid = "uid-adopt";
         let app = "trap 'exit 0' TERM; while :; do sleep 0.05; done";
+
         // Exits with code 42 when the test creates a file.
         let on_request = "until [ -e /v/go ]; do sleep 0.02; done; exit 42";
         let pod = scripts(
@@ -181,6 +198,7 @@ fn the_agents_death_restarts_nothing_and_loses_nothing() {
         );
         node.api.put(pod).await;
         node.wait_running(uid).await;
+
         let before = node.processes(uid);
         assert_eq!(node.end(Signal::SIGKILL).code(), None);
         node.start(&[]);
@@ -188,22 +206,27 @@ fn the_agents_death_restarts_nothing_and_loses_nothing() {
         node.api.wait_for("a second session", sessions, || node.agent_log()).await;
         node.wait_running(uid).await;
         assert_eq!(node.processes(uid), before);
+
         // The same must hold when SIGTERM ends the agent. Then a container ends while no agent runs, and the next agent
         // must report its real exit code.
         assert_eq!(node.end(Signal::SIGTERM).code(), Some(0), "{}", node.agent_log());
         assert_eq!(node.processes(uid), before);
+
         let volume = node.data_dir().join("pods").join(uid).join("volumes/v");
         std::fs::write(volume.join("go"), b"").expect("tell it");
         let exiting_pid = before.iter().find(|(name, _, _)| name == "told").expect("told").1;
         let gone = || (!std::path::Path::new(&format!("/proc/{exiting_pid}")).exists()).then_some(());
         node.api.wait_for("its end", gone, String::new).await;
         node.start(&[]);
+
         let status =
             node.wait(uid, "the end of `told`", |status| terminated(container(status, "told")).is_some()).await;
         assert_eq!(terminated(container(&status, "told")).map(|end| (end.exit_code, end.signal)), Some((42, 0)));
+
         let left: Vec<_> = before.iter().filter(|(name, _, _)| name != "told").cloned().collect();
         assert_eq!(node.processes(uid), left);
         assert_eq!(std::fs::read_to_string(volume.join("init")).expect("read"), "once\n");
+
         node.api.delete(uid, 5).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -227,6 +250,7 @@ fn a_dead_sandbox_or_supervisor_is_made_anew() {
         node.api.put(scripts(uid, "Always", 1, &containers)).await;
         let first = node.wait_running(uid).await;
         let init = node.data_dir().join("pods").join(uid).join("volumes/v/init");
+
         for (round, victim) in [(1, "pause"), (2, "shim")] {
             let pid = if victim == "pause" { node.pause_pid(uid) } else { node.shim_pid(uid) };
             kill_9(pid);
@@ -237,12 +261,14 @@ fn a_dead_sandbox_or_supervisor_is_made_anew() {
                 })
                 .await;
             assert_eq!(again.pod_ip, first.pod_ip, "the address stays");
+
             let ran = std::fs::read_to_string(&init).expect("read");
             assert_eq!(ran.lines().count(), round as usize + 1, "init containers run in every sandbox");
             let mut transitions = initialized(&node);
             transitions.dedup();
             assert_eq!(transitions, ["False", "True"].repeat(round as usize + 1), "each time it is initialized again");
         }
+
         node.api.delete(uid, 1).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -340,6 +366,7 @@ fn how_a_container_ended_outlives_agent_and_supervisor() {
         node.api.put(scripts(uid, "Never", 0, &[("a:app", app), ("a:other", "sleep 1000")])).await;
         node.wait_running(uid).await;
         node.end(Signal::SIGKILL);
+
         // The container ends while no agent runs. Then the supervisor, which has seen the exit code, dies too.
         let shim = node.shim_pid(uid);
         std::fs::write(node.data_dir().join("pods").join(uid).join("volumes/v/go"), b"").expect("tell it");
@@ -347,9 +374,11 @@ fn how_a_container_ended_outlives_agent_and_supervisor() {
         node.api.wait_for("its end in the supervisor's state", left, || node.agent_log()).await;
         kill_9(shim);
         node.start(&[]);
+
         let status = node.wait(uid, "both ended", |status| ended("app")(status) && ended("other")(status)).await;
         let code = |name| terminated(container(&status, name)).map(|ended| ended.exit_code);
         assert_eq!((code("app"), code("other")), (Some(7), Some(137)));
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -370,9 +399,11 @@ fn a_forgotten_pod_goes_and_its_name_can_be_taken_again() {
         node.api.forget("uid-old").await;
         node.api.put(pod_with_uid("uid-new")).await;
         node.wait_running("uid-new").await;
+
         let left = node.traces_of("uid-old");
         let left: Vec<_> = left.iter().filter(|trace| !trace.starts_with("link")).collect();
         assert!(left.is_empty(), "the old one is gone before the new one begins: {left:?}");
+
         node.api.delete("uid-new", 0).await;
         node.wait_finished("uid-new").await;
         node.wait_gone("uid-new").await;
@@ -393,6 +424,7 @@ fn an_image_that_comes_late_is_used_at_once() {
         let message =
             &container(&status, "app").state.as_ref().expect("state").waiting.as_ref().expect("waiting").message;
         assert!(message.contains("minictl image load"), "{message}");
+
         streams::load(&node, "minipod.local/late:1").await;
         node.wait_running("uid-late").await;
         node.api.delete("uid-late", 0).await;
@@ -453,10 +485,12 @@ fn values_of_config_maps_and_secrets_reach_containers_and_follow_changes() {
         node.api.put_source("settings", config_map("settings", &[("colour", "red")])).await;
         node.api.put_source("keys", secret("keys", "token", "one")).await;
         node.wait_running(uid).await;
+
         let log = node.wait_log(uid, "app", "files red one app=\"first\"").await;
         for expected in ["env red one", "modes 644 440", "read only"] {
             assert!(log.contains(expected), "{log}");
         }
+
         node.api.put_source("settings", config_map("settings", &[("colour", "blue")])).await;
         node.wait_log(uid, "app", "files blue one app=\"first\"").await;
         node.api.put_source("keys", secret("keys", "token", "two")).await;
@@ -465,6 +499,7 @@ fn values_of_config_maps_and_secrets_reach_containers_and_follow_changes() {
         relabelled.metadata.get_or_insert_default().labels = [("app".to_owned(), "second".to_owned())].into();
         node.api.put(relabelled).await;
         node.wait_log(uid, "app", "files blue two app=\"second\"").await;
+
         // Changes that were made while no agent ran must reach the volumes after its start, and a container that
         // restarts must see them.
         node.end(Signal::SIGKILL);
@@ -477,6 +512,7 @@ fn values_of_config_maps_and_secrets_reach_containers_and_follow_changes() {
             app.restart_count == 1 && running(app).is_some()
         })
         .await;
+
         let again = || node.log(uid, "app", 1).contains("env green two").then_some(());
         node.api.wait_for("the new value in the environment", again, || node.log(uid, "app", 1)).await;
         node.api.delete(uid, 1).await;
@@ -495,12 +531,14 @@ fn a_container_waits_for_the_values_of_its_environment() {
         let value_from = Some(EnvVarSource { secret_key_ref: Some(source), ..EnvVarSource::default() });
         waits.spec_mut().containers[0].env = vec![EnvVar { name: "PASS".into(), value_from, ..EnvVar::default() }];
         node.api.put(waits).await;
+
         let is_waiting = |status: &minipod_proto::v1::PodStatus| {
             waiting_reason(container(status, "app")) == Some("CreateContainerConfigError")
         };
         let status = node.wait(uid, "a reason to wait", is_waiting).await;
         let state = container(&status, "app").state.clone().expect("state");
         assert_eq!(state.waiting.expect("waiting").message, "secret \"late\" not found");
+
         node.api.put_source("late", secret("late", "pass", "geheim")).await;
         node.wait(uid, "Succeeded", |status| status.phase == "Succeeded").await;
         node.wait_log(uid, "app", "got geheim").await;
@@ -524,6 +562,7 @@ mod streams {
         for chunk in std::fs::read(&images()[0]).expect("the image").chunks(64 << 10) {
             tunnel.send(Frame::Data(chunk.to_vec().into())).await;
         }
+
         tunnel.send(Frame::End(TunnelEnd::default())).await;
         match tunnel.next().await {
             Some(Frame::ImageLoaded(loaded)) => assert!(loaded.images[0].names.contains(&name.to_owned())),
@@ -543,8 +582,10 @@ fn a_run_begins_with_its_image_alone_whatever_an_unknown_one_has_left() {
             std::fs::create_dir_all(left.join(dir)).expect("made");
             std::fs::write(left.join(dir).join(file), "x").expect("written");
         }
+
         node.api.put(scripts(uid, "Never", 0, &[("a:app", "ls -d /mark /v/kept 2>&1; echo end")])).await;
         let log = node.wait_log(uid, "app", "end\n").await;
+
         // Volumes keep their content until the pod ends.
         assert_eq!(log, "ls: /mark: No such file or directory\n/v/kept\nend\n");
         node.api.delete(uid, 0).await;

@@ -89,11 +89,13 @@ fn a_node_comes_back_from_power_cuts() {
     let boots = std::fs::read_to_string(Path::new(STATE_DIR).join("boots")).ok();
     let boot: u32 = boots.map_or(0, |text| text.trim().parse().expect("a number"));
     write_durably("boots", (boot + 1).to_string().as_bytes());
+
     let data = Path::new(STATE_DIR).join("data");
     if boot == 0 {
         std::fs::create_dir_all(&data).expect("made");
         load_images(&data, true);
     }
+
     on_a_node(move || async move {
         let run = PathBuf::from("/run/power");
         std::fs::create_dir_all(&run).expect("made");
@@ -101,6 +103,7 @@ fn a_node_comes_back_from_power_cuts() {
         println!("boot {boot}");
         let liar = registry(0..=boot);
         node.flags.push(format!("--registry-http={}", liar.host));
+
         if boot > 0 {
             check_after_boot(&mut node, &liar, boot).await;
         } else {
@@ -109,6 +112,7 @@ fn a_node_comes_back_from_power_cuts() {
             }
             node.start(&[]);
         }
+
         if boot == CUTS {
             return end(&node).await;
         }
@@ -131,16 +135,19 @@ async fn run_until_cut(node: &Node, liar: &Liar, boot: u32) {
         node.wait_running("uid-never").await;
         node.wait("uid-done", "its end", |status| status.phase == "Succeeded").await;
     }
+
     node.wait("uid-ending", "a second run", |status| container(status, "app").restart_count > 0).await;
     // The API server forgets this pod while the machine is off.
     let gone = format!("uid-gone-{boot}");
     node.api.put(scripts(&gone, "Always", 0, &[("a:app", "echo x >/v/x; sleep 1000")])).await;
     node.wait_running(&gone).await;
+
     // Add the present statuses to the saved ones. The saved ones are still needed, because after a boot the agent does
     // not report again how finished pods ended.
     let mut saved_statuses = saved_statuses();
     saved_statuses.extend(pods().into_keys().filter_map(|uid| Some((uid.to_owned(), node.api.status(uid)?))));
     write_durably("api.json", &serde_json::to_vec(&saved_statuses).expect("JSON"));
+
     // The pull and the running pods continue until the power fails.
     node.api.put(reader(&format!("uid-reader-{boot}"), &liar.host, boot)).await;
     println!("{CUT}");

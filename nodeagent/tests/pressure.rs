@@ -53,6 +53,7 @@ fn who_takes_too_much_disk_is_evicted_and_nobody_else() {
             |prefix: &str| format!("i=0; while :; do head -c 1m /dev/zero > {prefix}.$i; i=$((i+1)); sleep 0.05; done");
         let mut volume = scripts("uid-volume", "Always", 30, &[("a:app", &fill("/v/f")), ("a:other", "sleep 1000")]);
         volume.spec_mut().volumes[0].empty_dir.get_or_insert_default().size_limit = "6Mi".into();
+
         let mut layer = scripts("uid-layer", "Always", 30, &[("a:app", &fill("/f")), ("a:other", "sleep 1000")]);
         set_disk_limit(&mut layer, 0, "6Mi");
         set_disk_limit(&mut layer, 1, "64Mi");
@@ -63,6 +64,7 @@ fn who_takes_too_much_disk_is_evicted_and_nobody_else() {
             &[("a:app", "while :; do head -c 1m /dev/zero | tr '\\0' x; echo; sleep 0.05; done")],
         );
         set_disk_limit(&mut talker, 0, "6Mi");
+
         let mut calm = scripts(
             "uid-calm",
             "Always",
@@ -74,18 +76,22 @@ fn who_takes_too_much_disk_is_evicted_and_nobody_else() {
         for pod in [volume, layer, talker, calm] {
             node.api.put(pod).await;
         }
+
         let status = wait_evicted(&node, "uid-volume").await;
         assert_eq!(status.message, "Usage of EmptyDir volume \"v\" exceeds the limit \"6Mi\". ");
         let status = wait_evicted(&node, "uid-layer").await;
         assert_eq!(status.message, "Container app exceeded its local ephemeral storage limit \"6Mi\". ");
+
         let status = wait_evicted(&node, "uid-talker").await;
         assert_eq!(status.message, "Pod ephemeral local storage usage exceeds the total limit of containers 6Mi. ");
+
         // The agent must remove the data of evicted pods. The pods themselves stay until somebody deletes them.
         for uid in ["uid-volume", "uid-layer"] {
             let data = node.data_dir().join("pods").join(uid);
             let gone = || (!data.exists()).then_some(());
             node.api.wait_for("the end of its data", gone, || format!("{} is there", data.display())).await;
         }
+
         let calm = node.wait_running("uid-calm").await;
         assert_eq!(container(&calm, "app").restart_count, 0);
         for uid in ["uid-volume", "uid-layer", "uid-talker", "uid-calm"] {
@@ -110,6 +116,7 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
             pod.spec_mut().containers[0].resources = Some(resources);
             pod
         };
+
         // All pods run before the memory is short, so that only the rules decide the order of eviction.
         for pod in [
             with_request("uid-modest", "512Mi", 0),
@@ -118,14 +125,17 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
         ] {
             node.api.put(pod).await;
         }
+
         for uid in ["uid-modest", "uid-over", "uid-critical"] {
             node.wait_running(uid).await;
         }
+
         node.end(Signal::SIGTERM);
         // The interval is long, so that the new agent has adopted the pods before its first check.
         node.flags.push("--housekeeping-interval-ms=15000".to_owned());
         make_memory_short(&mut node);
         node.start(&[]);
+
         let first = wait_evicted(&node, "uid-over").await;
         let start = "The node was low on resource: memory. Threshold quantity: ";
         assert!(first.message.starts_with(start), "{}", first.message);
@@ -134,10 +144,12 @@ fn a_node_short_of_memory_ends_who_uses_more_than_asked_for() {
             "{}",
             first.message
         );
+
         let modest = node.api.status("uid-modest").expect("known");
         assert_eq!(modest.phase, "Running", "one pod at a time, and this one keeps to its request");
         let second = wait_evicted(&node, "uid-modest").await;
         assert!(!second.message.contains("Container app"), "{}", second.message);
+
         wait_memory_pressure(&node, || node.api.latest_node_status()).await;
         assert_eq!(node.api.status("uid-critical").expect("known").phase, "Running");
         for uid in ["uid-modest", "uid-over", "uid-critical"] {
@@ -170,6 +182,7 @@ fn a_node_that_is_short_takes_only_who_it_must_and_keeps_whom_it_has() {
         node.wait_running("uid-admit-early").await;
         let before = node.processes("uid-admit-early");
         node.end(Signal::SIGTERM);
+
         // The agent checks at its start and then not again during this test, so it evicts no pod.
         node.flags.push("--housekeeping-interval-ms=3600000".to_owned());
         make_memory_short(&mut node);
@@ -178,28 +191,34 @@ fn a_node_that_is_short_takes_only_who_it_must_and_keeps_whom_it_has() {
         let requests = [("memory".to_owned(), "4Ki".to_owned())].into();
         with_request.spec_mut().containers[0].resources =
             Some(ResourceRequirements { requests, ..ResourceRequirements::default() });
+
         let mut critical = sleeper("uid-admit-critical");
         critical.spec_mut().priority = Some(2_000_000_000);
         for pod in [sleeper("uid-admit-plain"), with_request, critical] {
             node.api.put(pod).await;
         }
+
         wait_refused(&node, "uid-admit-plain", "MemoryPressure").await;
         for uid in ["uid-admit-asks", "uid-admit-critical"] {
             node.wait_running(uid).await;
         }
+
         // All pods use the disk. So with a disk shortage, the agent also refuses a pod with memory requests.
         node.end(Signal::SIGTERM);
         node.flags.push("--eviction-soft=nodefs.available<100%".to_owned());
         node.flags.push("--eviction-soft-grace-period=nodefs.available=1h".to_owned());
         node.start(&[]);
+
         let mut late = sleeper("uid-admit-late");
         late.spec_mut().containers[0].resources = requirements("1", "64Mi");
         node.api.put(late).await;
         wait_refused(&node, "uid-admit-late", "MemoryPressure DiskPressure").await;
+
         // The agent must not evict pods that already ran when it started.
         for uid in ["uid-admit-early", "uid-admit-asks", "uid-admit-critical"] {
             assert_eq!(node.api.status(uid).expect("known").phase, "Running", "{uid}");
         }
+
         assert_eq!(node.processes("uid-admit-early"), before);
         // These uids are used only here, because other tests of this program search all processes for their own uids.
         let all = ["uid-admit-early", "uid-admit-plain", "uid-admit-asks", "uid-admit-critical", "uid-admit-late"];
@@ -254,15 +273,18 @@ fn nobody_is_evicted_while_another_one_still_ends() {
             pod.spec_mut().priority = Some(priority);
             node.api.put(pod).await;
         }
+
         for uid in uids {
             node.wait_log(uid, "app", "up").await;
         }
+
         node.end(Signal::SIGTERM);
         // With this threshold, the memory always counts as short, because some is always in use.
         let soft = ["--eviction-soft=memory.available<100%", "--eviction-soft-grace-period=memory.available=0s"];
         node.flags
             .extend([FAST_HOUSEKEEPING, soft[0], soft[1], "--eviction-max-pod-grace-period=3"].map(str::to_owned));
         node.start(&[]);
+
         let mut signal_times = Vec::new();
         for uid in uids {
             wait_evicted(&node, uid).await;
@@ -271,11 +293,13 @@ fn nobody_is_evicted_while_another_one_still_ends() {
                 log.lines().find_map(|line| line.strip_prefix("told ")).unwrap_or_else(|| panic!("{uid}: {log}"));
             signal_times.push(uptime.parse::<f64>().expect("seconds"));
         }
+
         // If the agent did not wait for the first pod's end, both pods would get their signals at nearly the same time.
         assert!(
             signal_times[1] - signal_times[0] > 1.0,
             "the second was to wait for the first one's three seconds: {signal_times:?}"
         );
+
         for uid in uids {
             node.api.delete(uid, 0).await;
             node.wait_finished(uid).await;

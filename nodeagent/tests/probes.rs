@@ -65,23 +65,28 @@ fn liveness_restarts_and_readiness_tells() {
             container.liveness_probe = exec_probe("test ! -e /v/sick");
             container.readiness_probe = http_probe("/ready");
         };
+
         let web = "rm -f /v/sick; httpd -f -p 8080 -h /v";
         node.api.put(pod("uid-live", configure, &[("a:web", web)])).await;
         let status = node.wait_running("uid-live").await;
         assert!(!is_ready(&status), "not before its first good answer");
+
         let volume = node.data_dir().join("pods/uid-live/volumes/v");
         std::fs::write(volume.join("ready"), b"yes").expect("write");
         node.wait("uid-live", "ready", is_ready).await;
+
         // A new agent must not restart the container or change its readiness.
         let before = node.processes("uid-live");
         node.end(Signal::SIGKILL);
         node.start(&[]);
         tokio::time::sleep(std::time::Duration::from_secs(3)).await;
         assert_eq!(node.processes("uid-live"), before);
+
         node.wait("uid-live", "still ready", is_ready).await;
         std::fs::remove_file(volume.join("ready")).expect("remove");
         let status = node.wait("uid-live", "not ready", |status| !is_ready(status)).await;
         assert_eq!(container(&status, "web").restart_count, 0);
+
         std::fs::write(volume.join("sick"), b"").expect("write");
         node.wait("uid-live", "a restart", |status| container(status, "web").restart_count >= 1).await;
         for reason in ["Unhealthy", "Killing"] {
@@ -102,6 +107,7 @@ fn tcp_and_grpc_and_an_exec_that_hangs() {
         let web = |port: i32| move |pod: &mut Pod| pod.spec_mut().containers[0].readiness_probe = tcp(port);
         node.api.put(pod("uid-open", web(8080), &[("a:web", "httpd -f -p 8080 -h /v")])).await;
         node.api.put(pod("uid-shut", web(8081), &[("a:web", "httpd -f -p 8080 -h /v")])).await;
+
         let hangs = |pod: &mut Pod| pod.spec_mut().containers[0].liveness_probe = exec_probe("sleep 100");
         node.api.put(pod("uid-hangs", hangs, &[("a:app", RUN_UNTIL_TERM)])).await;
         let missing = |pod: &mut Pod| {
@@ -110,12 +116,14 @@ fn tcp_and_grpc_and_an_exec_that_hangs() {
             pod.spec_mut().containers[0].liveness_probe = Some(every_second(probe));
         };
         node.api.put(pod("uid-missing", missing, &[("a:app", RUN_UNTIL_TERM)])).await;
+
         let (reporter, service) = tonic_health::server::health_reporter();
         reporter.set_service_status("web", tonic_health::ServingStatus::Serving).await;
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bind");
         let port = i32::from(listener.local_addr().expect("address").port());
         let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
         tokio::spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
+
         let grpc = |name: &'static str| {
             move |pod: &mut Pod| {
                 pod.spec_mut().host_network = true;
@@ -129,11 +137,13 @@ fn tcp_and_grpc_and_an_exec_that_hangs() {
         node.wait("uid-open", "ready", is_ready).await;
         node.wait("uid-serving", "ready", is_ready).await;
         node.wait("uid-hangs", "a restart", |status| container(status, "app").restart_count >= 1).await;
+
         // A probe that cannot run has no result. Even after more such probes than the failure threshold, the container
         // must keep running.
         let errors = || node.api.events("uid-missing").iter().filter(|reason| *reason == "Unhealthy").count();
         node.api.wait_for("probes that err", || (errors() > 3).then_some(()), || node.agent_log()).await;
         assert_eq!(container(&node.wait_running("uid-missing").await, "app").restart_count, 0);
+
         for uid in ["uid-shut", "uid-unknown"] {
             let status = node.wait_running(uid).await;
             assert!(!is_ready(&status), "{uid}");
@@ -157,15 +167,18 @@ fn startup_gates_and_hooks_are_in_order() {
             };
             spec.containers[0].lifecycle = Some(Box::new(lifecycle));
         };
+
         let app = "trap 'echo term >> /v/order; cat /v/order; exit 0' TERM; while :; do sleep 0.05; done";
         let second = "echo second >> /v/order; while :; do sleep 0.05; done";
         node.api
             .put(pod("uid-gate", configure, &[("s:side", RUN_UNTIL_TERM), ("a:app", app), ("a:second", second)]))
             .await;
+
         let volume = node.data_dir().join("pods/uid-gate/volumes/v");
         let status =
             node.wait("uid-gate", "the sidecar's process", |status| running(container(status, "side")).is_some()).await;
         assert_eq!((status.phase.as_str(), container(&status, "side").started), ("Pending", Some(false)));
+
         tokio::time::sleep(std::time::Duration::from_millis(300)).await;
         std::fs::write(volume.join("go"), b"").expect("write");
         node.wait("uid-gate", "ready", is_ready).await;
@@ -174,9 +187,11 @@ fn startup_gates_and_hooks_are_in_order() {
         std::fs::hard_link(&log, &saved_log).expect("keep the log beyond the pod");
         node.api.delete("uid-gate", 5).await;
         node.wait_finished("uid-gate").await;
+
         let text = std::fs::read_to_string(&saved_log).expect("read");
         let order: Vec<&str> = text.lines().filter_map(|line| line.split(' ').nth(3)).collect();
         assert_eq!(order, ["posted", "second", "prestop", "term"], "{text}");
+
         std::fs::remove_file(saved_log).expect("remove");
         let fails = |pod: &mut Pod| {
             let lifecycle = Lifecycle { post_start: hook("exit 3"), ..Lifecycle::default() };
@@ -185,6 +200,7 @@ fn startup_gates_and_hooks_are_in_order() {
         node.api.put(pod("uid-fails", fails, &[("a:app", RUN_UNTIL_TERM)])).await;
         node.wait("uid-fails", "a restart", |status| container(status, "app").restart_count >= 1).await;
         node.wait_event("uid-fails", "FailedPostStartHook").await;
+
         let sleeps = |pod: &mut Pod| {
             let sleep = LifecycleHandler { sleep: Some(SleepAction { seconds: 600 }), ..LifecycleHandler::default() };
             let lifecycle =

@@ -132,6 +132,7 @@ async fn layers_may_be_compressed_with_zstd() {
         let (_, puller) = puller(dir.path(), &registry.host);
         pulled.push(pull(&puller, &format!("{}/minipod/toolbox:1", registry.host)).await.expect("pulled"));
     }
+
     assert_eq!(pulled[0].layers, pulled[1].layers);
     assert_ne!(pulled[0].manifest_digest, pulled[1].manifest_digest, "both are compressed alike");
 }
@@ -181,6 +182,7 @@ async fn one_mirror_serves_several_registries() {
             |(path, answer): (String, Answer)| (format!("{path}?ns={}", registry.replace(':', "%3A")), answer);
         answers.extend(of_this.into_iter().map(by_query));
     }
+
     let liar = Liar::start(answers);
     let dir = tempfile::tempdir().expect("a directory");
     let mirror = Address::parse(&format!("http://{}", liar.host)).expect("an address");
@@ -259,6 +261,7 @@ async fn a_registry_may_have_signed_its_certificate_itself() {
     let registries = Registries { certs_dir: certs.path().to_owned(), ..Registries::default() };
     let puller = Puller::new(store(dir.path()), registries);
     let image = format!("{}/a/busybox:1", registry.host);
+
     // Another self-signed certificate for the same name must not be accepted.
     let place = certs.path().join(&registry.host);
     for other in [None, Some(self_signed())] {
@@ -269,6 +272,7 @@ async fn a_registry_may_have_signed_its_certificate_itself() {
         let advice = format!("into {}/ca.crt", place.display());
         assert!(text.contains("its certificate is self-signed") && text.contains(&advice), "{text}");
     }
+
     trust(certs.path(), &registry.host, keys.path(), &[("server.pem", "ca.crt")]);
     pull(&puller, &image).await.expect("pulled");
 }
@@ -297,6 +301,7 @@ async fn a_node_shows_the_certificate_that_a_registry_wants() {
     let puller = Puller::new(store(dir.path()), registries);
     let image = format!("{}/a/busybox:1", registry.host);
     trust(certs.path(), &registry.host, keys.path(), &[("ca.pem", "ca.crt")]);
+
     // Sometimes the client reads the registry's refusal, and sometimes the connection closes first. The error must be
     // the same.
     let place = certs.path().join(&registry.host).display().to_string();
@@ -305,6 +310,7 @@ async fn a_node_shows_the_certificate_that_a_registry_wants() {
         let text = minipod_nodeagent::report::chain(&error);
         assert!(text.contains(&format!("{place} wants a certificate that it accepts")), "{text}");
     }
+
     trust(certs.path(), &registry.host, keys.path(), &[("client.pem", "node.cert"), ("client-key.pem", "node.key")]);
     // skopeo, podman and docker use the same layout of this directory.
     let flag = format!("--dest-cert-dir={}", certs.path().join(&registry.host).display());
@@ -322,6 +328,7 @@ fn a_pod_waits_until_its_registry_is_trusted() {
         let mut node = Node::new().await;
         node.flags.push(format!("--registry-certs={}", certs.path().display()));
         node.start(&[]);
+
         let uid = "uid-tls";
         let manifest = format!(
             "apiVersion: v1\nkind: Pod\nmetadata: {{name: tls}}\nspec:\n  restartPolicy: Never\n  \
@@ -330,6 +337,7 @@ fn a_pod_waits_until_its_registry_is_trusted() {
             registry.host
         );
         node.api.put(pod(&manifest, uid)).await;
+
         let status = node
             .wait(uid, "the refusal", |status| {
                 support::waiting_reason(container(status, "app")).is_some_and(|reason| reason.contains("Pull"))
@@ -337,9 +345,11 @@ fn a_pod_waits_until_its_registry_is_trusted() {
             .await;
         let state_text = format!("{:?}", container(&status, "app").state);
         assert!(state_text.contains(&format!("{} is not trusted", registry.host)), "{state_text}");
+
         trust(certs.path(), &registry.host, keys.path(), &[("ca.pem", "ca.crt")]);
         let status = node.wait(uid, "its end", ended("app")).await;
         assert_eq!(terminated(container(&status, "app")).map(|end| end.exit_code), Some(0));
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -456,6 +466,7 @@ async fn an_image_is_known_by_all_digests_that_it_came_by() {
         r#"{{"schemaVersion":2,"mediaType":"{INDEX}","manifests":[{{"mediaType":"{MANIFEST}","digest":"{of_platform}","size":{},"platform":{{"architecture":"{arch}","os":"linux"}}}}]}}"#,
         manifest.len()
     );
+
     // The same image with a different manifest under another tag.
     let other = [manifest.as_slice(), b"\n"].concat();
     answers.insert("/v2/a/b/manifests/1".to_owned(), Answer::Body(INDEX, index.clone().into_bytes()));
@@ -473,10 +484,12 @@ async fn an_image_is_known_by_all_digests_that_it_came_by() {
     for digest in &by_digest {
         assert_eq!(store.get(digest).map(|image| image.id).as_ref(), Some(&pulled[0].id), "{digest}");
     }
+
     let local_image = store.get(&image_name(":1")).expect("here");
     for name in [image_name(":1"), image_name(":2"), by_digest[0].clone()] {
         assert!(puller.confirm(&name, &Keyring::default(), &local_image, false).await.expect("asked"), "{name}");
     }
+
     assert_eq!(store.get(&by_digest[0].replace("/a/b", "/a/c")), None, "of another repository");
     // A node's status lists the digests of the registry's tags first, then all other names.
     let mut digests = [by_digest[0].clone(), by_digest[2].clone()];
@@ -485,6 +498,7 @@ async fn an_image_is_known_by_all_digests_that_it_came_by() {
         local_image.references(),
         [&digests[..], &[image_name(":1"), image_name(":2"), by_digest[1].clone()]].concat()
     );
+
     // A pod's status contains the digest that the registry has for the tag, or the digest that the pod names.
     let local_image = store.get(&image_name(":1")).expect("here");
     for (name, want) in [
@@ -507,6 +521,7 @@ async fn an_image_that_is_the_only_one_may_be_for_another_machine() {
         let entry = format!(r#"{{"mediaType":"{MANIFEST}","digest":"{}","size":1{platform}}}"#, digest(&manifest));
         Answer::Body(INDEX, format!(r#"{{"mediaType":"{INDEX}","manifests":[{entry}]}}"#).into_bytes())
     };
+
     answers.insert(format!("/v2/a/b/manifests/{}", digest(&manifest)), Answer::Body(MANIFEST, manifest.clone()));
     answers.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Body("x/y", config));
     let index_for_this_platform = index(&format!(r#","platform":{{"os":"linux","architecture":"{ours}"}}"#));
@@ -532,6 +547,7 @@ async fn a_layer_that_credentials_brought_is_for_them_alone() {
     let (mut answers, manifest, private) = image(b"secret");
     let closed = |manifest| Answer::Secret("Basic dXNlcjp3b3Jk".into(), "Basic realm=\"x\"".into(), manifest);
     answers.insert("/v2/a/b/manifests/1".to_owned(), closed(manifest));
+
     // Adds an image whose config names the private layer, but whose manifest gives `blob` as the layer.
     let mut add = |repository: &str, blob: &[u8], has_blob: bool| {
         let config = config_of(&[&private], &format!(r#","User":"{}""#, blob.len()));
@@ -545,6 +561,7 @@ async fn a_layer_that_credentials_brought_is_for_them_alone() {
     add("forged/c", &layer(b"anything"), true);
     add("lacks/c", &private, false);
     add("has/c", &private, true);
+
     let liar = Liar::start(answers);
     let dir = tempfile::tempdir().expect("a directory");
     let (store, puller) = puller(dir.path(), &liar.host);
@@ -556,11 +573,13 @@ async fn a_layer_that_credentials_brought_is_for_them_alone() {
     for repository in ["forged/c", "lacks/c"] {
         pull(&puller, &image_name(repository)).await.expect_err("it does not have the layer");
     }
+
     // A pod with the credentials may use the layer and need not fetch it again. Other pods may not, although this
     // repository claims to have the layer.
     let lacking = puller.pull(&image_name("lacks/c"), &keys, &progress).await.expect("the layer is here");
     assert!(puller.confirm(&image_name("lacks/c"), &keys, &lacking, true).await.expect("asked"));
     assert!(!puller.confirm(&image_name("lacks/c"), &Keyring::default(), &lacking, true).await.expect("asked"));
+
     pull(&puller, &image_name("lacks/c")).await.expect_err("it does not have the layer");
     // A repository that really has the layer sends it to anybody. After that, every pod may use it.
     pull(&puller, &image_name("has/c")).await.expect("it has the layer");
@@ -577,6 +596,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
     let manifest = manifest_of(&config, config.len() as u64, &layers);
     answers.insert("/v2/a/b/manifests/2".to_owned(), Answer::Body(MANIFEST, manifest));
     answers.insert(format!("/v2/a/b/blobs/{}", digest(&config)), Answer::Body("x/y", config));
+
     let own_at = format!("/v2/a/b/blobs/{}", digest(&own));
     let slow = Answer::Slowly(own.clone(), 4, Duration::from_millis(200));
     for (answer, is_pulled) in [(slow, true), (Answer::Hangs(own), false)] {
@@ -586,6 +606,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
         let (store, puller) = new_puller(dir.path(), &liar.host);
         let [first, second] = ["1", "2"].map(|tag| format!("{}/a/b:{tag}", liar.host));
         pull(&puller, &first).await.expect("pulled");
+
         let progress = Progress::default();
         let no_credentials = Keyring::default();
         let (outcome, ()) = tokio::join!(puller.pull(&second, &no_credentials, &progress), async {
@@ -600,6 +621,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
         assert_eq!(outcome.is_ok(), is_pulled, "{outcome:?}");
         assert_eq!(store.list().len(), usize::from(is_pulled));
         assert_eq!(puller.drop_kept_blobs(), !is_pulled, "half of a layer waits for the next attempt");
+
         // If the failed pull was the last user of a layer, the store removes the layer in the background.
         let began = Instant::now();
         while std::fs::read_dir(dir.path().join("layers")).expect("readable").count() > 2 * usize::from(is_pulled) {
@@ -621,6 +643,7 @@ fn answers_of(archive: &Path) -> (BTreeMap<String, Answer>, Vec<u8>) {
         std::io::Read::read_to_end(&mut entry, &mut bytes).expect("read");
         files.insert(name, bytes);
     }
+
     let index: serde_json::Value = serde_json::from_slice(&files["index.json"]).expect("JSON");
     let digest = index["manifests"][0]["digest"].as_str().expect("a digest");
     let manifest = files[&format!("blobs/{}", digest.replace(':', "/"))].clone();
@@ -646,12 +669,14 @@ fn an_image_that_goes_while_its_registry_is_asked_comes_again() {
         store(&node.data_dir()).load(&archive("busybox"), &named).expect("load");
         node.flags.push(format!("--registry-http={}", liar.host));
         node.start(&[]);
+
         let mut pod = support::scripts(uid, "Never", 0, &[("a:app", "true")]);
         let app = &mut pod.spec_mut().containers[0];
         (app.image, app.image_pull_policy) = (image.clone(), "Always".to_owned());
         node.api.put(pod).await;
         let requests = || (liar.requests() > 0).then_some(());
         node.api.wait_for("a question to the registry", requests, || node.agent_log()).await;
+
         let prune = Request::ImagePrune(ImagePruneRequest { nodes: Vec::new(), all: true });
         let mut tunnel = node.api.open("", prune).await;
         let gone = loop {
@@ -662,6 +687,7 @@ fn an_image_that_goes_while_its_registry_is_asked_comes_again() {
             }
         };
         assert!(gone.iter().any(|gone| gone.names.contains(&image)), "{gone:?}");
+
         let status = node.wait(uid, "its end", ended("app")).await;
         assert_eq!(terminated(container(&status, "app")).map(|end| end.exit_code), Some(0));
         node.api.delete(uid, 0).await;
@@ -733,6 +759,7 @@ async fn an_identity_token_is_exchanged_for_one_that_opens() {
         "/v2/a/b/manifests/1".to_owned(),
         Answer::Secret("Bearer short".to_owned(), challenge.to_owned(), manifest),
     );
+
     let parts = &[
         "grant_type=refresh_token",
         "refresh_token=long%2Bone",
@@ -741,9 +768,11 @@ async fn an_identity_token_is_exchanged_for_one_that_opens() {
         "client_id=",
     ];
     answers.insert("/token".to_owned(), Answer::Form(parts, br#"{"access_token": "short"}"#.to_vec()));
+
     let liar = Liar::start(answers);
     let dir = tempfile::tempdir().expect("a directory");
     let (_, puller) = puller(dir.path(), &liar.host);
+
     // `az acr login` writes this format.
     let auth = "MDAwMDAwMDAtMDAwMC0wMDAwLTAwMDAtMDAwMDAwMDAwMDAwOg==";
     let text = format!(r#"{{"auths": {{"{}": {{"auth": "{auth}", "identitytoken": "long+one"}}}}}}"#, liar.host);
@@ -806,6 +835,7 @@ async fn credentials_of_the_node_may_change() {
         std::fs::write(&file, text).expect("written");
     };
     write("old");
+
     let registries = Registries {
         plain_http: vec![liar.host.clone()],
         credentials: Registries::read_credentials(&file).expect("readable"),
@@ -816,6 +846,7 @@ async fn credentials_of_the_node_may_change() {
     let reference = format!("{}/a/b:1", liar.host);
     let error = pull(&puller, &reference).await.expect_err("that one is over");
     assert!(matches!(error, PullError::Unauthorized { .. }), "{error:?}");
+
     write("word");
     pull(&puller, &reference).await.expect("the new one opens");
 }
@@ -933,8 +964,10 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
     let manifest_with = |sizes: (u64, u64), count: usize| {
         Answer::Body(MANIFEST, manifest_of(&config, sizes.0, &vec![(digest(&layer_bytes), sizes.1); count]))
     };
+
     let small = (config.len() as u64, layer_bytes.len() as u64);
     let token = ("/token".to_owned(), Answer::Body("application/json", br#"{"token": "x"}"#.to_vec()));
+
     // For each case: a description, the changed answers, the expected error and the maximum number of requests.
     type Lies = Vec<(String, Answer)>;
     let cases: Vec<(&str, Lies, &str, usize)> = vec![
@@ -969,6 +1002,7 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
         ("a ring", vec![(tag.clone(), Answer::Redirect("http://HOST/v2/a/b/manifests/1".into()))], "too often", 11),
         ("nowhere", vec![(tag.clone(), Answer::Redirect("http://[".into()))], "no URL", 1),
     ];
+
     let before = peak_bytes();
     for (what, lies, expected, max_requests) in cases {
         let began = Instant::now();
@@ -979,6 +1013,7 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
         assert!(requests <= max_requests, "{what}: {requests} requests");
         assert!(began.elapsed() < Duration::from_secs(15), "{what}: {:?}", began.elapsed());
     }
+
     let grown = peak_bytes().saturating_sub(before);
     assert!(grown < 256 << 20, "{grown} bytes for answers of which none may take more than 4 MiB");
 }
@@ -1036,6 +1071,7 @@ async fn who_a_registry_sends_us_on_to_gets_no_credentials() {
     let keys = Registries::docker_config(text.as_bytes()).expect("readable");
     let refused = puller.pull(&format!("{}/a/b:1", liar.host), &keys, &Progress::default()).await;
     assert!(matches!(refused, Err(PullError::Unauthorized { .. })), "{refused:?}");
+
     // The client must stop after the other server's first answer, which asks for a token. A request for a token would
     // contain the password.
     assert_eq!((liar.requests(), stranger.requests()), (1, 1));
@@ -1094,9 +1130,11 @@ async fn a_layer_that_another_pull_fetches_counts_as_well() {
             }
         }
     );
+
     assert_eq!(first.expect("pulled").id, second.expect("pulled").id);
     assert!(between.iter().all(|now| now.of_bytes == size && now.bytes < size), "{between:?}");
     assert_eq!([one.now().bytes, two.now().bytes], [size, size]);
+
     // Two requests for manifests, two for configs, one for the layer.
     assert_eq!(liar.requests(), 5);
 }
@@ -1111,6 +1149,7 @@ async fn a_layer_that_breaks_off_goes_on_where_it_was() {
     let progress = Progress::default();
     puller.pull(&format!("{}/a/b:1", liar.host), &Keyring::default(), &progress).await.expect("pulled");
     assert_eq!(progress.now().bytes, layer.len() as u64, "nothing counts twice");
+
     // One request for the manifest, one for the config, and four for parts of the layer.
     assert_eq!(liar.requests(), 6);
 }
@@ -1155,6 +1194,7 @@ async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
     let blob = |bytes: &[u8]| format!("/v2/a/b/blobs/{}", digest(bytes));
     let (may_answer, of_small, of_large): (Arc<AtomicBool>, Arc<AtomicUsize>, Arc<AtomicUsize>) = Default::default();
     let broken = Answer::Status("500 Internal Server Error", Vec::new());
+
     // The last answer breaks off after 600,000 bytes. So the pull succeeds only if it asks for the rest of the layer
     // and not for all of it.
     let parts = vec![
@@ -1168,6 +1208,7 @@ async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
         (blob(&large), Answer::Sequence(of_large.clone(), parts)),
         (blob(&config), Answer::Body("x/y", config)),
     ]));
+
     let dir = tempfile::tempdir().expect("a directory");
     let (store, puller) = puller(dir.path(), &liar.host);
     let reference = format!("{}/a/b:1", liar.host);
@@ -1184,6 +1225,7 @@ async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
     });
     let text = minipod_nodeagent::report::chain(&first.expect_err("it is broken"));
     assert!(text.contains("it answers 500"), "{text}");
+
     puller.pull(&reference, &no_credentials, &progress).await.expect("pulled");
     assert_eq!((of_small.load(Ordering::Relaxed), of_large.load(Ordering::Relaxed)), (1, 3));
     assert_eq!(progress.now().bytes, all);
@@ -1207,12 +1249,14 @@ async fn a_registry_that_takes_its_time_holds_up_no_other() {
         let reference = format!("{}/a/b:1", slow.host);
         async move { pull(&puller, &reference).await.map(drop) }
     });
+
     // Wait for the requests for the manifest, the config and the layer, which never arrives completely.
     let began = Instant::now();
     while slow.requests() < 3 {
         assert!(began.elapsed() < PATIENCE && !stuck.is_finished(), "it does not get to the layer");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+
     let reference = format!("{}/a/b:1", honest.host);
     let pulled = tokio::time::timeout(Duration::from_secs(20), pull(&puller, &reference)).await;
     pulled.expect("it does not wait for the other").expect("the layer is here, from whom it was asked of");

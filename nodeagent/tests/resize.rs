@@ -83,6 +83,7 @@ fn a_limit_below_what_is_in_use_waits_and_kills_nothing() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-inuse";
+
         // The volume is in memory, and its pages count for the container. The script writes in large blocks with a
         // whole processor, because small blocks with a tenth of an emulated processor would take minutes.
         let app = "dd if=/dev/zero of=/m/held bs=1M count=40; echo held; until [ -e /v/go ]; do sleep 0.05; done; rm /m/held; sleep 1000";
@@ -93,6 +94,7 @@ fn a_limit_below_what_is_in_use_waits_and_kills_nothing() {
             empty_dir: Some(volume),
             ..minipod_proto::v1::Volume::default()
         };
+
         let mount = minipod_proto::v1::VolumeMount { name: "m".into(), mount_path: "/m".into(), ..Default::default() };
         pod.spec_mut().volumes.push(volume);
         pod.spec_mut().containers[0].volume_mounts.push(mount);
@@ -100,6 +102,7 @@ fn a_limit_below_what_is_in_use_waits_and_kills_nothing() {
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "held").await;
+
         let before = node.processes(uid);
         let pid = node.pid(uid, "app");
         node.api.put(resized(&pod, requirements("2", "20Mi"))).await;
@@ -112,10 +115,12 @@ fn a_limit_below_what_is_in_use_waits_and_kills_nothing() {
         assert!(message.contains("pod memory limit (20971520) below current usage"), "{message}");
         assert_eq!(limits_of(pid), (100_000, 96 << 20), "all of it or nothing");
         assert_eq!((in_force(&status, "app"), node.processes(uid)), (requirements("1", "96Mi"), before.clone()));
+
         std::fs::write(node.data_dir().join("pods").join(uid).join("volumes/v/go"), b"").expect("tell it");
         let wanted = requirements("2", "20Mi");
         node.wait(uid, "less", |status| in_force(status, "app") == wanted && in_progress(status).is_none()).await;
         assert_eq!((limits_of(pid), node.processes(uid)), ((200_000, 20 << 20), before));
+
         node.api.delete(uid, 1).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -137,6 +142,7 @@ fn what_runs_keeps_its_oom_score_and_what_starts_gets_the_new_one() {
         let node = Node::with_agent().await;
         let uid = "uid-score";
         let mut pod = scripts(uid, "Always", 0, &[("a:app", "sleep 1000")]);
+
         // The score depends on the container's share of the node's memory, so the requests are computed from that.
         let total = minipod_nodeagent::node::machine::memory().0;
         let burstable = |tenths: u64| {
@@ -148,20 +154,24 @@ fn what_runs_keeps_its_oom_score_and_what_starts_gets_the_new_one() {
         pod.spec_mut().containers[0].resources = burstable(1);
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
+
         let pid = node.pid(uid, "app");
         // The result can be 1 higher because of integer division.
         assert!((900..=901).contains(&oom_score_adj(pid)), "{}", oom_score_adj(pid));
+
         node.api.put(resized(&pod, burstable(4))).await;
         let wanted = burstable(4);
         node.wait(uid, "more", |status| in_force(status, "app") == wanted && in_progress(status).is_none()).await;
         assert_eq!(node.pid(uid, "app"), pid);
         assert!((900..=901).contains(&oom_score_adj(pid)), "{}", oom_score_adj(pid));
+
         kill_9(pid);
         let again = |status: &PodStatus| {
             let app = container(status, "app");
             app.restart_count == 1 && running(app).is_some()
         };
         node.wait(uid, "a new run", again).await;
+
         let score = oom_score_adj(node.pid(uid, "app"));
         assert!((600..=601).contains(&score), "{score}");
         node.api.delete(uid, 0).await;
@@ -228,6 +238,7 @@ fn exit_codes_decide_by_the_restart_rules() {
             1,
             &[("i:first", &count("[ $n -lt 2 ] && exit 5; exit 0")), ("a:again", &again), ("a:done", &done)],
         );
+
         let rule = |operator: &str, code: i32| minipod_proto::v1::ContainerRestartRule {
             action: "Restart".into(),
             exit_codes: Some(minipod_proto::v1::ContainerRestartRuleOnExitCodes {
@@ -235,12 +246,14 @@ fn exit_codes_decide_by_the_restart_rules() {
                 values: vec![code],
             }),
         };
+
         let spec = pod.spec_mut();
         for one in spec.init_containers.iter_mut().chain(&mut spec.containers) {
             // The argument after the script becomes `$0`.
             one.args.push(one.name.clone());
             one.restart_policy = "Never".into();
         }
+
         spec.init_containers[0].restart_policy_rules = vec![rule("In", 5)];
         spec.containers[0].restart_policy_rules = vec![rule("In", 42)];
         spec.containers[1].restart_policy_rules = vec![rule("NotIn", 42)];
@@ -254,6 +267,7 @@ fn exit_codes_decide_by_the_restart_rules() {
             (restarts_and_exit_code("first"), restarts_and_exit_code("again"), restarts_and_exit_code("done")),
             ((1, Some(0)), (2, Some(7)), (0, Some(42)))
         );
+
         node.api.delete(uid, 1).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;

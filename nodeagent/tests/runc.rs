@@ -108,10 +108,12 @@ fn a_program_finds_its_limits_as_under_runc() {
         let mut pod = scripts(uid, "Never", 0, &[("a:app", PRINT_LIMITS)]);
         pod.spec_mut().containers[0].resources = requirements("500m", "64Mi");
         node.api.put(pod).await;
+
         let ours = Sections::parse(&node.wait_log(uid, "app", "# end").await);
         let limits = json!({"memory": {"limit": 64 << 20}, "cpu": {"quota": 50_000, "period": 100_000, "shares": 512}});
         let theirs = Sections::parse(&runc(&node, &case, PRINT_LIMITS, &limits));
         assert_eq!(ours.lines("limits"), theirs.lines("limits"));
+
         let memory = ours.lines("limits").into_iter().find(|line| line.starts_with("memory."));
         assert!(memory.is_some_and(|line| line.ends_with(" 67108864")), "{memory:?}");
         node.api.delete(uid, 0).await;
@@ -205,6 +207,7 @@ impl Sections {
                 None => sections.entry(name.clone()).or_default().push(line.to_owned()),
             }
         }
+
         assert!(sections.contains_key("end"), "it did not come to its end: {text}");
         Self(sections)
     }
@@ -254,19 +257,23 @@ fn runc(node: &Node, case: &Case, script: &str, limits: &Value) -> String {
     let busybox = layers.find(|layer| layer.join("bin/sh").exists()).expect("the shell's layer");
     run("cp", &["-a", &busybox.display().to_string(), &format!("{bundle}/rootfs")]);
     run("runc", &["spec", "--bundle", &bundle]);
+
     let file = dir.path().join("config.json");
     let mut config: Value = serde_json::from_slice(&std::fs::read(&file).expect("a config")).expect("JSON");
     let capabilities: Vec<String> = case.capabilities.iter().map(|name| format!("CAP_{name}")).collect();
     let process = &mut config["process"];
     process["terminal"] = json!(false);
     process["args"] = json!(["sh", "-c", script]);
+
     // containerd adds the primary group to the additional groups.
     let groups: Vec<u32> = std::iter::once(case.user.1).chain(case.groups.iter().copied()).collect();
     process["user"] = json!({"uid": case.user.0, "gid": case.user.1, "additionalGids": groups});
     process["capabilities"] = json!({"bounding": capabilities, "effective": capabilities, "permitted": capabilities});
+
     // Removes the rlimits of runc's default config, so that both containers inherit those of the process that started
     // them.
     process["rlimits"] = json!([]);
+
     // The value for a pod without resource requests.
     process["oomScoreAdj"] = json!(1000);
     config["root"]["readonly"] = json!(case.readonly_root);
@@ -274,6 +281,7 @@ fn runc(node: &Node, case: &Case, script: &str, limits: &Value) -> String {
     for (controller, values) in limits.as_object().expect("controllers") {
         config["linux"]["resources"][controller] = values.clone();
     }
+
     config["linux"]["cgroupsPath"] = json!(format!("/{}/runc", node.cgroup_root));
     std::fs::write(&file, config.to_string()).expect("written");
     let state = format!("{bundle}/state");

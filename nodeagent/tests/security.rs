@@ -12,12 +12,14 @@ fn system_calls_are_filtered_as_the_manifest_says() {
         let no_mkdir = r#"{"defaultAction": "SCMP_ACT_ALLOW",
             "syscalls": [{"names": ["mkdir", "mkdirat"], "action": "SCMP_ACT_ERRNO", "errnoRet": 28}]}"#;
         std::fs::write(profiles.join("no-mkdir.json"), no_mkdir).expect("write");
+
         let uid = "uid-seccomp";
         let script =
             "grep ^Seccomp: /proc/self/status | tr '\\t' ' '; mkdir /tmp/x 2>&1; unshare -m true 2>&1; echo end";
         let mut yaml = "apiVersion: v1\nkind: Pod\nmetadata: {name: seccomp}\nspec:\n  restartPolicy: Never\n  \
                         terminationGracePeriodSeconds: 0\n  containers:\n"
             .to_owned();
+
         for (name, context) in [
             ("plain", "{}"),
             ("default", "{seccompProfile: {type: RuntimeDefault}}"),
@@ -30,6 +32,7 @@ fn system_calls_are_filtered_as_the_manifest_says() {
                  securityContext: {context}\n      command: [\"sh\", \"-c\", {script:?}]\n"
             );
         }
+
         node.api.put(pod(&yaml, uid)).await;
         let forbidden = "unshare: unshare(0x20000): Operation not permitted";
         for (name, mode, mkdir) in [
@@ -44,12 +47,14 @@ fn system_calls_are_filtered_as_the_manifest_says() {
             // missing.
             assert_eq!(log, format!("Seccomp: {mode}\n{mkdir}{forbidden}\nend\n"), "{name}");
         }
+
         // A container must not start without the profile that it requests. It must start as soon as the profile exists.
         let refused =
             |status: &PodStatus| waiting_reason(container(status, "missing")) == Some("CreateContainerConfigError");
         let status = node.wait(uid, "the refusal", refused).await;
         let waiting = format!("{:?}", container(&status, "missing").state);
         assert!(waiting.contains("none.json") && waiting.contains("No such file"), "{waiting}");
+
         std::fs::write(profiles.join("none.json"), no_mkdir).expect("write");
         node.wait(uid, "its end", ended("missing")).await;
         node.api.delete(uid, 0).await;
@@ -67,6 +72,7 @@ fn a_privileged_container_is_as_mighty_as_its_node() {
         let flags = nix::mount::MsFlags::MS_BIND;
         nix::mount::mount(Some(host.path()), host.path(), none, flags, none).expect("mount (needs root)");
         nix::mount::mount(none, host.path(), none, nix::mount::MsFlags::MS_SHARED, none).expect("share");
+
         let uid = "uid-mighty";
         let yaml = format!(
             r#"
@@ -99,14 +105,17 @@ spec:
             host.path().display()
         );
         node.api.put(pod(&yaml, uid)).await;
+
         let plain = node.wait_log(uid, "plain", "end\n").await;
         let privileged = node.wait_log(uid, "mighty", "written\n").await;
         let lines: Vec<&str> = privileged.lines().collect();
         assert_eq!(lines[..3], ["NoNewPrivs: 0", "Seccomp: 0", "mounted"], "{privileged}");
+
         let devices = |text: &str| text.parse::<usize>().unwrap_or_else(|_| panic!("{privileged}{plain}"));
         assert!(devices(lines[3]) > devices(plain.lines().next().expect("a number")), "{privileged}{plain}");
         assert!(plain.contains("permission denied") || plain.contains("Permission denied"), "{plain}");
         assert!(host.path().join("mark/seen").exists(), "its mount is the node's too");
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;

@@ -71,6 +71,7 @@ fn the_spare_serves_pods_of_every_kind() {
             kind("uid-own-users", |spec| spec.host_users = Some(false)),
             kind("uid-one-pid", |spec| spec.share_process_namespace = Some(true)),
         ];
+
         let of_node =
             |kind: &str| std::fs::read_link(format!("/proc/thread-self/ns/{kind}")).expect("ns").display().to_string();
         for pod in pods {
@@ -79,25 +80,31 @@ fn the_spare_serves_pods_of_every_kind() {
             let node_net = uid == "uid-node-net";
             let node_ipc = uid == "uid-node-ipc";
             node.api.put(pod).await;
+
             let status = node.wait_running(&uid).await;
             assert_eq!(node.shim_pid(&uid), spare, "{uid}");
+
             // A container can reach the supervisor's program through /proc/self/exe. The program must be on a read-only
             // mount, so that the container cannot overwrite it (CVE-2019-5736).
             let file = nix::sys::statvfs::statvfs(format!("/proc/{spare}/exe").as_str()).expect("it runs");
             assert!(file.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY), "{uid}: {:?}", file.flags());
+
             let log = node.wait_log(&uid, "app", "/dev/null").await;
             for (kind, shared) in [("net", node_net), ("uts", node_net), ("ipc", node_ipc)] {
                 assert_eq!(log.contains(&format!("{kind} {}", of_node(kind))), shared, "{uid}, {kind}:\n{log}");
             }
+
             assert!(log.contains("/dev/shm"), "{log}");
             let map: Vec<&str> = log.lines().next().unwrap_or_default().split_whitespace().collect();
             assert_eq!(map.get(1) == Some(&"0"), uid != "uid-own-users", "{uid}: {map:?}");
+
             // The pod must answer at the address in its status.
             if !node_net {
                 let address = format!("{}:8080", status.pod_ip);
                 let get = || std::net::TcpStream::connect(&address).ok();
                 node.api.wait_for("an answer of the pod's address", get, || node.agent_log()).await;
             }
+
             node.api.delete(&uid, 0).await;
             node.wait_finished(&uid).await;
             node.wait_gone(&uid).await;
@@ -115,9 +122,11 @@ fn the_spare_goes_with_the_agent_and_pods_stay() {
         let spare = wait_spare(&node).await;
         let main = node.pid("uid-stays", "app");
         node.end(Signal::SIGKILL);
+
         let gone = || (!std::path::Path::new(&format!("/proc/{spare}/exe")).exists()).then_some(());
         node.api.wait_for("the end of the spare", gone, || format!("spare {spare}")).await;
         assert_eq!(node.pid("uid-stays", "app"), main);
+
         node.start(&[]);
         wait_spare(&node).await;
         node.api.delete("uid-stays", 0).await;

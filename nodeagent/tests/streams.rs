@@ -53,22 +53,27 @@ fn programs_run_in_containers() {
         let script = "echo out; echo err >&2; hostname; exit 7";
         let mut tunnel = node.api.open(uid, exec_request("one", &["sh", "-c", script], false)).await;
         assert_eq!(output(&mut tunnel).await, ("out\nuid-exec\n".into(), "err\n".into(), Ok(7)));
+
         let mut tunnel = node.api.open(uid, exec_request("two", &["cat"], true)).await;
         for text in ["a", "b\n"] {
             input(&tunnel, exec_frame::Frame::Stdin(text.as_bytes().to_vec().into())).await;
         }
+
         input(&tunnel, exec_frame::Frame::StdinClosed(true)).await;
         assert_eq!(output(&mut tunnel).await, ("ab\n".into(), String::new(), Ok(0)));
+
         // More output than all buffers can hold.
         let mut tunnel = node.api.open(uid, exec_request("one", &["sh", "-c", "yes | head -c 8000000"], false)).await;
         let (stdout, _, end) = output(&mut tunnel).await;
         assert_eq!((stdout.len(), end), (8_000_000, Ok(0)));
+
         // The exit codes are those of a shell.
         for (program, code, why) in [("/nonsense", 127, "No such file"), ("/etc", 126, "Permission denied")] {
             let mut tunnel = node.api.open(uid, exec_request("one", &[program], false)).await;
             let (_, stderr, end) = output(&mut tunnel).await;
             assert!(end == Ok(code) && stderr.starts_with("error: ") && stderr.contains(why), "{end:?} {stderr}");
         }
+
         for (container, command, part) in [
             ("three", &["true"][..], "no container \"three\""),
             ("", &["true"], "name one of the containers: one, two"),
@@ -78,9 +83,11 @@ fn programs_run_in_containers() {
             let (_, _, end) = output(&mut tunnel).await;
             assert!(end.as_ref().is_err_and(|error| error.contains(part)), "{command:?}: {end:?}");
         }
+
         // When the user disconnects, the agent must end the process.
         let mut tunnel = node.api.open(uid, exec_request("one", &["sh", "-c", "echo $$; exec sleep 987"], false)).await;
         assert!(matches!(tunnel.next().await, Some(Frame::Exec(_))));
+
         drop(tunnel);
         let sleeps = || {
             let cmdline = |path: &std::path::Path| std::fs::read(path.join("cmdline")).unwrap_or_default();
@@ -102,9 +109,11 @@ fn programs_run_on_terminals() {
             let size = Some(TerminalSize { rows: 30, columns: 90 });
             Request::Exec(ExecStart { command, stdin: true, tty: true, size, ..ExecStart::default() })
         };
+
         let script = "trap 'stty size; exit 6' WINCH; tty; stty size; echo also >&2; while :; do sleep 0.02; done";
         let mut tunnel = node.api.open(uid, on_terminal(script)).await;
         let mut screen = String::new();
+
         // The kernel writes the end of a line separately, so it can arrive in another frame.
         while !screen.contains("also\r\n") {
             match tunnel.next().await {
@@ -114,6 +123,7 @@ fn programs_run_on_terminals() {
                 other => panic!("{other:?} after {screen}"),
             }
         }
+
         assert_eq!(screen, "/dev/pts/0\r\n30 90\r\nalso\r\n");
         input(&tunnel, exec_frame::Frame::Resize(TerminalSize { rows: 41, columns: 101 })).await;
         assert_eq!(output(&mut tunnel).await, ("41 101\r\n".into(), String::new(), Ok(6)));
@@ -132,20 +142,25 @@ fn users_take_part_in_a_containers_streams() {
         node.api.put(pod).await;
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "/dev/pts/0").await;
+
         let size = Some(TerminalSize { rows: 30, columns: 90 });
         let attach = |stdin| Request::Attach(AttachStart { stdin, size, ..AttachStart::default() });
         let mut one = node.api.open(uid, attach(true)).await;
         input(&one, exec_frame::Frame::Stdin("x\n".into())).await;
         assert!(matches!(one.next().await, Some(Frame::Taken(2) | Frame::Exec(_))));
+
         let log = node.wait_log(uid, "app", "got x").await;
         assert!(!log.contains("got bye"), "{log}");
+
         // When a user disconnects, the container must keep running with its input open.
         drop(one);
         let mut two = node.api.open(uid, attach(true)).await;
         input(&two, exec_frame::Frame::Resize(TerminalSize { rows: 31, columns: 91 })).await;
         input(&two, exec_frame::Frame::Stdin("bye\n".into())).await;
+
         let (screen, _, end) = output(&mut two).await;
         assert!(screen.contains("got bye\r\n") && !screen.contains("begun") && end == Ok(6), "{end:?} {screen:?}");
+
         // The container has ended, so attaching must fail.
         node.wait(uid, "the end", |status| status.phase == "Failed").await;
         let mut late = node.api.open(uid, attach(false)).await;
@@ -163,15 +178,18 @@ fn a_request_waits_until_a_new_agent_has_met_the_pod() {
         node.wait_running(uid).await;
         let shim = Pid::from_raw(node.shim_pid(uid).cast_signed());
         node.end(Signal::SIGTERM);
+
         // Stop the supervisor, so that it does not answer the new agent. Requests must wait until it does.
         kill(shim, Signal::SIGSTOP).expect("stop the supervisor");
         node.start(&[]);
         let sessions = || (node.api.sessions() >= 2).then_some(());
         node.api.wait_for("a second session", sessions, || node.agent_log()).await;
+
         let mut requests = Vec::new();
         for word in ["one", "two"] {
             requests.push((word, node.api.open(uid, exec_request("app", &["echo", word], false)).await));
         }
+
         let waiting = "a request waits until the pod's supervisor has answered";
         let both = || (node.agent_log().matches(waiting).count() >= requests.len()).then_some(());
         node.api.wait_for("both requests to wait", both, || node.agent_log()).await;
@@ -180,6 +198,7 @@ fn a_request_waits_until_a_new_agent_has_met_the_pod() {
             let (stdout, _, end) = output(tunnel).await;
             assert_eq!((stdout, end), (format!("{word}\n"), Ok(0)));
         }
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -203,6 +222,7 @@ async fn fill_buffers(tunnel: &mut Tunnel, input: impl Fn(Vec<u8>) -> Frame) {
             Err(_) => break,
         }
     }
+
     assert!(confirmed < sent, "the program took all of {sent} bytes");
 }
 
@@ -216,6 +236,7 @@ fn a_program_that_reads_no_input_ends_with_its_user() {
         let command = ["sh", "-c", "echo go; exec sleep 986"];
         let mut tunnel = node.api.open(uid, exec_request("app", &command, true)).await;
         assert!(matches!(tunnel.next().await, Some(Frame::Exec(_))));
+
         fill_buffers(&mut tunnel, |data| Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdin(data.into())) }))
             .await;
         drop(tunnel);
@@ -224,6 +245,7 @@ fn a_program_that_reads_no_input_ends_with_its_user() {
             entries(std::path::Path::new("/proc")).iter().any(|path| cmdline(path) == b"sleep\x00986\x00")
         };
         node.api.wait_for("the end of the process", || (!lives()).then_some(()), || node.agent_log()).await;
+
         let is_logged = || node.agent_log().contains("a user has gone").then_some(());
         node.api.wait_for("a word on the user's end", is_logged, || node.agent_log()).await;
         assert!(!node.agent_log().contains("a tunnel broke"), "{}", node.agent_log());
@@ -239,11 +261,13 @@ fn logs_are_read_and_followed_to_the_end() {
         node.api.put(scripts(uid, "Never", 0, &[("a:app", script)])).await;
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "line 3").await;
+
         let tail = LogsRequest { tail_lines: Some(2), ..LogsRequest::default() };
         assert_eq!(node.api.logs(uid, tail).await, ("line 2\nline 3\n".into(), String::new()));
         let follow = LogsRequest { container: "app".into(), follow: true, ..LogsRequest::default() };
         let mut tunnel = node.api.open(uid, Request::Logs(follow)).await;
         assert!(matches!(tunnel.next().await, Some(Frame::Data(data)) if data.starts_with(b"line 1\n")));
+
         std::fs::write(node.data_dir().join("pods").join(uid).join("volumes/v/go"), b"").expect("tell it");
         let mut rest = Vec::new();
         let end = loop {
@@ -252,6 +276,7 @@ fn logs_are_read_and_followed_to_the_end() {
                 other => break other,
             }
         };
+
         assert!(rest.ends_with(b"bye\n"), "{}", String::from_utf8_lossy(&rest));
         assert!(matches!(end, Some(Frame::End(TunnelEnd { code: 0, .. }))), "{end:?}");
         for (request, part) in [
@@ -261,6 +286,7 @@ fn logs_are_read_and_followed_to_the_end() {
             let (_, error) = node.api.logs(uid, request).await;
             assert!(error.contains(part), "{error}");
         }
+
         assert!(node.api.logs("uid-none", LogsRequest::default()).await.1.contains("not on its node"));
         let mut tunnel = node.api.open("", Request::ImageList(ImageListRequest::default())).await;
         match tunnel.next().await {
@@ -306,6 +332,7 @@ fn many_programs_at_once_and_a_container_that_dies_under_them() {
         let uid = "uid-storm";
         node.api.put(scripts(uid, "Never", 0, &[("a:app", "sleep 1000"), ("a:other", "sleep 1000")])).await;
         node.wait_running(uid).await;
+
         // Run nearly as many programs concurrently as a node allows. No output may be lost or mixed up.
         for round in 0..3 {
             let mut tunnels = Vec::new();
@@ -318,6 +345,7 @@ fn many_programs_at_once_and_a_container_that_dies_under_them() {
                 assert_eq!((stdout, stderr, end), (format!("{number}\n"), String::new(), Ok(number % 7)), "{round}");
             }
         }
+
         // The agent must refuse more streams than allowed at once, with a clear message.
         let mut open_tunnels = Vec::new();
         for _ in 0..64 {
@@ -327,21 +355,25 @@ fn many_programs_at_once_and_a_container_that_dies_under_them() {
         for tunnel in &mut open_tunnels {
             assert!(matches!(tunnel.next().await, Some(Frame::Exec(_))));
         }
+
         let (_, _, end) = output(&mut node.api.open(uid, exec_request("app", &["true"], false)).await).await;
         assert!(end.as_ref().is_err_and(|error| error.contains("64 streams already")), "{end:?}");
         let mut of_another = node.api.open_for("user ann", uid, exec_request("app", &["true"], false)).await;
         assert_eq!(output(&mut of_another).await.2, Ok(0), "another party has places of its own");
+
         // When the container dies, each stream must report it. New requests must fail for this container and work for
         // the other one.
         kill_9(node.pid(uid, "app"));
         for mut tunnel in open_tunnels {
             assert_eq!(output(&mut tunnel).await.2, Ok(137));
         }
+
         let (_, _, end) = output(&mut node.api.open(uid, exec_request("app", &["true"], false)).await).await;
         assert!(end.is_err(), "{end:?}");
         let (stdout, _, end) =
             output(&mut node.api.open(uid, exec_request("other", &["echo", "fine"], false)).await).await;
         assert_eq!((stdout.as_str(), end), ("fine\n", Ok(0)));
+
         // Requests at the moment of the container's death must get an answer, either an exit code or an error.
         let mut racing = Vec::new();
         for number in 0..30 {
@@ -350,10 +382,12 @@ fn many_programs_at_once_and_a_container_that_dies_under_them() {
                 kill_9(node.pid(uid, "other"));
             }
         }
+
         for mut tunnel in racing {
             let (_, _, end) = output(&mut tunnel).await;
             assert!(end == Ok(137) || end.is_err(), "{end:?}");
         }
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -371,13 +405,16 @@ fn connections_reach_the_pods_localhost() {
         node.api.put(scripts(uid, "Always", 0, &[("a:app", script)])).await;
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "up").await;
+
         // The client closes its sending direction before the answer arrives.
         let mut tunnel = port(&node, uid, 8080).await;
         tunnel.send(port_frame(port_frame::Frame::Data("xxx".into()))).await;
         tunnel.send(port_frame(port_frame::Frame::Closed(true))).await;
         assert_eq!(String::from_utf8_lossy(&received(&mut tunnel).await), "3\nbye\n");
+
         let end = tunnel.next().await;
         assert!(matches!(end, Some(Frame::End(TunnelEnd { code: 0, .. }))), "{end:?}");
+
         // Open many connections at the same time, several times. The server is in this test, because busybox' nc has a
         // listen queue of one and forks between two accepts. The kernel would drop connections that arrive in between,
         // and reset those that have already sent everything.
@@ -386,6 +423,7 @@ fn connections_reach_the_pods_localhost() {
         let netns = minipod_nodeagent::net::Netns::of_pid(pause).expect("the pod's network");
         let listener = netns.run(|| std::net::TcpListener::bind("127.0.0.1:8082")).expect("enter").expect("listen");
         let served = requests.clone();
+
         // This thread ends with the test's process.
         std::thread::spawn(move || {
             for connection in listener.incoming() {
@@ -393,6 +431,7 @@ fn connections_reach_the_pods_localhost() {
                 std::thread::spawn(move || count_and_answer(connection.expect("a connection")));
             }
         });
+
         for round in 0..5_usize {
             let mut tunnels = Vec::new();
             for count in 1..=20_usize {
@@ -400,6 +439,7 @@ fn connections_reach_the_pods_localhost() {
                 tunnel.send(port_frame(port_frame::Frame::Data(vec![b'x'; count * 1000].into()))).await;
                 tunnels.push((count, tunnel));
             }
+
             for (count, mut tunnel) in tunnels {
                 tunnel.send(port_frame(port_frame::Frame::Closed(true))).await;
                 let answer = received(&mut tunnel).await;
@@ -408,12 +448,14 @@ fn connections_reach_the_pods_localhost() {
                 assert!(matches!(end, Some(Frame::End(TunnelEnd { code: 0, .. }))), "{end:?}");
             }
         }
+
         assert_eq!(requests.load(std::sync::atomic::Ordering::Relaxed), 100);
         // Connect to a server that listens only on localhost, and receive more than all buffers can hold.
         let mut tunnel = port(&node, uid, 8081).await;
         tunnel.send(port_frame(port_frame::Frame::Data("GET /big HTTP/1.0\r\n\r\n".into()))).await;
         let answer = received(&mut tunnel).await;
         assert!(answer.starts_with(b"HTTP/1.") && answer.len() > 3_000_000, "{} bytes", answer.len());
+
         for (number, part) in
             [(9, "nothing in the pod listens there"), (0, "not between 1 and 65535"), (65_536, "not between")]
         {
@@ -425,11 +467,13 @@ fn connections_reach_the_pods_localhost() {
                 other => panic!("{other:?}"),
             }
         }
+
         // When the user disconnects, the program must see the end of the connection.
         let is_wc_running = || {
             let cmdline = |path: &std::path::Path| std::fs::read(path.join("cmdline")).unwrap_or_default();
             entries(std::path::Path::new("/proc")).iter().any(|path| cmdline(path) == b"wc\0-c\0")
         };
+
         let tunnel = port(&node, uid, 8080).await;
         node.api.wait_for("the program to serve", || is_wc_running().then_some(()), || node.agent_log()).await;
         drop(tunnel);
@@ -452,6 +496,7 @@ fn a_connection_ends_with_its_user_although_the_program_neither_reads_nor_writes
         let (program, _) = accepted.expect("a connection");
         program.shutdown(std::net::Shutdown::Write).expect("no more to say");
         assert_eq!(received(&mut tunnel).await, b"");
+
         fill_buffers(&mut tunnel, |data| port_frame(port_frame::Frame::Data(data.into()))).await;
         // Looks for the agent's side of the connection: a socket to this port that a process still holds. The tenth
         // column of /proc/net/tcp is its inode (proc_net(5)).
@@ -461,6 +506,7 @@ fn a_connection_ends_with_its_user_although_the_program_neither_reads_nor_writes
             rows.iter().any(|row| row[2].ends_with(":1F93") && row[9] != "0")
         };
         assert!(is_open());
+
         drop(tunnel);
         node.api.wait_for("the connection's end", || (!is_open()).then_some(()), || node.agent_log()).await;
         drop(program);
@@ -478,6 +524,7 @@ fn what_a_program_says_before_it_hangs_up_is_heard() {
         node.wait_running(uid).await;
         let netns = minipod_nodeagent::net::Netns::of_pid(node.pause_pid(uid)).expect("the pod's network");
         let listener = netns.run(|| std::net::TcpListener::bind("127.0.0.1:8084")).expect("enter").expect("listen");
+
         // This thread ends with the test's process.
         std::thread::spawn(move || {
             for connection in listener.incoming() {
@@ -486,11 +533,13 @@ fn what_a_program_says_before_it_hangs_up_is_heard() {
                 std::io::Write::write_all(&mut connection, b"too long").expect("answer");
             }
         });
+
         for round in 0..30 {
             let mut tunnel = port(&node, uid, 8084).await;
             for _ in 0..4 {
                 tunnel.send(port_frame(port_frame::Frame::Data(vec![b'x'; 60_000].into()))).await;
             }
+
             let mut answer = Vec::new();
             loop {
                 match tunnel.next().await {
@@ -518,15 +567,18 @@ fn who_follows_a_log_too_slowly_is_told_how_much_was_missed() {
         let script = "echo 0; until [ -e /v/go ]; do sleep 0.02; done; seq 1 1000000";
         node.api.put(scripts(uid, "Never", 0, &[("a:app", script)])).await;
         node.wait_running(uid).await;
+
         let follow = LogsRequest { follow: true, ..LogsRequest::default() };
         let mut tunnel = node.api.open(uid, Request::Logs(follow)).await;
         assert!(matches!(tunnel.next().await, Some(Frame::Data(data)) if data == b"0\n"[..]));
+
         std::fs::write(node.data_dir().join("pods").join(uid).join("volumes/v/go"), b"").expect("tell it");
         // The client does not read while the container writes far more than the kept log files and all buffers can
         // hold.
         node.wait(uid, "its end", |status| status.phase == "Succeeded").await;
         let mut text = Vec::new();
         let mut missed = 0;
+
         loop {
             match tunnel.next().await {
                 Some(Frame::Data(data)) => text.extend_from_slice(&data),
@@ -535,6 +587,7 @@ fn who_follows_a_log_too_slowly_is_told_how_much_was_missed() {
                 other => panic!("{other:?}"),
             }
         }
+
         let text = String::from_utf8(text).expect("UTF-8");
         let numbers: Vec<u64> = text.lines().map(|line| line.parse().expect("a whole line")).collect();
         assert!(numbers.is_sorted_by(|a, b| a < b) && numbers.last() == Some(&1_000_000), "{:?}", numbers.last());
@@ -551,9 +604,11 @@ fn a_load_test_and_a_wall_of_logs_keep_nobody_out() {
         node.api.put(scripts(uid, "Always", 0, &[("a:app", "echo up; sleep 1000")])).await;
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "up").await;
+
         // The kernel accepts connections to this socket, even if the program does not.
         let netns = minipod_nodeagent::net::Netns::of_pid(node.pause_pid(uid)).expect("the pod's network");
         let _listener = netns.run(|| std::net::TcpListener::bind("127.0.0.1:8080")).expect("enter").expect("listen");
+
         // Open more port and log streams than exec streams are allowed.
         let mut open_tunnels = Vec::new();
         for _ in 0..100 {
@@ -564,6 +619,7 @@ fn a_load_test_and_a_wall_of_logs_keep_nobody_out() {
             assert!(matches!(first, Some(Frame::Data(_))), "after {} tunnels: {first:?}", open_tunnels.len());
             open_tunnels.push(log);
         }
+
         let (stdout, _, end) = output(&mut node.api.open(uid, exec_request("app", &["echo", "in"], false)).await).await;
         assert_eq!((stdout.as_str(), end), ("in\n", Ok(0)));
         assert_eq!(node.api.logs(uid, LogsRequest::default()).await, ("up\n".into(), String::new()));

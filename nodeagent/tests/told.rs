@@ -87,19 +87,23 @@ fn containers_may_open_as_many_files_as_the_agent_was_given() {
         let text = wrapper.with_extension("txt");
         std::fs::write(&text, format!("#!/bin/sh\nulimit -Sn 300; ulimit -Hn 900; exec {agent} \"$@\"\n"))
             .expect("written");
+
         // Another process writes the program. A child of a parallel test could inherit this process's descriptor for
         // writing, and the kernel refuses to run a file that is open for writing.
         let copy = r#"cp "$0" "$1" && chmod +x "$1""#;
         let copied = std::process::Command::new("sh").args(["-c", copy]).arg(&text).arg(&wrapper).status();
         assert!(copied.expect("a shell").success());
+
         node.program = wrapper;
         node.start(&[]);
         let uid = "uid-files";
         node.api.put(scripts(uid, "Always", 0, &[("a:app", "ulimit -Sn; ulimit -Hn; echo told; sleep 1000")])).await;
         assert_eq!(node.wait_log(uid, "app", "told").await, "300\n900\ntold\n");
+
         let own = std::fs::read_to_string(format!("/proc/{}/limits", node.agent_pid())).expect("its limits");
         let line = own.lines().find(|line| line.starts_with("Max open files")).expect("the line");
         assert_eq!(line.split_ascii_whitespace().nth(3), Some("900"), "{line}");
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -111,12 +115,14 @@ fn what_the_node_cannot_give_a_container_is_an_event() {
     on_a_node(|| async {
         let node = Node::with_agent().await;
         let uid = "uid-lacks";
+
         // This pod has the quality of service Guaranteed, so the agent gives its processes the OOM score adjustment
         // -997. Not every machine permits that.
         let mut pod = scripts(uid, "Always", 0, &[("a:app", "sleep 1000")]);
         pod.spec_mut().containers[0].resources = requirements("100m", "64Mi");
         node.api.put(pod).await;
         node.wait_running(uid).await;
+
         let score = std::fs::read_to_string(format!("/proc/{}/oom_score_adj", node.pid(uid, "app"))).expect("a score");
         if score.trim() == "-997" {
             // The node could set all values. Events arrive a moment after the status.
@@ -127,6 +133,7 @@ fn what_the_node_cannot_give_a_container_is_an_event() {
             let want = "Container app has not all that it asks for: oom_score_adj -997 is not permitted on this node";
             assert_eq!(node.api.told(uid, "StartWarning"), [want]);
         }
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;

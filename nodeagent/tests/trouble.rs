@@ -119,11 +119,13 @@ fn a_registry_is_asked_no_more_often_because_something_else_changes() {
             spec.containers[0].volume_mounts.push(mount);
             pod
         };
+
         let stuck = "uid-stuck";
         let runs = "uid-runs";
         node.api.put(with_image_from(&registry, pod_with_map(stuck))).await;
         let fails = |status: &PodStatus| waiting_reason(container(status, "app")) == Some("ErrImagePull");
         node.wait(stuck, "no image", fails).await;
+
         let began = Instant::now();
         let before = registry.requests();
         node.api.put(pod_with_map(runs)).await;
@@ -131,9 +133,11 @@ fn a_registry_is_asked_no_more_often_because_something_else_changes() {
             node.api.put_source("settings", settings(colour)).await;
             node.wait_log(runs, "app", &format!("colour-{colour}")).await;
         }
+
         let more = registry.requests() - before;
         let due = began.elapsed().as_secs() / 10;
         assert!(more as u64 <= due, "asked {more} times in {:?}, where every 10 s would do", began.elapsed());
+
         remove(&node, stuck).await;
         remove(&node, runs).await;
     });
@@ -147,11 +151,13 @@ fn a_supervisor_that_dies_instead_of_ending_is_cleaned_up_after() {
         let mut pod = scripts(uid, "Always", 0, &[("a:app", SLEEP)]);
         pod.spec_mut().containers[0].image = "minipod.local/not-there".to_owned();
         node.api.put(pod).await;
+
         let has_empty_sandbox = |status: &PodStatus| {
             let is_up = |one: &PodCondition| one.r#type == "PodReadyToStartContainers" && one.status == "True";
             status.conditions.iter().any(is_up) && waiting_reason(container(status, "app")) == Some("ErrImageNeverPull")
         };
         node.wait(uid, "a sandbox in which nothing runs", has_empty_sandbox).await;
+
         let shim = node.shim_pid(uid);
         kill(Pid::from_raw(shim.cast_signed()), Signal::SIGSTOP).expect("stop it");
         node.api.delete(uid, 0).await;
@@ -169,15 +175,18 @@ fn a_sandbox_that_cannot_begin_says_why_and_is_tried_ever_less_often() {
         let node = Node::with_agent().await;
         let uid = "uid-no-sandbox";
         let mut pod = scripts(uid, "Always", 0, &[("a:app", SLEEP)]);
+
         // Pods may set this kernel parameter, but the kernel refuses this value.
         let sysctls = vec![Sysctl { name: "net.ipv4.ip_local_port_range".into(), value: "x".into() }];
         pod.spec_mut().security_context = Some(PodSecurityContext { sysctls, ..PodSecurityContext::default() });
         node.api.put(pod).await;
         let sandbox_attempts = || node.agent_log().matches("step=CreateSandbox").count();
         node.api.wait_for("a third sandbox", || (sandbox_attempts() >= 3).then_some(()), || node.agent_log()).await;
+
         // The fourth attempt comes a second after the third one.
         tokio::time::sleep(Duration::from_millis(700)).await;
         assert!(sandbox_attempts() <= 4, "{} sandboxes\n{}", sandbox_attempts(), node.agent_log());
+
         let reported = || node.api.told(uid, "FailedCreatePodSandBox");
         let why = || reported().iter().any(|why| why.contains("ip_local_port_range")).then_some(());
         node.api.wait_for("the reason", why, || format!("{:?}", reported())).await;
@@ -196,12 +205,14 @@ fn a_container_ends_by_the_signal_of_the_image_that_it_runs() {
             assert_ne!(text, changed);
             std::fs::write(&record, changed).expect("written");
         }
+
         node.start(&[]);
         let uid = "uid-own-signal";
         let pod = scripts(uid, "Always", 30, &[("a:app", "trap 'exit 0' USR1; echo up; while :; do sleep 0.05; done")]);
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "up").await;
+
         // The status can show the container a moment before the agent has saved its signal.
         node.wait(uid, "its signal", |status| container(status, "app").stop_signal == "SIGUSR1").await;
         node.end(Signal::SIGKILL);
@@ -209,6 +220,7 @@ fn a_container_ends_by_the_signal_of_the_image_that_it_runs() {
         let mut pod = pod;
         pod.spec_mut().containers[0].image = "minipod.local/not-there".to_owned();
         node.api.put(pod).await;
+
         let status = node.wait(uid, "its end", |status| last(container(status, "app")).is_some()).await;
         assert_eq!(last(container(&status, "app")).map(|end| end.exit_code), Some(0), "{status:#?}");
         remove(&node, uid).await;
@@ -222,6 +234,7 @@ fn a_pod_whose_directories_were_made_in_part_leaves_none() {
         let uid = "uid-in-part";
         let session = || (node.api.sessions() > 0).then_some(());
         node.api.wait_for("the agent", session, || node.agent_log()).await;
+
         // The agent cannot create the pod's log directory, as if the disk were full.
         let logs = node.data_dir().join("logs");
         let away = node.data_dir().join("away");
@@ -230,6 +243,7 @@ fn a_pod_whose_directories_were_made_in_part_leaves_none() {
         node.api.put(scripts(uid, "Always", 0, &[("a:app", SLEEP)])).await;
         node.wait_event(uid, "FailedSync").await;
         node.api.delete(uid, 0).await;
+
         let removes = || (node.api.is_finished(uid) || node.agent_log().contains("step=RemovePodDir")).then_some(());
         node.api.wait_for("its removal", removes, || node.agent_log()).await;
         std::fs::remove_file(&logs).expect("removed");

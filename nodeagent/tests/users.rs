@@ -103,10 +103,12 @@ fn root_of_a_pod_with_users_of_its_own_is_nobody_on_the_node() {
             node.wait_running(uid).await;
             let ready = |status: &minipod_proto::v1::PodStatus| container(status, "root").ready;
             node.wait(uid, "the probe's word", ready).await;
+
             // New files in the volume belong to the pod's group, because the directory has the set-group-id bit.
             let root = node.wait_log(uid, "root", "bound\n").await;
             let all = "0:0 0:4321 0:0 0:0 1000:1000 0:4321 ";
             assert_eq!(root, format!("0\n{all}\nred\n1\nbound\n"), "{uid}");
+
             let user = node.wait_log(uid, "user", "end\n").await;
             let wanted = "1000\n0 4321\n0:4321\nred\n1000:4321\n1000:4321\nrefused\nend\n";
             assert_eq!(user, wanted, "{uid}");
@@ -121,9 +123,11 @@ fn root_of_a_pod_with_users_of_its_own_is_nobody_on_the_node() {
                 let meta = path.metadata().unwrap_or_else(|error| panic!("{}: {error}", path.display()));
                 (meta.uid(), meta.gid())
             };
+
             assert_eq!(ids_on_node(node.pid(uid, "root")), (first, first));
             assert_eq!(ids_on_node(node.pid(uid, "user")).0, first + 1000);
             assert_eq!(ids_on_node(node.pause_pid(uid)), (first, first));
+
             // Volumes on disk store the ids that the pod sees. Volumes in memory belong to a single pod and store the
             // node's ids.
             assert_eq!(owner(&volumes.join("disk/file")), (0, 4321));
@@ -182,6 +186,7 @@ fn ids_that_are_all_taken_are_waited_for() {
         };
         node.api.put(with_users("uid-first")).await;
         node.wait_running("uid-first").await;
+
         let map = node.wait_log("uid-first", "app", "65536").await;
         assert_eq!(map.split_whitespace().collect::<Vec<_>>(), ["0", "200000", "65536"]);
         node.api.put(with_users("uid-second")).await;
@@ -189,10 +194,12 @@ fn ids_that_are_all_taken_are_waited_for() {
             || node.api.events("uid-second").iter().any(|reason| reason == "FailedCreatePodSandBox").then_some(());
         node.api.wait_for("the refusal", refused, || node.agent_log()).await;
         assert!(node.agent_log().contains("all 1 ranges of 65536 ids in --pod-user-ids 200000-265535 are taken"));
+
         node.api.delete("uid-first", 0).await;
         node.wait_finished("uid-first").await;
         node.wait_running("uid-second").await;
         assert_eq!(assigned_ranges(&node), [("uid-second".to_owned(), 200_000)].into());
+
         // The API server forgets a pod while no agent runs. The next agent must release the pod's ids.
         node.end(Signal::SIGKILL);
         node.api.forget("uid-second").await;
@@ -215,6 +222,7 @@ fn an_open_procfs_and_a_privileged_container_of_own_users() {
             "apiVersion: v1\nkind: Pod\nmetadata: {name: open}\nspec:\n  hostUsers: false\n  restartPolicy: Never\n  \
                         terminationGracePeriodSeconds: 0\n  containers:\n"
                 .to_owned();
+
         for (name, context) in [
             ("masked", "{seccompProfile: {type: Unconfined}, appArmorProfile: {type: Unconfined}}"),
             ("open", "{procMount: Unmasked, seccompProfile: {type: Unconfined}, appArmorProfile: {type: Unconfined}}"),
@@ -225,6 +233,7 @@ fn an_open_procfs_and_a_privileged_container_of_own_users() {
                  securityContext: {context}\n      command: [\"sh\", \"-c\", {script:?}]\n"
             );
         }
+
         node.api.put(pod(&yaml, uid)).await;
         for name in ["masked", "open", "mighty"] {
             node.wait(uid, "its end", ended(name)).await;
@@ -235,6 +244,7 @@ fn an_open_procfs_and_a_privileged_container_of_own_users() {
                 _ => assert_eq!(log, "0\n/tmp/1\nmounted\nend\n"),
             }
         }
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
@@ -253,6 +263,7 @@ async fn read_until(tunnel: &mut support::fake_api::Tunnel, last: &str) -> Strin
             other => panic!("{other:?} after {text:?}"),
         }
     }
+
     text
 }
 

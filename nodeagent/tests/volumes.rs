@@ -45,19 +45,24 @@ spec:
         );
         node.api.put(pod(&yaml, uid)).await;
         node.wait(uid, "the reader's end", ended("reader")).await;
+
         let log = node.wait_log(uid, "reader", "4321\n4321\n").await;
         let lines: Vec<&str> = log.lines().collect();
         assert_eq!(lines, ["of the node", "refused", "1000 4321", "4321"], "{log}");
+
         let scratch = node.data_dir().join("pods").join(uid).join("volumes/scratch/logs/volumes/file");
         assert!(scratch.exists(), "{} is not there", scratch.display());
+
         // The writer may end only now, because the agent removes the volumes of a pod that has ended.
         std::fs::write(host.path().join("made/go"), b"").expect("tell it");
         node.wait(uid, "the writer's end", ended("writer")).await;
         let written = std::fs::read_to_string(host.path().join("made/file")).expect("what the container wrote");
         assert_eq!(written, "from the container\n");
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
+
         // The pod's removal must not touch the node's files.
         assert!(host.path().join("made/file").exists() && host.path().join("greeting").exists());
     });
@@ -73,6 +78,7 @@ fn generated_volumes_add_no_mounts_to_the_node_and_show_only_their_own_files() {
         };
         let before = mounts();
         let uids = ["uid-first", "uid-second", "uid-third"];
+
         for uid in uids {
             let yaml = format!(
                 r#"
@@ -96,6 +102,7 @@ spec:
             assert_eq!(node.wait_log(uid, "app", "refused\n").await, format!("{uid}\ntmpfs\nrefused\n"));
             assert_eq!(mounts(), before + 1, "with {uid}");
         }
+
         for uid in uids {
             node.api.delete(uid, 0).await;
             node.wait_finished(uid).await;
@@ -131,11 +138,13 @@ spec:
             host_dir.display()
         );
         node.api.put(pod(&yaml, uid)).await;
+
         let refused = || node.api.events(uid).iter().any(|reason| reason == "FailedMount").then_some(());
         node.api.wait_for("the refusal", refused, || node.agent_log()).await;
         std::fs::create_dir(&host_dir).expect("make it");
         let status = node.wait(uid, "its end", ended("app")).await;
         assert_eq!(terminated(container(&status, "app")).map(|end| end.exit_code), Some(0));
+
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;

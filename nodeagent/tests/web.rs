@@ -23,6 +23,7 @@ impl Server {
         let address = listener.local_addr().expect("address");
         let heads = Arc::<Mutex<Vec<String>>>::default();
         let shared_heads = heads.clone();
+
         // This thread ends with the test's process.
         std::thread::spawn(move || {
             for connection in listener.incoming().flatten() {
@@ -109,6 +110,7 @@ fn answers_redirects_and_tls_are_judged_as_kubernetes_does() {
         let node = Node::with_agent().await;
         let server = Server::start();
         let keys = certificates();
+
         // The node does not trust this server's certificate. Probes must accept it anyway.
         let registry = Registry::with_tls(keys.path(), None);
         let tls = HttpGetAction { scheme: "HTTPS".into(), ..get(registry.host.parse().expect("an address"), "/") };
@@ -118,10 +120,12 @@ fn answers_redirects_and_tls_are_judged_as_kubernetes_does() {
         for path in good.iter().chain(&bad) {
             node.api.put(ready_when(&uid_of(path), get(server.address, path))).await;
         }
+
         node.api.put(ready_when("uid-tls", tls)).await;
         for uid in good.iter().map(|path| uid_of(path)).chain(["uid-tls".to_owned()]) {
             node.wait(&uid, "ready", is_ready).await;
         }
+
         // The agent does not follow a redirect to another host. It counts the answer as a success and reports a
         // warning.
         node.wait_event("uid-elsewhere", "ProbeWarning").await;
@@ -129,6 +133,7 @@ fn answers_redirects_and_tls_are_judged_as_kubernetes_does() {
             node.wait_event(&uid_of(path), "Unhealthy").await;
             assert!(!is_ready(&node.wait_running(&uid_of(path)).await), "{path}");
         }
+
         assert!(!server.requests_for("/fine").is_empty());
         let mut uids: Vec<String> = good.iter().chain(&bad).map(|path| uid_of(path)).collect();
         uids.push("uid-tls".to_owned());
@@ -160,6 +165,7 @@ fn headers_are_the_manifests_and_hooks_find_ports_by_their_names() {
             let port = i32::from(server.address.port());
             let named = ContainerPort { name: "web".into(), container_port: port, ..ContainerPort::default() };
             spec.containers[0].ports = vec![named];
+
             let hook = |path: &str| {
                 let action = HttpGetAction {
                     host: String::new(),
@@ -169,6 +175,7 @@ fn headers_are_the_manifests_and_hooks_find_ports_by_their_names() {
                 };
                 Some(LifecycleHandler { http_get: Some(action), ..LifecycleHandler::default() })
             };
+
             // For a hook, any answer counts as a success.
             let lifecycle =
                 Lifecycle { post_start: hook("/started"), pre_stop: hook("/missing"), ..Lifecycle::default() };

@@ -71,15 +71,18 @@ pub fn from_v2(object: &mut Json) {
             _ => others.push(flattened(metric, Part::Spec)),
         }
     }
+
     let current = list(take(object, "status.currentMetrics"));
     if let Some(percentage) = current.iter().find_map(|metric| cpu_percentage(metric, "current")) {
         set(object, &format!("status.{CURRENT_CPU}"), percentage);
     }
+
     // Version 1 requires both numbers.
     for path in ["status.currentReplicas", "status.desiredReplicas"] {
         let count = take(object, path);
         set(object, path, if count.is_null() { 0.into() } else { count });
     }
+
     let current = current.into_iter().map(|metric| flattened(metric, Part::Status)).collect();
     let behavior = take(object, "spec.behavior");
     let conditions = take(object, "status.conditions");
@@ -102,18 +105,21 @@ pub fn to_v2(object: &mut Json) {
         let text = annotations.and_then(|all| all.shift_remove(name)).unwrap_or_default();
         serde_json::from_str::<Json>(text.as_str().unwrap_or_default()).unwrap_or_default()
     });
+
     let mut metrics: Vec<Json> = list(metrics).into_iter().map(|metric| nested(metric, Part::Spec)).collect();
     let percentage = take(object, &format!("spec.{TARGET_CPU}"));
     if !percentage.is_null() {
         let target = json!({"type": "Utilization", "averageUtilization": percentage});
         metrics.push(json!({"type": "Resource", "resource": {"name": "cpu", "target": target}}));
     }
+
     let mut current: Vec<Json> = list(current).into_iter().map(|metric| nested(metric, Part::Status)).collect();
     let percentage = take(object, &format!("status.{CURRENT_CPU}"));
     if !percentage.is_null() && current.is_empty() {
         let used = json!({"averageUtilization": percentage});
         current.push(json!({"type": "Resource", "resource": {"name": "cpu", "current": used}}));
     }
+
     for (path, value) in [
         ("spec.metrics", metrics.into()),
         ("spec.behavior", with_lower_case_keys(behavior)),
@@ -152,6 +158,7 @@ fn nested(mut metric: Json, part: Part) -> Json {
         for moved in MOVED.iter().filter(|moved| moved.sources.contains(&name.as_str())) {
             set(&mut source, &moved.path(part), take(flat, moved.flat[part as usize]));
         }
+
         if part == Part::Spec {
             let types = [("averageUtilization", "Utilization"), ("averageValue", "AverageValue"), ("value", "Value")];
             let found = types.into_iter().find(|(field, _)| !source["target"][field].is_null());
@@ -163,6 +170,7 @@ fn nested(mut metric: Json, part: Part) -> Json {
         }
         *flat = source;
     }
+
     metric
 }
 
@@ -207,6 +215,7 @@ fn set(object: &mut Json, path: &str, value: Json) {
     if object.is_null() {
         *object = Map::new().into();
     }
+
     let Json::Object(fields) = object else { return };
     match path.split_once('.') {
         Some((first, rest)) => set(fields.entry(first).or_insert(Json::Null), rest, value),
@@ -253,6 +262,7 @@ mod tests {
         from_v2(&mut object);
         assert_eq!(object["spec"], json!({"maxReplicas": 3, TARGET_CPU: 50}));
         assert_eq!(object["status"], json!({"currentReplicas": 1, "desiredReplicas": 2, CURRENT_CPU: 70}));
+
         let others = yaml(object["metadata"]["annotations"][METRICS].as_str().expect("an annotation"));
         assert_eq!(others[0], yaml("{type: Pods, pods: {metricName: m, targetAverageValue: 1k}}"));
         to_v2(&mut object);

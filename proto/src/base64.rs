@@ -34,6 +34,7 @@ mod tests {
         for bad in ["Z", "Zg=", "Zg==Zg==", "Z===", "====", "Zm9v!m9v", "Zm9vé"] {
             assert_eq!(decode(bad), None, "{bad}");
         }
+
         let all: Vec<u8> = (0..=255).collect();
         assert_eq!(decode(&encode(&all)), Some(all));
         assert_eq!(decode("Zm9v\r\nYmFy\n").as_deref(), Some(&b"foobar"[..]));

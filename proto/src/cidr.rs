@@ -51,6 +51,7 @@ mod tests {
             assert_eq!(parse_range_or_address(text), parse(text), "{text}");
             assert_eq!(parse_v4(text).map(IpNet::V4), parse(text).filter(|_| text.contains('.')), "{text}");
         }
+
         assert_eq!((parse("10.0.0.1"), parse_range_or_address("10.0.0.1")), (None, "10.0.0.1/32".parse().ok()));
     }
 }

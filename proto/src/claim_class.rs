@@ -98,11 +98,13 @@ pub fn problems(object: &Object) -> Vec<Problem> {
     if object.as_claim().is_some() && object.meta().annotations.get(ANNOTATION).is_some_and(String::is_empty) {
         paths.push("spec.storageClassName".to_owned());
     }
+
     for (index, (annotated, stated)) in template_classes(&content_of_set(object)).enumerate() {
         if annotated.or(stated) == Some("") {
             paths.push(format!("spec.volumeClaimTemplates[{index}].spec.storageClassName"));
         }
     }
+
     let wanted = format_args!(
         "an empty class asks for an existing PersistentVolume. For a new, empty directory, leave the class out or \
          write {}",
@@ -124,6 +126,7 @@ mod tests {
             parse(&format!("{{apiVersion: apps/v1, kind: StatefulSet, spec: {{volumeClaimTemplates: [{{{spec}}}]}}}}"));
         let mut new = earlier.clone();
         mark_set(None, &mut new);
+
         for (stored, class) in [(&earlier, claims::CLASS), (&new, "")] {
             let mut updated = earlier.clone();
             mark_set(Some(stored), &mut updated);
@@ -148,6 +151,7 @@ mod tests {
             let set = format!(
                 "{{apiVersion: apps/v1, kind: StatefulSet, spec: {{volumeClaimTemplates: [{{}}, {{{claim}}}]}}}}"
             );
+
             for (text, path) in
                 [(alone, "spec.storageClassName"), (set, "spec.volumeClaimTemplates[1].spec.storageClassName")]
             {

@@ -224,6 +224,7 @@ impl Policy {
             Some(value) if !words.contains(&value.as_str()) => Err(Problem::not_supported(path(name), value, &words)),
             value => Ok(value.is_some_and(|value| value == words[1])),
         };
+
         let seconds = |name: &str, default: u32| match parameters.get(name) {
             None => Ok(default),
             Some(value) => {
@@ -232,6 +233,7 @@ impl Policy {
                     .ok_or_else(|| Problem::invalid(path(name), value, "want seconds from 2 to 86400, such as \"10\""))
             }
         };
+
         let move_on_drain = is_chosen("moveOnDrain", ["false", "true"])?;
         if !is_chosen("standby", ["false", "true"])? {
             let stray =
@@ -241,6 +243,7 @@ impl Policy {
                 None => Ok(Policy { move_on_drain, standby: None }),
             };
         }
+
         let max_age_seconds = seconds("maxAgeSeconds", 10)?;
         let max_loss_seconds = seconds("maxLossSeconds", 60)?;
         let is_automatic = is_chosen("failover", ["Manual", "Automatic"])?;
@@ -248,6 +251,7 @@ impl Policy {
             let advice = format!("want at least maxAgeSeconds ({max_age_seconds}), or a healthy copy could be too old");
             return Err(Problem::invalid(path("maxLossSeconds"), max_loss_seconds.to_string(), advice));
         }
+
         Ok(Policy { move_on_drain, standby: Some(StandbyPolicy { max_age_seconds, is_automatic, max_loss_seconds }) })
     }
 }
@@ -392,6 +396,7 @@ mod tests {
             Policy::of_parameters(&pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
         };
         assert_eq!(read("").ok(), Some(Policy::default()));
+
         let automatic = StandbyPolicy { max_age_seconds: 10, is_automatic: true, max_loss_seconds: 60 };
         assert_eq!(read("standby=true failover=Automatic").ok().and_then(|it| it.standby), Some(automatic));
         for (text, wrong) in [

@@ -131,8 +131,10 @@ pub(crate) fn set_defaults(claim: &mut PersistentVolumeClaim) {
     if spec.volume_mode.is_empty() {
         FILESYSTEM.clone_into(&mut spec.volume_mode);
     }
+
     let has_empty_class = spec.empty_storage_class_name.is_some() && spec.storage_class_name.is_empty();
     spec.empty_storage_class_name = has_empty_class.then(String::new);
+
     // dataSource is the older form of dataSourceRef, and cannot name another namespace.
     match (spec.data_source.clone(), spec.data_source_ref.clone()) {
         (Some(TypedLocalObjectReference { api_group, kind, name }), None) => {
@@ -323,6 +325,7 @@ impl PersistentVolumeClaim {
                 None => drop(annotations.remove(name)),
             }
         }
+
         self.place(stored.node());
         if stored.is_lost() && stored.node().is_some() {
             self.mark_lost();
@@ -336,6 +339,7 @@ impl PersistentVolumeClaim {
             Some(node) => drop(annotations.insert(SELECTED_NODE.to_owned(), node.to_owned())),
             None => annotations.retain(|name, _| name != SELECTED_NODE && name != DIRECTORY),
         }
+
         let bound = self.spec.as_ref().filter(|_| node.is_some());
         let access_modes = bound.map(|spec| spec.access_modes.clone()).unwrap_or_default();
         let size = bound.and_then(|_| self.capacity()).map(|size| (STORAGE.to_owned(), size));
@@ -385,6 +389,7 @@ spec:
             crate::validate::create(&object).into_iter().map(|problem| problem.path).collect()
         };
         assert!(problems(GOOD).is_empty());
+
         for (from, to, path) in [
             ("[ReadWriteOnce]", "[ReadWriteOnce, Write]", "spec.accessModes"),
             ("[ReadWriteOnce]", "[ReadWriteOnce, ReadWriteOncePod]", "spec.accessModes"),
@@ -397,6 +402,7 @@ spec:
         ] {
             assert_eq!(problems(&GOOD.replace(from, to)), [path], "{to}");
         }
+
         assert!(problems(&GOOD.replace("spec:", "spec:\n  storageClassName: local-path")).is_empty());
         assert!(problems(&GOOD.replace("[ReadWriteOnce]", "[ReadWriteOncePod]")).is_empty());
     }
@@ -421,6 +427,7 @@ spec:
             claim.select_node("a");
             assert_eq!((claim.selected_node(), claim.node(), claim.is_directory()), (Some("a"), None, false), "{to}");
         }
+
         assert!(claim(GOOD).may_get_directory() && claim(GOOD).why_no_directory().is_none());
         let empty = crate::v1::Object::from(claim(&GOOD.replace("spec:", "spec:\n  storageClassName: ''")));
         assert_eq!(empty.to_json()["spec"]["storageClassName"], "");
@@ -433,6 +440,7 @@ spec:
             {name: kept, persistentVolumeClaim: {claimName: data}}]}}";
         let object = manifest::parse(text).unwrap_or_else(|problems| panic!("{problems}")).remove(0);
         assert!(object.to_json().to_string().contains(r#""storageClassName":"""#));
+
         let pod = object.as_pod().expect("a pod");
         assert_eq!(Vec::from_iter(all_of_pod(pod)), ["data", "web-tmp"]);
         for (meta, is_usable) in [
@@ -454,6 +462,7 @@ spec:
             object
         };
         let old = object(GOOD);
+
         for (from, to, allowed) in [
             ("1Gi", "2Gi", true),
             ("1Gi", "512Mi", false),

@@ -67,6 +67,7 @@ mod tests {
             };
             text.split_whitespace().map(one).collect()
         };
+
         for (stored, reported, after) in [
             ("PodScheduled=True", "Ready=False", "Ready=False PodScheduled=True"),
             // The agent has an old copy of a readiness gate, or does not know the gate.

@@ -57,6 +57,7 @@ mod tests {
         pod.status_mut().helpers.push(version);
         let mut status = ContainerStatus { name: "h".into(), restart_count: 4, ..ContainerStatus::default() };
         assert_eq!(run_of(&pod, &status), None);
+
         for form in [IdForm::Digest, IdForm::Path] {
             for (name, attempt) in [("h", 4), ("h-2", 1)] {
                 status.container_id = format!("{SCHEME}{}", form.id("u", name, attempt));

@@ -80,6 +80,7 @@ pub(crate) fn carry_over(old: &PodSpec, new: &mut PodSpec) {
         if new.tolerations.contains(&default) {
             continue;
         }
+
         let is_changed = |one: &Toleration| has_default_form(one, key) && !old.tolerations.contains(one);
         if new.tolerations.iter().any(is_changed) {
             new.additions.get_or_insert_default().toleration_keys.retain(|added| added != key);

@@ -32,6 +32,7 @@ pub fn apply(object: &mut Object) {
     {
         meta.namespace.set_if_unset(NAMESPACE);
     }
+
     match &mut object.kind {
         Some(object::Kind::Pod(pod)) => apply_pod(pod),
         Some(object::Kind::Secret(secret)) => apply_secret(secret),
@@ -81,13 +82,16 @@ fn apply_pod(pod: &mut Pod) {
     spec.set_defaults();
     spec.enable_service_links.get_or_insert(true);
     drop_if_empty(&mut spec.security_context.get_or_insert_default().windows_options);
+
     // A manifest template leaves a reference without a name if the template's variable is empty. Kubernetes ignores
     // such references too.
     spec.image_pull_secrets.retain(|secret| !secret.name.is_empty());
+
     // serviceAccount is the old name of serviceAccountName. Both fields get the same value.
     if spec.service_account_name.is_empty() {
         spec.service_account_name.clone_from(&spec.service_account);
     }
+
     spec.service_account.clone_from(&spec.service_account_name);
     spec.volumes.iter_mut().for_each(volume);
     let host_network = spec.host_network;
@@ -118,6 +122,7 @@ fn apparmor_from_annotations(pod: &mut Pod) {
     };
     let profiles: Vec<_> = annotations.filter_map(profile).collect();
     let spec = pod.spec_mut();
+
     for (name, profile) in profiles {
         let mut containers = spec.init_containers.iter_mut().chain(&mut spec.containers);
         if let Some(container) = containers.find(|container| container.name == name) {
@@ -132,6 +137,7 @@ fn pod_level_requests(spec: &mut PodSpec) {
     if spec.resources.as_ref().is_none_or(|resources| resources.limits.is_empty()) {
         return;
     }
+
     let containers = PodSpec { resources: None, overhead: BTreeMap::new(), ..spec.clone() };
     // If the sum cannot be computed, validation reports the reason.
     let sum = crate::resources::pod_requests(&containers).unwrap_or_default();
@@ -142,6 +148,7 @@ fn pod_level_requests(spec: &mut PodSpec) {
             resources.requests.entry(name.to_owned()).or_insert_with(|| amount_text(name, amount));
         }
     }
+
     requests_from_limits(resources);
 }
 
@@ -179,10 +186,12 @@ fn container(container: &mut Container, host_network: bool) {
     if let Some(resources) = &mut container.resources {
         requests_from_limits(resources);
     }
+
     container.ports.iter_mut().for_each(|one| port(one, host_network));
     for policy in &mut container.resize_policy {
         policy.restart_policy.set_if_unset("NotRequired");
     }
+
     container.env.iter_mut().for_each(variable);
     let probes = [&mut container.liveness_probe, &mut container.readiness_probe, &mut container.startup_probe];
     probes.into_iter().flatten().for_each(|one| probe(one));
@@ -218,17 +227,20 @@ fn volume(volume: &mut Volume) {
         // As in Kubernetes, a volume without a type is an emptyDir.
         volume.empty_dir.get_or_insert_default();
     }
+
     if let Some(template) = volume.ephemeral.as_mut().and_then(|source| source.volume_claim_template.as_mut()) {
         // Go's clients always send the metadata, and must not change the pod by that.
         template.metadata.get_or_insert_default();
         template.spec.get_or_insert_default().volume_mode.set_if_unset(crate::claims::FILESYSTEM);
     }
+
     volume.config_map.set_defaults();
     volume.secret.set_defaults();
     if let Some(source) = &mut volume.downward_api {
         source.set_defaults();
         source.items.iter_mut().for_each(downward_file);
     }
+
     if let Some(source) = &mut volume.projected {
         source.set_defaults();
         for projection in &mut source.sources {
@@ -238,6 +250,7 @@ fn volume(volume: &mut Volume) {
             }
         }
     }
+
     if let Some(source) = &mut volume.image {
         source.pull_policy.set_if_unset(pull_policy(&source.reference));
     }

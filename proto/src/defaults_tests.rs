@@ -14,6 +14,7 @@ fn defaults() {
         let expected = format!("{}\n", expected.trim_end());
         let mut objects = parse(manifest).unwrap_or_else(|problems| panic!("{name}:\n{problems}"));
         objects.iter_mut().for_each(apply);
+
         let text: Vec<String> = objects.iter().map(to_yaml).collect();
         assert_eq!(text.join("---\n"), expected, "{name}");
         let again: Vec<Object> = objects
@@ -35,9 +36,11 @@ fn probes_and_hooks() {
     let probe = Probe { http_get: Some(HttpGetAction::default()), period_seconds: 5, ..Probe::default() };
     pod.spec_mut().containers.push(Container { readiness_probe: Some(Box::new(probe)), ..Container::default() });
     apply(&mut object);
+
     let probe = object.as_pod().unwrap().spec().containers[0].readiness_probe.as_ref().unwrap();
     let numbers = (probe.timeout_seconds, probe.period_seconds, probe.success_threshold, probe.failure_threshold);
     assert_eq!(numbers, (1, 5, 1, 3));
+
     let http = probe.http_get.as_ref().unwrap();
     assert_eq!((http.path.as_str(), http.scheme.as_str()), ("/", "HTTP"));
 }

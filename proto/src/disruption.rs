@@ -199,12 +199,14 @@ impl Standing {
         if goes_freely(pod) {
             return Verdict::Free;
         }
+
         if !is_healthy(pod) {
             let is_budget_met = self.healthy >= self.desired && self.desired > 0;
             if spec.unhealthy_pod_eviction_policy == ALWAYS_ALLOW || is_budget_met {
                 return Verdict::Free;
             }
         }
+
         if self.allowed > 0 { Verdict::Counts } else { Verdict::Refused }
     }
 
@@ -234,6 +236,7 @@ impl Standing {
             reason: reason.to_owned(),
             message: String::new(),
         };
+
         conditions.retain(|other| other.r#type != DISRUPTION_ALLOWED);
         conditions.insert(0, condition);
         PodDisruptionBudgetStatus {

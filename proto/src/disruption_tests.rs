@@ -19,6 +19,7 @@ fn pods(letters: &str) -> Vec<Pod> {
             _ => "Running",
         };
         pod.status_mut().phase = phase.into();
+
         let ready = if matches!(letter, 'r' | 't' | 'e') { "True" } else { "False" };
         pod.status_mut().set_condition("Ready", ready, "", "", Time::from_unix(1, 0));
         if letter == 't' {
@@ -67,10 +68,12 @@ fn the_table_of_standings() {
             unhealthy_pod_eviction_policy: if words[2] == "-" { String::new() } else { words[2].into() },
             selector: None,
         };
+
         let all = if words[3] == "-" { Vec::new() } else { pods(words[3]) };
         let standing = Standing::of(&spec, Counted::of(&all));
         let Standing { expected, healthy, desired, allowed } = standing;
         assert_eq!(format!("{expected}/{healthy}/{desired}/{allowed}"), words[4], "{line}");
+
         let verdict = |letter: &str| format!("{:?}", standing.judge(&spec, &pods(letter)[0])).to_lowercase();
         assert_eq!([verdict("r"), verdict("u"), verdict("p")], words[5..8], "{line}");
         assert_eq!((verdict("t"), verdict("e")), ("free".into(), "free".into()), "{line}");
@@ -108,11 +111,13 @@ fn scopes() {
     pod.meta_mut().namespace = "default".into();
     pod.meta_mut().labels.insert("app".into(), "web".into());
     assert!(!Scope::of(&budget).unwrap().has(&pod), "without a selector it speaks of none");
+
     budget.spec_mut().selector = Some(Default::default());
     assert!(Scope::of(&budget).unwrap().has(&pod), "an empty selector speaks of all");
     let labels = |value: &str| [("app".to_owned(), value.to_owned())].into();
     budget.spec_mut().selector = Some(crate::v1::LabelSelector { match_labels: labels("web"), ..Default::default() });
     assert!(Scope::of(&budget).unwrap().has(&pod));
+
     budget.spec_mut().selector = Some(crate::v1::LabelSelector { match_labels: labels("db"), ..Default::default() });
     assert!(!Scope::of(&budget).unwrap().has(&pod));
     budget.spec_mut().selector = Some(Default::default());
@@ -128,9 +133,11 @@ fn the_condition_keeps_its_time_while_it_says_the_same() {
     let free = Standing { expected: 2, healthy: 2, desired: 1, allowed: 1 };
     let status = free.status(&budget, at(1));
     assert_eq!((status.observed_generation, status.disruptions_allowed), (3, 1));
+
     budget.status = Some(status);
     let again = free.status(&budget, at(2));
     assert_eq!(again.conditions[0].last_transition_time, Some(at(1)));
+
     let none = Standing { healthy: 1, allowed: 0, ..free };
     let status = none.status(&budget, at(3));
     assert_eq!(

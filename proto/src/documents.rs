@@ -148,12 +148,14 @@ impl Serialize for Document {
                 map.serialize_entry(name, text)?;
             }
         }
+
         if let Some(metadata) = &self.metadata {
             map.serialize_entry("metadata", metadata)?;
         }
         for (name, value) in self.fields().unwrap_or_default() {
             map.serialize_entry(&name, &value)?;
         }
+
         map.end()
     }
 }

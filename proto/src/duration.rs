@@ -33,12 +33,14 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         if name.is_empty() && number.len() != text.len() {
             return Err(wrong());
         }
+
         nanos = amount(number, *size).and_then(|more| nanos.checked_add(more)).ok_or_else(wrong)?;
         rest = after;
         if rest.is_empty() {
             break;
         }
     }
+
     // The API stores seconds as a signed 64-bit integer, so a larger number is an error.
     let seconds =
         i64::try_from(nanos / NANOS).ok().and_then(|seconds| u64::try_from(seconds).ok()).ok_or_else(wrong)?;
@@ -61,6 +63,7 @@ fn amount(number: &str, size: u128) -> Option<u128> {
     if whole.is_empty() && part.is_empty() {
         return None;
     }
+
     let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().ok()? };
     // Digits after the 15th are ignored. They amount to less than a nanosecond, even if the unit is days.
     let part = part.get(..part.len().min(15))?;

@@ -117,6 +117,7 @@ mod tests {
                 let selects = |text: String| {
                     FieldSelector::parse(Kind::Event, &text).expect("a selector").matches(&event.clone().into())
                 };
+
                 for field in ["source", "reportingComponent"] {
                     for name in names {
                         assert!(selects(format!("{field}={name}")), "{field}={name} on {stored}");

@@ -15,9 +15,11 @@ fn examples_parse_default_validate_and_come_back() {
         if path.extension().is_none_or(|extension| extension != "yaml") {
             continue;
         }
+
         let text = std::fs::read_to_string(&path).expect("read an example");
         let mut objects = parse(&text).unwrap_or_else(|problems| panic!("{}:\n{problems}", path.display()));
         assert!(!objects.is_empty(), "{}", path.display());
+
         for object in &mut objects {
             defaults::apply(object);
             assert_eq!(validate::create(object), [], "{}", path.display());
@@ -26,5 +28,6 @@ fn examples_parse_default_validate_and_come_back() {
         }
         count += 1;
     }
+
     assert!(count >= 5, "only {count} examples");
 }

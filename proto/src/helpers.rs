@@ -217,5 +217,6 @@ pub(crate) fn outgoing_requests(spec: &PodSpec) -> Result<Resources, ResourceErr
         }
         sum = sum.checked_add(&extra)?;
     }
+
     Ok(sum)
 }

@@ -48,12 +48,14 @@ pub fn keys_in(object: &Object) -> Vec<String> {
     if let Some(pod) = object.as_pod().or(template.as_ref()) {
         keys.extend(keys_of_spec(pod.spec()));
     }
+
     if let Some(Sidecar { spec, status, .. }) = object.as_document().and_then(Sidecar::read) {
         // A release that fails goes back to the stable revision.
         let revisions = [status.find(status.revision), status.find(status.stable_revision)];
         keys.extend(revisions.into_iter().flatten().flat_map(keys_of_revision));
         keys.extend(of_parts([&spec.template.container], &spec.template.volumes).map(|(image, _)| key(image)));
     }
+
     keys
 }
 

@@ -112,6 +112,7 @@ mod tests {
         let container = |name: &str, last, previous| GoneContainer { name: name.into(), last, previous };
         let stopped = container("app", run(Some(143), "Stopped", false), None);
         let restarted = container("log", run(Some(0), "Completed", false), run(Some(137), "OOMKilled", true));
+
         for (containers, reason, expected) in [
             (vec![stopped.clone()], "", "exit code 143 (Stopped)"),
             (vec![container("app", run(Some(1), "Error", true), None)], "Evicted", "Evicted, exit code 1"),

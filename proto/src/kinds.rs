@@ -296,6 +296,7 @@ mod tests {
             assert_eq!(Object::empty(kind).kind_of(), Some(kind));
             assert!(kind.is_document() || crate::schema::message(kind.name()).is_some(), "{kind} is not in core.proto");
         }
+
         assert_eq!(Kind::parse("po"), Some(Kind::Pod));
         assert_eq!(Kind::parse(""), None);
         assert_eq!(Kind::from_name("pod"), None);

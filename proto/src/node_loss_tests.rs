@@ -38,6 +38,7 @@ fn tainted(taints: &str) -> Node {
             time_added: second.parse().ok().map(at),
         }
     };
+
     let mut node = Node::default();
     node.spec_mut().taints = taints.split_whitespace().map(taint).collect();
     node
@@ -71,6 +72,7 @@ fn only_a_pod_with_a_deadline_leaves_a_silent_node() {
         let taint = unreachable(&node).expect("tainted");
         assert_eq!(leaves_at(&pod, &node, taint), want.map(at), "{features}: {pod:?}");
     }
+
     assert!(!is_movable(&new_pod(MOVE, claim)), "a pod that cannot move needs no deadline");
 }
 

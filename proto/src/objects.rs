@@ -550,6 +550,7 @@ impl PodStatus {
             });
             return true;
         };
+
         let changed = existing.status != status || existing.reason != reason || existing.message != message;
         if existing.status != status {
             existing.last_transition_time = Some(now);
@@ -559,6 +560,7 @@ impl PodStatus {
             existing.reason = reason.to_owned();
             existing.message = message.to_owned();
         }
+
         changed
     }
 }
@@ -629,6 +631,7 @@ impl NodeStatus {
             Some(existing) => *existing = new,
             None => self.conditions.push(new),
         }
+
         old.is_none_or(|old| old.status != status || old.reason != reason || old.message != message)
     }
 }
@@ -659,6 +662,7 @@ mod tests {
         assert_eq!(status.conditions[0].last_transition_time, Some(at(1)));
         assert!(status.set_condition("Ready", "True", "", "", at(4)));
         assert_eq!(status.conditions[0].last_transition_time, Some(at(4)));
+
         let mut status = NodeStatus::default();
         assert!(status.set_condition("Ready", "True", "", "", at(1)));
         assert!(!status.set_condition("Ready", "True", "", "", at(2)));

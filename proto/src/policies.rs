@@ -127,6 +127,7 @@ impl PolicySet {
             let selector = message.pod_selector.as_ref().and_then(|it| LabelSelector::from_message(it).ok());
             self.policies.insert(message.key.clone(), Policy { message, selector });
         }
+
         for group in changes.groups {
             let members = Arc::make_mut(self.groups.entry(group.id).or_default());
             for member in &group.removed {
@@ -134,12 +135,14 @@ impl PolicySet {
             }
             members.extend(group.added);
         }
+
         for (name, id) in changes.group_names {
             match id {
                 0 => self.names.remove(&name),
                 _ => self.names.insert(name, id),
             };
         }
+
         for id in &changes.removed_groups {
             self.groups.remove(id);
         }

@@ -245,12 +245,14 @@ pub fn near<'a>(text: &str, candidates: impl Iterator<Item = &'a str> + Clone) -
     if let Some(same) = candidates.clone().find(|candidate| candidate.eq_ignore_ascii_case(text)) {
         return Some(same);
     }
+
     let max_distance = match text.len() {
         0..=2 => 0,
         3..=5 => 1,
         6..=9 => 2,
         _ => 3,
     };
+
     let distances = candidates.map(|candidate| (distance(text, candidate), candidate));
     distances
         .filter(|(distance, _)| *distance <= max_distance)
@@ -275,6 +277,7 @@ fn distance(one: &str, other: &str) -> usize {
         }
         before = std::mem::replace(&mut last, row);
     }
+
     last.last().copied().unwrap_or(0)
 }
 
@@ -297,6 +300,7 @@ mod tests {
         ] {
             assert_eq!(near(text, names.into_iter()), expected, "{text}");
         }
+
         assert_eq!(distance("abcd", "acbd"), 1);
         assert_eq!(distance("", "abc"), 3);
     }
@@ -314,6 +318,7 @@ mod tests {
             assert_eq!(problem.to_string(), text);
             assert_eq!(Reason::of_message(&problem.message).map(Reason::cause), Some(cause));
         }
+
         assert_eq!(Reason::of_message("Forbidden fruit"), None);
         assert_eq!(shown(vec!["é"; 100]).chars().count(), 101);
     }

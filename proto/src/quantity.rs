@@ -210,6 +210,7 @@ fn parse_suffix(text: &str) -> Option<Suffix> {
             if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
                 return None;
             }
+
             // The exponent is capped at ±1000, so that the arithmetic cannot overflow. The result is the same: such a
             // number is too large, or is rounded up to one nano-unit.
             let magnitude = digits.parse::<i32>().map_or(1000, |magnitude| magnitude.min(1000));
@@ -234,9 +235,11 @@ impl FromStr for Quantity {
             Some(rest) => split_digits(rest),
             None => ("", rest),
         };
+
         if whole.is_empty() && fraction.is_empty() {
             return Err(malformed());
         }
+
         let suffix = match parse_suffix(rest) {
             Some(suffix) => suffix,
             None if rest.bytes().all(|byte| byte.is_ascii_alphabetic()) => {
@@ -244,10 +247,12 @@ impl FromStr for Quantity {
             }
             None => return Err(malformed()),
         };
+
         let fraction = fraction.trim_end_matches('0');
         if fraction.len() > FRACTION_DIGITS {
             return Err(QuantityError::TooPrecise(shorten(text)));
         }
+
         let nanos = nanos(whole.trim_start_matches('0'), fraction, &suffix).filter(|nanos| *nanos <= LIMIT);
         let nanos = nanos.ok_or_else(|| QuantityError::TooLarge(shorten(text)))?;
         Ok(Quantity { nanos: if negative { -nanos } else { nanos }, format: suffix.format })
@@ -274,6 +279,7 @@ fn nanos(whole: &str, fraction: &str, suffix: &Suffix) -> Option<i128> {
     if value == 0 {
         return Some(0);
     }
+
     value = value.checked_mul(1i128 << suffix.binary)?;
     let scale = suffix.decimal - fraction.len() as i32 + 9;
     if scale >= 0 {
@@ -291,12 +297,14 @@ impl fmt::Display for Quantity {
         if self.nanos == 0 {
             return f.write_str("0");
         }
+
         let small = self.nanos.abs() < 1024 * NANOS;
         let format = match self.format {
             // The binary format cannot express fractions, and has no suffix for numbers below 1024.
             Format::BinarySi if small || self.nanos % NANOS != 0 => Format::DecimalSi,
             format => format,
         };
+
         if format == Format::BinarySi {
             let mut number = self.nanos / NANOS;
             let mut power = 0;
@@ -305,11 +313,13 @@ impl fmt::Display for Quantity {
             }
             return write!(f, "{number}{}", ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"][power]);
         }
+
         let mut number = self.nanos;
         let mut power = 0;
         while number % 1000 == 0 && power < 9 {
             (number, power) = (number / 1000, power + 1);
         }
+
         match (format, 3 * power as i32 - 9) {
             (Format::DecimalExponent, 0) => write!(f, "{number}"),
             (Format::DecimalExponent, exponent) => write!(f, "{number}e{exponent}"),
@@ -474,11 +484,13 @@ mod tests {
             let text = format!("1{unit}");
             assert!(matches!(text.parse::<Quantity>(), Err(UnknownUnit { .. })), "{text}");
         }
+
         for text in
             ["9223372036854775808", "8Ei", "10E", "1e19", "1e999", "1e99999999999999999999", "9.3E", "-8Ei", "16384Pi"]
         {
             assert!(matches!(text.parse::<Quantity>(), Err(TooLarge(_))), "{text}");
         }
+
         assert!(matches!("1".repeat(1 << 20).parse::<Quantity>(), Err(TooLarge(text)) if text.len() < 80));
         assert!(matches!("0.1234567890123456789".parse::<Quantity>(), Err(TooPrecise(_))));
         let hint = "1GB".parse::<Quantity>().unwrap_err().to_string();
@@ -500,6 +512,7 @@ mod tests {
             assert_eq!(quantity(a).checked_add(quantity(b)).unwrap().to_string(), sum, "{a} + {b}");
             assert_eq!(quantity(a).checked_sub(quantity(b)).unwrap().to_string(), difference, "{a} - {b}");
         }
+
         let most = Quantity::from_units(i64::MAX);
         assert_eq!(most.checked_add(quantity("1n")), Err(QuantityError::Overflow));
         assert_eq!(Quantity::from_units(i64::MIN).checked_sub(quantity("1n")), Err(QuantityError::Overflow));
@@ -513,6 +526,7 @@ mod tests {
         for (a, b) in [("1", "1000m"), ("1Ki", "1024"), ("1e3", "1k"), ("0", "0Ki"), ("1.5", "1500m")] {
             assert_eq!(quantity(a), quantity(b));
         }
+
         assert!(
             quantity("1m").is_whole_in(1000) && !quantity("1u").is_whole_in(1000) && !quantity("1m").is_whole_in(1)
         );

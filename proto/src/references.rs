@@ -27,6 +27,7 @@ pub fn references(pod: &Pod) -> BTreeSet<Reference> {
     let of_helpers = spec.helpers.iter().flat_map(|helper| &helper.volumes);
     spec.ordinary_volumes().chain(of_helpers).for_each(|volume| of_volume(volume, &mut all));
     all.extend(crate::claims::all_of_pod(pod).into_iter().map(Reference::Claim));
+
     // An empty name is not a reference. Validation refuses it.
     all.retain(|one| {
         let (Reference::ConfigMap(name) | Reference::Secret(name) | Reference::Claim(name)) = one;

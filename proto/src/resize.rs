@@ -127,6 +127,7 @@ fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceErr
         let Some(found) = found else { return Ok(desired) };
         let in_force = found.resources.as_ref().map(|all| &all.requests);
         let others = std::iter::once(&found.allocated_resources).chain(in_force);
+
         // Every resource in the status counts, because the stored ledgers were computed with this rule.
         let mut names: Vec<&str> = vec![CPU, MEMORY];
         names.extend(others.clone().flatten().map(|(name, _)| name.as_str()));
@@ -275,12 +276,14 @@ pub fn hold_allocated(status: &mut PodStatus, previous: &Pod) {
     if pending(previous).is_none() {
         set_allocated(status, previous);
     }
+
     if status.allocated_resources.is_empty() {
         status.allocated_resources = zero_allocation();
         // An earlier release may have stored the previous resize. The pod keeps the amounts that the ledger has.
         let charged = bound_requests(previous).unwrap_or_default();
         status.allocated_resources.extend(Resources { pods: 0, ..charged }.to_map());
     }
+
     fill_zero_allocations(status, previous);
 }
 
@@ -313,6 +316,7 @@ pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
         reported.allocated_resources = pod_allocation(pod.spec());
         keep_progress(pod, reported);
     }
+
     let names = pod.spec().all_containers().map(|container| (&container.name, container.resources.as_ref()));
     let resources: BTreeMap<&String, Option<&ResourceRequirements>> = names.collect();
     let statuses = reported.init_container_statuses.iter_mut().chain(&mut reported.container_statuses);
@@ -324,6 +328,7 @@ pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
             stated.map(|stated| stated.requests.clone()).unwrap_or_default()
         };
     }
+
     if pending_condition.is_some() {
         // A container that the report lacks keeps its allocated resources.
         for (stored_list, list) in [
@@ -335,6 +340,7 @@ pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
                 missing.filter(|one| list.iter().all(|other| other.name != one.name)).cloned().collect();
             list.extend(missing);
         }
+
         // Version 0.1.0 stored an empty map for a container that had requested nothing.
         fill_zero_allocations(reported, pod);
     }
@@ -348,6 +354,7 @@ fn keep_progress(pod: &Pod, reported: &mut PodStatus) {
     if is_ending || reported.conditions.iter().any(|condition| condition.r#type == IN_PROGRESS) {
         return;
     }
+
     // The grant of a resize that has waited does not change the generation.
     if (1..stored.observed_generation).contains(&reported.observed_generation) || has_old_amounts(pod.spec(), reported)
     {
@@ -370,6 +377,7 @@ fn has_old_amounts(spec: &PodSpec, status: &PodStatus) -> bool {
                 || differ(&[CPU, MEMORY], &desired.limits, &in_force.limits)
         })
     };
+
     let of_pod = spec.resources.as_ref().zip(status.resources.as_ref()).is_some_and(|(own, in_force)| {
         let desired = pod_resources(spec);
         differ(&resizable_names(&own.requests), &desired.requests, &in_force.requests)
@@ -400,6 +408,7 @@ pub fn granted_pod_level(pod: &Pod) -> Option<ResourceRequirements> {
     if let Some(in_force) = &status.resources {
         hold_back(&mut granted.limits, &in_force.limits);
     }
+
     Some(granted)
 }
 
@@ -438,9 +447,11 @@ mod tests {
                 ..ContainerStatus::default()
             });
         }
+
         if !pending.is_empty() {
             status.set_condition(PENDING, "True", pending, "", crate::v1::Time::default());
         }
+
         Pod {
             spec: Some(PodSpec { containers: vec![container], ..PodSpec::default() }),
             status: Some(status),
@@ -484,9 +495,11 @@ mod tests {
         keep_decision(&old, &mut reported);
         assert_eq!(reported.container_statuses[0].allocated_resources, map("1"));
         assert_eq!(reported.conditions.len(), 1);
+
         let mut reported = PodStatus::default();
         keep_decision(&old, &mut reported);
         assert_eq!(reported.container_statuses[0].allocated_resources, map("1"));
+
         // The API server has granted the resize. A report that still has the condition does not bring it back.
         let granted = pod("4", "4", "1", "");
         let mut reported = old.status.clone().unwrap();
@@ -501,6 +514,7 @@ mod tests {
         let mut resized = pod("3", "", "", "");
         hold_allocated(resized.status_mut(), &previous);
         resized.status_mut().set_condition(PENDING, "True", INFEASIBLE, "", crate::v1::Time::default());
+
         // Version 0.1.0 stored neither a status nor allocated resources. The ledger contains the spec of such a pod, so
         // it counts with that until the next report corrects the status.
         let stored = pod("3", "", "", INFEASIBLE);
@@ -558,6 +572,7 @@ mod tests {
                 [bound_requests, scheduled_requests, scheduled_limits].map(|sum| sum(&pod).unwrap().cpu_milli);
             assert_eq!((bound, scheduled, limit, is_settled(&pod)), want, "{desired} {allocated} {in_force} {pending}");
         }
+
         let mut without = whole("1", "3", "3", "");
         without.spec_mut().resources = None;
         assert_eq!(bound_requests(&without).unwrap().cpu_milli, 100, "only the containers count");
@@ -582,6 +597,7 @@ mod tests {
         hold_allocated(waits.status_mut(), &previous);
         waits.status_mut().set_condition(PENDING, "True", DEFERRED, "", crate::v1::Time::default());
         assert_eq!(granted_pod_level(&waits), Some(cpu("1", "")));
+
         let mut reported = PodStatus { allocated_resources: map("3"), ..PodStatus::default() };
         keep_decision(&waits, &mut reported);
         assert_eq!(bound_requests(&Pod { status: Some(reported), ..waits }).unwrap().cpu_milli, 1000);
@@ -594,12 +610,14 @@ mod tests {
         let container = |request, limit| Container { resources: Some(cpu(request, limit)), ..Container::default() };
         let mut spec = PodSpec { containers: vec![container("1", "2"), container("500m", "1")], ..PodSpec::default() };
         assert_eq!((pod_allocation(&spec), pod_resources(&spec)), (map("1500m"), cpu("1500m", "3")));
+
         spec.containers.push(container("", ""));
         assert_eq!(pod_resources(&spec), cpu("1500m", ""), "one container has no limit");
         let mut own = cpu("2", "4");
         own.requests.insert("memory".into(), "10m".into());
         spec.resources = Some(Box::new(own.clone()));
         assert_eq!(pod_resources(&spec), own);
+
         spec.overhead = map("100m");
         assert_eq!(pod_resources(&spec).limits, map("4100m"));
     }
@@ -611,6 +629,7 @@ mod tests {
         stored.spec_mut().resources = Some(Box::new(cpu("3", "")));
         stored.metadata.get_or_insert_default().generation = 5;
         stored.set_condition(IN_PROGRESS, "True", "", "", crate::v1::Time::default());
+
         for (generation, phase, is_running, of_container, of_pod, stays) in [
             (5, "Running", true, "2000m", "3", false),
             (4, "Running", true, "2", "3", true),

@@ -68,6 +68,7 @@ impl Resources {
             }
             all.set(resource, if resource == CPU { value.milli_value_ceil() } else { value.value_ceil() });
         }
+
         Ok(all)
     }
 
@@ -266,6 +267,7 @@ pub(crate) fn limits_by(
             all.set(name, sum);
         }
     }
+
     Ok(all)
 }
 
@@ -282,6 +284,7 @@ fn aggregate(
             sidecars = during_init;
         }
     }
+
     let mut after_init = sidecars;
     for container in &spec.containers {
         after_init = after_init.checked_add(&resources_of(container)?)?;
@@ -331,10 +334,12 @@ pub fn qos_class(spec: &PodSpec) -> Result<QosClass, ResourceError> {
         Some(resources) => vec![resources_of(Some(resources))?],
         None => spec.all_containers().map(|own| resources_of(own.resources.as_ref())).collect::<Result<_, _>>()?,
     };
+
     let has_cpu_or_memory = |all: &Resources| all.cpu_milli != 0 || all.memory_bytes != 0;
     if pairs.iter().all(|(requests, limits)| !has_cpu_or_memory(requests) && !has_cpu_or_memory(limits)) {
         return Ok(QosClass::BestEffort);
     }
+
     let guaranteed = pairs.iter().all(|(requests, limits)| {
         let cpu = limits.cpu_milli;
         let memory = limits.memory_bytes;

@@ -8,12 +8,14 @@ fn spec(init: &[(&str, &str, bool)], apps: &[(&str, &str)]) -> PodSpec {
         let requests = amounts.map(|(name, text)| (name.to_owned(), text.to_owned())).collect();
         Container { resources: Some(ResourceRequirements { requests, ..Default::default() }), ..Default::default() }
     };
+
     let mut spec = PodSpec::default();
     for (cpu, memory, sidecar) in init {
         let mut container = container(cpu, memory);
         container.restart_policy = if *sidecar { "Always".into() } else { String::new() };
         spec.init_containers.push(container);
     }
+
     spec.containers = apps.iter().map(|(cpu, memory)| container(cpu, memory)).collect();
     spec
 }
@@ -49,11 +51,13 @@ fn limits_stand_in_for_requests_and_pod_level_replaces() {
         [("cpu", "2"), ("example.com/gpu", "1")].map(|(name, text)| (name.to_owned(), text.to_owned())).into();
     let all = pod_requests(&spec).unwrap();
     assert_eq!((all.cpu_milli, all.get("example.com/gpu")), (1000, 1));
+
     let requests = [("cpu", "4"), ("ephemeral-storage", "1")].map(|(name, text)| (name.to_owned(), text.to_owned()));
     spec.resources = Some(Box::new(ResourceRequirements { requests: requests.into(), ..Default::default() }));
     spec.overhead = [("memory".to_owned(), "1Mi".to_owned())].into();
     let all = pod_requests(&spec).unwrap();
     assert_eq!((all.cpu_milli, all.memory_bytes, all.ephemeral_bytes), (4000, 1025 << 20, 0));
+
     let limits = pod_limits(&spec).unwrap();
     assert_eq!((limits.cpu_milli, limits.memory_bytes), (2000, 0));
 }
@@ -74,6 +78,7 @@ fn what_does_not_fit_and_by_how_much() {
     let text: Vec<String> = request.shortfalls(&free).iter().map(Shortfall::to_string).collect();
     assert_eq!(text, ["cpu short by 250m", "memory short by 256Mi", "pods short by 1", "example.com/gpu short by 2"]);
     assert!(!request.fits(&free));
+
     let nothing = Resources::default();
     let negative = Resources { cpu_milli: -1, ..Default::default() };
     assert!(nothing.fits(&negative) && nothing.shortfalls(&negative).is_empty());
@@ -98,6 +103,7 @@ fn quality_of_service() {
     };
     assert_eq!(class(r#"{"spec":{"containers":[{"name":"a"}]}}"#), "BestEffort");
     assert_eq!(class(r#"{"spec":{"containers":[{"name":"a","resources":{"requests":{"cpu":1}}}]}}"#), "Burstable");
+
     let both = r#"{"name":"a","resources":{"limits":{"cpu":1,"memory":"1Gi"}}}"#;
     assert_eq!(class(&format!(r#"{{"spec":{{"containers":[{both}]}}}}"#)), "Guaranteed");
     assert_eq!(

@@ -20,6 +20,7 @@ impl Pod {
         if let Some(spec) = &mut self.spec {
             shrink_spec(spec);
         }
+
         if let Some(PodStatus { conditions, init_container_statuses, container_statuses, pod_ips, host_ips, .. }) =
             &mut self.status
         {
@@ -48,6 +49,7 @@ fn shrink_spec(spec: &mut PodSpec) {
             }
         }
     }
+
     for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
         let Container { command, args, ports, env, env_from, volume_mounts, .. } = container;
         command.shrink_to_fit();
@@ -75,6 +77,7 @@ mod tests {
             ..Container::default()
         };
         pod.spec_mut().containers = vec![container];
+
         let bytes = Object::from(pod).encode_to_vec();
         let [original, mut shrunk] = std::array::from_fn(|_| Object::decode(bytes.as_slice()).expect("decodes"));
         let capacity = |object: &Object| {
@@ -82,6 +85,7 @@ mod tests {
             (container.capacity(), container[0].ports.capacity(), container[0].env.capacity())
         };
         assert!(capacity(&shrunk) > (1, 1, 1), "decoding leaves room, or this is not needed any more");
+
         shrunk.shrink_to_fit();
         assert_eq!(capacity(&shrunk), (1, 1, 1));
         assert_eq!(shrunk, original);

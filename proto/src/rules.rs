@@ -93,6 +93,7 @@ impl Term {
         if term.topology_key.is_empty() {
             return Err(RuleError::TopologyKey { pod: pod.key(), field });
         }
+
         let selector_error = |source| RuleError::Selector { pod: pod.key(), field, source };
         let mut labels =
             term.label_selector.as_ref().map(LabelSelector::from_message).transpose().map_err(selector_error)?;
@@ -103,6 +104,7 @@ impl Term {
                 labels = Some(selector.and(key, value, negate).map_err(selector_error)?);
             }
         }
+
         let namespace_selector = term.namespace_selector.as_ref().map(LabelSelector::from_message).transpose();
         let namespace_selector = namespace_selector.map_err(selector_error)?;
         let own_namespace = term.namespaces.is_empty() && namespace_selector.is_none();
@@ -144,11 +146,13 @@ impl Spread {
         if constraint.topology_key.is_empty() {
             return Err(RuleError::TopologyKey { pod: pod.key(), field });
         }
+
         for (field, value) in [("maxSkew", constraint.max_skew), ("minDomains", constraint.min_domains.unwrap_or(1))] {
             if value < 1 {
                 return Err(RuleError::Spread { pod: pod.key(), field, value });
             }
         }
+
         let selector_error = |source| RuleError::Selector { pod: pod.key(), field, source };
         let selector = constraint.label_selector.as_ref();
         let mut labels = selector.map(LabelSelector::from_message).transpose().map_err(selector_error)?;
@@ -157,6 +161,7 @@ impl Spread {
                 labels = Some(selector.and(key, value, false).map_err(selector_error)?);
             }
         }
+
         let counts_itself = labels.as_ref().is_some_and(|labels| labels.matches(&pod.meta().labels));
         let namespaces = BTreeSet::from([pod.namespace().to_owned()]);
         Ok(Spread {
@@ -184,6 +189,7 @@ impl Spread {
             let affinity = spec.affinity.clone();
             Placement::new(PodSpec { node_selector, affinity, ..PodSpec::default() })
         });
+
         let tolerating = self
             .honor_taints
             .then(|| Placement::new(PodSpec { tolerations: spec.tolerations.clone(), ..PodSpec::default() }));
@@ -284,6 +290,7 @@ impl Rules {
         for constraint in &pod.spec().topology_spread_constraints {
             rules.spread.push(Spread::new(pod, constraint)?);
         }
+
         Ok(rules)
     }
 

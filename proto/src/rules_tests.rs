@@ -58,6 +58,7 @@ fn terms_speak_of_namespaces_and_labels() {
             false,
         ),
     ];
+
     for (name, term, namespace, other, want) in cases {
         let who = Term::new(&pod(&[("v", "1")]), "f", &term).expect(name).who;
         let of_namespace = if namespace == "other" { labels(&[("team", "a")]) } else { Labels::new() };
@@ -114,6 +115,7 @@ fn domains_have_bounds() {
         honor_taints: false,
         counts_itself,
     };
+
     for (name, bounds, count, want) in [
         ("apart from nobody", Bounds::APART, Some(0), true),
         ("apart from one", Bounds::APART, Some(1), false),
@@ -149,6 +151,7 @@ fn spreads_count_some_nodes() {
     }));
     pod.spec_mut().tolerations =
         vec![Toleration { key: "gpu".into(), operator: "Exists".into(), ..Toleration::default() }];
+
     let placement = Placement::of(pod.spec());
     assert_eq!(placement.spec.affinity.as_ref().map(|all| all.pod_affinity.is_some()), Some(false), "nodes alone");
     let taint = |key: &str| vec![Taint { key: key.into(), effect: "NoSchedule".into(), ..Taint::default() }];
@@ -163,6 +166,7 @@ fn spreads_count_some_nodes() {
         ("tolerated", "", "Honor", &[("zone", "a"), ("row", "1")], taint("gpu"), true),
         ("no taint", "", "Honor", &[("zone", "a"), ("row", "1")], vec![], true),
     ];
+
     for (name, affinity, taints, node, tainted, want) in cases {
         let constraint = |key: &str| TopologySpreadConstraint {
             max_skew: 1,
@@ -174,6 +178,7 @@ fn spreads_count_some_nodes() {
         };
         let mut soft = constraint("rack");
         soft.when_unsatisfiable = "ScheduleAnyway".into();
+
         // Only constraints with the same whenUnsatisfiable add their keys. So no node needs the label "rack".
         pod.spec_mut().topology_spread_constraints = vec![constraint("zone"), constraint("row"), soft];
         let all = Rules::of(&pod).expect(name).spread;

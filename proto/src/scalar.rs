@@ -120,6 +120,7 @@ fn parse_rfc3339(text: &str) -> Option<(i64, i32)> {
         let digits = bytes.get(from..to)?;
         digits.iter().try_fold(0i64, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + i64::from(byte - b'0')))
     };
+
     let expect_byte = |index: usize, allowed: &[u8]| bytes.get(index).filter(|byte| allowed.contains(byte)).map(|_| ());
     let year = number(0, 4)?;
     let month = number(5, 7)?;
@@ -130,12 +131,14 @@ fn parse_rfc3339(text: &str) -> Option<(i64, i32)> {
     for (index, allowed) in [(4, &b"-"[..]), (7, b"-"), (10, b"Tt"), (13, b":"), (16, b":")] {
         expect_byte(index, allowed)?;
     }
+
     let days = days_from_civil(year, month, day);
     // The round trip through `civil_from_days` refuses dates that do not exist. A leap second (`:60`) is valid, and
     // counts as the second before it, as on most clocks.
     if civil_from_days(days) != (year, month, day) || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
+
     let (nanos, rest) = parse_fraction(&text[19..])?;
     let offset = parse_offset(rest)?;
     let seconds = days * SECONDS_PER_DAY + hour * 3600 + minute * 60 + second.min(59) - offset;
@@ -292,6 +295,7 @@ mod tests {
             assert_eq!(time.seconds, seconds, "{text}");
             assert_eq!(time.to_string(), printed);
         }
+
         for bad in [
             "",
             "now",
@@ -308,6 +312,7 @@ mod tests {
         ] {
             assert!(bad.parse::<Time>().is_err(), "{bad}");
         }
+
         assert_eq!(
             "2026-11-24T11:24:03.1234567Z".parse::<MicroTime>().unwrap().to_string(),
             "2026-11-24T11:24:03.123456Z"

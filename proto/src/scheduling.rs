@@ -35,10 +35,12 @@ pub fn covers(toleration: &Toleration, taint: &Taint) -> bool {
     if !toleration.effect.is_empty() && toleration.effect != taint.effect {
         return false;
     }
+
     // An empty key (with Exists) covers every key.
     if !toleration.key.is_empty() && toleration.key != taint.key {
         return false;
     }
+
     match toleration.operator.as_str() {
         "" | "Equal" => toleration.value == taint.value,
         "Exists" => true,

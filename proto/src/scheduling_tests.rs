@@ -31,6 +31,7 @@ fn tolerations_cover_taints() {
     for (one, other, expected) in table {
         assert_eq!(covers(&toleration(one), &taint(other)), expected, "{one} on {other}");
     }
+
     let taints = [taint("p x PreferNoSchedule"), taint("a x NoSchedule"), taint("b y NoExecute")];
     assert_eq!(untolerated(&taints, &[]).unwrap().key, "a");
     assert_eq!(untolerated(&taints, &[toleration("a Exists - -")]).unwrap().key, "b");
@@ -53,6 +54,7 @@ fn term(text: &str) -> NodeSelectorTerm {
             None => term.match_expressions.push(requirement(key)),
         }
     }
+
     term
 }
 
@@ -104,13 +106,16 @@ fn node_selector_terms() {
     for (text, expected) in table {
         assert_eq!(term_matches(&term(text), &labels, "node-a"), expected, "{text}");
     }
+
     // One matching term is enough. A selector without terms matches no node.
     let selector = |terms: &[&str]| NodeSelector { node_selector_terms: terms.iter().map(|text| term(text)).collect() };
     assert!(node_selector_matches(&selector(&["zone In z2", "zone In z1"]), &labels, "n"));
     assert!(!node_selector_matches(&selector(&[]), &labels, "n"));
+
     // Both nodeSelector and affinity must match.
     let mut spec = PodSpec::default();
     assert!(node_matches(&spec, &labels, "n"));
+
     spec.node_selector = [("zone".to_owned(), "z1".to_owned())].into();
     assert!(node_matches(&spec, &labels, "n"));
     let affinity = spec.affinity.get_or_insert_default().node_affinity.get_or_insert_default();

@@ -131,6 +131,7 @@ impl Operator {
             }
             _ => false,
         };
+
         match self {
             Operator::In => actual.is_some_and(listed),
             Operator::NotIn => !values.is_empty() && !actual.is_some_and(listed),
@@ -169,6 +170,7 @@ impl Requirement {
         for value in &values {
             names::label_value(value).map_err(|wanted| not_a_label("value", value, wanted))?;
         }
+
         values.sort_unstable();
         values.dedup();
         Ok(Requirement { key: key.to_owned(), operator, values })
@@ -223,6 +225,7 @@ impl LabelSelector {
                 }
             }
         }
+
         Ok(LabelSelector::sorted(requirements))
     }
 
@@ -236,6 +239,7 @@ impl LabelSelector {
         for (key, value) in &message.match_labels {
             requirements.push(Requirement::new(key, Operator::In, vec![value.clone()])?);
         }
+
         for expression in &message.match_expressions {
             let key = &expression.key;
             let name = &expression.operator;
@@ -244,6 +248,7 @@ impl LabelSelector {
                 operator.ok_or_else(|| SelectorError::Operator { key: key.clone(), operator: name.clone() })?;
             requirements.push(Requirement::new(key, operator, expression.values.clone())?);
         }
+
         Ok(LabelSelector::sorted(requirements))
     }
 
@@ -311,6 +316,7 @@ impl<'a> Parser<'a> {
             self.offset = start + symbol.len();
             return (start, Token::Symbol(symbol));
         }
+
         let end = rest.find(|c: char| c.is_whitespace() || "=!<>(),".contains(c)).unwrap_or(rest.len());
         self.offset = start + end;
         (start, rest.get(..end).filter(|word| !word.is_empty()).map_or(Token::End, Token::Word))
@@ -338,6 +344,7 @@ impl<'a> Parser<'a> {
         if absent {
             self.next();
         }
+
         let key = match self.next() {
             (_, Token::Word(word)) => word,
             found => return Err(self.error(found, "a label's key")),
@@ -348,6 +355,7 @@ impl<'a> Parser<'a> {
         if matches!(self.peek(), Token::End | Token::Symbol(",")) {
             return Requirement::new(key, Operator::Exists, Vec::new());
         }
+
         let (operator, values) = match self.next() {
             (_, Token::Symbol("=" | "==")) => (Operator::In, vec![self.value()?]),
             (_, Token::Symbol("!=")) => (Operator::NotIn, vec![self.value()?]),
@@ -377,6 +385,7 @@ impl<'a> Parser<'a> {
             (_, Token::Symbol("(")) => {}
             found => return Err(self.error(found, "'('")),
         }
+
         let mut values = vec![String::new()];
         loop {
             match self.next() {
@@ -408,10 +417,12 @@ type FieldReader = fn(&Object) -> Cow<'_, str>;
 fn fields(kind: Kind) -> Vec<(&'static str, FieldReader)> {
     let mut fields: Vec<(&'static str, FieldReader)> =
         vec![("metadata.name", |object| object.meta().name.as_str().into())];
+
     // As in Kubernetes, most kinds without a namespace have an empty one.
     if !matches!(kind, Kind::Node | Kind::Namespace) {
         fields.push(("metadata.namespace", |object| object.meta().namespace.as_str().into()));
     }
+
     macro_rules! read {
         ($variant:ident, $name:ident => $value:expr) => {
             |object| match &object.kind {
@@ -425,6 +436,7 @@ fn fields(kind: Kind) -> Vec<(&'static str, FieldReader)> {
             read!(Event, event => event.involved_object.as_ref().map_or("", |object| object.$field.as_str()))
         };
     }
+
     let more: &[(&'static str, FieldReader)] = match kind {
         Kind::Pod => &[
             ("spec.nodeName", read!(Pod, pod => pod.spec().node_name.as_str())),
@@ -532,6 +544,7 @@ impl FieldSelector {
             if term.trim().is_empty() {
                 continue;
             }
+
             let Some((position, symbol)) = operator(term) else {
                 return Err(syntax(text, start, &format!("{term:?}"), "field=value, field==value or field!=value"));
             };
@@ -540,11 +553,13 @@ impl FieldSelector {
             let value = unescape(value).ok_or_else(|| {
                 syntax(text, start, &format!("{value:?}"), "a value with '\\', ',' and '=' escaped by '\\'")
             })?;
+
             if !known.contains(&field) {
                 return Err(SelectorError::UnknownField { kind, field: field.to_owned(), known: known.join(", ") });
             }
             terms.push((field.to_owned(), value, symbol != "!="));
         }
+
         Ok(FieldSelector { kind, terms })
     }
 
@@ -572,6 +587,7 @@ impl FieldSelector {
         if self.terms.is_empty() {
             return true;
         }
+
         let known = fields(self.kind);
         self.terms.iter().all(|(field, value, equal)| {
             let read = known.iter().find(|(name, _)| name == field).map(|(_, read)| read);
@@ -629,6 +645,7 @@ fn unescape(value: &str) -> Option<String> {
             c => out.push(c),
         }
     }
+
     Some(out)
 }
 

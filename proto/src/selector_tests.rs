@@ -30,6 +30,7 @@ fn label_selectors_from_text() {
                     Ok(&selector),
                     "{text}: the text form reads back"
                 );
+
                 for verdict in verdicts {
                     let yes = verdict.starts_with('+');
                     let set = verdict.get(1..).unwrap();
@@ -40,6 +41,7 @@ fn label_selectors_from_text() {
             Err(error) => assert_eq!(format!("error: {error}"), *expected, "{text}"),
         }
     }
+
     assert!(count > 40);
 }
 
@@ -53,6 +55,7 @@ fn label_selectors_from_messages() {
             values: values.iter().map(|value| (*value).to_owned()).collect(),
         }],
     };
+
     for (operator, values, expected) in [
         ("In", &["y", "x", "y"] as &[&str], "a=1,b in (x,y)"),
         ("NotIn", &["x"], "a=1,b!=x"),
@@ -69,6 +72,7 @@ fn label_selectors_from_messages() {
         };
         assert_eq!(text, expected);
     }
+
     assert!(LabelSelector::from_message(&v1::LabelSelector::default()).unwrap().is_everything());
     let more = LabelSelector::parse("a=1").unwrap().and("h", "x", false).unwrap().and("i", "y", true).unwrap();
     assert_eq!(more.to_string(), "a=1,h=x,i!=y");
@@ -81,6 +85,7 @@ fn field_selectors() {
         status: Some(PodStatus { phase: "Running".into(), ..PodStatus::default() }),
         ..Pod::default()
     };
+
     use crate::Resource;
     pod.meta_mut().name = "p".into();
     pod.meta_mut().namespace = "ns".into();
@@ -90,6 +95,7 @@ fn field_selectors() {
         reason: "Started".into(),
         ..Event::default()
     };
+
     let node = Node { spec: Some(NodeSpec { unschedulable: true, ..NodeSpec::default() }), ..Node::default() };
     let objects: [Object; 3] = [pod.into(), event.into(), node.into()];
     let mut count = 0;
@@ -107,6 +113,7 @@ fn field_selectors() {
         assert_eq!(answer, *expected, "{text}");
         count += 1;
     }
+
     assert!(count > 20);
     let selector = FieldSelector::parse(Kind::Pod, "spec.nodeName=a,status.phase!=Failed").unwrap();
     assert_eq!(selector.exact("spec.nodeName"), Some("a"));

@@ -279,6 +279,7 @@ mod tests {
         assert_eq!(read("sleep-depth=Stop"), Ok(None));
         assert_eq!(read("sleep-after=10m"), Ok(Some((600, Depth::Freeze, 60))));
         assert_eq!(read("sleep-after=1.5s sleep-depth=Stop wake-timeout=2m"), Ok(Some((2, Depth::Stop, 120))));
+
         for (words, want) in [
             ("sleep-after=soon", r#"[minipod.dev/sleep-after]: Invalid value: "soon": want a duration from 1s to 7d"#),
             ("sleep-after=0", "from 1s to 7d"),

@@ -102,6 +102,7 @@ impl Client {
         if let Some(range) = cidr::parse_range_or_address(text) {
             return Some(Client::Range(range.addr(), range.prefix_len()));
         }
+
         // A wrong range fails here too, because an address is no DNS label.
         let (namespace, selector) = text.split_once('/')?;
         names::dns_label(namespace).ok()?;
@@ -110,6 +111,7 @@ impl Client {
             let (key, value) = selector.split_once('=')?;
             labels = labels.and(key, value, false).ok()?;
         }
+
         Some(Client::Pods(namespace.to_owned(), labels))
     }
 
@@ -154,6 +156,7 @@ fn read(annotations: &BTreeMap<String, String>) -> [Result<Vec<String>, Problem>
                 format_args!("it has {} bytes: want at most {MAX_BYTES}", text.len()),
             ));
         }
+
         let entries = text.split([',', '\n']).map(str::trim).filter(|entry| !entry.is_empty());
         match entries.clone().find(|entry| !is_valid(entry)) {
             Some(wrong) => Err(Problem::invalid(path(), wrong, format_args!("{wanted}. Commas separate the entries"))),

@@ -142,6 +142,7 @@ pub fn stand_ins<'a>(workloads: impl IntoIterator<Item = &'a Object>, pods: &[&P
         let taken: HashSet<String> = active.filter_map(place_of).collect();
         all.retain(|pod| place_of(pod).is_none_or(|place| !taken.contains(&place)));
     }
+
     all
 }
 
@@ -180,6 +181,7 @@ fn first_pods(workload: &Object, limit: u32) -> Vec<Pod> {
     if kind != Kind::StatefulSet {
         return vec![template];
     }
+
     let start = spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or(0);
     let numbered = |index: u32| {
         let mut pod = template.clone();

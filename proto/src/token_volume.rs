@@ -96,6 +96,7 @@ pub fn add(spec: &mut PodSpec) {
     if present.is_none() && spec.volumes.iter().any(|volume| volume.name == NAME) {
         return;
     }
+
     let name = present.clone().unwrap_or_else(|| NAME.to_owned());
     let PodSpec { init_containers, containers, volumes, helpers, .. } = spec;
     let mut is_mounted = false;
@@ -104,6 +105,7 @@ pub fn add(spec: &mut PodSpec) {
         if helpers.iter().any(|helper| helper.name() == container.name) {
             continue;
         }
+
         if !has_place(container, volumes, &name) {
             container.volume_mounts.retain(|mount| !is_usual_mount(mount, &name));
         } else if !container.volume_mounts.iter().any(|mount| is_usual_mount(mount, &name)) {
@@ -113,6 +115,7 @@ pub fn add(spec: &mut PodSpec) {
             is_mounted = true;
         }
     }
+
     if present.is_none() {
         if !is_mounted {
             return;
@@ -122,6 +125,7 @@ pub fn add(spec: &mut PodSpec) {
         let position = volumes.iter().position(|volume| is_of_helper(&volume.name)).unwrap_or(volumes.len());
         volumes.insert(position, Volume { name: name.clone(), projected: Some(source), ..Volume::default() });
     }
+
     spec.additions.get_or_insert_default().token_volume = name;
 }
 
@@ -135,6 +139,7 @@ pub fn remove(spec: &mut PodSpec) -> Option<usize> {
         mounts.retain(|mount| !is_usual_mount(mount, &name));
         is_used |= mounts.iter().any(|mount| mount.name == name);
     }
+
     let of_helpers = spec.helpers.iter_mut().flat_map(|helper| &mut helper.container);
     for container in of_helpers {
         container.volume_mounts.retain(|mount| !is_usual_mount(mount, &name));
@@ -142,6 +147,7 @@ pub fn remove(spec: &mut PodSpec) -> Option<usize> {
     if !is_used {
         spec.volumes.remove(position);
     }
+
     is_used.then_some(position)
 }
 
@@ -167,6 +173,7 @@ pub(crate) fn carry_over(old: &PodSpec, new: &mut PodSpec) {
     if new.volumes.iter().all(|other| other.name != volume.name) {
         new.volumes.insert(position.min(new.volumes.len()), volume.clone());
     }
+
     for (name, mounts) in mounts_by_container(new) {
         let debug = || old.ephemeral_container(name).map(|one| &one.volume_mounts);
         let stored = old.container(name).map(|one| &one.volume_mounts).or_else(debug);
@@ -216,6 +223,7 @@ mod tests {
             let once = spec.clone();
             settle(spec);
             assert_eq!(*spec, once, "{mount}");
+
             let has_mount = |container: &Container| container.volume_mounts.iter().any(|it| it.name == NAME);
             assert!(has_mount(&spec.init_containers[0]), "{mount}");
             assert_eq!(has_mount(&spec.containers[0]), expected, "{mount}");
@@ -241,9 +249,11 @@ mod tests {
             validate::carry_over(&stored, &mut sent);
             assert_eq!(sent, stored);
         }
+
         let mut sent = manifest.clone();
         validate::carry_over(&manifest, &mut sent);
         assert_eq!(sent, manifest, "a pod that was stored without the volume gets none");
+
         spec_of(&mut stored).automount_service_account_token = Some(false);
         settle(spec_of(&mut stored));
         assert_eq!(spec_of(&mut stored).containers, spec_of(&mut sent).containers);

@@ -88,6 +88,7 @@ fn walk(message: &Message, node: &Node, path: &str, problems: &mut Vec<Problem>)
         if let Some(why) = refused(message.name, &key.name, value) {
             problems.push(Problem::new(&path, format!("known to Kubernetes, not supported by minipod: {why}")));
         }
+
         let Some(field) = message.field(&key.name) else { continue };
         match (field.value, field.cardinality, &value.tree) {
             (Value::Message(inner), Cardinality::One, _) => walk(inner, value, &path, problems),
@@ -183,6 +184,7 @@ mod tests {
             let message = schema::message(row.message).unwrap_or_else(|| panic!("no message {}", row.message));
             assert!(message.field(row.field).is_some(), "{}.{} is not in core.proto", row.message, row.field);
         }
+
         for (message, fields, _) in FOREIGN {
             let known = schema::message(message).unwrap_or_else(|| panic!("no message {message}"));
             for field in *fields {
@@ -206,14 +208,17 @@ spec:
 ";
         let good = crate::manifest::parse(text).unwrap_or_else(|problems| panic!("{problems}")).remove(0);
         assert_eq!(check(&good), []);
+
         let mut bad = good.clone();
         let Some(crate::v1::object::Kind::Pod(pod)) = &mut bad.kind else { panic!("a pod") };
         let spec = pod.spec_mut();
         let hooks = serde_json::json!({"preStop": {"tcpSocket": {"port": 1}}});
         spec.containers[0].lifecycle = serde_json::from_value(hooks).expect("hooks");
+
         let paths: Vec<String> = check(&bad).into_iter().map(|problem| problem.path).collect();
         let expected = ["spec.containers[0].lifecycle.preStop.tcpSocket"];
         assert_eq!(paths, expected);
+
         let Err(problems) = crate::manifest::parse(&crate::manifest::to_yaml(&bad)) else { panic!("refused") };
         assert_eq!(problems.list.into_iter().map(|problem| problem.path).collect::<Vec<_>>(), expected);
     }
@@ -226,12 +231,14 @@ spec:
                 "tcpSocket" => serde_json::json!({"port": 1}),
                 _ => serde_json::json!("x"),
             };
+
             let places: &[&[&str]] = match row.message {
                 "LifecycleHandler" => {
                     &[&["containers", "lifecycle", "postStart"], &["initContainers", "lifecycle", "preStop"]]
                 }
                 other => panic!("where is a {other}?"),
             };
+
             for place in places {
                 let within = place.iter().rev().fold(serde_json::json!({row.field: value}), |inner, step| {
                     let inner = if step.ends_with("ontainers") { serde_json::json!([inner]) } else { inner };

@@ -80,10 +80,12 @@ async fn serve_stream(server: &Client, name: &str, questions: &mpsc::Sender<Ques
     if answers.send(hello).await.is_err() {
         return "it could not be begun".to_owned();
     }
+
     let mut inbound: Streaming<SchedulerQuestion> = match server.answer(ReceiverStream::new(outbound)).await {
         Ok(inbound) => inbound,
         Err(error) => return error.to_string(),
     };
+
     *pause = RECONNECT_PAUSE.0;
     loop {
         let SchedulerQuestion { id, question } = match inbound.message().await {
@@ -160,6 +162,7 @@ impl Answering {
         if reply.is_closed() {
             return None;
         }
+
         let message = match work {
             Work::CheckNodes(inquiry) => match planner.continue_inquiry(inquiry) {
                 Progress::More(inquiry) => {
@@ -188,20 +191,24 @@ impl Answering {
                 if verdicts.len() < diagnosis.why.nodes.len() {
                     return Some(Answering { work: Work::ConvertVerdicts { diagnosis, verdicts }, key, claims, reply });
                 }
+
                 let Diagnosis { why, tried, note, .. } = *diagnosis;
                 let mut answer = explanation(name, &why, verdicts, tried);
+
                 // `Claims::for_planner` added a scheduling gate for the unavailable volume claim. The user never wrote
                 // that gate, so the answer leaves it out.
                 if why.gates.contains(&claims) {
                     answer.gates.retain(|gate| *gate != claims);
                     answer.summary.clone_from(&claims);
                 }
+
                 let notes = [note, claims].into_iter().filter(|text| !text.is_empty());
                 answer.state = notes.collect::<Vec<_>>().join("; ");
                 Message::Explanation(answer)
             }
             Work::PlaceCopies(request) => fit(planner, name, &request),
         };
+
         // If the receiver is gone, nobody needs the answer.
         let _ = reply.send(message);
         None
@@ -234,6 +241,7 @@ fn verdict(planner: &Planner, node: &plan::NodeReason, remedy: Option<&plan::Rem
         Reason::Insufficient(all) => all.iter().map(short).collect(),
         _ => Vec::new(),
     };
+
     let victim = |info: &PodInfo| VictimPod {
         namespace: info.namespace().to_owned(),
         name: info.name.to_string(),
@@ -259,6 +267,7 @@ fn fit(planner: &mut Planner, name: &str, request: &FitRequest) -> Message {
             );
         }
     };
+
     let infos: Result<Vec<PodInfo>, _> = request.pods.iter().map(PodInfo::new).collect();
     let infos = match infos {
         Ok(infos) => infos,
@@ -279,6 +288,7 @@ fn fit(planner: &mut Planner, name: &str, request: &FitRequest) -> Message {
         group: fit.group.unwrap_or_default(),
         ..FitResponse::default()
     };
+
     if let Some(unplaced) = fit.unplaced {
         answer.unplaced = pod(unplaced.pod);
         answer.unplaced_copy = copy(unplaced.copy);
@@ -286,5 +296,6 @@ fn fit(planner: &mut Planner, name: &str, request: &FitRequest) -> Message {
         let nodes = nodes.map(|(index, node)| verdict(planner, node, unplaced.remedies.get(index))).collect();
         answer.why = Some(explanation(name, &unplaced.why, nodes, unplaced.tried));
     }
+
     Message::Fit(answer)
 }

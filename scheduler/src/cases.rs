@@ -95,6 +95,7 @@ pub fn run_directory(directory: &Path) -> Result<Vec<Verdict>, CasesError> {
             files.push(path);
         }
     }
+
     files.sort();
     let mut verdicts = Vec::new();
     for file in files {
@@ -104,6 +105,7 @@ pub fn run_directory(directory: &Path) -> Result<Vec<Verdict>, CasesError> {
             verdicts.push(run_line(line, &format!("{name}:{}", number + 1)));
         }
     }
+
     if verdicts.is_empty() { Err(CasesError::Empty { path: directory.display().to_string() }) } else { Ok(verdicts) }
 }
 
@@ -128,6 +130,7 @@ pub fn report(verdicts: &[Verdict]) -> String {
             Some(difference) => writeln!(text, "{} DIFFERS {}", verdict.id, difference.replace('\n', " ")),
         };
     }
+
     let different = verdicts.iter().filter(|verdict| verdict.difference.is_some()).count();
     let _ = writeln!(text, "total {} ok {} differ {different}", verdicts.len(), verdicts.len() - different);
     text
@@ -160,11 +163,13 @@ impl Case {
         for namespace in &self.namespaces {
             core.apply(Event::Namespace(namespace.name().into(), namespace.meta().labels.clone()));
         }
+
         for node in &self.nodes {
             let mut node = node.clone();
             strip_node(&self.args.plugin, &mut node);
             core.apply(Event::Node(NodeInfo::new(&node).map_err(|error| error.to_string())?));
         }
+
         for (index, pod) in self.existing_pods.iter().enumerate() {
             let mut pod = self.prepare_pod(pod, &format!("existing-{index}"));
             if pod.node_name().is_none() {
@@ -172,6 +177,7 @@ impl Case {
             }
             core.apply(Event::Pod(PodInfo::new(&pod).map_err(|error| error.to_string())?));
         }
+
         let mut pod = self.prepare_pod(&self.pod, "the-pod");
         pod.spec_mut().node_name.clear();
         let info = PodInfo::new(&pod).map_err(|error| error.to_string())?;
@@ -185,12 +191,14 @@ impl Case {
         let mut pod = pod.clone();
         strip_pod(&self.args.plugin, &mut pod);
         let meta = pod.meta_mut();
+
         // Kubernetes' unit tests have pods with equal names or without a name. `name` is unique, because it contains
         // the pod's position in the list.
         meta.uid = name.to_owned();
         if meta.name.is_empty() {
             meta.name = name.to_owned();
         }
+
         pod
     }
 
@@ -205,6 +213,7 @@ impl Case {
             Err(_) if expected.values().all(|fits| !fits) => return Ok(()),
             Err(error) => return Err(error),
         };
+
         for reason in core.explain(pod).nodes {
             // Kubernetes' plugin for spread constraints does not check the pod's node affinity, but minipod does. So a
             // node that the affinity excludes is not compared.
@@ -221,6 +230,7 @@ impl Case {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -238,9 +248,11 @@ impl Case {
                 ours.push((node, *theirs, self.plugin_score(&score)));
             }
         }
+
         if ours.is_empty() {
             return Err("all nodes are refused and have no score".to_owned());
         }
+
         for (better, theirs, score) in &ours {
             // Kubernetes rounds its scores. So equal expected scores say nothing about the order of two nodes, and only
             // nodes with different expected scores are compared.
@@ -249,6 +261,7 @@ impl Case {
                 return Err(format!("{better} must be better than {worse}"));
             }
         }
+
         Ok(())
     }
 
@@ -275,6 +288,7 @@ impl Case {
             victims: Vec<String>,
             violations: usize,
         }
+
         let expected: Expect =
             serde_json::from_value(self.expect.clone()).map_err(|error| format!("expect: {error}"))?;
         let (mut core, pod) = self.core()?;
@@ -283,6 +297,7 @@ impl Case {
             Ok(Budget { namespace: budget.namespace.clone(), selector, allowed: budget.allowed })
         });
         core.set_budgets(budgets.collect::<Result<_, String>>()?);
+
         for (name, theirs) in expected.candidates {
             let node = core.node_id(&name).ok_or_else(|| format!("there is no node {name}"))?;
             let ours = core.victims(pod, node).map(|one| {
@@ -291,12 +306,14 @@ impl Case {
                 victims.sort();
                 Candidate { victims, violations: one.violations }
             });
+
             let theirs = theirs.map(|mut one| {
                 one.victims.sort();
                 one
             });
             expect_equal(&name, &ours, &theirs)?;
         }
+
         let ours = core.preempt(pod).map(|one| core.node_name(one.node).to_owned());
         match ours {
             Some(node) if expected.chosen.contains(&node) => Ok(()),
@@ -332,6 +349,7 @@ impl Case {
         if self.expect.get("valid").and_then(Value::as_bool) == Some(false) {
             return expect_equal("valid", &parsed.is_ok(), &false);
         }
+
         let quantity = parsed.map_err(|error| error.to_string())?;
         let expected = |key: &str| self.expect.get(key);
         if let Some(canonical) = expected("canonical").and_then(Value::as_str) {
@@ -343,6 +361,7 @@ impl Case {
         if let Some(milli) = expected("milli").and_then(Value::as_i64) {
             expect_equal("milli", &quantity.milli_value_ceil(), &milli)?;
         }
+
         Ok(())
     }
 }
@@ -353,12 +372,14 @@ fn strip_node(plugin: &str, node: &mut Node) {
     if plugin.is_empty() {
         return;
     }
+
     if plugin.ends_with("Allocated") {
         node.status_mut().allocatable.insert("pods".to_owned(), "1M".to_owned());
     } else if plugin != "NodeResourcesFit" {
         let plenty = [("cpu", "1M"), ("memory", "1Pi"), ("ephemeral-storage", "1Pi"), ("pods", "1M")];
         node.status_mut().allocatable = plenty.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     }
+
     node.status_mut().conditions.clear();
     if plugin != "TaintToleration" {
         node.spec_mut().taints.clear();
@@ -373,6 +394,7 @@ fn strip_pod(plugin: &str, pod: &mut Pod) {
     if plugin.is_empty() {
         return;
     }
+
     let spec = pod.spec_mut();
     if !plugin.starts_with("NodeResources") {
         spec.overhead.clear();
@@ -381,15 +403,18 @@ fn strip_pod(plugin: &str, pod: &mut Pod) {
             container.resources = None;
         }
     }
+
     if plugin != "NodePorts" {
         for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
             container.ports.clear();
         }
     }
+
     let by_node = plugin == "NodeAffinity" || plugin == "PodTopologySpread";
     if !by_node {
         spec.node_selector.clear();
     }
+
     let affinity = spec.affinity.take().unwrap_or_default();
     spec.affinity = Some(Box::new(Affinity {
         node_affinity: affinity.node_affinity.filter(|_| by_node),

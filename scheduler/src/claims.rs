@@ -97,6 +97,7 @@ impl Claims {
             Delta::Deleted(claim) => (claim, None),
             Delta::Synced { .. } => return Vec::new(),
         };
+
         let key = claim.key();
         let before = match location.clone() {
             Some(location) => self.locations.insert(key.clone(), location),
@@ -117,6 +118,7 @@ impl Claims {
         if !self.pods.contains_key(pod.uid()) {
             self.volumes.set_use(pod.uid(), pod.node_name().filter(|_| is_user), &keys);
         }
+
         let mut changed = Vec::new();
         for key in keys {
             let users = self.users.entry(key.clone()).or_default();
@@ -124,6 +126,7 @@ impl Claims {
                 true => users.insert(pod.uid().to_owned(), pod.name().to_owned()).is_none(),
                 false => users.remove(pod.uid()).is_some(),
             };
+
             if users.is_empty() {
                 self.users.remove(&key);
             }
@@ -131,6 +134,7 @@ impl Claims {
                 changed.push(key);
             }
         }
+
         if changed.is_empty() { Vec::new() } else { self.pods_waiting_for(&changed) }
     }
 
@@ -176,6 +180,7 @@ impl Claims {
                 ends_reservation: false,
             };
         }
+
         let verdict = self.volumes.verdict(pod, &keys(pod));
         self.volumes.set_use(pod.uid(), verdict.reservation.as_deref(), &keys(pod));
         let mut modified = Pod::clone(pod);
@@ -183,6 +188,7 @@ impl Claims {
         let mut in_use_problem = None;
         let mut locations_text = Vec::new();
         let mut open = Vec::new();
+
         for name in &claims::all_of_pod(pod) {
             let key = format!("{}/{name}", pod.namespace());
             let location = self.locations.get(&key);
@@ -193,6 +199,7 @@ impl Claims {
                 in_use_problem.get_or_insert(reason);
                 continue;
             }
+
             let problem = match location {
                 Some(DataLocation::Undecided) => {
                     open.push(name.to_owned());
@@ -216,9 +223,11 @@ impl Claims {
                 claim_problem = problem;
             }
         }
+
         if claim_problem.is_empty() {
             claim_problem = in_use_problem.or_else(|| verdict.wait.clone()).unwrap_or_default();
         }
+
         refuse_nodes(&mut modified, &verdict.refusals);
         let had_reservation = self.pods.get(pod.uid()).is_some_and(|before| before.verdict.reservation.is_some());
         let ends_reservation = had_reservation && verdict.reservation.is_none();
@@ -227,6 +236,7 @@ impl Claims {
         } else if !claim_problem.is_empty() {
             modified.spec_mut().scheduling_gates.push(PodSchedulingGate { name: claim_problem.clone() });
         }
+
         let waiting = Waiting {
             pod: Arc::clone(pod),
             claim_problem: claim_problem.clone(),
@@ -234,6 +244,7 @@ impl Claims {
             verdict,
         };
         let before = self.pods.insert(pod.uid().to_owned(), waiting);
+
         // A pod with its own scheduling gates waits because of those gates, so the claim problem is not reported yet.
         let is_gated = |pod: &Pod| !pod.spec().scheduling_gates.is_empty();
         let was_reported = before.is_some_and(|before| before.claim_problem == claim_problem && !is_gated(&before.pod));
@@ -298,6 +309,7 @@ fn require_node(pod: &mut Pod, node: &str) {
         operator: "In".to_owned(),
         values: vec![node.to_owned()],
     };
+
     let affinity = pod.spec_mut().affinity.get_or_insert_default().node_affinity.get_or_insert_default();
     let terms =
         &mut affinity.required_during_scheduling_ignored_during_execution.get_or_insert_default().node_selector_terms;
@@ -305,6 +317,7 @@ fn require_node(pod: &mut Pod, node: &str) {
         terms.push(NodeSelectorTerm { match_fields: vec![on_node], ..NodeSelectorTerm::default() });
         return;
     }
+
     // An empty term matches no node, and must not begin to match this one.
     let stated = terms.iter_mut().filter(|term| **term != NodeSelectorTerm::default());
     stated.for_each(|term| term.match_fields.push(on_node.clone()));
@@ -403,6 +416,7 @@ mod tests {
         let mut lost = PersistentVolumeClaim::clone(&claim("a", Some("x")));
         lost.mark_lost();
         claims.apply(Delta::Added(Arc::new(lost)));
+
         let modified = claims.for_planner(&pod);
         assert_eq!(modified.claim_problem, Some(claims::lost("a", "x")));
         assert_eq!(modified.pod.spec().scheduling_gates.len(), 1);
@@ -429,16 +443,19 @@ mod tests {
         let document = minipod_proto::v1::Document::from_json(class).ok();
         let kind = minipod_proto::Kind::StorageClass;
         claims.volumes.apply(crate::storage_watch::Change { kind, key: "late".into(), document });
+
         let mut late = PersistentVolumeClaim::clone(&claim("a", None));
         late.spec.get_or_insert_default().storage_class_name = "late".to_owned();
         late.select_node("x");
         late.meta_mut().annotations.insert(minipod_volume_binding::SELECTED_FOR.into(), "u".into());
         claims.apply(Delta::Added(Arc::new(late.clone())));
+
         let pod = pod(&["a"]);
         let mut member = Pod::clone(&pod);
         member.meta_mut().annotations.insert(crate::plan::needs::GROUP.into(), "g".into());
         assert_eq!(claims.for_planner(&Arc::new(member)).pod.node_name(), None);
         assert_eq!(claims.for_planner(&pod).pod.node_name(), Some("x"));
+
         for (pods, effect, want) in [("1", "PreferNoSchedule", true), ("1", "NoSchedule", false), ("0", "", false)] {
             let mut node = minipod_proto::v1::Node::default();
             node.meta_mut().name = "x".into();
@@ -449,11 +466,13 @@ mod tests {
             assert_eq!(claims.volumes.verdict(&pod, &[late.key()]).reservation.is_some(), want, "{pods} {effect}");
             claims.volumes.apply_node(&Delta::Deleted(node));
         }
+
         late.meta_mut().annotations.remove(claims::SELECTED_NODE);
         assert_eq!(claims.apply(Delta::Added(Arc::new(late))).len(), 1);
         let free = claims.for_planner(&pod);
         assert!(free.ends_reservation && *free.pod == *pod);
         assert!(claims.outdated().is_empty());
+
         claims.volumes.apply_node(&Delta::Added(Arc::default()));
         assert_eq!(claims.outdated().len(), 1, "the new node's agent is too old");
     }
@@ -468,6 +487,7 @@ mod tests {
             node.spec_mut().unschedulable = name == "x";
             core.apply(Event::Node(NodeInfo::new(&node).expect("a node")));
         }
+
         let mut claims = Claims::default();
         claims.apply(Delta::Added(claim("a", Some("x"))));
         let info = PodInfo::new(&claims.for_planner(&pod(&["a"])).pod).expect("a pod");
@@ -486,14 +506,17 @@ mod tests {
         let next = pod(&["a"]);
         claims.apply(Delta::Added(Arc::new(one)));
         assert!(claims.for_planner(&next).claim_problem.is_none(), "it is free");
+
         let mut user = Pod::clone(&next);
         (user.meta_mut().uid, user.meta_mut().name) = ("first".to_owned(), "db-0".to_owned());
         user.spec_mut().node_name = "x".to_owned();
         assert_eq!(claims.record_user(&user, false).len(), 1, "the next one is looked at anew");
         assert!(claims.record_user(&user, false).is_empty(), "nothing new");
+
         let claim_problem = claims.for_planner(&next).claim_problem.expect("told");
         assert!(claim_problem.contains("\"a\" is used by pod \"db-0\""), "{claim_problem}");
         assert_eq!(claims.waiting_reason("u"), claim_problem);
+
         let without_spec = Pod { metadata: user.metadata.clone(), ..Pod::default() };
         assert_eq!(claims.record_user(&without_spec, true).len(), 1, "the watch has missed the deletion");
         claims.record_user(&user, false);

@@ -85,6 +85,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
             Err(error) => Err(format!("start the runtime: {error}")),
         },
     };
+
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
@@ -120,12 +121,14 @@ async fn serve(flags: Flags) -> Result<(), String> {
     let client = Client::new(&options).map_err(|error| error.to_string())?;
     let registry = Arc::new(Registry::default());
     let loop_health = Arc::new(LoopHealth::default());
+
     if let Some(address) = flags.metrics_listen {
         let health = Arc::clone(&loop_health);
         http::serve(address, Arc::clone(&registry), Arc::new(move || health.check()), shutdown.clone())
             .await
             .map_err(|error| format!("listen on {address} for /healthz and /metrics: {error}"))?;
     }
+
     let settings = Settings {
         name: flags.name,
         shard: flags.shard,

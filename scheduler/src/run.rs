@@ -203,6 +203,7 @@ pub async fn run(
         next_reports: Vec::new(),
         arrivals: 0,
     };
+
     // Decisions on half a cluster would be wrong, so the loop reads all lists first. Nodes and claims come before the
     // pods that use them.
     let lists = async {
@@ -211,10 +212,12 @@ pub async fn run(
         scheduler.handle_budgets(&known_budgets.list());
         scheduler.first_list(&mut nodes, Loop::handle_node).await;
         scheduler.first_list(&mut claims, Loop::handle_claim).await;
+
         let listed = storage.first_lists(|change| scheduler.claims.volumes.apply(change));
         if tokio::time::timeout(STORAGE_WAIT, listed).await.is_err() {
             tracing::warn!("the kinds of storage are not listed yet: until then, pods with PersistentVolumes may wait");
         }
+
         scheduler.first_list(&mut pods, Loop::handle_pod).await;
         let listed = scheduler.first_list(&mut services, Loop::handle_service);
         if tokio::time::timeout(SERVICES_WAIT, listed).await.is_err() {
@@ -231,6 +234,7 @@ pub async fn run(
         "the cluster is known"
     );
     scheduler.loop_health.synced.store(true, Ordering::Relaxed);
+
     let mut woke_at = Instant::now();
     let mut answering: VecDeque<Answering> = VecDeque::new();
     let mut next_volume_check = Instant::now();
@@ -238,10 +242,12 @@ pub async fn run(
         if scheduler.claims.may_be_outdated() && next_volume_check <= Instant::now() {
             next_volume_check = scheduler.check_volumes();
         }
+
         scheduler.turn();
         scheduler.record_stall(woke_at);
         let due = scheduler.time_to_next_turn();
         let has_questions = !answering.is_empty();
+
         // Every arm is cancel safe: receiving from a channel, joining from a set and sleeping lose nothing.
         tokio::select! {
             Some(delta) = pods.next() => scheduler.handle_pod(delta),
@@ -272,6 +278,7 @@ pub async fn run(
             () = shutdown.asked() => break,
         }
         woke_at = Instant::now();
+
         // The loop works briefly on one question, which then goes to the back of the queue. So many questions delay
         // each other, but not the pods.
         if let Some(current) = answering.pop_front() {
@@ -280,6 +287,7 @@ pub async fn run(
         for delta in std::iter::from_fn(|| services.try_next()).take(MAX_EVENTS) {
             scheduler.handle_service(delta);
         }
+
         for _ in 0..MAX_EVENTS {
             if let Some(delta) = nodes.try_next() {
                 scheduler.handle_node(delta);
@@ -289,10 +297,12 @@ pub async fn run(
                 break;
             }
         }
+
         while let Some(Ok(done)) = scheduler.requests.try_join_next() {
             scheduler.handle_result(done);
         }
     }
+
     let drained =
         tokio::time::timeout(SHUTDOWN_TIMEOUT, async { while scheduler.requests.join_next().await.is_some() {} }).await;
     if drained.is_err() {
@@ -468,6 +478,7 @@ impl Loop {
             if !self.next_reports.is_empty() {
                 steps.push(Step::Report(std::mem::take(&mut self.next_reports)));
             }
+
             let mut evictions = Vec::new();
             for step in steps {
                 match step {
@@ -477,17 +488,20 @@ impl Loop {
                     Step::Report(reports) => self.report(reports),
                 }
             }
+
             if !evictions.is_empty() {
                 self.evict(evictions);
             }
             self.metrics.turn.observe(started.elapsed());
         }
+
         let (ready, waiting, in_flight) = self.planner.counts();
         let gauges =
             [(&self.metrics.ready, ready), (&self.metrics.waiting, waiting), (&self.metrics.in_flight, in_flight)];
         for (gauge, count) in gauges {
             gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
         }
+
         self.loop_health.record_turn();
     }
 
@@ -595,12 +609,14 @@ impl Loop {
                 self.metrics.failed.increment();
                 tracing::warn!(pods = bindings.len(), %error, "a batch of bindings failed");
                 let now_ms = self.loop_health.now_ms();
+
                 // The store cannot take this all-or-none group of pods in one transaction. A retry would fail too.
                 if matches!(error, ClientError::Invalid { .. } | ClientError::TooLarge { .. }) {
                     let uids: Vec<Arc<str>> = bindings.into_iter().map(|binding| binding.uid).collect();
                     self.planner.gang_too_large(&uids, &error.to_string(), now_ms);
                     return;
                 }
+
                 for binding in &bindings {
                     self.planner.resolve(&binding.uid, Outcome::Unknown, now_ms);
                 }
@@ -629,18 +645,21 @@ impl Loop {
         if result.code() == Code::NoFit && result.node == binding.node && self.claims.may_reserve(&binding.uid) {
             return;
         }
+
         let outcome = outcome(result.code(), result.node == binding.node);
         match outcome {
             Outcome::Bound => self.metrics.bound.increment(),
             Outcome::Refused => self.metrics.refused.increment(),
             Outcome::Overtaken | Outcome::Unknown => {}
         }
+
         if outcome != Outcome::Bound {
             let namespace = &binding.namespace;
             let pod = &binding.pod;
             let node = &binding.node;
             tracing::debug!(%namespace, %pod, %node, code = ?result.code(), message = %result.message, "not bound");
         }
+
         self.planner.resolve(&binding.uid, outcome, self.loop_health.now_ms());
         if result.code() == Code::RuleBroken {
             self.metrics.overtaken_rules.increment();

@@ -122,10 +122,12 @@ impl Volumes {
         if let Err(why) = own.iter().try_for_each(|claim| claims::check_owner(pod, claim)) {
             return Verdict { wait: Some(why), ..Verdict::default() };
         }
+
         own.retain(|claim| !claim.is_directory());
         if own.is_empty() && !has_own_storage(pod) {
             return Verdict::default();
         }
+
         let Some(wait) = self.inventory.wait_of_pod(&own) else {
             return Verdict { refusals: self.refusals(pod, &own), ..Verdict::default() };
         };
@@ -167,9 +169,11 @@ mod tests {
             pod.meta_mut().annotations.insert(fill::ANNOTATION.into(), wanted.into());
             volumes.verdict(&pod, &[]).refusals.len()
         };
+
         let values = [r#"{"data": "Image"}"#, "{}", "of an earlier release"];
         volumes.apply_node(&Delta::Added(Arc::new(node.clone())));
         assert_eq!(values.map(|wanted| refused(&volumes, wanted)), [1, 0, 0]);
+
         volumes.has_changed = false;
         node.status_mut().declared_features.push(features::FILL_VOLUMES.into());
         volumes.apply_node(&Delta::Added(Arc::new(node)));

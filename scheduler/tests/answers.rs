@@ -65,6 +65,7 @@ fn lines(planner: &Planner, uid: &str) -> Vec<String> {
             evict.iter().filter_map(|pod| planner.core().pod(*pod)).map(|info| &*info.name).collect();
         names.join(" ")
     };
+
     let all = why.nodes.iter().zip(&remedies);
     all.map(|(node, remedy)| {
         let reason = node.reason.as_ref().map_or_else(|| "fits".to_owned(), ToString::to_string);
@@ -91,6 +92,7 @@ fn every_node_has_its_first_reason_and_what_would_help() {
     for (name, cpu, priority) in [("low", "500m", 1), ("mid", "500m", 5), ("high", "1", 50)] {
         planner.observe(bound(&pod(name, cpu, ""), "a-full", priority));
     }
+
     let mut big = pod("big", "1500m", "");
     big.spec_mut().priority = Some(10);
     big.spec_mut().preemption_policy = "Never".into();
@@ -121,6 +123,7 @@ fn labels_terms_and_domains_are_named() {
             "requiredDuringSchedulingIgnoredDuringExecution: [{{topologyKey: zone, labelSelector: {{matchLabels: {{app: {labels}}}}}}}]"
         )
     };
+
     for (name, spec, expected) in [
         (
             "ssd",
@@ -170,6 +173,7 @@ fn a_disruption_budget_is_named() {
     all.observe(bound(&web, "a", 0));
     let selector = minipod_proto::selector::LabelSelector::parse("app=web").unwrap();
     all.observe(Event::Budgets(vec![Budget { namespace: "default".into(), selector, allowed: 0 }]));
+
     let mut next = pod("next", "1", "");
     next.spec_mut().preemption_policy = "Never".into();
     all.observe(seen(&next));
@@ -191,18 +195,22 @@ fn pods_that_do_not_exist_get_places_and_leave_no_trace() {
         "100m",
         "affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: lone}}}]}}",
     );
+
     for _ in 0..3 {
         let fit = planner.fit(&[PodInfo::new(&wanted).unwrap()], 40);
         let mut by_node: BTreeMap<&str, usize> = BTreeMap::new();
         fit.placements.iter().for_each(|(_, _, node)| *by_node.entry(node).or_default() += 1);
         assert_eq!(by_node, [("a", 4), ("b", 8)].into());
+
         let unplaced = fit.unplaced.expect("twelve fit");
         assert_eq!((unplaced.copy, unplaced.pod), (12, 0));
         assert_eq!(unplaced.why.to_string(), "0/2 nodes are available: a: cpu short by 500m; b: cpu short by 500m");
+
         // Anti-affinity also holds between the copies.
         assert_eq!(planner.fit(&[PodInfo::new(&spread).unwrap()], 3).placements.len(), 2);
         assert_eq!(planner.core().pod_count(), 0);
     }
+
     planner.observe(seen(&pod("real", "4", "")));
     let steps = planner.plan(0, 10);
     assert!(matches!(&steps[..], [Step::Bind(all)] if all[0].node == "b"), "{steps:?}");
@@ -217,6 +225,7 @@ fn pods_of_a_file_may_want_to_be_near_to_one_further_down() {
     let fit = planner.fit(&file, 1);
     assert_eq!(fit.placements, [(0, 1, "a".to_owned()), (0, 0, "a".to_owned())]);
     assert_eq!(fit.unplaced, None);
+
     let alone = planner.fit(&file[..1], 1).unplaced.expect("there is no db");
     assert_eq!(
         alone.why.to_string(),
@@ -232,6 +241,7 @@ fn a_group_that_fits_in_part_fits_not_at_all() {
     let annotations = &mut member.meta_mut().annotations;
     annotations.insert("minipod.dev/pod-group".into(), "job".into());
     annotations.insert("minipod.dev/pod-group-min-count".into(), "3".into());
+
     let info = [PodInfo::new(&member).unwrap()];
     assert_eq!(planner.fit(&info, 3).group.as_deref(), Some("job: 2 of at least 3 find a place"));
     planner.observe(node("b", "2", &[], |_| {}));
@@ -252,6 +262,7 @@ fn full((nodes, node_cpu): (usize, &str), (pods, pod_cpu): (usize, &str)) -> Pla
             all.observe(Event::Pod(PodInfo { uid, node: Some(name.as_str().into()), ..small.clone() }));
         }
     }
+
     all
 }
 
@@ -293,15 +304,18 @@ fn decisions_are_made_between_the_slices_of_answers() {
             let steps = all.plan(slices, 100);
             let bound = |step: &Step| matches!(step, Step::Bind(all) if all.iter().any(|one| *one.pod == *name));
             assert!(steps.iter().any(bound), "{name}: {steps:?}");
+
             match all.continue_inquiry(inquiry) {
                 Progress::More(more) => inquiries.push(more),
                 Progress::Done(answer) => answers.push(answer.expect("it is known")),
             }
         }
     }
+
     // Each question takes 10 slices for the reasons, 10 for the remedies, and 20 for the pods to end. New pods may add
     // a few.
     assert!((8 * 40..8 * 44).contains(&slices), "{slices}");
+
     for answer in answers {
         let PodState::Waits(Diagnosis { why, remedies, tried, .. }) = answer else { panic!("{answer:?}") };
         assert_eq!((why.nodes.len(), remedies.len()), (5_000, 5_000));
@@ -322,10 +336,12 @@ fn a_pod_that_gets_its_place_or_goes_while_it_is_asked_about() {
     let Progress::More(second) = all.continue_inquiry(second) else { panic!("5,000 nodes are more than a slice") };
     all.observe(node("new", "8", &[], |_| {}));
     all.plan(1, 10);
+
     let Progress::Done(Some(PodState::Placed(where_to))) = all.continue_inquiry(first) else {
         panic!("it has its place")
     };
     assert_eq!(where_to, "proposed for new, not confirmed yet");
+
     all.observe(Event::PodGone("uid-big".into()));
     assert!(matches!(all.continue_inquiry(second), Progress::Done(None)));
 }
@@ -351,6 +367,7 @@ fn reasons_of_many_kinds_of_pods_are_told_over_several_turns() {
     for cpu in 2..22 {
         all.observe(seen(&pod(&format!("p{cpu}"), &cpu.to_string(), "")));
     }
+
     let mut report_counts = BTreeMap::<String, usize>::new();
     let mut turns = 0;
     while all.due_ms(1).is_some_and(|due| due <= 1) {
@@ -362,10 +379,12 @@ fn reasons_of_many_kinds_of_pods_are_told_over_several_turns() {
             now += reports.len();
             reports.iter().for_each(|report| *report_counts.entry(report.pod.to_string()).or_default() += 1);
         }
+
         // One call of `plan` examines at most 10,000 nodes for its reports. With 5,000 nodes, it reports on two of
         // these pods.
         assert!(now <= 2, "{now} in one turn");
     }
+
     assert_eq!(report_counts.len(), 20, "{report_counts:?}");
     assert!(report_counts.values().all(|times| *times == 1), "{report_counts:?}");
 }
@@ -380,6 +399,7 @@ fn a_selector_that_is_none_is_an_error_with_its_place() {
     };
     let good = pod("web", "1", &term("In"));
     assert!(PodInfo::new(&good).is_ok());
+
     for (operator, want) in [
         (
             "Gt",

@@ -19,9 +19,11 @@ fn the_scheduler_agrees_with_kubernetes_but_for_the_listed_differences() {
     let new: Vec<_> =
         verdicts.iter().filter(|one| one.difference.is_some() && !listed.contains(one.id.as_str())).collect();
     assert!(new.is_empty(), "these differ: {new:#?}");
+
     let agreeing: Vec<_> = listed.difference(&differing).collect();
     assert!(agreeing.is_empty(), "these are listed and do not differ: {agreeing:?}");
     assert!(verdicts.len() - differing.len() >= 600, "only {} cases agree", verdicts.len() - differing.len());
+
     let kinds: BTreeSet<&str> =
         verdicts.iter().filter_map(|one| one.id.rsplit_once('-').map(|(kind, _)| kind)).collect();
     assert!(kinds.len() >= 15, "areas: {kinds:?}");
@@ -41,6 +43,7 @@ fn what_is_no_case_is_reported_as_such() {
         let difference = verdict.difference.unwrap_or_default();
         assert!(difference.contains(told), "{line}: {difference}");
     }
+
     let empty = cases::run_directory(Path::new(env!("CARGO_MANIFEST_DIR"))).expect_err("no cases there");
     assert!(empty.to_string().contains("there is no *.jsonl file"), "{empty}");
 }

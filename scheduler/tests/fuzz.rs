@@ -65,6 +65,7 @@ fn node(rng: &mut TestRng, name: &str) -> Node {
     if rng.once_in(3) {
         meta.labels.insert("size".into(), rng.below(5).to_string());
     }
+
     for _ in 0..rng.below(3) {
         if rng.once_in(3) {
             let effect = rng.pick(&["NoSchedule", "PreferNoSchedule", "NoExecute"]).to_owned();
@@ -72,11 +73,13 @@ fn node(rng: &mut TestRng, name: &str) -> Node {
             node.spec_mut().taints.push(taint);
         }
     }
+
     node.spec_mut().unschedulable = rng.once_in(15);
     let ready = if rng.once_in(20) { "False" } else { "True" };
     if rng.once_in(2) {
         node.status_mut().set_condition("Ready", ready, "", "", Time::from_unix(1, 0));
     }
+
     node.status_mut().allocatable = labels(&[
         ("cpu", rng.pick(&["2", "4", "4", "3900m"])),
         ("memory", rng.pick(&["2048Mi", "4096Mi", "4096Mi", "4100Mi"])),
@@ -85,6 +88,7 @@ fn node(rng: &mut TestRng, name: &str) -> Node {
     if rng.once_in(3) {
         node.status_mut().allocatable.insert("example.com/gpu".into(), "2".into());
     }
+
     node
 }
 
@@ -111,6 +115,7 @@ fn pod_term(rng: &mut TestRng) -> PodAffinityTerm {
         topology_key: rng.pick(&KEYS).to_owned(),
         ..Default::default()
     };
+
     match rng.below(6) {
         0 => term.namespaces = vec![rng.pick(&NAMESPACES).to_owned()],
         1 => {
@@ -120,6 +125,7 @@ fn pod_term(rng: &mut TestRng) -> PodAffinityTerm {
         2 => term.namespace_selector = Some(LabelSelector::default()),
         _ => {}
     }
+
     match rng.below(8) {
         0 => term.match_label_keys = vec!["version".into()],
         1 => term.mismatch_label_keys = vec!["version".into()],
@@ -135,6 +141,7 @@ fn node_term(rng: &mut TestRng) -> NodeSelectorTerm {
         let operator = rng.pick(&["In", "NotIn"]).to_owned();
         term.match_fields = vec![NodeSelectorRequirement { key: "metadata.name".into(), operator, values }];
     }
+
     for _ in 0..rng.below(3) {
         let (key, operator, values): (&str, &str, &[&str]) = rng.pick(&[
             ("disk", "In", ["ssd"].as_slice()),
@@ -151,6 +158,7 @@ fn node_term(rng: &mut TestRng) -> NodeSelectorTerm {
             values: values.iter().map(|v| (*v).to_owned()).collect(),
         });
     }
+
     term
 }
 
@@ -160,12 +168,14 @@ fn node_affinity(rng: &mut TestRng) -> NodeAffinity {
         let node_selector_terms = (0..rng.below(3)).map(|_| node_term(rng)).collect();
         affinity.required_during_scheduling_ignored_during_execution = Some(NodeSelector { node_selector_terms });
     }
+
     for _ in 0..rng.below(3) {
         let weight = rng.below(3) as i32 + 1;
         let preference = Some(node_term(rng));
         let term = PreferredSchedulingTerm { weight, preference };
         affinity.preferred_during_scheduling_ignored_during_execution.push(term);
     }
+
     affinity
 }
 
@@ -178,18 +188,21 @@ fn affinity(rng: &mut TestRng) -> Affinity {
     if rng.once_in(3) {
         affinity.node_affinity = Some(node_affinity(rng));
     }
+
     if rng.once_in(4) {
         affinity.pod_affinity = Some(PodAffinity {
             required_during_scheduling_ignored_during_execution: (0..rng.below(3)).map(|_| pod_term(rng)).collect(),
             preferred_during_scheduling_ignored_during_execution: (0..rng.below(2)).map(|_| weighted(rng)).collect(),
         });
     }
+
     if rng.once_in(4) {
         affinity.pod_anti_affinity = Some(PodAntiAffinity {
             required_during_scheduling_ignored_during_execution: (0..rng.below(3)).map(|_| pod_term(rng)).collect(),
             preferred_during_scheduling_ignored_during_execution: (0..rng.below(2)).map(|_| weighted(rng)).collect(),
         });
     }
+
     affinity
 }
 
@@ -218,6 +231,7 @@ fn pod(rng: &mut TestRng, number: u64) -> Pod {
     if rng.once_in(3) {
         meta.labels.insert("version".into(), rng.pick(&["1", "2"]).into());
     }
+
     // Start times differ, so that there is only one right order of victims.
     pod.status_mut().start_time = Some(Time::from_unix(rng.next() as i64 >> 24, 0));
     let spec = pod.spec_mut();
@@ -233,6 +247,7 @@ fn pod(rng: &mut TestRng, number: u64) -> Pod {
     if rng.once_in(8) {
         requests.insert("example.com/gpu".into(), "1".into());
     }
+
     container.resources = Some(ResourceRequirements { requests, ..Default::default() });
     if rng.once_in(8) {
         let host_ip = rng.pick(&["", "10.0.0.1", "10.0.0.2"]).to_owned();
@@ -240,10 +255,12 @@ fn pod(rng: &mut TestRng, number: u64) -> Pod {
         container.ports =
             vec![ContainerPort { host_port: 80, container_port: 80, host_ip, protocol, ..Default::default() }];
     }
+
     spec.containers = vec![container];
     if rng.once_in(6) {
         spec.node_selector = labels(&[("disk", "ssd")]);
     }
+
     for _ in 0..rng.below(3) {
         let (key, operator, value, effect) = rng.pick(&[
             ("a", "Equal", "x", ""),
@@ -252,6 +269,7 @@ fn pod(rng: &mut TestRng, number: u64) -> Pod {
             ("a", "Exists", "", "PreferNoSchedule"),
             ("b", "Equal", "y", ""),
         ]);
+
         if rng.once_in(2) {
             spec.tolerations.push(Toleration {
                 key: key.into(),
@@ -262,12 +280,14 @@ fn pod(rng: &mut TestRng, number: u64) -> Pod {
             });
         }
     }
+
     if rng.once_in(2) {
         spec.affinity = Some(Box::new(affinity(rng)));
     }
     if rng.once_in(3) {
         spec.topology_spread_constraints = (0..=rng.below(2)).map(|_| spread(rng)).collect();
     }
+
     pod
 }
 
@@ -288,6 +308,7 @@ impl Pair {
         if rng.once_in(2) {
             core.set_walk_limit(rng.below(3) as usize);
         }
+
         let mut pair =
             Pair { world: World { pack, ..World::default() }, core, seed, cases: 0, placed: 0, preemptions: 0 };
         for namespace in NAMESPACES {
@@ -340,6 +361,7 @@ impl Pair {
             let node_id = self.core.node_id(node.name()).unwrap();
             let score = self.core.score(id, node_id);
             assert_eq!(score.is_none(), refusal.is_some(), "{}: {} {refusal:?} {score:?}", context(), node.name());
+
             if let Some(score) = score {
                 let truth = self.world.score(&pod, node);
                 let fast = reference::Score {
@@ -353,6 +375,7 @@ impl Pair {
                 best = best.max(Some((score, node.name().to_owned())));
             }
         }
+
         let chosen_name = chosen.map(|node| self.core.node_name(node).to_owned());
         assert_eq!(chosen_name, best.map(|(_, name)| name), "{}", context());
         let explanation = self.core.explain(id);
@@ -361,10 +384,12 @@ impl Pair {
             let agree = reason.reason.is_some() == self.world.refusal(&pod, node).is_some();
             assert!(agree, "{}: explanation {reason:?}", context());
         }
+
         self.cases += 1;
         if chosen.is_none() && rng.once_in(4) {
             self.compare_preemption(rng, &pod, id);
         }
+
         if let Some(node) = chosen {
             self.placed += 1;
             self.core.assume(id, node);
@@ -394,6 +419,7 @@ impl Pair {
             allowed: *allowed,
         });
         self.core.set_budgets(fast.collect());
+
         // Compares twice, with a change in between: the core must not use outdated results of the first time.
         for _ in 0..2 {
             // Among equal nodes, the core chooses the one with the lowest id, and the reference the first one. So the
@@ -407,6 +433,7 @@ impl Pair {
             });
             self.preemptions += u64::from(chosen.is_some());
             assert_eq!(chosen, truth, "seed {} {}", self.seed, serde_json::to_string(pod).unwrap());
+
             if !self.world.pods.is_empty() {
                 let at = rng.below(self.world.pods.len() as u64) as usize;
                 self.remove_pod(at);
@@ -486,10 +513,12 @@ fn the_fast_core_decides_as_the_reference_does() {
         for number in 0..60 {
             pair.step(&mut rng, number);
         }
+
         cases += pair.cases;
         placed += pair.placed;
         preemptions += pair.preemptions;
     }
+
     // If nearly all pods were refused, or nearly all placed, the test would compare little.
     assert!(placed * 5 > cases && placed * 5 < cases * 4, "{placed} of {cases} placed");
     assert!(preemptions > 1_000, "{preemptions} preemptions");

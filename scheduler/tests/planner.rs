@@ -36,6 +36,7 @@ fn pod(name: &str, cpu: &str, memory: &str) -> Pod {
     (meta.name, meta.namespace, meta.uid) = (name.into(), "default".into(), format!("uid-{name}"));
     meta.creation_timestamp = Some(Time::from_unix(1000, 0));
     pod.spec_mut().scheduler_name = "default-scheduler".into();
+
     let amounts = [("cpu", cpu), ("memory", memory)];
     let requests = amounts.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let resources = Some(ResourceRequirements { requests, ..Default::default() });
@@ -71,6 +72,7 @@ fn describe(steps: Vec<Step>) -> Vec<String> {
             Step::Report(all) => lines.extend(all.iter().map(|one| format!("{}: {}", one.pod, one.message))),
         }
     }
+
     lines
 }
 
@@ -86,6 +88,7 @@ fn the_whole_pod_goes_to_the_node_that_has_room_for_all_of_it() {
     both.spec_mut().containers.push(second);
     planner.observe(seen(&both));
     assert_eq!(describe(planner.plan(0, 100)), ["app->node-b"]);
+
     planner.observe(bound(&both, "node-b"));
     let mut next = both.clone();
     (next.meta_mut().name, next.meta_mut().uid) = ("next".into(), "uid-next".into());
@@ -95,6 +98,7 @@ fn the_whole_pod_goes_to_the_node_that_has_room_for_all_of_it() {
         ["next: 0/2 nodes are available: 2 Insufficient memory; node-a: memory short by 256Mi; \
           node-b: memory short by 1Gi"]
     );
+
     planner.observe(Event::PodGone("uid-app".into()));
     assert_eq!(describe(planner.plan(2, 100)), ["next->node-b"]);
 }
@@ -108,11 +112,13 @@ fn a_conflict_concerns_one_pod_and_is_tried_again_after_a_delay() {
     planner.observe(seen(&one));
     planner.observe(seen(&two));
     assert_eq!(describe(planner.plan(0, 100)), ["one->a", "two->a"]);
+
     planner.resolve("uid-one", Outcome::Bound, 1);
     planner.resolve("uid-two", Outcome::Refused, 1);
     assert_eq!(describe(planner.plan(2, 100)), [""; 0]);
     assert_eq!(planner.due_ms(2), Some(11));
     assert_eq!(describe(planner.plan(11, 100)), ["two->a"]);
+
     planner.resolve("uid-two", Outcome::Refused, 12);
     assert_eq!(planner.due_ms(12), Some(32), "the delay doubles");
     planner.observe(bound(&two, "a"));
@@ -127,18 +133,22 @@ fn a_pod_that_others_pods_stand_against_is_told_and_decided_on_anew() {
     let one = pod("one", "1", "1Gi");
     planner.observe(seen(&one));
     assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
+
     planner.resolve("uid-one", Outcome::Refused, 1);
     planner.report_broken_rule("uid-one", "a: the anti-affinity of a pod in zone=z keeps it away");
     let why = "one: pods that were bound meanwhile stand against the decision, it is made anew: \
                a: the anti-affinity of a pod in zone=z keeps it away";
     assert_eq!(describe(planner.plan(2, 100)), [why]);
+
     // Now the watch shows the other pod, which the API server had bound before.
     planner.observe(bound(&pod("other", "4", "1Gi"), "a"));
     assert_eq!(describe(planner.plan(11, 100)), ["one->b"]);
+
     // The planner does not report the same refusal again, and reports none on a pod that is bound.
     planner.resolve("uid-one", Outcome::Refused, 12);
     planner.report_broken_rule("uid-one", "a: the anti-affinity of a pod in zone=z keeps it away");
     assert_eq!(describe(planner.plan(13, 100)), [""; 0]);
+
     planner.observe(bound(&one, "b"));
     planner.report_broken_rule("uid-one", "b: whatever");
     assert_eq!(describe(planner.plan(100, 100)), [""; 0]);
@@ -167,12 +177,15 @@ fn what_nobody_confirms_is_proposed_again() {
     let one = pod("one", "1", "1Gi");
     planner.observe(seen(&one));
     assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
+
     planner.resolve("uid-one", Outcome::Unknown, 10);
     assert_eq!(describe(planner.plan(100, 100)), [""; 0]);
+
     // After five seconds the planner gives up the proposed binding. It proposes the binding again after a short
     // back-off.
     assert_eq!(describe(planner.plan(5010, 100)), [""; 0]);
     assert_eq!(describe(planner.plan(5020, 100)), ["one->a"]);
+
     // After a successful binding, the planner waits thirty seconds for the event of the watch.
     planner.resolve("uid-one", Outcome::Bound, 5021);
     assert_eq!(describe(planner.plan(35_019, 100)), [""; 0]);
@@ -187,14 +200,17 @@ fn a_thousand_waiting_pods_of_a_class_wake_one_by_one() {
     for number in 0..1000 {
         planner.observe(seen(&pod(&format!("p{number:04}"), "600m", "1Gi")));
     }
+
     let first = describe(planner.plan(0, 10_000));
     assert_eq!(first.iter().filter(|line| line.contains("->")).collect::<Vec<_>>(), ["p0000->a"]);
     assert_eq!(planner.counts().1, 999);
+
     planner.observe(bound(&pod("p0000", "600m", "1Gi"), "a"));
     assert!(!describe(planner.plan(1, 10_000)).iter().any(|line| line.contains("->")));
     planner.observe(Event::PodGone("uid-p0000".into()));
     let next = describe(planner.plan(2, 10_000));
     assert_eq!(next.iter().filter(|line| line.contains("->")).collect::<Vec<_>>(), ["p0001->a"]);
+
     planner.observe(node("b", "10", "1000Gi"));
     let next = describe(planner.plan(3, 10_000));
     assert_eq!(next.iter().filter(|line| line.contains("->")).count(), 16);
@@ -206,16 +222,19 @@ fn reports_say_a_thing_once_and_name_counts_in_large_clusters() {
     for number in 0..20 {
         planner.observe(node(&format!("n{number:02}"), "1", if number < 3 { "1Gi" } else { "8Gi" }));
     }
+
     planner.observe(seen(&pod("big", "2", "2Gi")));
     assert_eq!(
         describe(planner.plan(0, 100)),
         ["big: 0/20 nodes are available: 20 Insufficient cpu, 3 Insufficient memory; 17: too little cpu (cpu short \
              by 1 at the best); 3: too little cpu and memory (cpu short by 1 at the best)"]
     );
+
     for now in [1, 5_000, 10_000, 20_000] {
         planner.observe(seen(&pod("big", "2", "2Gi")));
         assert_eq!(describe(planner.plan(now, 100)), [""; 0]);
     }
+
     // The planner reports on the other pod of the class too.
     planner.observe(seen(&pod("big2", "2", "2Gi")));
     assert_eq!(describe(planner.plan(20_001, 100)).len(), 1);
@@ -229,6 +248,7 @@ fn a_changed_pod_is_told_the_same_reason_again() {
     planner.observe(seen(&large));
     let first = describe(planner.plan(0, 100));
     assert_eq!(first.len(), 1, "{first:?}");
+
     large.meta_mut().generation += 1;
     large.spec_mut().containers[0].resources.get_or_insert_default().requests.insert("memory".into(), "2Mi".into());
     planner.observe(seen(&large));
@@ -242,10 +262,12 @@ fn many_that_wait_are_told_new_figures_less_often() {
     for number in 0..1000 {
         planner.observe(seen(&pod(&format!("p{number:04}"), "2", "1Gi")));
     }
+
     let count = |planner: &mut Planner, now_ms| -> usize {
         (0..10).map(|_| describe(planner.plan(now_ms, 10_000)).len()).sum()
     };
     assert_eq!(count(&mut planner, 0), 1000);
+
     // The free amounts change all the time. The planner reports on at most a hundred pods a second.
     for (cpu, now_ms, news) in [("100m", 5_000, 1000), ("200m", 10_000, 0), ("300m", 15_000, 1000)] {
         planner.observe(bound(&pod(&format!("x{cpu}"), cpu, "1Mi"), "a"));
@@ -266,6 +288,7 @@ fn who_may_preempt_is_told_new_figures_no_more_often() {
             told_at.push(now_ms);
         }
     }
+
     assert_eq!(told_at, [0, 5_000]);
 }
 
@@ -290,11 +313,13 @@ fn gates_other_schedulers_and_terminating_pods_are_left_alone() {
     gated.spec_mut().scheduling_gates = vec![PodSchedulingGate { name: "wait".into() }];
     let mut other = pod("other", "1", "1Gi");
     other.spec_mut().scheduler_name = "mine".into();
+
     let mut ending = pod("ending", "1", "1Gi");
     ending.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0));
     for one in [&gated, &other, &ending] {
         planner.observe(seen(one));
     }
+
     assert_eq!(describe(planner.plan(0, 100)), [""; 0]);
     gated.spec_mut().scheduling_gates.clear();
     planner.observe(seen(&gated));
@@ -308,6 +333,7 @@ fn a_pod_that_is_deleted_before_it_is_bound_takes_no_room() {
     let mut one = pod("one", "1", "1Gi");
     planner.observe(seen(&one));
     assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
+
     // The pod is marked for deletion, and a finalizer keeps it.
     one.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0));
     planner.observe(seen(&one));
@@ -329,6 +355,7 @@ fn a_gate_that_closes_behind_a_proposal_holds_up_nobody() {
             pod.spec_mut().preemption_policy = policy.into();
             pod
         });
+
         planner.observe(seen(&one));
         assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
         let mut gated = one.clone();
@@ -337,9 +364,11 @@ fn a_gate_that_closes_behind_a_proposal_holds_up_nobody() {
         planner.resolve("uid-one", Outcome::Refused, 1);
         planner.observe(bound(&with_priority("low", "1", 1), "a"));
         assert_eq!(describe(planner.plan(11, 100)), [""; 0], "nobody is ended for it");
+
         // Another pod with the same needs does not wait for the gated one.
         planner.observe(seen(&twin));
         assert_eq!(bindings(planner.plan(12, 100)), [""; 0]);
+
         planner.observe(Event::PodGone("uid-low".into()));
         assert_eq!(bindings(planner.plan(13, 100)), ["twin->a"]);
         planner.observe(node("b", "1", "4Gi"));
@@ -358,6 +387,7 @@ fn priority_goes_first_then_age() {
         pod.meta_mut().creation_timestamp = Some(Time::from_unix(created, 0));
         planner.observe(seen(&pod));
     }
+
     let lines = describe(planner.plan(0, 100));
     assert_eq!(lines.first().map(String::as_str), Some("high->a"));
     assert_eq!(lines.iter().filter(|line| line.contains("->")).count(), 1);
@@ -375,6 +405,7 @@ fn shards_share_all_pods_and_none_twice() {
             })
         })
         .collect();
+
     let mut all = Vec::new();
     for planner in &mut planners {
         planner.observe(node("a", "100", "400Gi"));
@@ -385,6 +416,7 @@ fn shards_share_all_pods_and_none_twice() {
         assert!(bound.len() > 5, "{bound:?}");
         all.extend(bound);
     }
+
     all.sort();
     all.dedup();
     assert_eq!(all.len(), 60);
@@ -406,18 +438,22 @@ fn preemption_ends_the_cheapest_pods_and_waits_for_them_to_leave() {
     {
         planner.observe(bound(&with_priority(name, cpu, priority), place));
     }
+
     let high = with_priority("high", "2", 10);
     planner.observe(seen(&high));
     assert_eq!(
         describe(planner.plan(0, 100)),
         ["end a2 on a for default/high", "high: 1 pods of lower priority are ended on a to make room"]
     );
+
     // The room belongs to the preempting pod: a small pod does not get it when the victim ends.
     planner.observe(seen(&with_priority("small", "2", 1)));
     assert!(!describe(planner.plan(1, 100)).iter().any(|line| line.contains("->")));
+
     planner.observe(Event::PodGone("uid-a2".into()));
     let lines = describe(planner.plan(2, 100));
     assert_eq!(lines.iter().filter(|line| line.contains("->")).collect::<Vec<_>>(), ["high->a"]);
+
     // A pod that may not preempt waits.
     let mut meek = with_priority("meek", "2", 10);
     meek.spec_mut().preemption_policy = "Never".into();
@@ -439,6 +475,7 @@ fn newcomers_do_not_put_a_preemption_off() {
         }
         lines.extend(describe(planner.plan(at * 500, 100)));
     }
+
     assert!(lines.iter().any(|line| line == "end low on a for default/high-0"), "{lines:?}");
 }
 
@@ -503,10 +540,12 @@ fn a_gang_goes_together_or_not_at_all() {
     for name in ["g1", "g2"] {
         planner.observe(seen(&member("g", name, "1", 3)));
     }
+
     assert_eq!(
         describe(planner.plan(0, 100)),
         ["g1: group g needs 3 more pods, 2 exist", "g2: group g needs 3 more pods, 2 exist"]
     );
+
     planner.observe(seen(&member("g", "g3", "1", 3)));
     let mut lines = describe(planner.plan(10_000, 100));
     lines.sort();
@@ -516,19 +555,24 @@ fn a_gang_goes_together_or_not_at_all() {
         "g1: 2 of the 3 pods that group g needs can be placed; 0/1 nodes are available: 1 Insufficient cpu; \
          a: cpu short by 1"
     );
+
     // The gang keeps no room, so a single pod takes it.
     planner.observe(seen(&pod("single", "2", "1Gi")));
     assert_eq!(describe(planner.plan(10_001, 100)), ["single->a"]);
+
     planner.observe(node("b", "4", "40Gi"));
     assert_eq!(describe(planner.plan(20_000, 100)), ["together g1->b g2->b g3->b"]);
+
     // The API server refuses the whole gang, and the planner tries the whole gang again.
     for uid in ["uid-g1", "uid-g2", "uid-g3"] {
         planner.resolve(uid, Outcome::Refused, 20_001);
     }
+
     assert_eq!(describe(planner.plan(20_200, 100)), ["together g1->b g2->b g3->b"]);
     for name in ["g1", "g2", "g3"] {
         planner.observe(bound(&member("g", name, "1", 3), "b"));
     }
+
     // A member that comes later is bound alone.
     planner.observe(seen(&member("g", "g4", "1", 3)));
     assert_eq!(describe(planner.plan(30_000, 100)), ["g4->b"]);
@@ -543,12 +587,15 @@ fn whoever_comes_late_waits_until_its_gang_is_bound() {
     };
     see(&mut planner, &["g1", "g2"]);
     assert_eq!(describe(planner.plan(0, 100)), ["together g1->a g2->a"]);
+
     see(&mut planner, &["g3"]);
     assert_eq!(describe(planner.plan(10, 100)), [""; 0]);
+
     // The API server refuses the first two members. Had the planner bound g3 meanwhile, g3 would run without its gang.
     planner.resolve("uid-g1", Outcome::Refused, 11);
     planner.resolve("uid-g2", Outcome::Refused, 11);
     assert_eq!(describe(planner.plan(200, 100)), ["together g1->a g2->a g3->a"]);
+
     see(&mut planner, &["g4"]);
     assert_eq!(describe(planner.plan(210, 100)), [""; 0]);
     for name in ["g1", "g2", "g3"] {
@@ -567,6 +614,7 @@ fn a_gang_that_is_more_than_a_transaction_takes_goes_in_parts_or_is_told() {
         for name in ["g1", "g2", "g3"] {
             planner.observe(seen(&member("g", name, "1", min)));
         }
+
         assert_eq!(describe(planner.plan(0, 100)), ["together g1->a g2->a g3->a"]);
         planner.gang_too_large(&uids, "too many keys", 1);
         if needs_all {
@@ -574,6 +622,7 @@ fn a_gang_that_is_more_than_a_transaction_takes_goes_in_parts_or_is_told() {
             assert_eq!(describe(planner.plan(2, 100)), why);
             continue;
         }
+
         assert_eq!(describe(planner.plan(200, 100)), ["together g1->a g2->a"]);
         for name in ["g1", "g2"] {
             planner.observe(bound(&member("g", name, "1", min), "a"));
@@ -603,6 +652,7 @@ fn a_gang_whose_waiting_pods_are_gone_has_nothing_to_do() {
     planner.observe(seen(&first));
     planner.observe(seen(&member("g", "g2", "1", 1)));
     assert_eq!(describe(planner.plan(0, 100)).first().map(String::as_str), Some("together g1->a"));
+
     planner.observe(bound(&first, "a"));
     planner.observe(Event::PodGone("uid-g2".into()));
     assert_eq!(describe(planner.plan(10_000, 100)), [""; 0]);
@@ -618,6 +668,7 @@ fn starve(with_hold: bool) -> Option<i64> {
     for at in 0..4 {
         planner.observe(node(&format!("n{at}"), "4", "400Gi"));
     }
+
     let mut running: Vec<(i64, String)> = Vec::new();
     let mut rng = 7_u64;
     for second in 0..1_000 {
@@ -628,9 +679,11 @@ fn starve(with_hold: bool) -> Option<i64> {
         {
             planner.observe(Event::PodGone(format!("uid-{name}").into()));
         }
+
         for at in 0..3 {
             planner.observe(seen(&pod(&format!("small-{second}-{at}"), "1", "1Gi")));
         }
+
         if second == 20 {
             for at in 0..2 {
                 let mut big = member("big", &format!("big-{at}"), "4", 2);
@@ -638,6 +691,7 @@ fn starve(with_hold: bool) -> Option<i64> {
                 planner.observe(seen(&big));
             }
         }
+
         for step in planner.plan(now, 1000) {
             match step {
                 Step::BindAll(_) => return Some(second - 20),
@@ -652,6 +706,7 @@ fn starve(with_hold: bool) -> Option<i64> {
             }
         }
     }
+
     None
 }
 

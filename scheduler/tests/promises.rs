@@ -124,12 +124,15 @@ fn whoever_is_more_important_takes_over_a_place_that_is_being_cleared() {
     see(&mut all, &on(pod("low", "2", 1), "a"));
     see(&mut all, &pod("mid", "2", 5));
     assert_eq!(steps(&mut all, 0), ["end low for default/mid: mid@a"]);
+
     see(&mut all, &on(ending(pod("low", "2", 1)), "a"));
     see(&mut all, &nominated(pod("mid", "2", 5), "a"));
     see(&mut all, &pod("high", "2", 9));
     assert_eq!(steps(&mut all, 10), ["end low for default/high: high@a"], "the one that waits for it is not ended");
+
     all.observe(Event::PodGone("uid-low".into()));
     assert_eq!(steps(&mut all, 20), ["high->a"]);
+
     // The planner asks the API server once to remove the outdated nomination.
     let outdated = |all: &mut Planner, now_ms| {
         let reports = all.plan(now_ms, 100).into_iter().filter_map(|step| match step {
@@ -175,16 +178,19 @@ fn a_gang_clears_all_its_places_or_none() {
     for at in 0..3 {
         see(&mut all, &member("three", &format!("t{at}"), "2", 10, 3));
     }
+
     assert_eq!(steps(&mut all, 0), [""; 0], "one of its places cannot be cleared: nobody is ended for nothing");
     for at in 0..2 {
         see(&mut all, &member("two", &format!("g{at}"), "2", 10, 2));
     }
+
     assert_eq!(steps(&mut all, 2_000), ["end low-a low-b for default/two: g0@a g1@b"]);
     // With half of its room the gang does not start, and no other pod gets that half.
     see(&mut all, &pod("small", "1", 1));
     all.observe(Event::PodGone("uid-low-a".into()));
     assert_eq!(steps(&mut all, 3_000), [""; 0]);
     assert_eq!(steps(&mut all, 60_000), [""; 0]);
+
     all.observe(Event::PodGone("uid-low-b".into()));
     assert_eq!(steps(&mut all, 61_000), ["together g0->a g1->b"]);
 }
@@ -195,17 +201,20 @@ fn who_could_not_be_helped_is_helped_when_that_has_changed() {
     for (name, cpu, priority) in [("same-1", "2", 10), ("same-2", "1", 10), ("low", "1", 1)] {
         see(&mut all, &on(pod(name, cpu, priority), "a"));
     }
+
     // The two pods differ only in their labels.
     for team in ["one", "two"] {
         let mut high = pod(&format!("high-{team}"), "3", 10);
         high.meta_mut().labels.insert("team".into(), team.into());
         see(&mut all, &high);
     }
+
     for now_ms in [0, 2_000, 4_000] {
         assert_eq!(steps(&mut all, now_ms), [""; 0]);
         // A new pod of lower priority changes nothing.
         see(&mut all, &on(pod(&format!("low-{now_ms}"), "100m", 1), "b"));
     }
+
     all.observe(Event::PodGone("uid-same-1".into()));
     assert_eq!(steps(&mut all, 6_000), ["end low for default/high-one: high-one@a"]);
 }
@@ -217,9 +226,11 @@ fn room_that_comes_elsewhere_is_taken_before_the_victims_have_left() {
     see(&mut all, &on(pod("other", "2", 9), "b"));
     see(&mut all, &pod("high", "2", 9));
     assert_eq!(steps(&mut all, 0), ["end low for default/high: high@a"]);
+
     see(&mut all, &on(ending(pod("low", "2", 1)), "a"));
     see(&mut all, &nominated(pod("high", "2", 9), "a"));
     assert_eq!(steps(&mut all, 5_000), [""; 0]);
+
     all.observe(Event::PodGone("uid-other".into()));
     assert_eq!(steps(&mut all, 6_000), ["high->b"]);
 }
@@ -264,9 +275,11 @@ fn a_gang_has_others_ended_for_more_members_than_it_needs() {
     let of_gang = |at: usize| member("g", &format!("g{at}"), "2", 10, 1);
     see(&mut all, &of_gang(0));
     assert_eq!(steps(&mut all, 0), ["together g0->a"]);
+
     see(&mut all, &on(of_gang(0), "a"));
     (1..3).for_each(|at| see(&mut all, &of_gang(at)));
     assert_eq!(steps(&mut all, 200), ["end low-b for default/g1: g1@b"]);
+
     all.observe(Event::PodGone("uid-low-b".into()));
     assert_eq!(steps(&mut all, 1_300), ["end low-c for default/g2: g2@c", "g1->b"]);
 }
@@ -290,6 +303,7 @@ fn whoever_changes_while_its_place_is_cleared_keeps_its_turn() {
     let mut gang: Vec<Pod> = (0..2).map(|at| member("g", &format!("g{at}"), "2", 10, 2)).collect();
     gang.iter().for_each(|pod| see(&mut all, pod));
     assert_eq!(steps(&mut all, 0), ["end low-a low-b for default/g: g0@a g1@b"]);
+
     // One member changes before the victims have ended, and the other one after that.
     for (pod, victims) in gang.iter_mut().zip([["low-a", "low-b"].as_slice(), [].as_slice()]) {
         pod.meta_mut().labels.insert("team".into(), "one".into());
@@ -298,6 +312,7 @@ fn whoever_changes_while_its_place_is_cleared_keeps_its_turn() {
             all.observe(Event::PodGone(format!("uid-{victim}").into()));
         }
     }
+
     assert_eq!(steps(&mut all, 500), ["together g0->a g1->b"]);
 }
 
@@ -308,9 +323,11 @@ fn a_gang_that_finds_some_places_keeps_them_while_the_others_are_cleared() {
     for at in 0..2 {
         see(&mut all, &member("g", &format!("g{at}"), "2", 10, 2));
     }
+
     assert_eq!(steps(&mut all, 0), ["end low for default/g: g0@a g1@b"]);
     see(&mut all, &pod("thief", "2", 1));
     assert_eq!(steps(&mut all, 1), [""; 0], "the free node is promised too");
+
     all.observe(Event::PodGone("uid-low".into()));
     assert_eq!(steps(&mut all, 2), ["together g0->a g1->b"]);
 }
@@ -324,10 +341,12 @@ fn a_gang_whose_eviction_fails_is_decided_anew_as_a_whole() {
     for at in 0..2 {
         see(&mut all, &member("g", &format!("g{at}"), "2", 10, 2));
     }
+
     assert_eq!(steps(&mut all, 0).len(), 1);
     for uid in ["uid-g0", "uid-g1"] {
         all.eviction_failed(uid, 1);
     }
+
     let again: Vec<String> = (1..40).flat_map(|at| steps(&mut all, at * 100)).collect();
     assert_eq!(again, ["end low-a low-b for default/g: g0@a g1@b"]);
 }
@@ -343,6 +362,7 @@ fn one_shard_has_all_of_a_gang() {
             }
             steps(&mut planner, 0)
         };
+
         for shard in 0..3 {
             let steps = of(shard);
             let whole =
@@ -351,6 +371,7 @@ fn one_shard_has_all_of_a_gang() {
             sizes[shard as usize] += whole;
         }
     }
+
     assert_eq!(sizes.iter().sum::<usize>(), 30, "every gang has one shard");
     assert!(sizes.iter().all(|count| *count > 3), "{sizes:?}");
 }

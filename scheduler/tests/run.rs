@@ -65,6 +65,7 @@ impl State {
         } else {
             self.objects.insert(key, object.clone());
         }
+
         let event = WatchEvent { r#type: event.into(), object: Some(object), revision };
         self.log.push((kind.name().to_owned(), event));
     }
@@ -86,6 +87,7 @@ impl State {
         else {
             return Code::PodGone;
         };
+
         if pod.node_name().is_some() {
             return Code::AlreadyBound;
         }
@@ -93,10 +95,12 @@ impl State {
             *left -= 1;
             return Code::RuleBroken;
         }
+
         // Every seventh binding is refused without a reason, as with a busy store.
         if self.attempts.is_multiple_of(7) {
             return Code::Conflict;
         }
+
         match self.free(&item.node) {
             None => Code::NodeGone,
             Some(free) if pod_requests(pod.spec()).unwrap().fits(&free) => Code::Bound,
@@ -152,6 +156,7 @@ impl Objects for Server {
         if state.denies_services && kind == "Service" {
             return Err(Status::permission_denied("cannot list services"));
         }
+
         let items = state.objects.iter().filter(|((other, _), _)| *other == kind).map(|(_, object)| object.clone());
         Ok(Response::new(ListResponse {
             items: items.collect(),
@@ -177,6 +182,7 @@ impl Objects for Server {
                         return;
                     }
                 }
+
                 if changed.changed().await.is_err() {
                     return;
                 }
@@ -194,6 +200,7 @@ impl Objects for Server {
             let used = state.used.get_mut(node).unwrap();
             *used = used.checked_sub(&pod_requests(pod.spec()).unwrap()).unwrap();
         }
+
         self.write(Kind::Pod, pod.clone().into(), Type::Deleted);
         Ok(Response::new(DeleteResponse { object: Some(pod.into()), gone: true }))
     }
@@ -235,6 +242,7 @@ impl Scheduling for Server {
         let mut state = self.state();
         let mut codes = Vec::new();
         let mut done = Vec::new();
+
         for item in &request.items {
             let code = state.judge(item);
             if code == Code::Bound {
@@ -243,6 +251,7 @@ impl Scheduling for Server {
             }
             codes.push(code);
         }
+
         let failed = codes.iter().any(|code| *code != Code::Bound);
         if all && failed {
             // Undoes all bindings of the batch, in the log too.
@@ -253,6 +262,7 @@ impl Scheduling for Server {
         } else if all {
             state.gangs.push(codes.len());
         }
+
         state.refused += codes.iter().filter(|code| **code != Code::Bound).count() as u64;
         self.changed.send_replace(state.revision());
         let results = request.items.iter().zip(codes).map(|(item, code)| {
@@ -308,6 +318,7 @@ impl Cluster {
             .add_service(ObjectsServer::new(server.clone()))
             .add_service(SchedulingServer::new(server.clone()));
         tokio::spawn(routes.serve_with_incoming(TcpListenerStream::new(listener)));
+
         let mut cluster =
             Cluster { server, ends: Vec::new(), address, schedulers: Vec::new(), metrics: Arc::default() };
         for _ in 0..schedulers {
@@ -325,6 +336,7 @@ impl Cluster {
             profile: Profile::Spread,
             hold_after_ms: 30_000,
         };
+
         let metrics = Arc::clone(&self.metrics);
         self.schedulers.push(tokio::spawn(async move {
             run::run(client, settings, &metrics, Arc::new(LoopHealth::default()), shutdown).await;
@@ -358,6 +370,7 @@ impl Cluster {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+
         let state = self.server.state();
         panic!(
             "{what}: {} bound after {} attempts, messages {:?}",
@@ -382,6 +395,7 @@ impl Cluster {
             if let Some(node) = object.as_node() {
                 sizes.insert(node.name().into(), node_allocatable(node).unwrap());
             }
+
             let Some(pod) = object.as_pod() else { continue };
             let Some(node) = pod.node_name() else { continue };
             let requests = pod_requests(pod.spec()).unwrap();
@@ -390,6 +404,7 @@ impl Cluster {
                 *entry = entry.checked_sub(&requests).unwrap();
                 continue;
             }
+
             assert_eq!(places.insert(pod.uid().into(), node.into()), None, "{} is bound twice", pod.key());
             *entry = entry.checked_add(&requests).unwrap();
             assert!(entry.fits(&sizes[node]), "{node} is overcommitted at revision {}", event.revision);
@@ -426,14 +441,17 @@ async fn ten_schedulers_at_once_bind_what_fits_and_nothing_twice() {
     for at in 0..400 {
         cluster.pod(pod(&format!("p{at}"), "1"));
     }
+
     cluster.until("three hundred fit", |all| all.bound() == 300).await;
     cluster.until("the others are told why", |all| all.server.state().messages.len() >= 100).await;
     assert!(cluster.server.state().refused > 0, "the arbiter must have had something to refuse");
+
     // Nine schedulers end, and a new one starts. It must bind pods too.
     cluster.ends.drain(..9).for_each(|end| end.end());
     cluster.add_scheduler();
     cluster.node("late", "50");
     cluster.until("fifty more fit", |all| all.bound() == 350).await;
+
     let message = cluster.server.state().messages.values().next().unwrap().clone();
     assert!(message.starts_with("0/1"), "{message}");
     cluster.check_history();
@@ -446,6 +464,7 @@ async fn gangs_are_never_partial_and_preemption_makes_room() {
     for at in 0..4 {
         cluster.node(&format!("n{at}"), "4");
     }
+
     for group in 0..6 {
         for at in 0..4 {
             let mut pod = pod(&format!("g{group}-{at}"), "1");
@@ -455,17 +474,20 @@ async fn gangs_are_never_partial_and_preemption_makes_room() {
             cluster.pod(pod);
         }
     }
+
     cluster.until("four gangs of four fit", |all| all.bound() == 16).await;
     let mut by_group: BTreeMap<String, usize> = BTreeMap::new();
     for pod in cluster.server.state().objects.values().filter_map(Object::as_pod) {
         let group = pod.meta().annotations["minipod.dev/pod-group"].clone();
         *by_group.entry(group).or_default() += usize::from(pod.node_name().is_some());
     }
+
     assert!(by_group.values().all(|count| *count == 0 || *count == 4), "{by_group:?}");
     assert_eq!(cluster.server.state().gangs, [4, 4, 4, 4]);
     let mut high = pod("high", "2");
     high.spec_mut().priority = Some(100);
     cluster.pod(high);
+
     let is_bound = |all: &Cluster| all.server.state().pod("default/high").is_some_and(|pod| pod.node_name().is_some());
     cluster.until("the pod of high priority gets its place", is_bound).await;
     cluster.check_history();
@@ -487,6 +509,7 @@ async fn a_pod_whose_selector_is_none_is_told_so_and_holds_up_nobody() {
     for at in 0..3 {
         cluster.pod(pod(&format!("p{at}"), "1"));
     }
+
     cluster.until("the others are bound", |all| all.bound() == 3).await;
     let has_message =
         |all: &Cluster| all.server.state().messages.get("wrong").is_some_and(|text| text.contains("\"Resembles\""));
@@ -501,12 +524,14 @@ async fn a_pod_that_a_rule_stands_against_is_told_counted_and_tried_again() {
     cluster.node("n0", "4");
     cluster.pod(pod("late", "1"));
     cluster.until("it is bound in the end", |all| all.bound() == 1).await;
+
     let expected_message = "pods that were bound meanwhile stand against the decision, it is made anew: n0: a rule";
     cluster
         .until("it was told why not at once", |all| {
             all.server.state().messages.get("late").is_some_and(|text| text == expected_message)
         })
         .await;
+
     let metrics = cluster.metrics.render();
     assert!(metrics.contains("minipod_scheduler_rules_overtaken_total 2"), "{metrics}");
     cluster.stop().await;
@@ -519,11 +544,13 @@ async fn pods_are_told_why_they_wait_also_when_nobody_listens_at_first() {
     cluster.server.state().failing_reports = 4;
     cluster.node("n0", "4");
     cluster.pod(pod("large", "5"));
+
     let mut lacks = pod("lacks", "1");
     let source = PersistentVolumeClaimVolumeSource { claim_name: "data".into(), read_only: false };
     lacks.spec_mut().volumes =
         vec![Volume { name: "data".into(), persistent_volume_claim: Some(source), ..Default::default() }];
     cluster.pod(lacks);
+
     let has_message = |name: &'static str, text: &'static str| {
         move |all: &Cluster| all.server.state().messages.get(name).is_some_and(|message| message.contains(text))
     };
@@ -544,6 +571,7 @@ async fn a_scheduler_without_a_server_ends_when_asked() {
         tokio::spawn(async move { run::run(client, settings, &Registry::default(), loop_health, shutdown).await });
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(health.check().is_err(), "nothing has been listed");
+
     end.end();
     tokio::time::timeout(PATIENCE, task).await.expect("it ends").unwrap();
 }
@@ -563,6 +591,7 @@ async fn the_pods_of_a_service_are_spread_and_a_scheduler_that_may_not_list_serv
             pod.meta_mut().labels.insert("app".into(), "web".into());
             cluster.pod(pod);
         }
+
         cluster.add_scheduler();
         cluster.until("both are bound", |all| all.bound() == 2).await;
         assert_eq!(cluster.server.state().used.len(), wanted, "nodes with pods");

@@ -60,6 +60,7 @@ fn two_hoarders_with_half_of_what_they_need_wait_for_each_other() {
         ("minipod", 2, false),
         ("opt-fit-all", 2, false),
     ];
+
     for (name, finished, stuck) in table {
         let options = Options { hoard_timeout_us: 5 * SECOND_US, ..Options::default() };
         let outcome = until(&workload, name, options, 100, 1);
@@ -83,6 +84,7 @@ fn a_gang_committed_bit_by_bit_is_hoarding() {
     let outcome = until(&workload, "opt-fit-inc", options, 100, 1);
     assert_eq!((outcome.finished, outcome.stuck_since_s), (2, Some(30.2)), "{outcome:?}");
     assert!(outcome.shares.held > 0.7, "{outcome:?}");
+
     let outcome = until(&workload, "opt-fit-all", options, 100, 1);
     assert_eq!((outcome.finished, outcome.shares.held), (4, 0.0), "{outcome:?}");
 }
@@ -116,6 +118,7 @@ fn a_conflict_costs_all_or_only_what_conflicts() {
     let workload = Workload { nodes: vec![cpus(2); 4], ..case(0, jobs) };
     let options = Options { schedulers: 2, time: deciding(1000, 0), ..Options::default() };
     let mut conflicts = 0;
+
     for seed in 0..20 {
         let [all, inc] = ["opt-fit-all", "opt-fit-inc"].map(|name| until(&workload, name, options, 20, seed));
         assert_eq!((all.started, inc.started), (2, 2), "seed {seed}: in the end both have room");
@@ -127,6 +130,7 @@ fn a_conflict_costs_all_or_only_what_conflicts() {
             assert!(all.decisions_lost > 0.0, "seed {seed}: {all:?}");
         }
     }
+
     assert!(conflicts > 0);
 }
 
@@ -147,6 +151,7 @@ fn order_decides_who_waits() {
         let finished = |end_s| until(&workload, name, Options::default(), end_s, 1).finished;
         assert_eq!((finished(50), finished(150)), (early, late), "{name}");
     }
+
     let held = until(&workload, "hoard-oldest", Options::default(), 50, 1).shares.held;
     assert!((held - 49.0 * 2.0 / 200.0).abs() < 1e-9, "{held}");
 }
@@ -169,6 +174,7 @@ fn a_large_gang_gets_its_turn_with_minipod_and_starves_without_a_hold() {
         world.complete_us(large as u32).map(|at| at / SECOND_US)
     };
     assert_eq!(started("atomic-backfill"), None);
+
     // The gang arrives at 12 s. After it has waited 30 s, minipod reserves nodes for it, but the simulation may call
     // minipod up to 30 s later. Then the last small job must end.
     assert!(started("minipod").is_some_and(|at| at < 12 + 30 + 30 + 15), "{:?}", started("minipod"));
@@ -186,11 +192,13 @@ fn the_two_node_case_is_stuck_only_for_those_who_place_the_parts_alone() {
         });
         stuck.count()
     };
+
     // A pair is two containers that must share a node, and only one of the two nodes has room for both. A single pair
     // gets stuck when the smaller node is offered first, which happens in half of the runs.
     assert!((30..70).contains(&share("hoard", 1)), "{}", share("hoard", 1));
     assert!(share("hoard", 3) > 80);
     assert!(share("hoard-oldest", 3) > 30);
+
     for name in ["minipod", "atomic-fcfs", "atomic-backfill", "opt-fit-all", "opt-seq-inc"] {
         assert_eq!([1, 3].map(|pairs| share(name, pairs)), [0, 0], "{name}");
     }
@@ -226,6 +234,7 @@ fn every_unit_of_capacity_is_accounted_for_at_every_event() {
                 world.check().unwrap_or_else(|problem| panic!("{name}: {problem}"));
             }
         }
+
         let account = world.account();
         for resource in 0..3 {
             let sum =
@@ -269,6 +278,7 @@ fn a_seed_fixes_a_run() {
         };
         assert_eq!(figures(1), figures(1), "{name}");
     }
+
     let random = |seed| {
         let mut strategy = strategy("opt-fit-inc", &workload, Options::default());
         serde_json::to_string(&engine::run(&workload, strategy.as_mut(), Span::arrivals(&workload), seed)).unwrap()

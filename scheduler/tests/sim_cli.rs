@@ -33,6 +33,7 @@ fn is_balanced(svg: &str) -> bool {
             _ => {}
         }
     }
+
     open.is_empty()
 }
 
@@ -70,13 +71,16 @@ fn a_study_prints_a_table_and_writes_figures_and_charts() {
     let table = stdout(&flags);
     assert!(table.contains("STRATEGY") && table.lines().any(|line| line.starts_with("atomic-backfill ")), "{table}");
     assert_eq!(files(&plots), ["rigid-over-time.svg", "rigid-shares.svg", "rigid-wait.svg"]);
+
     for file in files(&plots) {
         let chart = std::fs::read_to_string(plots.join(&file)).unwrap();
         assert!(chart.starts_with("<svg ") && is_balanced(&chart) && !chart.contains("NaN"), "{file}");
     }
+
     let figures: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(&json).unwrap()).unwrap();
     let results = figures["results"].as_array().unwrap();
     assert_eq!((results.len(), figures["parameters"]["seed"].as_u64()), (8, Some(1)));
+
     for one in results {
         let shares = ["useful", "held", "wasted", "free"].map(|part| one["shares"][part].as_f64().unwrap());
         assert!((shares.iter().sum::<f64>() - 1.0).abs() < 1e-9, "{one}");
@@ -94,6 +98,7 @@ fn the_other_studies_run() {
         let table = stdout(&[study, &["--plots", plots]].concat());
         assert!(table.lines().count() > 4, "{table}");
     }
+
     let names = files(directory.path());
     for name in [
         "mix-busyness",

@@ -116,6 +116,7 @@ impl World {
                 self.planner.resolve(&binding.uid, Outcome::Bound, self.now_ms);
                 self.planner.observe(Event::Pod(PodInfo::new(&pod).unwrap()));
                 self.bound.insert(pod.name().to_owned(), self.now_ms);
+
                 // The small pods end at different times, so that a node is never empty by chance.
                 if pod.name().starts_with("small") {
                     let end = self.now_ms + RUN_MS - (self.made as i64 % 7) * 1000;
@@ -175,6 +176,7 @@ fn a_large_gang_gets_its_turn_whole_under_a_stream_of_small_ones() {
         annotations.insert("minipod.dev/pod-group-min-count".into(), names.len().to_string());
         world.add(member);
     }
+
     world.until_bound(&names, MAX_WAIT_MS);
     let times: std::collections::BTreeSet<i64> = names.iter().map(|name| world.bound[name]).collect();
     assert_eq!(times.len(), 1, "all in one transaction");
@@ -191,6 +193,7 @@ fn one_large_pod_after_the_other_gets_its_turn() {
         large.meta_mut().labels.insert("which".into(), name.clone());
         world.add(large);
     }
+
     // The planner holds nodes for one pod at a time, so the waits add up. It prefers the node with the most changes, so
     // it may first hold a node on which another large pod runs.
     world.until_bound(&names, names.len() as i64 * MAX_WAIT_MS);
@@ -206,6 +209,7 @@ fn a_node_that_never_gets_empty_is_not_held_for_ever() {
     world.add(squatter);
     world.warm_up();
     world.add(pod("large", "4", world.now_ms + 3_600_000));
+
     // The planner first holds that node, which does not help, and then another one.
     world.until_bound(&["large".to_owned()], MAX_WAIT_MS + HOLD_AFTER_MS + RUN_MS);
     assert_ne!(world.pods["uid-large"].node_name(), Some("stuck"));
@@ -226,16 +230,19 @@ fn whoever_takes_a_members_place_may_go_where_the_gang_may() {
         running.spec_mut().node_name = format!("n{at}");
         world.add(running);
     }
+
     let member = |name: &str| in_group(pod(name, "4", 0), "job", 2);
     world.add(member("first"));
     world.add(member("second"));
     world.idle(HOLD_AFTER_MS + 2_000);
     assert_eq!(world.planner.core().held_nodes().len(), 2);
+
     world.planner.observe(Event::PodGone("uid-second".into()));
     world.add(member("instead"));
     for at in 0..2 {
         world.planner.observe(Event::PodGone(format!("uid-running-{at}").into()));
     }
+
     world.idle(2 * TICK_MS);
     assert_eq!(world.bound.len(), 2, "{:?}", world.bound);
 }
@@ -266,6 +273,7 @@ fn members_of_a_gang_may_want_to_be_near_to_one_that_comes_later() {
         }
         world.add(member);
     }
+
     world.idle(TICK_MS);
     assert_eq!(world.bound.len(), 3, "{:?}", world.bound);
 }
@@ -280,11 +288,13 @@ fn whoever_waits_for_another_pod_does_not_keep_it_out() {
             web.spec_mut().affinity = Some(Box::new(near("db", "kubernetes.io/hostname")));
             world.add(if together > 1 { in_group(web, "web", together) } else { web });
         }
+
         world.idle(HOLD_AFTER_MS + 500);
         assert!(world.bound.is_empty());
         let mut db = pod("db", "1", 0);
         db.meta_mut().labels.insert("app".into(), "db".into());
         world.add(db);
+
         // The planner checks once a second whether the hold has helped.
         world.idle(5_000);
         assert_eq!(world.bound.len(), 1 + together, "{:?}", world.bound);
@@ -304,6 +314,7 @@ fn room_that_never_comes_is_not_waited_for() {
         world.add(pod("large", "3", 0));
         world.idle(HOLD_AFTER_MS + 2_000);
         assert_eq!(!world.planner.core().held_nodes().is_empty(), is_held, "{restart_policy}");
+
         world.add(pod("small", "1", 0));
         world.idle(TICK_MS);
         assert_eq!(!world.bound.contains_key("small"), is_held, "{restart_policy}");
@@ -316,6 +327,7 @@ fn many_that_cannot_be_helped_keep_nobody_from_a_hold() {
     let mut running = pod("running", "2", 0);
     running.spec_mut().node_name = "n0".into();
     world.add(running);
+
     // These pods are larger than any node, and each has another size. All of them come before the pod that a hold can
     // help.
     (0..20).for_each(|at| world.add(pod(&format!("huge-{at:02}"), &format!("{}", 100 + at), 0)));
@@ -343,6 +355,7 @@ fn new_indexes_put_no_preemption_off() {
         (running.spec_mut().priority, running.spec_mut().node_name) = (Some(priority), "n0".into());
         world.add(running);
     }
+
     let mut high = pod("high", "3", 0);
     high.spec_mut().priority = Some(10);
     world.add(high);
@@ -350,6 +363,7 @@ fn new_indexes_put_no_preemption_off() {
     world.idle(TICK_MS);
     world.planner.observe(Event::Namespace("default".into(), [("team".to_owned(), "one".to_owned())].into()));
     world.planner.observe(Event::PodGone("uid-same".into()));
+
     let steps = world.planner.plan(2_000, 100);
     let ended = |step: &Step| matches!(step, Step::Evict(one) if &*one.victims[0].pod == "low");
     assert!(steps.iter().any(ended), "{steps:?}");
@@ -363,6 +377,7 @@ fn a_hold_outlives_the_indexes() {
         resources.requests.insert(resource.into(), "1".into());
         pod
     };
+
     let mut world = World::of(0);
     // The core numbers resources in the order in which it meets them. It meets this misspelt one first and later
     // forgets it, so the number of `example.com/gpu` changes while the node is held.
@@ -370,6 +385,7 @@ fn a_hold_outlives_the_indexes() {
     let Event::Node(mut info) = node("n0", "4") else { panic!("a node") };
     info.allocatable.push(("example.com/gpu".into(), 1));
     world.planner.observe(Event::Node(info));
+
     let mut running = asking("running", "example.com/gpu");
     running.spec_mut().node_name = "n0".into();
     world.add(running);
@@ -377,10 +393,12 @@ fn a_hold_outlives_the_indexes() {
     world.add(ruled_by_namespaces());
     world.idle(HOLD_AFTER_MS + 2_000);
     assert_eq!(world.planner.core().held_nodes(), ["n0"]);
+
     world.planner.observe(Event::PodGone("uid-misspelt".into()));
     world.planner.observe(Event::Namespace("default".into(), [("team".to_owned(), "one".to_owned())].into()));
     world.idle(5_000);
     assert_eq!(world.planner.core().held_nodes(), ["n0"]);
+
     world.planner.observe(Event::PodGone("uid-running".into()));
     world.idle(TICK_MS);
     assert_eq!(world.bound.keys().collect::<Vec<_>>(), ["next"]);
@@ -401,11 +419,13 @@ fn what_cannot_be_helped_waits_with_its_reason_and_holds_up_nobody() {
     // A selector that names more nodes than any cluster has.
     let mut many = pod("many", "1", 0);
     many.spec_mut().affinity = Some(Box::new(required((0..1_000_000).map(|at| format!("host-{at}")).collect())));
+
     // Affinity with a topology key that no node has.
     let mut unknown = pod("unknown", "1", 0);
     unknown.spec_mut().affinity = Some(Box::new(near("b", "no/such-key")));
     world.add(many);
     world.add(unknown);
+
     let mut longest = std::time::Duration::ZERO;
     let mut reports = Vec::new();
     for at in 0..100 {
@@ -420,10 +440,12 @@ fn what_cannot_be_helped_waits_with_its_reason_and_holds_up_nobody() {
         }
         longest = longest.max(started.elapsed());
     }
+
     assert_eq!(world.bound.len(), 100, "everybody else is served");
     let message = |pod: &str| reports.iter().find(|(name, _)| name == pod).map(|(_, message)| message.as_str());
     assert!(message("many").unwrap().contains("labels do not match"), "{reports:?}");
     assert!(message("unknown").unwrap().contains("has no label no/such-key"), "{reports:?}");
+
     // This limit is no measure of speed: the scheduler's `/healthz` fails on any machine if planning blocks for thirty
     // seconds.
     assert!(longest < std::time::Duration::from_secs(30), "{longest:?}");
@@ -440,12 +462,14 @@ fn two_that_could_end_each_other_do_not_go_round_in_circles() {
         pod.spec_mut().priority = Some(priority);
         pod
     };
+
     // Each of the three pods fills the node. The one with the highest priority ends the one with the lowest, and stays.
     let mut running = of("low", 0);
     running.spec_mut().node_name = "a".into();
     planner.observe(Event::Pod(PodInfo::new(&running).unwrap()));
     planner.observe(Event::Pod(PodInfo::new(&of("mid", 5)).unwrap()));
     planner.observe(Event::Pod(PodInfo::new(&of("high", 9)).unwrap()));
+
     let mut evictions = Vec::new();
     let mut bindings = Vec::new();
     for turn in 0..1000 {
@@ -473,5 +497,6 @@ fn two_that_could_end_each_other_do_not_go_round_in_circles() {
             }
         }
     }
+
     assert_eq!((evictions, bindings), (vec!["low".to_owned()], vec!["high".to_owned()]));
 }

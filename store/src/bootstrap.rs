@@ -119,6 +119,7 @@ pub(crate) async fn wait_to_begin(
     let begun = Instant::now();
     let mut logged = String::new();
     let mut before = Answers::new();
+
     loop {
         let (now, missing) = ask_all(config, &bootstrap).await;
         match first_start::decide(listed.member_id, record.number, &ids, (&before, &now)) {
@@ -129,6 +130,7 @@ pub(crate) async fn wait_to_begin(
             Decision::Replace => break,
             Decision::Wait => {}
         }
+
         let missing = missing.join("; ");
         if begun.elapsed() >= QUIET_START && !missing.is_empty() && missing != logged {
             tracing::warn!(
@@ -138,14 +140,17 @@ pub(crate) async fn wait_to_begin(
             );
             logged = missing;
         }
+
         before = now;
         tokio::time::sleep(backoff.next_wait()).await;
     }
+
     tracing::warn!(
         dir = %config.data_dir.display(),
         "the data directory is empty, and the cluster has lived without it: this member joins under a new id and takes over what the others have"
     );
     save_listed_identity(&config.data_dir, listed)?;
+
     let (own_urls, others) = split_peer_urls(&bootstrap.known, listed.member_id);
     let joined = join(config, &others, &own_urls, None, Some(listed)).await?;
     Ok(Bootstrap { listed_cluster_id: listed.cluster_id, ..joined })
@@ -158,12 +163,14 @@ async fn ask_all(config: &Config, bootstrap: &Bootstrap) -> (Answers, Vec<String
         others.map(|member| async move { (member, ask(config, bootstrap.identity, member).await) }).collect();
     let mut answers = Answers::new();
     let mut missing = Vec::new();
+
     for (member, answer) in futures_util::future::join_all(requests).await {
         match answer {
             Ok(answer) => drop(answers.insert(member.id, answer)),
             Err(reason) => missing.push(format!("{}: {reason}", member.name)),
         }
     }
+
     (answers, missing)
 }
 
@@ -180,6 +187,7 @@ async fn ask(config: &Config, listed: Identity, member: &Member) -> Result<Answe
             Err(_) => format!("{url} does not answer"),
         };
     }
+
     Err(last_error)
 }
 
@@ -191,12 +199,14 @@ fn check_answer(introduction: &Introduction, listed: Identity, peer: &Member) ->
             introduction.cluster_id, listed.cluster_id
         ));
     }
+
     if introduction.waiting_directory != 0 {
         let is_expected_member = introduction.member_id == peer.id;
         return is_expected_member.then_some(Answer::Waits(introduction.waiting_directory)).ok_or_else(|| {
             format!("is member {:x}, and by the list it is {:x}: check the addresses", introduction.member_id, peer.id)
         });
     }
+
     // `initial` names the data directories with which the cluster began. It is ignored if the cluster was restored from
     // a snapshot (and so began with other directories), or if the cluster has removed this member. In both cases this
     // member then joins under a new id.
@@ -295,6 +305,7 @@ fn identity_in_new_cluster(
         }
         id_from(&hasher.finalize())
     };
+
     let words = || members.iter().flat_map(|(name, urls)| std::iter::once(name).chain(urls)).map(String::as_str);
     let cluster_id = digest(&mut std::iter::once(token).chain(words()));
     let member = |(name, urls): (&String, &Vec<String>)| Member {
@@ -335,6 +346,7 @@ async fn join(
     let timeout = Duration::from_secs(5).max(election * 6);
     let begun = Instant::now();
     let mut logged = String::new();
+
     // The time since which the cluster has refused to remove this member's old identity.
     let mut refused_at = None;
     loop {
@@ -343,12 +355,14 @@ async fn join(
             Ok(None) => continue,
             Err(error) => error,
         };
+
         if !matches!(error, StoreError::RunsElsewhere { .. } | StoreError::SecondLife { .. }) {
             refused_at = None;
         } else if refused_at.get_or_insert_with(Instant::now).elapsed() < timeout {
             tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         }
+
         match (&error, stored_identity) {
             // A member with a log needs no answer: it knows the others from its own directory.
             (StoreError::Join { .. }, Some(identity)) => return Ok(existing_member(identity)),
@@ -391,12 +405,14 @@ async fn try_to_join(
             last = format!("{url} has an empty data directory and waits for others itself");
             continue;
         }
+
         let is_ours =
             |listed: Identity| [introduction.cluster_id, introduction.listed_cluster_id].contains(&listed.cluster_id);
         if !listed.is_none_or(is_ours) {
             last = format!("{url} belongs to another cluster, {:x}", introduction.cluster_id);
             continue;
         }
+
         let is_listed = |member: &Member| listed.is_some_and(|listed| listed.member_id == member.id);
         let is_mine = |member: &&Member| is_listed(member) || own_urls.iter().any(|url| member.peer_urls.contains(url));
         let member_id = match (stored_identity, introduction.members.iter().find(is_mine)) {
@@ -431,6 +447,7 @@ async fn try_to_join(
         let identity = Identity { cluster_id: introduction.cluster_id, member_id };
         return Ok(Some(Bootstrap { known: introduction.members, ..existing_member(identity) }));
     }
+
     Err(StoreError::Join { tried: peer_urls.join(", "), last })
 }
 

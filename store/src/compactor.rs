@@ -87,11 +87,13 @@ pub async fn keep_compacting<R: Replicator>(replicator: R, shared: Arc<Shared>, 
         tick.tick().await;
         let (revision, status) = (shared.read().revision(), replicator.status());
         let compacted = shared.read().compacted();
+
         // Followers also record samples, so that a member knows the past revisions when it becomes the leader.
         let Some(target) = compactor.next_target(Instant::now(), revision, compacted) else { continue };
         if status.leader_id != status.member_id {
             continue;
         }
+
         let request = PbCompactionRequest { revision: target, physical: false };
         match replicator.propose(request_command(Kind::Compact, &request.encode_to_vec())).await {
             Ok(_) => tracing::info!(revision = target, "compacted the history"),
@@ -138,6 +140,7 @@ mod tests {
             );
             compacted = target.unwrap_or(compacted);
         }
+
         assert!(compactor.samples.len() < 20);
     }
 

@@ -103,6 +103,7 @@ fn encode_compare(compare: &Compare<'_>, out: &mut Vec<u8>) {
         }
         Target::Value(value) => wire::put_message(out, 7, value),
     }
+
     wire::put_bytes(out, 64, compare.range_end);
 }
 
@@ -155,6 +156,7 @@ fn decode_answer(bytes: &[u8]) -> Result<Answer, Malformed> {
             _ => {}
         }
     }
+
     Ok(answer)
 }
 
@@ -168,6 +170,7 @@ fn decode_done(bytes: &[u8]) -> Result<Done, Malformed> {
             _ => {}
         }
     }
+
     Ok(done)
 }
 

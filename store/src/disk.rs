@@ -178,6 +178,7 @@ impl RealDisk {
                 file.sync_data()?;
             }
         }
+
         Ok(())
     }
 }
@@ -196,6 +197,7 @@ impl Disk for RealDisk {
                 names.push(name);
             }
         }
+
         names.sort();
         Ok(names)
     }
@@ -259,6 +261,7 @@ impl DiskFile for RealFile {
                 Err(source) => return Err(DiskError::new("read", &self.path, source)),
             }
         }
+
         Ok(done)
     }
 

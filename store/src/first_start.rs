@@ -56,6 +56,7 @@ pub fn decide(me: u64, directory: u64, listed: &[u64], (before, now): (&Answers,
         Answer::Runs(directories) => Some(directories),
         Answer::Waits(_) => None,
     });
+
     let mut is_running = false;
     for directories in running {
         if directories.get(&me) == Some(&directory) {
@@ -63,13 +64,16 @@ pub fn decide(me: u64, directory: u64, listed: &[u64], (before, now): (&Answers,
         }
         is_running = true;
     }
+
     if is_running {
         return Decision::Replace;
     }
+
     let have_all_answered = listed.iter().all(|id| *id == me || now.contains_key(id));
     if listed.iter().min() != Some(&me) || !have_all_answered || before != now {
         return Decision::Wait;
     }
+
     let others = now.iter().filter_map(|(id, answer)| match answer {
         Answer::Waits(number) => Some((*id, *number)),
         Answer::Runs(_) => None,

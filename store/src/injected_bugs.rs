@@ -107,6 +107,7 @@ impl DiskFile for VolatileFile {
             if from >= to {
                 continue;
             }
+
             let index_from = |position: u64, base: u64| {
                 usize::try_from(position - base)
                     .map_err(|_| DiskError::new("read", Path::new(""), io::Error::from(io::ErrorKind::FileTooLarge)))
@@ -116,6 +117,7 @@ impl DiskFile for VolatileFile {
             buffer[first..end].copy_from_slice(&bytes[index_from(from, *start)?..index_from(to, *start)?]);
             read = read.max(end);
         }
+
         Ok(read)
     }
 

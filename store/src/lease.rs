@@ -208,6 +208,7 @@ impl Clock {
             self.term = Some(term);
             self.countdowns.clear();
         }
+
         self.observe(leases, now);
         let mut due = Due::default();
         for (id, lease) in leases.iter() {
@@ -227,6 +228,7 @@ impl Clock {
                 }
             }
         }
+
         due
     }
 
@@ -268,6 +270,7 @@ mod tests {
         assert_eq!(clock.due(&leases, 1, start), Due::default());
         assert_eq!(clock.due(&leases, 1, start + Duration::from_millis(9_999)).expired, []);
         assert_eq!(clock.due(&leases, 1, start + Duration::from_secs(10)).expired, [(7, 1)]);
+
         leases.renew(7);
         assert_eq!(clock.due(&leases, 1, start + Duration::from_secs(11)).expired, [], "renewed in time");
         assert_eq!(clock.due(&leases, 1, start + Duration::from_secs(21)).expired, [(7, 3), (8, 2)]);
@@ -293,6 +296,7 @@ mod tests {
         leases.insert(7, lease(1_000));
         clock.due(&leases, 1, start);
         assert_eq!(clock.due(&leases, 1, start + Duration::from_secs(300)).checkpoints, []);
+
         let due = clock.due(&leases, 1, start + Duration::from_secs(400));
         assert_eq!(due.checkpoints, [(7, 601)]);
         leases.checkpoint(due.checkpoint_numbers());
@@ -310,6 +314,7 @@ mod tests {
         for id in [7, 8, 9] {
             leases.insert(id, lease(1_000));
         }
+
         clock.due(&leases, 1, start);
         let numbers = clock.due(&leases, 1, start + Duration::from_secs(400)).checkpoint_numbers();
         leases.renew(8);

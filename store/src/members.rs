@@ -43,6 +43,7 @@ pub fn parse_members(list: &str) -> Result<Members, String> {
         let url = parse_url(url).map_err(|problem| format!("{url:?}: {problem}"))?;
         members.entry(name.to_owned()).or_default().push(url);
     }
+
     Ok(members)
 }
 
@@ -55,9 +56,11 @@ mod tests {
         assert_eq!(parse_url("http://h:1/"), Ok("http://h:1".to_owned()));
         assert_eq!(parse_url("https://[::1]:1"), Ok("https://[::1]:1".to_owned()));
         assert_eq!(host_and_port("https://[::1]:7"), Some(("::1", 7)));
+
         for bad in ["h:1", "ftp://h:1", "http://h", "http://:1", "http://h:x", "http://h/p:1"] {
             assert!(parse_url(bad).is_err(), "{bad}");
         }
+
         let members = parse_members("a=http://h:1,b=https://h:2,a=http://h:3").expect("members");
         assert_eq!(members["a"], ["http://h:1", "http://h:3"]);
         for bad in ["a", "a=h:1", "=http://h:1", ""] {

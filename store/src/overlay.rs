@@ -58,6 +58,7 @@ impl Disk for Overlay {
         if layer.removed.contains(path) {
             return Err(DiskError::new("open", path, io::Error::from(io::ErrorKind::NotFound)));
         }
+
         let content = Content::new(Mutex::new(read_all(&*RealDisk.open(path)?, path)?));
         layer.written.insert(path.to_owned(), Arc::clone(&content));
         Ok(Box::new(OverlayFile(content)))

@@ -187,6 +187,7 @@ fn parse_retention(mode: &str, text: &str) -> Result<Retention, String> {
         let revisions = text.parse::<i64>().ok().filter(|revisions| *revisions > 0);
         return revisions.map(Retention::Revisions).ok_or_else(|| invalid("a number of revisions, such as 1000"));
     }
+
     // As in etcd, a number without a unit means hours.
     let has_unit = text.contains(|letter: char| letter.is_ascii_alphabetic());
     let time = if has_unit { parse_interval(text) } else { parse_interval(&format!("{text}h")) };
@@ -207,12 +208,14 @@ impl MemberArgs {
         if own_urls.is_empty() {
             own_urls.extend(listen_peer.map(|address| format!("{scheme}://{address}")));
         }
+
         if !join.is_empty() {
             if own_urls.is_empty() {
                 return Err("--join: the other members must find this one; add --listen-peer host:port".to_owned());
             }
             return Ok(Cluster::Join { at: join.to_vec(), own_urls });
         }
+
         match &self.initial_cluster {
             Some(members) => Ok(Cluster::New { members: members.clone(), token: self.initial_cluster_token.clone() }),
             None => Ok(Cluster::Alone { peer_urls: own_urls }),
@@ -252,6 +255,7 @@ impl Serve {
                 "--initial-cluster: the other members must reach this one; add --listen-peer host:port".to_owned()
             );
         }
+
         let election_ticks = self.election_timeout / self.heartbeat_interval;
         if election_ticks < 5 {
             return Err(format!(
@@ -259,11 +263,13 @@ impl Serve {
                 self.election_timeout, self.heartbeat_interval
             ));
         }
+
         let mut client_urls = self.advertise_client.clone();
         if client_urls.is_empty() {
             let scheme = if self.cert_file.is_some() { "https" } else { "http" };
             client_urls.push(format!("{scheme}://{}", self.listen_client));
         }
+
         Ok(Config {
             data_dir: self.data_dir.clone(),
             name: self.member.name.clone(),
@@ -326,6 +332,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
             })
         }
     };
+
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
@@ -344,6 +351,7 @@ async fn serve(args: &Serve) -> Result<(), String> {
     let config = Config { timed: Timed::of(&metrics), ..args.config()? };
     let client_tls = args.client_tls()?;
     let shutdown = Shutdown::on_signals().map_err(|error| format!("signal handlers: {error}"))?;
+
     // The addresses are bound first, so that an unusable address is reported at once. Clients get no answer before the
     // state is ready.
     let clients = bind("--listen-client", args.listen_client).await?;
@@ -351,11 +359,13 @@ async fn serve(args: &Serve) -> Result<(), String> {
         Some(address) => Some(bind("--listen-peer", address).await?),
         None => None,
     };
+
     let begun = std::time::Instant::now();
     let mut store = Store::open(config).await.map_err(|error| with_causes(&error))?;
     if let Some(peers) = peers {
         store.serve_peers(peers);
     }
+
     store.show_in(&metrics);
     let replica = store.replica().clone();
     if let Some(address) = args.listen_metrics {
@@ -368,6 +378,7 @@ async fn serve(args: &Serve) -> Result<(), String> {
             .await
             .map_err(|error| format!("--listen-metrics {address}: {error}"))?;
     }
+
     store.serve_clients(clients, client_tls.as_ref());
     let identity = replica.identity();
     tracing::info!(
@@ -377,11 +388,13 @@ async fn serve(args: &Serve) -> Result<(), String> {
         took_ms = begun.elapsed().as_millis(),
         "serving"
     );
+
     // Cancel safe: both branches only wait.
     let ended = tokio::select! {
         () = shutdown.asked() => store.shutdown().await,
         ended = store.ended() => ended,
     };
+
     match ended {
         Ended::Stopped => Ok(()),
         Ended::Removed => {

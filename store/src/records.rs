@@ -262,6 +262,7 @@ impl Sessions {
             session.floor = id.floor;
             session.applied = session.applied.split_off(&id.floor);
         }
+
         true
     }
 

@@ -265,6 +265,7 @@ impl Store {
         let disk = crate::injected_bugs::disk();
         let lock = lock(&config.data_dir)?;
         keep_private(&config.data_dir)?;
+
         let found = bootstrap::find(&config, &*disk).await?;
         let machine = StateMachine::new();
         let shared = machine.shared();
@@ -289,6 +290,7 @@ impl Store {
                 member_state
             }
         };
+
         let api = EtcdApi::new(replica.clone(), Arc::clone(&shared), config.face).map_err(StoreError::Thread)?;
         let (trigger, shutdown) = Shutdown::manual();
         tasks.spawn(Arc::clone(&api).keep_leases());
@@ -296,6 +298,7 @@ impl Store {
         if config.retention != Retention::All {
             tasks.spawn(keep_compacting(replica.clone(), Arc::clone(&shared), config.retention));
         }
+
         Ok(Self {
             replica,
             shared,
@@ -485,8 +488,10 @@ async fn start(
         ..wal::Options::default()
     };
     settings.timed = config.timed.clone();
+
     let dir = config.data_dir.clone();
     let boot = bootstrap.boot.clone();
+
     // Reading a large directory takes seconds, which must not block the runtime's threads.
     let opening = tokio::task::spawn_blocking(move || {
         let core = Core::open(&disk, &dir, settings, &boot, machine)?;
@@ -535,6 +540,7 @@ async fn start_later(
         }
         Err(error) => Err(error),
     };
+
     match started {
         Ok(running_state) => drop(member_state.send_replace(running_state)),
         Err(error) => {
@@ -542,6 +548,7 @@ async fn start_later(
             return false;
         }
     }
+
     true
 }
 

@@ -113,6 +113,7 @@ impl Snapshots {
             // Frees the space. An error of the removal is ignored, because the caller needs the error of the write.
             let _ = self.disk.remove(&temporary);
         }
+
         written
     }
 
@@ -134,6 +135,7 @@ impl Snapshots {
         let head_crc = crc32fast::hash(&head);
         out.put(&head)?;
         out.put(&head_crc.to_le_bytes())?;
+
         let mut count = 0_u64;
         let mut bytes = 0_u64;
         for chunk in chunks {
@@ -146,6 +148,7 @@ impl Snapshots {
             count += 1;
             bytes += chunk.len() as u64;
         }
+
         out.put(&0_u32.to_le_bytes())?;
         out.put(&end_crc(count, bytes, head_crc).to_le_bytes())?;
         out.put(&count.to_le_bytes())?;
@@ -339,6 +342,7 @@ impl Incoming {
         if result.is_err() {
             let _ = snapshots.disk.remove(&path);
         }
+
         result
     }
 }
@@ -381,19 +385,23 @@ impl Reader {
         if version != VERSION {
             return Err(SnapshotError::Version { file: path.to_owned(), found: version });
         }
+
         let len = usize::try_from(u32_at(&fixed, 12)).unwrap_or(usize::MAX);
         if len > MAX_META {
             return Err(reader.damaged("the head is too long"));
         }
+
         let meta = reader.read_bytes(len)?;
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&fixed);
         hasher.update(&meta);
         reader.head_crc = hasher.finalize();
+
         let crc = reader.read_bytes(4)?;
         if u32_at(&crc, 0) != reader.head_crc {
             return Err(reader.damaged("the head's checksum is wrong"));
         }
+
         reader.meta =
             SnapshotMeta::decode(meta.as_slice()).map_err(|_| reader.damaged("the head cannot be decoded"))?;
         Ok(reader)
@@ -430,13 +438,16 @@ impl Reader {
             }
             return Ok(None);
         }
+
         if len > MAX_CHUNK {
             return Err(self.damaged("a chunk is too long"));
         }
+
         let data = self.read_bytes(len)?;
         if crc != chunk_crc(self.count, &data) {
             return Err(self.damaged("a chunk's checksum is wrong"));
         }
+
         self.count += 1;
         self.bytes += data.len() as u64;
         Ok(Some(Bytes::from(data)))

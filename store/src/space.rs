@@ -57,6 +57,7 @@ pub async fn keep_space<R: Replicator>(replicator: R, shared: Arc<Shared>, quota
         if alarms.is_empty() {
             continue;
         }
+
         let status = replicator.status();
         let members: Vec<u64> = replicator.members().iter().map(|member| member.id).collect();
         let state = SpaceState {
@@ -68,6 +69,7 @@ pub async fn keep_space<R: Replicator>(replicator: R, shared: Arc<Shared>, quota
             bytes: shared.bytes(),
             quota_bytes,
         };
+
         for member in to_clear(&state) {
             match replicator.propose(number_command(Kind::Alarm, [0, member as i64, i64::from(NO_SPACE)])).await {
                 Ok(_) => tracing::info!(

@@ -218,15 +218,18 @@ impl Machine for StateMachine {
             restore.chunk(&bytes).map_err(|problem| RestoreError::Malformed { chunk, problem })?;
             next = chunk + 1;
         }
+
         let store = restore.finish().map_err(|problem| RestoreError::Malformed { chunk: next, problem })?;
         let mut state = self.shared.write();
         let old = std::mem::replace(&mut *state, store);
         self.shared.note_bytes(&state);
+
         // The counter rises while the lock is still held. Otherwise the watch hub could mistake the new state for a
         // continuation of the old state.
         self.shared.restores.fetch_add(1, Ordering::Release);
         drop(state);
         self.shared.wake();
+
         // Frees the old state after the lock is released, because this takes a while if the state is large.
         drop(old);
         Ok(())
@@ -307,6 +310,7 @@ fn grant(store: &mut Store, id: i64, ttl: i64, out: &mut Vec<u8>) -> Result<(), 
     if store.leases.get(id).is_some() {
         return Err(Refused::LeaseExists);
     }
+
     let ttl = ttl.max(MIN_TTL_S);
     store.leases.insert(id, Lease { ttl, ..Lease::default() });
     wire::put_int(out, 2, id);
@@ -332,5 +336,6 @@ fn expire(store: &mut Store, leases: impl Iterator<Item = [i64; 2]>) {
             keys.append(&mut lease.keys);
         }
     }
+
     store.remove_all(keys.into_iter());
 }

@@ -71,6 +71,7 @@ impl<'a> Fields<'a> {
         if self.rest.is_empty() {
             return Ok(None);
         }
+
         let tag = self.varint()?;
         let value = match tag & 7 {
             0 => Value::Varint(self.varint()?),
@@ -252,6 +253,7 @@ impl<'a> Range<'a> {
                 _ => {}
             }
         }
+
         Ok(range)
     }
 }
@@ -275,6 +277,7 @@ impl<'a> Put<'a> {
                 _ => {}
             }
         }
+
         Ok(put)
     }
 }
@@ -295,6 +298,7 @@ impl<'a> DeleteRange<'a> {
                 _ => {}
             }
         }
+
         Ok(delete)
     }
 }
@@ -314,6 +318,7 @@ impl<'a> Compare<'a> {
                 _ => {}
             }
         }
+
         Ok(compare)
     }
 }
@@ -331,6 +336,7 @@ impl<'a> Op<'a> {
                 _ => {}
             }
         }
+
         Ok(op)
     }
 }
@@ -349,6 +355,7 @@ impl<'a> Txn<'a> {
         if depth > MAX_TXN_DEPTH {
             return Err(fields.malformed("transactions are nested more than 32 deep"));
         }
+
         let mut txn = Self::default();
         while let Some((number, value)) = fields.next()? {
             match number {
@@ -358,6 +365,7 @@ impl<'a> Txn<'a> {
                 _ => {}
             }
         }
+
         Ok(txn)
     }
 
@@ -402,6 +410,7 @@ impl Compaction {
                 _ => {}
             }
         }
+
         Ok(compaction)
     }
 }
@@ -467,6 +476,7 @@ impl<'a> WatchRequest<'a> {
                 _ => {}
             }
         }
+
         Ok(request)
     }
 }
@@ -496,6 +506,7 @@ impl<'a> WatchCreate<'a> {
                 _ => {}
             }
         }
+
         Ok(create)
     }
 
@@ -553,6 +564,7 @@ impl<'a> KeyValue<'a> {
                 _ => {}
             }
         }
+
         Ok(kv)
     }
 
@@ -582,6 +594,7 @@ pub fn lease(bytes: &[u8]) -> Result<(i64, i64, i64), Malformed> {
             _ => {}
         }
     }
+
     Ok(lease)
 }
 
@@ -632,6 +645,7 @@ pub fn put_nested(out: &mut Vec<u8>, field: u64, fill: impl FnOnce(&mut Vec<u8>)
     let start = out.len();
     fill(out);
     let len = out.len() - start;
+
     // The length must precede the message. Inserting it afterwards moves the message, but for short messages that costs
     // less than computing the length first.
     let mut prefix = [0u8; 10];
@@ -644,6 +658,7 @@ pub fn put_nested(out: &mut Vec<u8>, field: u64, fill: impl FnOnce(&mut Vec<u8>)
     if let Some(last) = prefix.get_mut(used - 1) {
         *last &= 0x7f;
     }
+
     out.splice(start..start, prefix.iter().take(used).copied());
 }
 
@@ -670,6 +685,7 @@ mod tests {
         put_bytes(&mut whole, 2, b"value");
         put_int(&mut whole, 3, -1);
         assert_eq!(Put::decode(&whole).unwrap(), Put { key: b"key", value: b"value", lease: -1, ..Put::default() });
+
         let mut refused = 0;
         let mut read = 0;
         for len in 0..whole.len() {
@@ -678,6 +694,7 @@ mod tests {
                 Err(_) => refused += 1,
             }
         }
+
         assert_eq!(read, 3, "only the field boundaries (none, one, two fields) read, {refused} are refused");
         assert!(Put::decode(&[0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01]).is_err());
         assert!(Put::decode(&[0x0b]).is_err(), "groups are not known");

@@ -110,6 +110,7 @@ async fn a_member_must_be_who_it_was_dialled_as() {
         with_certificate(server, &dir, &name, &dir);
         server.start();
     }
+
     until("a refuses b, whose certificate names another host", async || {
         let log = servers[0].log();
         let log = log.to_lowercase();
@@ -149,8 +150,10 @@ fn files_and_addresses_are_checked_before_anything_is_begun() {
     let root = tempfile::tempdir().expect("a directory");
     let dir = root.path().join("certs");
     certs::make(&dir, &members("a=https://127.0.0.1:1"), 1).expect("certs");
+
     // Existing certificates are not replaced, and a member's name cannot lead to another directory.
     assert!(certs::make(&dir, &members("a=https://127.0.0.1:1"), 1).is_err());
+
     // A call that fails at its second member leaves nothing of the first.
     assert!(certs::make(&dir, &members("0=https://127.0.0.1:1,a=https://127.0.0.1:2"), 1).is_err());
     certs::make(&dir, &members("0=https://127.0.0.1:1"), 1).expect("the call is repeated without the old member");
@@ -158,6 +161,7 @@ fn files_and_addresses_are_checked_before_anything_is_begun() {
         let message = certs::make(&dir, &members(&format!("{name}=https://h:1")), 1).expect_err("refused").to_string();
         assert!(message.contains(name), "{message}");
     }
+
     let refused = |change: &dyn Fn(&mut Server)| {
         let mut server = cluster(root.path(), &["a"]).remove(0);
         change(&mut server);
@@ -170,10 +174,12 @@ fn files_and_addresses_are_checked_before_anything_is_begun() {
         message.contains("it must begin with http://") && message.contains("--peer-cert-file is not given"),
         "{message}"
     );
+
     let message = refused(&|server| server.args.extend(["--peer-cert-file", "x"].map(str::to_owned)));
     assert!(message.contains("--peer-key-file is missing"), "{message}");
     let message = refused(&|server| with_certificate(server, &dir, "b", &dir));
     assert!(message.contains("b.pem") && message.contains("No such file"), "{message}");
+
     std::fs::write(dir.join("c.pem"), "no certificate").expect("written");
     std::fs::write(dir.join("c-key.pem"), "no key").expect("written");
     let message = refused(&|server| with_certificate(server, &dir, "c", &dir));

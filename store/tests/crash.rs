@@ -34,11 +34,13 @@ async fn every_acknowledged_write_survives_kill_9() {
     let rounds: u64 = std::env::var("MINIPOD_CRASH_ROUNDS").map_or(20, |rounds| rounds.parse().expect("a number"));
     let root = tempfile::tempdir().expect("a directory");
     let mut server = Server::new(root.path(), "only");
+
     // Frequent snapshots, so that some kills happen during one.
     server.args = ["--snapshot-count", "40"].map(str::to_owned).to_vec();
     let progress = WriteProgress::default();
     let mut rng = Rng::new(std::process::id().into());
     let mut written = 0;
+
     for round in 0..rounds {
         server.start();
         let mut client = server.client().await;
@@ -50,6 +52,7 @@ async fn every_acknowledged_write_survives_kill_9() {
                 (kv.key_str().expect("a key").to_owned(), kv.value_str().expect("a value").parse().expect("a number"))
             })
             .collect();
+
         for (key, (acknowledged, sent)) in progress.lock().expect("the lock").iter_mut() {
             let value = found.get(key).copied().unwrap_or(0);
             assert!(
@@ -61,26 +64,31 @@ async fn every_acknowledged_write_survives_kill_9() {
             *acknowledged = value;
             written = written.max(value);
         }
+
         // Snapshots have a low priority, so a busy machine completes none within a round. The later rounds must start
         // from one nevertheless.
         if round == rounds / 2 {
             server.write_until_two_snapshots("filler").await;
         }
+
         let acknowledged = || progress.lock().expect("the lock").get("k/0").map_or(0, |(value, _)| *value);
         let before = acknowledged();
         let writers: Vec<_> = (0..16)
             .map(|number| tokio::spawn(write(client.clone(), format!("k/{number}"), Arc::clone(&progress))))
             .collect();
+
         // The time until the kill begins when the writes flow, however slow the machine is.
         while acknowledged() < before + 2 && !writers[0].is_finished() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+
         tokio::time::sleep(Duration::from_millis(20 + rng.below(250))).await;
         server.kill();
         for writer in writers {
             writer.await.expect("a writer");
         }
     }
+
     assert!(written > rounds, "hardly anything was written: {written}");
     let report = minipod_store::admin::verify(&server.dir).expect("the directory is whole");
     assert!(report.snapshots.iter().any(|(index, _)| *index > 1), "no snapshot was written: {report:?}");
@@ -138,15 +146,18 @@ async fn a_wrong_directory_is_refused() {
     server.args = vec!["--initial-cluster".to_owned(), format!("only=http://{}", server.peer)];
     let stderr = server.start_refused();
     assert!(stderr.contains("belongs to member") && stderr.contains("of cluster"), "{stderr}");
+
     server.args = vec!["--initial-cluster".to_owned(), "other=http://127.0.0.1:1".to_owned()];
     let stderr = server.start_refused();
     assert!(stderr.contains("no member \"only\", only other"), "{stderr}");
+
     server.args = vec!["--join".to_owned(), "http://127.0.0.1:1".to_owned()];
     // The directory already has a member's log, so it starts without an answer from the address.
     server.start();
     server.client().await;
     let mut second = Server::new(root.path(), "only");
     second.dir = server.dir.clone();
+
     let stderr = second.start_refused();
     assert!(stderr.contains("is in use by another process"), "{stderr}");
     assert!(minipod_store::admin::verify(&server.dir).expect_err("in use").to_string().contains("in use"));
@@ -162,9 +173,11 @@ async fn a_saved_snapshot_becomes_a_store() {
     let endpoint = format!("--endpoints={}", server.client);
     let mut etcdctl = Command::new("etcdctl");
     etcdctl.env("ETCDCTL_API", "3").args([&endpoint, "snapshot", "save"]).arg(&saved);
+
     let output =
         etcdctl.output().expect("etcdctl does not start: install Debian's etcd-client (apt-get install etcd-client)");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
     let mut again = Server::new(root.path(), "again");
     let restore = |dir: &std::path::Path| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_minipod-store"));
@@ -173,6 +186,7 @@ async fn a_saved_snapshot_becomes_a_store() {
     };
     let output = restore(&again.dir);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
     let output = restore(&again.dir);
     assert!(!output.status.success() && String::from_utf8_lossy(&output.stderr).contains("has a store already"));
     again.start();
@@ -189,11 +203,13 @@ async fn a_newer_version_is_refused_and_left_alone() {
     let server = filled_store(root.path()).await;
     let segment = server.dir.join("wal").join("0000000000000001.wal");
     let mut newer = std::fs::read(&segment).expect("the segment");
+
     // Changes the version in the header, with a correct checksum, as a later release would write it.
     newer[8] = 9;
     let crc = crc32fast::hash(&newer[..60]);
     newer[60..64].copy_from_slice(&crc.to_le_bytes());
     std::fs::write(&segment, &newer).expect("write");
+
     let stderr = server.start_refused();
     assert!(
         stderr.contains("0000000000000001.wal has format version 9")

@@ -99,6 +99,7 @@ impl Stream {
         // the client waits for the headers.
         let (requests, receiver) = tokio::sync::mpsc::channel(64);
         requests.send(first.request()).await.unwrap();
+
         let client = client.clone();
         let into = Arc::clone(&received);
         let reader = tokio::spawn(async move {
@@ -127,6 +128,7 @@ impl Stream {
             }
             received.events.entry(id).or_default().extend(answer.events.iter().map(event));
         }
+
         Ok(())
     }
 
@@ -260,11 +262,13 @@ impl Run {
             });
             return;
         }
+
         let request = PbLeaseTimeToLiveRequest { id: self.generator.lease(), keys: self.generator.rng.one_in(2) };
         let (ours, etcd) = tokio::join!(self.ours.ttl(&request), self.etcd.client.ttl(&request));
         if let (Ok(ours), Ok(etcd)) = (&ours, &etcd) {
             assert!((ours.ttl - etcd.ttl).abs() <= 2, "time to live: ours {}, etcd {}", ours.ttl, etcd.ttl);
         }
+
         let clean = |answer: &mut PbLeaseTimeToLiveResponse| {
             only_revision(&mut answer.header);
             answer.keys.sort();
@@ -277,6 +281,7 @@ impl Run {
         // etcd looks up the previous version only when it sends an event, and finds none after a compaction. So all
         // events must have arrived first.
         self.settle().await;
+
         // If etcd has not started a watch yet, the compaction could remove the watch's start revision, and etcd would
         // cancel the watch.
         let start = Instant::now();
@@ -286,6 +291,7 @@ impl Run {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
+
         let revision = if self.generator.rng.one_in(3) {
             self.generator.some_revision()
         } else {
@@ -313,6 +319,7 @@ impl Run {
         if create.start_revision == self.generator.compacted {
             create.start_revision += 1;
         }
+
         create.prev_kv = self.generator.rng.one_in(2);
         create.fragment = self.generator.rng.one_in(4);
         if self.generator.rng.one_in(4) {
@@ -321,6 +328,7 @@ impl Run {
         if self.generator.rng.one_in(4) {
             create.watch_id = self.generator.rng.below(6) as i64;
         }
+
         if self.pairs.is_empty() || self.pairs.len() < 4 && self.generator.rng.one_in(3) {
             let mark = WatchCreate { key: MARK.to_vec(), watch_id: MARK_ID, ..WatchCreate::default() };
             let ours = Stream::open(&self.ours, &mark).await;
@@ -338,6 +346,7 @@ impl Run {
             pair.ours.requests.send(create.request()).await.unwrap();
             pair.etcd.requests.send(create.request()).await.unwrap();
         }
+
         *self.counts.entry("watch").or_default() += 1;
         self.history.push(format!("{create:?}"));
         self.await_answers().await;
@@ -356,6 +365,7 @@ impl Run {
         if self.pairs.is_empty() {
             return;
         }
+
         let index = self.generator.rng.below(self.pairs.len() as u64) as usize;
         let canceled_ids: Vec<i64> = self.pairs[index].ours.received().canceled.iter().map(|(id, _)| *id).collect();
         let open: Vec<i64> = self.pairs[index].ids.iter().copied().filter(|id| !canceled_ids.contains(id)).collect();
@@ -363,6 +373,7 @@ impl Run {
         for stream in [&self.pairs[index].ours, &self.pairs[index].etcd] {
             stream.requests.send(watch_cancel(id)).await.unwrap();
         }
+
         *self.counts.entry("cancel").or_default() += 1;
         let start = Instant::now();
         for stream in [&self.pairs[index].ours, &self.pairs[index].etcd] {
@@ -373,6 +384,7 @@ impl Run {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
+
         self.settle().await;
     }
 
@@ -413,6 +425,7 @@ impl Run {
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         let mark = PbPutRequest { key: MARK.to_vec(), ..Default::default() };
         both!(self, put, mark, |answer: &mut PbPutResponse| only_revision(&mut answer.header));
         let marked = format!(" m{} ", self.generator.revision);
@@ -430,6 +443,7 @@ impl Run {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
+
         for pair in &self.pairs {
             loop {
                 let ours = pair.ours.received();
@@ -443,6 +457,7 @@ impl Run {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         }
+
         self.history.drain(..self.history.len().saturating_sub(50));
     }
 }
@@ -455,12 +470,14 @@ async fn compare(ops: u64, ours: RawClient, lagging: Box<dyn Fn() -> usize>) {
     let mut run =
         Run { generator: Requests::new(seed), ours, lagging, etcd, pairs: Vec::new(), counts, history: Vec::new() };
     let start = Instant::now();
+
     for done in 1..=ops {
         run.step().await;
         if done % 10_000 == 0 {
             println!("{done} operations alike after {:.0} s", start.elapsed().as_secs_f64());
         }
     }
+
     run.settle().await;
     // Waits a little longer, because superfluous events would come late.
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -498,6 +515,7 @@ async fn a_watch_goes_on_when_its_client_has_no_more_to_ask() {
             answer.expect("an answer in time").unwrap().unwrap_or_else(|| panic!("{name} has ended the watch"))
         };
         assert!(next().await.created);
+
         for _ in 0..2 {
             client.put(&PbPutRequest { key: b"a".to_vec(), ..Default::default() }).await.unwrap();
             assert_eq!(next().await.events.len(), 1, "{name}");

@@ -49,10 +49,12 @@ async fn leases_run_out_and_take_their_keys_in_one_revision() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let granted = ours.client.grant(&PbLeaseGrantRequest { ttl: 1, id: 0 }).await.unwrap();
     assert_eq!(granted.ttl, 2, "the shortest there is");
+
     let renewed = ours.client.grant(&PbLeaseGrantRequest { ttl: 2, id: 7 }).await.unwrap();
     for (key, lease) in [("b", granted.id), ("a", granted.id), ("c", renewed.id)] {
         ours.client.put(&PbPutRequest { lease, ..put(key, "x") }).await.unwrap();
     }
+
     let mut watch = Watch::open(&ours, &all()).await;
     assert!(watch.next().await.created);
     let (keep, receiver) = tokio::sync::mpsc::channel(4);
@@ -61,6 +63,7 @@ async fn leases_run_out_and_take_their_keys_in_one_revision() {
         keep.send(PbLeaseKeepAliveRequest { id: 7 }).await.unwrap();
         client.streaming("/etcdserverpb.Lease/LeaseKeepAlive", receiver).await.unwrap()
     };
+
     let start = Instant::now();
     let events = loop {
         assert_eq!(kept_alive.message().await.unwrap().unwrap().ttl, 2);
@@ -70,14 +73,17 @@ async fn leases_run_out_and_take_their_keys_in_one_revision() {
         }
         assert!(start.elapsed() < PATIENCE, "the lease does not run out");
     };
+
     assert!(start.elapsed() > Duration::from_millis(1_500), "it ran out early, after {:?}", start.elapsed());
     let gone: Vec<_> = events.iter().map(|event| (event.r#type, event.kv.as_ref().unwrap())).collect();
     assert_eq!(gone.iter().map(|(kind, kv)| (*kind, &kv.key[..])).collect::<Vec<_>>(), [(1, &b"a"[..]), (1, b"b")]);
     assert_eq!(gone[0].1.mod_revision, gone[1].1.mod_revision);
+
     let ttl = ours.client.ttl(&PbLeaseTimeToLiveRequest { id: granted.id, keys: true }).await.unwrap();
     assert_eq!(ttl.ttl, -1);
     let ttl = ours.client.ttl(&PbLeaseTimeToLiveRequest { id: 7, keys: true }).await.unwrap();
     assert_eq!((ttl.granted_ttl, ttl.keys), (2, vec![b"c".to_vec()]));
+
     keep.send(PbLeaseKeepAliveRequest { id: 99 }).await.unwrap();
     while kept_alive.message().await.unwrap().unwrap().id != 99 {}
 }
@@ -88,9 +94,11 @@ async fn progress_comes_after_the_events_that_it_covers() {
     for i in 0..3_000 {
         ours.client.put(&put(&format!("k{i:04}"), vec![b'x'; 2_000])).await.unwrap();
     }
+
     let mut watch = Watch::open(&ours, &WatchCreate { start_revision: 1, ..all() }).await;
     watch.requests.send(watch_progress()).await.unwrap();
     assert!(watch.next().await.created);
+
     let mut seen = 0;
     loop {
         let answer = watch.next().await;
@@ -100,15 +108,18 @@ async fn progress_comes_after_the_events_that_it_covers() {
         }
         seen += answer.events.len();
     }
+
     // A progress response (watch id -1) says that all watches of the stream are complete up to a revision. A watch that
     // starts in the future delays this response until the store reaches the revision before that start.
     let future = WatchCreate { start_revision: 3_003, ..all() };
     watch.requests.send(future.request()).await.unwrap();
     assert!(watch.next().await.created);
+
     watch.requests.send(watch_progress()).await.unwrap();
     ours.client.put(&put("one", "x")).await.unwrap();
     let answer = watch.next().await;
     assert_eq!((answer.watch_id, answer.events.len()), (0, 1));
+
     let answer = watch.next().await;
     assert_eq!((answer.watch_id, answer.header.unwrap().revision), (-1, 3_002));
 }
@@ -145,10 +156,12 @@ async fn a_watch_from_the_compacted_revision_misses_nothing() {
     let delete = PbDeleteRequest { key: b"a".to_vec(), ..Default::default() };
     ours.client.delete(&delete).await.unwrap();
     ours.client.compact(&PbCompactionRequest { revision: 4, physical: true }).await.unwrap();
+
     let mut watch = Watch::open(&ours, &WatchCreate { start_revision: 4, ..all() }).await;
     assert!(watch.next().await.created);
     let events = watch.next().await.events;
     assert_eq!((events.len(), events[0].r#type), (1, 1), "the delete of the compacted revision itself");
+
     let mut watch = Watch::open(&ours, &WatchCreate { start_revision: 3, ..all() }).await;
     assert!(watch.next().await.created);
     let answer = watch.next().await;
@@ -161,8 +174,10 @@ async fn a_client_that_does_not_read_misses_nothing_and_holds_nobody_up() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let mut slow = Watch::open(&ours, &all()).await;
     assert!(slow.next().await.created);
+
     let mut quick = Watch::open(&ours, &all()).await;
     assert!(quick.next().await.created);
+
     // Many more events than the server's queue for the stream and the connection can hold.
     let puts = 300;
     let client = ours.client.clone();
@@ -172,10 +187,12 @@ async fn a_client_that_does_not_read_misses_nothing_and_holds_nobody_up() {
             client.put(&put(&format!("k{i}"), value.clone())).await.unwrap();
         }
     });
+
     let mut seen = 0;
     while seen < puts {
         seen += quick.next().await.events.len();
     }
+
     writer.await.unwrap();
     let mut revisions = Vec::new();
     while revisions.len() < puts {
@@ -197,8 +214,10 @@ async fn a_client_that_asks_for_much_and_goes_without_reading_leaves_nothing() {
         let mut server = tokio::net::TcpStream::connect(server).await.unwrap();
         tokio::io::copy_bidirectional(&mut client, &mut server).await
     });
+
     ours.client = RawClient::with_window(proxy_address, 65_535);
     let watch = Watch::open(&ours, &all()).await;
+
     // Sends until the server reads no more requests. The server may also end the connection, because too many requests
     // wait there.
     let send_request = || tokio::time::timeout(Duration::from_secs(5), watch.requests.send(all().request()));
@@ -206,6 +225,7 @@ async fn a_client_that_asks_for_much_and_goes_without_reading_leaves_nothing() {
     while matches!(send_request().await, Ok(Ok(()))) {
         asked += 1;
     }
+
     assert!(asked > 1_000, "only {asked} requests were taken");
     proxy.abort();
     let start = Instant::now();
@@ -222,12 +242,14 @@ async fn large_revisions_come_in_pieces_only_to_those_who_asked() {
     let mut whole = Watch::open(&ours, &all()).await;
     let mut pieces = Watch::open(&ours, &WatchCreate { fragment: true, ..all() }).await;
     assert!(whole.next().await.created && pieces.next().await.created);
+
     let op = |i: i32| PbTxnRequestOp {
         request: Some(PbTxnOpRequest::RequestPut(put(&format!("k{i:03}"), vec![7; 10_000]))),
     };
     ours.client.txn(&PbTxnRequest { success: (0..50).map(op).collect(), ..Default::default() }).await.unwrap();
     let answer = whole.next().await;
     assert_eq!((answer.events.len(), answer.fragment), (50, false));
+
     let mut seen = 0;
     let mut frames = 0;
     loop {
@@ -239,6 +261,7 @@ async fn large_revisions_come_in_pieces_only_to_those_who_asked() {
             break;
         }
     }
+
     assert!(seen == 50 && frames >= 5, "{seen} events in {frames} frames");
 }
 
@@ -247,12 +270,15 @@ async fn what_is_too_large_is_refused_with_etcds_words() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let too_large = refused(ours.client.put(&put("a", vec![0; 1_600_000])).await);
     assert_eq!(too_large, (Code::InvalidArgument, "etcdserver: request is too large".to_owned()));
+
     // The code must not be OUT_OF_RANGE, because etcd's clients read that code as "the revision was compacted".
     let (code, text) = refused(ours.client.put(&put("a", vec![0; 3 << 20])).await);
     assert!(code == Code::ResourceExhausted && text.contains("received message larger than max"), "{code:?}: {text}");
+
     let unknown_sort = PbRangeRequest { key: b"a".to_vec(), sort_order: 3, ..Default::default() };
     let unknown_sort = refused(ours.client.range(&unknown_sort).await);
     assert_eq!(unknown_sort, (Code::InvalidArgument, "etcdserver: invalid sort option".to_owned()));
+
     let op = PbTxnRequestOp {
         request: Some(PbTxnOpRequest::RequestRange(PbRangeRequest { key: b"a".to_vec(), ..Default::default() })),
     };
@@ -273,9 +299,11 @@ async fn the_quota_raises_an_alarm_that_an_operator_clears() {
     };
     assert_eq!(full, no_space);
     assert_eq!(refused(ours.client.put(&put("small", "x")).await), no_space, "the alarm holds, also for the small");
+
     let alarms = ours.client.alarm(&PbAlarmRequest::default()).await.unwrap().alarms;
     assert_eq!(alarms, [PbAlarmMember { member_id: 11, alarm: 1 }]);
     assert!(ours.client.status(&PbStatusRequest::default()).await.unwrap().errors[0].contains("NOSPACE"));
+
     let delete = PbDeleteRequest { key: b"same".to_vec(), ..Default::default() };
     let revision = ours.client.delete(&delete).await.unwrap().header.unwrap().revision;
     ours.client.compact(&PbCompactionRequest { revision, physical: true }).await.unwrap();
@@ -293,12 +321,14 @@ async fn a_long_range_sees_one_revision_while_writers_go_on() {
         };
         ours.client.txn(&PbTxnRequest { success: (0..100).map(op).collect(), ..Default::default() }).await.unwrap();
     }
+
     // Each transaction writes both the first and the last key. So a consistent read finds the same revision in both.
     let both = |i: u32| {
         let op = |key: &str| PbTxnRequestOp { request: Some(PbTxnOpRequest::RequestPut(put(key, i.to_string()))) };
         PbTxnRequest { success: vec![op("k00000"), op("k09999")], ..Default::default() }
     };
     ours.client.txn(&both(0)).await.unwrap();
+
     let client = ours.client.clone();
     let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let stopped = std::sync::Arc::clone(&stop);
@@ -311,6 +341,7 @@ async fn a_long_range_sees_one_revision_while_writers_go_on() {
         }
         writes
     });
+
     for _ in 0..10 {
         let everything = PbRangeRequest { key: vec![0], range_end: vec![0], ..Default::default() };
         let answer = ours.client.range(&everything).await.unwrap();
@@ -318,6 +349,7 @@ async fn a_long_range_sees_one_revision_while_writers_go_on() {
         assert_eq!(answer.kvs[0].mod_revision, answer.kvs[9_999].mod_revision);
         assert!(answer.kvs.iter().all(|kv| kv.mod_revision <= answer.header.as_ref().unwrap().revision));
     }
+
     stop.store(true, order);
     assert!(writer.await.unwrap() > 10);
 }
@@ -328,6 +360,7 @@ async fn a_snapshot_over_the_wire_is_the_state() {
     for i in 0..500 {
         ours.client.put(&put(&format!("k{}", i % 50), vec![1; 5_000])).await.unwrap();
     }
+
     let (requests, receiver) = tokio::sync::mpsc::channel(1);
     requests.send(PbSnapshotRequest::default()).await.unwrap();
     drop(requests);
@@ -337,6 +370,7 @@ async fn a_snapshot_over_the_wire_is_the_state() {
     while let Some(answer) = answers.message().await.unwrap() {
         bytes.extend(answer.blob);
     }
+
     let store = minipod_store::mvcc::bolt::import(&bytes).unwrap();
     let hash = ours.client.hash_kv(&PbHashKvRequest::default()).await.unwrap();
     assert_eq!(store.hash(0).unwrap(), (hash.hash, hash.header.unwrap().revision));
@@ -379,6 +413,7 @@ async fn a_client_that_demands_a_leader_gets_no_old_data() {
     ours.client.put(&put("a", "old")).await.unwrap();
     ours.replica.lose_leader();
     let own_state = || Some(GetOptions::new().with_serializable());
+
     for (demands, expected) in [(false, Ok(1)), (true, Err("etcdserver: no leader"))] {
         let options = ConnectOptions::new().with_require_leader(demands);
         let mut client = Client::connect([ours.address.to_string()], Some(options)).await.unwrap();
@@ -398,6 +433,7 @@ async fn whoever_logs_in_is_told_that_nobody_needs_to() {
     let answer: Result<PbAuthenticateResponse, _> = ours.client.unary("/etcdserverpb.Auth/Authenticate", login).await;
     let not_enabled = "etcdserver: authentication is not enabled".to_owned();
     assert_eq!(refused(answer), (Code::FailedPrecondition, not_enabled));
+
     // The test decodes the response as another message type, whose field 2 is the text `token`. The real field 2 is the
     // flag `enabled`, which is sent only if it is true. So decoding succeeds only if authentication is off.
     let status: PbAuthenticateResponse =
@@ -418,6 +454,7 @@ async fn the_client_port_answers_probes_over_plain_http() {
         stream.read_to_string(&mut answer).await.unwrap();
         answer
     };
+
     for (request, status, body) in [
         ("GET /health", "200 OK", "{\"health\":\"true\",\"reason\":\"\"}"),
         ("GET /livez", "200 OK", "ok\n"),
@@ -428,6 +465,7 @@ async fn the_client_port_answers_probes_over_plain_http() {
         let answer = send_request(request).await;
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}\r\n")) && answer.ends_with(body), "{request}: {answer}");
     }
+
     // The quota applies to the stored keys and values, so both fields must report their size and not that of the files.
     let status = whole.client.status(&PbStatusRequest::default()).await.unwrap();
     assert_eq!(status.db_size, status.db_size_in_use, "the quota is held against the state");

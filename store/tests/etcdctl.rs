@@ -50,20 +50,24 @@ async fn etcdctl_works() {
     assert_eq!(output_of(endpoint, &["get", "", "--from-key", "--keys-only", "--limit=1"]).await.trim(), "/a/1");
     assert_eq!(output_of(endpoint, &["get", "/a/1", "--rev=1"]).await, "");
     assert_eq!(output_of(endpoint, &["del", "/a/", "--prefix", "--prev-kv"]).await, "2\n/a/1\none\n/a/2\ntwo\n");
+
     let output =
         run(endpoint, &["txn", "--interactive=false"], "mod(\"/b\") > \"0\"\n\nput /c yes\nget /b\n\nput /c no\n\n")
             .await;
     assert!(String::from_utf8_lossy(&output.stdout).starts_with("SUCCESS"), "{output:?}");
     assert_eq!(output_of(endpoint, &["get", "/c", "--print-value-only"]).await, "yes\n");
+
     let with_user = ["--user", "root:secret", "get", "/c", "--print-value-only"];
     assert_eq!(output_of(endpoint, &with_user).await, "yes\n", "credentials of an etcd that had users do no harm");
     leases(endpoint).await;
     watches(&ours).await;
     let compacted = output_of(endpoint, &["compaction", "5"]).await;
     assert_eq!(compacted, "compacted revision 5\n");
+
     let late = etcdctl(endpoint, &["get", "/b", "--rev=2"]).await;
     assert!(String::from_utf8_lossy(&late.stderr).contains("required revision has been compacted"), "{late:?}");
     assert!(output_of(endpoint, &["member", "list"]).await.contains("alone"));
+
     let health = etcdctl(endpoint, &["endpoint", "health"]).await;
     assert!(health.status.success(), "{health:?}");
     assert!(output_of(endpoint, &["endpoint", "status"]).await.contains("3.5.13"));
@@ -93,11 +97,13 @@ async fn watches(ours: &EtcdApiServer) {
     output_of(ours.address, &["put", "/w1", "x"]).await;
     output_of(ours.address, &["put", "/w1", "y"]).await;
     output_of(ours.address, &["del", "/w1"]).await;
+
     let mut seen = Vec::new();
     while seen.len() < 10 {
         let line = tokio::time::timeout(PATIENCE, lines.next_line()).await;
         seen.push(line.unwrap_or_else(|_| panic!("the watch says no more than {seen:?}")).unwrap().unwrap());
     }
+
     // The output for an event is its type, then the previous key and value if there are any, then the new ones.
     assert_eq!(seen.join(" "), "PUT /w1 x PUT /w1 x /w1 y DELETE /w1", "{seen:?}");
     child.kill().await.unwrap();
@@ -171,6 +177,7 @@ impl RestoredEtcd {
             .stderr(Stdio::null())
             .spawn()
             .expect("etcd does not start: install Debian's etcd-server (apt-get install etcd-server)");
+
         let address = client.strip_prefix("http://").unwrap().parse().unwrap();
         let restored = Self { client: common::RawClient::connect(address).await, address, process };
         let start = Instant::now();
@@ -178,6 +185,7 @@ impl RestoredEtcd {
             assert!(start.elapsed() < PATIENCE, "the restored etcd does not answer: {status}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+
         restored
     }
 }

@@ -35,9 +35,11 @@ fn keys_and_transactions(servers: &[Server]) {
     assert_eq!(output_of(servers, &["put", "/a/2", "two"]), "OK\n");
     assert_eq!(output_of(servers, &["get", "/a/", "--prefix"]), "/a/1\none\n/a/2\ntwo\n");
     assert_eq!(output_of(servers, &["del", "/a/", "--prefix", "--prev-kv"]), "2\n/a/1\none\n/a/2\ntwo\n");
+
     let output = run(servers, &["txn"], "ver(\"/a/1\") = \"0\"\n\nput /c yes\n\nput /c no\n\n");
     assert!(String::from_utf8_lossy(&output.stdout).starts_with("SUCCESS"), "{output:?}");
     assert_eq!(output_of(servers, &["get", "/c", "--print-value-only"]), "yes\n");
+
     let granted = output_of(servers, &["lease", "grant", "100"]);
     let id = granted.split(' ').nth(1).expect("an id");
     output_of(servers, &["put", "/leased", "x", &format!("--lease={id}")]);
@@ -57,6 +59,7 @@ fn watches_and_compaction(servers: &[Server]) {
     assert_eq!(seen, ["PUT", "/a/1", "one", "PUT", "/a/2", "two"]);
     assert_eq!(output_of(servers, &["compaction", "--physical", "2"]), "compacted revision 2\n");
     assert_eq!(output_of(servers, &["compaction", "3"]), "compacted revision 3\n");
+
     let late = run(servers, &["get", "/a/1", "--rev=2"], "");
     assert!(String::from_utf8_lossy(&late.stderr).contains("required revision has been compacted"), "{late:?}");
 }
@@ -66,6 +69,7 @@ fn options(servers: &[Server]) {
     for (key, value) in [("/o/1", "c"), ("/o/2", "a"), ("/o/3", "b")] {
         output_of(servers, &["put", key, value]);
     }
+
     assert_eq!(output_of(servers, &["get", "/o/2", "--from-key", "--limit=1"]), "/o/2\na\n");
     let sorted =
         output_of(servers, &["get", "/o/", "--prefix", "--sort-by=VALUE", "--order=DESCEND", "--print-value-only"]);
@@ -73,16 +77,20 @@ fn options(servers: &[Server]) {
     assert_eq!(output_of(servers, &["get", "/o/1", "/o/3", "--keys-only"]), "/o/1\n\n/o/2\n\n");
     assert_eq!(output_of(servers, &["get", "/o/1", "--consistency=s", "--print-value-only"]), "c\n");
     assert_eq!(output_of(servers, &["put", "/o/1", "d", "--prev-kv"]), "OK\n/o/1\nc\n");
+
     let id = output_of(servers, &["lease", "grant", "100"]).split(' ').nth(1).expect("an id").to_owned();
     output_of(servers, &["put", "/o/1", "--ignore-value", &format!("--lease={id}")]);
     output_of(servers, &["put", "/o/1", "e", "--ignore-lease"]);
     assert!(output_of(servers, &["lease", "timetolive", &id, "--keys"]).contains("/o/1"));
     assert_eq!(output_of(servers, &["get", "/o/1", "--print-value-only"]), "e\n");
+
     output_of(servers, &["lease", "revoke", &id]);
     assert_eq!(output_of(servers, &["del", "/o/", "--prefix"]), "2\n");
+
     // etcdctl implements a lock with keys, leases and watches. It runs a command while it holds the lock.
     let held = run(servers, &["lock", "/lock", "echo", "holding"], "");
     assert_eq!(String::from_utf8_lossy(&held.stdout), "holding\n", "{held:?}");
+
     // There are no users, so enabling authentication must fail.
     let refused = run(servers, &["auth", "enable"], "");
     assert!(
@@ -98,6 +106,7 @@ async fn check_mirror(servers: &[Server]) {
     other.start();
     other.client().await;
     output_of(servers, &["put", "/m/before", "x"]);
+
     let destination = other.client.to_string();
     let mut child = etcdctl(servers, &["make-mirror", "--prefix=/m/", &destination]).spawn().expect("start etcdctl");
     let mirror = [other];
@@ -129,12 +138,14 @@ fn maintenance(servers: &[Server]) {
     for args in [&["endpoint", "health"][..], &["endpoint", "status"], &["endpoint", "hashkv"]] {
         assert_eq!(count(&output_of(servers, args)), servers.len(), "etcdctl {args:?}");
     }
+
     // `endpoint status --cluster` is not tested. etcdctl 3.4 sends a whole URL as :authority there, which violates RFC
     // 9113 8.3.1, and the store's HTTP/2 library ends such streams.
     assert_eq!(count(&output_of(servers, &["endpoint", "health", "--cluster"])), servers.len());
     assert_eq!(output_of(servers, &["alarm", "disarm"]), "");
     assert_eq!(output_of(servers, &["defrag"]).matches("Finished").count(), servers.len());
     assert_eq!(output_of(servers, &["alarm", "list"]), "");
+
     let file = servers[0].dir.with_extension("db");
     let path = file.to_str().expect("a path");
     output_of(&servers[..1], &["snapshot", "save", path]);
@@ -176,6 +187,7 @@ async fn etcdctl_drives_three_processes() {
     for server in &servers {
         server.client().await;
     }
+
     keys_and_transactions(&servers);
     watches_and_compaction(&servers);
     options(&servers);
@@ -186,6 +198,7 @@ async fn etcdctl_drives_three_processes() {
         if list.matches("started").count() == 3 { Ok(()) } else { Err(list) }
     })
     .await;
+
     // Every member has announced its addresses for clients by now. `--cluster` needs them.
     maintenance(&servers);
     let leader = client.status().await.expect("status").leader();
@@ -193,6 +206,7 @@ async fn etcdctl_drives_three_processes() {
     let next = members.members().iter().find(|member| member.id() != leader).expect("a follower").id();
     let moved = output_of(&servers, &["move-leader", &format!("{next:x}")]);
     assert!(moved.contains("Leadership transferred"), "{moved}");
+
     until("all know the new leader", async || {
         for server in &servers {
             let leader = server.client().await.status().await.map_err(|error| error.to_string())?.leader();
@@ -203,9 +217,11 @@ async fn etcdctl_drives_three_processes() {
         Ok(())
     })
     .await;
+
     let added = output_of(&servers, &["member", "add", "d", "--peer-urls=http://127.0.0.1:1", "--learner"]);
     let id = added.split_whitespace().nth(1).expect("an id");
     assert!(added.contains("added to cluster"), "{added}");
+
     output_of(&servers, &["member", "update", id, "--peer-urls=http://127.0.0.1:2"]);
     // As in etcd 3.4, a member answers with the list that it knows, which may be old.
     until("the new address is known", async || {
@@ -214,6 +230,7 @@ async fn etcdctl_drives_three_processes() {
     })
     .await;
     assert!(output_of(&servers, &["member", "remove", id]).contains("removed from cluster"));
+
     until("the member is gone", async || {
         let list = output_of(&servers, &["member", "list"]);
         if list.lines().count() == 3 { Ok(()) } else { Err(list) }

@@ -87,10 +87,12 @@ impl Cluster {
             server.environment = vec![("MINIPOD_STORE_DISK".to_owned(), "volatile".to_owned())];
             server.environment.extend(injected_bug.map(|bug| ("MINIPOD_STORE_BUG".to_owned(), bug.to_owned())));
             std::fs::create_dir(&server.dir).expect("a directory");
+
             let dir = server.dir.to_str().expect("a path");
             net::run("mount", &["-t", "tmpfs", "-o", "size=160m", "minipod-store", dir]);
             server.start();
         }
+
         Self { _root: root, servers }
     }
 
@@ -131,6 +133,7 @@ impl Cluster {
         if let Fault::Freeze(one) = fault {
             self.servers[one].signal(Signal::SIGCONT);
         }
+
         for member in 0..3 {
             net::heal(self.network(member));
             let _ = std::fs::remove_file(self.filler(member));
@@ -172,6 +175,7 @@ async fn leader(clients: &[Client]) -> usize {
             return place;
         }
     }
+
     0
 }
 
@@ -189,18 +193,21 @@ async fn inject_faults(plan: &Plan, cluster: &mut Cluster, clients: &[Client]) -
             Fault::FreezeLeader => Fault::Freeze(leader(clients).await),
             other => other,
         };
+
         // A member may have died of the last fault only now.
         for server in &mut cluster.servers {
             if server.has_ended() {
                 server.start();
             }
         }
+
         cluster.begin(fault);
         let name = format!("{drawn:?}").split('(').next().expect("a name").to_owned();
         *fault_counts.entry(name).or_default() += 1;
         tokio::time::sleep(lasts).await;
         cluster.heal(fault);
     }
+
     fault_counts
 }
 
@@ -249,12 +256,14 @@ fn check_clients(history: History, truth: &[Event]) -> Result<usize, String> {
             return Err(format!("the put of {value} took effect twice: {before:?} and {event:?}"));
         }
     }
+
     for (revision, key, value) in &history.acknowledged {
         let found = written.get(value);
         if found != Some(&(*revision, key.clone())) {
             return Err(format!("{key} = {value} was acknowledged at revision {revision}; the store has {found:?}"));
         }
     }
+
     for (revision, key, value) in &history.seen {
         let known = versions.get(key.as_str()).map_or(&[][..], Vec::as_slice);
         let at = known.partition_point(|(written, _)| written <= revision);
@@ -263,6 +272,7 @@ fn check_clients(history: History, truth: &[Event]) -> Result<usize, String> {
             return Err(format!("a read of {key} at revision {revision} saw {value:?}, not {expected:?}"));
         }
     }
+
     let mut judged = 0;
     let reached = history.reached();
     for (key, mut calls) in history.calls {
@@ -281,6 +291,7 @@ fn check_clients(history: History, truth: &[Event]) -> Result<usize, String> {
         judged += calls.len();
         register::check(calls).map_err(|problem| format!("{key}: {problem}"))?;
     }
+
     Ok(judged)
 }
 
@@ -309,6 +320,7 @@ async fn run(plan: &Plan) -> Result<String, String> {
             tokio::spawn(watches::watch(members, SCOPES[number], Arc::clone(&end), until))
         })
         .collect();
+
     let workers: Vec<_> = (0..6)
         .map(|number| {
             let history = Arc::clone(&history);
@@ -319,20 +331,24 @@ async fn run(plan: &Plan) -> Result<String, String> {
             tokio::spawn(Worker { number, members, rng, begun, values, history, stop, known: BTreeMap::new() }.run())
         })
         .collect();
+
     let fault_counts = inject_faults(plan, &mut cluster, &members).await;
     stop.store(true, Ordering::SeqCst);
     for worker in workers {
         worker.await.map_err(|error| error.to_string())?;
     }
+
     // Proposals are given up after seven seconds. So after this wait, no old write can take effect any more.
     let mut fresh = clients(&cluster).await;
     tokio::time::sleep(Duration::from_secs(8)).await;
     let last = fresh[0].get("k/", None).await.map_err(|error| error.to_string())?;
     let last = last.header().expect("a header").revision();
+
     // A member that has lost acknowledged entries by a deliberate bug may never catch up.
     if plan.injected_bug.is_none() {
         same_hashes(&fresh).await?;
     }
+
     end.store(last, Ordering::SeqCst);
     let truth = whole_history(&mut fresh[0], last).await;
     let mut events = 0;
@@ -342,6 +358,7 @@ async fn run(plan: &Plan) -> Result<String, String> {
         watches::check(&items, SCOPES[number], &truth, last)
             .map_err(|problem| format!("watcher {number}: {problem}"))?;
     }
+
     let history = std::mem::take(&mut *history.lock().expect("the history"));
     let acknowledged = history.acknowledged.len();
     let unknown = history.unknown;
@@ -350,6 +367,7 @@ async fn run(plan: &Plan) -> Result<String, String> {
     let summary = format!(
         "{judged} calls ({acknowledged} acknowledged puts, {unknown} unknown, {reads} reads), revision {last}, {events} watch answers, faults {fault_counts:?}"
     );
+
     // A run in which nothing has happened proves nothing.
     if acknowledged < 100 || reads < 50 || truth.len() < 100 || fault_counts.is_empty() {
         return Err(format!("hardly anything happened: {summary}"));

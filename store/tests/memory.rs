@@ -35,9 +35,11 @@ fn old_versions_take_little_memory() {
             request_command(Kind::DeleteRange, &PbDeleteRequest { key, ..Default::default() }.encode_to_vec())
         };
         machine.apply(revision, &command).result.expect("applied");
+
         // In a real store, the thread of the watches does this in the background.
         shared.compress(16 << 10);
     }
+
     let memory = shared.read().memory();
     let all = memory.plain + memory.compressed + memory.log + memory.index + memory.queues;
     println!("{written} bytes written, {all} in memory: {memory:?}");

@@ -96,6 +96,7 @@ impl Twins {
                 self.apply(&[]);
             }
         }
+
         self.generator.revision = self.model.revision();
         assert_eq!(self.machine.shared().read().revision(), self.model.revision());
     }
@@ -106,6 +107,7 @@ impl Twins {
         if check::txn(&Txn::decode(&bytes).unwrap(), 128).is_err() {
             return;
         }
+
         let outcome = self.apply(&request_command(Kind::Txn, &bytes));
         let expected = self.model.txn(&request);
         match (outcome.result, expected) {
@@ -127,6 +129,7 @@ impl Twins {
             assert_eq!(outcome.result.is_ok(), self.model.revoke(&[id]).is_ok(), "revoke {id}");
             return;
         }
+
         // Several leases expire at once. One of them was renewed in time.
         let other = self.generator.lease();
         let renewed = self.generator.lease();
@@ -136,6 +139,7 @@ impl Twins {
             let epoch = |id: i64| store.leases().get(id).map_or(0, |lease| lease.epoch as i64);
             [id, other, renewed].iter().flat_map(|id| [*id, epoch(*id)]).collect()
         };
+
         self.apply(&number_command(Kind::LeaseRenew, [renewed]));
         self.apply(&number_command(Kind::LeaseExpire, epochs));
         let expired: Vec<i64> = [id, other].into_iter().filter(|id| *id != renewed).collect();
@@ -169,6 +173,7 @@ impl Twins {
         let model: Vec<_> = changes.map(|change| (change.kv.clone(), change.is_delete)).collect();
         assert_eq!(ours, model);
         assert_eq!(store.keys(), self.model.now().len(), "the count that metrics show");
+
         let leases: BTreeMap<i64, i64> = store.leases().iter().map(|(id, lease)| (id, lease.ttl)).collect();
         assert_eq!(leases, self.model.leases);
         for (id, lease) in store.leases().iter() {
@@ -212,6 +217,7 @@ fn the_machine_does_what_the_model_does() {
             for _ in 0..2 {
                 twins.read();
             }
+
             if twins.generator.rng.one_in(40) {
                 let before = hash(&twins.machine);
                 let shared = twins.machine.shared();
@@ -223,6 +229,7 @@ fn the_machine_does_what_the_model_does() {
                 assert_eq!(hash(&twins.machine), before, "a sweep does not show");
                 twins.check_history();
             }
+
             if step % 300 == 299 {
                 let copy = restored(&twins.machine);
                 assert_eq!(hash(&copy), hash(&twins.machine), "a snapshot is the state");
@@ -230,6 +237,7 @@ fn the_machine_does_what_the_model_does() {
                 twins.check_history();
             }
         }
+
         let shared = twins.machine.shared();
         while shared.sweep(100) {}
         twins.check_history();
@@ -260,6 +268,7 @@ fn members_agree_whatever_they_went_through() {
             if put.key.is_empty() {
                 continue;
             }
+
             let command = match twins.generator.rng.below(10) {
                 0 => number_command(Kind::LeaseGrant, [twins.generator.rng.below(20) as i64 + 1, 100]),
                 1 => number_command(Kind::LeaseRenew, [twins.generator.rng.below(20) as i64 + 1]),
@@ -277,9 +286,11 @@ fn members_agree_whatever_they_went_through() {
                 }
             };
             log.push(command.to_vec());
+
             let outcome = twins.apply(&command);
             let index = other.applied() + 1;
             assert_eq!(other.apply(index, &command), outcome);
+
             if twins.generator.rng.one_in(50) {
                 other.shared().compress(500);
                 other.shared().sweep(twins.generator.rng.below(100) as usize);
@@ -289,6 +300,7 @@ fn members_agree_whatever_they_went_through() {
             }
             assert_eq!(hash(&other), hash(&twins.machine));
         }
+
         let ours = twins.machine.shared();
         let theirs = other.shared();
         while ours.sweep(1_000) {}
@@ -307,11 +319,13 @@ fn a_broken_snapshot_is_refused_and_changes_nothing() {
     for _ in 0..300 {
         twins.change();
     }
+
     let whole = snapshot(&twins.machine);
     let mut target = restored(&twins.machine);
     let before = hash(&target);
     let mut rng = common::Rng(9);
     let mut refused = 0;
+
     for _ in 0..500 {
         let mut broken: Vec<Vec<u8>> = whole.iter().map(|chunk| chunk.to_vec()).collect();
         let chunk = rng.below(broken.len() as u64) as usize;
@@ -325,6 +339,7 @@ fn a_broken_snapshot_is_refused_and_changes_nothing() {
             }
             _ => broken[chunk].push(0),
         }
+
         // If the chunk is cut between two entries, only the last chunk shows that something is missing.
         let error = target.restore(&mut broken.into_iter().map(|chunk| Ok(chunk.into()))).err();
         refused += u32::from(error.is_some());
@@ -332,6 +347,7 @@ fn a_broken_snapshot_is_refused_and_changes_nothing() {
             assert_eq!(hash(&target), before);
         }
     }
+
     assert!(
         refused > 490,
         "cutting a chunk of leases or alarms between two entries may pass, {refused} of 500 did not"
@@ -473,16 +489,19 @@ impl HubRun {
             let stream = self.hub.open(Arc::clone(&outbox));
             self.clients.push(Client { stream, outbox, watching: BTreeMap::new() });
         }
+
         let index = generator.rng.below(self.clients.len() as u64) as usize;
         let client = &mut self.clients[index];
         if client.watching.len() > 6 {
             return;
         }
+
         let (key, range_end) = generator.keys();
         let key = if key.is_empty() { vec![0] } else { key };
         if range_end.len() > 1 && key >= range_end {
             return;
         }
+
         let start = if generator.rng.one_in(3) { 0 } else { generator.some_revision().max(1) };
         let [no_put, no_delete, prev_kv, fragment] = [5, 5, 2, 3].map(|n| generator.rng.one_in(n));
         let create = WatchCreate {
@@ -496,8 +515,10 @@ impl HubRun {
             progress_notify: true,
             ..WatchCreate::default()
         };
+
         let revision = self.twins.model.revision();
         self.hub.create(client.stream, &create, revision);
+
         // The ids of a stream count up. None is used twice unless the client chooses it.
         let id = client.watching.len() as i64;
         let next = if start == 0 { revision + 1 } else { start };
@@ -546,9 +567,11 @@ impl HubRun {
                 *self.seen.entry("frames").or_default() += 1;
                 let watching = client.watching.get_mut(&frame.watch_id).unwrap();
                 assert!(!watching.canceled, "an event after the end");
+
                 let expected = watching.expected(model, i64::MAX);
                 let got = decode_events(&events);
                 assert!(got.len() <= expected.len());
+
                 for (got, expected) in got.iter().zip(&expected) {
                     assert_eq!(got.kv.as_ref(), Some(&expected.kv));
                     assert_eq!(got.r#type == 1, expected.is_delete);
@@ -558,10 +581,12 @@ impl HubRun {
                         None => assert!(!watching.prev_kv || expected.previous.is_none() || past < model.compacted),
                     }
                 }
+
                 let last = got.last().unwrap().kv.as_ref().unwrap().mod_revision;
                 let ends_inside = expected.get(got.len()).is_some_and(|next| next.kv.mod_revision == last);
                 assert!(!ends_inside || watching.fragment && fragment, "revision {last} is split");
                 assert!(last <= frame.revision);
+
                 if fragment {
                     *self.seen.entry("fragments").or_default() += 1;
                     self.check_remaining_fragments(index, frame.watch_id, got.len());
@@ -603,6 +628,7 @@ impl HubRun {
         for _ in 0..4_000 {
             self.step();
         }
+
         // At the end every watcher must have all its events, or an answer that they are compacted.
         for _ in 0..2_000 {
             let shared = self.twins.machine.shared();
@@ -610,6 +636,7 @@ impl HubRun {
             if let Some(batch) = batch {
                 self.hub.deliver(batch);
             }
+
             let batch = self.hub.next_replay(&shared.read());
             if let Some(batch) = batch {
                 self.hub.replay(batch);
@@ -618,6 +645,7 @@ impl HubRun {
                 self.check_next_frame(index);
             }
         }
+
         assert_eq!(self.hub.position(), self.store(Store::revision));
         for client in &self.clients {
             for (id, watching) in client.watching.iter().filter(|(_, watching)| !watching.canceled) {
@@ -637,6 +665,7 @@ fn watchers_see_what_the_model_saw() {
             *all.borrow_mut().entry(what).or_default() += times;
         }
     });
+
     let all = all.into_inner();
     println!("{all:?}");
     for what in ["frames", "fragments", "progress", "compacted"] {
@@ -668,6 +697,7 @@ fn injected_bugs_are_found() {
         println!("{bug:?} is found by seed {seed:?}");
         assert!(seed.is_some(), "{bug:?} is not found");
     }
+
     let seed = first_failing_seed(|seed| {
         let mut twins = Twins::new(seed);
         twins.machine.expire_early();

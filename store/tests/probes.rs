@@ -47,6 +47,7 @@ fn leader() -> Core<Chain, u64> {
         core.step(message(vote, VOTER));
         core.advance(&mut sent).expect("advance");
     }
+
     core.propose(Bytes::copy_from_slice(&1_u64.to_le_bytes()), 1);
     core.advance(&mut sent).expect("advance");
     core

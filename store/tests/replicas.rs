@@ -32,6 +32,7 @@ async fn leader(servers: &[&Server]) -> usize {
             let id = status.header().map_or(0, |header| header.member_id());
             seen.push((id, status.leader()));
         }
+
         let (_, leader) = seen[0];
         let index = seen.iter().position(|(id, _)| *id == leader);
         index.filter(|_| seen.iter().all(|(_, seen)| *seen == leader)).ok_or_else(|| format!("{seen:?}"))
@@ -62,24 +63,29 @@ async fn a_leader_dies_and_comes_back() {
     for number in 0..200 {
         put(&mut client, &format!("k/{number}"), "before").await;
     }
+
     servers[first].kill();
     let others: Vec<usize> = (0..3).filter(|index| *index != first).collect();
     let mut client = servers[others[0]].client().await;
     put(&mut client, "k/0", "without the first leader").await;
+
     // With a snapshot every 100 entries, the others write snapshots while the first leader is away.
     for number in 0..300 {
         put(&mut client, &format!("m/{number}"), "while it was away").await;
     }
+
     servers[first].start();
     let mut back = servers[first].client().await;
     let found = back.get("k/0", None).await.expect("a linearizable read on the member that was away");
     assert_eq!(found.kvs()[0].value_str().expect("text"), "without the first leader");
+
     wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
     // A leader that ends normally transfers its leadership, so the others need not wait for an election.
     let second = leader(&servers.iter().collect::<Vec<_>>()).await;
     let took = servers[second].terminate();
     assert!(took < Duration::from_secs(10), "the orderly end took {took:?}");
     assert!(servers[second].log().contains("the replica has ended"));
+
     let rest: Vec<&Server> = (0..3).filter(|index| *index != second).map(|index| &servers[index]).collect();
     let mut client = rest[0].client().await;
     put(&mut client, "after", "the orderly end").await;
@@ -103,6 +109,7 @@ async fn members_join_and_leave() {
         let mut server = Server::new(root.path(), name);
         server.args = vec!["--join".to_owned(), format!("http://{}", only.peer)];
         server.start();
+
         // The test kills the new member as soon as the cluster knows it. After a restart, the member must continue to
         // join.
         until("the cluster knows of the new member", async || {
@@ -172,6 +179,7 @@ async fn a_member_without_its_data_comes_back_as_another() {
             wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
             servers[lost].terminate();
         }
+
         let now = voters(&mut client).await;
         assert_eq!((now.len(), now.intersection(&ids).count()), (3, 2), "one has another id: {ids:?}, {now:?}");
         ids = now;
@@ -211,12 +219,14 @@ async fn an_acknowledged_write_outlives_the_disk_of_a_member_that_comes_up_first
     let mut client = servers[0].client().await;
     put(&mut client, "k", "old").await;
     wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
+
     // The third member lags and the second loses its disk, so only the first one has the write.
     servers[2].kill();
     put(&mut client, "k", "acknowledged").await;
     servers[0].kill();
     servers[1].kill();
     std::fs::remove_dir_all(&servers[1].dir).expect("lose the data");
+
     let wait_for_log = async |server: &Server, words: &str| {
         until(words, async || if server.log().contains(words) { Ok(()) } else { Err(server.log()) }).await;
     };
@@ -224,10 +234,12 @@ async fn an_acknowledged_write_outlives_the_disk_of_a_member_that_comes_up_first
     wait_for_log(&servers[1], "waits until all others of the list answer").await;
     servers[2].start();
     wait_for_log(&servers[1], "joins under a new id").await;
+
     // Long enough for an election, if the two members held one.
     tokio::time::sleep(Duration::from_secs(3)).await;
     let mut third = Client::connect([format!("http://{}", servers[2].client)], None).await.expect("a client");
     assert_eq!(third.status().await.expect("status").leader(), 0, "two of three have no majority with their data");
+
     servers[0].start();
     for server in &servers {
         let found = server.client().await.get("k", None).await.expect("get");
@@ -240,6 +252,7 @@ async fn an_acknowledged_write_outlives_the_disk_of_a_member_that_comes_up_first
 async fn the_last_member_with_its_data_has_the_last_write() {
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = cluster(root.path());
+
     // The test needs a follower. If a leader ended normally, its successor's first entry would tell it the commit
     // index.
     let last = (leader(&servers.iter().collect::<Vec<_>>()).await + 1) % 3;
@@ -247,6 +260,7 @@ async fn the_last_member_with_its_data_has_the_last_write() {
     until_all_are_known(&mut client).await;
     put(&mut client, "k", "last").await;
     wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
+
     // This member ends normally and is then the only one. The other two are lost.
     servers[last].terminate();
     servers.iter_mut().for_each(Server::kill);
@@ -265,6 +279,7 @@ async fn the_last_member_with_its_data_has_the_last_write() {
 async fn a_new_cluster_begins_when_all_its_members_are_there() {
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = listed(root.path());
+
     // The third member may have data that these two have lost. So they wait, log that, and can be stopped.
     servers[..2].iter_mut().for_each(Server::start);
     until("the first one says who is missing", async || {
@@ -290,12 +305,14 @@ async fn a_restored_cluster_is_another_one_and_takes_in_who_has_nothing() {
     remote.save(&saved).await.expect("save");
     put(&mut client, "k", "lost").await;
     servers.iter_mut().for_each(Server::kill);
+
     let members = servers.iter().map(|server| (server.name.clone(), vec![format!("http://{}", server.peer)])).collect();
     let list = Cluster::New { members, token: "minipod-store".to_owned() };
     for server in &servers[..2] {
         std::fs::remove_dir_all(&server.dir).expect("make room");
         restore(&saved, &server.dir, &server.name, &list, 0).expect("restore");
     }
+
     // The third member was not restored, and its log has more entries than those of the others.
     servers.iter_mut().for_each(Server::start);
     let mut client = servers[0].client().await;
@@ -304,6 +321,7 @@ async fn a_restored_cluster_is_another_one_and_takes_in_who_has_nothing() {
         found.kvs()[0].value_str().expect("text").to_owned()
     };
     assert_eq!(value(&mut client).await, "saved");
+
     until("the forgotten one is told", async || {
         let log = servers[2].log();
         if log.contains("belongs to cluster") { Ok(()) } else { Err(log) }
@@ -312,6 +330,7 @@ async fn a_restored_cluster_is_another_one_and_takes_in_who_has_nothing() {
     servers[2].kill();
     std::fs::remove_dir_all(&servers[2].dir).expect("empty its directory");
     servers[2].start();
+
     let mut client = servers[2].client().await;
     assert_eq!(value(&mut client).await, "saved");
     wait_for_same_state(&servers.iter().collect::<Vec<_>>()).await;
@@ -325,6 +344,7 @@ async fn a_member_that_was_away_when_it_was_removed_is_told() {
     let away = (first + 1) % 3;
     let mut client = servers[first].client().await;
     servers[away].kill();
+
     let members = client.member_list().await.expect("members");
     let id = members.members().iter().find(|member| member.name() == servers[away].name).expect("the one away").id();
     client.member_remove(id).await.expect("remove");
@@ -347,6 +367,7 @@ async fn a_member_whose_links_stayed_open_when_it_was_removed_is_told() {
     let members = client.member_list().await.expect("members");
     let id = members.members().iter().find(|member| member.name() == late.name).expect("the late one").id();
     late.signal(Signal::SIGSTOP);
+
     let removed = client.member_remove(id).await;
     late.signal(Signal::SIGCONT);
     removed.expect("remove");
@@ -362,6 +383,7 @@ async fn another_cluster_is_refused_by_its_peers() {
     let root = tempfile::tempdir().expect("a directory");
     let servers = cluster(root.path());
     leader(&servers.iter().collect::<Vec<_>>()).await;
+
     // Another list of members makes another cluster.
     let mut stranger = Server::new(root.path(), "a");
     stranger.dir = root.path().join("stranger");
@@ -385,11 +407,13 @@ async fn an_embedded_store_keeps_its_state() {
         let found = client.get("round", None).await.expect("get");
         let before = found.kvs().first().map(|kv| kv.value_str().expect("text").to_owned());
         assert_eq!(before, (round > 0).then(|| (round - 1).to_string()));
+
         client.put("round", round.to_string(), None).await.expect("put");
         for inner in ["wal", "snap"] {
             let mode = root.path().join("data").join(inner).metadata().expect("it is there").permissions().mode();
             assert_eq!(mode & 0o777, 0o700, "others could read the Secrets in {inner}");
         }
+
         let ended = store.shutdown().await;
         assert!(matches!(ended, minipod_store::replica::run::Ended::Stopped), "{ended:?}");
     }

@@ -27,6 +27,7 @@ fn storms_break_nothing() {
         println!("{:?}", run_seed(seed, None, false).unwrap_or_else(|violated| panic!("seed {seed}: {violated}")));
         return;
     }
+
     let first = env_number("MINIPOD_SIM_FIRST").unwrap_or(0);
     let seeds = env_number("MINIPOD_SIM_SEEDS").unwrap_or(300);
     let next = AtomicU64::new(first);
@@ -38,6 +39,7 @@ fn storms_break_nothing() {
                 if seed >= first + seeds {
                     return sum;
                 }
+
                 let tally = run_seed(seed, None, false)
                     .unwrap_or_else(|violated| panic!("{violated}; again with MINIPOD_SIM_SEED={seed}"));
                 sum.acknowledged += tally.acknowledged;
@@ -63,6 +65,7 @@ fn storms_break_nothing() {
         })
     });
     println!("{seeds} seeds: {sum:?}");
+
     // A simulation in which nothing happens proves nothing.
     assert!(sum.acknowledged > 20 * seeds && sum.reads > 10 * seeds && sum.crashes > seeds, "{sum:?}");
     assert!(sum.snapshots_installed > seeds / 4 && sum.changes > seeds / 4, "{sum:?}");

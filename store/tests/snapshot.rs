@@ -68,6 +68,7 @@ fn a_crash_leaves_a_whole_snapshot_or_none() {
         let snapshots = snapshots(&disk);
         let fault = if rng.chance(700) { Fault::Stop } else { Fault::Full };
         disk.fault_after(rng.below(7), fault);
+
         let written = snapshots.write(&meta(9), &mut chunks().into_iter()).is_ok();
         disk.crash(&mut rng);
         snapshots.remove_temporary().expect("clean");
@@ -118,9 +119,11 @@ fn store(disk: &SimDisk) -> (Vec<PathBuf>, Chain) {
             core.snapshot_done(job.run()).expect("note the snapshot");
         }
     }
+
     assert_eq!(answers.0, 35);
     let files = core.snapshots().list().expect("list");
     assert_eq!(files.len(), 2, "{files:?}");
+
     let path = |(index, term): (u64, u64)| snapshot_dir(Path::new(DATA)).join(file_name(index, term));
     (files.into_iter().map(path).collect(), core.machine().clone())
 }
@@ -138,11 +141,13 @@ fn the_older_snapshot_and_the_log_make_good_a_damaged_newer_one() {
     let (files, before) = store(&disk);
     let again = open(&disk).expect("open");
     assert_eq!((again.machine().hash, again.machine().operations.len()), (before.hash, 35));
+
     drop(again);
     damage(&disk, &files[1]);
     let again = open(&disk).expect("open with a damaged snapshot");
     assert_eq!((again.machine().hash, again.machine().operations.len()), (before.hash, 35));
     assert!(again.machine().applied() > before.applied());
+
     drop(again);
     damage(&disk, &files[0]);
     let error = open(&disk).map(drop).expect_err("nothing is left to begin with");
@@ -189,6 +194,7 @@ fn a_snapshot_that_cannot_be_written_stops_nothing() {
             core.snapshot_done(done).expect("go on");
         }
     }
+
     assert_eq!((answers.0, refused), (60, 3));
     assert!(core.snapshots().list().expect("list").iter().any(|(index, _)| *index > 1), "a later one was written");
 }
@@ -197,12 +203,14 @@ fn a_snapshot_that_cannot_be_written_stops_nothing() {
 fn a_follower_waits_a_while_for_a_snapshot_that_could_not_be_written() {
     let disk = SimDisk::default();
     let mut core = open(&disk).expect("open");
+
     // Asks for a snapshot, as raft does for a follower that needs entries from before the log.
     assert!(core.raft().store().snapshot(0, 2).is_err());
     disk.fault_after(0, Fault::Full);
     let job = core.snapshot_job().expect("it is wanted");
     core.snapshot_done(job.run()).expect("go on");
     assert!(core.snapshot_job().is_none(), "it would fail again");
+
     let mut ticks = 0;
     while core.snapshot_job().is_none() {
         core.tick(&mut Answers::default());
@@ -215,6 +223,7 @@ fn a_follower_waits_a_while_for_a_snapshot_that_could_not_be_written() {
 fn the_log_of_short_lives_comes_to_a_snapshot() {
     let disk = SimDisk::default();
     store(&disk);
+
     // A snapshot is due when the log has half the size of the last one. Each run writes much less, so the size must add
     // up over restarts.
     let written = (100..130_u64).any(|operation| {

@@ -74,6 +74,7 @@ fn make_random_changes(wal: &mut Wal, rng: &mut Rng, model: &mut Model, term: &m
         }
         *model = attempt;
     }
+
     None
 }
 
@@ -93,16 +94,19 @@ fn what_was_acknowledged_survives_every_crash() {
         let mut term = 1;
         let mut wal = create(&disk).expect("create");
         wal.append(&state(1, 0), &[], &[]).expect("the first record");
+
         for round in 0..6 {
             disk.fault_after(rng.below(60), Fault::Stop);
             let attempt = make_random_changes(&mut wal, &mut rng, &mut model, &mut term, 60);
             disk.crash(&mut rng);
+
             // Another crash may come while the log is repaired after the first one.
             disk.fault_after(rng.below(4), Fault::Stop);
             if open(&disk).is_err() {
                 assert!(disk.is_stopped(), "seed {seed} round {round}: a clean disk opens");
                 disk.crash(&mut rng);
             }
+
             disk.no_fault();
             let (again, found) = open(&disk).unwrap_or_else(|error| panic!("seed {seed} round {round}: {error}"));
             let acknowledged = matches_model(&found, &model);
@@ -115,9 +119,11 @@ fn what_was_acknowledged_survives_every_crash() {
                 model.entries.len(),
                 model.snapshot
             );
+
             if !acknowledged || under_way {
                 model = attempt.unwrap_or(model);
             }
+
             // After a crash, the entries that were being written may exist without the snapshot's marker, and the other
             // way round.
             model.snapshot = found.markers.last().map_or(0, |marker| marker.index);
@@ -137,14 +143,17 @@ fn a_disk_that_refuses_stops_the_log_and_loses_nothing() {
             let mut wal = create(&disk).expect("create");
             wal.append(&state(1, 0), &[], &[]).expect("the first record");
             disk.fault_after(rng.below(100), fault);
+
             let attempt = make_random_changes(&mut wal, &mut rng, &mut model, &mut term, 400).expect("the fault comes");
             let again = wal.append(&state(term, 0), &[], &[entry(term, 1, 1)]);
+
             // The failed operation may be the removal of old segments. That does not stop the log, and is repeated
             // later.
             if !matches!(again, Err(WalError::Failed { .. })) {
                 assert!(attempt.snapshot > model.snapshot, "seed {seed}: written after {fault:?}: {again:?}");
                 continue;
             }
+
             disk.crash(&mut rng);
             let (_, found) = open(&disk).unwrap_or_else(|error| panic!("seed {seed} {fault:?}: {error}"));
             assert!(matches_model(&found, &model) || matches_model(&found, &attempt), "seed {seed} {fault:?}");
@@ -169,9 +178,11 @@ fn a_damaged_middle_is_refused_and_a_damaged_end_repaired() {
     let segments = long_log(&disk);
     let (_, whole) = open(&disk).expect("the undamaged log");
     assert_eq!(whole.entries.len(), 24);
+
     for (number, path) in segments.iter().enumerate() {
         let good = disk.read(path);
         let used = good.iter().rposition(|byte| *byte != 0).expect("records") + 1;
+
         // The header uses only its first 64 bytes.
         for at in (0..64).chain((512..used).step_by(7)) {
             let copy = disk.copy();
@@ -235,6 +246,7 @@ fn old_segments_go_when_two_snapshots_are_past_them() {
         }
         largest = largest.max(disk.list(Path::new(DIR)).expect("list").len());
     }
+
     assert!(largest <= 5, "{largest} segments at once");
     drop(wal);
     let (_, found) = open(&disk).expect("open");
@@ -252,6 +264,7 @@ fn an_installed_snapshot_begins_the_log_anew() {
     for index in 51..=90 {
         wal.append(&state(3, index), &[], &[entry(3, index, 300)]).expect("append");
     }
+
     drop(wal);
     let (_, found) = open(&disk).expect("open");
     assert_eq!((found.start, found.entries.len(), found.markers.len()), (50, 40, 1));

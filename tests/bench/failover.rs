@@ -33,18 +33,21 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
     let mut leader_ms = Vec::new();
     let mut switch_ms = Vec::new();
     let mut node_ms = Vec::new();
+
     for loss in 0..flags.losses {
         // The recovery time depends on how long ago the node sent its last heartbeat, so each round waits a little
         // longer before the loss. The first loss comes right after a heartbeat, which is the worst case.
         tokio::time::sleep(HEARTBEAT * loss / flags.losses).await;
         node_ms.push(lose_node(&cluster, &mut mover).await);
     }
+
     for _ in 0..flags.losses {
         for after_leader in 1..SERVERS {
             switch_ms.push(lose_server(&mut cluster, after_leader, &mover).await?.node_ms);
         }
         leader_ms.push(lose_server(&mut cluster, 0, &mover).await?.write_ms);
     }
+
     figure("store_leader_write_p99_ms", percentile(&mut leader_ms, 99));
     figure("apiserver_switch_p99_ms", percentile(&mut switch_ms, 99));
     figure("node_replacement_max_ms", node_ms.into_iter().fold(0.0, f64::max));
@@ -81,12 +84,14 @@ async fn lose_server(cluster: &mut Cluster, after_leader: usize, pod: &Pod) -> R
     let victim = (number.ok_or(format!("the store's leader is {leader}"))? + after_leader) % SERVERS;
     let mut addresses: Vec<String> = cluster.local.server().split(',').map(str::to_owned).collect();
     addresses.rotate_left(victim);
+
     let client = client_of(&addresses.join(","));
     let name = format!("apiserver-{victim}");
     write(&client, "before").await;
     let start = Instant::now();
     cluster.local.daemon(&name).ok_or("no such API server")?.kill();
     write(&client, "killed").await;
+
     let write_ms = millis(start.elapsed());
     wait::until("the pod's log", || logs(&client, pod.name(), "app")).await;
     let node_ms = millis(start.elapsed());

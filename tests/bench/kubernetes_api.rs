@@ -118,6 +118,7 @@ async fn with_watchers(plane: &Plane, rest: &Rest) -> Result<f64, String> {
         "{POD_PATH}?watch=1&resourceVersion={}",
         list["metadata"]["resourceVersion"].as_str().unwrap_or_default()
     );
+
     let mut watches = Vec::new();
     for _ in 0..WATCHERS.0 {
         let connection = Rest::to(plane.admin())?;
@@ -125,6 +126,7 @@ async fn with_watchers(plane: &Plane, rest: &Rest) -> Result<f64, String> {
             watches.push(connection.open("GET", &path, JSON, String::new()).await?);
         }
     }
+
     create_all(rest, POD_PATH, 200, |number| pod(PODS + number)).await?;
     tokio::time::sleep(Duration::from_secs(5)).await;
     Ok(plane.resident_mb())

@@ -43,6 +43,7 @@ async fn tls() -> Result<(), String> {
             measure::run(workload, Store::Embedded, [Port::Plain, Port::Secure][side], Path::new(".")).await?;
         cpu_us[side].push(figures.iter().filter(|(key, _)| key.ends_with("_cpu_us_per_pod")).map(|(_, us)| us).sum());
     }
+
     figure("tls_to_plain_cpu_ratio", median_of_pairs(&cpu_us, |plain, tls| tls / plain));
     figure("plain_cpu_us_per_pod", percentile(&mut cpu_us[0], 50));
     figure("tls_cpu_us_per_pod", percentile(&mut cpu_us[1], 50));
@@ -63,6 +64,7 @@ async fn token() -> Result<(), String> {
         start_ms[side].push(millis(start_pod(&cluster, pod).await.running));
         delete(&cluster, &name).await;
     }
+
     figure("token_cost_ms", median_of_pairs(&start_ms, |without, with| with - without));
     figure("start_without_token_p50_ms", percentile(&mut start_ms[0], 50));
     figure("start_with_token_p50_ms", percentile(&mut start_ms[1], 50));
@@ -83,6 +85,7 @@ fn authorization() {
             objects.bindings.push(RoleBinding::new(&namespace, &name, RoleRef::role(&name), subjects));
         }
     }
+
     let policy = Policy::new(&objects);
     let user = User::new("user-of-team-7", ["developers", "team-7", "on-call"].map(str::to_owned));
     let measure = |key: &str, resource: &str, is_allowed: &dyn Fn(&Request) -> bool| {
@@ -91,6 +94,7 @@ fn authorization() {
         (0..CALLS).for_each(|_| assert_eq!(is_allowed(black_box(&request)), resource == "pods"));
         figure(key, start.elapsed().as_secs_f64() * 1e6 / f64::from(CALLS));
     };
+
     let with_reason = |request: &Request| black_box(policy.authorize(request)) == Decision::Allowed;
     measure("authorize_allowed_us", "pods", &with_reason);
     measure("authorize_denied_us", "resourcequotas", &|request| policy.allows(request));

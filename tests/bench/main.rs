@@ -191,6 +191,7 @@ async fn main() -> ExitCode {
         eprintln!("minipod-bench {name}: {error}");
         return ExitCode::FAILURE;
     }
+
     ExitCode::SUCCESS
 }
 
@@ -208,6 +209,7 @@ async fn schedule_e2e(flags: &Flags) -> Result<(), String> {
     if let Some(unknown) = flags.workload.iter().find(|wanted| !names.contains(&wanted.as_str())) {
         return Err(format!("--workload: there is no {unknown:?}; there are {}", names.join(", ")));
     }
+
     let wanted = |name: &str| flags.workload.is_empty() || flags.workload.iter().any(|wanted| wanted == name);
     let port = if flags.tls { Port::Secure } else { Port::Plain };
     let divisor = if flags.quick { 10 } else { 1 };
@@ -215,6 +217,7 @@ async fn schedule_e2e(flags: &Flags) -> Result<(), String> {
         if flags.store != name && flags.store != "both" {
             continue;
         }
+
         let show = |what: &str, figures: Result<measure::Figures, String>| -> Result<(), String> {
             let figures = figures.map_err(|error| format!("{name}: {what}: {error}"))?;
             figures.iter().for_each(|(key, value)| figure(&format!("{prefix}{key}"), *value));
@@ -230,6 +233,7 @@ async fn schedule_e2e(flags: &Flags) -> Result<(), String> {
             show(questions::NAME, questions::run(store, port, &flags.dir, divisor).await)?;
         }
     }
+
     Ok(())
 }
 
@@ -284,6 +288,7 @@ async fn start_pod(cluster: &Cluster, pod: Pod) -> Start {
     let query = Query::namespace("default").with_fields(format!("metadata.name={name}"));
     let mut watch = client.watch::<Pod>(&query, revision).await.expect("watch");
     let mut bound = None;
+
     loop {
         let change = watch.next().await.expect("the watch lives").expect("the watch goes on");
         let (ChangeKind::Added(pod) | ChangeKind::Modified(pod)) = change.kind else { continue };
@@ -316,6 +321,7 @@ async fn podstart() {
     let mut bound = Vec::new();
     let mut node = Vec::new();
     let mut podman_ms = Vec::new();
+
     for block in 0..BLOCKS {
         let names: Vec<String> = (0..BLOCK).map(|pod| format!("bench-{block}-{pod}")).collect();
         for name in &names {
@@ -328,6 +334,7 @@ async fn podstart() {
                 node.push(millis(start.running - start.bound));
             }
         }
+
         for name in &names {
             settle().await;
             let podman_time = podman.start_pod(name);
@@ -337,6 +344,7 @@ async fn podstart() {
             }
         }
     }
+
     eprintln!(
         "podman's pod is infra and two containers, without the init container (podman 4.3 may wait 20 s for its exit)"
     );
@@ -347,6 +355,7 @@ async fn podstart() {
         figure(&format!("{key}_p50_ms"), percentile(sample, 50));
         figure(&format!("{key}_p99_ms"), percentile(sample, 99));
     }
+
     figure("podman_to_e2e_p50_ratio", percentile(&mut podman_ms, 50) / percentile(&mut end_to_end, 50));
     podman.clean_up();
     starts_with_policies(&cluster).await;
@@ -363,12 +372,14 @@ async fn starts_with_policies(cluster: &Cluster) {
             "spec": {"podSelector": {"matchLabels": labels}, "ingress": [{"from": [{"podSelector": {}}]}]},
         }));
         cluster.client().create_object(policy.expect("a policy").into(), false).await.expect("create the policy");
+
         let mut times = Vec::new();
         for name in (0..BLOCK * (BLOCKS - 1)).map(|pod| format!("{key}-{pod}")) {
             settle().await;
             times.push(millis(start_one(cluster, &name).await.running));
             delete(cluster, &name).await;
         }
+
         figure(&format!("e2e_{key}_policy_p50_ms"), percentile(&mut times, 50));
         figure(&format!("e2e_{key}_policy_p99_ms"), percentile(&mut times, 99));
     }
@@ -626,6 +637,7 @@ async fn run_concurrently<T: Send + 'static>(
         }
         running.spawn(job);
     }
+
     while let Some(one) = running.join_next().await {
         done.extend(one.ok());
     }

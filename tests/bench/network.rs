@@ -39,10 +39,12 @@ pub async fn run() -> Outcome<()> {
     if !switched.status.success() {
         return Err(format!("minictl network encrypt: {}", text(&switched.stderr)).into());
     }
+
     let mut ways = Vec::new();
     for (key, cluster) in [("plain", &plain), ("tunnel", &tunnel), ("encrypted", &encrypted), ("by_hand", &plain)] {
         ways.push((key, [start_pod(cluster, key, 0).await?, start_pod(cluster, key, 1).await?]));
     }
+
     let by_hand = WireGuardByHand(&plain);
     by_hand.connect(&ways[3].1)?;
     let mut samples = [(); 4].map(|()| (Vec::new(), Vec::new()));
@@ -53,11 +55,13 @@ pub async fn run() -> Outcome<()> {
             throughputs_mb_s.push(throughput_mb_s(&client, &server)?);
         }
     }
+
     let mut ratios: Vec<f64> = samples[2].1.iter().zip(&samples[3].1).map(|(ours, theirs)| ours / theirs).collect();
     for ((key, _), (round_trips_us, throughputs_mb_s)) in ways.iter().zip(&mut samples) {
         figure(&format!("{key}_mb_s"), percentile(&mut throughputs_mb_s[1..], 50));
         figure(&format!("{key}_round_trip_us"), percentile(&mut round_trips_us[1..], 50));
     }
+
     figure("encrypted_to_by_hand", percentile(&mut ratios[1..], 50));
     let is_kernel = !on_node(&encrypted, 0, "ip link show type wireguard")?.is_empty();
     figure("kernel_wireguard", f64::from(u8::from(is_kernel)));
@@ -65,6 +69,7 @@ pub async fn run() -> Outcome<()> {
     for cluster in [plain, tunnel, encrypted] {
         cluster.local.stop()?;
     }
+
     Ok(())
 }
 
@@ -88,6 +93,7 @@ spec:
         NODES[node]
     );
     cluster.create(pod(&manifest)).await;
+
     let running = cluster.until_phase(&name, "Running").await;
     let pid = kernel::containers(running.uid()).get("app").ok_or("a pod has no process")?.pid;
     Ok(PodEnd { address: running.status().pod_ip.clone(), netns: File::open(format!("/proc/{pid}/ns/net"))? })
@@ -114,6 +120,7 @@ impl WireGuardByHand<'_> {
             );
             keys.push(on_node(self.0, node, &script)?);
         }
+
         for (node, other) in [(0, 1), (1, 0)] {
             let device = self.device(node);
             let key = &keys[other];
@@ -125,6 +132,7 @@ impl WireGuardByHand<'_> {
             );
             on_node(self.0, node, &script)?;
         }
+
         Ok(())
     }
 }
@@ -182,6 +190,7 @@ fn round_trip_us(client: &TcpStream, server: &TcpStream) -> io::Result<f64> {
         }
         times_us.push(began.elapsed().as_secs_f64() * 1e6);
     }
+
     Ok(percentile(&mut times_us, 50))
 }
 

@@ -84,6 +84,7 @@ async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
         // The nodes are only objects. Each has room for 110 pods.
         create_all(&rest, "/api/v1/nodes", few / 10 + 1, node).await?;
     }
+
     let mut costs_us = Vec::new();
     let mut step = 0;
     for (suffix, numbers) in [("", 0..few), ("_10x", few..10 * few)] {
@@ -113,6 +114,7 @@ async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
         figure(&format!("{}{suffix}_idle_cpu_pct", case.key()), idle_cores * 100.0);
         costs_us.push(cost_us);
     }
+
     figure(&format!("{}_ratio", case.key()), costs_us[1] / costs_us[0]);
     Ok(())
 }

@@ -120,6 +120,7 @@ impl MeasuredPlane {
             times_ms.push(millis(began.elapsed()));
             check(&list, crashing)?;
         }
+
         figure(&format!("{key}_first_list_ms"), times_ms.remove(0));
         figure(&format!("{key}_list_p50_ms"), percentile(&mut times_ms, 50));
         Ok(())
@@ -152,6 +153,7 @@ fn status(is_crashing: bool) -> Json {
     } else {
         container["state"] = json!({"running": {"startedAt": now}});
     }
+
     let ready =
         json!({"type": "Ready", "status": if is_crashing { "False" } else { "True" }, "lastTransitionTime": now});
     json!({"phase": "Running", "startTime": now, "conditions": [ready], "containerStatuses": [container]})

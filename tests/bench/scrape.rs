@@ -48,6 +48,7 @@ async fn measure(cluster: &mut Cluster) -> Result<(), String> {
     if !cluster.minictl(&["wait", "pods", "--all", "--for=condition=Ready", "--timeout=5m"]).status.success() {
         return Err("not all pods have become ready".to_owned());
     }
+
     let login = cluster.local.admin_kubeconfig();
     let api = Rest::to(&Target::read(&login)?)?;
     let get = async |page: &str| match api
@@ -61,6 +62,7 @@ async fn measure(cluster: &mut Cluster) -> Result<(), String> {
     if shown != PODS {
         return Err(format!("the page has {shown} containers, and not {PODS}"));
     }
+
     let daemons = ["node", "apiserver"].map(|name| cluster.local.daemon(name).expect("it runs").pid());
     let cpu_ms = || daemons.map(|pid| kernel::cpu_ticks(pid).expect("it lives") as f64 * 1000.0 / TICKS_PER_S);
     for (key, pages) in SCRAPES {
@@ -72,9 +74,11 @@ async fn measure(cluster: &mut Cluster) -> Result<(), String> {
                 get(page).await?;
             }
         }
+
         let [agent, server] = cpu_ms();
         figure(&format!("{key}_{PODS}_cpu_ms"), (agent - agent_before) / f64::from(ROUNDS));
         figure(&format!("{key}_{PODS}_apiserver_cpu_ms"), (server - server_before) / f64::from(ROUNDS));
     }
+
     Ok(())
 }

@@ -34,6 +34,7 @@ pub async fn run() -> Result<(), String> {
         cluster.local.stop().map_err(|error| error.to_string())?;
         measured?;
     }
+
     Ok(())
 }
 
@@ -69,10 +70,12 @@ async fn measure_wakes(cluster: &Cluster) -> Result<(), String> {
                 }
             }
         }
+
         figure(&format!("{key}_wake_ms"), percentile(&mut asleep_ms, 50));
         figure(&format!("{key}_wake_p90_ms"), percentile(&mut asleep_ms, 90));
         figure(&format!("{key}_awake_answer_ms"), percentile(&mut awake_ms, 50));
     }
+
     Ok(())
 }
 
@@ -91,6 +94,7 @@ async fn measure_memory(cluster: &mut Cluster) -> Result<(), String> {
         apps.extend(create(cluster, Depth::Stop, "1s", first..first + GROUP).await);
         until_asleep(cluster, &apps).await;
     }
+
     let after = settled_mb().await;
     figure(&format!("stopped_{STOPPED}_node_mb"), after[0] - before[0]);
     figure(&format!("stopped_{STOPPED}_apiserver_mb"), after[1] - before[1]);
@@ -101,6 +105,7 @@ async fn measure_memory(cluster: &mut Cluster) -> Result<(), String> {
         get(app.address(cluster, 0)).await.map_err(|error| format!("{}: {error}", app.name))?;
         asleep_ms.push(began.elapsed().as_secs_f64() * 1000.0);
     }
+
     figure(&format!("stop_wake_among_{STOPPED}_ms"), percentile(&mut asleep_ms, 50));
     Ok(())
 }

@@ -28,6 +28,7 @@ pub fn run() -> Result<(), String> {
         minictl("", &format!("down {name}"))?;
         ran?;
     }
+
     let mut no_nodes_ms = Vec::new();
     for _ in 0..RUNS {
         let start = Instant::now();
@@ -35,6 +36,7 @@ pub fn run() -> Result<(), String> {
         no_nodes_ms.push(millis(start.elapsed()));
         minictl("", &format!("down {name}"))?;
     }
+
     figure("no_nodes_ready_ms", percentile(&mut no_nodes_ms, 50));
     figure("ready_ms", percentile(&mut ready_ms, 50));
     figure("first_pod_ms", percentile(&mut first_pod_ms, 50));

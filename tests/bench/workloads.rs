@@ -42,6 +42,7 @@ pub async fn run() -> Result<(), String> {
     let backends = start_backends(&cluster).await?;
     let mut existing = 1;
     let mut medians = Vec::new();
+
     for (count, suffix) in SERVICES {
         create(&cluster, (existing..count).flat_map(other_service).collect()).await?;
         existing = count;
@@ -49,11 +50,13 @@ pub async fn run() -> Result<(), String> {
         figure(&format!("service_change{suffix}_p50_ms"), percentile(&mut times, 50));
         figure(&format!("service_change{suffix}_p99_ms"), percentile(&mut times, 99));
         medians.push(percentile(&mut times, 50));
+
         let mut times = new_names(&cluster, backends[0].0, count).await?;
         figure(&format!("service_name{suffix}_p50_ms"), percentile(&mut times, 50));
         figure(&format!("service_name{suffix}_p99_ms"), percentile(&mut times, 99));
         memory(&mut cluster, &format!("loaded{suffix}"))?;
     }
+
     // 1 if the cost of a change does not depend on the number of Services.
     figure("service_change_5000_ratio", medians[1] / medians[0]);
     dns(&cluster, backends[0].0).await?;
@@ -71,6 +74,7 @@ async fn deployments() -> Result<(), String> {
         rest.until_ready().await;
         create_all(rest, "/api/v1/nodes", 100, node).await?;
     }
+
     tokio::time::sleep(SETTLE).await;
     for round in 0..ROUNDS {
         let name = format!("round-{round}");
@@ -80,6 +84,7 @@ async fn deployments() -> Result<(), String> {
         let deployment =
             json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "load"}, "spec": spec});
         let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
+
         for (rest, times) in &mut sides {
             rest.send("POST", "/api/v1/namespaces", JSON, namespace.to_string()).await?;
             tokio::time::sleep(Duration::from_secs(3)).await;
@@ -94,6 +99,7 @@ async fn deployments() -> Result<(), String> {
             times.push(millis(start.elapsed()));
         }
     }
+
     let [ours, peers] = sides.map(|(_, mut times)| percentile(&mut times, 50));
     figure("deployment_500_ms", ours);
     figure("peer_deployment_500_ms", peers);
@@ -112,6 +118,7 @@ fn memory(cluster: &mut Cluster, state: &str) -> Result<(), String> {
         let kb = kernel::rss_kb(daemon.pid()).ok_or("a daemon has ended")?;
         figure(&format!("{}_{state}_mb", if name == "a" { "agent" } else { "apiserver" }), kb as f64 / 1024.0);
     }
+
     Ok(())
 }
 
@@ -148,6 +155,7 @@ async fn start_backends(cluster: &Cluster) -> Result<Vec<(&'static str, String)>
         cluster.create(pod(&format!("apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, namespace: default}}\nspec: {{containers: [{container}]}}"))).await;
         backends.push((name, cluster.until_phase(name, "Running").await.status().pod_ip.clone()));
     }
+
     create(cluster, service("probe", Some(NODE_PORT), &[backends[1].1.clone()]).into()).await?;
     Ok(backends)
 }
@@ -160,6 +168,7 @@ async fn changes(cluster: &Cluster, backends: &[(&str, String)]) -> Result<Vec<f
     };
     wait::until_true("the first answers", || all_say("right")).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
+
     let mut times = Vec::new();
     for (name, address) in backends.iter().cycle().take(CHANGES) {
         let patch = json!({"endpoints": [{"addresses": [address]}]}).to_string();
@@ -169,15 +178,18 @@ async fn changes(cluster: &Cluster, backends: &[(&str, String)]) -> Result<Vec<f
             .patch_object(Kind::EndpointSlice, "default", "probe", &patch)
             .await
             .map_err(|error| error.to_string())?;
+
         while !all_say(name) {
             if start.elapsed() > wait::PATIENCE {
                 return Err("the nodes do not follow a change".to_owned());
             }
             std::thread::sleep(Duration::from_millis(2));
         }
+
         times.push(millis(start.elapsed()));
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     Ok(times)
 }
 
@@ -195,6 +207,7 @@ async fn new_names(cluster: &Cluster, pod: &str, round: usize) -> Result<Vec<f64
     };
     let socket = std::thread::spawn(open).join().map_err(|_| "no socket")?.map_err(|error| error.to_string())?;
     let mut times = Vec::new();
+
     for name in (0..NEW_NAMES).map(|number| format!("new-{round}-{number}")) {
         let [new, _] = service(&name, None, &[]);
         let start = Instant::now();
@@ -205,9 +218,11 @@ async fn new_names(cluster: &Cluster, pod: &str, round: usize) -> Result<Vec<f64
             }
             std::thread::sleep(Duration::from_millis(1));
         }
+
         times.push(millis(start.elapsed()));
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     Ok(times)
 }
 
@@ -265,6 +280,7 @@ pub fn ask_dns(server: Ipv4Addr) -> io::Result<()> {
         }
         times.push(millis(start.elapsed()));
     }
+
     figure("dns_p50_ms", percentile(&mut times, 50));
     figure("dns_p99_ms", percentile(&mut times, 99));
     Ok(())

@@ -47,6 +47,7 @@ async fn show(greeting: &Greeting, client: &Client) -> kube::Result<Action> {
     let map =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"text": greeting.spec.text}});
     Api::<ConfigMap>::default_namespaced(client.clone()).patch(&name, &apply, &Patch::Apply(map)).await?;
+
     let status =
         json!({"apiVersion": "example.com/v1", "kind": "Greeting", "status": {"shown": greeting.meta().generation}});
     Api::<Greeting>::default_namespaced(client.clone()).patch_status(&name, &apply, &Patch::Apply(status)).await?;
@@ -71,6 +72,7 @@ async fn operate(client: Client) {
         };
         finalizer(&Api::default_namespaced(Client::clone(&client)), "example.com/goodbye", greeting, step).await
     };
+
     // The two watches begin in the two ways that kube-rs has: with a stream of the present objects, and with a list.
     let controller = Controller::new(greetings, watcher::Config::default().streaming_lists())
         .owns(Api::<ConfigMap>::default_namespaced(client.clone()), watcher::Config::default());

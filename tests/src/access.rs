@@ -74,6 +74,7 @@ pub async fn run(cluster: &Cluster) -> Result<Vec<(&'static str, f64)>, String> 
     let uid = cluster.pod("hands").await?.uid().to_owned();
     let socket = slot.node_run_dir(0).join("pods").join(&uid).join("shim.sock");
     let mut at_node = Vec::new();
+
     for round in 0..WARM_UP + ROUNDS {
         let began = Instant::now();
         exec_at_node(&socket).map_err(|error| format!("run true by {}: {error}", socket.display()))?;
@@ -81,6 +82,7 @@ pub async fn run(cluster: &Cluster) -> Result<Vec<(&'static str, f64)>, String> 
             at_node.push(ms(began.elapsed()));
         }
     }
+
     let mut end_to_end = Vec::new();
     for round in 0..WARM_UP + ROUNDS / 5 {
         let began = Instant::now();
@@ -89,6 +91,7 @@ pub async fn run(cluster: &Cluster) -> Result<Vec<(&'static str, f64)>, String> 
             end_to_end.push(ms(began.elapsed()));
         }
     }
+
     for (p50, p99, mut sample) in [
         ("exec_true_p50_ms", "exec_true_p99_ms", at_node),
         ("exec_true_e2e_p50_ms", "exec_true_e2e_p99_ms", end_to_end),
@@ -97,6 +100,7 @@ pub async fn run(cluster: &Cluster) -> Result<Vec<(&'static str, f64)>, String> 
         figures.push((p50, crate::e2e::board::percentile(&sample, 50)));
         figures.push((p99, crate::e2e::board::percentile(&sample, 99)));
     }
+
     figures.push(("log_mb_per_s", log(cluster).await?));
     Ok(figures)
 }
@@ -117,6 +121,7 @@ fn exec_at_node(socket: &Path) -> Result<(), String> {
         .map_err(|error| error.to_string())?;
     stream.write_all(&bytes).map_err(failed)?;
     bytes.clear();
+
     let mut buffer = [0; 4096];
     loop {
         while let Some(response) = take_frame::<Response>(&mut bytes).map_err(|error| error.to_string())? {
@@ -126,6 +131,7 @@ fn exec_at_node(socket: &Path) -> Result<(), String> {
                 other => return Err(format!("{other:?}")),
             }
         }
+
         let count = stream.read(&mut buffer).map_err(failed)?;
         if count == 0 {
             return Err("the supervisor closed the connection".to_owned());
@@ -156,6 +162,7 @@ async fn log(cluster: &Cluster) -> Result<f64, String> {
         if phase == "Succeeded" { Ok(()) } else { Err(phase) }
     })
     .await;
+
     let pod = cluster.pod("writer").await?;
     let state = pod.status().container_statuses.first().and_then(|status| status.state.clone()).unwrap_or_default();
     let ended = state.terminated.ok_or("the writer has not ended")?;
@@ -184,6 +191,7 @@ fn check_log(dir: &Path) -> Result<(), String> {
             before = Some(number);
         }
     }
+
     if before != Some(LINES) || files == 0 {
         return Err(format!("{}: {files} files, the last line is {before:?} and not {LINES}", dir.display()));
     }

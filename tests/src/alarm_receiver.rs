@@ -151,6 +151,7 @@ pub fn news_in(requests: &[ReceivedRequest]) -> Vec<AlarmNews> {
             if is_end {
                 open.remove(&text("/fingerprint"));
             }
+
             if kind != "AlarmTest" && (is_end || open.insert(text("/fingerprint"))) {
                 news.push(AlarmNews {
                     is_end,
@@ -161,6 +162,7 @@ pub fn news_in(requests: &[ReceivedRequest]) -> Vec<AlarmNews> {
             }
         }
     }
+
     news
 }
 
@@ -177,11 +179,13 @@ impl ReceiverState {
             }
             line.clear();
         }
+
         let length = request.headers.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
         (&mut stream).take(length).read_to_string(&mut request.body).await?;
         let mood = self.mood.borrow().clone();
         request.is_taken = matches!(mood, ReceiverMood::Taking | ReceiverMood::Endless);
         self.requests.send_modify(|requests| requests.push(request));
+
         let (head, body) = match mood {
             ReceiverMood::Taking => ("200 OK".to_owned(), "ok".to_owned()),
             ReceiverMood::Answering(head, body) => (head, body),

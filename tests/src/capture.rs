@@ -33,6 +33,7 @@ impl Capture {
         netns.run("ip link set lo up");
         let mut command = netns.command("tcpdump");
         command.args(["-n", "-i", "any", "--direction=in", "--buffer-size=32768", "--packet-buffered", "-w", "-"]);
+
         let tcpdump = command.arg(filter).stdout(packets).stderr(log).spawn().expect("nsenter starts");
         let mut capture = Capture { tcpdump, dir };
         wait::blocking("tcpdump to listen", || {
@@ -84,6 +85,7 @@ impl Capture {
             }
             panic!("the capture has {marker:?} in plain text:\n{}", shown.join("\n"));
         }
+
         let plain = self.read(&["-c", &SHOWN_PACKETS.to_string(), forbidden]);
         assert!(plain.is_empty(), "the capture has packets that match `{forbidden}`:\n{plain}");
     }

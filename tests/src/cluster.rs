@@ -105,6 +105,7 @@ impl Cluster {
         let nodes = Vec::from_iter(options.nodes.iter().map(|node| format!("--node={}", node.name)));
         let local = LocalCluster::start(options).await.unwrap_or_else(|error| panic!("start the cluster: {error}"));
         let cluster = Cluster { local };
+
         if !nodes.is_empty() {
             for archive in images() {
                 let path = archive.to_string_lossy();
@@ -113,6 +114,7 @@ impl Cluster {
                 assert!(loaded.status.success(), "load {}: {}", archive.display(), text(&loaded.stderr));
             }
         }
+
         cluster
     }
 
@@ -288,6 +290,7 @@ pub async fn exec(client: &Client, pod: &str, container: &str, command: &[&str])
     let mut exec = client.exec(start).await.map_err(|error| error.to_string())?;
     let mut output = Vec::new();
     let mut errors = Vec::new();
+
     loop {
         match exec.next().await.map_err(|error| error.to_string())? {
             ExecOutput::Stdout(data) => output.extend_from_slice(&data),
@@ -314,6 +317,7 @@ pub async fn logs(client: &Client, pod: &str, container: &str) -> Result<String,
     while let Some(data) = logs.next().await.map_err(|error| error.to_string())? {
         all.extend_from_slice(&data);
     }
+
     Ok(text(&all))
 }
 

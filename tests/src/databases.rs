@@ -144,6 +144,7 @@ impl Databases {
         for (name, content) in [("postgres.sh", POSTGRES), ("sqlite.sh", SQLITE), ("transaction.sql", TRANSACTION)] {
             fs::write(outside.path().join(name), content).expect("the script is written");
         }
+
         let databases = Databases { options, outside };
         cluster.create_all(&databases.claims_manifest()).await;
         cluster.create_all(&databases.pod_manifest()).await;
@@ -184,6 +185,7 @@ impl Databases {
         let programs = postgres_programs();
         let mut containers = String::new();
         let mut volumes = String::new();
+
         for &engine in engines {
             let claim = self.claim(engine);
             let engine = engine.name();
@@ -208,6 +210,7 @@ impl Databases {
 "
             );
         }
+
         format!(
             "apiVersion: v1
 kind: Pod
@@ -256,6 +259,7 @@ spec:
                 all.push(Transaction { engine, id, time_ms });
             }
         }
+
         all
     }
 
@@ -292,6 +296,7 @@ spec:
                 return Err(format!("check {} of pod {}: {answer}", engine.name(), self.name()));
             }
         }
+
         Ok(())
     }
 

@@ -88,6 +88,7 @@ impl HollowNode {
             .register(RegisterRequest { node: Some(node(shape)), ..RegisterRequest::default() })
             .await?
             .into_inner();
+
         let (sender, receiver) = mpsc::channel(QUEUE);
         let hello = AgentHello {
             node: shape.name.to_owned(),
@@ -95,6 +96,7 @@ impl HollowNode {
             knows_additions: true,
             ..AgentHello::default()
         };
+
         // The channel is new and empty, so this send does not wait.
         let _ = sender.send(AgentMessage { message: Some(Message::Hello(hello)) }).await;
         let outgoing = ReceiverStream::new(receiver).map(|message: AgentMessage| Bytes::from(message.encode_to_vec()));

@@ -59,11 +59,13 @@ fn processes(keep: impl Fn(&Process) -> bool) -> Vec<Process> {
 fn process(pid: u32) -> Option<Process> {
     let dir = PathBuf::from(format!("/proc/{pid}"));
     let stat = fs::read_to_string(dir.join("stat")).ok()?;
+
     // The program's name is in parentheses and may itself contain a `)`, so the other fields start after the last `)`.
     let fields: Vec<&str> = stat.get(stat.rfind(')')? + 1..)?.split_whitespace().collect();
     if *fields.first()? == "Z" {
         return None;
     }
+
     let status = fs::read_to_string(dir.join("status")).ok()?;
     let inner = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?.split_whitespace().last()?;
     let arguments = fs::read(dir.join("cmdline")).ok()?;
@@ -169,6 +171,7 @@ pub fn cgroup_directories() -> Vec<String> {
         );
         found.push(format!("cgroup {}", dir.display()));
     }
+
     found
 }
 

@@ -57,6 +57,7 @@ spec:
   - {{name: two, image: minipod.local/busybox, imagePullPolicy: Never, command: [sleep, infinity]}}
 "
         );
+
         let file = self.dir.join("pod.yaml");
         std::fs::write(&file, manifest).expect("written");
         let start = Instant::now();

@@ -110,6 +110,7 @@ spec:
             self.until(cluster, State::Frozen).await;
             return;
         }
+
         self.until(cluster, State::Stopped).await;
         wait::until("the end of the pods", async || {
             let pods = self.pods(cluster).await;

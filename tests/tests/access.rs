@@ -155,6 +155,7 @@ async fn ports_terminals_and_logs_of_a_pod() {
         let mut desk = cluster.client().attach(start(), true).await.expect("attach");
         let keyboard = desk.take_stdin().expect("keys");
         assert!(keyboard.write(typed.into()).await);
+
         let mut shown = String::new();
         while !shown.contains(want) {
             match desk.next().await.unwrap_or_else(|error| panic!("{error} after {shown:?}")) {

@@ -62,12 +62,15 @@ async fn bad_manifests_are_refused_with_clear_errors_and_nothing_is_stored() {
         let shown: String = case.manifest.chars().take(300).collect();
         assert!(!output.status.success(), "case {number} must be refused:\n{shown}\n{errors}");
         assert!(!errors.contains("panicked") && !errors.is_empty(), "case {number}: {errors}");
+
         for part in case.error_parts {
             assert!(errors.contains(part), "case {number} must say {part:?}:\n{shown}\n{errors}");
         }
+
         let pods = cluster.client().list::<Pod>(&Query::all()).await.expect("the server serves on").items;
         assert!(pods.is_empty(), "case {number} stored {pods:?}");
     }
+
     cluster.local.stop().expect("taken down");
 }
 

@@ -42,6 +42,7 @@ async fn a_busy_healthy_cluster_gives_no_alarm() {
     ] {
         cluster.create(sleeper(name, spec, script)).await;
     }
+
     cluster.create(pod(&example("move.yaml"))).await;
     cluster.until_phase("done", "Succeeded").await;
     let load = async {
@@ -52,6 +53,7 @@ async fn a_busy_healthy_cluster_gives_no_alarm() {
             cluster.delete(&name).await;
         }
     };
+
     let checks = async {
         for _ in 0..5 {
             let report = check::run(cluster.client()).await.expect("a report");
@@ -62,6 +64,7 @@ async fn a_busy_healthy_cluster_gives_no_alarm() {
         () = load => unreachable!("the load has no end"),
         () = checks => {}
     }
+
     let output = cluster.minictl(&["check", "-o", "json"]);
     let json: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert!(output.status.success() && json["inspectedNodes"] == 2, "{json:#}");
@@ -111,6 +114,7 @@ async fn an_alarm_has_the_log_of_a_container_only_on_request() {
     let spec = format!("{{backoffLimit: 0, template: {{spec: {{restartPolicy: Never, containers: [{container}]}}}}}}");
     cluster.create_all(&format!("{{apiVersion: batch/v1, kind: Job, metadata: {{name: import}}, spec: {spec}}}")).await;
     cluster.until_said(&["problems"], "JobFailed").await;
+
     for (name, flags, log) in [("plain", &[][..], None), ("logs", &["--with-logs"], Some("last words"))] {
         let receiver = AlarmReceiver::start().await;
         let add = ["alarms", "add", name, &receiver.url(), "--format=alertmanager", "--group-wait=1s", "--no-test"];

@@ -102,6 +102,7 @@ impl Site {
                 names.push(name.clone());
             }
         }
+
         assert!(!names.is_empty(), "no daemon has {daemons:?} in its command line");
         names
     }
@@ -163,6 +164,7 @@ impl Site {
         } else {
             tokio::time::sleep(WRONG_FOR).await;
         }
+
         self.set_clock(daemons, 0, state);
         self.until_healthy().await;
         if state == While::Running {
@@ -198,10 +200,12 @@ async fn a_cluster_heals_after_wrong_clocks_and_starts_after_a_year_off() {
     ] {
         site.play(row).await;
     }
+
     site.stop(ALL);
     for node in ["a", "b"] {
         site.cluster.local.power_off(node).expect("off");
     }
+
     site.skipped_s += 400 * DAY_S;
     site.set_clock(ALL, 0, While::Off);
     site.until_healthy().await;

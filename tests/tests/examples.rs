@@ -142,20 +142,24 @@ async fn shared_data_one_volume_one_address_two_root_file_systems() {
     for shared in ["ip -o link show eth0", "ip -o -4 address show eth0", "wget -q -O - http://127.0.0.1/"] {
         assert_eq!(ask("reader", shared).await, ask("writer", shared).await, "{shared}");
     }
+
     let address = ask("reader", "ip -o -4 address show eth0").await;
     assert!(address.contains(&format!(" {}/", running.status().pod_ip)), "{address} is the pod's one address");
     assert_eq!(ask("reader", "cat /html/index.html").await, "hello from the writer\n");
+
     for (container, own) in [("reader", "reader\n"), ("writer", "writer\n")] {
         assert_eq!(ask(container, "cat /who-am-i").await, own, "the root file systems are distinct");
         let log = cluster.logs("shared-data", container).await.expect("it has a log");
         assert!(log.contains("I am PID 1"), "{log}");
     }
+
     let processes = kernel::containers(created.uid());
     for (name, shared) in [("net", true), ("ipc", true), ("uts", true), ("mnt", false), ("pid", false)] {
         let reader = processes["reader"].namespaces[name];
         let writer = processes["writer"].namespaces[name];
         assert_eq!(reader == writer, shared, "namespace {name}: {processes:#?}");
     }
+
     let refused = cluster.exec("shared-data", "reader", &["touch", "/html/x"]).await.expect_err("read-only there");
     assert!(refused.contains("Read-only"), "{refused}");
     cluster.delete_completely("shared-data").await;
@@ -173,9 +177,11 @@ async fn init_order_one_after_the_other_and_a_failing_one_blocks_until_it_recove
     })
     .await;
     assert_eq!(log, "app: started after: first second third\n");
+
     let restarts: BTreeMap<&str, i32> =
         ["first", "second", "third", "app"].map(|name| (name, status(&running, name).restart_count)).into();
     assert_eq!(restarts, BTreeMap::from([("first", 0), ("second", 1), ("third", 0), ("app", 0)]));
+
     let time = |name: &str| {
         let state = status(&running, name).state.clone().expect("it has a state");
         let ended = state.terminated.map(|ended| (ended.started_at, ended.finished_at, ended.exit_code));
@@ -187,6 +193,7 @@ async fn init_order_one_after_the_other_and_a_failing_one_blocks_until_it_recove
         assert_eq!(code, 0, "{earlier}");
         assert!(millis(end) <= millis(start), "{earlier} ends before {later} starts");
     }
+
     cluster.delete_completely("init-order").await;
     cluster.local.stop().expect("taken down");
 }
@@ -206,11 +213,13 @@ async fn sidecar_starts_before_the_app_ends_after_it_and_does_not_hold_the_pod_o
     assert_eq!((app.exit_code, collector.exit_code), (0, 0));
     assert!(millis(&collector.started_at) <= millis(&app.started_at), "{collector:?} {app:?}");
     assert!(millis(&collector.finished_at) >= millis(&app.finished_at), "{collector:?} {app:?}");
+
     let log = cluster.logs("sidecar", "log-collector").await.expect("kept after the end");
     let lines: Vec<&str> = log.lines().collect();
     assert_eq!(lines.first(), Some(&"log-collector: ready before the app"), "{log}");
     assert!(log.contains("app: line 5 of 5"), "the last line is collected: {log}");
     assert_eq!(lines.last(), Some(&"log-collector: the app ended, 5 lines collected"), "{log}");
+
     cluster.delete_completely("sidecar").await;
     cluster.local.stop().expect("taken down");
 }
@@ -315,6 +324,7 @@ async fn an_ambassador_answers_for_an_app_that_listens_on_localhost_alone() {
     .await;
     cluster.create(filler("visitor", "64Mi", served.node_name().expect("it is bound"))).await;
     cluster.until_phase("visitor", "Running").await;
+
     let ask = async |port: u16| {
         let url = format!("http://{}:{port}/", served.status().pod_ip);
         cluster.exec("visitor", "sleep", &["wget", "-q", "-O", "-", &url]).await
@@ -322,6 +332,7 @@ async fn an_ambassador_answers_for_an_app_that_listens_on_localhost_alone() {
     for _ in 0..3 {
         assert_eq!(ask(80).await.as_deref(), Ok("hello from an app that knows only localhost\n"));
     }
+
     let refused = ask(8080).await.expect_err("the app itself is not to be reached");
     assert!(refused.contains("refused"), "{refused}");
     cluster.delete_completely("visitor").await;
@@ -350,6 +361,7 @@ async fn an_adapter_gives_an_app_the_face_that_monitoring_expects() {
     for line in ["# TYPE app_jobs_done_total counter", "# TYPE app_jobs_waiting gauge"] {
         assert!(text.contains(line), "{text}");
     }
+
     assert_eq!(first % 3, 0, "the app does three jobs at a time: {text}");
     // The adapter must read the app's current values each time, and not return the first ones again.
     scrape(first + 3).await;

@@ -85,6 +85,7 @@ fn every_crate_depends_only_on_lower_floors() {
     for (name, package) in &crates {
         wrong.extend(dependencies(package).iter().filter_map(|dependency| offence(name, dependency)));
     }
+
     assert!(wrong.is_empty(), "dependencies against the floors:\n  {}", wrong.join("\n  "));
 }
 
@@ -105,6 +106,7 @@ fn the_rules_refuse_what_they_should() {
     ] {
         assert!(offence(name, dependency).is_some(), "{name} -> {dependency} must be refused");
     }
+
     for (name, dependency) in [
         ("client", "proto"),
         ("nodeagent", "nodeagent/podshim"),
@@ -138,6 +140,7 @@ fn every_file_of_tests_is_compiled() {
             }
         }
     }
+
     assert!(forgotten.is_empty(), "add `mod NAME;` to the crate's tests/main.rs for {forgotten:?}");
 }
 
@@ -157,6 +160,7 @@ fn cargo_install_takes_the_versions_of_the_workspace() {
     let advice = "see deploy/cargo-install/Cargo.toml";
     assert!(tree.status.success(), "{advice}: {}", String::from_utf8_lossy(&tree.stderr));
     assert!(tree.stdout.starts_with(concat!("minipod v", env!("CARGO_PKG_VERSION"), " ").as_bytes()), "{advice}");
+
     let read = |file| fs::read_to_string(root().join(file)).expect(file);
     let ours = read("Cargo.lock");
     let theirs = read("deploy/cargo-install/Cargo.lock");
@@ -189,6 +193,7 @@ fn a_build_without_protoc_ends_at_once_and_names_the_packages() {
         .env("PROTOC", "/no/protoc")
         .env_remove("MINIPOD_XTASK")
         .env_remove("RUSTC_WORKSPACE_WRAPPER");
+
     let built = build.output().expect("cargo starts");
     let text = String::from_utf8_lossy(&built.stderr);
     assert!(!built.status.success() && text.contains("apt-get install protobuf-compiler"), "{text}");
@@ -200,6 +205,7 @@ fn unsafe_is_written_only_where_it_may_be() {
     let mut files = Vec::new();
     rust_files(&root(), &mut files);
     assert!(files.len() > 20, "the scan found only {} files: it looks in the wrong place", files.len());
+
     let mut wrong = Vec::new();
     for file in files {
         let relative = file.strip_prefix(root()).expect("below the root").to_string_lossy().into_owned();
@@ -209,6 +215,7 @@ fn unsafe_is_written_only_where_it_may_be() {
         let text = fs::read_to_string(&file).expect("sources are readable");
         wrong.extend(unsafe_lines(&text).into_iter().map(|line| format!("{relative}:{line}")));
     }
+
     assert!(wrong.is_empty(), "`unsafe` outside {UNSAFE_ALLOWED:?}:\n  {}", wrong.join("\n  "));
 }
 
@@ -219,6 +226,7 @@ fn the_product_has_one_wall_clock() {
     let mut files = Vec::new();
     rust_files(&root(), &mut files);
     let mut readers = Vec::new();
+
     for file in files {
         let relative = folder(&file.to_string_lossy());
         let text = fs::read_to_string(&file).expect("sources are readable");
@@ -228,6 +236,7 @@ fn the_product_has_one_wall_clock() {
             readers.push(relative);
         }
     }
+
     assert!(readers.contains(&"libs/clock/src/lib.rs".to_owned()), "the scan misses the clock itself: {readers:?}");
     readers.retain(|file| !KERNEL_CLOCK_ALLOWED.iter().any(|place| file.starts_with(place)));
     assert!(readers.is_empty(), "call minipod_clock::now() in {readers:?}");
@@ -251,6 +260,7 @@ fn no_modules_use_each_other_in_a_circle() {
         };
         let files: Vec<(String, String)> = paths.iter().map(read).collect();
         assert!(files.len() > 1, "{} has no modules: the scan looks in the wrong place", dir.display());
+
         let circles = circles(parent, &files);
         assert!(circles.is_empty(), "modules use each other in {}:\n  {}", dir.display(), circles.join("\n  "));
     }
@@ -309,6 +319,7 @@ fn floors() -> BTreeMap<&'static str, u32> {
         }
         floors.insert(words.next().expect("a crate's folder"), floor.expect("a floor's number"));
     }
+
     floors
 }
 
@@ -322,6 +333,7 @@ fn offence(name: &str, dependency: &str) -> Option<String> {
     if name == dependency {
         return None;
     }
+
     let top = name.split('/').next().unwrap_or(name);
     let reserved = RESERVED.iter().find(|(thing, _)| *thing == dependency);
     if let Some((_, users)) = reserved
@@ -329,6 +341,7 @@ fn offence(name: &str, dependency: &str) -> Option<String> {
     {
         return Some(format!("{name} -> {dependency}: only {} may use it", users.join(", ")));
     }
+
     if let Some((program, _)) = dependency.split_once('/')
         && WITH_PARTS.contains(&program)
         && reserved.is_none()
@@ -336,9 +349,11 @@ fn offence(name: &str, dependency: &str) -> Option<String> {
     {
         return Some(format!("{name} -> {dependency}: only {program}, tests and fuzz may use it"));
     }
+
     if STD_ONLY.contains(&name) {
         return Some(format!("{name} -> {dependency}: {name} uses the standard library only"));
     }
+
     match (floor(name), floor(dependency)) {
         (Some(own), Some(other)) if other >= own => {
             Some(format!("{name} (floor {own}) -> {dependency} (floor {other})"))
@@ -420,6 +435,7 @@ fn circles(parent: &str, files: &[(String, String)]) -> Vec<String> {
         if ["lib", "main", "mod"].contains(&user.as_str()) {
             continue;
         }
+
         for used in crate_paths(&blank_out(text)) {
             let used = used.strip_prefix(&prefix).and_then(|below| below.split("::").next());
             if let Some(used) = used.filter(|used| *used != user && modules.contains(*used)) {
@@ -427,6 +443,7 @@ fn circles(parent: &str, files: &[(String, String)]) -> Vec<String> {
             }
         }
     }
+
     // An edge `a -> b` can be part of a circle only if an edge leads to `a` and an edge leaves `b`. Drop all other
     // edges, and repeat until nothing changes.
     loop {
@@ -462,6 +479,7 @@ fn expand<'a>(prefix: &str, code: &'a str, paths: &mut Vec<String>) -> &'a str {
             }
         }
     }
+
     let (name, rest) = code.split_at(code.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(code.len()));
     match rest.strip_prefix("::") {
         Some(below) => expand(&format!("{prefix}{name}::"), below, paths),
@@ -481,6 +499,7 @@ fn blank_out(text: &str) -> String {
         if length == 0 {
             out.push(first);
             rest = &rest[first.len_utf8()..];
+
             // Letters inside an identifier do not start a literal: the `r"` in `for"` is not a raw string.
             if first.is_alphanumeric() || first == '_' {
                 let word = rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len());
@@ -494,6 +513,7 @@ fn blank_out(text: &str) -> String {
             rest = &rest[length..];
         }
     }
+
     out
 }
 
@@ -505,6 +525,7 @@ fn literal_length(text: &str) -> usize {
     if text.starts_with("/*") {
         return text.find("*/").map_or(text.len(), |end| end + 2);
     }
+
     if let Some(raw) = text.strip_prefix('r') {
         let hashes = raw.len() - raw.trim_start_matches('#').len();
         if raw[hashes..].starts_with('"') {
@@ -513,9 +534,11 @@ fn literal_length(text: &str) -> usize {
             return text[body..].find(&end).map_or(text.len(), |at| body + at + end.len());
         }
     }
+
     if text.starts_with('"') {
         return quoted(text, '"');
     }
+
     // A character literal (`'x'` or `'\…'`), not a lifetime.
     let mut chars = text.chars();
     if chars.next() == Some('\'') && (text[1..].starts_with('\\') || chars.nth(1) == Some('\'')) {
@@ -534,5 +557,6 @@ fn quoted(text: &str, quote: char) -> usize {
             _ => {}
         }
     }
+
     text.len()
 }

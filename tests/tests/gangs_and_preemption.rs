@@ -106,6 +106,7 @@ async fn audit(client: Client, revision: i64, want: usize) -> History {
         let patience = if history.gangs() < want { wait::PATIENCE } else { Duration::from_secs(3) };
         let Ok(change) = tokio::time::timeout(patience, watch.next()).await else { return history };
         let change = change.expect("the watch lives").expect("the watch goes on");
+
         // All objects of a transaction have the same revision, so a different revision means that the previous
         // transaction is complete.
         if let ChangeKind::Added(pod) | ChangeKind::Modified(pod) | ChangeKind::Deleted(pod) = &change.kind
@@ -114,6 +115,7 @@ async fn audit(client: Client, revision: i64, want: usize) -> History {
             history.check(at);
             at = pod.revision();
         }
+
         history.apply(&change.kind);
         if matches!(change.kind, ChangeKind::Bookmark) {
             history.check(at);
@@ -134,6 +136,7 @@ async fn gangs_are_never_partial_under_ten_schedulers_that_die_and_stall() {
         let joined = HollowNode::join(channel.clone(), &format!("hollow-{index}"), &allocatable).await;
         nodes.push(joined.unwrap_or_else(|status| panic!("hollow-{index}: {status}")));
     }
+
     let revision = client.list::<Pod>(&Query::all()).await.expect("listed").revision;
     // The audit waits for these gangs: those that fit at first, those that replace the deleted ones, and one that
     // preempts.
@@ -147,10 +150,12 @@ async fn gangs_are_never_partial_under_ten_schedulers_that_die_and_stall() {
             }
         }
     });
+
     for name in ["scheduler-3", "scheduler-7"] {
         tokio::time::sleep(Duration::from_millis(500)).await;
         cluster.local.daemon(name).expect("it runs").kill();
     }
+
     // When this scheduler continues, its snapshot of the cluster is old, and it still decides on that snapshot.
     cluster.local.daemon("scheduler-1").expect("it runs").pause(true);
     created.await.expect("all pods are created");
@@ -172,23 +177,27 @@ async fn gangs_are_never_partial_under_ten_schedulers_that_die_and_stall() {
     };
     let bound = whole(FIT).await;
     cluster.local.daemon("scheduler-1").expect("it runs").pause(false);
+
     for gang in bound.iter().take(LEAVE) {
         for at in 0..MEMBERS {
             let options = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
             client.delete::<Pod>("default", &format!("{gang}-{at}"), &options).await.expect("deleted");
         }
     }
+
     whole(FIT).await;
     // A gang of higher priority preempts as many pods as it needs, and is bound as a whole.
     for at in 0..MEMBERS {
         client.create(member("important", at, "high")).await.expect("created");
     }
+
     wait::until("the important gang to be bound", || async {
         let pods = client.list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?.items;
         let bound = pods.iter().filter(|pod| gang_of(pod) == "important" && pod.node_name().is_some()).count();
         if bound == MEMBERS { Ok(()) } else { Err(format!("{bound} of it are bound")) }
     })
     .await;
+
     let history = audit.await.expect("nothing was wrong at any revision");
     assert!(history.bound.contains_key("important"), "{:?}", history.bound.keys());
     eprintln!("{} gangs bound, {} revisions checked", history.gangs(), history.revisions);

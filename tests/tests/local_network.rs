@@ -74,6 +74,7 @@ fn ports_of_a_bridge_meet(machine: &str, [left, right]: [&str; 2]) -> bool {
             ip(&["-n", name, "link", "set", "eth0", "up"]);
         }
     }
+
     // Three attempts, because the first packets of a new port can be lost.
     within(left, &["busybox", "ping", "-c", "3", "-W", "1", "192.0.2.2"]).status.success()
 }
@@ -92,6 +93,7 @@ async fn pods_of_two_nodes_meet() {
         cluster.create(pod(&manifest(name, node))).await;
         cluster.until_phase(name, "Running").await;
     }
+
     for (from, to) in [("left", "right"), ("right", "left")] {
         let address = cluster.pod(to).await.expect("it is there").status().pod_ip.clone();
         wait::until(&format!("{from} to reach {to} at {address}"), || async {
@@ -99,6 +101,7 @@ async fn pods_of_two_nodes_meet() {
         })
         .await;
     }
+
     // The server must see the client's own address, because there is no address translation between pods.
     let left = cluster.pod("left").await.expect("it is there").status().pod_ip.clone();
     let right = cluster.pod("right").await.expect("it is there").status().pod_ip.clone();
@@ -108,6 +111,7 @@ async fn pods_of_two_nodes_meet() {
     });
     let (_, seen) = tokio::join!(serve, ask);
     assert!(seen.contains(&format!("{left}:")), "{left} is not among the connections of right:\n{seen}");
+
     for name in ["left", "right"] {
         cluster.delete_completely(name).await;
     }
@@ -131,9 +135,11 @@ async fn no_two_pods_of_a_machine_have_the_same_users() {
             firsts.insert(numbers[1]);
         }
     }
+
     assert_eq!(firsts.len(), 4, "{firsts:?}");
     let apart = |(one, next): (&u32, &u32)| next - one >= 65_536;
     assert!(firsts.iter().zip(firsts.iter().skip(1)).all(apart), "{firsts:?}");
+
     for cluster in clusters {
         for (node, _) in nodes {
             cluster.delete_completely(node).await;

@@ -35,12 +35,14 @@ impl Site {
             .spawn();
         let site = Site { server: server.expect("the server starts"), home, plain, secure };
         let deadline = Instant::now() + Duration::from_secs(30);
+
         while let Err(shell_output) =
             site.shell("cat server.log; minictl --kubeconfig data/pki/admin.conf get clusterrole view")
         {
             assert!(Instant::now() < deadline, "the server is not ready: {shell_output}");
             std::thread::sleep(Duration::from_millis(20));
         }
+
         site.shell("minictl config set-context admin --kubeconfig data/pki/admin.conf").expect("a context");
         site
     }
@@ -68,6 +70,7 @@ impl Site {
         let script = blocks(page, "console").concat();
         let steps: Vec<&str> = script.split("\n$ ").skip(1).collect();
         assert!(steps.len() > 10, "{steps:?}");
+
         let failures = steps.iter().filter_map(|step| {
             let (command, expected) = step.split_once('\n').unwrap_or((step, ""));
             match self.shell(command) {

@@ -64,6 +64,7 @@ fn as_a_person(command: &str) -> String {
              echo exit; while echo; do sleep 0.2; done; }} | script -qefc '{command}' screen && grep -q answer-42 screen"
         );
     }
+
     if command.ends_with(" -w") || command.ends_with(" -f") || command.contains("port-forward") {
         // These commands run until the person ends them. They must print something, and still run then.
         let command = command.replace(" 8080:", &format!(" {}:", free_port()));
@@ -71,6 +72,7 @@ fn as_a_person(command: &str) -> String {
             "rm -f out; {command} >out & until [ -s out ]; do kill -0 $! || exit; sleep 0.1; done; kill $!"
         );
     }
+
     command.replace("docker save IMAGE", DOCKER_SAVE)
 }
 
@@ -80,11 +82,13 @@ async fn the_commands_of_the_manual_work() {
     let shell = Shell::new(&cluster);
     let run = |script: &str| shell.run(script).err();
     assert!(commands().count() > 40, "the page's commands are not found");
+
     let mut failures = String::new();
     for command in commands() {
         failures.extend(BEFORE.iter().filter(|(part, _)| command.contains(part)).filter_map(|(_, script)| run(script)));
         failures.extend(run(&as_a_person(command)));
     }
+
     assert!(failures.is_empty(), "{failures}");
     cluster.local.stop().expect("taken down");
 }

@@ -78,12 +78,14 @@ async fn a_killed_agent_disturbs_nobody_and_finds_what_happened_meanwhile() {
     let before = app_and_other(&created);
     cluster.local.daemon("node").expect("it runs").kill();
     assert_eq!(app_and_other(&created), before, "containers run on without their agent");
+
     kill(before[1].pid);
     cluster.local.restart("node").expect("started again");
     until_counts(&cluster, (1, [0, 1])).await;
     let after = app_and_other(&created);
     assert_eq!(after[0], before[0], "app did not notice");
     assert_ne!(after[1].pid, before[1].pid, "what ended meanwhile is started again");
+
     cluster.delete_completely("steady").await;
     cluster.local.stop().expect("taken down");
 }
@@ -98,9 +100,11 @@ async fn a_killed_control_plane_disturbs_nobody_and_goes_on_where_it_was() {
             cluster.local.restart(daemon).expect("started again");
         }
     }
+
     kill(before[1].pid);
     until_counts(&cluster, (1, [0, 1])).await;
     assert_eq!(app_and_other(&created)[0], before[0], "app did not notice");
+
     let second = POD.replace("name: steady", "name: second");
     cluster.create(pod(&second)).await;
     cluster.until_phase("second", "Running").await;
@@ -128,10 +132,12 @@ async fn a_killed_supervisor_takes_its_pod_along_and_the_pod_comes_back() {
         kernel::processes_with_argument(created.uid()).into_iter().find(|p| p.command.contains("minipod-podshim"));
     kill(shim.expect("the pod has a supervisor").pid);
     until_counts(&cluster, (2, [1, 1])).await;
+
     let after = app_and_other(&created);
     assert!(before.iter().zip(&after).all(|(old, new)| old.pid != new.pid), "{before:#?} {after:#?}");
     let alive = kernel::processes_with_argument("sleep infinity");
     assert!(!alive.iter().any(|process| before.iter().any(|old| old.pid == process.pid)), "no orphan: {alive:#?}");
+
     cluster.delete_completely("steady").await;
     cluster.local.stop().expect("taken down");
 }
@@ -152,11 +158,13 @@ async fn a_silent_node_is_not_ready_and_its_pods_are_not_but_stay() {
         .await;
     };
     node_ready(&cluster, false).await;
+
     let steady = cluster.pod("steady").await.expect("it stays");
     assert_eq!((steady.uid(), steady.status().phase.as_str()), (created.uid(), "Running"));
     cluster.local.daemon("node").expect("it runs").pause(false);
     node_ready(&cluster, true).await;
     assert_eq!(app_and_other(&created), before, "nothing was restarted");
+
     cluster.delete_completely("steady").await;
     cluster.local.stop().expect("taken down");
 }
@@ -169,6 +177,7 @@ fn restart_with_store(cluster: &mut Cluster, change: impl FnOnce(&Path)) {
             daemon.kill();
         }
     }
+
     let data = cluster.local.names().data();
     change(&data.join(if with_etcd { "etcd" } else { "store" }));
     if with_etcd {

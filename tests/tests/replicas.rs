@@ -139,6 +139,7 @@ async fn kept_logs_are_reached_through_each_server(cluster: &mut Cluster, count:
             assert_eq!(log.next().await.expect("read"), Some(format!("this is {}\n", pod.name).into()));
         }
     }
+
     cluster.local.daemon(NODES[0]).expect("it runs").pause(true);
     let found = cluster.client().find_gone_pods(all).await.expect("an answer");
     cluster.local.daemon(NODES[0]).expect("it runs").pause(false);
@@ -178,6 +179,7 @@ async fn any_api_server_may_die_or_stand_still_and_pods_do_not_notice() {
         for (_, server) in servers.iter().enumerate().filter(|(index, _)| *index != dead) {
             running.are_reached_through(server).await;
         }
+
         running.are_untouched(&cluster).await;
         cluster.local.restart(SERVERS[dead]).expect("started again");
         running.are_reached_through(&servers[dead]).await;

@@ -96,6 +96,7 @@ async fn create_pods(client: Client) {
             }
         });
     }
+
     while let Some(done) = creators.join_next().await {
         done.expect("a creator's pods are created");
     }
@@ -113,6 +114,7 @@ async fn audit(client: Client, revision: i64) -> usize {
         let Ok(change) = tokio::time::timeout(patience, watch.next()).await else { return node_of.len() };
         let change = change.expect("the watch lives").expect("the watch goes on");
         assert!(change.revision >= last, "revision {} after {last}", change.revision);
+
         last = change.revision;
         let (ChangeKind::Added(pod) | ChangeKind::Modified(pod)) = change.kind else { continue };
         let (name, Some(node)) = (pod.name().to_owned(), pod.node_name()) else { continue };
@@ -151,6 +153,7 @@ fn ruled_pods() -> Vec<(String, String)> {
              {{matchLabels: {{app: {app}}}}}}}]\n"
         )
     };
+
     const HOST: &str = "kubernetes.io/hostname";
     let mut pods = Vec::new();
     let mut add = |kind: &str, app: usize, count: usize, rule: &dyn Fn(&str) -> String| {
@@ -162,6 +165,7 @@ fn ruled_pods() -> Vec<(String, String)> {
             pods.push((name, manifest + &rule(&app)));
         }
     };
+
     for app in 0..4 {
         add("lone", app, ZONED_NODES, &|app| away(app, HOST));
         // One more than there are zones, so one pod stays unbound.
@@ -173,9 +177,11 @@ fn ruled_pods() -> Vec<(String, String)> {
         add("shy", app, 6, &|_| String::new());
         add("guard", app, 1, &|app| away(&app.replace("guard", "shy"), "zone"));
     }
+
     for app in 0..2 {
         add("thin", app, 2 * ZONED_NODES, &|app| spread(app, HOST));
     }
+
     // Sort by a hash of the name. The order is the same in each run, and pods with the same rule are not next to each
     // other.
     pods.sort_by_key(|(name, _)| {
@@ -237,18 +243,21 @@ async fn audit_rules(client: Client, revision: i64, mut world: reference::World)
         let judged = world.bind_in_some_order(&std::mem::take(new_bindings));
         judged.unwrap_or_else(|broken| panic!("revision {at} breaks a rule: {broken}"));
     };
+
     loop {
         let patience = if bound.len() < RULED_FIT { wait::PATIENCE } else { Duration::from_secs(5) };
         let Ok(change) = tokio::time::timeout(patience, watch.next()).await else {
             check_transaction(at, &mut new_bindings);
             return bound.len();
         };
+
         let change = change.expect("the watch lives").expect("the watch goes on");
         let (ChangeKind::Added(pod) | ChangeKind::Modified(pod)) = change.kind else { continue };
         if pod.revision() != at {
             check_transaction(at, &mut new_bindings);
             at = pod.revision();
         }
+
         if let Some(node) = pod.node_name().map(str::to_owned)
             && bound.insert(pod.name().to_owned())
         {

@@ -224,6 +224,7 @@ fn no_write_during_rotations_fails_or_gets_lost() {
         }
     });
     server.stop();
+
     // All Secrets must now be encrypted with the newest key, so the server must work without the older keys.
     let keys = server.await_file("pki/secrets.key");
     fs::write(server.dir.join("pki/secrets.key"), keys.lines().nth(3).expect("four keys")).expect("written");

@@ -211,6 +211,7 @@ fn members_are_told_apart_removed_and_added() {
     for is_added in [false, true] {
         let message = a.stdout_of(&member("remove", "c"));
         assert!(message.starts_with("member c removed\n"), "{message}");
+
         // The other member applies the change a moment later.
         minipod_tests::wait::blocking("a list without c", || {
             let list = b.stdout_of(&["store", "member", "list"]);
@@ -220,6 +221,7 @@ fn members_are_told_apart_removed_and_added() {
             let message = b.stdout_of(&member("add", "c"));
             assert!(message.starts_with("member c added\n") && message.lines().count() == 5, "{message}");
         }
+
         fs::remove_dir_all(&c.dir).expect("removed");
         spawn(c, "c");
         until("c is a member again", || {
@@ -245,6 +247,7 @@ fn a_snapshot_comes_from_the_usual_port_where_no_api_server_answers() {
             sleep 0.1
         done
         cat "$DIR/said" "$DIR/log""#;
+
     let mut command = Command::new("unshare");
     command.args(["--net", "bash", "-c", script]).env("BIN", bin_dir()).env("DIR", root.path()).stdin(Stdio::null());
     let message = text(&command.output().expect("unshare runs").stdout);
@@ -326,6 +329,7 @@ fn a_full_store_says_so_keeps_room_for_deleting_and_recovers_by_itself() {
         // this large.
         let output = server.send("create", &root, &format!("large-{accepted}"), &megabyte);
         let errors = text(&output.stderr);
+
         // On a busy disk a write can time out. The next attempt shows whether it has happened.
         if output.status.success() || errors.contains("exists already") {
             accepted += 1;

@@ -239,6 +239,7 @@ async fn the_timeline_needs_no_collector(cluster: &Cluster) {
     cluster.create(small_pod("quiet", "busybox", "")).await;
     let timeline = until_stage(cluster, "quiet", ("ready", "Done")).await;
     assert_eq!(timeline["traceID"], Value::Null);
+
     let at = |name: &str| stage(&timeline, name)["atMs"].as_f64().unwrap_or_else(|| panic!("{name} in {timeline:#}"));
     for order in [
         ["accepted", "committed", "bound", "received", "image", "started", "ready"],
@@ -246,9 +247,11 @@ async fn the_timeline_needs_no_collector(cluster: &Cluster) {
     ] {
         assert!(order.map(at).is_sorted() && at("committed") > 0.0, "{timeline:#}");
     }
+
     cluster.create(small_pod("nowhere", "busybox", "nodeSelector: {disk: none},")).await;
     let timeline = until_stage(cluster, "nowhere", ("bound", "Running")).await;
     assert_eq!(stage(&timeline, "ready")["state"], "Ahead");
+
     let printed = shell(cluster, "TRACEPARENT=nonsense minictl timeline nowhere");
     assert!(printed.contains("goes on") && printed.contains("TRACEPARENT \"nonsense\" is ignored"), "{printed}");
 }
@@ -274,11 +277,13 @@ async fn the_trace_is_no_part_of_the_manifest(cluster: &Cluster) {
     assert_eq!(shell(cluster, &format!("minictl apply -f - <<'END'\n{WEB}\nEND")), "pod/web unchanged\n");
     let exported = shell(cluster, "minictl label pod/web a=b && minictl get pod web -o yaml");
     assert!(!exported.contains(trace) && !exported.contains("traceparent"), "{exported}");
+
     let mut copy = cluster.pod("web").await.expect("the pod");
     assert!(copy.meta().traceparent.contains(trace), "a change of the pod keeps its trace");
     (copy.meta_mut().name, copy.meta_mut().resource_version) = ("copy".into(), String::new());
     let copy = cluster.create(copy).await.meta().traceparent.clone();
     assert!(!copy.is_empty() && !copy.contains(trace), "a copy gets a new trace: {copy}");
+
     let manifest = WEB.replace("name: web", "name: unsampled");
     shell(cluster, &format!("TRACEPARENT=00-{trace}-{}-00 minictl apply -f - <<'END'\n{manifest}\nEND", CALLER.1));
     assert_eq!(cluster.pod("unsampled").await.expect("the pod").meta().traceparent, "");
@@ -298,6 +303,7 @@ async fn a_pod_that_never_starts_has_a_trace_of_its_own(cluster: &Cluster, colle
     })
     .await;
     cluster.delete("stuck").await;
+
     let want = [
         "apiserver create pod",
         "apiserver create pod > apiserver bind",

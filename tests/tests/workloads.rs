@@ -29,6 +29,7 @@ fn manifests(dir: &Path) -> String {
             dir.display()
         )
     };
+
     let spread = "topologySpreadConstraints: [{maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {}}]";
     let indexed = format!("completions: {PARTS}, parallelism: 2, completionMode: Indexed");
     [
@@ -77,6 +78,7 @@ async fn assert_served<T>(answers: &Path, when: &str, work: impl Future<Output =
     let result = work.await;
     let wanted = read().lines().count() + 32;
     wait::until_true("30 answers", || read().lines().count() > wanted).await;
+
     let text = read();
     let lines = text.lines().enumerate().take(wanted).skip(earlier);
     let failed: Vec<_> = lines.filter(|(_, line)| !line.starts_with("web-")).collect();

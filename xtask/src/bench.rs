@@ -53,8 +53,10 @@ impl Build {
             images::build_base()?;
             return Ok((run::bin_dir().join(binary), run::bin_dir()));
         };
+
         dist::build(Platform::Native, profile, &[binary])?;
         images::build_base()?;
+
         // The benchmarks measure the programs as users have them: stripped, and all daemons in one file.
         let installed = dist::install_programs(profile, &run::target().join("bench/installed"))?;
         Ok((Platform::Native.programs_dir(profile).join(binary), installed))
@@ -111,6 +113,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     if name == "volumes" {
         setup::install(setup::CHAOS)?;
     }
+
     let mut command = prepare(bench, build)?;
     command.args(bench.arguments).args(rest).stderr(Stdio::inherit());
     let docker = (name == "compose").then(|| compose::install().and_then(|()| Daemon::ensure())).transpose()?;
@@ -119,8 +122,10 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     if let Some(daemon) = docker {
         daemon.stop();
     }
+
     let done = done.map_err(|e| format!("start {}: {e}", run::shown(&command)))?;
     let mut figures = figures(&String::from_utf8_lossy(&done.stdout))?;
+
     // The figures of a benchmark that has failed in a later part are still valid.
     if !figures.is_empty() {
         figures.extend(build.marker().map(|key| (key.to_owned(), "1".to_owned())));
@@ -141,6 +146,7 @@ fn prepare(bench: &Bench, build: Build) -> Result<Command, String> {
         images::build_pause()?;
         command.env("MINIPOD_PEER_RUNTIME", unpack_peer_runtime()?);
     }
+
     Ok(command)
 }
 
@@ -160,6 +166,7 @@ fn report(name: &str, figures: &[(String, String)]) -> Result<(), String> {
     for (key, value) in figures {
         println!("{key:widest$}  {value:>14}");
     }
+
     let lines: Vec<String> = figures.iter().map(|(key, value)| format!("  \"{key}\": {value}")).collect();
     let file = run::target().join("bench").join(format!("{name}.json"));
     images::make_dir(&run::target().join("bench"))?;

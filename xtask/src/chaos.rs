@@ -35,6 +35,7 @@ fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
     if arguments == ["--all"] {
         return Ok(Request::All);
     }
+
     let mut name = None;
     let mut seed = 1;
     let mut minutes = None;
@@ -51,6 +52,7 @@ fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
             _ => return Err(format!("chaos {argument}: want [NAME] [--seed S] [--minutes N], or --all alone")),
         }
     }
+
     Ok(Request::Some { name: name.unwrap_or("mix::mix"), seed, minutes })
 }
 
@@ -64,6 +66,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     setup::install(setup::CHAOS)?;
     let program = &programs::build_one(PROGRAM)?;
     images::build_base()?;
+
     let Request::Some { name, seed, minutes } = request else { return all(program) };
     let chosen = program.tests(&[name])?;
     if chosen.is_empty() {
@@ -72,6 +75,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     if chosen.iter().any(|test| test.ends_with(CLOCK)) {
         vm::clock(seed)?;
     }
+
     let mut command = command(program, seed);
     command.args([
         name,
@@ -164,6 +168,7 @@ fn table(results: &Results) -> String {
         let number = fault.split('_').next().unwrap_or(fault).trim_start_matches(['f', '0']);
         by_fault.entry(number).or_default()[usize::from(!has_passed)].push(seed.to_string());
     }
+
     let mut rows: BTreeMap<[Vec<String>; 2], Vec<&str>> = BTreeMap::new();
     by_fault.into_iter().for_each(|(fault, seeds)| rows.entry(seeds).or_default().push(fault));
     let mut table = "| faults | seeds that pass | seeds that fail |\n|---|---|---|\n".to_owned();
@@ -172,6 +177,7 @@ fn table(results: &Results) -> String {
         let failed = if failed.is_empty() { "none".to_owned() } else { failed.join(", ") };
         let _ = writeln!(table, "| {} | {} | {failed} |", faults.join(", "), passed.join(", "));
     }
+
     table
 }
 

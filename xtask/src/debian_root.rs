@@ -20,6 +20,7 @@ pub fn build() -> Result<(), String> {
     if root.is_dir() {
         return Ok(());
     }
+
     setup::install(setup::DEBOOTSTRAP)?;
     run::step("make a clean Debian with debootstrap");
     let _ = fs::remove_dir_all(&draft);

@@ -22,17 +22,20 @@ impl Daemon {
         if let Ok(host) = std::env::var("DOCKER_HOST") {
             return Err(format!("no docker daemon answers at DOCKER_HOST={host}: {problem}"));
         }
+
         let program = run::find("dockerd").ok_or("dockerd is not installed: run `apt-get install docker.io`")?;
         let path = run::target().join("dockerd.log");
         run::step(&format!("start docker's daemon, which logs to {}", path.display()));
         let log = File::create(&path).map_err(|e| format!("write {}: {e}", path.display()))?;
         let errors = log.try_clone().map_err(|e| format!("write {}: {e}", path.display()))?;
         let mut command = Command::new(program);
+
         // The daemon gets its own process group, so that a Ctrl-C in the terminal does not end it.
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
         let spawned = command.stdin(Stdio::null()).stdout(log).stderr(errors).spawn();
         let mut daemon = Self(Some(spawned.map_err(|e| format!("start dockerd: {e}"))?));
         let start = Instant::now();
+
         while let Err(problem) = ping() {
             let ended = daemon.0.as_mut().and_then(|child| child.try_wait().ok().flatten());
             if ended.is_some() || start.elapsed() > START_TIMEOUT {
@@ -41,6 +44,7 @@ impl Daemon {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
+
         Ok(daemon)
     }
 

@@ -60,24 +60,29 @@ pub fn run(name: &str, flags: &[&str]) -> Result<(), String> {
         let names: Vec<&str> = TARGETS.iter().map(|(target, _)| *target).collect();
         return Err(format!("there is no fuzz target {name:?}; there are {}", names.join(", ")));
     };
+
     let minutes: u32 = match flags {
         [] => 10,
         ["--minutes", number] => number.parse().map_err(|_| format!("--minutes {number:?}: want a whole number"))?,
         other => return Err(format!("{}: want --minutes N", other.join(" "))),
     };
+
     let installed = Command::new("cargo").args(["fuzz", "--version"]).output().is_ok_and(|out| out.status.success());
     if !installed {
         run::cargo(&["install", "cargo-fuzz", "--version", CARGO_FUZZ, "--locked"])?;
     }
+
     let root = run::root();
     let corpus = root.join("fuzz/corpus").join(name);
     std::fs::create_dir_all(&corpus).map_err(|e| format!("make {}: {e}", corpus.display()))?;
     let mut fuzz = run::cargo_command();
+
     // cargo-fuzz looks for its package in the current directory.
     fuzz.current_dir(root.join("fuzz")).envs(PROFILE);
     fuzz.args(["fuzz", "run", "--sanitizer=none", "--features=engine", name]).arg(&corpus);
     fuzz.args(seeds.iter().map(|seeds| root.join(seeds)));
     fuzz.env("CARGO_TARGET_DIR", run::target().join("fuzz"));
+
     // The time and memory limits are far above what one input should need. `-len_control=0` makes the fuzzer try long
     // inputs from the start, because a short input of the target `layer` holds only one file.
     fuzz.args(["--", "-timeout=20", "-rss_limit_mb=1024", "-print_final_stats=1", "-len_control=0"]);
@@ -95,9 +100,11 @@ mod tests {
         for (name, _) in TARGETS {
             assert!(manifest.contains(&format!("path = \"fuzz_targets/{name}.rs\"")), "{name}");
         }
+
         assert_eq!(manifest.matches("[[bin]]").count(), TARGETS.len());
         let error = run("nothing", &[]).expect_err("no target");
         assert!(error.contains("manifest, layer, image_config, shim_protocol"), "{error}");
+
         for flags in [&["--minutes", "x"][..], &["--seconds", "1"]] {
             assert!(run("manifest", flags).is_err());
         }

@@ -12,6 +12,7 @@ pub fn run() -> Result<(), String> {
     debian_root::build()?;
     let installed = run::target().join("cargo-install");
     run::step("cargo install");
+
     let mut install = run::cargo_command();
     install.args(["install", "--force", "--locked", "--git", &format!("file://{}", run::root().display())]);
     install.args(["minipod", "--root"]).arg(&installed);

@@ -42,6 +42,7 @@ pub fn install() -> Result<PathBuf, String> {
             Command::new("micromamba").args(["create", "-y", "-c", "conda-forge", "-p"]).arg(&root).args(PACKAGES),
         )?;
     }
+
     if !root.join("bin/promtool").exists() {
         // conda-forge's Prometheus lacks promtool. Debian 12 has it in `prometheus`, and not in a package of its own.
         let debian = root.join("debian");
@@ -50,6 +51,7 @@ pub fn install() -> Result<PathBuf, String> {
         let moved = std::fs::rename(debian.join("usr/bin/promtool"), root.join("bin/promtool"));
         moved.map_err(|e| format!("take promtool from {}: {e}", debian.display()))?;
     }
+
     Ok(root.join("bin"))
 }
 
@@ -65,6 +67,7 @@ pub fn run() -> Result<(), String> {
     images::build_base()?;
     unpack_kubectl()?;
     run::command(program.command().arg("--include-ignored").env("MINIPOD_JUDGES", programs))?;
+
     let page = std::fs::read_to_string(run::root().join("docs/guides/kubectl.md"))
         .map_err(|e| format!("read docs/guides/kubectl.md: {e}"))?;
     page.lines()

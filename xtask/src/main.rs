@@ -102,6 +102,7 @@ fn main() -> ExitCode {
         }
         other => Err(format!("no such command: {}\n\n{USAGE}", other.join(" "))),
     };
+
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
@@ -127,10 +128,12 @@ fn picture() -> Result<(), String> {
     let kept = run::root().join("docs/page.png");
     let mut reduce = std::process::Command::new("pngquant");
     run::command(reduce.args(["--force", "--nofs", "--strip", "--output"]).arg(&kept).arg(made))?;
+
     let bytes = kept.metadata().map_err(|e| format!("read {}: {e}", kept.display()))?.len();
     if bytes > MAX_BYTES {
         return Err(format!("docs/page.png has {bytes} bytes, want at most {MAX_BYTES}"));
     }
+
     run::step("docs/page.png is new");
     Ok(())
 }
@@ -142,6 +145,7 @@ pub(crate) fn demo(flags: &[&str]) -> Result<(), String> {
             return Err(format!("demo: unknown flag {flag}: only --keep and --fast are known"));
         }
     }
+
     setup::install(setup::BASE)?;
     run::step("build the binaries");
     programs::build_binaries(programs::OF_CLUSTER)?;

@@ -143,11 +143,13 @@ pub fn build(targets: &BTreeMap<Target, Vec<String>>) -> Result<Built, String> {
     if !binaries.is_empty() {
         build_binaries(&binaries)?;
     }
+
     // Cargo would apply each argument to all packages of a command.
     let mut packages: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for target in targets.keys() {
         packages.entry(target.argument()).or_default().push(format!("--package={}", target.package));
     }
+
     let mut built = Built::default();
     for (argument, packages) in packages {
         built.add(run::cargo_command().args(["test", "--no-run", &argument]).args(packages))?;
@@ -216,6 +218,7 @@ mod tests {
         assert_eq!(found, Some(("/w/store".into(), "crash".to_owned(), "/t/crash-1".into())));
         assert_eq!(program(&line("lib", "true")).map(|found| found.name).as_deref(), Some("lib"));
         assert_eq!(program(&line("bin", "true")).map(|found| found.name).as_deref(), Some("crash"));
+
         for (kind, test) in [("bin", "false"), ("test", "false")] {
             assert!(program(&line(kind, test)).is_none(), "{kind} {test}");
         }

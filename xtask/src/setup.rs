@@ -197,10 +197,12 @@ pub fn install(needs: &[Need]) -> Result<(), String> {
     if missing.is_empty() {
         return Ok(());
     }
+
     let names: Vec<&str> = missing.iter().map(|n| n.package).collect();
     for need in &missing {
         eprintln!("    missing: {} ({})", need.package, need.why);
     }
+
     let by_hand = format!("install them by hand: apt-get install {}", names.join(" "));
     if run::find("apt-get").is_none() {
         return Err(format!("packages are missing and there is no apt-get here; {by_hand} (Debian's names)"));
@@ -208,6 +210,7 @@ pub fn install(needs: &[Need]) -> Result<(), String> {
     if !is_root() {
         return Err(format!("packages are missing and this is not root; {by_hand}"));
     }
+
     run::step(&format!("install {}", names.join(" ")));
     apt(&["update"]).map_err(|e| format!("{e}\nthe package archive cannot be reached; {by_hand}"))?;
     let mut args = vec!["install", "--yes", "--no-install-recommends"];
@@ -217,11 +220,13 @@ pub fn install(needs: &[Need]) -> Result<(), String> {
     if let Some(need) = missing.iter().find(|n| !present(n)) {
         return Err(format!("{} is installed, but {} is not there", need.package, need.proof));
     }
+
     // apt removes a package that conflicts with a new one, such as qemu-utils of the backports.
     let removed: Vec<&str> = needs.iter().filter(|n| !present(n)).map(|n| n.package).collect();
     if removed.is_empty() {
         return Ok(());
     }
+
     args.extend(removed);
     apt(&args)
 }

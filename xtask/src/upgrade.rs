@@ -47,6 +47,7 @@ pub fn test(only: Option<&str>) -> Result<(), String> {
     setup::install(setup::CHAOS)?;
     run::step("build the binaries");
     let mut test = crate::programs::build_one("upgrade")?.command();
+
     match only {
         Some(releases) => {
             for release in releases {
@@ -57,6 +58,7 @@ pub fn test(only: Option<&str>) -> Result<(), String> {
             test.envs(earlier_programs()?);
         }
     }
+
     images::build_base()?;
     run::step("upgrade");
     run::command(test.arg("--include-ignored"))
@@ -93,11 +95,13 @@ fn build(Release { version, commit, variable, .. }: &Release) -> Result<PathBuf,
     run::step(&format!("build version {version} ({commit})"));
     let dir = run::target().join("releases").join(commit);
     std::fs::create_dir_all(&dir).map_err(|e| format!("create {}: {e}", dir.display()))?;
+
     // `git archive` gives each file the commit's time, so in a second run cargo sees no change and compiles nothing.
     let archive = dir.join("source.tar");
     run::command(Command::new("git").args(["archive", commit, "-o"]).arg(&archive).current_dir(run::root()))
         .map_err(|e| format!("{e}: fetch the whole history, or name the programs in {variable}"))?;
     run::command(Command::new("tar").arg("xf").arg(&archive).current_dir(&dir))?;
+
     let build = ["build", "--locked", "--workspace", "--bins", "--target-dir", "target"];
     // The old source lies inside the current tree, so cargo also reads the current `.cargo/config.toml`. Turn off the
     // compiler wrapper that this file sets, unless the release has its own.
@@ -105,6 +109,7 @@ fn build(Release { version, commit, variable, .. }: &Release) -> Result<PathBuf,
     if !dir.join(".cargo/rustc").exists() {
         cargo.env("RUSTC_WORKSPACE_WRAPPER", "");
     }
+
     // These sources never change, and no test reads their backtraces.
     cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_DEBUG", "false");
     run::command(cargo.args(build).current_dir(&dir))?;

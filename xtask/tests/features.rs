@@ -28,6 +28,7 @@ fn the_tests_of_each_crate_have_the_features_of_the_workspace() {
     let whole = features("--workspace");
     let members = tree(&["--workspace", "--depth=0"]);
     assert!(members.len() > 40, "{members:?}");
+
     let mut wanted = BTreeSet::new();
     // The fuzz targets have no tests.
     for member in members.iter().map(|line| name(line)).filter(|member| *member != "minipod-fuzz") {
@@ -41,6 +42,7 @@ fn the_tests_of_each_crate_have_the_features_of_the_workspace() {
             wanted.extend(right.map(|line| format!("{line} in {place}")));
         }
     }
+
     assert!(wanted.is_empty(), "turn on these features:\n  {}", Vec::from_iter(wanted).join("\n  "));
 }
 

@@ -108,6 +108,7 @@ impl AlarmBook {
                 (ended.ended_at, ended.announced, ended.flapping) = (None, false, true);
                 continue;
             }
+
             let named = self.alarms.iter().filter(|known| known.kind == alarm.kind && !known.id.is_empty()).count();
             if named < NAMED_ALARMS {
                 let since = alarm.since.or(Some(now.wall));
@@ -146,6 +147,7 @@ impl AlarmBook {
         if !findings.is_certain {
             return;
         }
+
         for alarm in self.alarms.iter_mut().filter(|alarm| alarm.ended_at.is_none()) {
             let hold = match alarm.flapping {
                 true => unit * FLAP_UNITS,
@@ -158,6 +160,7 @@ impl AlarmBook {
                 self.absent.extend((!has_ended).then(|| (id.clone(), since)));
                 has_ended.then_some(since.wall)
             };
+
             if alarm.id.is_empty() {
                 alarm.further.retain(|id| end_of(id).is_none());
                 alarm.ended_at = alarm.further.is_empty().then_some(now.wall);

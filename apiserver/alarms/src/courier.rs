@@ -195,39 +195,46 @@ impl Courier {
             self.stage = Stage::Sending { begun: now.running };
             return CourierStep::Send(AlarmMessage::of_problems(target, &self.book.alarms, findings));
         }
+
         if !self.may_replace(&target.status) {
             self.adopt(&target.status, now);
         } else if target.status.sender == self.id && self.stored.sender != self.id {
             // A write that seemed to fail has made this server the sender.
             self.stored = target.status.clone();
         }
+
         let annotations = &target.metadata.annotations;
         if self.settings.0 != target.spec || self.settings.1 != sight.secret.ok() || self.annotations != *annotations {
             self.annotations.clone_from(annotations);
             self.settings = (target.spec.clone(), sight.secret.ok());
             (self.retry, self.next_heartbeat) = (Retry::default(), now.running);
         }
+
         let outage_due = self.follow_outage(sight);
         if outage_due.is_some_and(|due| due <= now.running) {
             self.stage = Stage::SendingOutage;
             self.outage.take_newest();
             return CourierStep::Send(AlarmMessage::apart(target, self.outage.alarms.clone()));
         }
+
         let is_sender = self.lacks_store_since.is_none() && !self.has_other_sender(sight);
         let send_at = if is_sender { self.follow_problems(sight) } else { None };
         if !is_sender {
             self.book.look_away();
         }
+
         let then_sends = send_at.is_some_and(|at| at <= now.running);
         if then_sends {
             self.book.refresh(findings, now, self.unit(), self.status.failing_since.is_some());
         }
+
         let status = self.wanted_status(sight, is_sender);
         let save_at = ((status != self.stored || self.is_unreachable) && !sight.lacks_store).then_some(self.next_save);
         if then_sends || save_at.is_some_and(|at| at <= now.running) {
             self.stage = Stage::Saving { status: status.clone(), then_sends };
             return CourierStep::Save(status);
         }
+
         let has_timer = self.book.awaits_end() || self.outage.awaits_end() || self.lacks_store_since.is_some();
         let longest = if has_timer { LONGEST_WAIT.min(self.unit()) } else { LONGEST_WAIT };
         let times = [outage_due, send_at, save_at].into_iter().flatten();
@@ -267,6 +274,7 @@ impl Courier {
             self.outage = AlarmBook::default();
             return None;
         }
+
         let has_begun = !self.outage.alarms.is_empty();
         let lasts = |since: &Moment| has_begun || now.running.saturating_sub(since.running) >= unit * OUTAGE_UNITS;
         let alarm = self.lacks_store_since.filter(lasts).map(|since| {
@@ -315,6 +323,7 @@ impl Courier {
             Ok(_) if due.is_none() => self.clear_failure(),
             Ok(_) => {}
         }
+
         due.filter(|_| sight.secret.is_ok()).map(|due| due.max(self.retry.not_before))
     }
 
@@ -342,6 +351,7 @@ impl Courier {
                 return;
             }
         }
+
         if then_sends {
             self.stage = Stage::Confirmed;
         }
@@ -356,6 +366,7 @@ impl Courier {
             let pause = pause.min(heartbeat.unwrap_or(pause)).max(failure.demanded_pause.min(LONGEST_DEMANDED_PAUSE));
             Retry { failures: self.retry.failures.saturating_add(1), not_before: now.running + pause }
         });
+
         match (std::mem::take(&mut self.stage), failure) {
             (Stage::SendingOutage, None) => self.outage.mark_told(now.running),
             (Stage::Sending { .. }, Some(failure)) => self.note_failure(&failure.reason, now),
@@ -370,6 +381,7 @@ impl Courier {
             }
             _ => {}
         }
+
         self.next_save = now.running;
     }
 }

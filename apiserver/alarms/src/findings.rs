@@ -60,13 +60,16 @@ impl Findings {
             findings.lasting.insert(alarm_id(id, ""));
             findings.lasting.extend(namespaces.iter().map(|namespace| alarm_id(id, namespace)));
         }
+
         for problem in list.problems {
             findings.lasting.insert(alarm_id(&problem.id, ""));
             findings.lasting.extend(problem.affected_pods.keys().map(|namespace| alarm_id(&problem.id, namespace)));
+
             // A target can only hear of its own failure when the failure is over.
             if problem.object_kind == Kind::AlarmTarget.name() && problem.name == target.metadata.name {
                 continue;
             }
+
             if namespaces.is_empty() || namespaces.contains(&problem.namespace) {
                 findings.add(target, alarm_id(&problem.id, ""), problem);
             } else if problem.namespace.is_empty() {
@@ -77,6 +80,7 @@ impl Findings {
                 }
             }
         }
+
         findings
     }
 
@@ -93,6 +97,7 @@ impl Findings {
             let pod = format!("{}/{}", problem.namespace, problem.pod);
             self.logs.insert(id.clone(), LogSource { pod, container: problem.container.clone() });
         }
+
         let kind = problem.object_kind.to_lowercase();
         let alarms = if is_mild { &mut self.mild } else { &mut self.wanted };
         alarms.push(Alarm {

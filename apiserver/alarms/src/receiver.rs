@@ -67,6 +67,7 @@ impl Receiver {
         let url = Url::parse(&url).ok().filter(|url| is_one_word && matches!(url.scheme(), "http" | "https"));
         let url =
             url.ok_or_else(|| format!("want the key {URL_KEY} with one URL that begins with https:// or http://"))?;
+
         if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(format!("want one word of ASCII in the key {TOKEN_KEY}, without the word Bearer"));
         } else if !token.is_empty() && (!url.username().is_empty() || url.password().is_some()) {
@@ -74,6 +75,7 @@ impl Receiver {
         } else if !authorities.is_empty() && http::roots(&authorities).is_none() {
             return Err(format!("want certificates as PEM in the key {CA_KEY}"));
         }
+
         Ok(Receiver { url, token, authorities, patience: PATIENCE })
     }
 
@@ -123,6 +125,7 @@ impl Receiver {
         if !self.token.is_empty() {
             builder = builder.bearer_auth(&self.token);
         }
+
         match tokio::time::timeout(self.patience, builder.send()).await {
             Ok(sent) => sent.map_err(|error| self.unreachable(&http::cause_of(error))),
             Err(_) => Err(DeliveryFailure {
@@ -163,6 +166,7 @@ impl Receiver {
         let both_forms = |part: &str| [part.to_owned(), percent_decode_str(part).decode_utf8_lossy().into_owned()];
         let mut parts: Vec<String> = whole.into_iter().chain(pieces).flat_map(both_forms).collect();
         parts.retain(|part| part.len() >= LEAST_HIDDEN_BYTES);
+
         // A short part may be within a longer one, whose rest would then stay.
         parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
         let hidden = parts.iter().fold(text.to_owned(), |text, part| text.replace(part, "…"));
@@ -179,6 +183,7 @@ async fn start_of_body(mut response: Response) -> String {
             body.extend_from_slice(&chunk);
         }
     };
+
     // A body that does not end is no failure, because the receiver has the message.
     let _ = tokio::time::timeout(BODY_PATIENCE, read).await;
     String::from_utf8_lossy(&body[..body.len().min(READ_BYTES)]).into_owned()

@@ -25,6 +25,7 @@ fn our_requests() -> Vec<AlarmRequest> {
         running: Duration::from_secs(seconds.into()),
         wall: Time::from_unix(1_600_000_000 + i64::from(seconds), 0),
     };
+
     let problems =
         [("NodeLost", "", "Node"), ("PodCrashing", "shop", "Pod")].map(|(kind, namespace, object)| Problem {
             id: kind.to_owned(),
@@ -37,6 +38,7 @@ fn our_requests() -> Vec<AlarmRequest> {
             command: "minictl why a".to_owned(),
             ..Problem::default()
         });
+
     let mut courier = Courier::new("a", "a", Duration::ZERO, &target, at(0));
     let mut requests = Vec::new();
     for second in 0..900_u32 {
@@ -48,6 +50,7 @@ fn our_requests() -> Vec<AlarmRequest> {
         let target = &mut target;
         let findings = &findings;
         let secret = Ok(1);
+
         match courier.next(&CourierSight {
             now,
             target,
@@ -69,6 +72,7 @@ fn our_requests() -> Vec<AlarmRequest> {
             }
         }
     }
+
     requests
 }
 
@@ -112,9 +116,11 @@ async fn our_messages_equal_those_of_alertmanager() {
         let given = ours["alerts"].as_array().expect("alerts").iter().map(|alert| {
             Json::from_iter(["labels", "annotations", "startsAt", "endsAt"].map(|key| (key, alert[key].clone())))
         });
+
         let content_type = request.headers[0].1.clone();
         let posted = api.send(AlarmRequest { body: Some(Json::from_iter(given).to_string()), ..request }).await;
         assert_eq!(posted.failure, None, "{}", posted.answer);
+
         let theirs = server.until("a message", |requests| requests.len() > index).await.remove(index);
         assert_eq!(ours, comparable(&theirs.body));
         assert!(theirs.line.starts_with("POST ") && theirs.headers["content-type"] == content_type);

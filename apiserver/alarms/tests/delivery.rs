@@ -40,6 +40,7 @@ async fn a_request_has_the_method_and_the_login_of_its_target() {
     let taken = Delivery { status: 200, answer: "ok".to_owned(), failure: None };
     assert_eq!(send(&with_token.expect("valid"), AlarmFormat::Ntfy).await, taken);
     assert_eq!(send(&with_password.expect("valid"), AlarmFormat::Heartbeat).await, taken);
+
     let [ntfy, heartbeat] = &server.requests()[..] else { panic!("two requests") };
     assert_eq!(ntfy.line, format!("POST /{URL_SECRET}?a=b HTTP/1.1"));
     assert!(ntfy.headers["authorization"] == "Bearer tk_1" && ntfy.headers["x-title"].starts_with("=?UTF-8?B?"));
@@ -56,6 +57,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
     let answering = |head: &str, body: &str| ReceiverMood::Answering(head.to_owned(), body.to_owned());
     let echo = format!("<pre>\nCannot POST {url}\u{1b}[2J query-key tk_token{}", "x".repeat(100_000));
     let later = "503 No\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\nRetry-After: Sun, 06 Nov 1994 08:50:37 GMT";
+
     for (mood, wanted, pause) in [
         (answering("204 No Content", ""), "", 0),
         (ReceiverMood::Endless, "", 0),
@@ -79,6 +81,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
         let secrets = [URL_SECRET, "127.0.0.1", "ry-key", "tk_token", "\n", "\u{1b}"];
         assert!(shown.len() < 500 && !secrets.iter().any(|secret| shown.contains(secret)), "{shown}");
     }
+
     assert!(elsewhere.requests().is_empty());
     server.set_mood(ReceiverMood::Hanging);
     let delivery = send(&receiver.with_patience(Duration::from_millis(50)), AlarmFormat::Slack).await;
@@ -104,6 +107,7 @@ async fn tls_needs_a_certificate_that_the_machine_or_the_secret_trusts() {
             }
         }
     });
+
     let pem = made.cert.pem();
     for (host, authority, wanted) in [
         ("localhost", "", "the API server cannot reach the receiver: invalid peer certificate: UnknownIssuer"),
@@ -113,6 +117,7 @@ async fn tls_needs_a_certificate_that_the_machine_or_the_secret_trusts() {
         let receiver = receiver(&[("url", &format!("https://{host}:{port}/")), ("ca.crt", authority)]).expect("valid");
         assert_eq!(reason(&send(&receiver, AlarmFormat::Alertmanager).await), wanted);
     }
+
     assert_eq!(server.requests().len(), 1);
 }
 
@@ -129,6 +134,7 @@ async fn a_wrong_scheme_gets_the_right_one_as_advice() {
             stream.write_all(answer).await.expect("written");
             stream
         };
+
         let receiver = receiver(&[("url", &url)]).expect("valid");
         let (delivery, _stream) = tokio::join!(send(&receiver, AlarmFormat::Slack), serve);
         let failure = delivery.failure.expect("a failure");

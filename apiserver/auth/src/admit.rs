@@ -60,6 +60,7 @@ impl AuthCheck {
         };
         let caller = Caller { user };
         let denied = |what: &str| Err(Status::permission_denied(format!("user {:?} cannot {what}", caller.user.name)));
+
         match needed {
             None if !is_grpc(&head.headers) => self.check_http(access, &caller, head)?,
             Some(Needs::Certificate) if self.impersonated.is_some() || peer.login.certificate().is_none() => {
@@ -80,6 +81,7 @@ impl AuthCheck {
                 self.check_rights(access, &caller, rights)?;
             }
         }
+
         Ok(caller)
     }
 
@@ -143,6 +145,7 @@ impl AuthCheck {
                 return Ok(other);
             }
         }
+
         if let Err(wide) = access.check(&user, &rights) {
             // If the user has a part of the narrow rights, the refusal names the missing one, and not the wide right.
             if refusal.is_none() && !denied.is_empty() {
@@ -152,6 +155,7 @@ impl AuthCheck {
             }
             return Err(refusal.unwrap_or(wide));
         }
+
         self.recheck_inputs.rights.push((user, rights));
         Ok(other)
     }
@@ -174,6 +178,7 @@ impl AuthCheck {
             self.check_rights(access, caller, vec![right])?;
             return named_list.map_or(Ok(()), |list| check_named_list(access, &caller.user, list));
         }
+
         let verb = &head.method.as_str().to_ascii_lowercase();
         let path = head.uri.path();
         match access.roles.policy().authorize_path(&PathRequest { user: &caller.user, verb, path }) {

@@ -19,6 +19,7 @@ impl Access {
         if rights.is_empty() {
             return Err(Status::permission_denied("the request names no object, so no role allows it"));
         }
+
         for right in rights {
             if user.node_name() == Some(right.pods_of_node.as_str()) {
                 continue;
@@ -29,6 +30,7 @@ impl Access {
                 return Err(Status::permission_denied(reason));
             }
         }
+
         Ok(())
     }
 
@@ -46,6 +48,7 @@ impl Access {
         if !matches!(verb, "get" | "list" | "watch") || !group.is_empty() || !subresource.is_empty() {
             return false;
         }
+
         let wanted = match resource {
             "nodes" => return name == node,
             // A node may only `get` a pod by name. A watch would also show a later pod of that name on another node.

@@ -35,6 +35,7 @@ pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
         let frame = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
         let Some(frame) = frame else { break };
         let frame = frame.map_err(|error| Status::cancelled(format!("the request broke off: {error}")))?;
+
         // A request has no trailers in gRPC.
         let Ok(data) = frame.into_data() else { break };
         read.extend_from_slice(&data);
@@ -43,6 +44,7 @@ pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
             if head.get_u8() != 0 {
                 return Err(Status::unimplemented("this server takes no compressed messages"));
             }
+
             let length = usize::try_from(head.get_u32()).unwrap_or(usize::MAX);
             if length > REQUEST_LIMIT_BYTES {
                 let text = format!("the message has {length} bytes, {REQUEST_LIMIT_BYTES} at the most");
@@ -51,6 +53,7 @@ pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
             wanted = HEAD + length;
         }
     }
+
     let read = read.freeze();
     let message = match read.len() {
         0 => Bytes::new(),

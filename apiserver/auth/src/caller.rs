@@ -37,6 +37,7 @@ impl Login {
             Ok(certificate) => return Login::Certificate(Arc::new(certificate)),
             Err(refusal) => refusal,
         };
+
         // webpki stops at wrong dates before it looks at the signature. So check again, at a time within the validity.
         let outdated = Certificate::from_der(own).ok().filter(|unchecked| !unchecked.is_valid_at(now));
         match outdated.map(|unchecked| clients.check(shown, unchecked.not_after)) {

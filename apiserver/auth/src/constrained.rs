@@ -45,26 +45,32 @@ pub(super) fn disguises(requester: &User, wanted: &Arc<User>, rights: &[Right]) 
         user: Arc::clone(wanted),
         rights: rights.iter().map(|right| in_mode(mode, right)).collect(),
     };
+
     // The groups of nodes and service accounts follow from their names.
     let has_only_name = rights.len() == 1;
     if let Some(node) = wanted.name.strip_prefix("system:node:") {
         if !has_only_name || names::dns_subdomain(node).is_err() {
             return Vec::new();
         }
+
         let of_node = |mode: Mode, name: &str| Disguise {
             mode,
             user: Arc::new(User::node(node)),
             rights: vec![Right { name: name.to_owned(), ..Right::new(mode.verb(), GROUP, "nodes") }],
         };
+
         let is_associated = requester.name.starts_with(SERVICE_ACCOUNT)
             && requester.extra.get(NODE_NAME).is_some_and(|names| *names == [node]);
+
         // As in Kubernetes, a rule for the associated node cannot name nodes.
         let associated = is_associated.then(|| of_node(Mode::AssociatedNode, "*"));
         return associated.into_iter().chain([of_node(Mode::ArbitraryNode, node)]).collect();
     }
+
     if rights.first().is_some_and(|right| right.resource == "serviceaccounts") {
         return has_only_name.then(|| with_same_names(Mode::ServiceAccount)).into_iter().collect();
     }
+
     let is_allowed = !wanted.is_in(MASTERS) && wanted.extra.keys().all(|key| is_key_of_a_domain(key));
     is_allowed.then(|| with_same_names(Mode::UserInfo)).into_iter().collect()
 }
@@ -145,6 +151,7 @@ impl Action {
             Decision::Allowed => Ok(()),
             Decision::Denied { reason } => Err(Status::permission_denied(reason)),
         };
+
         let policy = access.roles.policy();
         match self {
             Action::Objects(rights) => rights.iter().try_for_each(|right| {

@@ -110,8 +110,10 @@ impl Doors {
                     continue;
                 }
             };
+
             let door = door.clone();
             let sender = self.sender.clone();
+
             // Each client has its own task, so that a slow handshake delays nobody else.
             tokio::spawn(async move {
                 match door.open(stream, address).await {
@@ -149,12 +151,14 @@ impl Door {
             }
             Door::Secure { config, clients } => (config, clients),
         };
+
         let mut first = [0];
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
         timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await.map_err(late)??;
         if first != [TLS_HANDSHAKE] {
             return plain(stream, Login::WithoutTls);
         }
+
         let acceptor = TlsAcceptor::from(Arc::clone(config));
         let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.map_err(late)??;
         let login =

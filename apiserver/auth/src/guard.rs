@@ -114,6 +114,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
             let answer = Box::pin(shared.access.refusal_of_version(&head)).await.unwrap_or(answer);
             return Ok(shared.metrics.observe(&head, None, begun).finish(answer));
         }
+
         let mut admission = AuthCheck { is_audited: shared.audit.is_some(), ..AuthCheck::default() };
         let admitted = admission.check(&shared.access, &head, &mut body).await;
         if let Err(refusal) = &admitted
@@ -121,8 +122,10 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
         {
             shared.access.note_refusal(head.extensions.get(), refusal);
         }
+
         let recheck = admitted.as_ref().ok().and_then(|caller| admission.recheck(&shared.access, &head, caller));
         let call = admission.call.take();
+
         // The checks parse no call for a review.
         let parsed = (call.is_none() && !is_grpc && admitted.is_ok())
             .then(|| Call::parse(&head.method, &head.uri).map(Box::new))
@@ -145,6 +148,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
                 if let Some(call) = call {
                     head.extensions.insert(call);
                 }
+
                 // A long gRPC call is ended here, by wrapping its bodies. The long calls of Kubernetes' HTTP API use
                 // other protocols, so their handlers get the `Recheck` and end the calls themselves.
                 let (recheck, passed_on) = if is_grpc { (recheck, None) } else { (None, recheck) };
@@ -154,6 +158,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
                 if let Some(recheck) = &recheck {
                     body = recheck.breaking(body);
                 }
+
                 let facts = record.as_ref().map(|record| record.facts.clone());
                 let (Ok(mut answer), notes) = notes::collect(facts, inner.call(Request::from_parts(head, body))).await;
                 if let Some(recheck) = &recheck {
@@ -162,6 +167,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
                 if let Some(address) = open_port {
                     answer.headers_mut().insert(OPEN_PORT, address.clone());
                 }
+
                 observation.webhook_time = notes.webhook_time;
                 add_warnings(answer.headers_mut(), notes.warnings, is_grpc);
                 answer

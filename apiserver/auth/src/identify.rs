@@ -61,12 +61,14 @@ impl Access {
                 self.roles.known().await?;
                 let token = std::str::from_utf8(header.as_bytes()).ok().and_then(bearer_token);
                 let token = token.ok_or_else(|| Status::unauthenticated("authorization: want \"Bearer TOKEN\""))?;
+
                 // Only a token that is plain ASCII is tried with the OpenID Connect provider.
                 if token.is_ascii()
                     && let Some(user) = self.user_of_provider(token).await
                 {
                     return user.map(Arc::new);
                 }
+
                 let claims = self.check_token(token, &[]).await.map_err(Status::unauthenticated)?;
                 let user = tokens::user(&claims);
                 recheck_inputs.token = Some(claims.kubernetes);
@@ -118,6 +120,7 @@ pub(super) fn impersonation(headers: &HeaderMap) -> Result<Option<(User, Vec<Rig
         None => right("users", name),
     }];
     rights.extend(groups.iter().map(|group| right("groups", group)));
+
     let mut user = match account {
         Some((namespace, account)) if groups.is_empty() => User::service_account(namespace, account),
         _ if name == ANONYMOUS && groups.is_empty() => User::anonymous(),
@@ -134,11 +137,13 @@ fn impersonate_details(headers: &HeaderMap, user: &mut User) -> Result<Vec<Right
         name: name.to_owned(),
         ..Right::new("impersonate", "authentication.k8s.io", "")
     };
+
     let mut rights = Vec::new();
     if let Some(uid) = texts(headers, "impersonate-uid")?.into_iter().next() {
         rights.push(right("uids".to_owned(), &uid));
         user.uid = uid;
     }
+
     for header in headers.keys().map(|name| name.as_str()) {
         let Some(key) = header.strip_prefix("impersonate-extra-") else { continue };
         let key = percent_encoding::percent_decode_str(key).decode_utf8_lossy().into_owned();
@@ -146,6 +151,7 @@ fn impersonate_details(headers: &HeaderMap, user: &mut User) -> Result<Vec<Right
         rights.extend(values.iter().map(|value| right(format!("userextras/{key}"), value)));
         user.extra.insert(key, values);
     }
+
     Ok(rights)
 }
 

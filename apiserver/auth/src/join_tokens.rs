@@ -102,6 +102,7 @@ impl TokenRecord {
             return Err("the join token is not valid yet; correct the API server's clock, or make a new one: \
                         minictl token create");
         }
+
         Daemon::parse(&self.daemon).ok_or(UNKNOWN)
     }
 
@@ -154,6 +155,7 @@ mod tests {
                 (found, _) => panic!("{machine} at {now_s}: {found:?}"),
             }
         }
+
         let empty = TokenRecord::default().take(&token, "a", 0);
         assert!(empty.is_err(), "a record without a hash accepts nobody");
     }

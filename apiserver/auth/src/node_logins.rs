@@ -48,14 +48,17 @@ impl Access {
             let is_renewable = certificate.user.name == SCHEDULER && *why == Refusal::NotYetValid;
             return if is_renewable { Ok(()) } else { Err(Status::unauthenticated(why.to_string())) };
         };
+
         if let Some(trouble) = self.cache.trouble() {
             return Err(Status::unavailable(trouble));
         }
+
         self.check_revoked(certificate)?;
         // Without a Node object, the administrator could neither see the machine nor remove it.
         if self.cache.has(Kind::Node, node) && self.cache.node_identity(node).has_key(&certificate.key_hash) {
             return Ok(());
         }
+
         let advice = "the cluster has no record of its key: run `minictl join TOKEN` on the node, with a new token";
         Err(outdated(certificate, why, advice))
     }

@@ -22,6 +22,7 @@ impl Access {
         headers.extend(HeaderValue::from_bytes(&request.authorization).map(|value| (AUTHORIZATION, value)));
         let user = self.identify(&self.login_of(request)?, &headers, &mut RecheckInputs::default()).await?;
         let mut first_refusal = None;
+
         for subresource in page.subresources() {
             let right = Right { subresource, name: request.node.clone(), ..Right::new("get", "", "nodes") };
             match self.check(&user, &[right]) {
@@ -29,6 +30,7 @@ impl Access {
                 Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
             }
         }
+
         Err(first_refusal.unwrap_or_else(|| Status::permission_denied("no role allows this page")))
     }
 

@@ -68,12 +68,14 @@ pub fn health(uri: &Uri, trouble: Option<String>) -> Option<Answer> {
     if checks.is_empty() {
         return None;
     }
+
     checks.retain(|(name, _)| !parameters().any(|one| one.strip_prefix("exclude=") == Some(name)));
     let failure = checks.iter().find_map(|(_, trouble)| trouble.as_deref());
     let code = if failure.is_some() { 500 } else { 200 };
     if !parameters().any(|one| one.split('=').next() == Some("verbose")) {
         return Some(answer::text(code, failure.unwrap_or("ok")));
     }
+
     let line = |(name, trouble): &(&str, Option<String>)| match trouble {
         None => format!("[+]{name} ok\n"),
         Some(why) => format!("[-]{name} failed: {why}\n"),

@@ -68,6 +68,7 @@ async fn check_calls(access: Arc<Access>) {
             }
             tokio::task::coop::consume_budget().await;
         }
+
         let mut calls = lock(&access.long_calls);
         admitted.extend(calls.take().into_iter().flatten());
         if admitted.is_empty() {
@@ -98,6 +99,7 @@ impl Recheck {
         if is_first {
             tokio::spawn(check_calls(Arc::clone(access)));
         }
+
         receiver
     }
 

@@ -112,11 +112,13 @@ impl Review {
         if request.method() != Method::POST {
             return Err(Status::unimplemented(format!("method: found {}: want POST", request.method())).into());
         }
+
         minipod_apiserver_http::accept::check(request.headers(), &[])?;
         let given = body::object(request, kind).await?;
         let spec = Option::<Spec>::deserialize(&given["spec"]);
         let spec = spec.map_err(|error| Failure::bad_request(format!("spec: {error}")))?.unwrap_or_default();
         access.roles.known().await?;
+
         let status = match self {
             Review::Token => token_status(access, spec).await?,
             Review::SelfSubjectAccess => access_status(access, caller, &spec)?,
@@ -141,6 +143,7 @@ impl Review {
                 access_status(access, &user, &spec)?
             }
         };
+
         let version = format!("{group}/v1");
         let mut review = json!({"kind": kind, "apiVersion": version, "metadata": {}, "status": status});
         if let Some(spec) = given.get("spec") {

@@ -80,8 +80,10 @@ impl Roles {
         if source.revisions == revisions {
             return;
         }
+
         source.revisions = revisions;
         let mut objects = objects(cache);
+
         // The server writes the default roles and bindings at its start. The policy includes them before that, so that
         // requests need not wait for the write.
         if !source.are_defaults_stored {
@@ -89,6 +91,7 @@ impl Roles {
             objects.cluster.roles.extend(missing.roles);
             objects.cluster.bindings.extend(missing.bindings);
         }
+
         self.policy.send_replace(Some(Arc::new(Policy::new(&objects))));
     }
 

@@ -350,9 +350,11 @@ pub fn needs(path: &str) -> Option<Needs> {
             _ => return None,
         });
     }
+
     if let Some(review) = Review::at(path) {
         return Some(Needs::Review(review));
     }
+
     // Any user who has logged in may read the issuer and the keys of service account tokens, the health of this server,
     // and the definition of its API.
     if [plain_http::ISSUER, plain_http::KEYS].contains(&plain_http::without_final_slash(path)) {
@@ -442,6 +444,7 @@ fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace:
         // A role in a namespace grants nothing for cluster-scoped objects, even if the request names a namespace.
         _ => String::new(),
     };
+
     // The service refuses an unknown kind.
     let (group, resource) = known.map_or(("", kind), |kind| (kind.group(), kind.plural()));
     Right { subresource, namespace, name, ..Right::new(verb, group, resource) }
@@ -506,18 +509,21 @@ mod tests {
                     calls += 1;
                     let path =
                         format!("/{}.{}/{}", file.package.as_deref().unwrap_or(""), service.name(), method.name());
+
                     // The services of tunnels and relays check their callers themselves.
                     if (method.client_streaming() || method.server_streaming())
                         && matches!(needs(&path), Some(Needs::Rights(_)))
                     {
                         assert!(is_long(&path), "{path} must end when its caller loses the right");
                     }
+
                     if needs(&path).is_none() {
                         missing.push(path);
                     }
                 }
             }
         }
+
         assert!(calls > 30, "{calls}");
         assert!(missing.is_empty(), "say in table.rs which rights these calls need: {missing:#?}");
         assert!(needs("/minipod.v1.Objects/Format").is_none() && needs("/other").is_none());
@@ -529,6 +535,7 @@ mod tests {
             Some(Needs::Rights(read)) => read(&message).expect("a message").iter().map(shown).collect::<Vec<_>>(),
             _ => panic!("{path} needs no rights"),
         };
+
         let object = |kind, namespace: &str, name: &str| {
             let mut object = Object::empty(kind);
             let meta = object.meta_mut().expect("metadata");
@@ -543,10 +550,12 @@ mod tests {
             read("/minipod.v1.Objects/CreateMany", many.encode_to_vec()),
             ["create pods in a", "create pods in b"]
         );
+
         let list = ListRequest { kind: "PodDisruptionBudget".into(), ..ListRequest::default() };
         assert_eq!(read("/minipod.v1.Objects/List", list.encode_to_vec()), ["list policy/poddisruptionbudgets in "]);
         let update = UpdateRequest { object: Some(object(Kind::Node, "", "n")), dry_run: false };
         assert_eq!(read("/minipod.v1.Objects/UpdateStatus", update.encode_to_vec()), ["update nodes/status in  n"]);
+
         let logs = LogsRequest { namespace: "a".into(), pod: "p".into(), ..LogsRequest::default() };
         assert_eq!(read("/minipod.v1.PodAccess/Logs", logs.encode_to_vec()), ["get pods/log in a p"]);
         let backup = BackupName { namespace: "a".into(), name: "one".into(), ..BackupName::default() };

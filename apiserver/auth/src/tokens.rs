@@ -132,6 +132,7 @@ impl Access {
             // A pod's token also names the pod's node, but stays valid if only the node is deleted.
             (Kind::Node, objects.node.as_ref().filter(|_| objects.pod.is_none())),
         ];
+
         let now = Time::from(minipod_clock::now());
         all.into_iter().find_map(|(kind, id)| {
             let ObjectId { name, uid } = id?;
@@ -181,6 +182,7 @@ pub fn user(claims: &Claims) -> User {
         add("node-name", node.name.clone());
         add("node-uid", node.uid.clone());
     }
+
     user
 }
 
@@ -214,6 +216,7 @@ mod tests {
             if let Some(pod) = object.as_pod_mut() {
                 pod.status_mut().phase = phase.into();
             }
+
             assert_eq!(
                 ends_tokens(&object, Time::from_unix(100, 0)),
                 ends,

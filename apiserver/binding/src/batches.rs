@@ -30,6 +30,7 @@ pub struct BindingLoad<'a> {
 pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
     let mut batches = Vec::<Vec<T>>::new();
     let mut nodes = BTreeSet::new();
+
     // Keys and bytes of the last batch, without the keys of its nodes' ledgers.
     let mut keys = 0_usize;
     let mut bytes = 0_usize;
@@ -41,12 +42,14 @@ pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limit
             (keys, bytes) = (0, 0);
             batches.push(Vec::new());
         }
+
         nodes.insert(load.node.to_owned());
         (keys, bytes) = (keys + load.keys, bytes.saturating_add(load.bytes));
         if let Some(batch) = batches.last_mut() {
             batch.push(item);
         }
     }
+
     batches
 }
 
@@ -60,6 +63,7 @@ pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits
             None => drop(nodes.insert(load_of(&item).node.to_owned(), vec![item])),
         }
     }
+
     let mut batches: Vec<Vec<T>> = Vec::new();
     // Keys and bytes of the last batch. `keys` begins at the limit, so the first group starts a batch.
     let mut keys = limits.keys;
@@ -84,6 +88,7 @@ pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits
             group = rest;
         }
     }
+
     batches
 }
 
@@ -102,6 +107,7 @@ fn fitting_prefix<'a>(
         }
         (count, keys, bytes) = (count + 1, keys + load.keys, bytes.saturating_add(load.bytes));
     }
+
     (count, keys, bytes)
 }
 
@@ -128,6 +134,7 @@ mod tests {
         let items: Vec<Item> = items.collect();
         let batches =
             if way == "in order" { in_order(items, load_of, limits) } else { by_node(items, load_of, limits) };
+
         for batch in &batches {
             let nodes: BTreeSet<&str> = batch.iter().map(|item| item.1).collect();
             let bytes: usize = batch.iter().map(|item| item.2).sum();
@@ -135,6 +142,7 @@ mod tests {
             let fits = keys + nodes.len() <= limits.keys && bytes <= limits.bytes;
             assert!(batch.len() == 1 || fits, "{batches:?}");
         }
+
         let shown: Vec<String> =
             batches.iter().map(|batch| batch.iter().map(|item| item.0.to_string()).collect::<String>()).collect();
         assert_eq!(shown.join(" "), want, "{way}, {limits:?}: {given}");
@@ -150,9 +158,11 @@ mod tests {
         check("by node", keys(4), mixed, "bd ac e");
         check("by node", keys(6), mixed, "bdac e");
         check("by node", keys(3), "a:n:1 b:n:1 c:n:1", "ab c");
+
         // Claims count as keys too.
         check("in order", keys(4), "a:n:1 b:n:1:2 c:n:1 d:n:1:9 e:n:1", "ab c d e");
         check("by node", keys(4), "a:n:1 b:n:1:2 c:n:1 d:n:1:9 e:n:1", "ab c d e");
+
         // An item that is too large for any transaction gets one of its own, and the store refuses it.
         check("in order", keys(100), "a:n:600 b:n:600 c:m:400 d:m:1001 e:m:1", "a bc d e");
         check("by node", keys(100), "a:n:600 b:n:600 c:m:400 d:m:1001 e:m:1", "c d ea b");

@@ -68,6 +68,7 @@ impl Claims {
             let Some(ClaimState { claim, user, .. }) = self.known.get(key) else {
                 return Err(format!("persistentvolumeclaim {name:?} not found"));
             };
+
             if claim.meta().deletion_timestamp.is_some() {
                 return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
             }
@@ -77,10 +78,12 @@ impl Claims {
             if let Some(why) = claim.data().why_held(name) {
                 return Err(why);
             }
+
             // The user may be this very pod, if an earlier transaction of unknown outcome has bound it.
             if let Some(user) = user.as_ref().filter(|user| user.uid != pod.uid) {
                 return Err(claims::taken(name, &user.name));
             }
+
             match self.nodes_to_write.get(key).map(String::as_str).or_else(|| claim.node()) {
                 Some(data_node) if data_node != node => {
                     return Err(format!("the data of persistentvolumeclaim {name:?} is on node {data_node}"));
@@ -88,6 +91,7 @@ impl Claims {
                 _ => {}
             }
         }
+
         self.volumes.as_ref().map_or(Ok(()), |volumes| volumes.admits(position, node))
     }
 
@@ -116,6 +120,7 @@ impl Claims {
         if let Some(volumes) = &mut self.volumes {
             volumes.place(position, node);
         }
+
         for key in keys {
             let Some(known) = self.known.get_mut(key) else { continue };
             let is_for_one = known.claim.is_for_one_pod();
@@ -155,6 +160,7 @@ impl Binder {
         if all.is_empty() && !has_own_storage {
             return Ok(Claims::default());
         }
+
         all.sort();
         all.dedup();
         let store_keys = all.iter().map(|key| keys::object(Kind::PersistentVolumeClaim, key)).collect();
@@ -176,6 +182,7 @@ impl Binder {
         });
         let mut known: BTreeMap<String, ClaimState> = known.collect();
         let has_volumes = has_own_storage || known.values().any(|known| !known.claim.is_directory());
+
         if has_volumes || known.values().any(|known| known.claim.is_for_one_pod()) {
             // The checks search the server's cache, which may lag. So wait until the cache has the store's current
             // revision. It then shows every pod that was bound, or had ended, when the claims were read.
@@ -184,10 +191,12 @@ impl Binder {
                 known.user = self.user_of(key)?;
             }
         }
+
         let pod = |candidate: &Candidate| {
             let meta = candidate.pod.object.meta();
             (ClaimUser { uid: meta.uid.clone(), name: meta.name.clone() }, candidate.needs.claims.clone())
         };
+
         let own = known.values().map(|known| &known.claim);
         let volumes = has_volumes.then(|| Volumes::read(&self.registry, batch, own));
         Ok(Claims { volumes, ..Claims::new(batch.iter().map(pod).collect(), known) })
@@ -239,17 +248,20 @@ mod tests {
         let refusals = |claims: &Claims, node: &str| -> Vec<String> {
             (0..6).map(|position| claims.admits(position, node).err().unwrap_or_default()).collect()
         };
+
         let on_a = "the data of persistentvolumeclaim \"on-a\" is on node a";
         let ends = "persistentvolumeclaim \"ends\" is being deleted";
         let none = "persistentvolumeclaim \"none\" not found";
         assert_eq!(refusals(&claims, "a"), ["", "", "", "", ends, none]);
         assert_eq!(refusals(&claims, "b"), ["", "", on_a, on_a, ends, none]);
+
         claims.place(0, "a");
         assert_eq!(claims.placed().count(), 0);
         claims.place(1, "b");
         let on_b = "the data of persistentvolumeclaim \"free\" is on node b";
         assert_eq!(refusals(&claims, "a"), ["", on_b, on_b, "", ends, none]);
         assert_eq!(refusals(&claims, "b"), ["", "", on_a, on_a, ends, none]);
+
         let placed: Vec<_> =
             claims.placed().map(|(key, claim)| (key.to_owned(), claim.node().map(str::to_owned))).collect();
         assert_eq!(placed, [("n/free".to_owned(), Some("b".to_owned()))]);
@@ -261,9 +273,11 @@ mod tests {
         let pod_claims: Vec<_> = ["x", "y"].map(|name| (user(name), vec!["n/one".to_owned()])).into();
         let mut claims = Claims::new(pod_claims.clone(), [("n/one".to_owned(), one.clone())].into());
         assert_eq!(claims.admits(1, "a"), Ok(()));
+
         claims.place(0, "a");
         assert_eq!(claims.placed().count(), 1, "its node is known, and still it is written");
         assert_eq!(claims.admits(0, "a"), Ok(()), "it is this pod that has it");
+
         let why = claims.admits(1, "a").expect_err("another one has it");
         assert!(why.contains("is used by pod \"x\"") && why.contains("ReadWriteOncePod"), "{why}");
         one.user = Some(user("z"));

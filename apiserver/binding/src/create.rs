@@ -26,10 +26,12 @@ impl Binder {
         let Some((pod, node)) = object.as_pod().and_then(|pod| Some((pod, pod.node_name()?))) else {
             return Err(ApiError::Invalid("spec.nodeName: missing".into()));
         };
+
         let found = self.registry.read(Kind::Node, node).await?.ok_or_else(|| no_node(node))?;
         if let Some(why) = found.object.as_node().and_then(|node| refusal(pod, node)) {
             return Err(ApiError::Precondition(format!("spec.nodeName: {why}")));
         }
+
         // The transaction fails unless the namespace has the revision that the cache shows. So wait until the cache has
         // caught up with the store.
         self.reach(self.registry.storage.revision().await?).await?;
@@ -37,10 +39,12 @@ impl Binder {
         if dry_run {
             return Stored::new(kind, key, object, 0);
         }
+
         // A pod whose name is taken gets that error instead.
         if !self.registry.cache.has(kind, &key) {
             self.check_ephemeral_claims(pod)?;
         }
+
         let mut needs = decide::needs_of(pod, &key).map_err(|result| ApiError::Invalid(result.message))?;
         needs.charge.names_node = true;
         let charge = needs.charge.clone();
@@ -51,6 +55,7 @@ impl Binder {
         let Some((_, result)) = results.into_iter().next() else {
             return Err(ApiError::Unavailable("the binding has no result".into()));
         };
+
         if result.code() == Code::NoFit && !charge.ports.is_empty() {
             self.registry.catch_up().await?;
             let ledger = self.registry.cache.ledgers(std::iter::once(node)).into_iter().flatten().next();
@@ -58,6 +63,7 @@ impl Binder {
                 return self.registry.insert(kind, &key, failed(pod, &taken).into(), None).await;
             }
         }
+
         outcome(&result, &key, node)?;
         Stored::new(kind, key, object, result.revision)
     }
@@ -74,6 +80,7 @@ impl Binder {
                 claims::check_owner(pod, claim).map_err(refuse)?;
             }
         }
+
         Ok(())
     }
 }
@@ -145,6 +152,7 @@ mod tests {
         assert_eq!(refused("nodeSelector: {disk: ssd}", ""), "");
         assert!(refused("nodeSelector: {disk: hdd}", "").contains("nodeSelector"));
         assert_eq!(refused("", "{key: k, effect: NoSchedule}"), "", "only schedulers look at it");
+
         let ends = "{key: k, value: v, effect: NoExecute}";
         assert!(refused("", ends).contains("k=v:NoExecute"));
         assert_eq!(refused("tolerations: [{key: k, operator: Exists}]", ends), "");

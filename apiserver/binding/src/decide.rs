@@ -43,22 +43,26 @@ pub fn judge_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodNeeds, 
     let Some((entry, pod)) = entry.and_then(|entry| Some((entry, entry.object.as_pod()?))) else {
         return refuse(Code::PodGone, format!("pod {}/{} does not exist", item.namespace, item.pod));
     };
+
     let meta = entry.object.meta();
     if meta.uid != item.uid {
         return refuse(Code::PodGone, format!("pod {} is another one now, with the uid {}", entry.key, meta.uid));
     }
+
     if let Some(node) = pod.node_name() {
         let mut bound = result(Code::AlreadyBound, format!("pod {} is bound to {node}", entry.key));
         bound.node = node.to_owned();
         bound.revision = entry.revision;
         return Err(Box::new(bound));
     }
+
     if pod.is_terminating() {
         return refuse(Code::PodTerminating, format!("pod {} is being deleted", entry.key));
     }
     if pod.is_terminal() {
         return refuse(Code::PodChanged, format!("pod {} has ended: {}", entry.key, pod.phase()));
     }
+
     if item.revision != 0 && item.revision < entry.spec_revision {
         let decided = item.revision;
         let now = entry.spec_revision;
@@ -67,6 +71,7 @@ pub fn judge_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodNeeds, 
             format!("the spec of pod {} is of revision {now}, not of {decided}", entry.key),
         );
     }
+
     if let Some(gate) = pod.spec().scheduling_gates.first() {
         return refuse(Code::PodChanged, format!("pod {} waits for its scheduling gate {}", entry.key, gate.name));
     }
@@ -90,6 +95,7 @@ pub fn needs_of(pod: &Pod, key: &str) -> Result<PodNeeds, Box<BindResult>> {
     let charge = ledger::charge(pod).map_err(|error| cannot("requests", &format!("summed: {error}")))?;
     let pod_rules = PodRules::of(pod).map_err(|error| cannot("rules", &format!("understood: {error}")))?;
     let mut names = claims::all_of_pod(pod);
+
     // A pod that names its node is bound at its creation, before it can own a claim.
     names.retain(|name| pod.node_name().is_none() || !claims::is_ephemeral(pod, name));
     let claims = names.into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect();
@@ -144,11 +150,13 @@ pub fn plan<'a, 'l>(
             .map_err(|refusal| refused(node, refusal))
             .and_then(|()| claims.admits(position, node).map_err(|why| result(Code::NoFit, format!("{node}: {why}"))))
             .and_then(|()| by_rules().map_err(|why| result(Code::RuleBroken, format!("{node}: {why}"))));
+
         match admitted {
             Ok(()) => {
                 if let Some(batch_rules) = &mut batch_rules {
                     batch_rules.place(position, node);
                 }
+
                 claims.place(position, node);
                 if let Some(ledger) = plan.ledgers.get_mut(node) {
                     ledger.take(charge);
@@ -162,6 +170,7 @@ pub fn plan<'a, 'l>(
             Err(refusal) => plan.refused.push((position, refusal)),
         }
     }
+
     if all_or_none && !plan.refused.is_empty() {
         let others = std::mem::take(&mut plan.granted);
         plan.ledgers.clear();

@@ -34,6 +34,7 @@ fn ledgers_are_sums_whatever_happens() {
         let mut ledgers: BTreeMap<String, Option<Ledger>> =
             names.iter().map(|name| (name.clone(), Some(ledger_of(4_000, 8_000, 12)))).collect();
         let mut bound: HashMap<String, (String, Charge)> = HashMap::new();
+
         for step in 0..200 {
             match test_rng.roll(4) {
                 0 | 1 => bind_some(&mut test_rng, &names, &mut ledgers, &mut bound, step),
@@ -51,6 +52,7 @@ fn ledgers_are_sums_whatever_happens() {
                     ledger.unschedulable = test_rng.roll(8) == 0;
                 }
             }
+
             for (node, ledger) in &ledgers {
                 check_sum(node, ledger.as_ref().expect("a ledger"), &bound, (seed, step));
             }
@@ -77,6 +79,7 @@ fn bind_some(
             (node, charge(&format!("{step}-{n}"), test_rng.roll(1_500) as i64, test_rng.roll(3_000) as i64, port))
         })
         .collect();
+
     let all = test_rng.roll(3) == 0;
     let plan = plan(
         proposals.iter().map(|(node, charge)| (node.as_str(), charge)),
@@ -86,10 +89,12 @@ fn bind_some(
     );
     assert_eq!(plan.granted.len() + plan.refused.len(), proposals.len());
     assert!(!all || plan.refused.is_empty() || plan.granted.is_empty(), "a gang is bound whole or not at all");
+
     for position in plan.granted {
         let (node, charge) = proposals[position].clone();
         bound.insert(charge.uid.clone(), (node, charge));
     }
+
     for (node, ledger) in plan.ledgers {
         assert!(!ledger.unschedulable);
         for (resource, used) in &ledger.used {
@@ -113,11 +118,13 @@ fn check_sum(node: &str, ledger: &Ledger, bound: &HashMap<String, (String, Charg
         }
         ports.extend(charge.ports.iter().map(|port| port.port));
     }
+
     assert_eq!(ledger.used, sum, "seed and step {at:?}, {node}");
     let mut taken: Vec<i32> = ledger.ports.iter().map(|port| port.port).collect();
     ports.sort_unstable();
     taken.sort_unstable();
     assert_eq!(taken, ports, "seed and step {at:?}, {node}");
+
     let count = taken.len();
     taken.dedup();
     assert_eq!(taken.len(), count, "seed and step {at:?}: a port of {node} was given twice");
@@ -132,12 +139,14 @@ fn refusals_say_what_is_short() {
         let plan = plan([("n", &proposal)], known(&ledgers), (None, &mut Claims::default()), false);
         plan.refused.first().map(|(_, result)| format!("{:?} {}", result.code(), result.message))
     };
+
     let shown = |result: Option<&str>| result.map(str::to_owned);
     let with = |change: fn(&mut Ledger)| {
         let mut ledger = full.clone();
         change(&mut ledger);
         Some(ledger)
     };
+
     for (ledger, proposal, want) in [
         (Some(full.clone()), charge("b", 500, 1 << 29, None), None),
         (Some(full.clone()), charge("b", 750, 0, None), Some("NoFit n: cpu short by 250m")),
@@ -196,15 +205,18 @@ fn pods_are_judged_by_their_newest_state() {
     assert_eq!(judge(20, Some(pod_entry(|_| ()))), "100m 1 port");
     assert_eq!(judge(0, Some(pod_entry(|_| ()))), "100m 1 port");
     assert_eq!(judge(19, Some(pod_entry(|_| ()))), "PodChanged ");
+
     let mut older_spec = pod_entry(|_| ());
     older_spec.spec_revision = 15;
     assert_eq!(judge(19, Some(older_spec)), "100m 1 port");
     assert_eq!(judge(20, None), "PodGone ");
     assert_eq!(judge(20, Some(pod_entry(|pod| pod.metadata.get_or_insert_default().uid = "v".into()))), "PodGone ");
     assert_eq!(judge(20, Some(pod_entry(|pod| pod.spec_mut().node_name = "m".into()))), "AlreadyBound m");
+
     let marked = |pod: &mut Pod| pod.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default());
     assert_eq!(judge(20, Some(pod_entry(marked))), "PodTerminating ");
     assert_eq!(judge(20, Some(pod_entry(|pod| pod.status_mut().phase = "Failed".into()))), "PodChanged ");
+
     let gated = |pod: &mut Pod| pod.spec_mut().scheduling_gates.push(PodSchedulingGate { name: "g".into() });
     assert_eq!(judge(20, Some(pod_entry(gated))), "PodChanged ");
 }

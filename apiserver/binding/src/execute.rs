@@ -119,6 +119,7 @@ impl Binder {
             let running = stream::iter(lanes).map(|lane| self.bind_lane(lane, all_or_none));
             done.extend(running.buffer_unordered(IN_FLIGHT).concat().await);
         }
+
         let mut results = vec![BindResult::default(); items.len()];
         for (index, result) in done {
             results[index] = result;
@@ -137,6 +138,7 @@ impl Binder {
             needs,
             namespace: None,
         };
+
         let mut candidates = Vec::with_capacity(items.len());
         let mut done = Results::new();
         let mut to_reread = Vec::new();
@@ -147,6 +149,7 @@ impl Binder {
                 (_, cached) => to_reread.push((index, item, key, cached)),
             }
         }
+
         let reads = to_reread.iter().map(|(_, _, key, _)| keys::object(Kind::Pod, key)).collect();
         let reads = self.registry.storage.get_many(reads).await?;
         for ((index, item, key, cached), read) in to_reread.into_iter().zip(reads) {
@@ -158,6 +161,7 @@ impl Binder {
                 (Ok(_), None) => {}
             }
         }
+
         Ok((candidates, done))
     }
 
@@ -175,6 +179,7 @@ impl Binder {
             conflict_keys |= own;
             if own == 0 { without_rules.push(candidate) } else { with_rules.push(candidate) }
         }
+
         // Some keys of each transaction are reserved for the rules between pods: one for the store's list of all rules,
         // and the conflict keys if a rule applies.
         let limits =
@@ -186,6 +191,7 @@ impl Binder {
             // This lane takes longest, so it starts first.
             lanes.insert(0, Lane { batches, conflict_keys });
         }
+
         lanes
     }
 
@@ -202,12 +208,14 @@ impl Binder {
         let nodes = nodes.len();
         let rules = 1 + conflict_keys.count_ones() as usize;
         let (claims, keys) = (claims.len(), pods + nodes + rules + claims.len());
+
         if keys > limit {
             return Err(ApiError::Invalid(format!(
                 "items: an ALL batch is one transaction; {pods} pods on {nodes} nodes with {claims} volume claims and {rules} keys for \
                  rules between pods are {keys} keys, but the store takes {limit}"
             )));
         }
+
         Ok(Lane { batches: vec![candidates], conflict_keys })
     }
 
@@ -222,6 +230,7 @@ impl Binder {
                 locks.push(lock.lock().await);
             }
         }
+
         for batch in lane.batches {
             let mut contention = Contention::default();
             let spans = begin_spans(&batch);
@@ -230,6 +239,7 @@ impl Binder {
             self.release(contention).await;
             done.extend(results);
         }
+
         done
     }
 
@@ -242,15 +252,18 @@ impl Binder {
         for node in &nodes {
             writers.push(self.registry.write_locks.lock(node).await);
         }
+
         let mut known = self.known_ledgers(&nodes);
         let mut min_revision = MinRevision::default();
         let mut done = Results::new();
         let mut backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
         let mut failure = decide::result(Code::Conflict, format!("the store was contended {ATTEMPTS} times"));
+
         for attempt in 0..ATTEMPTS {
             if batch.is_empty() {
                 return done;
             }
+
             match self.attempt(&mut batch, &mut known, (&mut min_revision, contention), &mut done, all_or_none).await {
                 Ok(()) => {}
                 // The guards make a second attempt safe. If the first transaction was written after all, the guards
@@ -271,11 +284,13 @@ impl Binder {
                     break;
                 }
             }
+
             if attempt > 0 && !batch.is_empty() {
                 self.retries.increment();
                 tokio::time::sleep(backoff.next_wait()).await;
             }
         }
+
         done.extend(batch.iter().map(|candidate| (candidate.index, failure.clone())));
         done
     }
@@ -308,6 +323,7 @@ impl Binder {
                 return Ok(());
             }
         }
+
         // In Kubernetes only the scheduler checks rules between pods, and no scheduler handles a pod that names its
         // node. So such a pod is bound without the check. Its own rules do count for later pods.
         let batch_rules = rule_snapshot.batch_rules.take().filter(|_| !batch.iter().any(Candidate::is_new));
@@ -315,6 +331,7 @@ impl Binder {
         let proposals = batch.iter().map(|candidate| (candidate.item.node.as_str(), &candidate.needs.charge));
         let ledger_of = |node: &str| known.get(node).and_then(|(ledger, _)| ledger.as_deref());
         let mut plan = decide::plan(proposals, ledger_of, (batch_rules, &mut claims), all_or_none);
+
         // The cache may lag. It may still show a deleted pod that breaks a rule, or lack a new pod that a rule needs.
         // So a refusal by a rule is final only if the cache has reached the revision that the store had during this
         // call.
@@ -323,13 +340,16 @@ impl Binder {
             min_revision.next_attempt = min_revision.next_attempt.max(present);
             return Ok(());
         }
+
         if plan.granted.is_empty() {
             return self.confirm_refusals(batch, known, done, plan).await;
         }
+
         let selections = claims.take_selections();
         if !selections.is_empty() {
             return Box::pin(self.select_nodes(selections, batch, done, all_or_none)).await;
         }
+
         // The transaction also compares the ledgers of nodes that refuse a pod, so that no refusal is based on an
         // outdated ledger.
         let refused = plan.refused.iter().filter_map(|(position, _)| batch.get(*position));
@@ -341,12 +361,14 @@ impl Binder {
             .filter(|_| !Bug::LedgerNotCompared.is_planted())
             .cloned()
             .collect();
+
         let mut guards: Vec<Guard> =
             granted.iter().map(|c| Guard::new(keys::object(Kind::Pod, &c.pod.key), c.pod.revision)).collect();
         guards.extend(guarded.iter().filter_map(|node| Some(Guard::new(keys::ledger(node), known.get(node)?.1))));
         guards.extend_from_slice(&rule_snapshot.guards);
         guards.extend(claims.guards());
         guards.extend(granted.iter().filter_map(|candidate| candidate.namespace.clone()));
+
         let now = self.registry.now();
         let mut writes = Vec::with_capacity(guards.len());
         let mut notes = Vec::with_capacity(guards.len());
@@ -354,6 +376,7 @@ impl Binder {
             notes.push(self.registry.cache.note(key.clone(), &value, decoded));
             writes.push(KeyWrite::Put(key, value));
         };
+
         for (candidate, position) in granted.iter().zip(&plan.granted) {
             let Some(mut pod) = bound(&candidate.pod.object, &candidate.item.node, now) else { continue };
             let are_shared = claims.are_shared(*position) && !candidate.pod.outline.has_ephemeral_volumes;
@@ -365,15 +388,18 @@ impl Binder {
             let value = pod.encode_to_vec();
             write(key, value, DecodedValue::Object(Box::new(pod.into())));
         }
+
         for (key, claim) in claims.placed() {
             let key = keys::object(Kind::PersistentVolumeClaim, key);
             write(key, claim.encode_to_vec(), DecodedValue::Object(Box::new(claim.into())));
         }
+
         let ledgers = std::mem::take(&mut plan.ledgers).into_iter();
         let ledgers: Vec<(String, Arc<Ledger>)> = ledgers.map(|(node, ledger)| (node, Arc::new(ledger))).collect();
         for (node, ledger) in &ledgers {
             write(keys::ledger(node), ledger.encode_to_vec(), DecodedValue::Ledger(Arc::clone(ledger)));
         }
+
         let conflict_keys = rule_snapshot.conflict_keys_of(&plan.granted);
         writes.extend(write_conflict_keys(conflict_keys, b""));
         let pods = granted.len();
@@ -397,6 +423,7 @@ impl Binder {
                     }
                     known.insert(node, (ledger, item.map_or(0, |item| item.revision)));
                 }
+
                 // In `present`, the claims follow the keys of the rules. The claims are ignored here, because every
                 // attempt reads them again.
                 let present: Vec<_> = present.take(rule_snapshot.guards.len()).collect();
@@ -406,6 +433,7 @@ impl Binder {
                     let hold_revision = self.handle_conflict(contention, &rule_snapshot, &present).await?;
                     min_revision.next_attempt = min_revision.next_attempt.max(hold_revision);
                 }
+
                 let newer = plan.granted.iter().zip(fresh).filter_map(|(position, item)| {
                     let known = &batch.get(*position)?.pod;
                     let changed = item.as_ref().map_or(0, |item| item.revision) != known.revision;
@@ -417,6 +445,7 @@ impl Binder {
                 recheck_pods(batch, newer, done, all_or_none);
             }
         }
+
         Ok(())
     }
 
@@ -445,6 +474,7 @@ impl Binder {
             };
             waiting.insert(candidate.index, result);
         }
+
         settle(batch, waiting, done, all_or_none);
         Ok(())
     }
@@ -477,6 +507,7 @@ impl Binder {
                 *ledger = item.and_then(|item| decode_ledger(node, &item).ok().map(Arc::new));
             }
         }
+
         if !changed {
             record_results(batch, plan, 0, done);
         }
@@ -500,6 +531,7 @@ fn recheck_pods(
             (Ok(_), None) => {}
         }
     }
+
     settle(batch, refusals, done, all_or_none);
 }
 

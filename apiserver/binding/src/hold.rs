@@ -70,13 +70,16 @@ impl Binder {
         contention.losses += 1;
         contention.held = None;
         let conflict_keys = rule_snapshot.conflict_keys;
+
         // The first entry of `present` is the list of all rules. It is not a conflict key, so it is skipped.
         let foreign = |item: &Item| !item.value.is_empty() && item.value != self.id.as_bytes();
         let is_held = present.iter().skip(1).flatten().any(foreign);
+
         // A server never replaces another server's hold.
         if contention.losses < LOSSES || conflict_keys == 0 || is_held {
             return Ok(0);
         }
+
         // The write compares nothing, so it cannot conflict. Other servers' transactions that compare one of these keys
         // fail once.
         let hold_revision = self.registry.storage.put(write_conflict_keys(conflict_keys, self.id.as_bytes())).await?;

@@ -115,6 +115,7 @@ impl PodBinder for Binder {
                     self.recorder.scheduled(item, &request.scheduler);
                 }
             }
+
             for code in results.iter().map(|result| result.code).collect::<BTreeSet<i32>>() {
                 let count = results.iter().filter(|result| result.code == code).count();
                 let name = Code::try_from(code).map_or("UNKNOWN", |code| code.as_str_name());
@@ -144,6 +145,7 @@ fn check(request: &BindBatchRequest) -> Result<Vec<String>, ApiError> {
     if Mode::try_from(request.mode).is_err() {
         return Err(ApiError::Invalid(format!("mode: {} is neither EACH (0) nor ALL (1)", request.mode)));
     }
+
     let mut problems = Vec::new();
     let mut seen = BTreeSet::new();
     let mut keys = Vec::with_capacity(request.items.len());
@@ -161,5 +163,6 @@ fn check(request: &BindBatchRequest) -> Result<Vec<String>, ApiError> {
             Err(error) => problems.push(format!("items[{index}].{error}")),
         }
     }
+
     ApiError::unless_valid(problems).map(|()| keys)
 }

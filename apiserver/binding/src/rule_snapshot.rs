@@ -93,6 +93,7 @@ impl Binder {
             let rule_keys = self.registry.cache.rule_keys();
             let mut keys_by_pod = Vec::with_capacity(batch.len());
             let mut missing = BTreeSet::new();
+
             for candidate in batch {
                 let mut conflict_keys = matching_conflict_keys(&rule_keys.registered_rules, candidate);
                 let selectors = candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors());
@@ -104,20 +105,24 @@ impl Binder {
                 }
                 keys_by_pod.push(conflict_keys);
             }
+
             if !missing.is_empty() {
                 min_revision = min_revision.max(self.announce(&missing).await?);
                 continue;
             }
+
             let all = keys_by_pod.iter().fold(0, |all, conflict_keys| all | conflict_keys);
             if self.wait_for_holds(&rule_keys, all).await {
                 continue;
             }
+
             // If the cache does not show this server's own last write of these keys yet, the transaction would fail.
             let own = self.last_write(all);
             if rule_keys.revision < own {
                 min_revision = min_revision.max(own);
                 continue;
             }
+
             let has_rules = all != 0 || batch.iter().any(|candidate| candidate.needs.pod_rules.is_some());
             let announcements = Guard::new(keys::registered_rules(), rule_keys.announced_at);
             return Ok(RuleSnapshot {
@@ -128,6 +133,7 @@ impl Binder {
                 batch_rules: has_rules.then(|| self.batch_rules(batch)),
             });
         }
+
         Err(contended("look at the rules between pods", "they changed"))
     }
 
@@ -179,12 +185,14 @@ impl Binder {
             if additions.is_empty() {
                 return Ok(list_revision);
             }
+
             // Only the first attempts remove unused announcements. A removal compares conflict keys, so it might never
             // succeed while other servers keep writing these keys.
             let prunes = known.is_to_prune(additions.len()) && attempt < ATTEMPTS / 4;
             let needed = prunes.then(|| self.needed_announcements());
             let (next, dropped) = known.with(&additions, needed.as_ref());
             let mut guards = vec![Guard::new(keys::registered_rules(), list_revision)];
+
             // Another server may have just bound a pod whose rule needs one of the removed announcements. That binding
             // wrote the announcement's conflict key, so the comparison of the key finds it.
             guards.extend(conflict_guards(&rule_keys, dropped));
@@ -200,6 +208,7 @@ impl Binder {
                 }
             }
         }
+
         Err(contended("announce a rule between pods", "the announcements changed"))
     }
 

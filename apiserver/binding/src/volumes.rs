@@ -67,6 +67,7 @@ impl Volumes {
                 nodes.entry(name.to_owned()).or_insert_with(|| (host, claims_on(cache, name)));
             }
         }
+
         let claims: BTreeMap<String, Claim> = claims.map(|claim| (claim.key(), claim.clone())).collect();
         let present = nodes.values().flat_map(|(_, present)| present);
         let inventory = volumes::inventory_for(claims.values().chain(present), &registry.storage_index(), cache);
@@ -93,10 +94,12 @@ impl Volumes {
         if own.is_empty() && !has_own_storage(pod) {
             return Ok(Vec::new());
         }
+
         // A pod that names its node waits there.
         if let Some(wait) = self.inventory.wait_of_pod(&own).filter(|_| pod.node_name().is_none()) {
             return Err(wait.into_message());
         }
+
         let (host, present) = self.nodes.get(node).ok_or("the node does not exist")?;
         self.inventory.fit(&own, host, &Vec::from_iter(present))
     }
@@ -115,6 +118,7 @@ impl Volumes {
                 objects.push((Kind::PersistentVolume, to_object(&volume)));
             }
         }
+
         if !objects.is_empty() {
             self.selections.push(Selection { position, objects });
         }
@@ -137,5 +141,6 @@ fn claims_on(cache: &Cache, node: &str) -> Vec<Claim> {
             }
         }
     }
+
     found
 }

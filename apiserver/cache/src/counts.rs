@@ -72,6 +72,7 @@ impl Count {
             workloads.insert(&workload.object().meta().uid, workload);
             counted.expected -= pods;
         }
+
         let replicas = |workload: &DecodedObject| i32::try_from(workload.workload()?.replicas).ok();
         counted.expected = workloads.into_values().filter_map(replicas).fold(counted.expected, i32::saturating_add);
         counted

@@ -29,6 +29,7 @@ pub async fn follow(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
             cache.bookmark();
         }
     };
+
     // `run` may be dropped anywhere, because each change of the cache happens under its lock.
     tokio::select! {
         () = run(&cache, &storage) => {}
@@ -52,6 +53,7 @@ async fn run(cache: &Cache, storage: &Storage) {
                 _ = keys.changed(), if !cache.locked().is_empty() => Ok(()),
             }
         };
+
         match done {
             // A watch follows a list. A watch ends without an error only if it needs a new list.
             Ok(()) => {
@@ -81,6 +83,7 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
     // end its pods.
     storage.cluster().await?;
     let now = storage.revision().await?;
+
     // Only the first list reads an old revision. A later list follows a gap in the changes, which an older revision
     // would not close.
     let is_first = cache.read().revision == 0;
@@ -117,6 +120,7 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
     cache.write().replayed_until = now;
     let next = cache.read().revision + 1;
     let mut feed = storage.feed(next).await?;
+
     loop {
         // A server that has just started is not ready before it has replayed the past.
         if cache.trouble().is_some() && cache.revision() > 0 {
@@ -125,6 +129,7 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
             cache.set_trouble(None);
             tracing::info!(revision = cache.revision(), "the store's changes are followed");
         }
+
         let batch = feed.next().await?;
         backoff.reset();
         if batch.events.iter().any(|event| locked.is_changed_by(event)) {

@@ -49,6 +49,7 @@ impl ObjectGroup<'_> {
         groups.extend(meta.owner_references.iter().map(|owner| ObjectGroup::OwnedBy(&owner.uid)));
         groups.extend(meta.annotations.get(sleep::AFTER).map(|_| ObjectGroup::AskingForSleep));
         groups.extend(object.as_claim().and_then(|claim| claim.node()).map(ObjectGroup::ClaimsOn));
+
         let kind = object.as_document().and_then(Document::kind_of);
         let rules = if kind == Some(Kind::Ingress) { Ingress::of(object).spec.rules } else { Vec::new() };
         groups.extend(rules.iter().map(|rule| ObjectGroup::WithHost(&rule.host)));
@@ -57,6 +58,7 @@ impl ObjectGroup<'_> {
             groups.extend(spec.outer_ports().into_iter().map(ObjectGroup::WithOuterPort));
             groups.extend(spec.may_have_outer_addresses().then_some(ObjectGroup::Exposed));
         }
+
         groups.iter().map(|group| group.digest()).collect()
     }
 }
@@ -93,6 +95,7 @@ impl GroupIndex {
             selector.requirements().iter().filter(|rule| rule.operator == Operator::In && rule.values.len() == 1);
         let mut groups: Vec<_> =
             demands.map(|rule| self.keys(ObjectGroup::Labelled(&rule.key, &rule.values[0]), prefix)).collect();
+
         // All groups advance in step until one ends, so the size of the larger groups costs nothing.
         let mut rests = groups.clone();
         while groups.len() > 1 {
@@ -100,6 +103,7 @@ impl GroupIndex {
                 return Some(groups.swap_remove(smallest));
             }
         }
+
         groups.pop()
     }
 }
@@ -135,6 +139,7 @@ mod tests {
             assert_eq!(found.collect::<Vec<_>>(), want, "{spec}");
             assert_eq!(has(ObjectGroup::Exposed), is_exposed, "{spec}");
         }
+
         index.change(&key, &before, &[]);
         assert!(index.0.is_empty());
     }
@@ -146,6 +151,7 @@ mod tests {
             let labels = format!("labels: {{a: common, instance: i{number}, z: common}}");
             index.change(&format!("{namespace}/{number}").into(), &[], &digests(Kind::ReplicaSet, &labels, ""));
         }
+
         for (selector, prefix, want) in [
             ("a=common,instance=i7,z=common", "n/", Some(1)),
             ("a=common,instance=i7,z!=other", "", Some(2)),

@@ -77,6 +77,7 @@ impl Past {
         if !filter.has_key(&self.key) {
             return Ok(None);
         }
+
         let decode = |version: &Version, revision| CachedObject::decode(kind, &self.key, &version.inner, revision);
         // Without selectors every version matches and need not be decoded.
         let matches = |version: &Option<Version>| match version {
@@ -87,6 +88,7 @@ impl Past {
         let Some(event) = watcher::event(matches(&self.before)?, matches(&self.after)?) else {
             return Ok(None);
         };
+
         // See `CacheChange::departed` for the state that a DELETED event shows.
         let shown = if event == Type::Deleted { &self.before } else { &self.after };
         let Some(shown) = shown else { return Ok(None) };
@@ -163,6 +165,7 @@ impl ChangeHistory {
         if changes.queue.len() > limits.history {
             self.bytes -= changes.drop_oldest();
         }
+
         while self.bytes > limits.history_bytes
             && let Some(largest) = self.kinds.iter_mut().max_by_key(|changes| changes.bytes)
         {
@@ -202,6 +205,7 @@ impl Recent {
             self.since = change.revision;
             return;
         }
+
         self.changes.push_back((change.revision, (change.before.clone(), change.after.clone())));
         if self.changes.len() > RECENT
             && let Some((dropped, _)) = self.changes.pop_front()

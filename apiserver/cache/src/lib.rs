@@ -294,6 +294,7 @@ impl Cache {
         if matches!(reached, Ok(Ok(_))) {
             return Ok(());
         }
+
         let why = self.trouble().unwrap_or_else(|| match self.revision() {
             now if now == before => format!("the cache is behind, and stands still at revision {now}"),
             now => format!("the cache is behind, and has only come from revision {before} to {now}"),
@@ -354,6 +355,7 @@ impl Cache {
             let limit = state.limits.decoded;
             let decoded: Vec<_> = objects.values().filter(|entry| entry.object.is_decoded()).cloned().collect();
             drop(state);
+
             if decoded.len() > limit {
                 for some in decoded.chunks(AT_ONCE) {
                     let mut state = self.write();
@@ -474,11 +476,14 @@ impl Cache {
     pub fn contact_elsewhere(&self, node: &str, own: &str) -> Option<Instant> {
         let state = self.read();
         let others = state.replicas.iter().filter(|(id, _)| *id != own);
+
         // Each server sorts the nodes of its summary. The search must be fast, because this runs for every node, every
         // second.
         let holding = others.filter(|(_, seen)| seen.nodes.binary_search_by(|known| known.as_str().cmp(node)).is_ok());
+
         // A session that has just begun is in no summary yet, but has a record.
         let begun = state.sessions.get(node).filter(|seen| seen.record.replica != own).map(|seen| seen.at);
+
         // An agent registers before its session begins. The only trace of that is the end of the node's mark.
         let returned = state.node_returns.get(node).copied();
         holding.map(|(_, seen)| seen.at).chain(begun).chain(returned).max()
@@ -545,11 +550,13 @@ impl Cache {
         self.pending_writes.clear();
         let mut state = self.write();
         state.replace(records, revision);
+
         // Keep the old `Arc` if the set is equal: `check_locked` compares pointers, and would take a new one for a
         // change.
         if state.locked != locked {
             state.locked = locked;
         }
+
         drop(state);
         self.encryption.notify_one();
         self.settings.notify_one();
@@ -575,6 +582,7 @@ impl Cache {
         if events.iter().any(|event| event.key == minipod_apiserver_storage::keys::SETTINGS.as_bytes()) {
             self.settings.notify_one();
         }
+
         // Decoding is the expensive part, so it happens before the lock is taken.
         let decoded = records::decode_events(events, &self.pending_writes);
         let mut state = self.write();
@@ -583,12 +591,14 @@ impl Cache {
         if state.encryption_stage != stage {
             self.network_stage.notify_one();
         }
+
         drop(state);
         self.metrics.cut.add(cut);
         self.metrics.revision.set(revision);
         if self.shows_the_past(revision) {
             return;
         }
+
         self.revision.send_if_modified(|known| {
             let newer = revision > *known;
             *known = revision.max(*known);

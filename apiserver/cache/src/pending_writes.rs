@@ -70,6 +70,7 @@ impl PendingWrites {
         if writes.by_key.len() >= LIMIT {
             return WriteNote { pending: Arc::clone(self), key: None, number };
         }
+
         let mut copy = Vec::with_capacity(value.len() + SUFFIX_BYTES);
         copy.extend_from_slice(value);
         writes.by_key.insert(key.clone(), Write { number, value: copy, decoded });
@@ -135,6 +136,7 @@ mod tests {
         let second = pending.note(b"a".to_vec(), b"two", ledger());
         drop(first);
         assert!(pending.take(b"a", b"one").is_none(), "the later note has its place");
+
         drop(second);
         assert!(pending.take(b"a", b"two").is_none());
         pending.note(b"a".to_vec(), b"three", ledger()).written();

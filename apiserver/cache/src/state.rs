@@ -218,12 +218,14 @@ impl CacheState {
             }
             past = self.history.after(kind, from);
         }
+
         let id = self.next_watcher;
         self.next_watcher += 1;
         let (sender, queue) = mpsc::channel(self.limits.queue);
         let end = Arc::new(Mutex::new(None));
         let state = &mut self.kinds[kind as usize];
         state.index_of(&filter).insert(id);
+
         let start = revision.max(from);
         let watcher = WatchSender {
             filter: filter.clone(),
@@ -258,6 +260,7 @@ impl CacheState {
         for watcher in self.kinds.iter().flat_map(|state| state.watchers.values()) {
             watcher.cut(Cut::Relisted { oldest: revision });
         }
+
         self.followers.iter().for_each(|follower| follower.miss());
         *self = CacheState {
             revision,
@@ -274,6 +277,7 @@ impl CacheState {
             state.recent.restart(revision);
             state.changed_at = revision;
         }
+
         self.history.restart(revision);
         for record in decoded {
             match record.content {
@@ -284,6 +288,7 @@ impl CacheState {
                 other => self.apply_internal_record(other, record.revision),
             }
         }
+
         // Count the pods of the disruption budgets only now, because the list may have a budget before its pods.
         let budgets: Vec<Arc<CachedObject>> = self.kind(Kind::PodDisruptionBudget).objects.values().cloned().collect();
         budgets.iter().for_each(|entry| self.count(None, Some(entry)));
@@ -301,6 +306,7 @@ impl CacheState {
             while let Some(next) = decoded.next_if(|next| next.revision == at) {
                 group.push(next.content);
             }
+
             // After a break of the feed, the store may repeat changes that the cache has already.
             if at > self.revision {
                 let seen_us = if at > self.replayed_until { now_us } else { 0 };
@@ -308,6 +314,7 @@ impl CacheState {
                 self.revision = at;
             }
         }
+
         self.revision = self.revision.max(revision);
         cut
     }
@@ -320,6 +327,7 @@ impl CacheState {
                 self.apply_internal_record(content, revision);
                 continue;
             };
+
             let Some(change) = self.change_object(kind, key, entry, (revision, seen_us)) else { continue };
             let has_policies = !self.kind(Kind::NetworkPolicy).objects.is_empty();
             let state = &mut self.kinds[kind as usize];
@@ -335,10 +343,12 @@ impl CacheState {
                         pending.entry((kind, id)).or_default().push(delivery);
                     }
                 }
+
                 state.recent.keep(&change);
                 self.history.keep(kind, &change, self.limits);
             }
         }
+
         let mut cut = 0;
         for ((kind, id), mut deliveries) in pending {
             watcher::seal(&mut deliveries, revision);
@@ -349,6 +359,7 @@ impl CacheState {
                 cut += 1;
             }
         }
+
         cut
     }
 
@@ -366,11 +377,13 @@ impl CacheState {
             self.count(Some(&before), None);
             return Some(CacheChange::deletion(revision, before));
         };
+
         // Most writes of a running pod are reports, which edit its bytes. So a large cache frees the decoded pod as
         // soon as the watchers have it.
         let keeps_bytes = entry.outline.has_container_statuses && objects.len() > self.limits.decoded;
         let kept =
             |entry: &Arc<CachedObject>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
+
         // One lookup for reading and writing: with many objects, comparing keys is a large part of a change's cost.
         let place = objects.entry(key);
         let key = Arc::clone(place.key());
@@ -382,6 +395,7 @@ impl CacheState {
                 let new = &after.outline;
                 let same_object = old.uid == new.uid;
                 let same_generation = old.generation == new.generation;
+
                 // `get_mut` always succeeds, because the new entry is not shared yet.
                 if let Some(after) = Arc::get_mut(&mut entry) {
                     after.is_routine = after.follows_routinely(before);
@@ -404,17 +418,20 @@ impl CacheState {
         if kind == Kind::Namespace && old_labels() != Some(&entry.object.meta().labels) {
             self.namespaces_relabelled = revision;
         }
+
         self.index(kind, &key, before.as_deref(), Some(&entry));
         self.count(before.as_deref(), Some(&entry));
         if !keeps_bytes {
             self.decoded.push_back((kind, Arc::downgrade(&entry)));
         }
+
         if self.decoded.len() > self.limits.decoded
             && let Some((kind, oldest)) = self.decoded.pop_front()
             && let Some(oldest) = oldest.upgrade()
         {
             self.drop_decoded(kind, &oldest);
         }
+
         // `before` and `after` may be different objects of the same name. Their uids tell them apart.
         Some(CacheChange::write(revision, before, entry))
     }
@@ -459,6 +476,7 @@ impl CacheState {
         } else {
             self.troubled_nodes.remove(name);
         }
+
         if after.is_none() {
             self.node_returns.remove(name);
         } else if before.is_some_and(has_mark_of_silence) && !after.is_some_and(has_mark_of_silence) {
@@ -473,17 +491,20 @@ impl CacheState {
         if kind == Kind::Node {
             self.index_node(key, before, after);
         }
+
         let old = before.map_or("", CachedObject::node);
         let new = after.map_or("", CachedObject::node);
         if kind != Kind::Pod || old == new {
             return;
         }
+
         if let Some(keys) = self.pods_by_node.get_mut(old) {
             keys.remove(key);
             if keys.is_empty() {
                 self.pods_by_node.remove(old);
             }
         }
+
         if !new.is_empty() {
             self.pods_by_node.entry(new.to_owned()).or_default().insert(Arc::clone(key));
         }

@@ -50,6 +50,7 @@ impl Subscription {
         if let Some(deliveries) = self.backlog.pop_front() {
             return Ok(deliveries);
         }
+
         while let Some(deliveries) = self.next_past()? {
             if !deliveries.is_empty() {
                 return Ok(deliveries);
@@ -58,6 +59,7 @@ impl Subscription {
             // loses nothing here.
             tokio::task::coop::consume_budget().await;
         }
+
         match self.queue.recv().await {
             Some(deliveries) => Ok(deliveries),
             None => {
@@ -79,6 +81,7 @@ impl Subscription {
             })?;
             deliveries.extend(seen.map(|(kind, entry)| Delivery { kind, entry: Some(entry), revision }));
         }
+
         seal(&mut deliveries, revision);
         Ok(Some(deliveries))
     }

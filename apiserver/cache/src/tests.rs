@@ -48,6 +48,7 @@ fn shown(deliveries: &[Delivery]) -> String {
             Type::Bookmark => '=',
             Type::Unknown => '?',
         };
+
         let entry = delivery.entry.as_ref();
         let object =
             entry.map(|entry| format!("{}@{}", entry.object.meta().name, entry.object.meta().resource_version));
@@ -74,12 +75,15 @@ async fn present_objects_then_changes() {
     cache.apply(vec![put(11, "a", "", "x"), put(12, "b", "", "x")], 12);
     let mut all = cache.subscribe(Kind::Pod, pods("", "", ""), 0).expect("opens");
     assert_eq!(next(&mut all).await, "+a@11>0 +b@12>0 =>12");
+
     cache.apply(vec![put(13, "a", "", "x"), gone(14, "b"), put(15, "c", "", "x")], 15);
     assert_eq!(next(&mut all).await, "~a@13>13");
     assert_eq!(next(&mut all).await, "-b@14>14");
     assert_eq!(next(&mut all).await, "+c@15>15");
+
     cache.bookmark();
     assert_eq!(next(&mut all).await, "=>15");
+
     // Changes that the store repeats after a broken feed have no effect.
     cache.apply(vec![put(13, "a", "", "x"), gone(14, "b")], 15);
     assert!(idle(&mut all));
@@ -92,12 +96,15 @@ async fn resumed_without_a_gap_also_inside_a_transaction() {
     cache.apply(vec![put(11, "a", "", "x"), put(12, "b", "", "x"), put(12, "c", "", "x"), put(12, "d", "", "x")], 12);
     let mut all = cache.subscribe(Kind::Pod, pods("", "", ""), 10).expect("opens");
     assert_eq!(next(&mut all).await, "+a@11>11");
+
     // A watcher may resume after revision 12 only when it has all events of that revision.
     assert_eq!(next(&mut all).await, "+b@12>11 +c@12>11 +d@12>12");
     let mut again = cache.subscribe(Kind::Pod, pods("", "", ""), 11).expect("opens");
     assert_eq!(next(&mut again).await, "+b@12>11 +c@12>11 +d@12>12");
+
     let mut after = cache.subscribe(Kind::Pod, pods("", "", ""), 12).expect("opens");
     assert!(idle(&mut after));
+
     // This server has not reached revision 14 yet. The watcher must not get the changes up to it.
     let mut future = cache.subscribe(Kind::Pod, pods("", "", ""), 14).expect("opens");
     cache.apply(vec![put(13, "e", "", "x"), put(14, "f", "", "x"), put(15, "g", "", "x")], 15);
@@ -138,6 +145,7 @@ async fn an_object_that_leaves_a_selector_is_deleted_in_its_last_matching_state(
     let open = cache.subscribe(Kind::Pod, pods("", "app=x", ""), 11).expect("opens");
     cache.apply(vec![put(12, "a", "", "y")], 12);
     let resumed = cache.subscribe(Kind::Pod, pods("", "app=x", ""), 11).expect("opens");
+
     for mut watch in [open, resumed] {
         let deliveries = watch.next().await.expect("an event");
         assert_eq!(shown(&deliveries), "-a@12>12");
@@ -156,6 +164,7 @@ async fn a_pod_with_a_damaged_container_is_not_served() {
     let mut value = pod.encode_inner();
     let image = value.windows(4).position(|bytes| bytes == b"####").expect("the image");
     value[image] = 0xff;
+
     for max_decoded in [0, 10] {
         let mut listing = listing::ListDecoder::new(max_decoded);
         listing.add(vec![
@@ -177,6 +186,7 @@ async fn a_slow_watcher_is_cut_and_can_resume() {
     for revision in 11..=12 {
         cache.apply(vec![put(revision, "a", "", "x")], revision);
     }
+
     assert_eq!(next(&mut other).await, "+a@11>11");
     assert_eq!(next(&mut other).await, "~a@12>12");
     cache.apply(vec![put(13, "a", "", "x")], 13);
@@ -184,6 +194,7 @@ async fn a_slow_watcher_is_cut_and_can_resume() {
     assert_eq!(next(&mut slow).await, "+a@11>11");
     assert_eq!(next(&mut slow).await, "~a@12>12");
     assert_eq!(slow.next().await.expect_err("cut"), Cut::Slow { resume: 12 });
+
     let mut resumed = cache.subscribe(Kind::Pod, pods("", "", ""), 12).expect("opens");
     assert_eq!(next(&mut resumed).await, "~a@13>13");
 }
@@ -194,8 +205,10 @@ async fn what_is_forgotten_cannot_be_resumed() {
     cache.apply((11..=15).map(|revision| put(revision, "a", "", "x")).collect(), 15);
     let refused = cache.subscribe(Kind::Pod, pods("", "", ""), 12).err().expect("too old").to_string();
     assert!(refused.contains("oldest resumable revision is 13"), "{refused}");
+
     let mut oldest = cache.subscribe(Kind::Pod, pods("", "", ""), 13).expect("opens");
     assert_eq!(next(&mut oldest).await, "~a@14>14");
+
     // After a gap the cache is filled by a list, and the changes in between are unknown.
     cache.replace(DecodedList::default(), 40);
     assert_eq!(next(&mut oldest).await, "~a@15>15");
@@ -213,6 +226,7 @@ async fn the_past_is_told_as_it_was_when_it_happened() {
     let subscribe = |(namespace, labels, fields)| cache.subscribe(Kind::Pod, pods(namespace, labels, fields), 10);
     let mut open = filters.map(|filter| subscribe(filter).expect("opens"));
     let mut test_rng = crate::test_rng::TestRng(3);
+
     for revision in 11..400 {
         let change = |name: &str, test_rng: &mut crate::test_rng::TestRng| match test_rng.roll(4) {
             0 => gone(revision, name),
@@ -222,6 +236,7 @@ async fn the_past_is_told_as_it_was_when_it_happened() {
         let changes = changes.into_iter().map(|name| change(name, &mut test_rng)).collect();
         cache.apply(changes, revision);
     }
+
     let mut resumed = filters.map(|filter| subscribe(filter).expect("opens"));
     let mut told = 0;
     for (filter, (open, resumed)) in filters.into_iter().zip(open.iter_mut().zip(&mut resumed)) {
@@ -237,6 +252,7 @@ async fn the_past_is_told_as_it_was_when_it_happened() {
             told += 1;
         }
     }
+
     cache.bookmark();
     for resumed in &mut resumed {
         assert_eq!(next(resumed).await, "=>399", "nothing else");
@@ -254,15 +270,18 @@ async fn the_past_takes_so_many_bytes_and_the_largest_kind_gives_way() {
         vec![RawEvent { key: minipod_apiserver_storage::keys::object(Kind::Namespace, "d"), value, revision: 11 }],
         11,
     );
+
     let large = "x".repeat(1_000);
     for revision in 12..2_000 {
         cache.apply(vec![put(revision, "a", "", &large)], revision);
         assert!(cache.read().history.bytes() <= limits.history_bytes);
     }
+
     let refused = cache.subscribe(Kind::Pod, pods("", "", ""), 1_900).err().expect("too old").to_string();
     assert!(refused.contains("oldest resumable revision is 19"), "{refused}");
     let mut recent = cache.subscribe(Kind::Pod, pods("", "", ""), 1_990).expect("this is kept");
     assert_eq!(next(&mut recent).await, "~a@1991>1991");
+
     let everything = Filter::everything(Kind::Namespace).expect("no selector");
     assert!(cache.subscribe(Kind::Namespace, everything, 10).is_ok(), "others keep theirs");
 }
@@ -275,11 +294,13 @@ fn the_past_is_kept_encoded() {
     let old = ["d/a", "d/b"].map(|key| Arc::downgrade(&cache.get(Kind::Pod, key).expect("there")));
     cache.apply(vec![put(12, "a", "n", "y"), gone(12, "b")], 12);
     assert!(old.iter().all(|entry| entry.upgrade().is_none()));
+
     // While rules between pods are checked, the latest changes stay decoded.
     cache.changes_since(Kind::Pod, 12);
     let old = Arc::downgrade(&cache.get(Kind::Pod, "d/a").expect("there"));
     cache.apply(vec![gone(13, "a")], 13);
     assert!(old.upgrade().is_some());
+
     cache.bookmark();
     assert!(old.upgrade().is_some());
     cache.bookmark();
@@ -302,6 +323,7 @@ fn a_spec_is_as_old_as_its_generation() {
     let cache = cache(Limits::default());
     cache.apply(vec![put(11, "a", "", "x"), put(12, "a", "", "y")], 12);
     assert_eq!(cache.get(Kind::Pod, "d/a").expect("there").spec_revision, 11, "labels are not the spec");
+
     let mut pod = Pod::decode_from(&pod_bytes("a", "", "x"));
     pod.metadata.get_or_insert_default().generation = 2;
     let value = Some(Object::from(pod).encode_inner());
@@ -329,6 +351,7 @@ fn news_are_what_has_happened_since() {
         ChangesSince::Changes(changes, at) => format!("{} changes up to {at}", changes.len()),
         ChangesSince::All(all, at) => format!("all {} at {at}", all.len()),
     };
+
     cache.apply(vec![put(11, "a", "", "web"), put(12, "b", "n1", "web")], 12);
     assert_eq!(
         told(cache.changes_since(Kind::Pod, 10)),
@@ -337,9 +360,11 @@ fn news_are_what_has_happened_since() {
     );
     assert_eq!(told(cache.changes_since(Kind::Pod, 12)), "0 changes up to 12");
     assert_eq!(told(cache.changes_since(Kind::Node, 10)), "0 changes up to 12");
+
     cache.apply(vec![put(13, "c", "n1", "web"), put(14, "c", "n1", "db")], 14);
     assert_eq!(told(cache.changes_since(Kind::Pod, 12)), "2 changes up to 14");
     assert_eq!(told(cache.changes_since(Kind::Pod, 13)), "1 changes up to 14");
+
     let last = 14 + history::RECENT as i64;
     cache.apply((15..=last).map(|revision| put(revision, "c", "n1", "web")).collect(), last);
     assert_eq!(told(cache.changes_since(Kind::Pod, 14)), format!("{} changes up to {last}", history::RECENT));
@@ -428,6 +453,7 @@ fn budgets_are_counted_as_if_anew() {
         if let Some(meta) = object.meta_mut() {
             (meta.namespace, meta.name) = (namespace.into(), name.clone());
         }
+
         let key = minipod_apiserver_storage::keys::object(kind, &format!("{namespace}/{name}"));
         let value = (!test_rng.one_in(5)).then(|| object.encode_inner());
         cache.apply(vec![RawEvent { key, value, revision }], revision);
@@ -445,6 +471,7 @@ fn budgets_are_counted_as_if_anew() {
             cache.replace(DecodedList { records, ..DecodedList::default() }, revision);
             seen[2] += 1;
         }
+
         for entry in cache.all(Kind::PodDisruptionBudget) {
             let scope = Scope::of(entry.object.as_budget().expect("a budget")).expect("a selector");
             let pods = cache.all(Kind::Pod);
@@ -464,8 +491,10 @@ fn readers_wait_until_the_past_is_replayed() {
     cache.replace(DecodedList::default(), 10);
     cache.apply(vec![put(11, "a", "", "a")], 11);
     assert_eq!(cache.revision(), 0);
+
     cache.apply(vec![gone(12, "a")], 12);
     assert_eq!(cache.revision(), 12);
+
     // After a lost connection to the store, the cache never goes back, so readers get each revision at once.
     cache.write().replayed_until = 20;
     cache.apply(vec![put(13, "b", "", "a")], 13);
@@ -667,5 +696,6 @@ fn a_label_selector_follows_changes_and_reads_only_its_objects() {
         assert_eq!(keys, want, "{labels}");
         assert_eq!(cache.read().candidates(Kind::Pod, &filter).len(), want.len(), "{labels}");
     }
+
     assert!(cache.list(Kind::Pod, &pods("other", "app=a2", "")).0.is_empty());
 }

@@ -62,6 +62,7 @@ impl Authorizer<'_> {
             }
             _ => return None,
         }
+
         Some(Extra::Access(request).into())
     }
 }

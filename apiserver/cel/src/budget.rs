@@ -41,6 +41,7 @@ impl Budget {
         if self.spent_bytes.get() > MAX_BYTES {
             return Err(format!("{EXCEEDED}: the rules take more than {} MiB", MAX_BYTES >> 20));
         }
+
         let now = Instant::now();
         if now > self.next_look.get() {
             let Some(left) = cpu_time().and_then(|used| self.cpu_deadline.checked_sub(used)) else {
@@ -48,6 +49,7 @@ impl Budget {
             };
             self.next_look.set(now + left);
         }
+
         Ok(())
     }
 

@@ -116,6 +116,7 @@ impl<'a> Checker<'a> {
                 return Err(format!("expected type of field '{name}' is 'string' but provided type is '{value}'"));
             }
         }
+
         Ok(Type::Message(own.unwrap_or("a part of an Object")))
     }
 
@@ -194,6 +195,7 @@ impl<'a> Checker<'a> {
         let namespace = target.and_then(identifier).filter(is_namespace);
         let operands: Vec<_> = target.filter(|_| namespace.is_none()).into_iter().chain(&call.args).collect();
         let arguments = operands.iter().map(|one| self.infer(one)).collect::<Result<Vec<_>, _>>()?;
+
         match (namespace, call.func_name.as_str(), operands.get(1).and_then(|second| string_literal(second))) {
             (Some(namespace), name, _) => return signatures::result(&format!("{namespace}.{name}"), &arguments),
             (_, operators::OPT_SELECT, Some(field)) => return Ok(arguments[0].field(field)?.optional()),
@@ -203,6 +205,7 @@ impl<'a> Checker<'a> {
             }
             _ => {}
         }
+
         signatures::result(&call.func_name, &arguments)
     }
 }

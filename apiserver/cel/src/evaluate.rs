@@ -51,6 +51,7 @@ impl<'a> Evaluator<'a> {
         if self.depth > MAX_DEPTH {
             return Err(format!("the variables are nested more than {MAX_DEPTH} deep"));
         }
+
         self.depth += 1;
         let outcome = match &node.expr {
             Expr::Literal(_) => self.run.library.resolve(node).map_err(|error| error.to_string()),
@@ -75,6 +76,7 @@ impl<'a> Evaluator<'a> {
                 _ => outcome.clone(),
             };
         }
+
         if let Some(variable) = self.variables.iter().find(|variable| variable.name == name) {
             let convert = || {
                 let value = variable.value.map(|value| to_cel(variable.schema, value));
@@ -82,6 +84,7 @@ impl<'a> Evaluator<'a> {
             };
             return Ok(self.converted.entry(name).or_insert_with(convert).clone());
         }
+
         match name {
             "authorizer" if self.run.authorizer.is_some() => Ok(Extra::Access(AccessRequest::default()).into()),
             _ if TYPES.contains(&name) => Ok(Extra::Type(name.into()).into()),
@@ -101,6 +104,7 @@ impl<'a> Evaluator<'a> {
         let Some(index) = run.named[..self.visible].iter().position(|named| named.name == name) else {
             return Ok(None);
         };
+
         let named = &run.named[index];
         let outcome = named.outcome.get_or_init(|| {
             let locals = std::mem::take(&mut self.locals);
@@ -139,6 +143,7 @@ impl<'a> Evaluator<'a> {
                 self.member(&container, key)?
             }
         };
+
         match access {
             Access::Presence => Ok(Value::Bool(found.is_some())),
             Access::Optional => Ok(optional(found)),
@@ -159,6 +164,7 @@ impl<'a> Evaluator<'a> {
             };
             return Ok(index.ok().and_then(|index| items.get(index)).cloned());
         }
+
         match (container, as_extra(container), key) {
             (Value::Map(entries), ..) => Ok(entries.get(&as_key(key)?).cloned()),
             (_, Some(Extra::Message { fields, .. }), _) => self.member(fields, key),
@@ -247,6 +253,7 @@ impl<'a> Evaluator<'a> {
                 entries.insert(key, value);
             }
         }
+
         Ok(map(entries))
     }
 
@@ -261,6 +268,7 @@ impl<'a> Evaluator<'a> {
                 fields.insert(name.to_owned().into(), value);
             }
         }
+
         Ok(Extra::Message { name: literal.type_name.clone(), fields: map(fields) }.into())
     }
 }

@@ -86,6 +86,7 @@ fn inspect(node: &IdedExpr, depth: usize, is_mutation: bool, variables: &mut Has
         Expr::Struct(_) | Expr::Unspecified => return Err("it constructs a message: want a map".into()),
         _ => variables.extend(identifier(node).map(str::to_owned)),
     }
+
     children(node).into_iter().try_for_each(|child| inspect(child, depth + 1, is_mutation, variables))
 }
 

@@ -32,6 +32,7 @@ pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Va
     {
         return concatenate(&run.budget, std::mem::replace(left, Value::Null), added);
     }
+
     if let Some(result) = method_of_extra(run, name, &arguments) {
         return Ok(result);
     }
@@ -41,6 +42,7 @@ pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Va
     if let Some(holds) = comparison(name, &arguments) {
         return Ok(Value::Bool(holds));
     }
+
     let size = |size: usize| Value::Int(i64::try_from(size).unwrap_or(i64::MAX));
     let items = arguments.first().and_then(as_list);
     Ok(match (name, &arguments[..], items) {
@@ -207,6 +209,7 @@ fn library(run: &Run, name: &str, is_method: bool, arguments: &[Value]) -> Outco
         scope.add_variable_from_value(variable.clone(), for_library(&run.budget, argument)?);
         args.push(IdedExpr { id: 0, expr: Expr::Ident(variable) });
     }
+
     let target = is_method.then(|| Box::new(args.remove(0)));
     let call = IdedExpr { id: 0, expr: Expr::Call(CallExpr { func_name: name.into(), target, args }) };
     scope.resolve(&call).map_err(|error| format!("{:.200}", error.to_string()))

@@ -94,11 +94,13 @@ fn duration(text: &str) -> Option<Value> {
     if matches!(text, "0" | "+0" | "-0") {
         return Some(Value::Duration(TimeDelta::zero()));
     }
+
     if GO.is_match(text)
         && let Ok(duration) = time::duration(Arc::new(text.to_owned()))
     {
         return Some(duration);
     }
+
     let mut sum = None;
     for part in PART.captures_iter(text) {
         let Some(unit) = duration_unit(&part[2].to_lowercase()) else { continue };
@@ -106,6 +108,7 @@ fn duration(text: &str) -> Option<Value> {
         let length = TimeDelta::nanoseconds(unit.num_nanoseconds()?.checked_mul(count)?);
         sum = Some(length.checked_add(&sum.unwrap_or_default())?);
     }
+
     sum.map(Value::Duration)
 }
 
@@ -129,6 +132,7 @@ pub(crate) fn to_json(value: &Value) -> Result<Json, String> {
     if let Some(wrapped) = as_optional(value) {
         return wrapped.value().map_or(Ok(Json::Null), to_json);
     }
+
     match value {
         Value::Null => Ok(Json::Null),
         Value::Bool(value) => Ok((*value).into()),

@@ -47,6 +47,7 @@ impl<'a> Evaluator<'a> {
                 break;
             }
         }
+
         self.with(&all.accu_var, accumulator, &all.result)
     }
 
@@ -95,6 +96,7 @@ impl<'a> Evaluator<'a> {
         if !has_total_order(&keys) {
             return Err("cannot sort the list: want comparable keys of one type, and no NaN".into());
         }
+
         let mut pairs: Vec<_> = keys.iter().zip(items).collect();
         pairs.sort_by(|(left, _), (right, _)| left.partial_cmp(right).unwrap_or(Ordering::Equal));
         Ok(list(pairs.into_iter().map(|(_, item)| item.clone()).collect()))
@@ -133,6 +135,7 @@ impl<'a> Evaluator<'a> {
                 Err(why) => outcome = outcome.and(Err(why)),
             }
         }
+
         outcome
     }
 
@@ -146,6 +149,7 @@ impl<'a> Evaluator<'a> {
             {
                 continue;
             }
+
             let value = self.with_entry(each, &entry, each.body)?;
             match name {
                 "transformMapEntry" if matches!(value, Value::Map(_)) => results.extend(self.entries(&value)?),
@@ -153,6 +157,7 @@ impl<'a> Evaluator<'a> {
                 _ => results.push(Entry { key: entry.key, value }),
             }
         }
+
         match name {
             "transformList" => Ok(list(results.into_iter().map(|entry| entry.value).collect())),
             "transformMap" | "transformMapEntry" => {

@@ -81,6 +81,7 @@ impl Conversion {
         if let Some(wrapped) = as_optional(value) {
             return wrapped.value().map_or(Ok(Json::Null), |inner| self.of(inner, place, depth + 1));
         }
+
         if let Some(Extra::Message { name: found, fields }) = as_extra(value) {
             if let Place::Field { parent, name } = place
                 && *found != format!("{parent}.{name}")
@@ -89,6 +90,7 @@ impl Conversion {
             }
             return self.of(fields, Place::Fields(found), depth);
         }
+
         match value {
             Value::Map(entries) => {
                 let mut members = Map::new();
@@ -98,6 +100,7 @@ impl Conversion {
                     let inner = if let Place::Fields(parent) = place { Place::Field { parent, name } } else { place };
                     members.insert(name.to_string(), self.of(value, inner, depth + 1)?);
                 }
+
                 // The order of a CEL map is random, and the same mutation must give the same text each time.
                 members.sort_keys();
                 Ok(members.into())

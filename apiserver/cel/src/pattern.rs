@@ -70,6 +70,7 @@ pub(crate) fn translate(source: &str) -> String {
             },
         }
     }
+
     result
 }
 
@@ -83,6 +84,7 @@ fn translate_class<'a>(tokens: &mut std::iter::Peekable<impl Iterator<Item = &'a
         if token == "]" && !is_first {
             return result.push(']');
         }
+
         is_first = false;
         if token == "-" && can_begin_range && tokens.peek() != Some(&"]") {
             result.push('-');
@@ -90,10 +92,12 @@ fn translate_class<'a>(tokens: &mut std::iter::Peekable<impl Iterator<Item = &'a
             is_in_range = true;
             continue;
         }
+
         let translated = translate_escape(token);
         if matches!(token, "[" | "]" | "&" | "~" | "-" | "^") {
             result.push('\\');
         }
+
         result.push_str(&translated);
         let is_class =
             translated.len() > 1 && translated.starts_with('[') || token.starts_with(r"\p") || token.starts_with(r"\P");
@@ -107,6 +111,7 @@ fn translate_escape(token: &str) -> Cow<'_, str> {
     if let Some(name) = token.strip_prefix(r"\p{^") {
         return format!(r"\P{{{name}").into();
     }
+
     Cow::Borrowed(match token {
         r"\d" => "[0-9]",
         r"\D" => "[^0-9]",

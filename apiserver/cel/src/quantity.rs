@@ -38,6 +38,7 @@ impl Quantity {
         if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }
+
         let mut digits: i128 = [whole, fraction].concat().parse().ok()?;
         let mut exponent = -i64::try_from(fraction.len()).ok()?;
         if let Some((step, _)) = (0..).zip(DECIMAL_SUFFIXES).find(|(_, known)| *known == suffix) {
@@ -47,12 +48,14 @@ impl Quantity {
         } else {
             exponent += i64::from(suffix.strip_prefix(['e', 'E'])?.parse::<i32>().ok()?);
         }
+
         if exponent < MIN_EXPONENT {
             digits = match power_of_ten(MIN_EXPONENT - exponent) {
                 Some(divisor) => digits / divisor + (digits % divisor).signum(),
                 None => digits.signum(),
             };
         }
+
         Some(Quantity::new(digits, exponent.max(MIN_EXPONENT)))
     }
 

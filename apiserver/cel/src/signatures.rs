@@ -32,6 +32,7 @@ pub(crate) fn result<'a>(name: &str, arguments: &[Type<'a>]) -> Result<Type<'a>,
         let types: Vec<String> = arguments.iter().map(Type::to_string).collect();
         return Err(format!("found no matching overload for '{name}' applied to '({})'", types.join(", ")));
     }
+
     Ok(match (name, arguments) {
         (operators::CONDITIONAL, [_, one, other]) => one.clone().join(other.clone()),
         (operators::INDEX, [container, _]) => container.element(),

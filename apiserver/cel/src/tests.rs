@@ -36,6 +36,7 @@ fn expressions_mean_what_they_mean_in_kubernetes() {
             found => wrong.push(format!("{line}: {found:?}")),
         }
     }
+
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
@@ -90,6 +91,7 @@ fn a_url_keeps_its_parts_when_it_is_written_again() {
         assert!(again == Some(Value::String(path)) && url.call("getQuery").is_some(), "{tail}");
         valid += 1;
     }
+
     assert!(valid > 500);
 }
 
@@ -143,6 +145,7 @@ fn a_mutation_constructs_messages() {
         let found = mutation(source).map_or_else(|why| why, |json| json.to_string());
         assert!(found.starts_with(wanted), "{source}: {found}");
     }
+
     assert!(evaluate("Object{}").is_err_and(|why| why.contains("constructs a message")));
 }
 
@@ -218,6 +221,7 @@ fn no_function_crashes_on_extreme_arguments() {
         on_large_stack(|| sources.lines().map(|source| (source, value(source))).collect::<Vec<_>>()).expect("no crash");
     let mut random = fastrand::Rng::with_seed(7);
     let mut lists = Vec::new();
+
     for first in &values {
         lists.push(vec![first]);
         for second in &values {
@@ -225,6 +229,7 @@ fn no_function_crashes_on_extreme_arguments() {
             lists.push(vec![first, second, &values[random.usize(..values.len())]]);
         }
     }
+
     let mut run = Run::new();
     let mut crashes = Vec::new();
     for name in names.split_whitespace() {
@@ -238,6 +243,7 @@ fn no_function_crashes_on_extreme_arguments() {
             }
         }
     }
+
     assert!(crashes.is_empty(), "{}", crashes.join("\n"));
 }
 
@@ -248,6 +254,7 @@ fn no_damaged_expression_crashes() {
     let characters: Vec<char> = r#"()[]{}.,?:!-'"\`0uxeb ä"#.chars().collect();
     let mut random = fastrand::Rng::with_seed(7);
     let mut crashes = Vec::new();
+
     for _ in 0..1_000 {
         let mut source: Vec<char> = sources[random.usize(..sources.len())].chars().collect();
         let start = random.usize(..=source.len());
@@ -258,5 +265,6 @@ fn no_damaged_expression_crashes() {
             crashes.push(source);
         }
     }
+
     assert!(crashes.is_empty(), "{}", crashes.join("\n"));
 }

@@ -31,6 +31,7 @@ impl Url {
         if text.contains(|it: char| it.is_ascii_control()) {
             return None;
         }
+
         let is_scheme = |name: &str| name.starts_with(|it: char| it.is_ascii_alphabetic()) && has_only(name, "+-.");
         let (scheme, rest) = text.split_once(':').filter(|(scheme, _)| is_scheme(scheme)).unwrap_or(("", text));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -39,6 +40,7 @@ impl Url {
             // A URL such as `mailto:a` has neither a host nor a path.
             return (!scheme.is_empty()).then_some(url);
         }
+
         let mut path = rest;
         if let Some(rest) = rest.strip_prefix("//").filter(|_| !scheme.is_empty()) {
             let (authority, tail) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -49,6 +51,7 @@ impl Url {
             url.host = String::from_utf8_lossy(&unescape(host)?).into_owned();
             path = tail;
         }
+
         let plain = unescape(path)?;
         url.path = if has_only(path, "-._~!$&'()*+,;=:@[]%/") { path.into() } else { escape_path(&plain) };
         Some(url)

@@ -138,6 +138,7 @@ pub(crate) fn equal(budget: &Budget, left: &Value, right: &Value) -> Result<bool
         if ours.len() != theirs.len() {
             return Ok(false);
         }
+
         let is_unordered = as_extra(left).is_some();
         for (one, other) in ours.iter().zip(theirs) {
             if !(equal(budget, one, other)? || is_unordered && contains(budget, theirs, one)?) {
@@ -146,17 +147,20 @@ pub(crate) fn equal(budget: &Budget, left: &Value, right: &Value) -> Result<bool
         }
         return Ok(true);
     }
+
     if let (Some(left), Some(right)) = (as_optional(left), as_optional(right)) {
         return match (left.value(), right.value()) {
             (Some(left), Some(right)) => equal(budget, left, right),
             (left, right) => Ok(left.is_none() && right.is_none()),
         };
     }
+
     if let Some(Extra::Message { name, fields }) = as_extra(left)
         && let Some(Extra::Message { name: other_name, fields: other_fields }) = as_extra(right)
     {
         return Ok(name == other_name && equal(budget, fields, other_fields)?);
     }
+
     let (Value::Map(left), Value::Map(right)) = (left, right) else { return Ok(left == right) };
     for (key, one) in left.map.iter() {
         let Some(other) = right.get(key) else { return Ok(false) };
@@ -164,6 +168,7 @@ pub(crate) fn equal(budget: &Budget, left: &Value, right: &Value) -> Result<bool
             return Ok(false);
         }
     }
+
     Ok(left.map.len() == right.map.len())
 }
 
@@ -186,6 +191,7 @@ pub(crate) fn concatenate(budget: &Budget, left: Value, added: &[Value]) -> Outc
         Arc::make_mut(&mut items).extend_from_slice(added);
         return Ok(Value::List(items));
     }
+
     let Some(Extra::Unordered { items, keys }) = as_extra(&left) else { return Err(wrong_type(&left, "a list")) };
     budget.spend(items.len() * ELEMENT_BYTES)?;
     let identity = |item: &Value| match item {
@@ -194,6 +200,7 @@ pub(crate) fn concatenate(budget: &Budget, left: Value, added: &[Value]) -> Outc
         }
         _ => item.clone(),
     };
+
     let mut items = items.clone();
     'added: for new in added {
         for old in &mut items {
@@ -223,6 +230,7 @@ pub(crate) fn for_library(budget: &Budget, value: &Value) -> Outcome {
     if let Some(Extra::Message { name, fields }) = as_extra(value) {
         return Ok(Extra::Message { name: name.clone(), fields: for_library(budget, fields)? }.into());
     }
+
     let Value::Map(entries) = value else { return Ok(value.clone()) };
     let entries = entries.map.iter().map(|(key, value)| Ok((key.clone(), for_library(budget, value)?)));
     Ok(map(entries.collect::<Result<_, String>>()?))

@@ -119,14 +119,17 @@ fn params(id: &str, domains: &[String], now: i64) -> Result<CertificateParams, r
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+
     // A type of name that the constraints do not mention is allowed, so addresses must be excluded.
     let addresses = [CidrSubnet::from_v4_prefix([0; 4], 0), CidrSubnet::from_v6_prefix([0; 16], 0)];
     params.name_constraints = Some(NameConstraints {
         permitted_subtrees: domains.iter().cloned().map(GeneralSubtree::DnsName).collect(),
         excluded_subtrees: addresses.map(GeneralSubtree::IpAddress).into(),
     });
+
     // Firefox refuses two certificates with the same issuer and serial number.
     params.serial_number = Some([&[1], &random::<16>()?[..]].concat().into());
+
     // With a fixed start, the certificate stays valid after a clock that was ahead has been set back.
     leaf::set_validity(&mut params, Validity { start: EARLIEST - DAY, end: now.max(EARLIEST) + AUTHORITY_LIFE });
     Ok(params)
@@ -165,6 +168,7 @@ impl Seal {
         if let Some(key) = data.get(name).and_then(|sealed| self.open(sealed, name)) {
             return Ok(key);
         }
+
         let key = KeyPair::generate()?;
         let random = random::<16>()?;
         let mut nonce = [0; NONCE_LEN];
@@ -241,6 +245,7 @@ pub(crate) mod tests {
         for host in ["bank.example.org", "mycorp.example.org", "*.example.org", "internal.example.org"] {
             assert_eq!(check(host), Err(webpki::Error::NameConstraintViolation), "{host}");
         }
+
         for address in ["192.0.2.1", "2001:db8::1"] {
             let mut params = leaf::params("localhost", NOW, LEAF_LIFE).expect("valid");
             params.subject_alt_names = vec![rcgen::SanType::IpAddress(address.parse().expect("an address"))];
@@ -256,6 +261,7 @@ pub(crate) mod tests {
         for now in [0, NOW, first.end() - 1] {
             assert_eq!(restore(&key, &first.data, "", now).data, first.data, "{now}");
         }
+
         for next in [restore(&key, &first.data, "lan", NOW), restore(&key, &first.data, "", first.end())] {
             assert_ne!(next.data[CA_KEY], first.data[CA_KEY]);
             assert_eq!((next.id(), next.account_key()), (first.id(), first.account_key()));
@@ -287,9 +293,11 @@ pub(crate) mod tests {
             let mended = restore(&key, &with(CA_KEY, certificate), "", NOW);
             assert!(mended.id() == ours.id() && !mended.data[CA_KEY].contains(&theirs.data[CA_KEY]));
         }
+
         // Another cluster cannot read the keys, and the account's key cannot become that of the CA.
         let copied = restore(&key, &theirs.data, "", NOW);
         assert!(copied.id() != theirs.id() && copied.account_key() != theirs.account_key());
+
         let swapped = restore(&key, &with(SEALED_CA, ours.data[SEALED_ACCOUNT].clone()), "", NOW);
         assert_ne!(swapped.issuer.key().serialized_der(), ours.account_key());
         assert_ne!(swapped.data[CA_KEY], ours.data[CA_KEY]);

@@ -86,10 +86,12 @@ impl<'a> Situation<'a> {
         if issue_at <= self.now {
             return Step::Issue;
         }
+
         let described = self.described(record.clone());
         if described != *record {
             return Step::Store(Box::new(described));
         }
+
         let Some(acme) = self.usable_acme(&record.host) else { return Step::Wait(issue_at) };
         match (time_of_order(record, acme), time_of_question(record, acme, self.now)) {
             (order_at, _) if order_at <= self.now => Step::Order,
@@ -126,6 +128,7 @@ impl<'a> Situation<'a> {
         let last = record.notes.attempt.take().filter(|last| last.directory == acme.directory).unwrap_or_default();
         let settings = acme.fingerprint().to_owned();
         let (count, outages) = if last.settings == settings { (last.count, last.outages) } else { (0, 0) };
+
         // The attempt of a server that has ended goes on, and does not count twice.
         let count = if last.is_running && last.order.is_some() { count.max(1) } else { count.saturating_add(1) };
         record.is_requested = false;
@@ -171,6 +174,7 @@ impl<'a> Situation<'a> {
                 attempt.failure = Some(failure.reason);
             }
         }
+
         self.described(record)
     }
 
@@ -205,6 +209,7 @@ impl<'a> Situation<'a> {
                 "nothing is ordered while the ConfigMap {SETTINGS} has an invalid value; see its events"
             ));
         }
+
         let method = acme.method_for(host);
         let port = match method {
             Method::Http if !self.has_http => HTTP_PORT,
@@ -224,6 +229,7 @@ impl<'a> Situation<'a> {
         if let Some(attempt) = record.notes.attempt.as_mut().filter(|it| it.since > self.now + CLOCK_SKEW) {
             attempt.since = self.now;
         }
+
         record.state = self.state(&record);
         record.problem = self.problem(&record);
         record
@@ -250,6 +256,7 @@ impl<'a> Situation<'a> {
         if let Some(obstacle) = self.obstacle(acme, &record.host) {
             return Some(obstacle);
         }
+
         let attempt = record.notes.attempt.as_ref().filter(|attempt| attempt.directory == acme.directory)?;
         let failure = attempt.failure.as_ref()?;
         let next = time_of_order(record, acme);

@@ -43,6 +43,7 @@ pub fn client(url: &Url, roots: RootCertStore) -> Result<reqwest::Client, Box<dy
         .redirect(Policy::none())
         .timeout(REQUEST_TIMEOUT)
         .user_agent(concat!("minipod/", env!("CARGO_PKG_VERSION")));
+
     // A proxy cannot reach this machine's loopback, and would see the password in a request without TLS.
     let host = url.host_str().unwrap_or_default();
     let is_local = matches!(host, "localhost" | "[::1]") || host.parse().is_ok_and(|ip: Ipv4Addr| ip.is_loopback());

@@ -126,6 +126,7 @@ pub(crate) fn params(host: &str, now: i64, life: i64) -> Result<CertificateParam
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+
     // It begins a day early, because the clocks of clients differ.
     let start = now.max(EARLIEST) - DAY;
     set_validity(&mut params, Validity { start, end: start + life });

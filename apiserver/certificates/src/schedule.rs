@@ -54,6 +54,7 @@ pub(crate) fn time_of_order(record: &Record, acme: &Acme) -> i64 {
             pause => last.since.saturating_add(pause),
         }
     };
+
     let serving = record.validity_from(&acme.directory).filter(|_| !record.is_requested);
     match (last, serving) {
         (Some(last), _) if last.is_running && last.order.is_some() => i64::MIN,

@@ -163,6 +163,7 @@ impl<'data> Reader<'_, 'data> {
                 _ => self.refuse(key, found, "write domains such as corp.example.org, with commas between them"),
             }
         }
+
         if let Some(found) = listed.next() {
             self.refuse(key, found, &format!("name at most {MAX_DOMAINS} domains"));
         }
@@ -422,6 +423,7 @@ pub(crate) mod tests {
             }
             assert!(settings.problems.iter().all(|it| it.len() < 300 && !it.contains(char::is_control)), "{text:?}");
         }
+
         assert!(accepted > 100, "{accepted}");
     }
 }

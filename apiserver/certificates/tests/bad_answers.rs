@@ -43,6 +43,7 @@ async fn a_wrong_answer_ends_the_attempt_with_one_short_line() {
         ("/order", "200 OK", json!({"status": "pending"}).to_string(), "has no authorization"),
         ("/certificate", "200 OK", identity(NAME).0, "not for this host and its key"),
     ];
+
     for (path, status, body, want) in cases {
         let mut host = host_with(path, status, body).await;
         let first = host.record.pair.clone();
@@ -51,6 +52,7 @@ async fn a_wrong_answer_ends_the_attempt_with_one_short_line() {
         assert!(problem.len() < 600 && problem.bytes().all(|byte| matches!(byte, b' '..=b'~')), "{problem:?}");
         assert_eq!((&host.record.pair, host.pause()), (&first, 30), "{want}");
     }
+
     other_server.set_nonblocking(true).expect("a socket");
     assert!(other_server.accept().is_err(), "the client has called another server");
 }
@@ -66,6 +68,7 @@ async fn the_pause_is_as_long_as_the_ca_demands() {
         ("429 No", "soon", 30..=30),
         ("200 OK", "600", 600..=600),
     ];
+
     for (status, value, pauses) in cases {
         let status = format!("{status}\r\nretry-after: {value}");
         let mut host = host_with("/order", &status, json!({"status": "processing"}).to_string()).await;

@@ -32,6 +32,7 @@ async fn updates_bring_certificates_for_a_host_a_wildcard_and_through_an_alias()
         assert!(host.record.state.contains("has signed"), "{}", host.record.state);
         assert_only_the_foreign_record_stays(&pebble);
     }
+
     host.rename("no-alias.example.org");
     assert!(host.attempt().await.is_err_and(|problem| problem.starts_with("the CA could not check")));
     assert_only_the_foreign_record_stays(&pebble);
@@ -63,6 +64,7 @@ fn provide(pebble: &Pebble, path: &str, request: &str) -> (String, String) {
     if !request.contains("authorization: Basic bWU6c2VjcmV0\r\n") {
         return ("401 No".to_owned(), "a token of the provider".to_owned());
     }
+
     let Call { fqdn, value } = serde_json::from_str(request.lines().last().expect("a body")).expect("JSON");
     pebble.knotc("zone-begin example.org");
     match path {
@@ -80,12 +82,14 @@ async fn calls_of_an_http_server_bring_a_wildcard() {
     let url = format!("http://{}/dns/", listener.local_addr().expect("bound"));
     host.set(&[("acme-dns-server", ""), ("acme-dns-url", &url)]);
     host.rename("*.shop.example.org");
+
     let serve = async {
         while let Ok((stream, _)) = listener.accept().await {
             // The client does not wait for the body.
             let _ = answer_once(stream, |path, request| provide(&pebble, path, request)).await;
         }
     };
+
     let order = async {
         let problem = host.attempt().await.expect_err("the login is missing");
         assert!(problem.contains("with 401") && !problem.contains("token"), "{problem}");

@@ -72,6 +72,7 @@ async fn a_ca_that_needs_an_external_account_accepts_only_its_key() {
         let problem = host.attempt().await.expect_err(reason);
         assert!(problem.contains(reason), "{problem}");
     }
+
     host.set(&[("eab", &format!("customer:{KEY}"))]);
     assert_eq!(host.attempt().await, Ok(()));
     host.set(&[("eab", "")]);

@@ -39,6 +39,7 @@ impl ClaimDataApi {
         if request.namespace.is_empty() {
             namespaces.extend(destination.namespaces(&self.0).await?);
         }
+
         let mut repositories = Vec::new();
         for namespace in namespaces {
             let used_bytes = match used_bytes(destination.files(&namespace)).await {
@@ -49,6 +50,7 @@ impl ClaimDataApi {
             let limit_bytes = destination.limit_bytes(&namespace).unwrap_or(0);
             repositories.push(destination_usage::Repository { namespace, used_bytes, limit_bytes });
         }
+
         Ok(Response::new(DestinationUsage { repositories }))
     }
 
@@ -58,9 +60,11 @@ impl ClaimDataApi {
         let Ok(percent @ 0..=100) = u8::try_from(percent) else {
             return Err(Status::invalid_argument(format!("percent: {percent}: want 0 to 100")));
         };
+
         if !self.has_repository(&repository).await? {
             return Ok(Response::new(VerifiedBackups::default()));
         }
+
         let shelf = self.shelf_to_change(&repository).await?;
         let found = protect::verify(&shelf, &repository.namespace, percent).await?;
         Ok(Response::new(VerifiedBackups {

@@ -122,6 +122,7 @@ impl Cluster {
                 entry.is_none() || self.sessions.silence(name, Instant::now()) >= self.node_grace + MOVE_AFTER_GRACE
             }
         };
+
         let guards = [
             Guard::new(keys::node_lease(name), lease.map_or(0, |lease| lease.revision)),
             Guard::new(keys::object(Kind::Node, name), entry.as_ref().map_or(0, |entry| entry.revision)),
@@ -148,6 +149,7 @@ impl Cluster {
                 tokio::time::sleep(NODE_POLL).await;
             }
         };
+
         // A job may end at any moment.
         tokio::select! {
             biased;
@@ -195,6 +197,7 @@ impl Cluster {
                 let Some((entry, stored)) = entry.as_ref().zip(stored) else {
                     return Err(Setback::Wait(format!("persistentvolumeclaim {:?} has changed", seen.name())));
                 };
+
                 let mut next = stored.clone();
                 change(position, &mut next)?;
                 all_guards.push(Guard::new(keys::object(kind, &key), entry.revision));
@@ -202,9 +205,11 @@ impl Cluster {
                     writes.push(KeyWrite::Put(keys::object(kind, &key), encode(kind, &key, &next.into())?));
                 }
             }
+
             if writes.is_empty() {
                 return Ok(());
             }
+
             match self.registry().storage.txn(all_guards, writes).await.map_err(ApiError::from)? {
                 CommitOutcome::Done { revision } => return Ok(self.cache().reach(revision).await?),
                 CommitOutcome::Lost { present } => {
@@ -216,6 +221,7 @@ impl Cluster {
                 }
             }
         }
+
         Err(Setback::Wait("others keep changing the claims".to_owned()))
     }
 

@@ -192,6 +192,7 @@ impl Destination {
             }
             Err(error) => return Err(Setback::Retry(format!("list the repositories: {error}"))),
         };
+
         let mut found = Vec::new();
         for name in names {
             // A repository that cannot be read is listed, so that its own job reports the failure.
@@ -199,6 +200,7 @@ impl Destination {
                 found.push(name);
             }
         }
+
         Ok(found)
     }
 
@@ -304,6 +306,7 @@ async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> Attempt<(Shared, 
         let (input, output) = agent.blocking_ends();
         return Ok((minipod_backup::remote(input, output), Some(agent)));
     }
+
     let S3Spec { endpoint, region, bucket, prefix, secret_name, host_style } = spec.s3.clone().unwrap_or_default();
     let values = secret(cluster, &secret_name).unwrap_or_default();
     let [access_key, secret_key, ca_pem] = S3_KEYS.map(|key| values.get(key).map(text).unwrap_or_default());
@@ -311,6 +314,7 @@ async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> Attempt<(Shared, 
         let [id, key, _] = S3_KEYS;
         return Err(Setback::Fail(format!("want a Secret {SECRETS_NAMESPACE}/{secret_name} with {id} and {key}")));
     }
+
     let session_token = values.get(S3_TOKEN_KEY).map(text).unwrap_or_default();
     let settings = S3 { endpoint, region, bucket, prefix, access_key, secret_key, ca_pem, session_token, host_style };
     Ok((minipod_backup::s3(&settings, tokio::runtime::Handle::current())?, None))
@@ -344,6 +348,7 @@ async fn password(cluster: &Cluster, destination: &str, has_backups: bool) -> At
                 "the place has backups already, and their password is missing: {advice}"
             )));
         }
+
         let mut new = Secret::default();
         new.meta_mut().namespace = SECRETS_NAMESPACE.to_owned();
         new.meta_mut().name.clone_from(&name);
@@ -351,6 +356,7 @@ async fn password(cluster: &Cluster, destination: &str, has_backups: bool) -> At
         cluster.chain.create_if_missing(new.into()).await?;
         cluster.registry().catch_up().await?;
     }
+
     stored(cluster, destination).ok_or_else(|| {
         let wanted = format!("the key {PASSWORD_KEY} with at least {MIN_PASSWORD_CHARS} random characters");
         Setback::Fail(format!("Secret {SECRETS_NAMESPACE}/{name}: want {wanted}"))

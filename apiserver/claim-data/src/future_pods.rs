@@ -23,6 +23,7 @@ pub async fn add_to(cluster: &Cluster, group: &Group) -> Group {
     if group.pods.is_empty() {
         group.pods = users::idle_templates(cluster.cache(), &group.claims);
     }
+
     let mut admitted = 0;
     for pod in &mut group.pods {
         if is_template(pod) && admitted < MAX_PODS {
@@ -30,6 +31,7 @@ pub async fn add_to(cluster: &Cluster, group: &Group) -> Group {
             admitted += 1;
         }
     }
+
     group
 }
 
@@ -38,6 +40,7 @@ pub async fn add_to(cluster: &Cluster, group: &Group) -> Group {
 async fn admit(cluster: &Cluster, mut template: Pod) -> Pod {
     let name = std::mem::take(&mut template.meta_mut().name);
     template.meta_mut().generate_name = format!("{name}-");
+
     // With a node, admission would refuse the pod for the present place of its claims.
     let node = std::mem::take(&mut template.spec_mut().node_name);
     let mut object = Object::from(template);
@@ -49,6 +52,7 @@ async fn admit(cluster: &Cluster, mut template: Pod) -> Pod {
         pod.status_mut().message = refusal;
         pod.spec_mut().tolerations.clear();
     }
+
     pod.spec_mut().node_name = node;
     *pod.meta_mut() = ObjectMeta { name, uid: String::new(), ..pod.meta().clone() };
     pod

@@ -39,6 +39,7 @@ impl ClaimDataApi {
         if digests.is_empty() {
             return Ok(Response::new(stream::empty().boxed()));
         }
+
         let destination = Destination::open(&self.0, &request.get_ref().destination).await?;
         let found = match destination.repository("").await? {
             Some(repository) => Some(Arc::new(blocking(move || repository.find_blobs(&digests)).await?)),
@@ -58,6 +59,7 @@ impl ImageRestore {
             Some(found) => read_saved_blob(found, blob),
             None => stream::iter([Err(Status::not_found("the destination has no backup of the cluster"))]).boxed(),
         };
+
         let mut is_restored = false;
         let mut error = String::new();
         for version in image.status.versions.iter().rev() {
@@ -71,6 +73,7 @@ impl ImageRestore {
                 }
             }
         }
+
         (is_restored || !error.is_empty()).then_some(RestoredImage { name: image.spec.image, error })
     }
 }

@@ -72,6 +72,7 @@ impl RepositoryLock {
             holder.run(tell, unwanted).await;
             drop(turn);
         });
+
         // Without an answer the API server is ending, and the lease permits nothing.
         let _ = taken.await;
         lock
@@ -96,6 +97,7 @@ impl Holder {
         let store = &self.cluster.registry().storage;
         let mut tell = Some(tell);
         let mut is_wanted = true;
+
         // The revision that this server may replace, and that of another holder with the time since which it is known.
         let mut revision = 0;
         let mut foreign = (0, Instant::now());
@@ -120,10 +122,12 @@ impl Holder {
                 },
                 Err(_) => {}
             }
+
             if is_wanted && tokio::time::timeout(pause, &mut unwanted).await.is_ok() {
                 is_wanted = false;
                 self.lease.set(None);
             }
+
             if !is_wanted {
                 // A removal may still be on its way to a slow destination. The key stays until it has arrived.
                 if self.lease.changes.load(Ordering::SeqCst) == 0 {
@@ -132,6 +136,7 @@ impl Holder {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
         }
+
         // After a failure the next writer takes the key over.
         let _ = store.txn(vec![Guard::new(self.key.clone(), revision)], vec![KeyWrite::Delete(self.key.clone())]).await;
     }

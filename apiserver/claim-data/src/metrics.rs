@@ -21,6 +21,7 @@ pub fn add(page: &Registry, view: &dyn ClusterView, now: Time) {
         set("minipod_backup_failures", "Failed attempts since the last complete backup.", plan.status.failures.into());
         set("minipod_backup_overdue", "1 if the plan's backup is overdue.", plan.is_overdue(now).into());
     }
+
     for destination in
         view.list(Kind::BackupDestination, "").iter().filter_map(|object| BackupDestination::read(object))
     {
@@ -31,6 +32,7 @@ pub fn add(page: &Registry, view: &dyn ClusterView, now: Time) {
         set("minipod_backup_care_failed", "1 if the last daily care has failed.", (!record.problem.is_empty()).into());
         set("minipod_backup_used_bytes", "The size of all repositories at the last care.", record.used_bytes as i64);
     }
+
     for claim in view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|object| object.as_claim()) {
         let data = claim.data();
         let labels = [("namespace", claim.namespace()), ("claim", claim.name())];
@@ -38,6 +40,7 @@ pub fn add(page: &Registry, view: &dyn ClusterView, now: Time) {
             let help = "1 if the claim's last backup has failed or is damaged.";
             page.gauge("minipod_backup_claim_problem", &labels, help).set(1);
         }
+
         if data.standby_policy().is_some() && claim.node().is_some() {
             let since_ms =
                 data.standby.map(|copy| copy.time_ms()).or(claim.meta().creation_timestamp.map(|it| it.unix_ms()));

@@ -109,6 +109,7 @@ impl Drop for Place {
         if jobs.taken == 0 && jobs.waiting.is_empty() {
             places.namespaces.remove(&self.namespace);
         }
+
         places.grant(share_of(self.action));
     }
 }

@@ -91,6 +91,7 @@ impl Jobs {
             }
             is_wanted
         });
+
         let now = Instant::now();
         let timers = Timers::now();
         self.not_before.retain(|_, time| *time > now);
@@ -101,6 +102,7 @@ impl Jobs {
             self.agenda = agenda(cluster.cache(), timers);
             (self.agenda_read_at, self.agenda_cost) = (Some(now), now.elapsed());
         }
+
         let mut next = None;
         let mut due = Vec::new();
         for (job, due_ms) in &self.agenda {
@@ -112,9 +114,11 @@ impl Jobs {
                 due.push(job.clone());
             }
         }
+
         if due.is_empty() && self.running.is_empty() {
             return next;
         }
+
         let needs_lead = due.iter().chain(self.running.keys()).any(|job| !only_looks(job.action));
         // The first call after a takeover only takes the lead. The jobs read their objects again anyway.
         if may_lead && (!needs_lead || lead.confirm().await || lead.confirm().await) {
@@ -123,6 +127,7 @@ impl Jobs {
                 self.running.insert(job, task);
             }
         }
+
         Some(next.map_or(TICK, |next| next.min(TICK)))
     }
 }
@@ -148,6 +153,7 @@ async fn in_place(cluster: &Arc<Cluster>, job: &Job) -> Attempt<Duration> {
         Action::Change | Action::Backup | Action::RenewStandby | Action::FailOver => None,
         action => Some(cluster.places.take(action, &seen.object.meta().namespace).await),
     };
+
     // A finished plan may have got a new spec during the wait.
     match object_of(cluster, job).filter(|entry| job.action != Action::Expire || entry.revision == seen.revision) {
         Some(entry) => Box::pin(dispatch(cluster, job, entry)).await,
@@ -172,5 +178,6 @@ async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<CachedObject>) -
         Action::FailOver => return upkeep::fail_over(cluster, &claim).await,
         Action::Drain => return upkeep::follow_drain(cluster, &claim).await,
     }
+
     Ok(Duration::ZERO)
 }

@@ -109,6 +109,7 @@ impl ClaimDataApi {
                 by_node.entry(node.to_owned()).or_default().push(CopyName::of(claim));
             }
         }
+
         let answers = stream::iter(by_node).map(|(node, copies)| self.measure_on(node, copies));
         Ok(Response::new(MeasuredClaims { claims: answers.buffer_unordered(CONCURRENT_NODES).concat().await }))
     }
@@ -126,12 +127,14 @@ impl ClaimDataApi {
         if request.namespace.is_empty() {
             return Err(Status::invalid_argument("namespace: missing: the cluster's objects are in its store"));
         }
+
         let destination = self.open(&request).await?;
         let name = self.find(&destination, &request).await?.name;
         let mut lines = Vec::new();
         if let Some(repository) = destination.repository(&request.namespace).await? {
             lines = blocking(move || repository.read_file(&name, OBJECTS_FILE, &mut lines).map(|()| lines)).await?;
         }
+
         let objects = serde_json::Deserializer::from_slice(&lines).into_iter::<SavedObject>().map(|saved| {
             let saved = saved.map_err(|error| Status::data_loss(format!("{OBJECTS_FILE} of the backup: {error}")))?;
             Ok(match self.0.chain.access.check(&user, &[saved.right(&request.namespace)]) {
@@ -156,6 +159,7 @@ impl ClaimDataApi {
                 ));
             }
         }
+
         let found = self.find(&destination, &request).await?;
         drop(destination);
         protect::delete(&self.shelf_to_change(&request).await?, &request.namespace, &found).await?;
@@ -181,6 +185,7 @@ impl ClaimDataApi {
         if claim.is_lost() {
             return Err(Status::failed_precondition(format!("claim {name} is Lost, so these copies may be its last")));
         }
+
         let mut discarded = claim.data().spares;
         discarded.retain(|spare| matches!(spare.role, Role::Replaced | Role::SetAside | Role::Partial));
         let now = self.0.registry().now();
@@ -194,6 +199,7 @@ impl ClaimDataApi {
         if !discarded.is_empty() {
             self.0.change_records(std::slice::from_ref(&claim), expire).await?;
         }
+
         let nodes: std::collections::BTreeSet<String> = discarded.into_iter().map(|spare| spare.node).collect();
         Ok(Response::new(DiscardedCopies { nodes: nodes.into_iter().collect() }))
     }

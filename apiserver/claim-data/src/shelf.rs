@@ -74,15 +74,18 @@ impl ClusterShelf {
         if location::address(&destination.spec) != address {
             return Err(Setback::Wait(format!("backupdestination {} has got another place", self.name)));
         }
+
         let is_full = Arc::default();
         let files = destination.paced(lock.fence(destination.files(namespace), &is_full));
         let repository = destination.create_repository(namespace, files).await?;
+
         // The limit is only for nodes, because a prune has to write before it can delete.
         let limit_bytes = destination.limit_bytes(namespace);
         let files = match limit_bytes {
             Some(limit_bytes) => lock.fence(minipod_backup::limited(repository.for_node(), limit_bytes), &is_full),
             None => repository.for_node(),
         };
+
         let password = destination.password(namespace).await?;
         let guards = Box::new((lock, place, destination));
         Ok(LockedRepository { repository, files, password, limit_bytes, is_full, guards })
@@ -138,11 +141,13 @@ impl Shelf for ClusterShelf {
             if let Some(sentence) = &damage {
                 self.cluster.warn(Kind::BackupDestination, &destination.metadata, "BackupDamaged", sentence.clone());
             }
+
             let changed = change_record(&self.cluster, &self.name, |mut record| {
                 record.damage.remove(namespace);
                 record.damage.extend(damage.clone().map(|sentence| (namespace.to_owned(), sentence)));
                 record
             });
+
             // The repository has the damage too, so the next backup or care writes the record again.
             let _ = changed.await;
         })

@@ -33,6 +33,7 @@ async fn inspect(cluster: &Cluster, claim: &Claim, measure_ms: u64) -> Attempt<I
 pub async fn settle(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
     let data = claim.data();
     let wanted_bytes = claim.size_bytes();
+
     // A claim without a copy may have got another disk, and a disk may have grown although its answer was lost.
     let has_tried = claim.status.as_ref().is_some_and(|status| !status.allocated_resources.is_empty());
     let known = data.disk_bytes.filter(|bytes| *bytes >= wanted_bytes && data.standby.is_some() && !has_tried);
@@ -40,9 +41,11 @@ pub async fn settle(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
         Some(bytes) => Some(bytes),
         None => inspect(cluster, claim, 0).await?.limit_bytes.or(data.disk_bytes),
     };
+
     // An agent of an earlier release reports no size, and lets the disk grow with the next snapshot.
     let Some(mut disk_bytes) = reported else { return Ok(()) };
     let mut failure = None;
+
     // The node of the first copy must have room too, and is not known yet.
     let awaits_copy = data.standby.is_none() && data.standby_problem.is_empty();
     if disk_bytes < wanted_bytes && !awaits_copy {
@@ -51,6 +54,7 @@ pub async fn settle(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
             Err(setback) => failure = Some(describe(claim, disk_bytes, &setback)),
         }
     }
+
     let now = cluster.registry().now();
     let record = |_, claim: &mut Claim| {
         record_size(claim, disk_bytes, failure.as_ref(), now);
@@ -60,6 +64,7 @@ pub async fn settle(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
     if let Some(failure) = failure.filter(|_| claim.resize_problem().is_none()) {
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "VolumeResizeFailed", failure.message);
     }
+
     Ok(())
 }
 

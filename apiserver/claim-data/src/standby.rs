@@ -59,6 +59,7 @@ async fn tell_if_old(cluster: &Cluster, seen: &Claim, begun: Instant) {
     if !is_standby_old(&before, cluster.now_ms(), i64::try_from(begun.elapsed().as_millis()).unwrap_or(i64::MAX)) {
         return;
     }
+
     let note = |_, claim: &mut Claim| {
         let data = claim.data();
         if data.standby != before.standby || !data.standby_problem.is_empty() {
@@ -89,6 +90,7 @@ async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
             pause = BUSY_PAUSE;
         }
     }
+
     // A promotion needs the turn, and must not wait for a place.
     drop(turn);
     let place = cluster.places.take(Action::RenewStandby, claim.namespace()).await;
@@ -97,6 +99,7 @@ async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
     if present.copy_id() != claim.copy_id() || data.standby != claim.data().standby || data.hold.is_some() {
         return Ok(pause);
     }
+
     let group = group_of(cluster, claim)?;
     let Some(turn) = cluster.turns.try_take(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
     let begun_ms = cluster.now_ms();
@@ -105,6 +108,7 @@ async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
         Ok(target) => round_with(cluster, &group, &target, Scope::ChangedClaims, &sent_bytes).await,
         Err(setback) => Err(setback),
     };
+
     drop((turn, place));
     let previous_ms = match &renewed {
         Ok(()) => data.standby.map_or(0, |copy| copy.time_ms()),
@@ -116,6 +120,7 @@ async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
     for claim in &group.claims {
         size::warn_if_full(cluster, claim, previous_ms, sent_bytes.load(Ordering::Relaxed)).await;
     }
+
     renewed.map(|()| pause)
 }
 
@@ -139,6 +144,7 @@ async fn choose_node(cluster: &Cluster, group: &Group) -> Attempt<String> {
             Err(_) => {}
         }
     }
+
     let spares = records.iter().flat_map(|data| &data.spares);
     let begun: Vec<&str> = spares.filter(|it| it.role == Role::Standby).map(|it| it.node.as_str()).collect();
     let except = group.claims.first().and_then(Claim::node).unwrap_or_default();
@@ -168,6 +174,7 @@ pub async fn first_with_room(
             Err(setback) => unreachable = Some(setback),
         }
     }
+
     Err(unreachable.unwrap_or_else(|| Setback::Fail(ranking.why_none())))
 }
 
@@ -370,12 +377,14 @@ impl Transfer<'_> {
                 self.progress.store(before + sender.progress.load(Ordering::Relaxed), Ordering::Relaxed);
             }
         };
+
         // The arms that lose are not needed any more.
         tokio::select! {
             () = bytes => {}
             () = count => {}
             setback = receiver.failure() => return Err(setback),
         }
+
         // The receiver must not take a part of the stream for the whole.
         self.progress.store(before + sender.passed().await?, Ordering::Relaxed);
         receiver.order(Order::EndOfData).await;

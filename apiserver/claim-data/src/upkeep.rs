@@ -57,6 +57,7 @@ pub(crate) async fn tell_losses(cluster: &Cluster, claim: &Claim) -> Attempt<()>
             .store_event(&PendingEvent::of_controlled(Kind::PersistentVolumeClaim, claim.meta(), what))
             .await?;
     }
+
     let forget = |data: &mut DataRecord| data.untold_losses.retain(|message| !losses.contains(message));
     cluster.change_records(std::slice::from_ref(claim), forget).await
 }
@@ -81,6 +82,7 @@ pub(crate) async fn tidy(cluster: &Cluster, seen: &Claim) -> Attempt<Duration> {
         cluster.change_records(own, |data| drop(data.hold.take_if(|present| *present == hold))).await?;
         return Ok(Duration::ZERO);
     }
+
     let timers = Timers::now();
     cluster.change_records(own, |data| count_down(data, timers)).await?;
     let changing_turn = cluster.turns.try_take(changing_turns(own));
@@ -89,6 +91,7 @@ pub(crate) async fn tidy(cluster: &Cluster, seen: &Claim) -> Attempt<Duration> {
         if tidy_at_ms(cluster.cache(), spare, true, timers).is_none() {
             continue;
         }
+
         if needs_retiring(spare) && cluster.cache().has(Kind::Node, &spare.node) {
             outcome = retire(cluster, &claim, spare).await.and(outcome);
         } else if !is_expired(spare) {
@@ -99,6 +102,7 @@ pub(crate) async fn tidy(cluster: &Cluster, seen: &Claim) -> Attempt<Duration> {
             outcome = outcome.and(Ok(CHANGE_PAUSE));
         }
     }
+
     outcome
 }
 
@@ -116,6 +120,7 @@ pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: 
             }
         }
     }
+
     Ok(())
 }
 
@@ -154,10 +159,12 @@ async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> Attempt<()> 
                 return Err(Setback::Wait("the claim's own directory is gone".to_owned()));
             }
         }
+
         let work =
             Work::Remove { claim: present.at(spare.epoch), role: spare.role, present_epoch: Some(present.epoch) };
         cluster.while_heard(&[&spare.node], Agent::ask(&cluster.tunnels, &spare.node, &work)).await?;
     }
+
     record_path(cluster, claim, spare, None).await
 }
 
@@ -193,6 +200,7 @@ pub async fn remove_spares_of_deleted(
         let work = Work::Remove { claim: CopyName::of(claim).at(spare.epoch), role: spare.role, present_epoch: None };
         Agent::ask(tunnels, &spare.node, &work).await.map_err(|it| ApiError::Unavailable(it.message().to_owned()))?;
     }
+
     Ok(())
 }
 
@@ -206,12 +214,14 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
     if !is_first || !group.claims.iter().all(|it| it.data().fails_over()) || is_requested(cluster, &group, PROMOTION) {
         return Ok(SLOW_PAUSE);
     }
+
     match proof(state.node.as_ref(), state.has_lease_ended, &group) {
         Proof::Ended => {}
         Proof::FromAgent if claim.is_lost() => {}
         Proof::AfterLease => return Ok(LOOK_PAUSE),
         Proof::FromAgent | Proof::Missing => return Ok(SLOW_PAUSE),
     }
+
     let nodes = cluster.cache().all(Kind::Node);
     let heard = nodes.iter().filter(|node| is_heard(cluster.cache(), &node.key)).count();
     let now = cluster.registry().now();
@@ -232,6 +242,7 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
         }
         return Ok(SLOW_PAUSE);
     };
+
     // The age in the text grows, so only the first refusal is recorded.
     if !data.standby_problem.starts_with("no automatic failover") {
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "FailoverHeld", refusal.clone());
@@ -242,6 +253,7 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
         };
         cluster.registry().modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), note).await?;
     }
+
     Ok(SLOW_PAUSE)
 }
 
@@ -260,6 +272,7 @@ pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> Attempt<Du
     {
         return Ok(SLOW_PAUSE);
     }
+
     let except = claim.node().unwrap_or_default();
     let mut ranking =
         Search { view: cluster.cache(), group: &group, ledger_of: &|_| None, wanted: "", except, preferred: &[] }
@@ -268,6 +281,7 @@ pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> Attempt<Du
     if !ranking.nodes.is_empty() && !has_running_move(cluster, &group, false) {
         create_move(cluster, claim, format!("drain-{}", claim.copy_id()), data_kinds::DRAIN).await?;
     }
+
     Ok(SLOW_PAUSE)
 }
 

@@ -42,6 +42,7 @@ pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4A
     next.meta_mut().annotations.remove(OLDER);
     let mut pool = exposure::pool_in(stored, view);
     let all = balancers(view, &pool);
+
     if pool.since_s.is_none() && !pool.addresses.is_empty() {
         // A time in the future comes from a wrong clock, so such a Service may have any age.
         let is_old = |it: &&Exposure| (it.since_ms(&Place::Nodes) / 1_000 - now.seconds).abs() > SLACK_S;
@@ -49,12 +50,14 @@ pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4A
         pool.since_s = Some(now.seconds - SLACK_S);
         next.meta_mut().annotations.entry(GATEWAY_SWITCH.to_owned()).or_insert_with(|| "off".to_owned());
     }
+
     let (wishes, older): (Vec<_>, Vec<_>) =
         all.iter().partition(|it| it.exposure.uses_pool(&pool) || it.shown.is_some());
     if let Some(since_s) = pool.since_s.filter(|_| !pool.addresses.is_empty()) {
         next.data.insert(SINCE.to_owned(), since_s.to_string());
         next.meta_mut().annotations.insert(OLDER.to_owned(), keys_of(&older));
     }
+
     next.data
         .extend(give(&pool, wishes, is_usable).iter().map(|(address, users)| (address.to_string(), keys_of(users))));
     next
@@ -92,6 +95,7 @@ fn balancers(view: &dyn ClusterView, pool: &Pool) -> Vec<Balancer> {
             all.push(Balancer { ports: exposure.ports.iter().cloned().collect(), exposure, shown });
         }
     }
+
     all.sort_by_cached_key(|Balancer { exposure, .. }| {
         let of_ports = exposure.ports.iter().map(|port| exposure.since_ms(port));
         (of_ports.fold(exposure.since_ms(&Place::Nodes), i64::max), exposure.key.clone())
@@ -150,6 +154,7 @@ fn give<'a>(
             false
         });
     }
+
     given
 }
 
@@ -176,6 +181,7 @@ mod tests {
             if name != "old" {
                 annotations[minipod_api_types::dormant::ENFORCED] = "true".into();
             }
+
             let port: u16 = part(':').map_or(80, |port| port.parse().expect("a port"));
             let json = json!({
                 "kind": "Service",
@@ -188,6 +194,7 @@ mod tests {
             object.meta_mut().expect("metadata").creation_timestamp = Some(created);
             objects.0.insert((Kind::Service, object.key()), SharedObject::from(object));
         }
+
         objects
     }
 
@@ -240,6 +247,7 @@ mod tests {
     fn services_share_an_address_by_their_key_or_by_a_grant() {
         let share = "192.0.2.2=n, 192.0.2.2=m, 192.0.2.8=m";
         let stored = config_map(&[("pool", "192.0.2.1-192.0.2.3"), ("gateway", "192.0.2.8"), ("share", share)]);
+
         // The states of the Services, one after the other.
         for (states, want) in [
             ("a+k b+k:53", "1:n/a,n/b"),
@@ -259,6 +267,7 @@ mod tests {
             let (_, found) = twice.fold((stored.clone(), String::new()), |(stored, _), it| round(&stored, it, 55));
             assert_eq!(found, want, "{states}");
         }
+
         let without_pool = config_map(&[("gateway", "192.0.2.8"), ("share", share)]);
         assert_eq!(round(&without_pool, "a:22 b:22=8~m", 55).1, "8:m/b");
     }

@@ -45,8 +45,10 @@ pub(crate) fn locate(view: &dyn ClusterView, owner: &OwnerReference, namespace: 
     if let Some(kind) = Kind::from_name(&owner.kind).filter(|kind| kind.group() == group) {
         return Some((kind, key(kind.namespaced())?));
     }
+
     let mut definitions = view.list(Kind::CustomResourceDefinition, "");
     definitions.retain(|definition| definition.meta().name.split_once('.').is_some_and(|(_, its)| its == group));
+
     // The cache must not keep the parsed schemas, which are large.
     let mut specs = definitions.iter().map(|definition| CustomResourceDefinition::of(definition).spec);
     let spec = specs.find(|spec| spec.names.kind == owner.kind)?;
@@ -101,6 +103,7 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     let dependents = || -> Vec<SharedObject> {
         view.dependents(&meta.uid).into_iter().filter(|dependent| view.obeys_owners(&dependent.meta().uid)).collect()
     };
+
     // If a pod's Job is gone, no Job will count the pod any more, so the finalizer `TRACKING` must be removed.
     let job = || meta.controller().filter(|job| job.kind == Kind::Job.name());
     if has_finalizer(&object, TRACKING)
@@ -123,6 +126,7 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     } else if meta.deletion_timestamp.is_none() && view.obeys_owners(&meta.uid) {
         follow_owners(&object, view, dependents, &mut plan);
     }
+
     if plan.writes.is_empty() {
         end_unbound(&object, context, &mut plan);
     }
@@ -145,12 +149,15 @@ fn follow_owners(
         let former = owners.iter().filter(|(_, state)| *state != State::Present);
         return former.for_each(|(owner, _)| plan.change(object, MetadataChange::RemoveOwner(owner.uid.clone())));
     }
+
     let below = if has(State::Waiting) { dependents() } else { Vec::new() };
     let is_blocking = meta.owner_references.iter().any(|owner| owner.block_owner_deletion == Some(true));
+
     // Objects that own each other would wait for each other forever.
     if is_blocking && below.iter().any(|dependent| waits(dependent, FOREGROUND)) {
         return plan.change(object, MetadataChange::UnblockOwners);
     }
+
     let propagation = if below.is_empty() { Propagation::Background } else { Propagation::Foreground };
     // The deletion fails if the object has got another owner meanwhile.
     plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(object), propagation));

@@ -80,6 +80,7 @@ fn services<'a>(types: impl Iterator<Item = &'a str>) -> Objects {
         let service = document(Kind::Service, meta, json!({"spec": spec}));
         objects.0.insert((Kind::Service, service.key()), service.into());
     }
+
     objects
 }
 
@@ -137,17 +138,20 @@ fn reads_for_an_app(count: usize) -> Vec<(Kind, usize)> {
     for object in kinds.into_iter().flat_map(|kind| objects.list(kind, "")) {
         triggers.after(objects, None, Some(&object));
     }
+
     let mut count_reads = |before: Option<&Object>, after: Option<&Object>| {
         let view = CountingView { objects, reads: Cell::new(0) };
         view.follow(&mut triggers, before, after);
         view.reads.get()
     };
+
     let mut reads = Vec::new();
     for kind in kinds {
         let mut own = objects.list(kind, "");
         own.retain(|object| ["web0", "db0"].contains(&object.meta().name.split('-').next().unwrap_or_default()));
         reads.extend(own.iter().map(|object| (kind, count_reads(None, Some(object)))));
     }
+
     let meta = ObjectMeta { namespace: "default".into(), name: "data-db0-0".into(), ..ObjectMeta::default() };
     let claim = PersistentVolumeClaim { metadata: Some(meta), ..PersistentVolumeClaim::default() };
     reads.push((Kind::PersistentVolumeClaim, count_reads(Some(&claim.into()), None)));

@@ -58,9 +58,11 @@ pub(crate) fn plan(cron: &StoredCronJob, context: &PlanContext, plan: &mut Contr
         let of_jobs = jobs.iter().filter_map(of_job).filter(|time| !context.is_ahead(*time));
         of_jobs.chain(stored.map(|time| context.corrected(time))).max_by_key(Time::unix_ms)
     };
+
     // After a clock was ahead, the schedule counts from the present. Only the status can keep that moment.
     let created = cron.meta().creation_timestamp;
     let stored = cron.status().last_schedule_time.or(created.filter(|time| context.is_ahead(*time)));
+
     // A clock that has jumped past the former time was behind. No time before that one was missed.
     let former = time_in(cron.meta(), FORMER_TIME).filter(|time| time.unix_ms() <= context.steady_since_ms);
     let last = latest(stored, &|job| time_in(job.meta(), SCHEDULED));
@@ -69,6 +71,7 @@ pub(crate) fn plan(cron: &StoredCronJob, context: &PlanContext, plan: &mut Contr
     let times = Timetable::of(cron.spec_json()).map(|timetable| timetable.around(context.now, since));
     let (due, next) = times.as_ref().ok().copied().unwrap_or_default();
     let due = due.filter(|due| since.is_none_or(|since| due.unix_ms() > since.unix_ms()));
+
     // The name shows that a time has its Job, even if a webhook has removed the Job's annotation or owner.
     let started = due.filter(|due| context.view.get(Kind::Job, &cron.key_of(&job_name(cron, *due))).is_some());
     let reference = |job: &&StoredJob| {
@@ -84,12 +87,15 @@ pub(crate) fn plan(cron: &StoredCronJob, context: &PlanContext, plan: &mut Contr
     if let Some(replaced) = stored.filter(|time| context.is_ahead(*time)) {
         plan.change(&cron.object, MetadataChange::Annotate(FORMER_TIME, Some(replaced.to_string())));
     }
+
     let by_name: HashMap<&str, &StoredJob> = jobs.iter().map(|job| (job.name(), job)).collect();
     plan.events.extend(cron.status().active.iter().filter_map(|listed| end_event(&listed.name, &by_name)));
+
     // Write the status first. A Job may be deleted only after the status has recorded its scheduled time.
     if !plan.writes.is_empty() || cron.is_terminating() {
         return;
     }
+
     jobs.iter().filter(|job| is_in_the_way(job, context)).for_each(|job| plan.delete(&job.object));
     for (has_succeeded, limit) in
         [(true, cron.spec().successful_jobs_history_limit()), (false, cron.spec().failed_jobs_history_limit())]
@@ -100,6 +106,7 @@ pub(crate) fn plan(cron: &StoredCronJob, context: &PlanContext, plan: &mut Contr
             .filter(|job| !job.is_terminating() && job::end(job.status()).is_some_and(|end| end.0 == has_succeeded));
         ended.skip(count_to_usize(limit)).for_each(|job| plan.delete(&job.object));
     }
+
     match times {
         Ok(_) if cron.spec().suspend => {}
         Ok(_) => {
@@ -123,6 +130,7 @@ fn start(cron: &StoredCronJob, due: Time, active: &[&StoredJob], context: &PlanC
         return plan.warning =
             Some(("MissSchedule", format!("the job of {due} is later than startingDeadlineSeconds allows")));
     }
+
     match cron.spec().concurrency_policy {
         ConcurrencyPolicy::Forbid if !active.is_empty() => {
             return plan.events.push(("JobAlreadyActive", format!("the job of {due} waits for {}", active[0].name())));
@@ -136,6 +144,7 @@ fn start(cron: &StoredCronJob, due: Time, active: &[&StoredJob], context: &PlanC
         }
         _ => {}
     }
+
     let name = job_name(cron, due);
     let given: ObjectMeta = serde_json::from_value(template["metadata"].clone()).unwrap_or_default();
     let mut meta = ObjectMeta { name, labels: given.labels, annotations: given.annotations, ..cron.child_metadata() };
@@ -219,6 +228,7 @@ mod tests {
             for _ in 0..3 {
                 cluster.pass(60).set_phase("", "Succeeded");
             }
+
             assert_eq!(cluster.created(Kind::Job) - before, 3, "{schedule} {ahead_for_s}");
             let now = cluster.context().now.to_string();
             assert_eq!(cluster.column("CronJob", "/status/lastSuccessfulTime"), now);

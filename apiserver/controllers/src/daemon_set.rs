@@ -55,6 +55,7 @@ pub(crate) fn plan(set: &ReconciledObject<DaemonSet>, context: &PlanContext, pla
             unwanted.extend(pods.iter().map(|(pod, _)| *pod).filter(|_| !allows(node, model.spec(), &[NO_EXECUTE])));
             continue;
         }
+
         ready += i64::from(pods.iter().any(|(_, pod)| pods::is_active(pod) && is_ready(pod)));
         let mut place = Place { node: node.name(), new: None, old: None, is_clearing: false };
         for (object, pod) in pods {
@@ -116,6 +117,7 @@ fn update<'a>(set: &ReconciledObject<DaemonSet>, places: &[Place<'a>]) -> (Vec<&
         true => max_surge - count(places.iter().filter(|place| place.new.and(place.old).is_some())),
         false => max_unavailable.max(1) - count(places.iter().filter(|place| !place.is_available())),
     });
+
     for place in places {
         let Some((old, is_old_available)) = place.old else { continue };
         match place.new {
@@ -128,6 +130,7 @@ fn update<'a>(set: &ReconciledObject<DaemonSet>, places: &[Place<'a>]) -> (Vec<&
             }
         }
     }
+
     (surged, outdated)
 }
 
@@ -141,6 +144,7 @@ fn tolerate_trouble(spec: &mut PodSpec) {
         ("pid-pressure", NO_SCHEDULE),
         ("unschedulable", NO_SCHEDULE),
     ];
+
     for (name, effect) in for_all.into_iter().chain(spec.host_network.then_some(("network-unavailable", NO_SCHEDULE))) {
         let key = format!("node.kubernetes.io/{name}");
         let operator = "Exists".to_owned();

@@ -92,6 +92,7 @@ impl Cluster {
             self.counts.0 += 1;
             meta.name = format!("{}{}", meta.generate_name, self.counts.0);
         }
+
         let again = if kind == Kind::Pod { self.counts.1.to_string() } else { String::new() };
         meta.namespace = if kind.namespaced() { "default".into() } else { String::new() };
         meta.uid = format!("{kind}-{}{again}", meta.name);
@@ -110,6 +111,7 @@ impl Cluster {
         self.counts.1 += 1;
         (meta.generation, meta.resource_version) =
             (meta.generation + i64::from(has_new_spec), self.counts.1.to_string());
+
         let stays = meta.deletion_timestamp.is_none() || !meta.finalizers.is_empty();
         let after = stays.then(|| SharedObject::from(object));
         self.objects.0.extend(after.clone().map(|after| (key, after)));
@@ -147,6 +149,7 @@ impl Cluster {
             results.refusal = Some(refusal.to_owned());
             return;
         }
+
         results.refusal = counting.check(wanted, &stored).err();
         if results.refusal.is_none() || !brake.needs_dry_run() {
             results.effects.push(WriteEffect::of_creation(wanted, &stored, counting));
@@ -182,6 +185,7 @@ impl Cluster {
                 results.has_losses = true;
                 continue;
             }
+
             match write {
                 PlannedWrite::Create(_) if results.refusal.is_some() => {}
                 PlannedWrite::Create(object) => self.create_counted(&object, counting, brake, &mut results),
@@ -193,6 +197,7 @@ impl Cluster {
                 PlannedWrite::Delete(it, propagation) => self.mark(it.kind, &it.key, propagation),
             }
         }
+
         results
     }
 
@@ -211,6 +216,7 @@ impl Cluster {
             };
             self.step(task);
         }
+
         panic!("the controllers do not come to rest: {:?}", self.due);
     }
 
@@ -232,18 +238,21 @@ impl Cluster {
         let context = PlanContext { last_refusal: refusal.as_deref(), ..self.context() };
         let mut plan = crate::plan(&task, &context);
         let mut counting = Counting::default();
+
         if let ControllerTask::Control(kind, key) = &task
             && let Some(subject) = self.objects.get(*kind, key)
         {
             brake.hold(&mut plan, &subject, &context);
             counting = Counting::of(subject.decoded());
         }
+
         self.timers.extend(plan.again_at.map(|time| (task.clone(), time)));
         self.reasons.extend(plan.events.iter().map(|(reason, _)| *reason));
         self.warnings.extend(plan.warning.map(|(_, message)| message));
         let has_writes = !plan.writes.is_empty();
         let results = self.write(plan.writes, &counting, &brake);
         brake.learn(results.effects, self.now);
+
         if let Some(refusal) = results.refusal {
             self.warnings.push(refusal.clone());
             self.refusals.insert(task.clone(), refusal);
@@ -251,6 +260,7 @@ impl Cluster {
         } else if results.has_losses {
             self.due.insert(task.clone());
         }
+
         self.brakes.insert(task, brake);
         if let Some(mut observer) = self.after_writes.take_if(|_| has_writes) {
             observer(self);
@@ -315,6 +325,7 @@ impl Cluster {
                 status.set_condition("Ready", if phase == "Ready" { "True" } else { "False" }, "", "", now);
             });
         }
+
         self.settle()
     }
 

@@ -89,6 +89,7 @@ pub fn plan(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
         plan.writes.retain(|write| !matches!(write, PlannedWrite::Create(_)));
         return ControllerPlan { writes: plan.writes, ..ControllerPlan::default() };
     }
+
     plan
 }
 
@@ -98,6 +99,7 @@ fn next_step(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
         ControllerTask::Control(Kind::Service, key) => return endpoints::plan(key, context),
         ControllerTask::Control(kind, key) => (*kind, key),
     };
+
     let mut plan = ControllerPlan::default();
     let Some(owner) = context.view.get(kind, key).and_then(StoredDocument::of) else { return plan };
     match kind {
@@ -111,6 +113,7 @@ fn next_step(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
         Kind::ResourceQuota => control(quota::plan, owner, context, &mut plan),
         _ => {}
     }
+
     plan
 }
 

@@ -49,8 +49,10 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
     let spec = &service.spec;
     let is_enforced = service_traffic::has_traffic_mark(service.meta());
     let wake_timeout_s = slices.iter().filter_map(|slice| sleep::wake_timeout_of(slice.meta())).max();
+
     // The endpoints of a headless Service are only for DNS.
     let used = slices.iter().filter(|slice| spec.is_headless() || !service_traffic::is_slice_unproxied(slice.meta()));
+
     // A connection that can wait for the next pod needs no ending one.
     let endpoints = endpoints(&spec.ports, used, wake_timeout_s.is_none());
     let mut route = ServiceRoute {
@@ -70,6 +72,7 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
         is_of_other_proxy: service_traffic::other_proxy(service.meta()).is_some(),
         ..ServiceRoute::default()
     };
+
     let exposure = Exposure::with_spec(service.object(), spec);
     let exposure = if exposure.places.is_empty() { exposure } else { exposure.with_pool(&exposure::pool(view)) };
     let balancer = balancer(&service, &exposure, exposure::is_balancer_on(view), is_enforced);
@@ -99,6 +102,7 @@ fn endpoints<'a>(
         if slice.address_type != AddressType::IPv4 {
             continue;
         }
+
         let target = |port: &ServicePort| slice.ports.iter().find(|target| target.name == port.name);
         let targets: Vec<u32> =
             ports.iter().map(|port| target(port).map_or(0, |target| number(target.port()))).collect();
@@ -116,6 +120,7 @@ fn endpoints<'a>(
             }
         }
     }
+
     endpoints.sort_by(|(a, _), (b, _)| a.ip.cmp(&b.ip));
     endpoints
 }
@@ -133,6 +138,7 @@ fn preferences(endpoints: &[HintedEndpoint], places_of: fn(&EndpointHints) -> Ve
             positions.entry(place).or_default().push(position);
         }
     }
+
     positions.into_iter().map(|(name, endpoints)| Preference { name: name.to_owned(), endpoints }).collect()
 }
 
@@ -147,6 +153,7 @@ fn balancer(service: &Service, exposure: &Exposure, is_balancer_on: bool, is_enf
     } else {
         balancer.is_on_nodes = exposure.places.contains(&Place::Nodes);
     }
+
     balancer
 }
 
@@ -156,6 +163,7 @@ fn expose(exposure: &Exposure, mut balancer: LimitedBalancer, ranges: Option<Vec
         route.external_ips.push(ip.to_string());
         route.external_ips_since_ms.push(exposure.since_ms(&ip));
     }
+
     let has_balancer = balancer.is_on_nodes || !balancer.addresses.is_empty();
     if has_balancer || !route.external_ips.is_empty() {
         route.ports_since_ms = exposure.ports.iter().map(|port| exposure.since_ms(port)).collect();
@@ -163,6 +171,7 @@ fn expose(exposure: &Exposure, mut balancer: LimitedBalancer, ranges: Option<Vec
     if !has_balancer {
         return;
     }
+
     route.load_balancer_since_ms = exposure.since_ms(&Place::Nodes);
     if let Some(ranges) = ranges {
         let valid = ranges.into_iter().filter(|range| service_traffic::is_range(range));
@@ -211,6 +220,7 @@ mod tests {
              spec: {{clusterIP: 10.43.0.9, ports: [{{port: 80}}], {spec}}}, \
              status: {{loadBalancer: {{ingress: [{{ip: 203.0.113.1}}]}}}}}}"
         );
+
         let system =
             format!("{{metadata: {{name: kube-system, annotations: {{minipod.dev/load-balancer: '{switch}'}}}}}}");
         let all = [(Kind::Service, service), (Kind::Namespace, system)].map(|(kind, yaml)| (kind, object(kind, &yaml)));
@@ -223,6 +233,7 @@ mod tests {
         let field = "loadBalancerSourceRanges: [' 192.0.2.0/24', wrong]";
         let annotation = "service.beta.kubernetes.io/load-balancer-source-ranges: '10.0.0.0/8, 10.0.0.0/+8'";
         let both = format!("{MARK}, {annotation}");
+
         // The annotations, the field, the switch, the addresses for everybody, and the addresses with their ranges.
         for (annotations, field, switch, open, limited) in [
             ("", "", "on", "nodes", ""),
@@ -304,6 +315,7 @@ mod tests {
     fn hints_count_only_if_all_ready_endpoints_have_them() {
         let near = "hints: {forNodes: [{name: a}], forZones: [{name: east}]}";
         let ending = "conditions: {ready: false, serving: true, terminating: true}";
+
         // The second endpoint, whose address comes first, and the preferences.
         for (second, want) in [
             ("hints: {forNodes: [{name: b}], forZones: [{name: east}]}", "a[1] b[0] east[0, 1]"),

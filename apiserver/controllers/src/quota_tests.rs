@@ -117,6 +117,7 @@ fn affinity_to_other_namespaces_counts_once_the_quota_is_written() {
     let required = |term: &str| format!("requiredDuringSchedulingIgnoredDuringExecution: [{{{term}}}]");
     let preferred =
         |term: &str| format!("preferredDuringSchedulingIgnoredDuringExecution: [{{podAffinityTerm: {{{term}}}}}]");
+
     for part in ["podAffinity", "podAntiAffinity"] {
         for (rule, want) in [
             (required("topologyKey: a"), "nothing"),

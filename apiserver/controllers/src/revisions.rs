@@ -54,6 +54,7 @@ impl Revisions {
         let wanted = set.template();
         let equal = all.iter().rposition(|revision| revision.template == *wanted);
         let found = equal.map_or_else(|| find_by_name(set, &all, context), Ok);
+
         match found.or_else(|hash| find_by_meaning(wanted, &all).ok_or(hash)) {
             Ok(index) if index + 1 == all.len() => return Some(Revisions { all, template: wanted.clone() }),
             _ if set.is_terminating() => {}
@@ -62,6 +63,7 @@ impl Revisions {
                 .push(PlannedWrite::Update(all[index].stored.edited_copy(|json| json["revision"] = next.into()))),
             Err(hash) => create(set, hash, next, plan),
         }
+
         None
     }
 
@@ -147,6 +149,7 @@ mod tests {
                 "kind: ControllerRevision\nmetadata: {{name: r, labels: {{app: a}}}}\nrevision: 4\n\
                  data: {{spec: {{template: {template}}}}}"
             );
+
             let set = format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {{{TEMPLATE}}}");
             let cluster = Cluster::with(&format!("{revision}\n---\n{set}"));
             assert_eq!(cluster.all("ControllerRevision").len(), count, "{container}");

@@ -27,10 +27,12 @@ impl SelectorIndex {
             others.retain(|(other, _)| *other != owner);
             self.buckets.extend((!others.is_empty()).then_some((former, others)));
         }
+
         let Some(selector) = selector else { return };
         let namespace = owner.1.split_once('/').unwrap_or_default().0;
         let demands =
             selector.requirements().iter().filter(|rule| rule.operator == Operator::In && rule.values.len() == 1);
+
         // Many selectors may share a label such as `component=web`, so the emptiest bucket gets this one.
         let emptiest = demands
             .map(|rule| self.bucket(namespace, Some((&rule.key, &rule.values[0]))))
@@ -79,6 +81,7 @@ mod tests {
             assert_eq!(candidates(&index, "n", "i9"), ["n/any", "n/s0"]);
             assert_eq!(candidates(&index, "n", "moved"), ["n/any", "n/s0", "n/s9"]);
             assert_eq!(candidates(&index, "other", "i7"), ["everywhere"]);
+
             for owner in Vec::from_iter(index.bucket_of_owner.keys().cloned()) {
                 index.set(owner, None);
             }

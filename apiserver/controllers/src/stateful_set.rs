@@ -49,6 +49,7 @@ pub(crate) fn plan(owner: &ReconciledObject<StatefulSet>, context: &PlanContext,
     let Some(owned) = owner.adopt_children((context.view, Kind::Pod), |pod| number(pod).is_some(), plan) else {
         return;
     };
+
     let Some(revisions) = Revisions::of(owner, context, plan) else { return };
     let set = Set {
         pods: pods::pods(&owned).filter_map(|pod| Some((number(pod.0)?, pod))).collect(),
@@ -59,6 +60,7 @@ pub(crate) fn plan(owner: &ReconciledObject<StatefulSet>, context: &PlanContext,
     if owner.is_terminating() {
         return;
     }
+
     revisions.trim(owner.spec().revision_history_limit(), &owned, set.current, plan);
     // A claim must have the right owner before its pod is deleted.
     if set.release_retained_claims(plan) && set.own_claims(plan) {
@@ -135,6 +137,7 @@ impl<'a> Set<'a> {
             collision_count: Some(0),
             ..StatefulSetStatus::default()
         };
+
         let is_old = |(_, (_, pod)): (_, &(_, &Pod))| revision_of(pod) != newest;
         let rollout = Rollout {
             replicas,
@@ -142,6 +145,7 @@ impl<'a> Set<'a> {
             is_complete: status.replicas == replicas && status.available_replicas == replicas,
         };
         let of_sleep = sleep::next_status(self.owner, rollout, || owned.to_vec(), self.context, plan);
+
         if of_sleep.state() == Some(State::Stopped) {
             let updated = (self.wanted.end - self.partition).clamp(0, replicas);
             let ready = if of_sleep.cannot_wake.is_some() { 0 } else { replicas };
@@ -149,9 +153,11 @@ impl<'a> Set<'a> {
             status.updated_replicas = if current == newest { replicas } else { updated };
             status.current_replicas = if current == newest { replicas } else { replicas - updated };
         }
+
         if of_sleep.sleeping.is_none() {
             return self.owner.set_status(json!(status), plan);
         }
+
         let mut conditions = Conditions::of(self.owner.status_json(), self.context.now, None);
         of_sleep.write(&mut conditions);
         self.owner.set_status(with_conditions(&status, conditions), plan);
@@ -202,16 +208,19 @@ impl<'a> Set<'a> {
         let numbers = self.wanted.clone().take(if can_sleep { BURST } else { 0 });
         let absent = numbers.filter(|number| !self.pods.contains_key(number));
         let present = self.pods.iter().map(|(number, (pod, _))| (*number, Some(*pod)));
+
         for (number, pod) in present.chain(absent.map(|number| (number, None))) {
             let goes_with_pod =
                 !self.wanted.contains(&number) && self.retention().when_scaled == ClaimRetention::Delete;
             let of_set =
                 (&*self.owner.object, !goes_with_pod && self.retention().when_deleted == ClaimRetention::Delete);
             let owners: Vec<_> = pod.map(|pod| (pod, goes_with_pod)).into_iter().chain([of_set]).collect();
+
             for (name, _) in self.claims(number) {
                 let Some(claim) = self.stored_claim(&name) else { continue };
                 let named = &claim.meta().owner_references;
                 let has = |owner: &Object| named.iter().any(|reference| reference.uid == owner.meta().uid);
+
                 // An object has only one controller, so the wrong owner must be removed first.
                 if let Some((wrong, _)) = owners.iter().find(|(owner, is_wanted)| !is_wanted && has(owner)) {
                     plan.change(&claim, MetadataChange::RemoveOwner(wrong.meta().uid.clone()));
@@ -222,6 +231,7 @@ impl<'a> Set<'a> {
                 }
             }
         }
+
         plan.writes.len() == planned
     }
 
@@ -243,12 +253,14 @@ impl<'a> Set<'a> {
         if !self.is_rolling() {
             return false;
         }
+
         let is_abandoned = |pod: &Pod| {
             // An adopted pod may have no revision.
             !["", self.current, self.revisions.newest()].contains(&revision_of(pod))
                 && is_active(pod)
                 && (has_never_been_ready(pod) || only_crashes(pod))
         };
+
         let wanted = self.pods.range(self.wanted.clone()).map(|(_, pod)| pod);
         let abandoned: Vec<&Object> = wanted.filter(|(_, pod)| is_abandoned(pod)).map(|(object, _)| *object).collect();
         for pod in &abandoned {
@@ -257,6 +269,7 @@ impl<'a> Set<'a> {
             let message = format!("deleted pod {}: it does not start, and its template is outdated", pod.meta().name);
             plan.events.push(("SuccessfulDelete", message));
         }
+
         !abandoned.is_empty()
     }
 
@@ -273,11 +286,13 @@ impl<'a> Set<'a> {
                     new.extend(self.new_pod(number, plan));
                 }
             }
+
             if missing == BURST || (self.is_ordered() && !pod.is_some_and(|(_, pod)| self.is_well(pod, plan))) {
                 may_follow = false;
                 break;
             }
         }
+
         plan.create_pods(new, "a number had no pod");
         may_follow
     }
@@ -291,6 +306,7 @@ impl<'a> Set<'a> {
                 has_all = false;
                 continue;
             };
+
             // A claim that a pod owns belongs to a former pod with this number, and is about to be deleted.
             let is_stale = claim.meta().owner_references.iter().any(|owner| owner.kind == Kind::Pod.name());
             if is_stale || claim.meta().deletion_timestamp.is_some() {
@@ -298,6 +314,7 @@ impl<'a> Set<'a> {
                 has_all = false;
             }
         }
+
         has_all
     }
 
@@ -314,6 +331,7 @@ impl<'a> Set<'a> {
         meta.owner_references.retain(|_| self.retention().when_deleted == ClaimRetention::Delete);
         minipod_proto::claim_class::adjust_for_set(self.owner.meta(), &mut claim);
         plan.writes.push(PlannedWrite::Create(claim));
+
         // A claim without an owner triggers no new plan, so ask for one.
         plan.wake_at(self.context.now);
     }
@@ -325,6 +343,7 @@ impl<'a> Set<'a> {
         let labels = [(LABEL, revision.to_owned()), (POD_NAME, name.clone()), (POD_INDEX, number.to_string())];
         pod.meta_mut().labels.extend(labels.map(|(label, value)| (label.to_owned(), value)));
         pod.meta_mut().name.clone_from(&name);
+
         let spec = pod.spec_mut();
         spec.hostname = name;
         spec.subdomain.clone_from(&self.owner.spec().service_name);
@@ -334,6 +353,7 @@ impl<'a> Set<'a> {
             spec.volumes.retain(|volume| volume.name != name);
             spec.volumes.push(Volume { name, persistent_volume_claim: Some(source), ..Volume::default() });
         }
+
         Some(self.order.mark(pod).into())
     }
 
@@ -350,6 +370,7 @@ impl<'a> Set<'a> {
             plan.delete_pods(surplus.iter().map(|(object, _)| *object), why);
             return true;
         }
+
         let Some(((object, highest), lower)) = surplus.split_first() else { return true };
         // As in Kubernetes, an unhealthy pod goes only if it is the only one: the app may need it to recover.
         if self.is_well(highest, plan) || lower.iter().all(|(_, pod)| self.is_well(pod, plan)) {
@@ -363,6 +384,7 @@ impl<'a> Set<'a> {
         if !self.is_rolling() {
             return;
         }
+
         for number in (self.partition.max(self.wanted.start)..self.wanted.end).rev() {
             let Some((object, pod)) = self.pods.get(&number) else { return };
             if revision_of(pod) != self.revisions.newest() {
@@ -452,6 +474,7 @@ mod tests {
             for pod in unready {
                 cluster.set_phase(pod, "Running");
             }
+
             assert_eq!(cluster.patch("StatefulSet a", "spec: {replicas: 0}").names("Pod"), left, "{unready:?}");
             for pod in unready {
                 cluster.set_phase(pod, "Ready");
@@ -481,6 +504,7 @@ mod tests {
             for phase in phases {
                 cluster.pass(5).set_phase("a-1", phase);
             }
+
             let before = cluster.column("Pod", "/metadata/uid");
             let images = cluster.patch("StatefulSet a", &image(next)).column("Pod", "/spec/containers/0/image");
             assert_eq!(images, want, "{fields} {phases:?} {next}");
@@ -500,12 +524,14 @@ mod tests {
             let spec = format!("{{replicas: 2, {TEMPLATE}}}");
             let mut cluster = Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {spec}"));
             cluster.set_phase("", "Ready").set_phase("", "Ready").patch("StatefulSet a", &image(&format!("bad{more}")));
+
             // The first pod is not ready meanwhile, so that the update does not reach it.
             cluster.set_phase("a-0", "Running").set_phase("a-1", "Ready").pass(5).set_phase("a-1", "Running");
             let mut pod = cluster.set_phase("a-0", "Ready").all("Pod").remove(1);
             let run = json!({"startedAt": Time::from_unix(100, 0), "finishedAt": Time::from_unix(100 + run_s, 0)});
             pod["status"]["containerStatuses"] =
                 json!([{"name": "c", "state": {state: {}}, "lastState": {"terminated": run}}]);
+
             let writes = vec![PlannedWrite::Status(Object::from_json(Kind::Pod, pod).expect("a pod"))];
             cluster
                 .perform(ControllerPlan { writes, ..ControllerPlan::default() })

@@ -70,6 +70,7 @@ impl Triggers {
         let namespace = &object.meta().namespace;
         let mut tasks = Vec::new();
         let has_new_spec = before.zip(after).is_none_or(|(old, new)| minipod_api_types::has_new_spec(old, new));
+
         // A change of a quota's status triggers no plan. The API server raises `status.used` before it creates an
         // object, and a recount would undo that. An autoscaler's status triggers no plan either, because an autoscaler
         // runs periodically.
@@ -81,9 +82,11 @@ impl Triggers {
                 self.selectors.set((kind, object.key()), selector_of(view, kind, &object.key()));
             }
         }
+
         for state in before.into_iter().chain(after) {
             self.controllers(kind, state, view, &mut tasks);
         }
+
         let all = |kind: Kind, namespace: &str| {
             view.list(kind, namespace).into_iter().map(move |listed| ControllerTask::Control(kind, listed.key()))
         };
@@ -106,11 +109,13 @@ impl Triggers {
             }
             _ => {}
         }
+
         if kind.namespaced()
             && before.is_some_and(|old| quota::is_counted(old) && !after.is_some_and(quota::is_counted))
         {
             tasks.extend(all(Kind::ResourceQuota, namespace));
         }
+
         tasks.extend(endpoints::triggers::after(view, kind, before, after));
         tasks.extend(sleep::triggers::after(view, kind, before, after, has_new_spec));
         tasks.extend(self.sources.after(kind, before, after, has_new_spec));
@@ -130,6 +135,7 @@ impl Triggers {
             let kind = kind.filter(|kind| CONTROLLED.contains(kind))?;
             Some((kind, format!("{}/{}", meta.namespace, owner.name)))
         };
+
         let controller = meta.controller();
         if let Some((owner_kind, key)) = controller.and_then(task_of) {
             // A Deployment with the strategy Recreate waits for the end of its old pods. One that can sleep follows
@@ -141,6 +147,7 @@ impl Triggers {
             }
             tasks.push(ControllerTask::Control(owner_kind, key));
         }
+
         let cares = |selecting: Kind| match (selecting, kind) {
             (Kind::Service, _) => object.as_pod().is_some_and(|pod| !pod.status().pod_ip.is_empty()),
             (Kind::Sidecar | Kind::ClusterSidecar, _) => kind == Kind::Pod,
@@ -182,6 +189,7 @@ fn collect(
     let waits = |state: Option<&Object>| {
         state.is_some_and(|state| collector::waits(state, FOREGROUND) || collector::waits(state, ORPHAN))
     };
+
     let has_new_owners = owners(before) != owners(after);
     if after.is_some()
         && (has_new_owners
@@ -192,11 +200,13 @@ fn collect(
     {
         tasks.push(ControllerTask::Collect(kind, object.key()));
     }
+
     if after.is_none() || (waits(after) && !waits(before)) {
         let dependents = view.dependents(&object.meta().uid);
         tasks
             .extend(dependents.iter().filter_map(|child| Some(ControllerTask::Collect(child.kind_of()?, child.key()))));
     }
+
     if has_new_owners {
         let former = owners(before).iter().filter_map(|owner| collector::locate(view, owner, &object.meta().namespace));
         tasks.extend(former.map(|(kind, key)| ControllerTask::Collect(kind, key)));

@@ -63,11 +63,13 @@ fn the_stand_ins_of_a_stateful_set_equal_its_pods() {
     let update = "spec: {updateStrategy: {rollingUpdate: {partition: 1}}, \
                   template: {spec: {containers: [{name: c, image: new}]}}}";
     cluster.pass(1).set_phase("", "Ready").patch("StatefulSet a", update);
+
     let describe = |pod: &Pod| {
         let labels = &pod.meta().labels;
         let image = &pod.spec().containers[0].image;
         format!("{} {} {} {image} {:?}", pod.name(), labels[POD_NAME], labels[POD_INDEX], claims::of_pod(pod))
     };
+
     let view = cluster.context().view;
     let real: Vec<String> = view.list(Kind::Pod, "").iter().filter_map(|pod| pod.as_pod()).map(describe).collect();
     assert_eq!(real, [r#"a-5 a-5 5 old {"data-a-5"}"#, r#"a-6 a-6 6 new {"data-a-6"}"#]);
@@ -94,6 +96,7 @@ fn a_stand_in_counts_until_its_real_pod_is_there() {
         put(&mut world, pod);
         assert_eq!(names(&stand_ins(&world, "default")), alone, "{kind} {state}");
     }
+
     let huge = patched(&workload(Kind::StatefulSet, "Stopped"), "spec: {replicas: 2000000000}");
     assert_eq!(stand_ins(&world([huge]), "").len(), 500);
 }
@@ -127,6 +130,7 @@ fn a_node_keeps_the_images_for_a_wake_and_for_the_way_back() {
         let status = format!("status: {{revision: {newest}, stableRevision: 1, revisions: [{stable}]}}");
         object(Kind::Sidecar, "log", &format!("spec: {{selector: {{matchLabels: {{app: a}}}}}}, {status}"))
     };
+
     let all = "docker.io/library/old:latest sha256:1 sha256:2";
     for (state, patch, newest, node, want) in [
         ("Stopped", "{}", 1, "any", all),

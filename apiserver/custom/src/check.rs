@@ -33,6 +33,7 @@ pub fn problems(compiled: &Compiled, at: Path, node: Node) -> Vec<Problem> {
     if !found.is_empty() && node.old.is_none_or(|old| duplicates(old).is_empty()) {
         problems.extend(found);
     }
+
     // The rules rely on right types, on required fields and on the limits of sizes.
     if !has_wrong_shape {
         rules.check(&mut problems, at, node, false);
@@ -73,6 +74,7 @@ impl<'a> Checker<'a> {
         if let Some(wanted) = missed_type(schema, value) {
             return self.wrong_type(at, type_name(value), wanted);
         }
+
         self.allowed_values(at, elements(&schema["enum"]), value);
         match value {
             Json::Null => return,
@@ -87,6 +89,7 @@ impl<'a> Checker<'a> {
             }
             Json::Object(members) => self.object(at, node, members),
         }
+
         self.combinations(at, schema, value);
     }
 
@@ -97,6 +100,7 @@ impl<'a> Checker<'a> {
             normalize_numbers(&mut normal);
             normal == *value
         };
+
         if !allowed.is_empty() && !allowed.contains(value) && !allowed.iter().any(is_value) {
             let shown = |one: &Json| one.as_str().map_or_else(|| one.to_string(), str::to_owned);
             let allowed: Vec<String> = allowed.iter().take(MAX_PROBLEMS).map(shown).collect();
@@ -115,6 +119,7 @@ impl<'a> Checker<'a> {
             let stored = old.map(|old| embedded::problems(at, old)).unwrap_or_default();
             self.problems.extend(embedded::problems(at, value).into_iter().filter(|found| !stored.contains(found)));
         }
+
         for (name, value) in members {
             match member(schema, name) {
                 Some(schema) => {
@@ -138,6 +143,7 @@ impl<'a> Checker<'a> {
         if let Some(least) = schema["minLength"].as_u64().filter(|least| length < *least) {
             self.invalid(at, value, format_args!("should be at least {least} chars long"));
         }
+
         if let Some(source) = schema["pattern"].as_str() {
             match self.compiled.pattern(source) {
                 Ok(pattern) if pattern.is_match(string) => {}
@@ -145,6 +151,7 @@ impl<'a> Checker<'a> {
                 Err(why) => self.invalid(at, value, format_args!("cannot be compared with its pattern: {why}")),
             }
         }
+
         if let Some(format) = schema["format"].as_str().filter(|format| !has_format(format, string)) {
             self.wrong_type(at, &format!("{string:.60}"), format);
         }
@@ -161,6 +168,7 @@ impl<'a> Checker<'a> {
                 (Some(number), Some(bound)) => Some(number.cmp(&bound)),
                 _ => value.as_f64().zip(bound.as_f64()).and_then(|(number, bound)| number.partial_cmp(&bound)),
             };
+
             let is_exclusive = schema[exclusive] == true;
             if order == Some(beyond) || is_exclusive && order == Some(Ordering::Equal) {
                 let or_equal = if is_exclusive { "" } else { " or equal to" };
@@ -168,6 +176,7 @@ impl<'a> Checker<'a> {
                 self.invalid(at, value, format_args!("should be {word} than{or_equal} {bound}"));
             }
         }
+
         let times = value.as_f64().zip(schema["multipleOf"].as_f64()).map(|(number, factor)| number / factor);
         if times.is_some_and(|times| (times - times.round()).abs() > 1e-9) {
             self.invalid(at, value, format_args!("should be a multiple of {}", schema["multipleOf"]));
@@ -202,6 +211,7 @@ impl<'a> Checker<'a> {
         let mut refuse = |rule: String| {
             problems.push(Problem::with_reason(at, Reason::Invalid, format!("{:?} {rule}", at.to_string())));
         };
+
         for (name, words) in [("anyOf", "at least one schema"), ("oneOf", "one and only one schema")] {
             let choices: Vec<_> = elements(&schema[name]).iter().map(problems_with).collect();
             let count = choices.iter().filter(|problems| problems.is_empty()).count();
@@ -211,6 +221,7 @@ impl<'a> Checker<'a> {
                 refuse(format!("must validate {words} ({name}). Found {count} valid alternatives"));
             }
         }
+
         if schema["not"].is_object() && problems_with(&schema["not"]).is_empty() {
             refuse("must not validate the schema (not)".into());
         }

@@ -37,6 +37,7 @@ pub fn problems(at: Path, object: &Json) -> Vec<Problem> {
             Some(_) => {}
         }
     }
+
     problems.extend(metadata_problems(at.field("metadata"), &object["metadata"]));
     problems
 }
@@ -47,6 +48,7 @@ pub fn metadata_problems(at: Path, metadata: &Json) -> Vec<Problem> {
     if !metadata.is_object() {
         return Vec::from_iter((!metadata.is_null()).then(|| undecodable(at, metadata, "a map")));
     }
+
     let mut problems = Vec::new();
     for name in ["name", "generateName", "namespace"] {
         let check = if name == "namespace" { names::dns_label } else { names::path_segment };
@@ -58,12 +60,14 @@ pub fn metadata_problems(at: Path, metadata: &Json) -> Vec<Problem> {
             other => problems.push(undecodable(at.field(name), other, "text")),
         }
     }
+
     for name in ["labels", "annotations"] {
         let Ok(entries) = serde_json::from_value::<Option<BTreeMap<String, Option<String>>>>(metadata[name].clone())
         else {
             problems.push(undecodable(at.field(name), &metadata[name], "a map of texts"));
             continue;
         };
+
         for (key, value) in entries.unwrap_or_default() {
             let checked_key = if name == "labels" { key.clone() } else { key.to_ascii_lowercase() };
             if let Err(wanted) = names::qualified_name(&checked_key) {
@@ -75,5 +79,6 @@ pub fn metadata_problems(at: Path, metadata: &Json) -> Vec<Problem> {
             }
         }
     }
+
     problems
 }

@@ -72,6 +72,7 @@ fn is_date_time(text: &str) -> bool {
         text.split(':').count() == limits.len()
             && text.split(':').zip(limits).all(|(part, most)| part.len() == 2 && is_number(part, *most))
     };
+
     let Some((date, time)) = text.split_once('t') else { return false };
     let with_offset = || time.rsplit_once(['+', '-']).filter(|(_, offset)| has_numbers(offset, &[99, 99]));
     let Some(time) = time.strip_suffix('z').or_else(|| Some(with_offset()?.0)) else { return false };
@@ -137,6 +138,7 @@ fn is_isbn(text: &str, length: usize) -> bool {
     let Some(values) = values.collect::<Option<Vec<u32>>>().filter(|values| values.len() == length) else {
         return false;
     };
+
     match length {
         10 => (1..).zip(values).map(|(weight, value)| weight * value).sum::<u32>().is_multiple_of(11),
         _ => [1, 3].iter().cycle().zip(values).map(|(weight, value)| weight * value).sum::<u32>().is_multiple_of(10),

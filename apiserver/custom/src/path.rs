@@ -68,6 +68,7 @@ pub fn resolve<'a>(schema: &'a Json, path: &str) -> Option<Target<'a>> {
             target.schema = target.schema.get("additionalProperties").filter(|others| others.is_object())?;
         }
     }
+
     Some(target)
 }
 
@@ -77,6 +78,7 @@ fn first_step(path: &str) -> Option<(String, &str)> {
         let (name, tail) = rest.split_at(rest.find(['.', '[', ']']).unwrap_or(rest.len()));
         return (!name.is_empty()).then(|| (name.to_owned(), tail));
     }
+
     let mut characters = path.strip_prefix("['")?.chars();
     let mut name = String::new();
     loop {

@@ -45,12 +45,14 @@ impl<'a> Rules<'a> {
         if value.is_null() || !schema.is_object() || problems.len() >= MAX_PROBLEMS {
             return;
         }
+
         let is_unchanged = is_unchanged || old == Some(value);
         for rule in elements(&schema[RULES]) {
             if !is_unchanged || text(&rule["rule"]).contains("oldSelf") {
                 problems.extend(self.failure(at, rule, node));
             }
         }
+
         match value {
             Json::Object(members) => {
                 for (name, value) in members {
@@ -89,6 +91,7 @@ impl<'a> Rules<'a> {
             }
             run.is_true(&expression, &variables(&expression))
         });
+
         match holds {
             Ok(true) => return None,
             Ok(false) => {}
@@ -96,6 +99,7 @@ impl<'a> Rules<'a> {
                 return Some(Problem::invalid(at, &schema["type"], format!("{why} evaluating rule: {source:.200}")));
             }
         }
+
         let computed = rule["messageExpression"].as_str().and_then(|source| self.compiled.rule(source).ok());
         let computed = computed.and_then(|expression| run.text(&expression, &variables(&expression)));
         let messages = [computed.as_deref().filter(|message| !message.contains('\n')), rule["message"].as_str()];

@@ -94,11 +94,13 @@ impl Definition {
         let is_established = definition::is_established(json);
         let accepted =
             Some(&json["status"]["acceptedNames"]).filter(|_| is_established && definition::waits_for_names(json));
+
         // The kind and the plural name never change.
         let mut names = accepted.filter(|names| names.is_object()).unwrap_or(&spec["names"]).clone();
         for fixed in ["kind", "plural"] {
             names[fixed] = spec["names"][fixed].clone();
         }
+
         let read = |version| {
             let version = Version::read(group, text(&spec["names"]["kind"]), version);
             Version { is_served: version.is_served && is_established, ..version }
@@ -145,12 +147,14 @@ impl Version {
             schema.as_object_mut().map(|schema| schema.swap_remove("description"));
             has_rules |= !schema[RULES].is_null();
         });
+
         let path = |json: &Json| text(json).trim_start_matches('.').to_owned();
         let scale = version["subresources"].get("scale").map(|scale| Scale {
             wanted: path(&scale["specReplicasPath"]),
             present: path(&scale["statusReplicasPath"]),
             selector: path(&scale["labelSelectorPath"]),
         });
+
         let age = [json!({"name": "Age", "type": "date", "jsonPath": ".metadata.creationTimestamp"})];
         let columns = Some(elements(&version["additionalPrinterColumns"])).filter(|columns| !columns.is_empty());
         let own_warning = version["deprecationWarning"].as_str().map(str::to_owned);
@@ -219,6 +223,7 @@ impl Scale {
             let value = at(new, path);
             (!path.is_empty() && !value.is_null() && old.is_none_or(|old| at(old, path) != value)).then_some(value)
         };
+
         let is_count = |value: &Json| value.as_u64().is_some_and(|count| i32::try_from(count).is_ok());
         let mut problems = Vec::new();
         for path in [&self.wanted, &self.present] {
@@ -226,6 +231,7 @@ impl Scale {
                 problems.push(Problem::invalid(path, value, "should be a non-negative integer of at most 2147483647"));
             }
         }
+
         if let Some(value) = changed(&self.selector).filter(|value| !value.is_string()) {
             problems.push(Problem::invalid(&self.selector, value, "want a label selector as text"));
         }

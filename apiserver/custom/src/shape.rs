@@ -31,6 +31,7 @@ fn prune(trail: &mut Trail, schema: &Json, value: &mut Json, is_resource: bool, 
     let refuses_all = schema["additionalProperties"] == false && schema["properties"].is_null() && !is_resource;
     let keeps_all = is_preserved || refuses_all || schema["additionalProperties"] == true;
     let is_resource = is_resource || schema[EMBEDDED] == true;
+
     match value {
         Json::Object(members) => members.retain(|name, value| {
             trail.field(name, |trail| {
@@ -83,6 +84,7 @@ pub fn set_defaults(schema: &Json, value: &mut Json) {
     if value.is_null() && schema["nullable"] != true {
         value.clone_from(&schema["default"]);
     }
+
     match value {
         Json::Object(members) => {
             for (name, inner) in fields(schema) {
@@ -90,6 +92,7 @@ pub fn set_defaults(schema: &Json, value: &mut Json) {
                     members.insert(name.clone(), inner["default"].clone());
                 }
             }
+
             members.retain(|name, value| {
                 let Some(inner) = member(schema, name) else { return true };
                 set_defaults(inner, value);

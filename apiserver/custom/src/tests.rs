@@ -55,6 +55,7 @@ fn rules_about_changes_get_the_old_value() {
         [None, Some(json!(1)), Some(json!(3))].map(|old| problems(&grows, old, &json!(2))),
         ["", "", "spec: Invalid value: 2: was 3"]
     );
+
     let is_old = rule(json!({"rule": "oldSelf.hasValue()", "optionalOldSelf": true, "message": "new"}));
     assert_eq!(
         [None, Some(json!(1))].map(|old| problems(&is_old, old, &json!(2))),
@@ -84,6 +85,7 @@ fn unknown_fields_go_and_defaults_come() {
     let mut trail = Trail::default();
     version.remove_unknown(&mut trail, &mut object);
     assert_eq!(trail.problems[0].to_string(), "spec.siz: unknown field, did you mean size?");
+
     version.complete(&mut object);
     assert_eq!(object, yaml("{kind: A, spec: {size: 1, none: null, free: {a: 1}, description: b}}"));
 }
@@ -144,6 +146,7 @@ fn a_wrong_definition_is_refused_unless_it_is_stored() {
         let (parent, field) = pointer.rsplit_once('/').expect("a field");
         let mut new = with_spec(&yaml("{type: object, properties: {a: {type: string}}}"));
         new.pointer_mut(parent).expect(line)[field] = yaml(&value.replace("x-", "x-kubernetes-"));
+
         let found: Vec<String> = definition::problems(None, &new).iter().map(ToString::to_string).collect();
         assert!(if why == "valid" { found.is_empty() } else { found.join("; ").contains(why) }, "{line}: {found:?}");
         let old = new.clone();
@@ -174,15 +177,18 @@ fn a_name_belongs_to_the_definition_that_had_it_first() {
         definition::accept_names(old, &mut new, &[&rival]);
         new
     };
+
     let facts = |json: &Json| {
         let read = Definition::read(json).expect("a definition");
         (definition::waits_for_names(json), read.versions[0].is_served, read.names["shortNames"].clone())
     };
+
     let refused = written(&Json::Null, "kind", "B".into());
     assert_eq!(facts(&refused), (true, false, Json::Null));
     let served = written(&refused, "shortNames", json!(["y"]));
     assert_eq!(facts(&served), (false, true, json!(["y"])));
     assert_eq!(facts(&written(&served, "shortNames", json!(["b"]))), (true, true, json!(["y"])));
+
     let mut twin = served;
     twin["status"]["acceptedNames"]["kind"] = "B".into();
     assert!(!definition::waits_for_names(&written(&twin, "kind", "B".into())), "stored names stay");
@@ -265,6 +271,7 @@ fn no_expression_crashes() {
         ? : . , + - * / % ! == < && in size( has( int( .all(x, .map(x, .orValue( .substring( .split( .charAt( duration( '1h') x"
         .split(' ')
         .collect();
+
     let mut random = fastrand::Rng::with_seed(21);
     let value = json!({"a": "b"});
     let run = || {

@@ -101,6 +101,7 @@ impl Scale {
         if let Some(fault) = fields.faults.first() {
             return Err(format!("cannot read {} {}: {fault}", workload.kind, workload.name()));
         }
+
         Ok(Scale {
             workload: ObjectRef::unchanged(&workload.object),
             replicas: fields.replicas,

@@ -156,6 +156,7 @@ impl Exposure {
             }
             places.extend(spec.external_ips.iter().filter_map(|ip| ip.parse().ok().map(Place::Address)));
         }
+
         let numbered = |port: &ServicePort, number: i64| {
             Some(Port { protocol: port.protocol.as_str().to_owned(), number: number.try_into().ok()? })
         };
@@ -164,6 +165,7 @@ impl Exposure {
             let (name, time) = entry.split_once('=')?;
             Some((name.to_owned(), time.parse().ok()?))
         };
+
         let node_ports =
             spec.ports.iter().filter(|port| port.node_port != 0).filter_map(|port| numbered(port, port.node_port));
         let health_port = Some(spec.health_check_node_port)
@@ -214,6 +216,7 @@ impl Exposure {
         if !self.uses_pool(pool) {
             return self;
         }
+
         self.places.retain(|place| *place != Place::Nodes);
         self.moving_address = pool.address_of(&self.key).filter(|ip| self.may_have(*ip, pool));
         let named = &self.named_address;
@@ -269,6 +272,7 @@ impl Exposure {
         if self.places.is_empty() {
             return None;
         }
+
         let places = self.places.iter().map(|place| (place.to_string(), old.places.contains(place)));
         let ports = self.ports.iter().map(|port| (port.to_string(), old.ports.contains(port)));
         let entry = |(name, is_old): (String, bool)| {
@@ -351,6 +355,7 @@ mod tests {
             let json = manifest::parse_value(&yaml).expect("YAML");
             Exposure::of(&Object::from_json(Kind::Service, json).expect("a Service"))
         };
+
         let balancer = "type: LoadBalancer, ports: [{port: 80}]";
         for (old, record, new, want) in [
             (balancer, "", balancer, None),

@@ -60,6 +60,7 @@ pub fn apply(object: &mut Object, ranges: &[SharedObject]) -> Result<(), String>
             }
         }
     }
+
     check_bounds(None, object, &items)
 }
 
@@ -86,6 +87,7 @@ fn check_bounds(old: Option<&Object>, new: &Object, items: &[(&str, &LimitRangeI
             }
         }
     }
+
     match sentences.as_slice() {
         [] => Ok(()),
         [only] => Err(format!("{only} - {}", advice.join("; "))),
@@ -117,6 +119,7 @@ fn subjects(object: &Object, kind: &LimitType) -> Vec<(String, ResourceRequireme
 fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &ResourceRequirements) -> Vec<Violation> {
     let of = |map: &Amounts, resource: &String| map.get(resource).and_then(|text| text.parse::<Quantity>().ok());
     let shown = |amount: Option<Quantity>| amount.map_or("none".to_owned(), |amount| amount.to_string());
+
     // A claim has no limit: its request counts against the maximum.
     let upper = if item.r#type == LimitType::PersistentVolumeClaim { "request" } else { "limit" };
     let stated = |given: &ResourceRequirements, name: &String| (of(&given.requests, name), of(&given.limits, name));
@@ -125,10 +128,12 @@ fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &R
         let is_changed = before.is_none_or(|before| stated(before, resource) != (request, limit));
         Some((resource.clone(), bound.parse::<Quantity>().ok().filter(|_| is_changed)?, request, limit))
     };
+
     let found = |part: &str, amount: Option<Quantity>| match amount {
         Some(amount) => format!(", but {part} is {amount}"),
         None => format!(".  No {part} is specified"),
     };
+
     let kind = &item.r#type;
     let mut violations = Vec::new();
     for (resource, least, request, _) in item.min.iter().filter_map(changed) {
@@ -139,6 +144,7 @@ fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &R
             });
         }
     }
+
     for (resource, most, _, limit) in item.max.iter().filter_map(changed) {
         if limit.is_none_or(|limit| limit > most) {
             violations.push(Violation {
@@ -147,6 +153,7 @@ fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &R
             });
         }
     }
+
     for (resource, ratio, request, limit) in item.max_limit_request_ratio.iter().filter_map(changed) {
         if let Some(why) = excess_of_ratio(ratio, request, limit) {
             let request = shown(request);
@@ -157,6 +164,7 @@ fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &R
             });
         }
     }
+
     violations
 }
 
@@ -263,6 +271,7 @@ mod tests {
         let pod = |size: &str| {
             format!("kind: Pod, spec: {{containers: [{{name: c, resources: {{limits: {{memory: {size}}}}}}}]}}")
         };
+
         let whole_pod = |size: &str| format!("kind: Pod, spec: {{resources: {{limits: {{memory: {size}}}}}}}");
         let ranges = [
             shared("spec: {limits: [{type: Pod, max: {memory: 2Gi}}]}"),
@@ -271,6 +280,7 @@ mod tests {
                  {type: Container, max: {memory: 2Gi}}]}",
             ),
         ];
+
         for (old, new, is_allowed) in [("1Gi", "2Gi", true), ("1Gi", "3Gi", false), ("3Gi", "3Gi", true)] {
             for (kind, pair) in [
                 (minipod_proto::Kind::PersistentVolumeClaim, [old, new].map(claim)),

@@ -42,6 +42,7 @@ fn of_environment(container: &Container) -> Vec<Need<'_>> {
         all.extend(source.config_map_key_ref.iter().map(|it| (Kind::ConfigMap, &it.name, vec![&it.key], it.optional)));
         all.extend(source.secret_key_ref.iter().map(|it| (Kind::Secret, &it.name, vec![&it.key], it.optional)));
     }
+
     all
 }
 

@@ -118,9 +118,11 @@ impl StoredDocument {
             .children(view, kind)
             .into_iter()
             .partition(|child| selector.matches(&child.meta().labels) && is_ours(child));
+
         if self.is_terminating() {
             return Some(matching);
         }
+
         let planned = plan.writes.len();
         strays.iter().for_each(|stray| plan.change(stray, MetadataChange::RemoveOwner(self.meta().uid.clone())));
         for orphan in view.select(kind, &self.meta().namespace, &selector) {
@@ -131,6 +133,7 @@ impl StoredDocument {
                 plan.writes.push(PlannedWrite::Change(ObjectRef::unchanged(&orphan), adoption));
             }
         }
+
         // The garbage collector may have just orphaned these objects because this owner is being deleted. So adopt them
         // only if the owner is still unchanged.
         let is_unchanged = || view.get(self.kind, &self.object.key()).is_some_and(|now| now.meta() == self.meta());
@@ -138,6 +141,7 @@ impl StoredDocument {
             plan.writes.truncate(planned);
             return None;
         }
+
         (plan.writes.len() == planned).then_some(matching)
     }
 

@@ -81,6 +81,7 @@ pub fn crash<'a>(
 pub fn describe_end(spec: &Container, end: &ContainerStateTerminated) -> String {
     let name = &spec.name;
     let code = end.exit_code;
+
     // `minictl compose` makes startup probes that never give up.
     let has_deadly_probe =
         spec.liveness_probe.iter().chain(&spec.startup_probe).any(|probe| probe.failure_threshold < i32::MAX);
@@ -102,6 +103,7 @@ pub fn stage_of(pod: &Pod, allowed_exits: i64) -> Option<(PodStage, &str, String
         let why = format!("{}: {}", pod.status().reason, pod.status().message);
         return (pod.phase() == Phase::Failed).then_some((PodStage::Ended, first, why));
     }
+
     for (spec, status) in containers(pod) {
         // No client waits for an init container, and many of them fail until another service is up.
         let allowed = if is_init(pod, spec) { allowed_exits.max(EXITS_OF_A_START) } else { allowed_exits };
@@ -109,16 +111,20 @@ pub fn stage_of(pod: &Pod, allowed_exits: i64) -> Option<(PodStage, &str, String
             return Some((PodStage::Crashed, &spec.name, describe_end(spec, end)));
         }
     }
+
     if pods::is_ready(pod) {
         return Some((PodStage::Ready, first, String::new()));
     }
+
     if let Some(refusal) = pod.condition("PodScheduled").filter(|condition| condition.reason == "Unschedulable")
         && pod.node_name().is_none()
     {
         return Some((PodStage::NoRoom, first, refusal.message.clone()));
     }
+
     let unready = containers(pod).filter(|(_, status)| !status.ready);
     let stages = unready.filter_map(|(spec, status)| stage_of_container(pod, spec, status));
+
     // A later container may lack its image while an earlier one only starts.
     let worst = stages.min_by_key(|(stage, ..)| *stage == PodStage::Starting);
     Some(worst.unwrap_or((PodStage::Starting, first, "the pod does not become ready".to_owned())))
@@ -143,6 +149,7 @@ pub fn stage_of_container<'a>(
             (PodStage::Starting, name, format!("container {name} has not passed its probes"))
         });
     }
+
     let waiting = status.state.as_ref()?.waiting.as_ref()?;
     let (stage, what) = match waiting.reason.as_str() {
         reason if LACKS_IMAGE.contains(&reason) => (PodStage::LacksImage, "cannot get its image"),

@@ -35,6 +35,7 @@ pub fn from_template(owner: &StoredDocument, template: &Json, plan: &mut Control
     let given = std::mem::replace(pod.meta_mut(), owner.child_metadata());
     let meta = pod.meta_mut();
     (meta.labels, meta.annotations, meta.finalizers) = (given.labels, given.annotations, given.finalizers);
+
     // Only a workload's own sleep tells a node to freeze a pod.
     meta.annotations.remove(minipod_proto::sleep::OF_POD);
     meta.generate_name = format!("{}-", owner.name());

@@ -79,6 +79,7 @@ fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
     {
         return [(format!("count/{plural}.{group}"), one)].into();
     }
+
     usage.extend((!is_finished_request(object)).then(|| (count_name(kind), one)));
     usage.extend(is_counted(object).then(|| (kind.plural().to_owned(), one)));
     if let Some(pod) = object.as_pod().filter(|_| is_counted(object)) {
@@ -108,6 +109,7 @@ fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
         usage.insert("services.nodeports".to_owned(), Quantity::from_units(node_ports));
         usage.extend((spec.r#type == ServiceType::LoadBalancer).then(|| ("services.loadbalancers".to_owned(), one)));
     }
+
     usage
 }
 
@@ -160,6 +162,7 @@ fn looks_at_other_namespaces(spec: &PodSpec) -> bool {
         let mut terms = required.iter().chain(preferred.iter().filter_map(|it| it.pod_affinity_term.as_ref()));
         terms.any(|term| !term.namespaces.is_empty() || term.namespace_selector.is_some())
     };
+
     let Some(affinity) = &spec.affinity else { return false };
     let attracts = affinity.pod_affinity.as_ref().is_some_and(|rules| {
         has_any(
@@ -167,6 +170,7 @@ fn looks_at_other_namespaces(spec: &PodSpec) -> bool {
             &rules.preferred_during_scheduling_ignored_during_execution,
         )
     });
+
     let repels = affinity.pod_anti_affinity.as_ref().is_some_and(|rules| {
         has_any(
             &rules.required_during_scheduling_ignored_during_execution,
@@ -192,6 +196,7 @@ pub fn counted(spec: &ResourceQuotaSpec, hard: &Json, meta: &ObjectMeta, view: &
     let mut used: Usage =
         names.filter(|name| kind_of(name).is_some()).map(|name| (name.clone(), Quantity::ZERO)).collect();
     let kinds: std::collections::BTreeSet<Kind> = used.keys().filter_map(|name| kind_of(name)).collect();
+
     // A listed pod may lack its resources.
     let listed = kinds.into_iter().flat_map(|kind| view.list(kind, namespace));
     for object in listed.filter_map(|listed| view.get(listed.kind_of()?, &listed.key())) {
@@ -199,12 +204,14 @@ pub fn counted(spec: &ResourceQuotaSpec, hard: &Json, meta: &ObjectMeta, view: &
             used.entry(name).and_modify(|sum| *sum = amount.checked_add(*sum).unwrap_or_else(|_| largest()));
         }
     }
+
     for name in spec.hard.keys().filter(|_| counts_custom(meta)) {
         if let Some((plural, group)) = custom_count(name) {
             let objects = view.custom_resources(&format!("{group}/{plural}/"), namespace);
             used.insert(name.clone(), Quantity::from_units(count(objects.iter().filter(|it| is_in_scope(it, spec)))));
         }
     }
+
     json!({"hard": hard, "used": used.into_iter().map(|(name, sum)| (name, sum.to_string())).collect::<Json>()})
 }
 
@@ -226,6 +233,7 @@ pub fn charge(
     if (is_custom && !counts_custom(quota.meta())) || limits_nothing(quota.meta(), &parsed.value.spec) {
         return Ok(None);
     }
+
     let spec = &parsed.checked(quota.meta()).map_err(|error| format!("failed quota: {name}: {error}"))?.spec;
     let stored_hard = &json["spec"]["hard"];
     let counted_pod = old.map(DecodedObject::object).filter(|old| is_in_scope(old, spec)).and_then(Object::as_pod);
@@ -233,6 +241,7 @@ pub fn charge(
     if let Some(missing) = new_pod.and_then(|pod| unstated(pod, counted_pod, name, spec)) {
         return Err(missing);
     }
+
     let before = old.map(|old| usage(old, spec)).unwrap_or_default();
     let mut more = usage(new, spec);
     more.retain(|name, amount| {
@@ -245,6 +254,7 @@ pub fn charge(
     if status["hard"] != *stored_hard || more.keys().any(|name| status["used"][name].is_null()) {
         status = counted(spec, stored_hard, quota.meta(), view);
     }
+
     let mut excesses = Vec::new();
     for (resource, requested) in more {
         let used = quantity(&status["used"][&resource]);
@@ -254,6 +264,7 @@ pub fn charge(
             None => excesses.push(Excess { resource, requested, used, hard }),
         }
     }
+
     if excesses.is_empty() { Ok(Some(status)) } else { Err(exceeded(name, &excesses)) }
 }
 
@@ -291,10 +302,12 @@ pub fn refusal_of_successor(
 ) -> Option<String> {
     let quota = StoredDocument::of(quota.clone())?;
     let spec = &quota.object.decoded().parsed::<ResourceQuota>()?.checked(quota.meta()).ok()?.spec;
+
     // Until the controller has counted for a new spec, `charge` would count the leaving pods again.
     if quota.status_json()["hard"] != quota.spec_json()["hard"] {
         return None;
     }
+
     let relieved = quota.edited_copy(|json| {
         for (name, amount) in leaving.iter().flat_map(|pod| usage(pod.decoded(), spec)) {
             let used = &mut json["status"]["used"][&name];
@@ -312,6 +325,7 @@ fn unstated(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &ResourceQuotaS
         let helper = pod.spec().helper(name);
         counted.is_none_or(|old| helper.is_some_and(|helper| old.spec().helper_run_as(&helper.run_name).is_none()))
     };
+
     // Kubernetes' message has the names in this order.
     let amounts = [
         ("cpu", "requests", CPU),
@@ -321,6 +335,7 @@ fn unstated(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &ResourceQuotaS
         ("requests.cpu", "requests", CPU),
         ("requests.memory", "requests", MEMORY),
     ];
+
     let mut missing = Vec::new();
     let mut advice = None;
     for (limited, part, resource) in amounts.into_iter().filter(|(limited, ..)| quota.hard.contains_key(*limited)) {
@@ -329,6 +344,7 @@ fn unstated(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &ResourceQuotaS
         };
         let lacking = pod.spec().all_containers().filter(|it| is_new(&it.name) && !states(it.resources.as_ref()));
         let mut lacking: Vec<&str> = lacking.map(|it| it.name.as_str()).collect();
+
         if let Some(first) = lacking.first().filter(|_| !states(pod.spec().resources.as_deref())) {
             advice.get_or_insert_with(|| format!("container {first} must state resources.{part}.{resource}"));
             lacking.sort_unstable();
@@ -336,6 +352,7 @@ fn unstated(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &ResourceQuotaS
             missing.push(format!("{limited} for: {}", lacking.join(",")));
         }
     }
+
     let advice = advice?;
     Some(format!("failed quota: {name}: must specify {} - failed quota: {name}: {advice}", missing.join("; ")))
 }

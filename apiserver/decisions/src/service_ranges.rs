@@ -94,6 +94,7 @@ pub fn next_step(name: &str, view: &dyn ClusterView, pods: Ipv4Net, services: Ip
             Err(why) => ("False", "Unusable", why),
         }
     };
+
     let mut conditions = Conditions::of(stored.status_json(), now, None);
     conditions.set("Ready", status, reason, &message);
     let status = json!({"conditions": conditions.into_json()});
@@ -103,6 +104,7 @@ pub fn next_step(name: &str, view: &dyn ClusterView, pods: Ipv4Net, services: Ip
     if status == *stored.status_json() && finalizers == stored.meta().finalizers {
         return None;
     }
+
     let mut next = stored.edited_copy(|json| json["status"] = status);
     next.meta_mut()?.finalizers = finalizers;
     Some(RangeStep::Put(next))
@@ -145,6 +147,7 @@ mod tests {
         };
         view.0.insert((Kind::ServiceCIDR, name.to_owned()), next.clone().into());
         assert_eq!(next_step(name, &*view, pods(), services, Time::default()), None);
+
         let ready = &next.to_json()["status"]["conditions"][0];
         let [status, message] = ["status", "message"].map(|field| ready[field].as_str().expect(field));
         format!("{} {status} {message}", next.meta().finalizers.len())

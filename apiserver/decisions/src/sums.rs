@@ -29,6 +29,7 @@ pub(crate) fn saturated(spec: &PodSpec, sum: fn(&PodSpec) -> Result<Resources, R
             }
         }
     }
+
     for resource in &too_large {
         all.set(resource, i64::MAX);
     }

@@ -53,6 +53,7 @@ pub fn inventory_for<'a>(
             classes.insert(claim.class());
         }
     }
+
     for group in [StorageQuery::FreeVolumes, StorageQuery::UnboundVolumes] {
         names.extend(classes.iter().flat_map(|class| index.keys(group, class)).map(str::to_owned));
     }

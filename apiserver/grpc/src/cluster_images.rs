@@ -57,6 +57,7 @@ impl ClusterImagesApi {
         let Some(Message::Start(start)) = first_message(&mut inbound).await.message else {
             return Err(Status::invalid_argument("message: a load begins with start"));
         };
+
         let load = ImageLoad::begin(self.keepers.clone(), Arc::clone(&self.chain), start).await?;
         let wanted = News::Wanted(Wanted { digests: load.wanted.iter().map(|blob| blob.digest.clone()).collect() });
         let upload = inbound.map(|request| match request?.message {

@@ -53,12 +53,14 @@ impl Signing<'_> {
             let left = shown.not_after.duration_since(minipod_clock::now()).unwrap_or_default();
             return self.for_daemon(SCHEDULER, "", YEAR.max(left));
         }
+
         let Some(node) = shown.user.node_name() else {
             return Err(Status::permission_denied(format!(
                 "user {:?} is neither a node nor a scheduler; only their certificates are renewed",
                 shown.user.name
             )));
         };
+
         let offer = |record: &mut NodeIdentity| {
             let (pem, new) = self.for_node(node, record)?;
             record.offer_key(&new.key_hash, new.issued_us());
@@ -95,6 +97,7 @@ async fn record_login<T>(
         if !shown.is_valid_at(minipod_clock::now()) && !record.has_key(&shown.key_hash) {
             return Err(Status::unauthenticated(format!("node {node} has another key by now")));
         }
+
         // The random serial number of another tool can give the greatest time. Its revocation would cover every later
         // certificate of this node's name.
         let issued_us = if shown.issued_us() == i64::MAX { 0 } else { shown.issued_us() };
@@ -107,5 +110,6 @@ async fn record_login<T>(
             return Ok(result);
         }
     }
+
     Err(Status::unavailable(format!("the login of node {node} changes at this moment; try again")))
 }

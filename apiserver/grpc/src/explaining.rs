@@ -92,6 +92,7 @@ impl Schedulers {
         if name == defaults::SCHEDULER {
             self.link.send_replace(SchedulerLink::Connected);
         }
+
         streams.insert(stream, Scheduler { name, questions, waiting: HashMap::new() });
         Ok((stream, receiver))
     }
@@ -129,6 +130,7 @@ impl Schedulers {
             scheduler.questions.try_send(Ok(question)).ok()?;
             scheduler.waiting.insert(id, sender);
         }
+
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
         if let Some(scheduler) = lock(&self.streams).get_mut(&stream) {
             scheduler.waiting.remove(&id);
@@ -148,6 +150,7 @@ impl Schedulers {
                 None => {}
             }
         }
+
         let seconds = ANSWER_TIMEOUT.as_secs();
         Err(Status::unavailable(match known {
             0 => format!(
@@ -201,6 +204,7 @@ impl ExplainingApi {
         let pod = entry.as_ref().and_then(|entry| entry.object.as_pod());
         let pod = pod.ok_or(ApiError::NotFound { kind: Kind::Pod, key: name.clone() })?;
         let scheduler = pod.spec().scheduler_name.clone();
+
         if let Some(node) = pod.node_name() {
             let state = format!("bound to {node}");
             return Ok(Response::new(Explanation {
@@ -210,6 +214,7 @@ impl ExplainingApi {
                 ..Explanation::default()
             }));
         }
+
         let question = Question::Explain(Explain { uid: pod.uid().to_owned(), key: name });
         match self.schedulers.ask(&scheduler, question).await? {
             Message::Explanation(explanation) => Ok(Response::new(explanation)),
@@ -225,10 +230,12 @@ impl ExplainingApi {
         if pods.is_empty() || pods.len() > PODS_LIMIT {
             return Err(ApiError::Invalid(format!("pods: {} pods, want 1 to {PODS_LIMIT}", pods.len())).into());
         }
+
         let mut valid = Vec::with_capacity(pods.len());
         for pod in pods {
             valid.push(self.as_created(pod).await?);
         }
+
         let scheduler = valid.first().map(|pod| pod.spec().scheduler_name.clone()).unwrap_or_default();
         if let Some(other) = valid.iter().find(|pod| pod.spec().scheduler_name != scheduler) {
             let other = &other.spec().scheduler_name;
@@ -237,6 +244,7 @@ impl ExplainingApi {
             ))
             .into());
         }
+
         match self.schedulers.ask(&scheduler, Question::Fit(FitRequest { pods: valid, count })).await? {
             Message::Fit(fit) => Ok(Response::new(fit)),
             _ => Err(wrong_answer()),
@@ -248,6 +256,7 @@ impl ExplainingApi {
         let Some(Message::Hello(hello)) = first_message(&mut inbound).await.message else {
             return Err(ApiError::Invalid("message: a scheduler's stream begins with hello".into()).into());
         };
+
         let (stream, receiver) = self.schedulers.join(hello.name)?;
         let schedulers = Arc::clone(&self.schedulers);
         tokio::spawn(async move {

@@ -50,12 +50,14 @@ impl<E: Encoded> http_body::Body for Frames<E> {
                 (self.messages, self.end) = (None, Some(status));
             }
         }
+
         if !data.is_empty() {
             return Poll::Ready(Some(Ok(Frame::data(data.into()))));
         }
         if self.messages.is_some() {
             return Poll::Pending;
         }
+
         Poll::Ready(self.end.take().map(|status| {
             let mut trailers = http::HeaderMap::new();
             // This fails only for a text that cannot be a header, and tonic escapes the text.

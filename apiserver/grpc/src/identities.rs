@@ -106,6 +106,7 @@ impl IdentitiesApi {
         if daemon == Daemon::Machine && !request.knows_machine_tokens {
             return Err(refused(&MACHINE_NEEDS_UPGRADE));
         }
+
         // An old API server would drop the keys of the nodes that it writes, and tell new nodes no stage.
         if daemon == Daemon::ApiServer
             && !request.knows_machine_tokens
@@ -113,9 +114,11 @@ impl IdentitiesApi {
         {
             return Err(refused(&SERVER_NEEDS_UPGRADE));
         }
+
         if daemon.is_api_server() {
             self.name_check(request, seen).preflight().await?;
         }
+
         Ok(JoinResponse {
             daemon: daemon.name().to_owned(),
             no_member_reason: self.members.growth().err().unwrap_or_default().to_owned(),
@@ -136,6 +139,7 @@ impl IdentitiesApi {
         if request.machine.is_empty() || request.machine.len() > 64 {
             return Err(Status::invalid_argument("machine: want an id of 1 to 64 characters"));
         }
+
         let storage = &self.chain.registry.storage;
         let key = keys::join_token(&token.id);
         for _ in 0..ATTEMPTS {
@@ -144,6 +148,7 @@ impl IdentitiesApi {
             let (daemon, changed) = record
                 .take(&token, &request.machine, self.chain.registry.now().seconds)
                 .map_err(|why| refused(&why))?;
+
             let mut guards = vec![Guard::new(key.clone(), revision)];
             let mut writes = vec![KeyWrite::Put(key.clone(), record.encode_to_vec())];
             let certificate = match daemon {
@@ -174,6 +179,7 @@ impl IdentitiesApi {
                 return Ok((daemon, certificate));
             }
         }
+
         Err(Status::unavailable("many machines use the join token at this moment; try again"))
     }
 
@@ -266,6 +272,7 @@ impl IdentitiesApi {
             let pod = entry.object.as_pod();
             entry.object.meta().uid == uid && pod.and_then(|pod| pod.node_name()) == Some(node.as_str())
         };
+
         // Read the store if the cache lacks the pod: the agent may know the pod from an API server whose cache is
         // ahead.
         let pod = match self.chain.registry.cache.get(Kind::Pod, &key).filter(|entry| is_requested_pod(entry)) {
@@ -278,6 +285,7 @@ impl IdentitiesApi {
             }
         };
         self.chain.check_not_deleted(Kind::Pod, &pod)?;
+
         let life_s = if expiration_seconds == 0 { DEFAULT_LIFE_S } else { expiration_seconds };
         let requested_token = TokenSpec { audience: audience.clone(), life_s };
         let pod = pod.object.as_pod().filter(|pod| accounts::tokens(pod.spec()).contains(&requested_token));
@@ -311,6 +319,7 @@ impl IdentitiesApi {
         if !(0..=MOST_USES).contains(&uses) {
             return Err(wrong(format!("uses: {uses}, want 0 to {MOST_USES}; 0 is one machine")));
         }
+
         if daemon == Daemon::Machine
             && let Some(old) = without_encryption(&self.chain.registry.cache).first()
         {
@@ -319,6 +328,7 @@ impl IdentitiesApi {
                  twice, with tokens --for=apiserver and --for=node"
             )));
         }
+
         let pki = self.pki()?;
         let servers = self.servers()?;
         let authority =
@@ -335,6 +345,7 @@ impl IdentitiesApi {
         if let CommitOutcome::Lost { .. } = written {
             return Err(Status::unavailable("another token has the same id; try again"));
         }
+
         let token = JoinToken { bootstrap, authority, servers }.to_string();
         Ok(Response::new(CreateJoinTokenResponse { token, expires: Some(expires) }))
     }
@@ -367,6 +378,7 @@ impl IdentitiesApi {
         if stored.is_none() {
             return Err(Status::not_found(format!("there is no join token {id:?}; see: minictl token list")));
         }
+
         self.chain.registry.storage.put(vec![KeyWrite::Delete(keys::join_token(id))]).await.map_err(ApiError::from)?;
         Ok(Response::new(DeleteJoinTokenResponse {}))
     }
@@ -377,6 +389,7 @@ impl IdentitiesApi {
         if request.dry_run {
             return self.dry_run(&request, seen).await.map(Response::new);
         }
+
         // These checks come first, so that a request that cannot succeed does not use up the token.
         let pki = self.pki()?;
         let mut growth = None;
@@ -386,6 +399,7 @@ impl IdentitiesApi {
             }
             growth = Some(self.members.growth().map_err(Status::failed_precondition)?);
         }
+
         let signing = Signing { authority: &pki.authority, request: &request.signing_request };
         let (daemon, certificate) = self.use_token(&request, &signing, &self.name_check(&request, seen)).await?;
         let shared = daemon.is_api_server().then(|| self.pki.shared());

@@ -55,12 +55,14 @@ impl ImagesApi {
             }
             return Ok(wanted.to_vec());
         }
+
         let nodes = self.registry.cache.all(Kind::Node);
         let ready = nodes.iter().filter(|entry| entry.object.as_node().is_some_and(|node| node.is_ready()));
         let ready: Vec<String> = ready.map(|entry| entry.key.clone()).collect();
         if ready.is_empty() {
             return Err(ApiError::Precondition("there is no ready node".into()));
         }
+
         Ok(ready)
     }
 
@@ -71,12 +73,14 @@ impl ImagesApi {
         if ids.is_empty() {
             return Ok(nodes);
         }
+
         let is_namesake = |own: &ImageInfo| {
             own.names.iter().filter_map(|name| ids.get(&images::key(name))).any(|ids| !ids.contains(&own.digest))
         };
         let lists = self.ask_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await;
         let mut fitting = Vec::new();
         let mut why = String::new();
+
         for image_list_summary::PerNode { node, images, error } in lists.nodes {
             if !error.is_empty() {
                 why = format!("node {node}: {error}");
@@ -88,6 +92,7 @@ impl ImagesApi {
                 fitting.push(node);
             }
         }
+
         if fitting.is_empty() {
             return Err(Status::failed_precondition(format!("no ready node can give the cluster's image: {why}")));
         }
@@ -107,6 +112,7 @@ impl ImagesApi {
                 }
             }
         };
+
         // The time limit is long, because the node reads all layers once before it sends anything.
         let first = tokio::time::timeout(UNPACK_TIMEOUT, first).await.map_err(silent)??;
         Ok((tunnel, first))
@@ -148,6 +154,7 @@ impl ImagesApi {
         let Some(image_load_request::Message::Start(start)) = first_message(&mut inbound).await.message else {
             return Err(ApiError::Invalid("message: a load begins with start".into()).into());
         };
+
         let nodes = self.ready_nodes(&start.nodes)?;
         let mut senders = Vec::new();
         let mut loads = Vec::new();
@@ -159,6 +166,7 @@ impl ImagesApi {
             let start = start.clone();
             loads.push(tokio::spawn(async move { load_one(&tunnels, &node, start, pieces).await }));
         }
+
         let mut complete = false;
         while let Some(message) = inbound.message().await? {
             let data = match message.message {
@@ -174,11 +182,13 @@ impl ImagesApi {
                 let _ = sender.send(Frame::Data(data.clone())).await;
             }
         }
+
         // A stream that the user aborted looks like one that ended normally. So the server tells the nodes that the
         // image is complete only if the user has sent the message `Complete`.
         for sender in senders.into_iter().filter(|_| complete) {
             let _ = sender.send(Frame::End(TunnelEnd::default())).await;
         }
+
         let mut summary = ImageLoadSummary::default();
         for (node, load) in nodes.into_iter().zip(loads) {
             let result =
@@ -186,6 +196,7 @@ impl ImagesApi {
             let (images, error) = images_and_error(result);
             summary.nodes.push(image_load_summary::PerNode { node, images, error });
         }
+
         Ok(Response::new(summary))
     }
 
@@ -206,10 +217,12 @@ impl ImagesApi {
         if request.images.is_empty() {
             return Err(ApiError::Invalid("images: empty; say which to remove".into()).into());
         }
+
         let nodes = self.ready_nodes(&request.nodes)?;
         let images = request.images.clone();
         let node_request = RequestKind::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images });
         let mut summary = self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await;
+
         // A node refuses while one of its pods uses the image. That pod's successor needs the cluster's copy.
         if request.nodes.is_empty() && summary.nodes.iter().all(|node| node.error.is_empty()) {
             self.keepers.remove(&request.images, &mut summary).await?;
@@ -230,17 +243,20 @@ impl ImagesApi {
         if several.iter().any(String::is_empty) || (image.is_empty() && several.is_empty()) {
             return Err(ApiError::Invalid("image: empty; say which to save".into()).into());
         }
+
         let mut refused = if several.is_empty() {
             Status::not_found(format!("no ready node has image {image:?}"))
         } else {
             Status::not_found(format!("no ready node has all of these images: {}", several.join(", ")))
         };
+
         let references = if several.is_empty() { vec![image.clone()] } else { several.clone() };
         let node_request = RequestKind::ImageSave(ImageSaveRequest { nodes: Vec::new(), image, images: several });
         let mut nodes = self.ready_nodes(&request.nodes)?;
         if request.nodes.is_empty() {
             nodes = self.without_namesakes(nodes, &references).await?;
         }
+
         // The last attempt is with a node that has just unpacked the images of the cluster.
         for node in nodes.iter().cloned().map(Some).chain([None]) {
             let node = match node {
@@ -250,6 +266,7 @@ impl ImagesApi {
                     None => break,
                 },
             };
+
             match self.begin_save(&node, node_request.clone()).await {
                 Ok((tunnel, first)) => {
                     let (out, receiver) = mpsc::channel(READY);
@@ -266,6 +283,7 @@ impl ImagesApi {
                 Err(status) => refused = Status::new(status.code(), format!("node {node}: {}", status.message())),
             }
         }
+
         Err(refused)
     }
 
@@ -274,6 +292,7 @@ impl ImagesApi {
         if request.image.is_empty() {
             return Err(ApiError::Invalid("image: empty; say which to pull".into()).into());
         }
+
         let (out, receiver) = mpsc::channel(READY);
         for node in self.ready_nodes(&request.nodes)? {
             let node_request = RequestKind::ImagePull(ImagePullRequest { nodes: Vec::new(), ..request.clone() });
@@ -288,6 +307,7 @@ impl ImagesApi {
                 let _ = out.send(Ok(ImagePullNews { node, news: Some(news) })).await;
             });
         }
+
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 }
@@ -324,6 +344,7 @@ async fn load_one(
         }
         Err(Status::aborted("the upload broke off"))
     };
+
     // Both arms are cancel safe. If the node answers before it has the whole image, its answer is an error, which
     // explains more than the broken upload.
     tokio::select! {
@@ -331,6 +352,7 @@ async fn load_one(
         early = answer(&mut tunnel) => return early,
         fed = feed => fed?,
     }
+
     let unpacked = tokio::time::timeout(UNPACK_TIMEOUT, answer(&mut tunnel)).await;
     unpacked.unwrap_or_else(|_| {
         Err(Status::deadline_exceeded(format!("node {node} did not unpack it within {} s", UNPACK_TIMEOUT.as_secs())))
@@ -353,6 +375,7 @@ async fn pull_one(
             frame = tokio::time::timeout(UNPACK_TIMEOUT, tunnel.next()) => frame.map_err(silent)??,
             () = out.closed() => return Err(Status::cancelled("the user is gone")),
         };
+
         match frame {
             Some(Frame::Pulling(progress)) => {
                 let news = ImagePullNews { node: node.to_owned(), news: Some(News::Progress(progress)) };

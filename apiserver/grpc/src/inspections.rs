@@ -67,6 +67,7 @@ impl InspectionsApi {
             servers: servers::flags_of_running(self.tunnels.identity(), &self.registry.cache),
             ..StorePiece::default()
         };
+
         // The channel holds one piece, so the task can read the next piece while the previous one is sent.
         let (sender, pieces) = mpsc::channel(1);
         tokio::spawn(async move {
@@ -90,11 +91,13 @@ impl InspectionsApi {
     async fn node(&self, request: Request<InspectNodeRequest>) -> Result<Response<NodeInspection>, Status> {
         let request = request.into_inner();
         let node = keys::object_key(Kind::Node, "", &request.node)?;
+
         // A client treats UNAVAILABLE as a fault of the API server, and would switch to another server.
         let unreachable = |status: Status| match status.code() {
             tonic::Code::Unavailable => Status::failed_precondition(status.message()),
             _ => status,
         };
+
         let answer = async {
             let tunnel = self.tunnels.open(&node, RequestKind::Inspect(request), "").await?;
             let inspection_in = |frame| if let Frame::Inspection(found) = frame { Some(found) } else { None };
@@ -128,10 +131,12 @@ async fn send_store(storage: &Storage, empty: &StorePiece, sender: &PieceSender)
                     }
                 }
             }
+
             let Some(next) = next else { break };
             from = next;
         }
     }
+
     let _ = sender.send(Ok(piece)).await;
     Ok(())
 }

@@ -95,6 +95,7 @@ impl NodeVolumesApi {
                 place.insert(TOKENS_ATTRIBUTE.to_owned(), self.tokens(&pod, tokens).await?);
             }
         }
+
         Ok(Response::new(volume))
     }
 
@@ -102,6 +103,7 @@ impl NodeVolumesApi {
         let mut report = request.into_inner();
         let registry = &self.chain.registry;
         let key = keys::object_key(Kind::Node, "", &report.node)?;
+
         // Without this, an outdated Node in the cache could make a needed write look needless.
         registry.catch_up().await?;
         let mut refused_drivers = BTreeMap::new();
@@ -116,6 +118,7 @@ impl NodeVolumesApi {
             let message = format!("The CSI driver {driver:?} is not registered: {reason}");
             self.chain.recorder.of_node(written.meta(), ("Warning", "DriverRefused", message));
         }
+
         report.drivers.retain(|driver| !refused_drivers.contains_key(&driver.name));
         let entry = registry.cache.get(Kind::CSINode, &key);
         let stored = entry.as_ref().and_then(|entry| entry.object.as_document());
@@ -124,6 +127,7 @@ impl NodeVolumesApi {
             Some(object) => self.chain.create_if_missing(object).await?,
             None => {}
         }
+
         Ok(Response::new(NodeVolumesAnswer { refused_drivers }))
     }
 

@@ -114,6 +114,7 @@ impl NodesApi {
             }
             labels::drop_reserved(given);
         }
+
         let source = request.extensions().get::<Peer>().and_then(|peer| peer.address).map(|address| address.ip());
         let registered = self.registrar.register(request.into_inner(), source).await?;
         Ok(Response::new(RegisterResponse { api_servers: Some(self.shared.api_servers()), ..registered }))

@@ -79,6 +79,7 @@ impl ObjectsApi {
             Err(error) if request.creates_after(&error) && sent.meta().uid.is_empty() => {}
             updated => return Ok(Response::new(updated?)),
         }
+
         Ok(Response::new(Box::pin(self.chain.create_missing(&request, sent)).await?.object()?))
     }
 
@@ -169,6 +170,7 @@ async fn forward(
         if let Some(skipping) = &mut skipping {
             skipping.thin_out(&mut deliveries);
         }
+
         for delivery in deliveries {
             if out.send(Ok(EncodedEvent { kind, delivery })).await.is_err() {
                 return;
@@ -213,6 +215,7 @@ impl ObjectsApi {
                 objects.len()
             )));
         }
+
         let results = futures_util::stream::iter(objects)
             .map(|object| async move { created(self.create_one(object, dry_run, params).await) });
         Ok(Response::new(CreateManyResponse { results: results.buffered(CREATE_AT_ONCE).collect().await }))

@@ -56,6 +56,7 @@ impl SchedulingApi {
         let key = keys::object_key(Kind::Pod, &item.namespace, &item.pod)?;
         let reason = if item.reason.is_empty() { "Unschedulable" } else { &item.reason };
         let message: String = item.message.chars().take(MESSAGE_LIMIT).collect();
+
         // Most reports repeat the pod's previous report and need no write. The cache is recent enough to detect this.
         let cached = self.chain.registry.cache.get(Kind::Pod, &key);
         let known = cached.as_ref().and_then(|entry| entry.object.as_pod());
@@ -71,25 +72,30 @@ impl SchedulingApi {
         if known.is_some_and(same) {
             return Ok(());
         }
+
         let now = self.chain.registry.now();
         let mut has_changed = false;
         let written = self.chain.registry.modify_without_admission(Kind::Pod, &key, |object| {
             has_changed = false;
             let Some(pod) = object.as_pod() else { return Ok(Verdict::Keep) };
+
             // The report is outdated if the pod has been bound, has ended, or has been replaced by another one of the
             // same name.
             if object.meta().uid != item.uid || pod.node_name().is_some() || pod.is_terminal() {
                 return Ok(Verdict::Keep);
             }
+
             let mut pod = pod.clone();
             let outdated = is_outdated(&pod, item);
             if outdated {
                 pod.status_mut().nominated_node_name.clear();
             }
+
             has_changed = !has_same_text(&pod);
             let needs_write = pod.set_condition("PodScheduled", "False", reason, &message, now) || outdated;
             Ok(if needs_write { Verdict::put(pod) } else { Verdict::Keep })
         });
+
         match written.await {
             Ok(_) if has_changed => {
                 self.chain.recorder.unschedulable(&item.namespace, &item.pod, &item.uid, scheduler, &message);
@@ -128,6 +134,7 @@ impl SchedulingApi {
                 return Err(ApiError::TooLarge(format!("{field}: {count}, but one call may have {ITEMS_LIMIT}")).into());
             }
         }
+
         let first_uid = nominees.first().map(|nominee| nominee.uid.clone());
         for nominee in nominees {
             if let Err(error) = self.chain.registry.nominate(&nominee).await {
@@ -135,6 +142,7 @@ impl SchedulingApi {
                 return Ok(Response::new(PreemptResponse { failures }));
             }
         }
+
         let message = format!("{scheduler}: ended to make room for {preemptor}, which is more important");
         let message: String = message.chars().take(MESSAGE_LIMIT).collect();
         let scheduler = &scheduler;
@@ -168,10 +176,12 @@ impl SchedulingApi {
             let count = items.len();
             return Err(ApiError::TooLarge(format!("items: {count}, but one call may have {ITEMS_LIMIT}")).into());
         }
+
         let api = self;
         let scheduler = &scheduler;
         let report = |item: Item| async move { api.report(&item, scheduler).await.err() };
         let reports = stream::iter(items).map(report).buffer_unordered(REPORTS_AT_ONCE);
+
         // A report that fails does not stop the other reports.
         let failed: Vec<ApiError> = reports.filter_map(std::future::ready).collect().await;
         match failed.into_iter().next() {

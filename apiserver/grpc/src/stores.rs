@@ -64,6 +64,7 @@ impl StoresApi {
             Ok(_) => String::new(),
             Err(error) => format!("the snapshot may lack the latest changes: {error}"),
         };
+
         let unavailable = |problem: String| Status::from(ApiError::Unavailable(problem));
         let pieces = self.members.snapshot().await.map_err(|error| unavailable(with_causes(&error)))?;
         let first = StoreSnapshotPiece { warning, ..StoreSnapshotPiece::default() };

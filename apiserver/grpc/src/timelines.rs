@@ -72,12 +72,14 @@ impl TimelinesApi {
             let text = format!("uid: pod {} has the uid {uid}: it is another pod now", entry.key);
             return Err(Status::failed_precondition(text));
         }
+
         let committed = (entry.committed_us > 0).then(|| UNIX_EPOCH + Duration::from_micros(entry.committed_us));
         let mut timeline = Timeline { committed: committed.map(Into::into), ..Timeline::default() };
         let node = entry.node();
         if node.is_empty() {
             return Ok(Response::new(timeline));
         }
+
         let stages_in = |frame| if let Frame::Timeline(found) = frame { Some(found.stages) } else { None };
         match self.ask(node, open_stream::Request::Timeline(request), uid, "stages", stages_in).await {
             Ok(stages) => timeline.stages = stages,
@@ -96,6 +98,7 @@ impl TimelinesApi {
         if node.is_empty() {
             return Ok(Response::new(PodUse::default()));
         }
+
         let use_in = |frame| if let Frame::PodUse(found) = frame { Some(found) } else { None };
         let answer = self.ask(node, open_stream::Request::PodUse(request), &meta.uid, "clients", use_in).await;
         let mut found = answer.unwrap_or_else(|node_problem| PodUse { node_problem, ..PodUse::default() });

@@ -27,6 +27,7 @@ pub fn filter(messages: session::MessageStream, cache: Arc<Cache>, locked: Locke
     if locked.is_empty() {
         return checked.boxed();
     }
+
     let filter_message = move |message| match message {
         Ok(message) => without_withheld_pods(message, &locked).into_iter().map(Ok).collect(),
         Err(status) => vec![Err(status)],
@@ -42,6 +43,7 @@ fn without_withheld_pods(message: EncodedMessage, locked: &Locked) -> Vec<Encode
         EncodedMessage::Upsert(pod) => vec![pod],
         other => return vec![other],
     };
+
     let waits = |pod: &Arc<CachedObject>| !pod.outline.is_terminating && lacks_secret(pod, locked);
     let (waiting, others): (Vec<_>, Vec<_>) = pods.into_iter().partition(waits);
     for pod in waiting {

@@ -48,10 +48,12 @@ fn checked_kind(request: &WakeWorkloadRequest) -> Result<Kind, String> {
     if !(1..=MAX_HOLD_S).contains(hold_seconds) {
         return Err(format!("holdSeconds: {hold_seconds}, want 1 to {MAX_HOLD_S}"));
     }
+
     let shown: String = purpose.chars().take(MAX_PURPOSE_CHARS).collect();
     if shown != *purpose || purpose.contains(char::is_control) {
         return Err(format!("purpose: {shown:?}, want one line of at most {MAX_PURPOSE_CHARS} characters"));
     }
+
     let known = Kind::from_name(kind).filter(|kind| SLEEPING_KINDS.contains(kind));
     known.ok_or_else(|| format!("kind: {kind:?}, want Deployment or StatefulSet"))
 }

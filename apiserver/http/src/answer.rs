@@ -227,6 +227,7 @@ impl Failure {
         if let Some(details) = details {
             status["details"] = Json::clone(details);
         }
+
         // The members have Kubernetes' order, because some clients compare the text.
         status["code"] = (*code).into();
         status

@@ -91,6 +91,7 @@ pub async fn sent_object(request: Request<Body>, kind: &str) -> Result<Sent, Fai
         }
         other => return Err(Failure::media_type(other, &format!("{JSON}, {YAML} or {PROTOBUF}"))),
     };
+
     let wrong = |why: String| Failure::bad_request(format!("body: {why}: want a {kind}"));
     let sent = parsed.map_err(wrong)?;
     match sent.json.as_object().ok_or_else(|| wrong("it is no object".into()))?.get("kind") {

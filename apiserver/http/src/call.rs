@@ -41,11 +41,13 @@ impl Call {
         if parts.iter().any(|part| part.is_empty() || part.contains('/')) {
             return None;
         }
+
         let (api_version, parts) = match parts.as_slice() {
             ["api", version, more @ ..] => ((*version).to_owned(), more),
             ["apis", group, version, more @ ..] => (format!("{group}/{version}"), more),
             _ => return None,
         };
+
         // Older clients put `watch` into the path.
         let (is_watch_path, parts) = match parts {
             ["watch", more @ ..] if !more.is_empty() && method == Method::GET => (true, more),
@@ -56,6 +58,7 @@ impl Call {
             ["namespaces", namespace, more @ ..] => (*namespace, more),
             _ => ("", parts),
         };
+
         let known = |part| SUBRESOURCES.split(' ').find(|known| *known == part);
         let is_custom = || api_version.split_once('/').is_some_and(|(group, _)| Kind::is_custom_group(group));
         let (resource, name, subresource) = match *parts {
@@ -66,6 +69,7 @@ impl Call {
             [resource, name, part, ..] if is_custom() => (format!("{resource}/{part}"), name, ""),
             _ => return None,
         };
+
         let query = Query::parse(uri.query().unwrap_or_default());
         let verb = match (method.as_str(), name.is_empty()) {
             _ if is_watch_path && !subresource.is_empty() => return None,

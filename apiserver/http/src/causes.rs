@@ -46,6 +46,7 @@ fn classify(problem: &str) -> (Reason, String) {
     if let Some(advice) = after("missing").or_else(|| after("is missing")) {
         return (Reason::Required, advice.to_owned());
     }
+
     if let Some(rest) = problem.strip_prefix("found ") {
         let Some((value, allowed)) = rest.split_once(": want one of ") else {
             return (Reason::Invalid, rest.to_owned());
@@ -53,9 +54,11 @@ fn classify(problem: &str) -> (Reason, String) {
         let allowed: Vec<String> = allowed.split(", ").map(|one| format!("\"{}\"", one.trim_matches('"'))).collect();
         return (Reason::NotSupported, format!("{value}: supported values: {}", allowed.join(", ")));
     }
+
     if problem.starts_with("does not change") {
         return (Reason::Invalid, format!("field is immutable: it {problem}"));
     }
+
     let is_duplicate = problem.starts_with("is in") && problem.contains(" twice");
     (if is_duplicate { Reason::Duplicate } else { Reason::Invalid }, problem.to_owned())
 }
@@ -79,6 +82,7 @@ mod tests {
             let cause = Cause::of_line(line);
             assert_eq!((cause.reason, cause.text()), (&*format!("FieldValue{reason}"), text.to_owned()));
         }
+
         assert_eq!(joined(&["a: missing", "b: missing"].map(Cause::of_line)), "[a: Required value, b: Required value]");
     }
 }

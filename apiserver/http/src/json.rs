@@ -38,6 +38,7 @@ fn without_lone_surrogates(mut rest: &str) -> String {
         mended.extend([&rest[..start], if is_lone { "\\ufffd" } else { &escape[..length] }]);
         rest = &escape[length..];
     }
+
     mended + rest
 }
 
@@ -102,6 +103,7 @@ impl<'de> Visitor<'de> for Reader<'_> {
             self.prefix_paths(known, format_args!(".{name:.100}"));
             map.insert(name, value);
         }
+
         Ok(map.into())
     }
 }
@@ -132,6 +134,7 @@ mod tests {
                 valid += 1;
             }
         }
+
         assert!(valid > 1_000, "{valid}");
     }
 }

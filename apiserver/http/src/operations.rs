@@ -54,6 +54,7 @@ fn run_all(operations: &[PatchOperation], object: Json) -> Result<Json, Failure>
         let message = format!("it has {} operations: want at most {MAX_OPERATIONS}", operations.len());
         return Err(Failure { is_of_test: false, message });
     }
+
     let mut patched = Patched { object, placed_bytes: 0 };
     for (number, operation) in (1..).zip(operations) {
         let path = operation.path().as_str();
@@ -62,6 +63,7 @@ fn run_all(operations: &[PatchOperation], object: Json) -> Result<Json, Failure>
             message: format!("operation {number} at {path:.200?}: {why}"),
         })?;
     }
+
     Ok(patched.object)
 }
 
@@ -103,6 +105,7 @@ impl Patched {
         if self.placed_bytes > MAX_BYTES || path.matches('/').count() + depth(&value) > MAX_DEPTH {
             return Err("it makes the object too large or too deep");
         }
+
         let (parent, name) = split(path);
         match find(&mut self.object, parent).ok_or(MISSING)? {
             whole if path.is_empty() => *whole = value,
@@ -115,6 +118,7 @@ impl Patched {
             }
             _ => return Err(MISSING),
         }
+
         Ok(())
     }
 

@@ -54,6 +54,7 @@ impl ImageKeepers {
         for version in self.images().iter().flat_map(|image| &image.status.versions) {
             version.keepers().for_each(|node| kept.entry(node.clone()).or_default().extend(version.blobs()));
         }
+
         let states = self.states();
         let nothing = HashSet::new();
         let is_cordoned = |node: &str| states.get(node) != Some(&KeeperState::Fit);
@@ -62,6 +63,7 @@ impl ImageKeepers {
         nodes.sort_by_cached_key(|node| {
             (self.disk_failed_at(node), shared(node), is_cordoned(node), total_bytes(kept_by(node)))
         });
+
         let mut stocks = Vec::new();
         let mut refusal = Status::unavailable("no ready node can keep an image");
         for asked in nodes.chunks(ASKED_NODES) {
@@ -75,6 +77,7 @@ impl ImageKeepers {
                 break;
             }
         }
+
         stocks.sort_by_cached_key(|stock| {
             let node = &stock.node;
             let bytes = total_bytes(&stock.missing);
@@ -110,6 +113,7 @@ impl ImageKeepers {
                 true => Err(Status::not_found(format!("no other node keeps blob {}", blob.digest))),
                 false => self.put(&stock.node, std::slice::from_ref(blob), self.read_from(nodes, blob)).await,
             };
+
             match copied {
                 Ok(()) => {}
                 Err(error) if matches!(error.code(), Code::ResourceExhausted | Code::Internal) => {
@@ -118,6 +122,7 @@ impl ImageKeepers {
                 Err(error) => left.push((blob.clone(), error)),
             }
         }
+
         Ok(left)
     }
 
@@ -150,6 +155,7 @@ impl ImageKeepers {
                 left.push(blob);
             }
         }
+
         Ok(left)
     }
 
@@ -164,6 +170,7 @@ impl ImageKeepers {
             Ok(stocks) => stocks,
             Err(error) => return (Vec::new(), Some(error)),
         };
+
         let mut keepers = Vec::new();
         let mut failure = None;
         for stock in stocks {
@@ -172,6 +179,7 @@ impl ImageKeepers {
                 failure = Some(Status::resource_exhausted(format!("node {} has no room", stock.node)));
                 continue;
             }
+
             match self.gather(&stock, source).await.map(|mut left| left.pop()) {
                 Ok(None) => keepers.push(stock.node),
                 Ok(Some((_, error))) => {
@@ -183,10 +191,12 @@ impl ImageKeepers {
                 }
                 Err(error) => failure = Some(error),
             }
+
             if keepers.len() == wanted {
                 break;
             }
         }
+
         (keepers, failure)
     }
 

@@ -81,6 +81,7 @@ impl ImageLoad {
             for (name, versions) in &mut loaded {
                 summary.images.extend(self.record(name, versions).await?);
             }
+
             self.hand_out(loaded, &mut summary).await;
             Ok(summary)
         })
@@ -90,6 +91,7 @@ impl ImageLoad {
         if !self.wanted.is_empty() {
             self.keepers.put(&self.node, &self.wanted, exactly(upload, total_bytes(&self.wanted))).await?;
         }
+
         let ClusterImageLoadStart { name, entrypoint, .. } = self.start.clone();
         let work = ImageWork::Describe { files: files(&self.start), name, entrypoint };
         let answer = self.keepers.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageAnswer::in_frame).await;
@@ -124,6 +126,7 @@ impl ImageLoad {
         if !self.keepers.registry.cache.has(Kind::ClusterImage, &new.metadata.name) {
             self.chain.create_if_missing(new.to_object()).await?;
         }
+
         let states = self.keepers.states();
         let now = self.keepers.registry.now();
         let mut before = Vec::new();
@@ -139,6 +142,7 @@ impl ImageLoad {
             let text = format!("ClusterImage {} is being deleted, and waits for its finalizers", new.metadata.name);
             return Err(Status::failed_precondition(text));
         }
+
         let mut stored = image.status.versions;
         stored.retain(|version| versions.iter().any(|loaded| loaded.id == version.id));
         *versions = stored;
@@ -166,6 +170,7 @@ impl ImageLoad {
                 nodes.push((entry.key.clone(), architecture));
             }
         }
+
         for (name, versions) in &mut loaded {
             if versions.iter().any(|version| architectures.contains(&version.architecture)) {
                 // The nodes of other architectures keep the versions of their own loads.
@@ -176,6 +181,7 @@ impl ImageLoad {
                 summary.warnings.push(format!("{name} is for {}, and no ready node is", own.join(" and ")));
             }
         }
+
         let unpacking =
             Vec::from_iter(nodes.into_iter().map(|(node, architecture)| self.unpack_on(node, architecture, &loaded)));
         summary.nodes = stream::iter(unpacking).buffered(UNPACKING_NODES).collect().await;
@@ -210,6 +216,7 @@ fn check_files(start: &ClusterImageLoadStart) -> Result<(), Status> {
     if !(1..=MAX_FILES).contains(&count) {
         return Err(Status::invalid_argument(format!("files: {count}; want 1 to {MAX_FILES}")));
     }
+
     let mut sizes = BTreeMap::new();
     for (index, file) in start.files.iter().enumerate() {
         let problem = if !is_digest(&file.digest) {
@@ -221,6 +228,7 @@ fn check_files(start: &ClusterImageLoadStart) -> Result<(), Status> {
         };
         return Err(Status::invalid_argument(format!("files[{index}].{problem}")));
     }
+
     Ok(())
 }
 

@@ -29,11 +29,13 @@ impl ImageKeepers {
                 if removed.is_empty() {
                     continue;
                 }
+
                 if let Some(reason) = self.reason_to_stay(&image, &left) {
                     let refusal = format!("image {} stays, because {reason}", image.spec.image);
                     summary.nodes.iter_mut().for_each(|node| node.error.clone_from(&refusal));
                     continue;
                 }
+
                 match self.edit(&image.metadata.name, &mut |image| drop(remove(image))).await {
                     Ok(_) | Err(ApiError::NotFound { .. }) => {}
                     Err(error) => return Err(error),
@@ -53,15 +55,18 @@ impl ImageKeepers {
         let is_lost = |key: &String| {
             !before.named_by(key).is_empty() && remaining.iter().all(|image| image.named_by(key).is_empty())
         };
+
         let mut workloads = users::sleepers(&*self.registry.cache, "");
         workloads.retain(|workload| templates::may_stop(workload) && images::keys_in(workload).iter().any(is_lost));
         if let Some(workload) = workloads.first() {
             return Some(format!("a stopped workload needs it: {} {}", workload.kind_of()?, workload.key()));
         }
+
         let runs_lost_digest = |pod: &Pod| {
             pod.status().phase == "Running"
                 && images::keys_of_spec(pod.spec()).iter().any(|key| is_digest(key) && is_lost(key))
         };
+
         let pods = self.registry.cache.all(Kind::Pod);
         let user = pods.iter().find(|entry| entry.object.peek().as_pod().is_some_and(runs_lost_digest))?;
         Some(format!("pod {} runs one of its versions", user.key))

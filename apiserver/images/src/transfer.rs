@@ -77,6 +77,7 @@ impl ImageKeepers {
             }
             within(UNPACK_TIMEOUT, std::future::pending()).await
         };
+
         // The arm that ends first ends the transfer.
         tokio::select! {
             biased;
@@ -128,14 +129,17 @@ impl BlobReader {
                 Err(error) => error,
             };
             let failure = format!("node {node}: {}", error.message());
+
             // The caller has wrong bytes already. The keeper has deleted its blob, so a second attempt succeeds.
             if error.code() == Code::DataLoss && self.given_bytes > 0 {
                 return Err(Status::data_loss(failure));
             }
+
             self.failures.push(failure);
             self.nodes.pop_front();
             (self.tunnel, self.position) = (None, 0);
         }
+
         let failures = if self.failures.is_empty() { "no node keeps it".to_owned() } else { self.failures.join("; ") };
         Err(Status::unavailable(format!("read blob {} from another node: {failures}", self.blob.digest)))
     }
@@ -148,12 +152,14 @@ impl BlobReader {
                 none.insert(self.keepers.tunnels.open_for(Party::blobs(), node, request, "").await?)
             }
         };
+
         while let Some(frame) = within(STALL_TIMEOUT, tunnel.next()).await? {
             let Frame::Data(piece) = frame else { continue };
             self.position += piece.len() as u64;
             if self.position > self.blob.bytes {
                 break;
             }
+
             // An earlier keeper may have given the beginning.
             let new_bytes = usize::try_from(self.position.saturating_sub(self.given_bytes)).unwrap_or(0);
             if new_bytes > 0 {
@@ -161,6 +167,7 @@ impl BlobReader {
                 return Ok(Some(piece.slice(piece.len() - new_bytes..)));
             }
         }
+
         if self.position == self.blob.bytes { Ok(None) } else { Err(Status::data_loss("the blob has another size")) }
     }
 }

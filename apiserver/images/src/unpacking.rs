@@ -60,6 +60,7 @@ impl ImageKeepers {
             });
             let Some((node, architecture)) = chosen else { return Ok(None) };
             let mut provided = None;
+
             for image in self.images() {
                 for reference in references {
                     let Some(version) = version_for(image.named_by(reference), &architecture) else { continue };

@@ -51,6 +51,7 @@ impl ImageUpkeep {
             if image.status.versions.is_empty() {
                 return Ok(None);
             }
+
             let mut has_failed = false;
             // The newest version matters most.
             for version in image.status.versions.iter().rev() {
@@ -58,6 +59,7 @@ impl ImageUpkeep {
                 if nodes.is_empty() {
                     continue;
                 }
+
                 match self.keepers.copy(version, (nodes, 1), None).await {
                     (nodes, _) if !nodes.is_empty() => self.keepers.record_copy(name, version, &nodes[0]).await?,
                     (_, failure) => {
@@ -67,6 +69,7 @@ impl ImageUpkeep {
                     }
                 }
             }
+
             let states = self.states();
             let image = self.write_conditions(name, &states).await?;
             let mut keepers = image.status.versions.iter().flat_map(ImageVersion::keepers);
@@ -85,12 +88,14 @@ impl ImageUpkeep {
             }
         };
         let image = self.keepers.edit(name, &mut update).await?;
+
         if let Some(lack) = image.lacks(AVAILABLE).filter(|_| !was_lost) {
             // The events of objects without a namespace are in this one.
             let meta = ObjectMeta { namespace: "default".to_owned(), ..image.metadata.clone() };
             let message = format!("no node can give {}: {}", image.spec.image, lack.message);
             self.recorder.of_controlled(Kind::ClusterImage, &meta, ("Warning", &lack.reason, message));
         }
+
         Ok(image)
     }
 
@@ -105,6 +110,7 @@ impl ImageUpkeep {
                 lock(&self.timers).due_versions(&images, &HashSet::new(), self.began.elapsed());
                 return Ok(false);
             }
+
             let cache = Arc::clone(&self.keepers.registry.cache);
             // The search decodes every pod.
             let named = tokio::task::spawn_blocking(move || named_digests(&cache)).await;

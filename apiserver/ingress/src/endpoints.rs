@@ -110,6 +110,7 @@ impl Network {
         if matches!(address.octets()[0], 0 | 224..) || address.is_loopback() || address.is_link_local() {
             return Err(Refusal::Special);
         }
+
         match holder {
             _ if self.nodes.contains(&address) => Err(Refusal::Node),
             Holder::HostNetworkPod => Err(Refusal::Node),
@@ -202,10 +203,12 @@ impl ServiceEndpoints<'_> {
                     (_, Some(true), Some(true)) if slice.wake_timeout_s.is_none() => &mut ending,
                     _ => continue,
                 };
+
                 // Kubernetes gives the further addresses no meaning.
                 let Some(text) = endpoint.addresses.first() else { continue };
                 let pod = endpoint.target_ref.as_ref().map(|target| target.name.as_str());
                 let address = text.parse().map_err(|_| Refusal::Special);
+
                 // At the gateway's own ports, a request would run in a circle.
                 let may_be_node = allows_host_network && ![HTTP_PORT, HTTPS_PORT].contains(&target_port);
                 let admit = |address| {
@@ -215,6 +218,7 @@ impl ServiceEndpoints<'_> {
                         verdict => verdict.map(|()| address),
                     }
                 };
+
                 match address.and_then(admit) {
                     Ok(address) => drop(list.entry(address).or_insert(target_port)),
                     // The slice names a pod for a moment after its end. That is no mistake of its owner.
@@ -223,6 +227,7 @@ impl ServiceEndpoints<'_> {
                 }
             }
         }
+
         let chosen = if ready.is_empty() { ending } else { ready };
         let endpoints: Vec<SocketAddr> = chosen.into_iter().take(ENDPOINTS).map(SocketAddr::from).collect();
         let key = &backend.service;

@@ -193,6 +193,7 @@ impl HostPlan {
         let mut plan = HostPlan { records: stored.clone(), ..HostPlan::default() };
         let mut used = HashSet::new();
         let mut wishes = Vec::new();
+
         for (namespace, host) in claims {
             if stored.owner(host) == Some(namespace) {
                 used.insert(host);
@@ -201,6 +202,7 @@ impl HostPlan {
                 wishes.push((namespace, host));
             }
         }
+
         plan.records.0.retain(|host, record| {
             match (&record.tenure, used.contains(host.as_str())) {
                 (Tenure::Until(_), true) => record.tenure = Tenure::Used,
@@ -215,12 +217,14 @@ impl HostPlan {
             }
             true
         });
+
         let mut room = None;
         for (namespace, host) in wishes {
             if let Err(refusal) = plan.take(namespace, host, &mut room) {
                 plan.refusals.insert((namespace.to_owned(), host.to_owned()), refusal);
             }
         }
+
         plan
     }
 
@@ -252,6 +256,7 @@ impl HostPlan {
         if text::wildcard_of(host).and_then(|it| self.records.owner(&it)).is_some_and(|owner| owner != namespace) {
             return Err(Refusal::UnderWildcard);
         }
+
         room.get_or_insert_with(|| Room::of(&self.records)).reserve(namespace, host, &mut self.records)?;
         self.records.0.insert(host.to_owned(), Record { namespace: namespace.to_owned(), tenure: Tenure::Used });
         self.with_routes.insert(namespace.to_owned());
@@ -291,6 +296,7 @@ impl Room {
                 }
             }
         }
+
         room.namespaces.values_mut().for_each(|share| share.unused.sort_by(|a, b| b.cmp(a)));
         room
     }
@@ -305,9 +311,11 @@ impl Room {
             share.bytes -= bytes_of(namespace, &unused);
             self.bytes -= bytes_of(namespace, &unused);
         }
+
         if self.bytes + needed > ALL_BYTES {
             return Err(Refusal::AllIsFull);
         }
+
         share.bytes += needed;
         self.bytes += needed;
         Ok(())

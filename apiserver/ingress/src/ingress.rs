@@ -234,6 +234,7 @@ impl Ingress {
             notes.push(Note::fatal(Stage::Route, "InvalidRule", message));
             spec = &no_rules;
         }
+
         let is_stored = !dormant::is_enforced(meta) && needs_mark(&meta.annotations, spec);
         let (options, of_options) = Options::read(&meta.namespace, &meta.annotations, is_stored);
         notes.extend(of_options);
@@ -254,6 +255,7 @@ impl Ingress {
         for rule in &spec.rules {
             ingress.add_rule(&rule.host, &rule.http().paths);
         }
+
         ingress.add_implied_rules(spec.default_backend.as_ref());
         ingress.note_stored_rewrite();
         ingress.add_aliases();
@@ -317,6 +319,7 @@ impl Ingress {
     fn read_path(&mut self, host: &str, rule: &HTTPIngressPath) -> Option<Rule> {
         let text = if rule.path.is_empty() { "/" } else { &rule.path }.to_owned();
         let options = &self.options;
+
         // An upgrade must not narrow a guard, and an earlier release has made a pattern for each rewrite.
         let stays_pattern = options.is_stored && options.is_guarded() && options.forward.rewrite.is_some();
         match Path::read(&text, &rule.path_type, options.makes_pattern(&text) || stays_pattern) {
@@ -348,6 +351,7 @@ impl Ingress {
             let rules = self.options.snippet_rules.iter().cloned();
             host.rules.extend(rules.map(|(path, reply)| Rule::new(path, Target::Snippet(reply))));
         }
+
         if let Some(backend) = default_backend {
             let target = self.target(backend, None);
             self.hosts.entry(String::new()).or_default();
@@ -355,6 +359,7 @@ impl Ingress {
                 host.rules.push(Rule::new(Path::default_backend(), target.clone()));
             }
         }
+
         if let Some(root) = self.options.app_root.as_ref().filter(|_| self.options.canary.is_none()) {
             for host in self.hosts.values_mut() {
                 host.rules.push(Rule::new(Path::app_root(), Target::AppRoot(root.clone())));
@@ -384,6 +389,7 @@ impl Ingress {
                 secrets.entry(host).or_insert(&entry.secret_name);
             }
         }
+
         let mut unused: HashSet<&str> = secrets.keys().copied().filter(|host| !host.is_empty()).collect();
         let aliases = self.aliases.iter_mut().map(|(name, alias)| (name, &mut alias.tls));
         for (host, rules) in self.hosts.iter_mut().chain(aliases) {
@@ -394,6 +400,7 @@ impl Ingress {
             rules.has_tls = secret.is_some();
             rules.secret = secret.filter(|name| text::is_name(name)).map(|name| format!("{}/{name}", self.namespace));
         }
+
         for host in unused {
             let message = format!("spec.tls names the host {}, but no rule has it: add a rule", quoted(host));
             self.notes.push(Note::warning(Stage::Certificate, "UnusedTlsHost", message).at_host(host));

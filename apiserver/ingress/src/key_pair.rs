@@ -97,6 +97,7 @@ impl KeyPair {
         if chain.len() + key.len() > PAIR_BYTES {
             return Err(format!("tls.crt and tls.key may have {} KiB together", PAIR_BYTES >> 10));
         }
+
         let as_text = |pem| std::str::from_utf8(pem).unwrap_or_default().trim_start_matches('\u{feff}');
         let chain = as_text(chain);
         let key = as_text(key);
@@ -112,6 +113,7 @@ impl KeyPair {
             rustls::Error::InvalidCertificate(_) => "the first certificate in tls.crt must be valid X.509 of version 3",
             _ => "tls.key must be a key of RSA with 2048 to 4096 bits, of P-256, of P-384 or of Ed25519",
         })?;
+
         let certificate = Certificate { name: name.to_owned(), chain: chain.to_owned(), key: key.to_owned() };
         let row = encode(&Row::Certificate(certificate));
         Ok(KeyPair { name: name.to_owned(), row, leaf, has_known_authority: false, unjudged_chain: certificates })
@@ -142,6 +144,7 @@ impl KeyPair {
         let again = (!(not_before_s..=not_after_s).contains(&now_s)).then_some(now_s + 60);
         *changes_at_s = changes_at_s.take().into_iter().chain(next).chain(again).min();
         let time = |seconds| Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
+
         if now_s > not_after_s {
             Some(self.refused("CertificateExpired", &format!("has expired at {}: renew it", time(not_after_s))))
         } else if now_s < not_before_s {

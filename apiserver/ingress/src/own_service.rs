@@ -23,16 +23,19 @@ pub fn next_write(
     if service.into_iter().chain(slice).any(|it| it.meta().labels.get(LABEL.0).is_none_or(|value| value != LABEL.1)) {
         return None;
     }
+
     if service.is_none() {
         let ports = PORTS.map(|(port, inner)| json!({"name": port_name(port), "port": port, "targetPort": inner}));
         let mut service = new(Kind::Service, &[]);
         service.set_content(json!({"spec": {"ports": ports}}));
         return (!gateways.is_empty()).then_some(service);
     }
+
     let wanted = wanted_slice(&PORTS, gateways);
     if slice.is_some_and(|stored| is_same_slice(&EndpointSlice::of_document(stored), &wanted)) {
         return None;
     }
+
     let mut slice = slice.cloned().unwrap_or_else(|| new(Kind::EndpointSlice, &slice_labels(NAME)));
     slice.set_content(json!(wanted));
     Some(slice)

@@ -43,6 +43,7 @@ impl Passwords {
                 }
             }
         }
+
         if passwords.users.is_empty() {
             passwords.complain("it needs at least one user".to_owned());
         }

@@ -76,6 +76,7 @@ impl Path {
             PathType::Prefix => may_be_pattern && text.contains(PATTERN_SIGNS),
             _ => may_be_pattern && text != "/",
         };
+
         // A client sends these characters encoded, and the gateway matches the encoded path.
         let encoded = percent_encoded(text, if is_pattern { b"" } else { b"?#\"<>`" });
         if encoded.len() > PATH_BYTES {
@@ -85,6 +86,7 @@ impl Path {
             let start = plain_start(&encoded).to_owned();
             return Ok(Path::new(PathMatch::Pattern(encoded), Rank::Length(Reverse(text.len())), &start));
         }
+
         let path = normalise(&encoded).map_err(|bad| bad.text().to_owned())?;
         let trimmed = path.trim_end_matches('/');
         let rank = Rank::Length(Reverse(trimmed.len()));
@@ -184,6 +186,7 @@ fn has_outer_alternatives(pattern: &str) -> bool {
             _ => {}
         }
     }
+
     false
 }
 

@@ -74,6 +74,7 @@ impl GatewayPorts {
         let entry =
             |ip: &str| IngressLoadBalancerIngress { ip: ip.to_owned(), ports: ports.clone(), ..Default::default() };
         let mut list: Vec<_> = addresses.filter(|_| !self.held.is_empty()).take(LISTED_NODES).map(entry).collect();
+
         // An entry without an address names the error, and sends no client to the other program.
         if list.is_empty() && !ports.is_empty() {
             list.push(entry(""));

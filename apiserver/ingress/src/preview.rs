@@ -33,11 +33,13 @@ pub fn notes(
 ) -> BTreeMap<String, Vec<Note>> {
     let stored = find(Kind::ConfigMap, &format!("{NAMESPACE}/{HOSTS}"));
     let records = stored.map(|stored| needed_records(data_of(&stored), ingresses)).unwrap_or_default();
+
     // A preview leaves certificates out, because a host without one gets the cluster's.
     let mut objects = ObjectReader { find, authorities: None };
     let settings = objects.config_map(&format!("{NAMESPACE}/{SETTINGS}")).unwrap_or_default();
     let mut ingresses: Vec<&Ingress> = ingresses.iter().collect();
     Ingress::sort(&mut ingresses);
+
     let plan = HostPlan::new(&records, &ingresses, &[], timers);
     let inputs = SiteInputs {
         ingresses: &ingresses,
@@ -55,6 +57,7 @@ pub fn notes(
             used.sources.into_iter().for_each(|source| notes.entry(source).or_default().push(note.clone()));
         }
     }
+
     for notes in notes.values_mut() {
         notes.retain(|note| note.stage != Stage::Certificate);
         keep_most_important(notes);

@@ -203,6 +203,7 @@ impl Settings {
                     };
                     let valid = text::items(value).filter(is_valid).take(MAX_DEFAULT_CERTIFICATES);
                     settings.default_certificates = valid.map(str::to_owned).collect();
+
                     if settings.default_certificates.len() < text::items(value).count() {
                         refuse(&format!(
                             "a wildcard such as *.example.org, or NAMESPACE/NAME of a Secret; at most \
@@ -217,6 +218,7 @@ impl Settings {
                 }
             }
         }
+
         (settings, problems)
     }
 }

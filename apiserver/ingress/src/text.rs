@@ -114,6 +114,7 @@ pub(crate) fn percent_encoded(text: &str, further: &[u8]) -> String {
             let _ = write!(encoded, "%{byte:02X}");
         }
     }
+
     encoded
 }
 

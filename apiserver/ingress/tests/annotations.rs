@@ -29,6 +29,7 @@ fn the_options_of_a_backend_reach_its_route() {
         ("session-cookie-expires", "172800"),
         ("session-cookie-samesite", "lax"),
     ]);
+
     let sticky =
         Sticky { name: "route".into(), path: "/".into(), max_age_s: Some(172_800), same_site: Some("Lax".into()) };
     let want = Forward {
@@ -91,6 +92,7 @@ fn source_ranges_and_rates_become_guards() {
     assert_eq!(guards.allowed, ["192.0.2.0/24", "2001:db8::/32", "198.51.100.7/32"].map(range));
     assert_eq!(guards.denied, [range("192.0.2.9")]);
     assert_eq!(guards.rate, Some(Rate { per_minute: 600, burst: 20, exempt: vec![range("10.0.0.0/8")] }));
+
     let table = shop_with(&[("limit-rps", "10"), ("limit-rpm", "30")]);
     assert_eq!(table.route(SHOP).guards.rate, Some(Rate { per_minute: 30, burst: 150, exempt: Vec::new() }));
 }
@@ -229,6 +231,7 @@ fn no_value_brings_a_control_character_into_a_row_or_a_note() {
             _ => true,
         }
     }
+
     let names = "rewrite-target app-root permanent-redirect upstream-vhost proxy-body-size session-cookie-name \
                  session-cookie-path cors-allow-origin cors-allow-headers cors-expose-headers auth-url auth-signin \
                  x-forwarded-prefix auth-request-redirect auth-signin-redirect-param minipod.dev/response-headers \
@@ -238,6 +241,7 @@ fn no_value_brings_a_control_character_into_a_row_or_a_note() {
         ["https://", "/", "a", "a", "1", "$host", "$1", "$", "\r\n", "\0", "\u{1b}", " ", "\"", "ä", ",", "?", ":"];
     let mut random = fastrand::Rng::with_seed(1);
     let mut accepted = 0;
+
     for _ in 0..3_000 {
         let value: String = (0..random.usize(1..5)).map(|_| pieces[random.usize(..pieces.len())]).collect();
         let chosen = (names[random.usize(..names.len())], value.as_str());
@@ -246,11 +250,13 @@ fn no_value_brings_a_control_character_into_a_row_or_a_note() {
         let on = [("affinity", "cookie"), ("enable-cors", "true"), ("auth-type", "basic"), ("auth-secret", "users")];
         let annotations = [&on[..], &[("auth-url", "http://auth.a.svc/"), chosen]].concat();
         world.add("a/canary", &[&annotations[..], &[("canary", "true")]].concat(), &spec(&["h/ Prefix next"]));
+
         let table = world.add("a/main", &annotations, &spec(&["h/ Prefix web"])).table();
         assert!(is_ascii_text(&json!(table.site("h").expect("a site"))), "{chosen:?}");
         assert!(table.decision.notes.values().flatten().all(|it| !it.message.contains(char::is_control)), "{chosen:?}");
         accepted += usize::from(table.reasons("a/main").is_empty());
     }
+
     assert!(accepted > 200, "{accepted}");
 }
 
@@ -264,6 +270,7 @@ fn a_hash_is_made_of_known_variables() {
         RequestPart::Cookie("id".into()),
     ];
     assert_eq!(table.forward(SHOP).hash_by, want);
+
     for text in ["uri", "$", "$arg_", "$uri$other", &"$uri".repeat(9)] {
         let table = shop_with(&[("upstream-hash-by", text)]);
         assert!(table.forward(SHOP).hash_by.is_empty() && table.messages("a/shop").contains("$arg_NAME"), "{text}");

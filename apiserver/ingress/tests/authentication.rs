@@ -23,11 +23,13 @@ fn a_file_of_passwords_is_read_as_people_save_it() {
     for file in [text.as_bytes(), &utf_16] {
         assert_eq!(read(file), Passwords { users: map(&[("ann", HASH), ("bob", &bcrypt(5))]), problem: None });
     }
+
     for line in ["eve:secret", "secret", "eve:$6$secret", &format!("eve:{}", bcrypt(31)), "eve:$apr1$secret", "eve:"] {
         let found = read(format!("{line}\nann:{HASH}").as_bytes());
         assert_eq!(found.users, map(&[("ann", HASH)]), "{line}");
         assert!(!found.problem.expect("a problem").contains("secret"), "{line}");
     }
+
     let found = Passwords::read(&map(&[("ann", &format!("{HASH}\n"))]), SecretType::Map);
     assert_eq!(found, Passwords { users: map(&[("ann", HASH)]), problem: None });
 }
@@ -45,6 +47,7 @@ fn any_file_gives_users_or_a_problem() {
         assert!(found.users.iter().all(|(user, hash)| !user.contains(char::is_control) && hash == HASH), "{file:?}");
         with_users += usize::from(!found.users.is_empty());
     }
+
     assert!(with_users > 100, "{with_users}");
 }
 
@@ -56,6 +59,7 @@ fn basic_authentication_needs_users_in_a_secret_of_the_own_namespace() {
         ("b/theirs".into(), users()),
         ("a/empty".into(), map(&[])),
     ]);
+
     let mut with = |secret| {
         let annotations = [("auth-type", "basic"), ("auth-secret", secret), ("auth-realm", "Staff only")];
         world.add("a/i", &annotations, &spec(&["h/ Prefix web"])).table()
@@ -64,6 +68,7 @@ fn basic_authentication_needs_users_in_a_secret_of_the_own_namespace() {
         let basic = with(secret).route("h/").guards.basic.clone().expect("a guard");
         assert_eq!((basic.realm.as_str(), basic.users), ("Staff only", map(&[("ann", HASH)])));
     }
+
     for (secret, reason) in
         [("theirs", "AuthSecretMissing!"), ("b/theirs", "InvalidGuard!"), ("empty", "InvalidAuthSecret!")]
     {

@@ -97,6 +97,7 @@ fn a_pair_that_a_gateway_cannot_use_is_refused_with_its_cause() {
     let key = data["tls.key"].as_str();
     let read = |chain: &str, key: &str| KeyPair::read("a/tls", chain.as_bytes(), key.as_bytes()).err();
     assert_eq!(read(&format!("\u{feff}{}", chain.replace('\n', "\r\n")), key), None);
+
     for (chain, key, cause) in [
         ("", key, "tls.crt must"),
         (key, chain, "tls.crt must"),
@@ -155,6 +156,7 @@ fn issue(world: &mut World, host: &str, signer: Signer) {
     let mut roots = rustls::RootCertStore::empty();
     let known_key = if signer == Signer::Known { &ca_key } else { &key };
     roots.add(ca.self_signed(known_key).expect("a CA").into()).expect("an authority");
+
     let mut params = rcgen::CertificateParams::new([host.to_owned()]).expect("a name");
     params.not_after = rcgen::date_time_ymd(2031, 1, 1);
     let chain = match signer {

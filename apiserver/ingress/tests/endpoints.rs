@@ -82,6 +82,7 @@ fn all_ready_pods_get_requests_and_else_those_that_still_serve() {
     ];
     assert_eq!(resolve(Some(&service()), &endpoints[1..]), (Vec::new(), Some("NoEndpoints")));
     assert_eq!(resolve(Some(&service()), &endpoints), (vec!["10.42.1.20:8080".to_owned()], None));
+
     endpoints.extend((1..=10).rev().map(|last| endpoint(last, json!({"ready": true}))));
     endpoints.push(endpoint(1, Json::Null));
     let all: Vec<String> = (1..=10).map(|last| format!("10.42.1.{last}:8080")).collect();
@@ -95,6 +96,7 @@ fn a_backend_without_usable_endpoints_gets_a_note_with_the_cause() {
         let found = resolve(Some(&service()), &[json!({"addresses": [address]}), own.clone()]);
         assert_eq!(found, (vec!["10.42.1.1:8080".to_owned()], Some("EndpointRefused")), "{address}");
     }
+
     let ended = json!({"addresses": ["10.42.2.1"], "targetRef": {"name": "web-1"}});
     assert_eq!(resolve(Some(&service()), &[ended]), (Vec::new(), Some("NoEndpoints")));
     let external = json!({"spec": {"type": "ExternalName", "ports": [{"name": "http", "port": 80}]}});

@@ -61,6 +61,7 @@ impl World {
         for name in ["a", "kube-system"] {
             world.put(Kind::Namespace, name, &format!("metadata: {{labels: {{kubernetes.io/metadata.name: {name}}}}}"));
         }
+
         world.put(Kind::IngressClass, "minipod", "spec: {controller: minipod.dev/gateway}");
         world.ingress(KEY, "ingressClassName: minipod");
         world.put(Kind::Service, "a/web", "spec: {ports: [{port: 80}]}");
@@ -233,6 +234,7 @@ fn the_first_wrong_step_is_the_broken_part() {
         (|it| it.endpoints(&[]), "endpoints", "minictl why service/web -n a"),
         (|it| it.policy("a/closed", "podSelector: {}"), "policy", "a/closed keeps the gateway from 10.0.0.5:8080"),
     ];
+
     for (damage, step, part) in cases {
         let mut world = World::healthy();
         world.route(|route| route.needs_https = true);
@@ -258,6 +260,7 @@ fn the_path_and_the_host_choose_as_in_a_gateway() {
     world.route(|route| {
         route.guards.basic = Some(BasicAuth { users: [("u".into(), "HASH".into())].into(), ..BasicAuth::default() })
     });
+
     // A fatal note about another backend does not stop this request.
     world.fatal(KEY, Stage::Service, Some("a/other:80"), "another Service is missing");
     for (url, want) in [
@@ -271,6 +274,7 @@ fn the_path_and_the_host_choose_as_in_a_gateway() {
         let found = world.first_wrong(url);
         assert!(found.starts_with(want) && found.is_empty() == want.is_empty(), "{url}: {found}");
     }
+
     assert!(world.text(URL).contains("gets 401") && !world.text(URL).contains("HASH"));
     assert_eq!(world.first_wrong(KEY), "service: another Service is missing");
     for bad in ["shop.example", "ftp://shop.example/", "http:///a", "http://a b/", &"a".repeat(9_000)] {
@@ -317,6 +321,7 @@ fn policies_see_the_gateway_as_a_pod_of_kube_system() {
         world.policy(key, &fields);
         let wrong = world.first_wrong(URL);
         assert_eq!(wrong.is_empty(), passes, "{key} {fields}: {wrong}");
+
         // The rule that the step shows must help.
         if let Some((_, advice)) = wrong.split_once("Add to spec.") {
             let (field, rule) = advice.split_once(": ").expect("a field and a rule");

@@ -104,6 +104,7 @@ impl Table {
             Choice::Route(index) => Some(&site.routes[index].action),
             _ => None,
         });
+
         match action {
             Some(Action::Forward(forward)) => forward.backend.clone(),
             Some(Action::Fail { status, .. }) => status.to_string(),
@@ -122,6 +123,7 @@ fn the_precedence_is_host_path_method_headers_query_and_age() {
         &[&to("one", "{path: {value: /tie}}, {path: {type: Exact, value: /host/long}}")],
     );
     world.route("a/HTTPRoute/all", "", &[&to("one", "")]);
+
     let matches = [
         "{path: {value: /tie}}",
         "{method: PUT}",
@@ -132,6 +134,7 @@ fn the_precedence_is_host_path_method_headers_query_and_age() {
     world.route("a/HTTPRoute/special", "", &[&to("two", &matches.join(", "))]);
     world.route("a/HTTPRoute/named", "hostnames: ['*.example']", &[&to("two", "{path: {value: /host}}")]);
     world.route("a/GRPCRoute/calls", "", &[&to("two", "{method: {method: Get}}")]);
+
     let table = world.table();
     let first = "a/one:80";
     let second = "a/two:80";
@@ -171,9 +174,11 @@ fn a_listener_takes_only_the_routes_that_it_allows() {
     ] {
         assert_eq!(world.route(route, more, &[&rule]).reasons(route, "/parents/0"), format!("{want} ResolvedRefs"));
     }
+
     world.put("a/HTTPRoute/lost", "parentRefs: [{namespace: edge, name: main, port: 81}, {name: foreign}]");
     assert_eq!(world.reasons("a/HTTPRoute/lost", "/parents/0"), "NoMatchingParent ResolvedRefs");
     assert_eq!(world.reasons("a/HTTPRoute/lost", "/parents/1"), "");
+
     let listeners = world.status("edge/Gateway/main")["listeners"].clone();
     assert_eq!([0, 1].map(|index| listeners[index]["attachedRoutes"].as_u64()), [Some(1), Some(0)]);
     let table = world.table();
@@ -218,6 +223,7 @@ fn a_rule_that_the_gateway_cannot_follow_keeps_its_requests() {
             "{{type: RequestHeaderModifier, requestHeaderModifier: {{set: [{{name: {name}, value: \"{value}\"}}]}}}}"
         )
     };
+
     let partly = "Accepted ResolvedRefs UnsupportedValue";
     for (filter, want) in [
         ("{type: ExtensionRef}".to_owned(), "Accepted InvalidKind"),
@@ -234,10 +240,12 @@ fn a_rule_that_the_gateway_cannot_follow_keeps_its_requests() {
         let table = world.table();
         assert_eq!(["GET a/admin/x", "GET a/"].map(|line| table.through_gateway(line, &[])), ["500", "a/one:80"]);
     }
+
     let mut world = World::with_gateway(&[HTTP]);
     let rules = ["{filters: [{type: RequestMirror}]}", "{matches: [{path: {type: RegularExpression, value: '('}}]}"];
     let messages = world.route("a/HTTPRoute/r", "", &rules).status("a/HTTPRoute/r").to_string();
     assert!(messages.contains("spec.rules[0]: ") && messages.contains("spec.rules[1].matches: "), "{messages}");
+
     for pattern in ["a)|(b", "(?=a)", "(a{999}){999}"] {
         let mut world = World::with_gateway(&[HTTP]);
         world.route(
@@ -330,9 +338,11 @@ fn a_new_gateway_does_not_get_the_inner_port_of_a_deleted_one() {
     let spec = format!("gatewayClassName: minipod, listeners: [{HTTP}]");
     world.put("a/Gateway/second", &spec);
     assert_eq!(inner(&mut world, "edge/main:80"), Some(first));
+
     world.api_objects.retain(|object| object.source.kind != ApiKind::Gateway);
     assert!(world.table().rows.is_empty());
     assert_eq!(inner(world.put("b/Gateway/third", &spec), "b/third:80"), Some(first + 2));
+
     world.inner_ports = InnerPorts::after([first + 2, 80].into_iter());
     assert_eq!(inner(&mut world, "b/third:80"), Some(first + 3), "the records are lost");
 }

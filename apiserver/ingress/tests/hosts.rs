@@ -31,9 +31,11 @@ fn a_record_stays_for_a_day_after_its_last_use() {
     world.add("a/shop", &[], &spec(&["h/ Prefix web"])).table();
     world.remove("a/shop").add("b/shop", &[], &spec(&["h/ Prefix web"])).table().expect(&[("h/", "404")]);
     assert_eq!(world.records, map(&[("h", "a until 2030-01-02T00:00:00Z")]));
+
     world.elapsed_s = KEPT_S - 1;
     world.add("a/shop", &[], &spec(&["h/ Prefix web"])).table().expect(&[("h/", "a/web")]);
     assert_eq!(world.records, map(&[("h", "a used")]));
+
     world.remove("a/shop").table();
     world.elapsed_s += KEPT_S - 1;
     world.table().expect(&[("h/", "404")]);
@@ -48,6 +50,7 @@ fn an_administrator_gives_a_host_and_a_slip_gives_it_to_nobody() {
     let given = HostRecords::read(&world.records).to_data();
     world.add("a/i", &[], &spec(&["h/ Prefix web", "slip/ Prefix web", "a/ Prefix web"]));
     world.elapsed_s = 9 * KEPT_S;
+
     let table = world.add("b/i", &[], &spec(&["h/ Prefix web", "*.x/ Prefix web"])).table();
     table.expect(&[("h/", "b/web"), ("slip/", "404"), ("y.x/", "b/web"), ("a/", "a/web")]);
     assert_eq!(world.records.remove("a").as_deref(), Some("a used"));
@@ -123,6 +126,7 @@ fn no_order_of_changes_gives_a_used_host_to_another_namespace() {
                 1 => world.elapsed_s += KEPT_S / 2,
                 _ => drop(world.add(&key, &[], &spec(&[&format!("{}/ Prefix web", hosts[random.usize(..6)])]))),
             }
+
             let after = world.table();
             // Only the rules without a host reserve no names.
             for url in ["a.x/", "b.x/", "c.x/", "a.y/", "b.y/"] {
@@ -135,6 +139,7 @@ fn no_order_of_changes_gives_a_used_host_to_another_namespace() {
             }
         }
     }
+
     assert!(served > 300, "{served}");
 }
 

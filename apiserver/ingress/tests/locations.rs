@@ -52,6 +52,7 @@ impl Nginx {
                 kept.push(*rule);
             }
         }
+
         kept.sort_by_key(|it| Reverse((it.path.len(), it.path)));
         let mut locations = Vec::new();
         for rule in &kept {
@@ -64,6 +65,7 @@ impl Nginx {
                 locations.push((rule.path.to_owned(), true, rule.guard));
             }
         }
+
         let has_patterns = kept.iter().any(Rule::is_pattern);
         let is_valid = locations.iter().all(|a| locations.iter().filter(|b| (&a.0, a.1) == (&b.0, b.1)).count() == 1);
         (has_patterns || is_valid).then_some(Nginx { locations, has_patterns })
@@ -78,6 +80,7 @@ impl Nginx {
         if let Some(exact) = all.clone().find(|it| it.1 && it.0 == request) {
             return exact.2;
         }
+
         // nginx redirects `/a` to `/a/`, before any guard.
         if all.clone().any(|it| it.0 == format!("{request}/")) {
             return None;
@@ -101,11 +104,13 @@ fn random_host(random: &mut fastrand::Rng) -> (World, Vec<Rule>) {
             lines.push(format!("h{path} {path_type} web"));
             all.push(Rule { path, path_type, uses_regex, rewrite, guard });
         }
+
         let annotations = [("use-regex", uses_regex.then_some("true")), ("rewrite-target", rewrite), (OFFICE.0, guard)];
         let annotations: Vec<_> = annotations.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
         world.is_before_upgrade = may_be_stored && random.bool();
         world.add(&format!("a/{number}"), &annotations, &spec(&lines.iter().map(String::as_str).collect::<Vec<_>>()));
     }
+
     (world, all)
 }
 
@@ -116,12 +121,14 @@ fn the_gateway_is_never_more_open_than_ingress_nginx() {
     let mut refused = 0;
     let mut open = 0;
     let mut closed = 0;
+
     for seed in 0..700 {
         let (mut world, rules) = random_host(&mut fastrand::Rng::with_seed(seed));
         let Some(nginx) = Nginx::new(&rules) else { continue };
         let table = world.table();
         let routes = &table.site("h").expect("a site").routes;
         let matcher = Matcher::new(routes).expect("valid patterns");
+
         for request in REQUESTS {
             let Choice::Route(index) = matcher.choose(request) else { continue };
             let route = &routes[index];
@@ -137,6 +144,7 @@ fn the_gateway_is_never_more_open_than_ingress_nginx() {
             }
         }
     }
+
     assert!(guarded > 10 * refused && open > 5 * closed, "too much is closed: {guarded} {refused} {open} {closed}");
 }
 

@@ -49,6 +49,7 @@ fn the_options_of_a_login_reach_its_question() {
     ];
     let table = world.add("login/app", &annotations, &spec(&["h/ Prefix web"])).table();
     assert_eq!(table.reasons("login/app"), NO_NOTES);
+
     let guards = &table.route("h/").guards;
     let question = guards.external.as_ref().expect("a login");
     let headers =

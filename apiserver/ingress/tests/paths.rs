@@ -14,6 +14,7 @@ fn a_path_fits_exactly_when_the_gateway_chooses_it() {
     let types = [PathType::Exact, PathType::Prefix, PathType::ImplementationSpecific];
     let mut random = fastrand::Rng::with_seed(1);
     let mut fitting = 0;
+
     for _ in 0..2_000 {
         let rest: String = (0..random.usize(..6)).map(|_| pieces[random.usize(..pieces.len())]).collect();
         let text = format!("/{rest}");
@@ -26,8 +27,10 @@ fn a_path_fits_exactly_when_the_gateway_chooses_it() {
             assert_eq!(path.fits(request), matcher.choose(request) == Choice::Route(0), "{path:?} {request}");
             fitting += usize::from(path.fits(request));
         }
+
         let cookie = path.cookie_path();
         assert!(cookie.starts_with('/') && cookie.is_ascii() && !cookie.contains(';'), "{path:?}");
     }
+
     assert!(fitting > 2_000, "{fitting}");
 }

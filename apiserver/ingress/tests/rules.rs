@@ -139,6 +139,7 @@ fn objects_that_no_validation_has_seen_get_notes() {
         assert_eq!(table.reasons("a/i"), [reason], "{spec}");
         assert!(table.decision.backends.is_empty() && !table.messages("a/i").contains('\n'), "{spec}");
     }
+
     assert!(World::default().table().rows.is_empty());
 }
 

@@ -14,6 +14,7 @@ fn a_mistake_in_the_settings_is_named_and_opens_nothing() {
         map(&[("trusted-proxies", "192.0.2.0/24, 192.0.2.1\n"), ("outside-backends", "allow"), ("acme-email", "x")]);
     let (settings, problems) = Settings::read(&valid);
     assert_eq!((settings.trusted_proxies.len(), settings.allows_outside_backends, problems.len()), (2, true, 0));
+
     for mistake in [("trusted-proxies", "192.0.2.0/24, all"), ("outside-backends", "true"), ("trusted_proxies", "")] {
         let (settings, problems) = Settings::read(&map(&[mistake]));
         assert!(

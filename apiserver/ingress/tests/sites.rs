@@ -116,6 +116,7 @@ fn a_stored_ingress_gets_new_annotations_with_its_next_write() {
             if was_refused { stored.answer("shop.example/") == "503" } else { stored.rows == plain },
             "{annotation:?}"
         );
+
         let written = shop_with(&[login, annotation]).rows;
         assert!(written != stored.rows && written != plain, "{annotation:?}");
     }

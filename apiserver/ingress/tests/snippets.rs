@@ -14,13 +14,16 @@ fn headers_come_from_snippets_an_annotation_and_a_config_map() {
         ("minipod.dev/response-headers", "D: 5$\r\n\n"),
         ("custom-headers", "a/more"),
     ];
+
     let mut world = World::default();
     world.add("a/host", &[("server-snippet", "more_clear_headers Server;")], &spec(&["h/x Prefix web"]));
     assert_eq!(world.add("a/i", &annotations, &spec(&["h/ Prefix web"])).table().reasons("a/i"), ["HeadersMissing!"]);
+
     world.stored.config_maps.insert("a/more".into(), map(&[("E", "6\n")]));
     let headers = world.table().route("h/").headers.clone().expect("headers");
     let set = |name: &str, value: &str| Set(name.into(), value.into());
     assert_eq!(headers.request, [Remove("origin".into()), set("to", "web.a:80")]);
+
     let [server, a, c] = ["server", "a", "c"].map(|name| Remove(name.into()));
     let added = Add("a".into(), "1; it's".into());
     assert_eq!(
@@ -38,10 +41,12 @@ fn a_server_snippet_denies_redirects_and_rewrites_paths() {
         rewrite ^/who /index?page=who last;
         rewrite ^/short /admin/users;
         rewrite ^(/ui)$ $1/ permanent;";
+
     let mut world = World::default();
     world.add("a/admin", &[("allowlist-source-range", "192.0.2.1")], &spec(&["h/admin Prefix admin"]));
     let table = world.add("a/i", &[("server-snippet", snippet)], &spec(&["h/ Prefix web"])).table();
     assert_eq!(table.reasons("a/i"), NO_NOTES);
+
     table.expect(&[("h/keys/1", "403"), ("h/x/keys/", "a/web"), ("h/admin/a.BAK", "404"), ("h/icon.png", "a/web")]);
     table.expect(&[("h/old/cards", "301 $scheme://$host/cards"), ("h/ui", "301 /ui/$is_args$args")]);
     assert_eq!(table.follow("h/who").expect("a route").1, "/index?page=who");
@@ -81,6 +86,7 @@ fn no_text_around_a_guard_hides_it() {
         with("deny all;").expect(&[("shop.example/", "503")]);
         served += usize::from(with("").answer("shop.example/") == "a/web");
     }
+
     assert!(served > 100, "{served}");
 }
 
@@ -98,6 +104,7 @@ fn each_source_of_headers_has_a_limit() {
             assert_eq!(table.route("h/").headers.is_none(), count > 100, "{}", annotation.0);
             assert_eq!(table.messages("a/i").contains("write at most 100 headers"), count > 100, "{}", annotation.0);
         }
+
         world
             .stored
             .config_maps

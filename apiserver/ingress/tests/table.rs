@@ -77,15 +77,18 @@ impl Follower {
             let labels_of = |namespace: &str| map(&[("name", namespace)]);
             self.builder.decide_gateways(&objects, &labels_of, &self.world.inner_ports, &mut self.world.stored, now_s);
         }
+
         if std::mem::take(&mut self.has_new_records) || self.builder.has_new_claims() {
             let timers = Timers::steady(now_s * 1_000);
             self.records = self.builder.plan_hosts(&self.records, timers).records;
             self.builder.set_hosts(self.records.clone(), self.builder.plan_hosts(&self.records, timers));
         }
+
         self.builder.decide(&mut self.world.stored, now_s);
         for backend in self.builder.take_stale_backends() {
             self.builder.set_backend(&backend.name, self.resolve(&backend));
         }
+
         self.builder.set_places(GatewayPlaces { ports: self.ports(), ..GatewayPlaces::default() });
         let update = self.builder.publish(&mut self.table);
         assert!(!self.builder.has_work());
@@ -113,6 +116,7 @@ impl Follower {
         if !whole.rows.is_empty() {
             whole.uncertified_hosts.entry(String::new()).or_default();
         }
+
         for (name, used) in &whole.backends {
             let resolved = self.resolve(&used.backend);
             whole.rows.insert(format!("backend/{name}").into(), resolved.row);
@@ -120,6 +124,7 @@ impl Follower {
                 whole.notes.entry(source.clone()).or_default().extend(resolved.note.clone());
             }
         }
+
         for (source, notes) in &mut whole.notes {
             let is_served = whole.served.contains(source);
             assert_eq!(self.builder.serves(source), is_served, "{context}: {source}");
@@ -128,10 +133,12 @@ impl Follower {
             }
             keep_most_important(notes);
         }
+
         assert_eq!(self.records.to_data(), self.world.records, "{context}");
         assert_eq!(self.table.notes, whole.notes, "{context}");
         assert_eq!(self.table.rows, whole.rows, "{context}");
         assert_eq!(*self.table.uncertified_hosts, whole.uncertified_hosts, "{context}");
+
         let sent = self.sent.0.iter().map(|(key, row)| (key.as_str(), row));
         assert!(sent.eq(whole.rows.iter().map(|(key, row)| (&**key, row))), "{context}");
     }
@@ -139,6 +146,7 @@ impl Follower {
     fn change_ingress(&mut self, rng: &mut Rng) {
         let number = rng.i64(0..5);
         let key = format!("{}/i{number}", pick(rng, &NAMESPACES));
+
         // Most changes keep the age, as an update does.
         let created_s = if rng.u8(0..8) == 0 { rng.i64(0..5) } else { number };
         let usual: [Pairs<'_>; 10] = [
@@ -155,6 +163,7 @@ impl Follower {
         ];
         let mut annotations = pick(rng, &usual).to_vec();
         annotations.push((ENFORCED, "true"));
+
         let content = random_spec(rng);
         let is_large = rng.u8(0..8) == 0;
         let exists = rng.u8(0..3) > 0;
@@ -180,6 +189,7 @@ impl Follower {
         ] {
             self.set(key, || Some(read_ingress(key, &[plain, annotation], &spec(&[rule]), 0)), key == "a/i1");
         }
+
         for (key, host) in [("b/i2", "h3.x"), ("b/i3", "h4.x")] {
             self.set(key, || Some(large_ingress(key, host, 1)), false);
         }
@@ -310,6 +320,7 @@ fn random_spec(rng: &mut Rng) -> Json {
     if rng.bool() {
         content["tls"] = json!([{"secretName": "tls"}]);
     }
+
     content
 }
 
@@ -319,6 +330,7 @@ fn the_table_equals_one_decision_for_all_after_each_random_change() {
         let made = rcgen::generate_simple_self_signed([host.to_owned()]).expect("a certificate");
         (made.cert.pem(), made.signing_key.serialize_pem())
     });
+
     let mut reasons = BTreeSet::new();
     for seed in 0..6 {
         let mut rng = Rng::with_seed(seed);
@@ -327,10 +339,12 @@ fn the_table_equals_one_decision_for_all_after_each_random_change() {
             follower.world = World::with_gateway(&[LISTENER]);
             follower.world.settings = map(&[("shared-gateways", "edge/main")]);
         }
+
         follower.builder.note_all_objects();
         if seed >= 2 {
             follower.add_rare_ingresses();
         }
+
         for step in 0..45 {
             let changes = if step == 0 { 0 } else { pick(&mut rng, &[1, 1, 1, 3]) };
             for _ in 0..changes {
@@ -341,12 +355,14 @@ fn the_table_equals_one_decision_for_all_after_each_random_change() {
                     _ => follower.change_cluster(&mut rng),
                 }
             }
+
             follower.check(&format!("seed {seed}, step {step}"));
             let notes = follower.table.notes.values().flatten();
             reasons
                 .extend(notes.map(|note| if note.message.contains("8 MiB") { "NamespaceFull" } else { note.reason }));
         }
     }
+
     for reason in ["NamespaceFull", "HostTaken", "HostNeedsGrant", "HostClosed", "ClassMissing", "CanaryUnused"] {
         assert!(reasons.contains(reason), "no change has led to {reason}: {reasons:?}");
     }

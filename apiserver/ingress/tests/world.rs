@@ -149,12 +149,14 @@ impl World {
         let settings = self.settings();
         let mut objects: Vec<&ApiObject> = self.api_objects.iter().rev().collect();
         ApiObject::sort(&mut objects);
+
         let labels_of = |namespace: &str| map(&[("name", namespace)]);
         let inputs =
             gateway_api::GatewayApiInputs { objects: &objects, labels_of: &labels_of, settings: &settings, now_s };
         let (mut outcome, mut of_gateways) = gateway_api::decide(&inputs, &mut self.stored);
         self.inner_ports = InnerPorts::read(&self.inner_ports.next(&outcome).to_data());
         outcome.add_ports(&self.inner_ports, &mut of_gateways);
+
         let shared_hosts = &outcome.shared_hosts;
         let plan = HostPlan::new(
             &HostRecords::read(&self.records),
@@ -162,6 +164,7 @@ impl World {
             shared_hosts,
             minipod_clock::Timers::steady(now_s * 1_000),
         );
+
         if can_store {
             self.records = plan.records.to_data();
             let again = HostPlan::new(
@@ -172,6 +175,7 @@ impl World {
             );
             assert!(again.records == plan.records, "another API server would write the records again");
         }
+
         let records = HostRecords::read(&self.records);
         let inputs = SiteInputs {
             ingresses: &ingresses,
@@ -189,6 +193,7 @@ impl World {
             let has_site = |host: &str| keys.contains(format!("site/{host}").as_str());
             decision = decide_common(&inputs, &mut self.stored, &has_site, decision);
         }
+
         outcome.note_refused_hosts(&decision.notes);
         let read = |(key, json): (&Arc<str>, &bytes::Bytes)| {
             let row = Row::from_json(json).expect("a gateway can read every row");

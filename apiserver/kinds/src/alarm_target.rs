@@ -36,6 +36,7 @@ fn problems(spec: &AlarmTargetSpec) -> Vec<Problem> {
     } else {
         found.extend(name("spec.secretName", &spec.secret_name, dns_subdomain));
     }
+
     let cluster = &spec.cluster_name;
     if cluster.chars().count() > MAX_CLUSTER_NAME_CHARS || cluster.contains(char::is_control) {
         let wanted = format!("want one line of at most {MAX_CLUSTER_NAME_CHARS} characters");
@@ -44,6 +45,7 @@ fn problems(spec: &AlarmTargetSpec) -> Vec<Problem> {
     for (index, namespace) in spec.namespaces.iter().enumerate() {
         found.extend(name(format!("spec.namespaces[{index}]"), namespace, dns_label));
     }
+
     found.extend(seconds("spec.groupSeconds", spec.group_seconds, &GROUP_SECONDS));
     found.extend(seconds("spec.heartbeatSeconds", spec.heartbeat_seconds, &HEARTBEAT_SECONDS));
     if spec.format == AlarmFormat::Heartbeat {
@@ -58,6 +60,7 @@ fn problems(spec: &AlarmTargetSpec) -> Vec<Problem> {
     } else if spec.heartbeat_seconds.is_some() {
         found.push(Problem::forbidden("spec.heartbeatSeconds", "only the format Heartbeat has regular calls"));
     }
+
     found
 }
 

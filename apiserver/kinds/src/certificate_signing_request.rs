@@ -45,12 +45,14 @@ impl Strategy for CertificateRequestStrategy {
         } else if !decisions(conditions).eq(decisions(&stored["conditions"])) {
             fields.insert("conditions".into(), stored["conditions"].clone());
         }
+
         let conditions = fields.get_mut("conditions").and_then(Json::as_array_mut);
         for condition in conditions.into_iter().flatten().filter_map(Json::as_object_mut) {
             for time in ["lastUpdateTime", "lastTransitionTime"] {
                 condition.entry(time).or_insert_with(|| write.now.to_string().into());
             }
         }
+
         new.set_status(status);
         Ok(())
     }
@@ -96,6 +98,7 @@ mod tests {
             let sent = new.clone();
             let write = PartWrite { subresource, old: &old, sent: &sent, now: Default::default() };
             CertificateRequestStrategy.prepare_subresource(write, &mut new).expect("prepared");
+
             let status = &new.content()["status"];
             assert_eq!(status["conditions"][0]["lastUpdateTime"].is_string(), approves, "{status}");
             assert_eq!(status["conditions"].is_null(), !approves, "{status}");

@@ -17,6 +17,7 @@ impl Strategy for ClusterImageStrategy {
             Ok(image) => image,
             Err(error) => return vec![Problem::new("status", format!("{error}: want no negative number"))],
         };
+
         let mut problems = Vec::new();
         let own_name = &new.meta().name;
         let wanted_name = object_name(&image.spec.image);
@@ -27,6 +28,7 @@ impl Strategy for ClusterImageStrategy {
         for (index, version) in image.status.versions.iter().enumerate() {
             problems.extend(version_problems(&format!("status.versions[{index}]"), version));
         }
+
         problems
     }
 }

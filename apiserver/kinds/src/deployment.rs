@@ -56,11 +56,13 @@ fn all_release_problems(object: &ObjectDraft) -> Vec<Problem> {
         }
         _ => return Vec::new(),
     }
+
     let mut problems = ReleaseSettings::problems(&meta.annotations);
     let wrong = release_sources::ignored(meta).find_map(|entry| match entry {
         Ok(source) => names::dns_subdomain(&source.name).is_err().then(|| source.to_string()),
         Err(text) => Some(text.to_owned()),
     });
+
     let wanted = "want a list such as Secret/tls,ConfigMap/flags";
     problems.extend(wrong.map(|entry| Problem::found(releases::path_of(IGNORES), entry, wanted)));
     let of_pods = &object.content()["spec"]["template"]["metadata"]["annotations"];

@@ -259,6 +259,7 @@ impl ObjectDraft {
         if content != *before {
             meaning::keep_spelling_of_content(kind, before, &mut content);
         }
+
         self.set_content(content);
         if self.content() == before {
             self.set_text(stored.text().map(str::to_owned));

@@ -79,9 +79,11 @@ fn template_rule(old: &Json, new: &Json) -> Option<String> {
              the resources of its containers, and its pods' labels, annotations and scheduling"
         ));
     }
+
     if is_at_rest(old) {
         return None;
     }
+
     let field = changed_field(old, new);
     let advice = if ["Complete", "Failed", "SuccessCriteriaMet", "FailureTarget"].iter().any(|it| has(old, it)) {
         "delete the Job and create it again, because it has its result"
@@ -127,6 +129,7 @@ fn fixed_part(job: &Json) -> Json {
             fields.shift_remove(name);
         }
     }
+
     if let Some(Json::Object(pod)) = job.pointer_mut("/spec/template/spec") {
         pod.retain(|name, value| name != "affinity" || value.as_object().is_none_or(|rest| !rest.is_empty()));
         for list in ["containers", "initContainers"] {
@@ -136,6 +139,7 @@ fn fixed_part(job: &Json) -> Json {
             }
         }
     }
+
     job
 }
 
@@ -155,18 +159,21 @@ fn foreign_selection(job: &ObjectDraft) -> Vec<Problem> {
     if spec["manualSelector"] == true || is_exported {
         return Vec::new();
     }
+
     let own = BTreeMap::from(own_labels(job));
     let mut problems = Vec::new();
     if !selector.is_null() && !rules::selector(selector).is_ok_and(|selector| selector.matches(&own)) {
         let rule = "`selector` not auto-generated: leave it out, or set manualSelector: true";
         problems.push(Problem::invalid("spec.selector", selector, rule));
     }
+
     for (key, value) in &own {
         if let Some(given) = spec["template"]["metadata"]["labels"].get(key).filter(|given| *given != value) {
             let path = format!("spec.template.metadata.labels[{key}]");
             problems.push(Problem::invalid(path, given, "the server sets this label: leave it out"));
         }
     }
+
     problems
 }
 
@@ -178,6 +185,7 @@ fn select_own_pods(job: &mut ObjectDraft) {
     let Some(Json::Object(labels)) = template.map(|meta| meta.entry("labels").or_insert_with(|| json!({}))) else {
         return;
     };
+
     labels.extend(own_labels(job).into_iter().map(|(key, value)| (key, value.into())));
     json["spec"]["selector"] = json!({"matchLabels": {UID: job.meta().uid}});
     job.set_content(json);

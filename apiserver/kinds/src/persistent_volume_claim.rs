@@ -26,6 +26,7 @@ impl Strategy for ClaimStrategy {
     fn prepare_create(&self, claim: &mut Claim, _: &WriteContext) {
         let is_barred = claim.is_barred_from_directory();
         let selected = claim.meta().annotations.get(claims::SELECTED_NODE).cloned();
+
         // Only a binding writes this. A controller would have it from a user's template.
         claim.meta_mut().annotations.remove(SELECTED_FOR);
         claim.adopt_data();
@@ -38,6 +39,7 @@ impl Strategy for ClaimStrategy {
         if let Some(node) = selected.filter(|_| !claim.is_directory() && claim.volume_name().is_empty()) {
             claim.select_node(&node);
         }
+
         protect(claim.meta_mut(), claims::PROTECTION);
     }
 
@@ -53,6 +55,7 @@ impl Strategy for ClaimStrategy {
                 new.empty_storage_class_name.clone_from(&old.empty_storage_class_name);
             }
         }
+
         new.status.clone_from(&old.status);
         keep_place(old, new);
         let is_protected = |claim: &Claim| claim.meta().finalizers.iter().any(|name| name == claims::PROTECTION);
@@ -72,6 +75,7 @@ impl Strategy for ClaimStrategy {
             // A resizer writes annotations together with the status.
             new.meta_mut().annotations.clone_from(&write.sent.meta().annotations);
         }
+
         keep_place(write.old, new);
         let status = new.status.get_or_insert_default();
         if status.phase.is_empty() {
@@ -105,9 +109,11 @@ fn keep_place(old: &Claim, new: &mut Claim) {
     } else {
         sent.remove(SELECTED_FOR);
     }
+
     if old.is_directory() {
         return new.keep_place_of(old);
     }
+
     new.meta_mut().annotations.remove(claim_data::ANNOTATION);
     if old.is_barred_from_directory() || new.meta().annotations.contains_key(claims::SELECTED_NODE) {
         new.bar_from_directory();

@@ -51,6 +51,7 @@ impl Strategy for PodStrategy {
         } else if !pod.spec().scheduling_gates.is_empty() {
             pod.set_condition("PodScheduled", "False", GATED_REASON, GATED_MESSAGE, context.now);
         }
+
         // This is no default, because stored pods and templates keep a negative value.
         if let Some(seconds @ ..0) = &mut pod.spec_mut().termination_grace_period_seconds {
             *seconds = 1;
@@ -88,6 +89,7 @@ impl Strategy for PodStrategy {
                 new.status = Some(merge_status(new, sent));
             }
         }
+
         Ok(())
     }
 
@@ -137,12 +139,14 @@ fn merge_status(pod: &Pod, mut reported: PodStatus) -> PodStatus {
         reported.reason.clone_from(&old.reason);
         reported.message.clone_from(&old.message);
     }
+
     if reported.phase.is_empty() {
         reported.phase.clone_from(&old.phase);
     }
     if reported.qos_class.is_empty() {
         reported.qos_class.clone_from(&old.qos_class);
     }
+
     // Only the API server knows that a pod is bound, and that somebody has chosen to end it. A status without these
     // conditions does not remove them.
     for kind in [minipod_proto::disruption::DISRUPTION_TARGET, "PodScheduled"] {
@@ -152,6 +156,7 @@ fn merge_status(pod: &Pod, mut reported: PodStatus) -> PodStatus {
             reported.conditions.insert(0, ours.clone());
         }
     }
+
     // No status update may change the condition that says whether the pod can move to another node. It is set when the
     // pod is created, and the node's agent relies on it.
     let movable = minipod_proto::node_loss::MOVABLE;

@@ -36,6 +36,7 @@ impl Strategy for ServiceStrategy {
         if context.client.is_none() || service.content().pointer("/status/loadBalancer/ingress").is_none() {
             return;
         }
+
         service.edit_content(|content| {
             let list = content.pointer_mut("/status/loadBalancer/ingress").and_then(Json::as_array_mut);
             for entry in list.into_iter().flatten().filter_map(Json::as_object_mut) {
@@ -57,6 +58,7 @@ impl Strategy for ServiceStrategy {
         if let Some(record) = old.meta().annotations.get(ADDED_AT) {
             new.meta_mut().annotations.insert(ADDED_AT.to_owned(), record.clone());
         }
+
         let old_spec = &old.content()["spec"];
         let has_health_port = service_traffic::has_traffic_mark(old.meta()) && !old_spec[HEALTH_PORT].is_null();
         new.edit_content(|content| {
@@ -88,15 +90,18 @@ pub(crate) fn annotation_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) 
     if ranges.is_empty() || new.kind_of() != Some(Kind::Service) {
         return Vec::new();
     }
+
     let kind = new.typed::<Service>().spec.r#type;
     let alike = old.filter(|old| old.typed::<Service>().spec.r#type == kind);
     if alike.is_some_and(|old| service_traffic::annotated_ranges(old.meta()) == ranges) {
         return Vec::new();
     }
+
     let field = format!("metadata.annotations[{SOURCE_RANGES}]");
     if kind != ServiceType::LoadBalancer {
         return vec![Problem::forbidden(field, "may only be used when `type` is 'LoadBalancer'")];
     }
+
     let wrong = ranges.into_iter().filter(|range| !service_traffic::is_range(range));
     let rule = "must be a valid CIDR value, such as 192.0.2.0/24";
     wrong.map(|range| Problem::invalid(&field, range, rule)).collect()
@@ -141,6 +146,7 @@ fn drop_fields_of_old_type(old_spec: &Json, spec: &mut Map<String, Json>) {
     let is_balancer = kind == "LoadBalancer";
     let is_external = is_balancer || kind == "NodePort" || (kind == "ClusterIP" && spec.contains_key("externalIPs"));
     let is_local = spec.get("externalTrafficPolicy").is_some_and(|policy| policy == "Local");
+
     // Only a Service without a selector can have both families.
     let gains_selector = old_spec["selector"].is_null() && spec.contains_key("selector");
     let keeps_families = kind != "ExternalName" && !(gains_selector && elements(&old_spec["ipFamilies"]).len() > 1);
@@ -176,6 +182,7 @@ fn keep_node_ports(old_spec: &Json, spec: &mut Map<String, Json>) {
     let keeps_ports = !is_balancer || spec.get("allocateLoadBalancerNodePorts") != Some(&Json::Bool(false));
     let Some(Json::Array(ports)) = spec.get_mut("ports") else { return };
     let requested: Vec<u64> = ports.iter().filter_map(|port| port["nodePort"].as_u64()).collect();
+
     for port in ports.iter_mut().filter(|port| port.is_object()) {
         if !has_node_ports {
             port["nodePort"] = Json::Null;
@@ -247,6 +254,7 @@ mod tests {
                 .expect("metadata")
                 .annotations
                 .insert(service_traffic::TRAFFIC_MARK.into(), "true".into());
+
             let mut created = forged.clone();
             on_objects::prepare_create(&mut created, &WriteContext::default()).expect("prepared");
             let written = [
@@ -259,6 +267,7 @@ mod tests {
             let marks = written.map(|service| service_traffic::has_traffic_mark(service.meta()));
             assert_eq!(marks, [false, false, has_wish, has_wish, has_wish], "{meta} {spec}");
         }
+
         let [old, new] = ["192.0.2.0/24", "192.0.2.0/25"].map(|ranges| service(&annotated(ranges), LOCAL));
         assert!(service_traffic::has_traffic_mark(update(&old, new, Subresource::None, None).meta()));
         let [old, new] =

@@ -53,12 +53,14 @@ impl Strategy for SidecarStrategy {
         if old.and_then(read).is_some_and(|old| old.spec == sidecar.spec) {
             return Vec::new();
         }
+
         let template = &sidecar.spec.template;
         let bytes = serde_json::to_vec(template).map_or(0, |json| json.len());
         if bytes > MAX_TEMPLATE_BYTES {
             let advice = format!("want at most {MAX_TEMPLATE_BYTES}; put large files into the image or a ConfigMap");
             return vec![Problem::new("spec", format!("the helper has {bytes} bytes with its files: {advice}"))];
         }
+
         let mut problems = problems_in_a_pod(template);
         check_scope(&sidecar, &mut problems);
         check_helper(template, &mut problems);
@@ -93,6 +95,7 @@ fn problems_in_a_pod(template: &Template) -> Vec<Problem> {
     pod.spec_mut().init_containers.push(helper);
     pod.spec_mut().volumes.clone_from(&template.volumes);
     pod.spec_mut().volumes.extend(of_pod.into_iter().map(|name| Volume { name: name.clone(), ..Volume::default() }));
+
     let mut pod = Object::from(pod);
     defaults::apply(&mut pod);
     let is_of_helper =
@@ -111,16 +114,19 @@ fn check_scope(sidecar: &Sidecar, problems: &mut Vec<Problem>) {
         let advice = "want none: a Sidecar is for its own namespace, and a ClusterSidecar for several";
         problems.push(Problem::new("spec.namespaceSelector", advice));
     }
+
     for (path, selector) in [("spec.selector", &spec.selector), ("spec.namespaceSelector", &spec.namespace_selector)] {
         if let Some(Err(error)) = selector.as_ref().map(LabelSelector::from_message) {
             problems.push(Problem::new(path, error.to_string()));
         }
     }
+
     for (index, secret) in spec.template.image_pull_secrets.iter().enumerate() {
         let path = |field: &str| format!("spec.imagePullSecrets[{index}].{field}");
         if names::dns_subdomain(&secret.name).is_err() {
             problems.push(Problem::found(path("name"), &secret.name, "want the name of a Secret"));
         }
+
         if own.is_empty() && names::dns_label(&secret.namespace).is_err() {
             problems.push(Problem::found(path("namespace"), &secret.namespace, "want the namespace of the Secret"));
         } else if !own.is_empty() && !secret.namespace.is_empty() && secret.namespace != *own {
@@ -140,17 +146,20 @@ fn check_helper(template: &Template, problems: &mut Vec<Problem>) {
     if !restart_policy_rules.is_empty() {
         problems.push(Problem::new("spec.container.restartPolicyRules", always));
     }
+
     for (index, volume) in template.volumes.iter().enumerate() {
         if volume.persistent_volume_claim.is_some() {
             let advice = "want none, because a claim ties a pod to one node; mount the pod's own volume by its name";
             problems.push(Problem::new(format!("spec.volumes[{index}].persistentVolumeClaim"), advice));
         }
+
         let of_storage =
             [("ephemeral", volume.ephemeral.is_some()), ("nfs", volume.nfs.is_some()), ("csi", volume.csi.is_some())];
         for (source, _) in of_storage.into_iter().filter(|(_, is_set)| *is_set) {
             let advice = "want none, because the pod's node may be unable to mount it; mount the pod's own volume";
             problems.push(Problem::new(format!("spec.volumes[{index}].{source}"), advice));
         }
+
         let mut sources = volume.projected.iter().flat_map(|projected| &projected.sources);
         if !template.service_account_token && sources.any(|source| source.service_account_token.is_some()) {
             let advice = "has a token: want spec.serviceAccountToken: true";
@@ -164,9 +173,11 @@ fn check_files(template: &Template, problems: &mut Vec<Problem>) {
     if files.len() > MAX_FILES {
         return problems.push(Problem::new("spec.files", format!("has {}, want at most {MAX_FILES}", files.len())));
     }
+
     let is_name =
         |name: &str| !matches!(name, "" | "." | "..") && name.len() <= 255 && !name.contains(char::is_control);
     let mounts = || template.container.volume_mounts.iter().map(|mount| &mount.mount_path);
+
     // A relative `mountPath` begins at the root.
     let rooted = |path: &str| std::path::Path::new("/").join(path);
     let contains = |outer: &str, inner: &str| rooted(inner).starts_with(rooted(outer));
@@ -191,11 +202,13 @@ fn check_rollout(rollout: &Rollout, problems: &mut Vec<Problem>) {
             problems.push(Problem::found(path, seconds.to_string(), format!("want {least} or more")));
         }
     }
+
     if let Some(limit) = rollout.max_unavailable.as_ref()
         && !matches!(Amount::read(limit), Ok(Amount::Count(1..) | Amount::Percent(1..)))
     {
         problems.push(Problem::found("spec.rollout.maxUnavailable", limit.to_string(), WANT_SHARE));
     }
+
     if let Some(Err(error)) = rollout.first.as_ref().map(LabelSelector::from_message) {
         problems.push(Problem::new("spec.rollout.first", error.to_string()));
     }
@@ -203,6 +216,7 @@ fn check_rollout(rollout: &Rollout, problems: &mut Vec<Problem>) {
         let message = format!("has {}, want at most {MAX_STEPS}", steps.len());
         return problems.push(Problem::new("spec.rollout.steps", message));
     }
+
     let mut before = None;
     for (index, step) in steps.iter().enumerate() {
         let share = Share::parse(step);

@@ -29,6 +29,7 @@ impl Strategy for StatefulSetStrategy {
         if context.client.is_none() {
             return;
         }
+
         set.edit_content(|content| {
             // Kubernetes drops this field, because its feature gate is off.
             if let Some(Json::Object(rolling)) = content.pointer_mut("/spec/updateStrategy/rollingUpdate") {

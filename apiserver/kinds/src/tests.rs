@@ -32,6 +32,7 @@ fn bindings_get_defaults_and_keep_their_role() {
     let old = binding("r");
     let shown = manifest::to_yaml(&old);
     assert_eq!(shown.matches("apiGroup: rbac.authorization.k8s.io").count(), 2, "{shown}");
+
     validate(None, &binding("s"), Subresource::None).expect("valid");
     assert_eq!(updated(&old, binding("r"), None).expect("unchanged"), old);
     assert!(updated(&old, binding("s"), None).expect_err("another role").to_string().starts_with("roleRef"));
@@ -124,6 +125,7 @@ fn ignored_traffic_is_checked_and_takes_effect_with_a_write_of_a_client() {
         let stored = workload(name, valid);
         assert!(Ignored::of(updated(&stored, stored.clone(), None).expect(valid).meta()).is_empty());
         assert!(!Ignored::of(updated(&stored, stored.clone(), Some(&user)).expect(valid).meta()).is_empty());
+
         updated(&stored, workload(name, &[valid; 400].join(",")), None).expect_err("too long");
         for entry in wrong.split('|') {
             let new = workload(name, &format!("{valid},{entry}"));
@@ -187,6 +189,7 @@ fn the_annotations_for_sleep_are_checked_and_take_effect_with_a_write_of_a_clien
         let stored = workload("10m", "");
         assert!(!is_enforced(updated(&stored, stored.clone(), None).expect("valid").meta()));
         assert!(is_enforced(updated(&stored, stored.clone(), Some(&User::default())).expect("valid").meta()));
+
         let in_template = format!("{AFTER}: 1m");
         for (wrong, want) in [(workload("soon", ""), "want a duration"), (workload("10m", &in_template), "move it")] {
             let error = updated(&stored, wrong.clone(), None).expect_err(want).to_string();
@@ -227,9 +230,11 @@ fn no_client_writes_a_record_of_the_server() {
                 let entries = if kind == Kind::VolumeMove { &it.meta().labels } else { &it.meta().annotations };
                 entries.get(&key).cloned().unwrap_or_default()
             };
+
             let mut new = with("sent");
             prepare_create(&mut new, &by_client).expect("prepared");
             assert_eq!(value_of(&new), "", "{key}");
+
             for part in
                 [Subresource::None, Subresource::Status].into_iter().filter(|it| it.check_writable(kind).is_ok())
             {
@@ -241,6 +246,7 @@ fn no_client_writes_a_record_of_the_server() {
             }
         }
     }
+
     let quota = |value| with_entries(Kind::ResourceQuota, &[("minipod.dev/counts-custom-resources", value)]);
     let mut new = quota("");
     prepare_update(&quota("true"), &mut new, Subresource::Status, &by_client).expect("prepared");
@@ -279,6 +285,7 @@ fn a_draft_has_the_text_that_earlier_releases_store() {
     let with_text = |kind, text: &str| Object::from(Document { content: text.into(), ..Document::empty(kind) });
     let spelled = r#"{"revision": 1, "data": {"b": 1, "a": 2}}"#;
     let sorted = r#"{"data":{"a":2,"b":1},"revision":1}"#;
+
     for (kind, stored, sent, want) in [
         (Kind::ControllerRevision, None, spelled, sorted),
         (Kind::ControllerRevision, Some(spelled), sorted, spelled),

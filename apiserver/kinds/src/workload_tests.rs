@@ -21,6 +21,7 @@ fn write(old: Option<&Object>, kind: Kind, fields: &str, subresource: Subresourc
         Some(old) => prepare_update(old, &mut new, subresource, &context).expect("prepared"),
         None => prepare_create(&mut new, &context).expect("prepared"),
     }
+
     validate(old.as_ref(), &new, subresource).map_err(|error| error.to_string())?;
     Ok(new.into_object())
 }
@@ -48,6 +49,7 @@ fn a_service_loses_the_fields_of_its_old_type() {
         for (name, value) in patch.as_object().expect("a map") {
             spec[name] = value.clone();
         }
+
         let new = write(Some(&old), Kind::Service, &format!("spec: {spec}"), Subresource::None).expect(stored);
         for pointer in gone.split(' ').map(|field| format!("/spec/{field}")) {
             assert!(old.to_json().pointer(&pointer).is_some(), "{pointer}");
@@ -121,6 +123,7 @@ fn an_update_changes_no_immutable_field() {
     let suspended = job("suspend: true,");
     let indexed = job("completionMode: Indexed, completions: 4, parallelism: 4,");
     let directed = "nodeSelector: {a: b}, affinity: {nodeAffinity: {}}, restartPolicy";
+
     for (kind, stored, from, to, want) in [
         (Kind::Deployment, workload.as_str(), "{a: b}", "{c: d}", "spec.selector: Invalid value"),
         (Kind::ReplicaSet, &workload, "{a: b}", "{c: d}", "spec.selector: Invalid value"),

@@ -35,8 +35,10 @@ impl KubernetesApi {
             since_seconds: query.number("sinceSeconds")?,
             since_time: query.parsed("sinceTime", "a time such as 2030-01-31T12:00:00Z")?,
         };
+
         let user = user(&request)?;
         let mut chunks = self.pods.open_logs(&user, wanted).await.map_err(tonic::Status::from)?;
+
         // If the node has no such log, it reports that at once. Wait briefly for that error, because the HTTP status
         // cannot change after the answer has begun.
         let first = tokio::time::timeout(FIRST_CHUNK, chunks.try_next()).await.unwrap_or(Ok(None))?;
@@ -49,6 +51,7 @@ impl KubernetesApi {
         if call.query.is_dry_run()? {
             return Err(Failure::bad_request("dryRun: a binding has none"));
         }
+
         let user = user(&request)?;
         let mut binding = body::object(request, "Binding").await?;
         let Call { namespace, name, .. } = call;
@@ -58,11 +61,13 @@ impl KubernetesApi {
             uid if uid.is_empty() => self.chain.registry.get(get).await?.meta().uid.clone(),
             uid => uid,
         };
+
         binding["apiVersion"] = "v1".into();
         binding["kind"] = "Binding".into();
         let action = WriteRequest::by_client(&user, Operation::Create, Kind::Pod)
             .with_subresource(Subresource::Action("binding"));
         self.chain.admit_action(&action, &keys::object_key(Kind::Pod, &namespace, &name)?, &binding).await?;
+
         let item = Item { namespace, pod: name, uid, revision: 0, node: text(&binding["target"]["name"]) };
         let scheduler = "a client of Kubernetes' API".into();
         let mut results = self.chain.binder.bind(BindBatchRequest { items: vec![item], scheduler, mode: 0 }).await?;

@@ -57,6 +57,7 @@ impl ConvertedSelector {
             }
             rest = tail;
         }
+
         Ok(selected)
     }
 
@@ -74,6 +75,7 @@ impl ConvertedSelector {
         if revisions[0] == 0 {
             return Ok(());
         }
+
         let registry = &api.chain.registry;
         let mut list = match registry.list_page(Kind::Custom, filter, &first, usize::MAX).await {
             Err(ApiError::Expired(_)) => registry.list_page(Kind::Custom, filter, &second, usize::MAX).await?,

@@ -62,6 +62,7 @@ impl Decoding {
         if !wrong.is_empty() {
             return Err(self.refusal(resource, &wrong.iter().map(Problem::to_string).collect::<Vec<_>>().join("; ")));
         }
+
         let unknown = self.remove_unknown(resource, json);
         let fields = unknown.iter().map(|problem| (format!("unknown field {:?}", problem.path), advice(problem)));
         let duplicates = self.duplicates.iter().map(|key| (format!("duplicate field {:?}", key.path), ""));
@@ -78,6 +79,7 @@ impl Decoding {
             }
             _ => {}
         }
+
         Ok(())
     }
 
@@ -92,11 +94,13 @@ impl Decoding {
             FieldValidation::Warn => notes::add(|notes| notes.warnings.extend(twice)),
             _ => {}
         }
+
         let undeclared = |one: &Problem| format!(".{}: field not declared in schema{}", one.path, advice(one));
         let undeclared: Vec<String> = self.remove_unknown(resource, json).iter().map(undeclared).collect();
         if undeclared.is_empty() {
             return Ok(());
         }
+
         // Kubernetes has this code here, although the mistake is the client's.
         let message = format!("failed to create typed patch object: {}", undeclared.join("; "));
         Err(ApiError::Refused { code: 500, message })

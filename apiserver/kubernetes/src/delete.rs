@@ -49,10 +49,12 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, boo
             return Err(Failure::new(409, "Conflict", message));
         }
     }
+
     let dry_run = options.dry_run.unwrap_or_default();
     if let Some(other) = dry_run.iter().find(|value| *value != "All") {
         return Err(Failure::found("dryRun", other, "All"));
     }
+
     let (policy, orphan_dependents) = match (options.propagation_policy.as_deref(), options.orphan_dependents) {
         (None, None) => {
             let orphans = (!query.text("orphanDependents").is_empty()).then(|| query.is_on("orphanDependents"));
@@ -60,11 +62,13 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, boo
         }
         (policy, orphans) => (policy.unwrap_or_default(), orphans),
     };
+
     let invalid = |problem: Problem| Failure::of_options("DeleteOptions", &problem);
     if !policy.is_empty() && orphan_dependents.is_some() {
         let why = "orphanDependents and deletionPropagation cannot be both set: leave orphanDependents out";
         return Err(invalid(Problem::invalid("propagationPolicy", policy, why)));
     }
+
     let orphans = orphan_dependents.unwrap_or(facts_of(kind).orphans_by_default);
     let propagation = match policy {
         "" if orphans => Propagation::Orphan,
@@ -76,6 +80,7 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, boo
             return Err(invalid(Problem::not_supported("propagationPolicy", other, &policies)));
         }
     };
+
     let dry_run = query.is_dry_run()? || !dry_run.is_empty();
     notes::audit(|facts| facts.is_dry_run = dry_run);
     let deletion = DeleteOptions {
@@ -96,6 +101,7 @@ impl KubernetesApi {
         let (deletion, dry_run) =
             read(scope.resource.kind(), &body::object(request, "DeleteOptions").await?, &call.query)?;
         let request = params.request(Operation::Delete, &scope).with_dry_run(dry_run);
+
         if !call.name.is_empty() {
             let DeleteResponse { object, gone } = self.chain.delete(&request, &scope.key(&call)?, &deletion).await?;
             let object = object.unwrap_or_default();
@@ -105,9 +111,11 @@ impl KubernetesApi {
                 status["details"]["uid"] = object.meta().uid.as_str().into();
                 return Ok(answer::json(200, &status));
             }
+
             let object = self.chain.extensions.convert_one(scope.resource.custom(), object).await?;
             return Ok(encoding.format.answer(200, &scope, object, self.chain.registry.now()));
         }
+
         let list = self.select(&scope, &call).await?;
         let keys: Vec<String> = list.items.iter().map(|entry| entry.key.clone()).collect();
         for some in keys.chunks(DELETIONS_AT_ONCE) {
@@ -117,6 +125,7 @@ impl KubernetesApi {
                 return Err(error.into());
             }
         }
+
         self.list_answer(scope, list, encoding).await
     }
 

@@ -29,6 +29,7 @@ impl KubernetesApi {
         let aggregated = AGGREGATED.into_iter().find(|(media_type, _)| accepted.contains(media_type));
         let mut served = self.chain.extensions.custom_versions();
         let offers = self.outbound.served_resources();
+
         // An APIService hides the custom kinds of its group and version.
         served.retain(|one| !offers.contains_key(&one.version().api_version));
         let mut all: Vec<Resource> =
@@ -36,6 +37,7 @@ impl KubernetesApi {
         for (api_version, offer) in &offers {
             all.extend(offer.resources.iter().map(|entry| resources::aggregated(api_version, entry)));
         }
+
         let found = match (path, aggregated) {
             _ if request.method() != Method::GET => None,
             ("/healthz", _) => {
@@ -172,6 +174,7 @@ fn resource_list(all: &[Resource], path: &str) -> Option<Json> {
         }
         with_lists(entry, resource)
     };
+
     let version = &found.first()?.api_version;
     let resources = found.iter().copied().map(describe).collect::<Json>();
     Some(json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": version, "resources": resources}))
@@ -195,6 +198,7 @@ fn everything(all: &[Resource], is_core: bool, form_version: &str) -> Json {
             .iter()
             .filter(|one| one.api_version.split_once('/').unwrap_or(("", "v1")) == (group, version))
             .collect();
+
         let kind = |one: &Resource| match one.kind.split_once('/') {
             Some((group, kind)) => json!({"group": group, "version": "v1", "kind": kind}),
             None => json!({"group": group, "version": version, "kind": one.kind}),

@@ -66,9 +66,11 @@ impl Edit {
             STRATEGIC => return Err(Failure::media_type(STRATEGIC, &format!("{MERGE} for a custom resource"))),
             other => return Err(Failure::media_type(other, &format!("{MERGE}, {STRATEGIC}, {OPERATIONS} or {APPLY}"))),
         };
+
         if call.verb == "patch" {
             options::check_patch(&call.query, media_type == APPLY)?;
         }
+
         let sent = if call.verb == "update" || media_type == APPLY {
             body::sent_object(request, kind).await?
         } else {
@@ -116,8 +118,10 @@ impl Edit {
         })?;
         added.remove_unused(&mut new);
         decoding.check(&scope.resource, &mut new, Some(old))?;
+
         let new = scope.object(new, call)?;
         let ObjectMeta { uid, deletion_timestamp, .. } = new.meta();
+
         // In a whole object the uid is a precondition, which the write chain checks.
         if !matches!(self, Edit::Replace(_)) && !uid.is_empty() && *uid != old.meta().uid {
             return Err(ApiError::invalid([Problem::immutable("metadata.uid", uid)]));
@@ -126,6 +130,7 @@ impl Edit {
             let rule = "field is immutable: only a deletion sets it";
             return Err(ApiError::invalid([Problem::invalid("metadata.deletionTimestamp", deletion_timestamp, rule)]));
         }
+
         Ok(new)
     }
 }
@@ -155,6 +160,7 @@ impl<'a> Apply<'a> {
         if !fields["metadata"]["managedFields"][0].is_null() && !is_export(&fields, &writer) {
             return Err(bad_request("metadata.managedFields must be nil: leave it out of an apply".into()));
         }
+
         let mut meta = fields["metadata"].as_object().cloned().unwrap_or_default();
         meta.swap_remove("managedFields");
         meta.entry("name").or_insert_with(|| call.name.as_str().into());
@@ -164,6 +170,7 @@ impl<'a> Apply<'a> {
         if let Some(version) = scope.resource.custom_schema() {
             ApiError::unless_valid(decodable::null_scalars(&version.schema, &fields))?;
         }
+
         Ok(Apply { scope, call, fields, writer })
     }
 
@@ -180,6 +187,7 @@ impl<'a> Apply<'a> {
                  metadata.uid to create a new one"
             )));
         }
+
         let stored = old.map_or_else(|| json!({}), |old| scope.resource.encode(old));
         let mut record = old.and_then(|old| Owners::parse(&old.meta().managed_fields_json)).unwrap_or_default();
         let schema = managed_fields::schema(scope.resource.kind(), scope.resource.custom_schema());
@@ -194,6 +202,7 @@ impl<'a> Apply<'a> {
         if let Some(meta) = object.meta_mut() {
             meta.managed_fields_json = record.to_text();
         }
+
         Ok(object)
     }
 }

@@ -100,21 +100,25 @@ impl KubernetesApi {
         if let Some(server) = self.aggregated_server_of(&request) {
             return Box::pin(self.aggregate(server, request)).await;
         }
+
         let Some(call) = request.extensions_mut().remove::<Call>() else {
             return Box::pin(self.discover(request)).await;
         };
         let served = self.chain.extensions.custom_version(&call.api_version, &call.resource).await?;
         resources::check(&call, served.as_ref(), request.uri().path())?;
+
         // The rarer futures are boxed, so that they do not enlarge every request.
         let Some(mut scope) = RequestScope::of(&call, served) else {
             return Box::pin(self.without_objects(call, request)).await;
         };
+
         if scope.resource.kind() == minipod_proto::Kind::Node {
             scope.api_servers = self.api_servers();
         }
         if call.subresource.is_empty() {
             accept::check(request.headers(), &output::CONVERSIONS)?;
         }
+
         self.node_leases.check_write(scope.resource.kind(), &call)?;
         match (call.verb, call.subresource) {
             (_, "log") => Box::pin(streams::download(request, Content::Log, |request| self.logs(call, request))).await,

@@ -17,6 +17,7 @@ impl KubernetesApi {
         if !call.query.text("fieldSelector").is_empty() {
             return Err(Failure::found("fieldSelector", call.query.text("fieldSelector"), "only a labelSelector"));
         }
+
         let namespace = call.namespace.clone();
         let name = call.name.clone();
         let label_selector = call.query.text("labelSelector").into();
@@ -26,6 +27,7 @@ impl KubernetesApi {
             "nodes" => ("NodeMetrics", self.tunnels.usage_of_nodes(storage, &request).await?),
             _ => ("PodMetrics", self.tunnels.usage_of_pods(storage, &request).await?),
         };
+
         let now = self.chain.registry.now();
         let item = |metadata: Json| json!({"kind": kind, "apiVersion": call.api_version, "metadata": metadata, "timestamp": now, "window": WINDOW});
         let mut items = BTreeMap::new();
@@ -36,6 +38,7 @@ impl KubernetesApi {
                 let key = (String::new(), node.node.clone());
                 items.entry(key).or_insert_with(|| item(json!({"name": node.node})))["usage"] = usage(node.used);
             }
+
             for one in node.containers {
                 let metadata = json!({"name": one.pod, "namespace": one.namespace});
                 let containers =
@@ -45,12 +48,14 @@ impl KubernetesApi {
                 *containers = list.into();
             }
         }
+
         let mut items: Vec<Json> = items.into_values().collect();
         if call.name.is_empty() {
             let list =
                 json!({"kind": format!("{kind}List"), "apiVersion": call.api_version, "metadata": {}, "items": items});
             return Ok(answer::json(200, &list));
         }
+
         let missing = || Failure::new(404, "NotFound", format!("there are no figures of {}", call.name));
         Ok(answer::json(200, &items.pop().ok_or_else(missing)?))
     }

@@ -84,9 +84,11 @@ impl NodeLeases {
         if self.cache.session_of(&entry.key).is_none() || self.cache.has(Kind::Lease, &key) {
             return None;
         }
+
         let object = entry.object.peek();
         let node = object.as_node()?;
         let grace_s = i64::try_from(self.grace.as_secs()).ok()?.max(1);
+
         // A server that has just started counts every node as just heard, but a silent node keeps its mark.
         let renewed_s = match node.condition("Ready").filter(|_| is_marked_silent(node)) {
             Some(ready) => ready.last_transition_time?.seconds - grace_s,
@@ -117,6 +119,7 @@ fn lease(node: &ObjectMeta, renewed_s: i64, duration_s: i64) -> Object {
         owner_references: vec![owner],
         ..ObjectMeta::default()
     };
+
     let renewed = MicroTime { seconds: renewed_s, nanos: 0 }.to_string();
     let mut document = Document { metadata: Some(meta), ..Document::empty(Kind::Lease) };
     let spec = json!({"holderIdentity": node.name, "leaseDurationSeconds": duration_s, "renewTime": renewed});
@@ -155,6 +158,7 @@ impl Renewals {
         self.due = Instant::now() + leases.pause();
         let mut former = std::mem::take(&mut self.shown);
         let mut events = Vec::new();
+
         for entry in leases.select(filter, self.revision) {
             match former.remove(&entry.key) {
                 None => events.push(event(Type::Added, &entry)),
@@ -163,6 +167,7 @@ impl Renewals {
             }
             self.shown.insert(entry.key.clone(), entry);
         }
+
         events.extend(former.values().map(|gone| event(Type::Deleted, gone)));
         events
     }

@@ -52,6 +52,7 @@ impl OutputFormat {
             "Object" => RowObject::Whole,
             _ => RowObject::Metadata,
         };
+
         let mut offers = accept::offers(headers).filter(|offer| [answer::JSON, YAML].contains(&offer.media_type));
         let format = offers.find_map(|offer| match (offer.kind, offer.version) {
             ("", _) => Some(OutputFormat::Whole),
@@ -156,6 +157,7 @@ impl OutputFormat {
                 return out.push(b'}');
             }
         }
+
         add_owners(out, start, &object.meta().managed_fields_json);
     }
 }
@@ -165,6 +167,7 @@ pub async fn as_yaml(answer: Answer) -> Answer {
     if answer.headers().get(CONTENT_TYPE).is_none_or(|media_type| media_type != answer::JSON) {
         return answer;
     }
+
     let code = answer.status().as_u16();
     let bytes = match answer.into_body().collect().await {
         Ok(body) => body.to_bytes(),
@@ -229,6 +232,7 @@ fn cells(scope: &RequestScope, object: &Object, now: Time) -> Json {
         if numbers.is_empty() {
             return row.into();
         }
+
         let titles = minipod_columns::titles(scope.resource.kind(), shown(scope, true));
         let cell = |(text, title): (String, String)| match text.parse::<i64>() {
             Ok(number) if numbers.contains(&title.as_str()) => Json::from(number),
@@ -236,6 +240,7 @@ fn cells(scope: &RequestScope, object: &Object, now: Time) -> Json {
         };
         return row.into_iter().zip(titles).map(cell).collect();
     };
+
     let json = object.to_json();
     [json["metadata"]["name"].clone()]
         .into_iter()
@@ -248,6 +253,7 @@ fn columns(scope: &RequestScope) -> Json {
         let name = json!({"name": "Name", "type": "string", "format": "name", "description": "", "priority": 0});
         return [name].into_iter().chain(version.columns.iter().map(|column| column.description.clone())).collect();
     }
+
     let kind = scope.resource.kind();
     let narrow = minipod_columns::titles(kind, shown(scope, false)).len();
     let titles = minipod_columns::titles(kind, shown(scope, true)).into_iter().enumerate();

@@ -43,6 +43,7 @@ impl ProcessPages {
             up_s % 60,
             PATHS.join(" ")
         );
+
         let fields = json!({
             "startTime": started, "uptimeSeconds": up_s, "goVersion": "none", "binaryVersion": binary,
             "emulationVersion": level, "paths": PATHS,
@@ -73,6 +74,7 @@ fn page(headers: &HeaderMap, kind: &str, text: &str, mut fields: Json) -> Result
         let warning = "Warning: This endpoint is not meant to be machine parseable. Its form may change.";
         return Ok(answer::text(200, &format!("\n{COMPONENT} {}\n{warning}\n{text}", kind.to_ascii_lowercase())));
     }
+
     fields["kind"] = kind.into();
     fields["apiVersion"] = format!("{GROUP}/{}", offer.version).into();
     fields["metadata"] = json!({"name": COMPONENT});
@@ -84,6 +86,7 @@ fn page(headers: &HeaderMap, kind: &str, text: &str, mut fields: Json) -> Result
         let warning = HeaderValue::from_static("299 - \"config.k8s.io/v1alpha1 is deprecated; use v1beta1\"");
         answer.headers_mut().insert(WARNING, warning);
     }
+
     Ok(answer)
 }
 

@@ -90,12 +90,14 @@ impl KubernetesApi {
             }
             (list, _) => list?,
         };
+
         let filter = scope.filter(&call)?;
         self.node_leases.complete(&mut list, &filter);
         component_status::complete(&self.chain.registry.cache, &mut list, &filter);
         if !list.items.is_empty() {
             scope.warn_reader();
         }
+
         self.list_answer(scope, list, encoding).await
     }
 
@@ -111,6 +113,7 @@ impl KubernetesApi {
                 return Err(Failure::new(504, "Timeout", message).with_cause("ResourceVersionTooLarge", TOO_LARGE));
             }
         }
+
         let r#continue = match (query.text("continue").strip_prefix(PRESENT), revision) {
             (Some(key), _) => {
                 format!("{}/{key}", self.chain.registry.storage.revision().await.map_err(ApiError::from)?)
@@ -118,6 +121,7 @@ impl KubernetesApi {
             (None, Some(revision)) if query.text("resourceVersionMatch") == "Exact" => format!("{revision}/"),
             (None, _) => query.text("continue").into(),
         };
+
         // The revision 0 means that any state will do.
         let limit = query.number("limit")?.unwrap_or(0);
         let allow_stale = revision == Some(0);
@@ -141,11 +145,13 @@ impl KubernetesApi {
         if let Some(remaining) = remaining {
             metadata["remainingItemCount"] = remaining.into();
         }
+
         let is_compressed =
             accepts_gzip && items.iter().map(|entry| entry.inner.len()).sum::<usize>() >= COMPRESSED_BYTES;
         let mut gzip = is_compressed.then(|| GzEncoder::new(Vec::new(), Compression::fast()));
         let mut beginning = Vec::new();
         format.begin_list(&mut beginning, &scope, &metadata);
+
         let mut pages = Pages {
             extensions: Arc::clone(&self.chain.extensions),
             now: self.chain.registry.now(),
@@ -154,6 +160,7 @@ impl KubernetesApi {
             items,
             written: 0,
         };
+
         // Make the first piece now, because an error can set the HTTP status only before the answer begins.
         let first = pages.next_piece(beginning).await?;
         let pieces = futures_util::stream::try_unfold((Some(first), pages), async |(first, mut pages)| {
@@ -206,6 +213,7 @@ impl Pages {
             }
             self.written += 1;
         }
+
         out.extend(if self.is_done() { END_OF_LIST } else { b"" });
         Ok(out)
     }

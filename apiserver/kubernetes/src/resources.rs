@@ -88,6 +88,7 @@ fn built_in() -> Vec<Resource> {
     let parts = Kind::ALL
         .into_iter()
         .flat_map(|kind| facts_of(kind).subresources.iter().map(move |part| Resource::of_kind(kind).part(*part)));
+
     let reviews = Review::ALL.map(|review| {
         let (group, plural, kind) = review.names();
         Resource {
@@ -95,10 +96,12 @@ fn built_in() -> Vec<Resource> {
             ..Resource::new(format!("{group}/v1"), plural, kind, "create")
         }
     });
+
     let metrics = [(Kind::Node, "NodeMetrics"), (Kind::Pod, "PodMetrics")].map(|(measured, kind)| Resource {
         is_namespaced: measured.namespaced(),
         ..Resource::new(format!("{METRICS}/v1beta1"), measured.plural(), kind, "get list")
     });
+
     let converted = ApiResource::CONVERTED.iter().flat_map(|served| {
         let resource = Resource { api_version: served.api_version().into(), ..Resource::of_kind(served.kind()) };
         resource.with_parts(served.kind().has_status(), false)
@@ -166,12 +169,14 @@ pub fn check(call: &Call, served: Option<&CustomVersion>, path: &str) -> Result<
         let message = format!("{} belong to a namespace: delete them in one namespace at a time", resource.plural);
         return Err(Failure::new(405, "MethodNotAllowed", message));
     }
+
     if !is_right_scope {
         let mut failure = Failure::nothing_at(path);
         let scope = if resource.is_namespaced { "a namespace" } else { "no namespace" };
         failure.message += &format!(": {} belong to {scope}", resource.plural);
         return Err(failure);
     }
+
     let is_right_target = match call.verb {
         "create" => call.name.is_empty() == call.subresource.is_empty(),
         "update" | "patch" => !call.name.is_empty(),
@@ -180,6 +185,7 @@ pub fn check(call: &Call, served: Option<&CustomVersion>, path: &str) -> Result<
     if is_right_target && resource.verbs.split(' ').any(|verb| verb == call.verb) {
         return Ok(());
     }
+
     let message =
         format!("this server cannot {} at {path}; the verbs of the resource are: {}", call.verb, resource.verbs);
     Err(Failure::new(405, "MethodNotAllowed", message))

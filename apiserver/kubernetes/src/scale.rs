@@ -32,6 +32,7 @@ impl KubernetesApi {
             let (_, object) = self.apply(scope, call, params, as_fields_of_object(scope, applied)?).await?;
             return Ok(object);
         }
+
         let scaled = |old: &Object| {
             let wanted = edit.change(scope, || scale::of(old, &scope.resource))?;
             let mut new = scale::with_replicas(old, &scope.resource, scale::replicas(&wanted)?);
@@ -53,6 +54,7 @@ fn as_fields_of_object(scope: &RequestScope, applied: &Json) -> Result<Json, Api
     };
     fields["apiVersion"] = scope.resource.api_version().into();
     fields["kind"] = scope.resource.kind_name().into();
+
     let mut metadata = applied["metadata"].as_object().cloned().unwrap_or_default();
     metadata.retain(|name, _| name == "uid" || name == "resourceVersion");
     fields["metadata"] = metadata.into();

@@ -44,6 +44,7 @@ impl RequestScope {
             Some(served) => keys::custom_key(&served.key_prefix(), &call.namespace, &call.name),
             None => keys::object_key(self.resource.kind(), &call.namespace, &call.name),
         };
+
         // A `get` or a `delete` with an invalid name is answered with `NotFound`: no such object can exist, and clients
         // check for an object before they create it.
         let collection = self.resource.custom().map(CustomVersion::key_prefix).unwrap_or_default();
@@ -62,6 +63,7 @@ impl RequestScope {
         if let ApiResource::EventsV1 = self.resource {
             fields = with_fields_of_core_events(&fields);
         }
+
         let fields = match self.resource.custom_schema() {
             Some(version) => {
                 let paths: Vec<&str> = version.selectable.iter().map(String::as_str).collect();
@@ -70,6 +72,7 @@ impl RequestScope {
             None => FieldSelector::parse(self.resource.kind(), &fields),
         };
         let mut filter = Filter::with_fields(self.resource.kind(), "", call.query.text("labelSelector"), fields)?;
+
         // A namespace with an invalid name is an empty one. It has no slash, so it cannot reach the keys of others.
         filter.namespace.clone_from(&call.namespace);
         Ok(Filter { collection: self.resource.custom().map(CustomVersion::key_prefix).unwrap_or_default(), ..filter })
@@ -99,6 +102,7 @@ impl RequestScope {
                 return Err(differs(name, wanted));
             }
         }
+
         let mut object = self.resource.decode(json).map_err(|problems| ApiError::Invalid(problems.to_string()))?;
         let ObjectMeta { namespace, name, .. } = object.meta();
         if !call.namespace.is_empty() && !namespace.is_empty() && *namespace != call.namespace {
@@ -107,12 +111,14 @@ impl RequestScope {
         if !call.name.is_empty() && *name != call.name {
             return Err(differs("metadata.name", &call.name));
         }
+
         if let Some(meta) = object.meta_mut() {
             meta.namespace.clone_from(&call.namespace);
             if meta.resource_version == "0" {
                 meta.resource_version.clear();
             }
         }
+
         Ok(object)
     }
 }

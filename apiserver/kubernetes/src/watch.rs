@@ -49,6 +49,7 @@ impl KubernetesApi {
         let seconds = query.number("timeoutSeconds")?.filter(|seconds| *seconds > 0);
         let timeout = seconds.map_or(LONGEST, |seconds| Duration::from_secs(seconds.unsigned_abs()).min(LONGEST));
         let marks_initial_events = query.is_on("sendInitialEvents");
+
         // Kubernetes has this code here, although the mistake is the client's.
         let resumed = query.number("resourceVersion").map_err(|wrong| Failure::new(500, "", wrong.message))?;
         let resumed = resumed.filter(|_| !marks_initial_events).unwrap_or(0);
@@ -57,16 +58,19 @@ impl KubernetesApi {
         } else {
             resumed - i64::from(resumed > 1)
         };
+
         let mut filter = scope.filter(&call)?;
         let mut selector = ConvertedSelector::take(&scope, &mut filter);
         if let Some(selector) = &mut selector {
             Box::pin(selector.begin_watch(&self, &scope, &filter, [from, resumed.max(from)])).await?;
         }
+
         let mut subscription = self.chain.registry.subscribe(scope.resource.kind(), filter.clone(), from).await;
         if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) {
             // The history may begin exactly at the client's revision, so that only the revision before it has expired.
             subscription = self.chain.registry.subscribe(scope.resource.kind(), filter.clone(), resumed).await;
         }
+
         let subscription = match subscription {
             // Kubernetes stays silent in this case. A longer watch gets the error, so that its client lists again.
             Err(ApiError::Expired(_)) if resumed > self.chain.registry.cache.revision() && timeout <= SHORTEST => {
@@ -79,6 +83,7 @@ impl KubernetesApi {
             }
             other => other?,
         };
+
         let cache = Arc::clone(&self.chain.registry.cache);
         let refused = until_refused(&request);
         let end = async move {
@@ -88,6 +93,7 @@ impl KubernetesApi {
                 refusal = refused => Some(refusal.into()),
             }
         };
+
         let format = OutputFormat::wanted(request.headers(), query);
         let revision = if resumed > 0 { resumed } else { subscription.revision };
         let renewals = self.node_leases.watch(scope.resource.kind(), filter, revision);
@@ -158,6 +164,7 @@ impl Watch {
             }
             self.write_events(&mut out).await.map_err(|error| Some(error.into()))?;
         }
+
         Ok(out.into())
     }
 
@@ -169,6 +176,7 @@ impl Watch {
             let newest = extensions.custom_version(&served.version().api_version, served.definition.plural()).await?;
             newest.into_iter().for_each(|newest| *served = newest);
         }
+
         let count = piece_length(self.waiting.iter().map(|delivery| delivery.entry.as_ref()));
         let deliveries: Vec<Delivery> = self.waiting.drain(..count).collect();
         let entries: Vec<_> = deliveries.iter().filter_map(|delivery| delivery.entry.clone()).collect();
@@ -179,6 +187,7 @@ impl Watch {
                 self.write_bookmark(out, delivery.revision);
                 continue;
             };
+
             let event = match &mut self.selector {
                 Some(selector) => selector.event(delivery.kind, object),
                 None => Some((delivery.kind, object)),
@@ -187,15 +196,18 @@ impl Watch {
                 if kind == Type::Deleted {
                     self.mark_if_gone(&mut object);
                 }
+
                 out.extend(format!(r#"{{"type":"{}","object":"#, kind.as_str_name()).as_bytes());
                 self.format.write_one(out, &self.scope, object, self.api.chain.registry.now());
                 out.extend(b"}\n");
+
                 // A client of a plain watch may rely on the columns of each event, which version 0.1.1 has sent.
                 if let (OutputFormat::Table { has_columns, .. }, true) = (&mut self.format, self.marks_initial_events) {
                     *has_columns = false;
                 }
             }
         }
+
         Ok(())
     }
 
@@ -205,6 +217,7 @@ impl Watch {
         if object.as_pod().is_none() || object.meta().deletion_timestamp.is_some() {
             return;
         }
+
         let present = self.api.chain.registry.cache.get(Kind::Pod, &object.key());
         if present.is_none_or(|pod| pod.object.meta().uid != object.meta().uid)
             && let Some(meta) = object.meta_mut()
@@ -222,9 +235,11 @@ impl Watch {
             // A client would show an empty row.
             return;
         }
+
         if !self.has_bookmarks {
             return;
         }
+
         let object = self.format.bookmark(&self.scope, metadata);
         write(out, &json!({"type": Type::Bookmark.as_str_name(), "object": object}));
         out.push(b'\n');

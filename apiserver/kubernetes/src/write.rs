@@ -38,6 +38,7 @@ impl WriteParams {
             "" => header(USER_AGENT.as_str()).and_then(|agent| agent.split('/').next()).unwrap_or("unknown"),
             name => name,
         };
+
         let dry_run = call.query.is_dry_run()?;
         notes::audit(|facts| facts.is_dry_run |= dry_run);
         Ok(WriteParams {
@@ -110,6 +111,7 @@ impl KubernetesApi {
         if call.subresource.is_empty() {
             notes::add(|notes| notes.warnings.extend(scope.resource.kind().idle_warning()));
         }
+
         Ok(format.answer(code, scope, object, self.chain.registry.now()))
     }
 
@@ -129,6 +131,7 @@ impl KubernetesApi {
             Err(error) if update.creates_after(&error) => {}
             updated => return Ok((200, updated?)),
         }
+
         match self.store_new(&update, apply.onto(None)?).await {
             // Another client has created the object since the update failed.
             Err(ApiError::Exists { .. }) => Ok((200, self.chain.update(&update, &key, &applied).await?)),
@@ -155,11 +158,13 @@ impl KubernetesApi {
             }
             Ok(new)
         };
+
         let update = params.request(Operation::Update, scope);
         match self.chain.update(&update, &scope.key(call)?, &replaced).await {
             Err(error) if update.creates_after(&error) => {}
             updated => return Ok((200, updated?)),
         }
+
         let mut json = edit.change(scope, Json::default)?;
         decoding.check(&scope.resource, &mut json, None)?;
         Ok((201, self.store_new(&update, scope.object(json, call)?).await?))

@@ -73,6 +73,7 @@ pub fn removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Resul
     if found.is_empty() {
         found = members.iter().filter(is_named).collect();
     }
+
     let member = match found[..] {
         [member] => member,
         [] => return Err(format!("the store has no member {wanted:?}; it has {}", names(members))),
@@ -81,6 +82,7 @@ pub fn removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Resul
             return Err(format!("several members are called {wanted}: give the id of one, {}", ids.join(" or ")));
         }
     };
+
     let voters = voters(members)?;
     if own == Some(member.id) && members.len() > 1 {
         // This API server exits when its member is removed, so it could not report the result.
@@ -89,13 +91,16 @@ pub fn removal(members: &[StoreMember], own: Option<u64>, wanted: &str) -> Resul
             name(member)
         ));
     }
+
     if member.is_learner {
         return Ok(member.id);
     }
+
     let remaining: Vec<&StoreMember> = voters.into_iter().filter(|other| other.id != member.id).collect();
     if remaining.is_empty() {
         return Err(format!("{} is the only member that votes: without it there is no store", name(member)));
     }
+
     let needed = quorum(remaining.len());
     let Some(silent) = silent_if_too_few(&remaining, needed) else { return Ok(member.id) };
     Err(format!(
@@ -142,8 +147,10 @@ pub fn addition(members: &[StoreMember], wanted: &str, listed: Option<&PeerMembe
     if let Some(present) = members.iter().find(|member| member.peer_urls.iter().any(|url| urls.contains(url))) {
         return Err(format!("{} is a member already, at {}", name(present), present.peer_urls.join(", ")));
     }
+
     let voters = voters(members)?;
     let needed = quorum(voters.len() + 1);
+
     // A store with one voter is exempt from this check. It always loses its quorum until the second member has started,
     // and could otherwise never grow.
     let Some(silent) = silent_if_too_few(&voters, needed).filter(|_| voters.len() > 1) else { return Ok(urls) };

@@ -208,6 +208,7 @@ impl Growth {
         if !growth.seat.record.join_at.is_empty() {
             tokio::spawn(note_vote(growth.replica.clone(), growth.seat.record.clone(), growth.seat.dir.clone()));
         }
+
         growth
     }
 
@@ -243,9 +244,11 @@ impl Growth {
             let changed = self.replica.change_members(MemberChange::Update { id, peer_urls }).await;
             changed.map_err(|error| GrowthError::Store(error.to_string()))?;
         }
+
         self.replica.publish(&record.name, client_urls.clone()).await;
         let mut voters = self.replica.members();
         voters.retain(|member| !member.is_learner);
+
         // This member is known to be running, so the new member should try it first.
         voters.sort_by_key(|member| member.id != id);
         Ok(voters.into_iter().flat_map(|member| member.peer_urls).collect())
@@ -263,8 +266,10 @@ async fn note_others(replica: Replica, dir: PathBuf) {
             () = tokio::time::sleep(OTHERS_CHECK) => {}
             _ = replica.ended() => return,
         }
+
         let (own, others): (Vec<_>, Vec<_>) = replica.members().into_iter().partition(|member| member.id == id);
         let urls: Vec<String> = others.into_iter().flat_map(|member| member.peer_urls).collect();
+
         // A new member that still copies the log does not know the present members.
         if own.is_empty() || noted.as_ref() == Some(&urls) {
             continue;

@@ -176,6 +176,7 @@ impl Members {
                 (QueryTarget::Address(address), reply.map_err(|error| with_causes(&error)))
             })
             .collect();
+
         if let Backend::Own(own) = &*self.0 {
             let others = known.iter().filter(|member| !own_ids.contains(&member.id));
             replies.extend(
@@ -186,6 +187,7 @@ impl Members {
                 .await,
             );
         }
+
         Ok(join_answers(known, replies))
     }
 
@@ -248,6 +250,7 @@ impl Members {
                 }
             }
         }
+
         errors
     }
 
@@ -307,6 +310,7 @@ impl Members {
             Backend::Own(own) => return Ok((own.store.clone(), own.store.members().await?)),
             Backend::Etcd(members) => members,
         };
+
         let mut last = RemoteError::Address { endpoint: String::new(), problem: "no address is given".to_owned() };
         for member in members {
             let query = async {
@@ -318,6 +322,7 @@ impl Members {
                 Err(error) => last = error,
             }
         }
+
         Err(last)
     }
 }
@@ -329,6 +334,7 @@ fn join_answers(known: Vec<Known>, replies: Vec<(QueryTarget, Answer)>) -> Vec<v
         let is_at = |url: &String| url.split_once("://").is_some_and(|(_, rest)| rest.trim_end_matches('/') == address);
         urls.iter().find(|(_, urls)| urls.iter().any(is_at)).map(|(id, _)| *id)
     };
+
     let mut members: Vec<v1::StoreMember> = known
         .into_iter()
         .map(|Known { id, name, is_learner, peer_urls, .. }| v1::StoreMember {
@@ -339,15 +345,18 @@ fn join_answers(known: Vec<Known>, replies: Vec<(QueryTarget, Answer)>) -> Vec<v
             ..v1::StoreMember::default()
         })
         .collect();
+
     for (query, reply) in replies {
         let id = match (&reply, &query) {
             (Ok((id, _)), _) | (Err(_), QueryTarget::Member(id)) => Some(*id),
             (Err(_), QueryTarget::Address(address)) => member_id_at(address),
         };
+
         let (status, problem) = match reply {
             Ok((_, status)) => (Some(status), String::new()),
             Err(problem) => (None, problem),
         };
+
         let member = id.and_then(|id| members.iter_mut().find(|member| member.id == id));
         match (member, query) {
             (Some(member), _) => (member.status, member.problem) = (status, problem),
@@ -364,6 +373,7 @@ fn join_answers(known: Vec<Known>, replies: Vec<(QueryTarget, Answer)>) -> Vec<v
             (None, QueryTarget::Member(_)) => {}
         }
     }
+
     members
 }
 
@@ -379,6 +389,7 @@ mod tests {
             client_urls: vec![client.into()],
             ..Known::default()
         };
+
         let answers = |id| Ok((id, v1::StoreMemberStatus::default()));
         let silent = || Err("no answer within 10 s".to_owned());
         let by_address = |address: &str| QueryTarget::Address(address.into());
@@ -389,6 +400,7 @@ mod tests {
             (by_address("c:1"), answers(9)),
             (QueryTarget::Member(3), silent()),
         ];
+
         let known =
             vec![known(1, "a", "http://a:1"), known(2, "b", "http://b:1/"), known(3, "c", ""), known(4, "d", "")];
         let members = join_answers(known, replies);

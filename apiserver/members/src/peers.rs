@@ -43,6 +43,7 @@ async fn call_member<T, F: Future<Output = Result<T, String>>>(
             Err(_) => last_error = format!("{url} has not answered within {} s", time_limit.as_secs()),
         }
     }
+
     Err(last_error)
 }
 
@@ -71,6 +72,7 @@ pub async fn ask_hash(dialer: &Dialer, member: &StoreMember, revision: i64) -> R
     if !member.problem.is_empty() {
         return Err(member.problem.clone());
     }
+
     let call = |mut client: StorePeersClient<Channel>, url: String| async move {
         let answer = client.hash(InspectMembersRequest { revision }).await;
         answer.map(Response::into_inner).map_err(|status| match status.code() {

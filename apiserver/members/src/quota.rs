@@ -30,11 +30,13 @@ impl Quota {
         {
             return quota;
         }
+
         let answer = tokio::time::timeout(TIMEOUT, fetch_metrics(address, access)).await;
         let quota = answer.ok().and_then(Result::ok).as_deref().and_then(parse_quota).unwrap_or(0);
         if quota == 0 && cached.is_none() {
             tracing::warn!(address, "this etcd does not tell its quota: nothing warns before it is full");
         }
+
         *cached = Some((Instant::now(), quota));
         quota
     }
@@ -75,6 +77,7 @@ mod tests {
         ] {
             assert_eq!(parse_quota(&with(value)), quota, "{value:?}");
         }
+
         assert_eq!(parse_quota("HTTP/1.0 404 Not Found\r\n\r\n"), None);
     }
 }

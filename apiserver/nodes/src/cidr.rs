@@ -35,11 +35,13 @@ pub fn choose(
     if let Some(had) = had.filter(|had| !given.contains_key(had)) {
         return Choice::Free(had);
     }
+
     // `given` is sorted by number. The first number that differs from its position shows a free range.
     let mut numbers = (0..cidr.capacity()).zip(given.keys().map(Some).chain(std::iter::repeat(None)));
     if let Some((free, _)) = numbers.find(|(index, given)| *given != Some(index)) {
         return Choice::Free(free);
     }
+
     let gone = given.iter().find(|(index, (owner, _))| **index < cidr.capacity() && !alive(owner));
     gone.map_or(Choice::Full, |(index, (_, revision))| Choice::Reclaim(*index, *revision))
 }
@@ -54,6 +56,7 @@ mod tests {
         let given = |owners: &[(u32, &str)]| {
             owners.iter().map(|(index, owner)| (*index, ((*owner).to_owned(), i64::from(*index) + 10))).collect()
         };
+
         let alive = |node: &str| node != "gone";
         for (had, owners, choice) in [
             (None, &[][..], Choice::Free(0)),

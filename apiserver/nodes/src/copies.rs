@@ -28,6 +28,7 @@ pub fn refusal(known: &Node, request: &RegisterRequest, contact: AgentContact) -
     if !contact.lately || !(other_ids || other_agent) {
         return None;
     }
+
     let name = &known.meta().name;
     let address = |node: &Node| node.address("InternalIP").unwrap_or("an unknown address").to_owned();
     let theirs = address(known);
@@ -38,6 +39,7 @@ pub fn refusal(known: &Node, request: &RegisterRequest, contact: AgentContact) -
              if both are to run, start this one with a --name of its own"
         ));
     }
+
     let copies = if other_ids { "" } else { " with the same machine id, as a copy has it" };
     Some(format!(
         "node {name} is another machine, at {theirs}, whose agent is connected. This machine, at {ours}, has the same name{copies}: start its \
@@ -91,6 +93,7 @@ mod tests {
         let silent = AgentContact { lately: false, has_session: true };
         let here = "10.0.0.3";
         let there = "10.0.0.5";
+
         for (holder, id, former, machine, address, contact, refused) in [
             ("a1", "a1", &[][..], "m", here, connected, None),
             ("a1", "a2", &["a1"], "m", here, lately, None),

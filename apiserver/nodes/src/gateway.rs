@@ -43,6 +43,7 @@ fn changes(table: &GatewayTable, old: Option<SentTable>, new: SentTable) -> Vec<
     if old == Some(new) {
         return Vec::new();
     }
+
     let SentTable::Rows { has_http, has_https, .. } = new else {
         return vec![GatewayChanges { is_complete: true, ..GatewayChanges::default() }];
     };
@@ -52,11 +53,13 @@ fn changes(table: &GatewayTable, old: Option<SentTable>, new: SentTable) -> Vec<
     let mut message = GatewayChanges { is_complete: changed.is_none(), ..empty.clone() };
     let mut bytes = 0;
     let keys: BTreeSet<&str> = changed.unwrap_or_else(|| table.rows.keys().map(|key| &**key).collect());
+
     for key in keys {
         if bytes > MESSAGE_BYTES {
             messages.push(GatewayChanges { has_more: true, ..std::mem::replace(&mut message, empty.clone()) });
             bytes = 0;
         }
+
         bytes += key.len();
         if let Some(row) = table.rows.get(key) {
             bytes += row.len();
@@ -65,6 +68,7 @@ fn changes(table: &GatewayTable, old: Option<SentTable>, new: SentTable) -> Vec<
             message.removed_rows.push(key.to_owned());
         }
     }
+
     messages.push(message);
     messages
 }
@@ -88,6 +92,7 @@ impl AgentGateway {
         if self.tables.changed().await.is_err() {
             return std::future::pending().await;
         }
+
         let table = self.tables.borrow_and_update();
         let Some(table) = table.as_deref() else { return Vec::new() };
         let new = SentTable::of(table, &self.node);
@@ -138,6 +143,7 @@ mod tests {
         for number in 0..20_000 {
             table.set_row("site/a".into(), Some(&number.to_string().into()));
         }
+
         let new = SentTable::of(&table, "n");
         let summary = |old, new| {
             changes(&table, Some(old), new).iter().map(|part| (part.is_complete, part.rows.len())).collect::<Vec<_>>()

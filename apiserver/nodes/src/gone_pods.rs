@@ -58,6 +58,7 @@ impl GonePods {
             let questions = keeping.into_iter().map(|node| self.ask(party.clone(), node, question.clone(), deadline));
             let mut answers = stream::iter(questions.collect::<Vec<_>>()).buffer_unordered(NODES_AT_ONCE);
             let mut all = GonePodList { nodes_without_keeping, ..GonePodList::default() };
+
             while let Some((node, answer)) = answers.next().await {
                 match answer {
                     Ok(list) => add_answer(&mut all, &request, &node, list),
@@ -88,6 +89,7 @@ impl GonePods {
             let problem = format!("the names in the request have {bytes} bytes, want at most {MAX_REQUEST_BYTES}");
             return Err(ApiError::Invalid(problem));
         }
+
         self.registry.catch_up().await?;
         let found = self.registry.cache.get(Kind::Namespace, &key);
         let found = found.ok_or(ApiError::NotFound { kind: Kind::Namespace, key })?;
@@ -109,6 +111,7 @@ impl GonePods {
         if Instant::now() >= deadline {
             return (node, Err("other nodes have used up the time of the search".to_owned()));
         }
+
         let answer = async {
             let list_in = |frame| if let Frame::GonePods(list) = frame { Some(list) } else { None };
             let list = self.open(party, &node, question).await?.last_answer(list_in).await?;
@@ -161,6 +164,7 @@ mod tests {
             ];
             add_answer(&mut all, &request, &number.to_string(), GonePodList { pods, omitted: 1, ..Default::default() });
         }
+
         let nodes: Vec<String> = all.pods.into_iter().map(|pod| pod.node).collect();
         assert_eq!(nodes, (900..1_000).rev().chain([7]).map(|number| number.to_string()).collect::<Vec<_>>());
         assert_eq!(all.omitted, 1_899);

@@ -37,6 +37,7 @@ impl AddressHolders {
             listed.filter(|address| !address.is_empty()).map(|address| (address.clone(), String::new())).collect();
         let mut best_last: Vec<_> = self.0.iter().collect();
         best_last.sort_by_key(|(_, held)| held.rank);
+
         for (node, held) in best_last {
             for address in &held.addresses {
                 if let Some(holder) = holders.get_mut(address) {
@@ -44,6 +45,7 @@ impl AddressHolders {
                 }
             }
         }
+
         holders
     }
 }
@@ -62,6 +64,7 @@ mod tests {
             of_api: "3".into(),
             ..MovingAddresses::default()
         };
+
         let mut holders = AddressHolders::default();
         // A node, its condition Ready or `None` if it is deleted, and its addresses; then the holders of 1 and 2.
         for (revision, (name, ready, held, want)) in (1..).zip([

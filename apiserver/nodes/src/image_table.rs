@@ -48,16 +48,19 @@ impl AgentImages {
         if self.sent_until.replace(changed_at) == Some(changed_at) {
             return Vec::new();
         }
+
         let entries = self.cache.all(Kind::ClusterImage);
         let current = || entries.iter().map(|entry| (&entry.key, &entry.revision));
         if self.sent.as_ref().is_some_and(|sent| sent.iter().eq(current())) {
             return Vec::new();
         }
+
         let present: BTreeMap<String, i64> = current().map(|(key, revision)| (key.clone(), *revision)).collect();
         let is_complete = self.sent.is_none();
         let sent = self.sent.take().unwrap_or_default();
         let removed_rows = sent.keys().filter(|key| !present.contains_key(*key)).cloned().collect();
         let mut messages = vec![ClusterImageChanges { is_complete, removed_rows, ..Default::default() }];
+
         for entry in entries.iter().filter(|entry| sent.get(&entry.key) != Some(&entry.revision)) {
             let image = ClusterImage::read(&entry.object).unwrap_or_default();
             if image.status.versions.is_empty() {
@@ -67,6 +70,7 @@ impl AgentImages {
                 messages.push(ClusterImageChanges { rows: [(entry.key.clone(), row)].into(), ..Default::default() });
             }
         }
+
         self.sent = Some(present);
         messages.iter_mut().rev().skip(1).for_each(|changes| changes.has_more = true);
         let wrap = |changes| ServerMessage { message: Some(server_message::Message::ClusterImages(changes)) };

@@ -56,6 +56,7 @@ pub(crate) async fn read(
     if lines.is_empty() {
         lines = of_node(registry, tunnels, &key, &blamed.container).await;
     }
+
     // The way back may have stored the lines and deleted the pod meanwhile.
     if lines.is_empty() {
         lines = stored(registry, &key).await?.unwrap_or_default();
@@ -73,12 +74,14 @@ pub async fn delete_unused(registry: &Registry) -> Result<(), ApiError> {
         // A verdict is older than its lines.
         registry.catch_up().await?;
     }
+
     for item in items {
         let key = String::from_utf8_lossy(item.key.get(KEY_PREFIX.len()..).unwrap_or_default()).into_owned();
         if find_blamed(registry, &key).is_none() {
             registry.storage.put(vec![KeyWrite::Delete(item.key)]).await?;
         }
     }
+
     Ok(())
 }
 
@@ -118,11 +121,13 @@ async fn of_run(tunnels: &Tunnels, pod: &Pod, container: &str, previous: bool) -
     };
     let mut tunnel = tunnels.open(pod.node_name()?, Request::Logs(request), pod.uid()).await.ok()?;
     let mut lines = Vec::new();
+
     while let Some(frame) = tunnel.next().await.ok()? {
         if let Frame::Data(data) = frame {
             lines.extend_from_slice(&data);
             lines.drain(..lines.len().saturating_sub(KEPT_BYTES));
         }
     }
+
     Some(lines)
 }

@@ -59,6 +59,7 @@ impl Renewals {
         loop {
             requests.changed().await.ok()?;
             let Some(request) = requests.borrow_and_update().clone() else { continue };
+
             // The future is boxed, because otherwise it would take memory in every session, even in those without
             // movable pods.
             match Box::pin(renew(registry, session, &self.boot_id, grace, request.pods)).await {
@@ -94,6 +95,7 @@ async fn renew(
 ) -> Result<Vec<String>, ApiError> {
     let cache = &registry.cache;
     let previous_lease = cache.lease_of(node);
+
     // Only one machine may hold a node's lease at a time. A lease with another boot id must expire first, because its
     // machine may only be cut off from the network and still run the pods.
     let is_leased_to_other_machine =
@@ -101,6 +103,7 @@ async fn renew(
     if is_leased_to_other_machine || cache.get(Kind::Node, node).is_none() {
         return Ok(Vec::new());
     }
+
     // A renewal must never shorten the stored lease. An API server with a longer `grace` may have granted the previous
     // lease, and the agent keeps those later deadlines if it does not get this server's answer.
     let (revision, rest) = previous_lease.map_or((0, Duration::ZERO), |lease| (lease.revision, lease.rest()));
@@ -110,6 +113,7 @@ async fn renew(
     let CommitOutcome::Done { revision } = registry.write_batched(Part { guards, writes }).await? else {
         return Err(ApiError::Overtaken(format!("the session or the lease of node {node} has changed")));
     };
+
     cache.reach(revision).await?;
     let entries = cache.pods_of(node);
     let bound_uids: HashSet<&str> = entries.iter().map(|entry| &*entry.outline.uid).collect();

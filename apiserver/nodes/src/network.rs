@@ -103,9 +103,11 @@ impl ServiceRows {
                 message.extend_from_slice(row);
             }
         }
+
         if old.is_none_or(|old| old.reserved != self.reserved) {
             message.extend_from_slice(&self.reserved);
         }
+
         message.extend(head.encode_to_vec());
         message.into()
     }
@@ -163,10 +165,12 @@ impl AgentRules {
             }
             old => table.rows.changes_since(old.as_ref().map(|old| &old.rows)),
         };
+
         let zone = table.rows.zone(&self.node);
         if old.is_some_and(|old| old.rows.zone(&self.node) == zone) {
             return changes;
         }
+
         let zone = NetworkRules { zone: Some(zone.to_owned()), ..NetworkRules::default() }.encode_to_vec();
         [&changes[..], &zone].concat().into()
     }

@@ -47,6 +47,7 @@ fn problems(network: &NodeNetwork) -> Vec<Problem> {
     let mut refuse = |field: &str, value: &str, wanted: &str| {
         problems.push(Problem::found(format!("status.network.{field}"), value, wanted));
     };
+
     // An agent that cannot write its key has none, and names that as its problem.
     if !network.public_key.is_empty() && !is_key(&network.public_key) {
         refuse("publicKey", &network.public_key, "want 32 bytes in base64 that are not all zero");
@@ -54,6 +55,7 @@ fn problems(network: &NodeNetwork) -> Vec<Problem> {
     if !(1..=65_535).contains(&network.port) {
         refuse("port", &network.port.to_string(), "want a port from 1 to 65535");
     }
+
     for (field, count, limit) in
         [("addresses", network.addresses.len(), MAX_ADDRESSES), ("paths", network.paths.len(), MAX_PATHS)]
     {
@@ -61,14 +63,17 @@ fn problems(network: &NodeNetwork) -> Vec<Problem> {
             refuse(field, &count.to_string(), &format!("want at most {limit} entries"));
         }
     }
+
     for address in network.addresses.iter().take(MAX_ADDRESSES).filter(|address| for_others(address).is_none()) {
         refuse("addresses", address, "want an IP address that other machines can call");
     }
+
     let relays = network.paths.iter().map(|path| &path.relay).filter(|relay| !relay.is_empty());
     let mut names = network.paths.iter().map(|path| &path.node).chain(relays);
     if let Some(name) = names.find(|name| keys::check_name("", name).is_err()) {
         refuse("paths", name, "want the name of a node");
     }
+
     for (field, text) in [("problem", &network.problem), ("implementation", &network.implementation)] {
         if text.len() > MAX_TEXT_BYTES {
             refuse(field, text, &format!("want at most {MAX_TEXT_BYTES} bytes"));
@@ -110,6 +115,7 @@ pub(crate) fn after_report(mut reported: NodeStatus, stored: &Node, table: Optio
             Err(error) => tracing::warn!(node = stored.name(), %error, "a part of a node's report is refused"),
         }
     }
+
     NodeStatus { network: stored.status().network.clone(), ..reported }
 }
 
@@ -137,6 +143,7 @@ pub fn peer(node: &Node) -> Option<WireGuardPeer> {
     let network = node.network().filter(|network| !network.public_key.is_empty())?;
     let port = u16::try_from(network.port).ok()?;
     let own = network.addresses.iter().map(String::as_str);
+
     // An operator has stated such an address, so it comes first.
     let translated = node.address("InternalIP").filter(|named| own.clone().all(|address| address != *named));
     let mut endpoints = Vec::new();
@@ -146,6 +153,7 @@ pub fn peer(node: &Node) -> Option<WireGuardPeer> {
             endpoints.push(endpoint);
         }
     }
+
     Some(WireGuardPeer {
         public_key: network.public_key.clone(),
         endpoints,
@@ -214,6 +222,7 @@ mod tests {
         let with_key = |public_key: String| NodeNetwork { public_key, ..valid() };
         let path = |node: &str| NodePath { node: node.into(), ..NodePath::default() };
         assert!(problems(&with_key(String::new())).is_empty());
+
         for (claimed, field) in [
             (with_key(base64::encode(&[7; 31])), "publicKey"),
             (with_key(base64::encode(&[0; 32])), "publicKey"),

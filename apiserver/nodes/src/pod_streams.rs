@@ -137,6 +137,7 @@ impl PodStreams {
         if !start.upload {
             return Err(ApiError::Invalid("start.volume: only for uploads; copy out of a container instead".into()));
         }
+
         let (pod, node) = self.find_pod(&start.namespace, &start.pod).await?;
         let mut containers = pod.spec().containers.iter().chain(&pod.spec().init_containers);
         let user = containers.find(|container| container.volume_mounts.iter().any(|mount| mount.name == start.volume));
@@ -145,12 +146,14 @@ impl PodStreams {
             let volume = start.volume.chars().take(64).collect::<String>();
             return Err(ApiError::Invalid(format!("start.volume: no container of pod {key} mounts {volume:?}")));
         };
+
         // An older agent would ignore the field, and copy into the container.
         let stored = self.chain.registry.read(Kind::Node, &node).await?;
         let stored_node = stored.as_ref().and_then(|entry| Object::as_node(&entry.object));
         if !stored_node.is_some_and(|node| node.declares(features::FILL_VOLUMES)) {
             return Err(ApiError::Precondition(format!("node {node} cannot fill volumes: upgrade its agent")));
         }
+
         Ok((pod, node, container))
     }
 
@@ -164,6 +167,7 @@ impl PodStreams {
             let _ = out.try_send(Ok(chunk));
             return Ok(ReceiverStream::new(receiver));
         }
+
         let (pod, node, container) = self.find(&request.namespace, &request.pod, &request.container).await?;
         request.container = container;
         let tunnel = self.tunnels.open_for(Party::user(user), &node, RequestKind::Logs(request), pod.uid()).await?;
@@ -183,6 +187,7 @@ impl PodStreams {
         if phase != "Running" && phase != "Pending" {
             return Err(ApiError::Precondition(format!("pod {} has ended: {phase}", pod.key())));
         }
+
         let (subresource, mut options) = for_webhooks(&request, outputs);
         options["apiVersion"] = "v1".into();
         let connect = WriteRequest::by_client(user, Operation::Connect, Kind::Pod)
@@ -238,6 +243,7 @@ fn for_webhooks(request: &RequestKind, outputs: Outputs) -> (&'static str, serde
     let exec = |container: &str, command: &[String], stdin: bool| {
         ("exec", with_streams(json!({"kind": "PodExecOptions", "container": container, "command": command}), stdin))
     };
+
     match request {
         RequestKind::Exec(start) => exec(&start.container, &start.command, start.stdin),
         RequestKind::Copy(start) => {

@@ -60,6 +60,7 @@ impl PolicyTable {
         if changes == PolicyChanges::default() {
             return has_new_count;
         }
+
         let change =
             Change { removes_policies: !changes.removed_policies.is_empty(), message: encode(changes.clone()) };
         self.set.apply(changes);
@@ -70,6 +71,7 @@ impl PolicyTable {
         while self.recent.len() > MAX_RECENT || self.recent_bytes > MAX_RECENT_BYTES {
             self.recent_bytes -= self.recent.pop_front().map_or(0, |oldest| oldest.message.len());
         }
+
         true
     }
 
@@ -114,6 +116,7 @@ impl OldAgent {
         let pods: Vec<&Pod> = entries.iter().filter_map(|entry| entry.object.as_pod()).collect();
         let mut before = std::mem::take(&mut self.sent);
         let mut message = NetworkRules::default();
+
         for policy in resolved(set, &pods) {
             let digest: [u8; 32] = Sha256::digest(policy.encode_to_vec()).into();
             self.sent.insert(policy.key.clone(), digest);
@@ -121,6 +124,7 @@ impl OldAgent {
                 message.policies.push(policy);
             }
         }
+
         message.removed_policies = before.into_keys().collect();
         Some(Bytes::from(message.encode_to_vec())).filter(|message| !message.is_empty())
     }
@@ -150,12 +154,14 @@ impl AgentPolicies {
             self.owes_mark = false;
             return vec![encode(PolicyChanges { has_sent_pods: true, ..PolicyChanges::default() })];
         }
+
         if let Some(old) = &self.old_agent {
             tokio::time::sleep_until(old.resolved_at + OLD_AGENT_PAUSE).await;
         }
         if self.tables.table.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
+
         self.messages()
     }
 
@@ -164,10 +170,12 @@ impl AgentPolicies {
         if let Some(old) = &mut self.old_agent {
             return old.message(&table.set).into_iter().collect();
         }
+
         let Some(changes) = self.sent.replace(table.number).and_then(|sent| table.since(sent)) else {
             self.owes_mark = true;
             return vec![table.complete.get_or_init(|| encode(table.set.complete())).clone()];
         };
+
         let mut messages = Vec::new();
         for change in changes {
             self.owes_mark |= change.removes_policies;

@@ -50,6 +50,7 @@ mod tests {
                 node.spec().taints.iter().map(|taint| taint.key.rsplit('/').next().unwrap_or_default().to_owned());
             keys.push(names.collect::<Vec<_>>().join(" "));
         }
+
         assert_eq!(keys, ["x memory-pressure", "x memory-pressure disk-pressure", "x disk-pressure pid-pressure", "x"]);
     }
 }

@@ -75,6 +75,7 @@ impl Ranges {
             *known = None;
             return None;
         }
+
         let index = match choice {
             Choice::Has(index) | Choice::Reclaim(index, _) => Some(index),
             Choice::Free(_) | Choice::Full => None,
@@ -101,6 +102,7 @@ mod tests {
         let chosen =
             |choice, revision, owner: Option<&str>| Some(Chosen { choice, revision, owner: owner.map(str::to_owned) });
         assert_eq!(choose("a", None), None, "nothing is known yet");
+
         let read = given(&[(0, "old"), (2, "gone")]);
         assert_eq!(choose("a", Some(read.clone())), chosen(Choice::Free(1), 0, None));
         assert_eq!(choose("b", None), chosen(Choice::Free(3), 0, None));
@@ -112,11 +114,13 @@ mod tests {
         assert_eq!((ranges.remembered("b"), ranges.remembered("new")), (Some(3), None));
         assert_eq!(choose("old", None), None, "the range that it had may be another's by now");
         assert!(!ranges.is_known());
+
         let read = given(&[(0, "old"), (1, "a"), (2, "gone"), (3, "b"), (4, "c"), (5, "d"), (6, "e"), (7, "f")]);
         assert_eq!(choose("old", Some(read)), chosen(Choice::Has(0), 10, None));
         ranges.forget();
         let read = given(&[(0, "old"), (1, "a"), (2, "gone"), (3, "b"), (4, "c"), (5, "d"), (6, "e"), (7, "f")]);
         assert_eq!(choose("g", Some(read)), chosen(Choice::Reclaim(2, 12), 12, Some("gone")));
+
         ranges.forget();
         let full = (0..8).map(|index| (index, ("a".to_owned(), 1))).collect();
         assert_eq!(choose("g", Some(full)), chosen(Choice::Full, 0, None));

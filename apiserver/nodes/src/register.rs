@@ -82,22 +82,26 @@ impl Registrar {
         let cluster = self.registry.storage.cluster().await?;
         let cidr = self.registry.settings.known().await?.pods;
         let stage = stages::read(&self.registry.storage).await?.stage;
+
         if stage.sends_encrypted() && given.network().is_none() {
             return Err(ApiError::Precondition(format!(
                 "this cluster encrypts the network between its nodes, and the agent of node {name} is too old for \
                  that: upgrade minipod on that machine, or run `minictl network decrypt`"
             )));
         }
+
         let (node, is_of_other_cluster) =
             self.create_or_refresh(&name, &request, source, cluster.as_deref(), cidr).await?;
         let node = Node::try_from(node)
             .map_err(|_| ApiError::Unavailable("the store holds no node under the node's key".into()))?;
+
         // A restored store may be older than the encryption. A node's word must not raise the cluster's stage.
         if stage == EncryptionStage::Off && given.encryption_stage().sends_encrypted() && !is_of_other_cluster {
             let message = "the node has encrypted its packets, and now follows the cluster's stage Off; to encrypt \
                            again: minictl network encrypt";
             self.chain.recorder.of_node(node.meta(), ("Warning", "EncryptionOff", message.to_owned()));
         }
+
         let pod_cidr = node.spec().pod_cidr.clone();
         Ok(RegisterResponse {
             api_servers: None,
@@ -132,10 +136,12 @@ impl Registrar {
                 self.chain.recorder.of_node(known.meta(), ("Warning", "NameTaken", refusal.clone()));
                 return Err(ApiError::Precondition(refusal));
             }
+
             if let Some(claimed) = request.node.as_ref().and_then(Node::network) {
                 let table = self.routes.borrow().clone();
                 peers::check(name, claimed, known.and_then(Node::network), table.as_deref())?;
             }
+
             self.sessions.note_contact(name);
             let is_other = is_of_other_cluster(cluster, known, request);
             let mut given = node_from_request(request, is_other, self.registry.now());
@@ -143,10 +149,12 @@ impl Registrar {
             if let Some(node) = known.filter(|node| !node.spec().pod_cidr.is_empty()) {
                 return Ok((self.refresh(name, &given, &node.spec().pod_cidr).await?, is_other));
             }
+
             let (range, claim) = self.range(cidr, name, previous_index).await?;
             if existing.is_some() {
                 return Ok((self.refresh(name, &given, &range).await?, is_other));
             }
+
             match self.create(&given, &range, claim).await {
                 // Another call has created the node first, or another node has taken over the range because this node
                 // did not exist yet.
@@ -154,6 +162,7 @@ impl Registrar {
                 done => return Ok((done?, is_other)),
             }
         }
+
         Err(ApiError::Unavailable("too many nodes register at the same time; try again".into()))
     }
 
@@ -192,6 +201,7 @@ impl Registrar {
             silent_seconds = outage::end(old_node, now);
             was_shut_down = minipod_proto::node_loss::is_shut_down(old_node);
             let mut node = old_node.clone();
+
             // Labels and annotations that users have added stay.
             let meta = node.metadata.get_or_insert_default();
             meta.labels.extend(given.meta().labels.clone());
@@ -200,11 +210,13 @@ impl Registrar {
                 node.spec_mut().pod_cidr = range.to_owned();
                 node.spec_mut().pod_cidrs = vec![range.to_owned()];
             }
+
             mark_if_outside(&mut node, self.registry.settings.get().pods);
             let status = crate::extended_resources::with_added(given.status().clone(), old_node);
             node.status = Some(connected_status(status, Some(old_node.status()), now));
             minipod_proto::node_loss::clear_unreachable(&mut node);
             follow_pressure(&mut node, now);
+
             let object = Object::from(self.with_role(node));
             kinds::validate(Some(&old.clone().into()), &object.clone().into(), Subresource::None)?;
             Ok(Verdict::put(object))
@@ -227,6 +239,7 @@ impl Registrar {
         if let Some(claimed) = self.remembered_range(cidr, name).await? {
             return Ok(claimed);
         }
+
         for _ in 0..ATTEMPTS {
             let reading = self.reading_ranges.lock().await;
             let read = if self.ranges.is_known() { None } else { Some(self.given().await?) };
@@ -236,6 +249,7 @@ impl Registrar {
             let Some(chosen) = self.ranges.choose(cidr, (name, previous_index), read, exists_or_has_pods) else {
                 continue;
             };
+
             drop(reading);
             let index = match chosen.choice {
                 Choice::Has(index) => {
@@ -253,6 +267,7 @@ impl Registrar {
             if let Some(owner) = &chosen.owner {
                 guards.extend([Guard::new(keys::object(Kind::Node, owner), 0), Guard::new(keys::ledger(owner), 0)]);
             }
+
             let write = KeyWrite::Put(keys::pod_cidr(index), name.as_bytes().to_vec());
             match self.registry.storage.txn(guards, vec![write]).await? {
                 CommitOutcome::Done { revision } => {
@@ -268,6 +283,7 @@ impl Registrar {
                 }
             }
         }
+
         Err(ApiError::Unavailable("too many nodes register at the same time; try again".into()))
     }
 
@@ -300,6 +316,7 @@ impl Registrar {
                 given.insert(index, (String::from_utf8_lossy(&item.value).into_owned(), item.revision));
             }
         }
+
         Ok(given)
     }
 }
@@ -327,6 +344,7 @@ fn node_from_request(request: &RegisterRequest, is_other: bool, now: Time) -> No
         let message = of_other_cluster(&node.meta().name);
         node.status_mut().set_condition("Ready", "False", OTHER_CLUSTER, &message, now);
     }
+
     node
 }
 
@@ -339,6 +357,7 @@ pub(super) fn connected_status(mut reported: NodeStatus, before: Option<&NodeSta
         reported.conditions.extend(known.cloned());
         reported.set_condition("Ready", "True", outage::CONNECTED.0, outage::CONNECTED.1, now);
     }
+
     if let Some(before) = before {
         reported.volumes_attached.clone_from(&before.volumes_attached);
         reported.volumes_in_use.clone_from(&before.volumes_in_use);

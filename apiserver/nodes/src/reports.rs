@@ -105,6 +105,7 @@ impl Reports {
         if waiting.pods.len() >= REPORTS && !waiting.pods.contains_key(&report.uid) {
             return Err(Status::resource_exhausted(format!("{REPORTS} pods have reports that are not stored yet")));
         }
+
         match waiting.pods.get(&report.uid) {
             // The new report replaces the older one. It inherits `finished` and the status, because the agent may not
             // send them again.
@@ -116,6 +117,7 @@ impl Reports {
             }
             None => waiting.order.push_back(report.uid.clone()),
         }
+
         waiting.pods.insert(report.uid.clone(), report);
         self.more.notify_one();
         Ok(())
@@ -161,6 +163,7 @@ mod tests {
             assert_eq!(report.status.as_deref().map(|bytes| decode_status(bytes).expect("a status")), status);
             assert_eq!(report, Report::from(sent));
         }
+
         let heartbeat = agent_message::Message::Heartbeat(Heartbeat { sequence: 3, server_time_ms: 0 });
         assert!(matches!(decoded(heartbeat.clone()), Inbound::Decoded(all) if all.message == Some(heartbeat)));
         assert!(matches!(decode_status(&[0xff]), Err(ApiError::Invalid(_))));

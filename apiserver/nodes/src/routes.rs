@@ -45,6 +45,7 @@ impl RouteTable {
             prost::encoding::message::encode(1, route, &mut encoded);
             offsets.push(encoded.len());
         }
+
         encoded.extend(common_part(stage, &moving).encode_to_vec());
         let version: String = Sha256::digest(&encoded).iter().take(16).map(|byte| format!("{byte:02x}")).collect();
         encoded.extend(Routes { version: version.clone(), ..Routes::default() }.encode_to_vec());
@@ -163,6 +164,7 @@ mod tests {
         assert_eq!((&routes.version, routes.encryption()), (&new.version, new.stage.stage));
         assert_eq!(routes.moving_addresses, new.moving);
         assert!(routes.since.is_empty() || routes.since == table(had).version, "{routes:?}");
+
         let mut words = vec![if routes.since.is_empty() { "all" } else { "changes" }.to_owned()];
         words.extend(routes.routes.iter().map(|route| format!("{}{}", route.node, route.via)));
         words.extend(routes.removed.iter().map(|node| format!("-{node}")));

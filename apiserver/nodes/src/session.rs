@@ -135,20 +135,24 @@ pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool
     let Some(agent_message::Message::Hello(hello)) = hello else {
         return Err(ApiError::Invalid("message: a session begins with hello".into()));
     };
+
     let node = keys::object_key(Kind::Node, "", &hello.node)?;
     // The session first sends a snapshot: the list of all pods of the node. The agent ends every pod that is not in it.
     // So the cache must have caught up with the store before the snapshot is taken.
     let now = shared.registry.storage.revision().await?;
     shared.registry.cache.reach(now).await?;
+
     let revoked_before_us = is_node.then(|| shared.registry.cache.revoked_before_us(&node));
     if !shared.registry.cache.has(Kind::Node, &node) {
         return Err(ApiError::Precondition(format!("node {node} is not registered; call Register first")));
     }
+
     let filter = Filter::parse(Kind::Pod, "", "", &format!("spec.nodeName={node}"))?;
     let pods = shared.registry.cache.subscribe(Kind::Pod, filter, 0)?.without_bookmarks();
     let guard = write_record(&shared, &node).await?;
     let slot = shared.sessions.open(&node, guard.revision, revoked_before_us)?;
     tracing::info!(node, boot = hello.boot_id, version = hello.agent_version, "session");
+
     let (out, receiver) = mpsc::channel(MAX_QUEUED_MESSAGES);
     tokio::spawn(run(shared, slot, guard, inbound, pods, out, hello));
     Ok(ReceiverStream::new(receiver))
@@ -193,6 +197,7 @@ async fn run(
         policies: hello.wants_network_rules.then(|| AgentPolicies::new(shared.policies.clone(), old_agent)),
         gateway: hello.runs_gateway.then(|| AgentGateway::new(shared.gateway.clone(), &node)),
     };
+
     let session = Session {
         shared: &shared,
         node: &node,
@@ -212,6 +217,7 @@ async fn run(
         overtaken.notified().await;
         Some(Status::aborted(format!("another session of node {node} has begun at another API server")))
     };
+
     let must_end = async {
         // The wait does not fail, because a new session sends the reason before it drops the sender.
         let why = ended.wait_for(Option::is_some).await.ok().and_then(|why| *why);
@@ -223,6 +229,7 @@ async fn run(
             Ending::NewRanges => Status::unavailable("the cluster's address ranges have changed: register again"),
         })
     };
+
     // `FuturesUnordered` polls only the loop that was woken. There are thousands of sessions, and a new pod must not
     // poll all loops of its session. When one loop ends, the others are dropped. A transaction that is under way then
     // may or may not happen, so the agent repeats its reports in the next session.
@@ -235,6 +242,7 @@ async fn run(
     parts.push(Box::pin(wakes::run(&shared.registry, &node, wake_requests, &session.control)));
     parts.push(Box::pin(must_end));
     parts.push(Box::pin(overtaken_by));
+
     let end = parts.next().await.flatten();
     drop(parts);
     drop(slot);
@@ -243,6 +251,7 @@ async fn run(
         // The server does not wait for an agent that does not read.
         let _ = out.try_send(Err(status));
     }
+
     // Deletes the session's record, so that no API server relays requests for the node to this one. If another session
     // has begun meanwhile, the guard fails, and the new record stays.
     let gone = KeyWrite::Delete(guard.key.clone());
@@ -302,6 +311,7 @@ impl Session<'_> {
                     return Some(Status::deadline_exceeded(format!("node {} was silent for {seconds} s", self.node)));
                 }
             };
+
             silence.as_mut().reset(tokio::time::Instant::now() + self.shared.grace);
             self.shared.sessions.note_contact(self.node);
             let outcome = match message {
@@ -335,6 +345,7 @@ impl Session<'_> {
                 return Err(Status::invalid_argument("message: hello comes once, first"));
             }
         }
+
         Ok(())
     }
 
@@ -362,6 +373,7 @@ impl Session<'_> {
         if let Some(end) = self.end_for_lost_key(&table) {
             return Some(end);
         }
+
         self.send_all([routes.update(table, self.node)]).await?;
         // The first pods must find the names of Services, and their policies.
         if let (Some(rules), Some(policies)) = (&mut rules, &mut policies) {
@@ -375,21 +387,25 @@ impl Session<'_> {
             }
             self.send_all([first]).await?;
         }
+
         // A pod must not look for a loaded image in a registry.
         let mut images = match AgentImages::new(cache, self.node) {
             Ok(images) => images,
             Err(error) => return Some(error.into()),
         };
         self.send_all(images.as_mut().map(AgentImages::unsent).unwrap_or_default()).await?;
+
         let origins = match AgentOrigins::new(cache, self.node) {
             Ok(origins) => origins,
             Err(error) => return Some(error.into()),
         };
+
         let mut sources = Sources::new(Arc::clone(&self.shared.registry.cache));
         match self.messages_of(pods.next().await, &mut sources, origins.as_ref(), true) {
             Ok(snapshot) => self.send_all(snapshot).await?,
             Err(error) => return Some(error.into()),
         }
+
         self.has_sent_snapshot.store(true, Relaxed);
         // As in `run`, only the loop that was woken is polled. So a change of a pod does not poll the tables.
         let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
@@ -450,12 +466,14 @@ impl Session<'_> {
         if let Some(addresses) = &mut addresses {
             addresses.mark_changed();
         }
+
         let mut servers = self.shared.sessions.servers.subscribe();
         // The agent got the list of API servers when it registered. More servers may have started since then, so the
         // session sends the list again unless this server is the only one.
         if servers.borrow().len() > 1 {
             servers.mark_changed();
         }
+
         loop {
             // All arms are cancel safe.
             let message = tokio::select! {
@@ -525,6 +543,7 @@ impl Session<'_> {
             // Writes of the node are rare. They are boxed, so that no session keeps memory for them.
             Box::pin(self.retry_write(|| self.store_node(None))).await;
         }
+
         loop {
             let (node, pods) = self.reports.take().await;
             if let Some(status) = node {
@@ -624,6 +643,7 @@ impl Session<'_> {
                 if same_but_for_heartbeats(&status, old.status()) {
                     return Ok(Verdict::Keep);
                 }
+
                 node.status = Some(status);
                 minipod_proto::node_loss::clear_unreachable(&mut node);
                 follow_pressure(&mut node, now);
@@ -645,6 +665,7 @@ impl Session<'_> {
             sequence: report.sequence,
             error: refused.map(|error| error.to_string()).unwrap_or_default(),
         };
+
         // If the stream has ended, `send` notices it.
         let message = Box::new(ServerMessage { message: Some(server_message::Message::PodStatusAck(ack)) });
         let _ = self.control.send(message).await;
@@ -688,6 +709,7 @@ impl Session<'_> {
             });
             self.until_sent(written.await?.revision).await;
         }
+
         if !report.finished {
             let session = (self.node, self.guard, self.renewals.boot_id.as_str());
             if is_stopped {
@@ -695,6 +717,7 @@ impl Session<'_> {
             }
             return Ok(());
         }
+
         // The agent reports the end of a pod only once, so this decision must not rest on a cache that lacks the pod's
         // deletion mark. `modify_without_admission_while` ensures that: before it accepts `Keep`, it checks the pod in
         // the store.
@@ -730,6 +753,7 @@ impl Session<'_> {
             let node = pod.node_name().unwrap_or("no node");
             return Err(ApiError::Precondition(format!("pod {key} is bound to {node}, not to {}", self.node)));
         }
+
         Ok(pod)
     }
 }
@@ -750,11 +774,13 @@ fn pod_messages(
             messages.extend(sources.before(entry)?);
         }
     }
+
     if snapshot {
         messages.push(EncodedMessage::Snapshot(deliveries.into_iter().filter_map(|delivery| delivery.entry).collect()));
     } else {
         messages.extend(deliveries.into_iter().filter_map(pod_message));
     }
+
     messages.extend(sources.unneeded());
     Ok(messages)
 }

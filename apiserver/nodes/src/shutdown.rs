@@ -40,6 +40,7 @@ pub(super) async fn move_pod(
     if registry.cache.lease_of(node).is_none_or(|lease| lease.boot_id != boot_id) {
         return Ok(());
     }
+
     let Some(entry) = registry.cache.get(Kind::Node, node) else { return Ok(()) };
     let now = registry.now();
     let leaves = |pod: &Pod, node: &Node| node_loss::leaves_at_shutdown(pod, node, now) == Ok(true);
@@ -56,5 +57,6 @@ pub(super) async fn move_pod(
         let message = format!("node {node} shuts down: this pod replaces the one with the uid {uid}");
         recorder.of_pod(new.meta(), ("Normal", "Moved", message));
     }
+
     Ok(())
 }

@@ -61,6 +61,7 @@ impl Sources {
         let mut wanted: BTreeSet<Source> = pod.outline.references.iter().map(source).collect();
         let pull_secrets = pod.outline.helpers.iter().flat_map(|helpers| &helpers.pull_secrets);
         wanted.extend(pull_secrets.map(|key| (Kind::Secret, key.clone())));
+
         let mut messages = Vec::new();
         for (kind, key) in &wanted {
             let namespace = namespace_of(key);
@@ -71,14 +72,17 @@ impl Sources {
                 let changes = self.cache.subscribe(*kind, filter, self.cache.revision())?;
                 self.watches.insert(watch_key, changes);
             }
+
             if let Some(entry) = self.cache.get(*kind, key) {
                 messages.extend(self.message_if_newer(*kind, &entry));
             }
         }
+
         for source in &wanted {
             *self.users.entry(source.clone()).or_default() += 1;
             self.released.remove(source);
         }
+
         // The references of the pod's previous version end.
         self.pod_gone(uid);
         if !wanted.is_empty() {
@@ -106,6 +110,7 @@ impl Sources {
         if self.released.is_empty() {
             return Vec::new();
         }
+
         self.watches.retain(|(kind, namespace), _| {
             let first = self.users.range((*kind, format!("{namespace}/"))..).next();
             first.is_some_and(|((other, key), _)| other == kind && namespace_of(key) == namespace)
@@ -120,6 +125,7 @@ impl Sources {
         if self.watches.is_empty() {
             return std::future::pending().await;
         }
+
         let (kind, deliveries) = {
             let waiting = self.watches.iter_mut().map(|((kind, _), changes)| {
                 let kind = *kind;
@@ -136,6 +142,7 @@ impl Sources {
         if !self.users.contains_key(&source) {
             return None;
         }
+
         if delivery.kind == Type::Deleted {
             // If the deletion is older than the object that was sent, the object was created again in the meantime.
             if self.sent_revision.get(&source).is_some_and(|sent_revision| *sent_revision > entry.revision) {
@@ -143,6 +150,7 @@ impl Sources {
             }
             return self.sent_revision.remove(&source).map(|_| gone_message(kind, &source.1));
         }
+
         self.message_if_newer(kind, &entry)
     }
 
@@ -151,6 +159,7 @@ impl Sources {
         if self.sent_revision.get(&source).is_some_and(|sent_revision| *sent_revision >= entry.revision) {
             return None;
         }
+
         self.sent_revision.insert(source, entry.revision);
         let message = match &entry.object.kind {
             Some(object::Kind::ConfigMap(map)) => server_message::Message::ConfigMap(map.clone()),

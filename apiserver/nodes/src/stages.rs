@@ -39,17 +39,20 @@ pub async fn set(registry: &Registry, request: SetEncryptionStageRequest) -> Res
         if present == wanted {
             return Ok(());
         }
+
         if expected != EncryptionStage::Unspecified && expected != present {
             let [expected, present] = [expected, present].map(EncryptionStage::name);
             let refusal = format!("another command has moved the cluster from the stage {expected} to {present}");
             return Err(ApiError::Precondition(refusal));
         }
+
         let entries = registry.cache.all(Kind::Node);
         let nodes: Vec<&Node> = entries.iter().filter_map(|entry| entry.object.as_node()).collect();
         let step = StageStep { present, wanted, ignores_absent_nodes: request.ignores_absent_nodes };
         if let Some(refusal) = step.refusal(&nodes, &without_encryption(&registry.cache)) {
             return Err(ApiError::Precondition(refusal));
         }
+
         let write = KeyWrite::Put(keys::ENCRYPTION_STAGE.into(), wanted.name().into());
         let outcome = registry.storage.txn(vec![Guard::new(keys::ENCRYPTION_STAGE, revision)], vec![write]).await?;
         if matches!(outcome, CommitOutcome::Done { .. }) {
@@ -75,6 +78,7 @@ impl StageStep {
             let [present, wanted, next] = [self.present, self.wanted, next].map(EncryptionStage::name);
             return Some(format!("the cluster is in the stage {present}, and reaches {wanted} only through {next}"));
         }
+
         let mut reasons = Vec::new();
         let is_upwards = self.wanted > self.present.max(EncryptionStage::Off);
         if is_upwards {
@@ -86,6 +90,7 @@ impl StageStep {
             }));
             reasons.extend(shared_key(nodes));
         }
+
         // Nothing depends on the devices before the nodes send through them.
         if self.wanted != EncryptionStage::Off {
             let counted = nodes.iter().filter(|node| !(self.ignores_absent_nodes && is_absent(node)));
@@ -94,6 +99,7 @@ impl StageStep {
             reasons.extend(obstacles.into_iter().take(MAX_NAMED));
             reasons.extend((more > 0).then(|| format!("further nodes that are not ready for this step: {more}")));
         }
+
         (!reasons.is_empty()).then(|| reasons.join("; "))
     }
 
@@ -102,6 +108,7 @@ impl StageStep {
         let name = node.name();
         let reached = node.encryption_stage();
         let is_too_old = is_upwards && !node.can_encrypt();
+
         // On the way back, a node that has never reached the present stage is ahead of the others.
         let lags = if is_upwards { reached < self.present } else { reached > self.present };
         let present = self.present.name();
@@ -155,6 +162,7 @@ mod tests {
         if word == "dropped" {
             node.status_mut().declared_features.push(features::ENCRYPTION.into());
         }
+
         let stage = EncryptionStage::ALL.into_iter().find(|stage| word.ends_with(stage.name()));
         node.status_mut().network = stage.map(|stage| {
             let public_key = if word.starts_with("copy-") { "key0".to_owned() } else { format!("key{index}") };

@@ -48,8 +48,10 @@ async fn write(
         if registry.cache.get(kind, &key).is_none_or(|cached| changed(&cached.object).is_none()) {
             continue;
         }
+
         let written = registry
             .modify_without_admission(kind, &key, |workload| Ok(changed(workload).map_or(Verdict::Keep, Verdict::put)));
+
         // Boxed, so that no session keeps memory for this rare write.
         if let Err(error) = Box::pin(written).await {
             tracing::debug!(key, %error, "the status of a stopped workload is not written yet");

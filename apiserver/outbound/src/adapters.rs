@@ -89,6 +89,7 @@ impl Outbound {
             let _turn = api.turns.acquire().await;
             self.fetch_samples(&server, &path).await
         };
+
         let late = |_| Err(format!("no answer within {} s", TIMEOUT.as_secs()));
         let samples = tokio::time::timeout(TIMEOUT, fetch).await.unwrap_or_else(late);
         samples.map_err(|why| format!("unable to fetch metrics from {}: {why}", server.api_version))
@@ -116,6 +117,7 @@ impl Outbound {
             let message = answer.ok().and_then(|answer| answer.message).map(|message| format!(": {message:.500}"));
             return Err(format!("it answers with {status}{}", message.unwrap_or_default()));
         }
+
         let answer = answer.map_err(|error| format!("its answer is no list of metrics: {:.200}", error.to_string()))?;
         answer.items.into_iter().flatten().map(Item::sample).collect()
     }

@@ -123,6 +123,7 @@ impl Outbound {
             let AggregatedServer { service, trust, .. } = server;
             let host = format!("{}.{}.svc", service.name, service.namespace);
             let headers = request.headers_mut();
+
             // The caller must not be able to choose these headers.
             dial::keep_headers(headers, |name| !name.starts_with("x-remote-"));
             let value = |text: &str| HeaderValue::try_from(text).map_err(|_| CallError::Header(text.to_owned()));
@@ -131,6 +132,7 @@ impl Outbound {
             for group in &user.groups {
                 headers.append(GROUP_HEADER, value(group)?);
             }
+
             let lacks_ca = || ApiError::Unavailable("this API server does not have the cluster's CA yet".into());
             let own = self.pki.get().ok_or_else(lacks_ca)?.front_proxy(minipod_clock::now()).map_err(ApiError::from)?;
             let request = if request.method().is_safe() && request.body().is_end_stream() {

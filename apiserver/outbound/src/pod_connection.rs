@@ -63,6 +63,7 @@ impl Outbound {
     ) -> Result<(Box<Pod>, String), ServicePodError> {
         let key = keys::object_key(Kind::Service, namespace, name)?;
         let mut service = ParsedContent::<Service>::of(&self.registry.get_by_key(Kind::Service, &key).await?);
+
         // A call also reaches the pods of an alias that has a selector.
         service.value.spec.r#type = ServiceType::ClusterIP;
         let lacks = |what: &str| ApiError::Unavailable(format!("service {key} has no {what}"));
@@ -105,6 +106,7 @@ impl Outbound {
             let tunnel = self.tunnels.open_for(party, node, Opening::Port(start), pod.uid()).await?;
             let (near, far) = tokio::io::duplex(2 * PIECE_BYTES);
             let (from_near, to_near) = tokio::io::split(far);
+
             // The sender lives as long as the near end sends. Its end also ends a pod's answer that nobody reads any
             // more.
             let (is_open, closed) = tokio::sync::oneshot::channel::<()>();
@@ -113,6 +115,7 @@ impl Outbound {
                 from_near.read_buf(&mut piece).await.ok().filter(|count| *count > 0)?;
                 Some((Ok(PortFrame { frame: Some(Frame::Data(piece.freeze())) }), (from_near, is_open)))
             });
+
             let failure = Arc::default();
             let output = pass_on(connect(tunnel, Box::pin(input)), to_near, Arc::clone(&failure));
             tokio::spawn(futures_util::future::select(Box::pin(output), closed));
@@ -127,6 +130,7 @@ async fn pass_on(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpi
     if let Some(Err(status)) = &first {
         failure.get_or_init(|| status.message().to_owned());
     }
+
     let mut from_pod = tokio_stream::iter(first).chain(from_pod);
     while let Some(Ok(PortFrame { frame })) = from_pod.next().await {
         match frame {
@@ -135,6 +139,7 @@ async fn pass_on(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpi
             _ => {}
         }
     }
+
     // This fails if the reader is gone, which is no problem.
     let _ = to.shutdown().await;
 }

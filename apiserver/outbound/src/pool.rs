@@ -86,6 +86,7 @@ impl Pool {
                 with_body(request)
             }
         };
+
         let (mut sender, driver) = http1::handshake(TokioIo::new(connect.await?)).await?;
         // The task ends when the sender is dropped, or an answer is dropped before its end.
         tokio::spawn(driver);
@@ -163,11 +164,13 @@ mod tests {
             tokio::spawn(serve(far));
             Ok(Box::new(near) as Box<dyn Connection>)
         };
+
         let request = match is_repeatable {
             true => Outgoing::Repeatable(Request::default()),
             false => Outgoing::Once(Request::default()),
         };
         assert_eq!(pool.send(peer, request, Box::pin(connect)).await.expect("an answer").status(), 204);
+
         // All tasks run on this thread, and none waits for the kernel.
         for _ in 0..10 {
             tokio::task::yield_now().await;

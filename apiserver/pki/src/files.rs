@@ -68,6 +68,7 @@ impl Directory {
         else {
             return Ok(None);
         };
+
         let _lock = self.lock()?;
         Ok(Some(SharedFiles {
             authority_certificate: read(&certificate)?,
@@ -159,6 +160,7 @@ impl Directory {
             (AUTHORITY_KEY, &files.authority_key),
             (AUTHORITY_CERTIFICATE, &files.authority_certificate),
         ];
+
         // The old certificate is moved away first, and the new one is written last. A directory without a certificate
         // counts as having no CA, so a crash cannot leave a mix of two CAs.
         texts.iter().rev().try_for_each(|(name, text)| self.set_aside(name, text))?;
@@ -223,9 +225,11 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let directory = Directory(dir.path().join("pki"));
         assert!(directory.read().expect("nothing").is_none());
+
         let files = create(SystemTime::now()).expect("new files");
         directory.write(&files).expect("written");
         assert!(directory.read().expect("files") == Some(files));
+
         for entry in fs::read_dir(&directory.0).expect("a directory") {
             let entry = entry.expect("an entry");
             assert_eq!(entry.metadata().expect("metadata").permissions().mode() & 0o777, 0o600, "{entry:?}");
@@ -240,6 +244,7 @@ mod tests {
         for files in all.iter().chain(all.last()) {
             directory.write(files).expect("written");
         }
+
         assert_eq!(directory.keys().expect("keys").ids().len(), 3);
         for (files, name) in all.iter().zip(["ca-key.pem.old1", "ca-key.pem.old2", "ca-key.pem"]) {
             assert!(read(&dir.path().join(name)).expect(name) == files.authority_key, "{name}");

@@ -46,6 +46,7 @@ pub fn renew(
         let login = Kubeconfig::new(&servers, authority.certificate(), user, &authority.issue(&subject, now)?);
         directory.write_login(file, &login.to_yaml())?;
     }
+
     Ok(())
 }
 
@@ -67,6 +68,7 @@ pub fn set_servers(authority: &Authority, directory: &Directory, servers: &[Stri
             directory.write_login(file, &login.to_yaml())?;
         }
     }
+
     Ok(())
 }
 

@@ -30,6 +30,7 @@ pub fn hosts(listen: SocketAddr, advertise: &str, names: &[String]) -> Vec<Strin
     if let Ok(name) = nix::unistd::gethostname() {
         hosts.insert(name.to_string_lossy().into_owned());
     }
+
     for interface in nix::ifaddrs::getifaddrs().into_iter().flatten() {
         let Some(address) = interface.address else { continue };
         if let Some(address) = address.as_sockaddr_in() {
@@ -38,6 +39,7 @@ pub fn hosts(listen: SocketAddr, advertise: &str, names: &[String]) -> Vec<Strin
             hosts.insert(address.ip().to_string());
         }
     }
+
     hosts.into_iter().filter(|host| !host.is_empty()).collect()
 }
 

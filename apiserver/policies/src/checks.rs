@@ -83,9 +83,11 @@ impl Found {
                 self.add(Problem::invalid(format!("{path}.{field}"), list, why));
             }
         }
+
         for (index, version) in rule.api_versions.iter().enumerate() {
             self.require(format!("{path}.apiVersions[{index}]"), !version.is_empty(), "");
         }
+
         self.resources(&format!("{path}.resources"), &rule.resources);
         self.keys(rule.resource_names.iter(), |index| format!("{path}.resourceNames[{index}]"), names::path_segment);
         if let Some(scope) = rule.scope.as_deref().filter(|scope| !SCOPES.contains(scope)) {
@@ -107,10 +109,12 @@ impl Found {
             }
             earlier.insert(entry);
         }
+
         let has = |wanted: &str| resources.iter().any(|entry| entry == wanted);
         if resources.len() > 1 && has("*/*") {
             self.add(Problem::invalid(path, resources, "if '*/*' is present, must not specify other resources"));
         }
+
         let last_whole = resources.iter().rfind(|entry| !entry.is_empty() && !entry.contains('/'));
         if has("*") && last_whole.is_some_and(|entry| entry != "*") {
             let why = "if '*' is present, must not specify other resources without subresources";

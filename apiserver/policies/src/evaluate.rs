@@ -96,6 +96,7 @@ impl Verdict {
             Ok(false) => return,
             Err(why) => return self.act(policy, binding, of_error(0, why)),
         }
+
         for (index, validation) in spec.validations.iter().enumerate() {
             let failure = match evaluator.is_true(&validation.expression) {
                 Ok(true) => None,
@@ -106,6 +107,7 @@ impl Verdict {
             };
             self.act(policy, binding, failure);
         }
+
         for annotation in &spec.audit_annotations {
             let source = &annotation.value_expression;
             match evaluator.json(source) {
@@ -233,6 +235,7 @@ impl<'a> Evaluator<'a> {
         {
             return line.trim().to_owned();
         }
+
         match validation.message.trim() {
             "" => format!("failed expression: {}", validation.expression.trim()),
             message => message.to_owned(),

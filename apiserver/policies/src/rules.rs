@@ -34,6 +34,7 @@ impl Attributes<'_> {
             let (resource, part) = pattern.split_once('/').unwrap_or((pattern, ""));
             (resource == "*" || resource == self.resource) && (part == "*" || part == self.subresource)
         };
+
         let other_scope = if self.is_namespaced { "Cluster" } else { "Namespaced" };
         let is_named = |name: &str| rule.resource_names.iter().any(|named| named == name);
         rule.resources.iter().any(is_resource)
@@ -87,6 +88,7 @@ impl RequestFilter {
         if versions.clone().any(is_excluded) {
             return None;
         }
+
         let rules = &self.rules.resource_rules;
         versions.position(|request| rules.is_empty() || rules.iter().any(|rule| request.meet(rule)))
     }

@@ -205,6 +205,7 @@ fn a_mutation_reads_the_variables_of_the_object_as_it_is_now() {
     for size in [1, 2] {
         assert_eq!(patch(size.into()), Ok(Patch::ApplyConfiguration(json!({"a": size + 1}))));
     }
+
     assert!(patch(Json::Null).is_err_and(|why| why.contains("resulted in error: composited variable \"a\" fails")));
 }
 

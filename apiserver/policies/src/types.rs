@@ -41,6 +41,7 @@ impl Policy {
                 return Err(Problem::not_supported(format!("spec.validations[{index}].reason"), word, &reasons));
             }
         }
+
         let texts = (spec.match_conditions.iter().map(|condition| &condition.expression))
             .chain(spec.variables.iter().map(|variable| &variable.expression))
             .chain(spec.validations.iter().flat_map(|check| [&check.expression, &check.message_expression]))
@@ -109,6 +110,7 @@ impl Binding {
         if let ParameterNotFoundAction::Unknown(word) = &spec.param_ref().parameter_not_found_action {
             return Err(Problem::not_supported("spec.paramRef.parameterNotFoundAction", word, &["Allow", "Deny"]));
         }
+
         let selector = spec.param_ref().selector.as_ref();
         let param_selector = selector.map(|message| parse_selector("spec.paramRef.selector", message)).transpose()?;
         let requests = RequestFilter::new("spec.matchResources", spec.match_resources().clone())?;
@@ -142,6 +144,7 @@ impl Webhook {
         let tolerated = ["clientConfig", "admissionReviewVersions", "sideEffects"];
         faults.retain(|fault| !tolerated.iter().any(|field| fault.is_within(field)));
         refuse_faults(&faults)?;
+
         let rules = MatchResources {
             resource_rules: spec.rules.clone(),
             match_policy: spec.match_policy.clone(),

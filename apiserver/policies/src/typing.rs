@@ -125,5 +125,6 @@ pub fn type_warnings(policy: &Policy, kinds: &[CheckedKind], params: &Json) -> V
             }
         }
     }
+
     warnings
 }

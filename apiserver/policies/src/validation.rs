@@ -66,6 +66,7 @@ impl Found {
         if let Some(kind) = param_kind {
             self.param_kind(kind);
         }
+
         let scope = Scope::of_policy(param_kind, variables);
         self.conditions("spec.matchConditions", conditions, scope);
         let path_of = |index: usize| format!("spec.variables[{index}].name");
@@ -74,6 +75,7 @@ impl Found {
             let earlier = Scope { variables: &variables[..index], ..scope };
             self.expression(format!("spec.variables[{index}].expression"), &variable.expression, earlier, Wanted::Any);
         }
+
         scope
     }
 
@@ -85,6 +87,7 @@ impl Found {
             &spec.match_conditions,
             &spec.variables,
         );
+
         let has_work = !spec.validations.is_empty() || !spec.audit_annotations.is_empty();
         for field in ["spec.validations", "spec.auditAnnotations"] {
             self.require(field.into(), has_work, "validations or auditAnnotations must contain at least one item");
@@ -92,6 +95,7 @@ impl Found {
         for (index, validation) in spec.validations.iter().enumerate() {
             self.validation(&format!("spec.validations[{index}]"), validation, scope);
         }
+
         self.audit_annotations(policy, scope);
     }
 
@@ -103,11 +107,13 @@ impl Found {
             &spec.match_conditions,
             &spec.variables,
         );
+
         self.mutable_operations("spec.matchConstraints", spec.match_constraints());
         self.require("spec.mutations".into(), !spec.mutations.is_empty(), "mutations must contain at least one item");
         for (index, mutation) in spec.mutations.iter().enumerate() {
             self.mutation(&format!("spec.mutations[{index}]"), mutation, scope);
         }
+
         // The schema refuses an unknown word.
         let has_reinvocation = spec.reinvocation_policy != PolicyReinvocation::Unset;
         self.require("spec.reinvocationPolicy".into(), has_reinvocation, "want Never or IfNeeded");
@@ -119,6 +125,7 @@ impl Found {
         if matches!(patch_type, PatchType::Unset | PatchType::Unknown(_)) {
             return;
         }
+
         let configuration = apply_configuration.as_ref().map(|it| &it.expression);
         let patches = json_patch.as_ref().map(|it| &it.expression);
         for (own_type, field, source, wanted) in [
@@ -169,6 +176,7 @@ impl Found {
             let scope = Scope { has_authorizer: false, ..scope };
             self.expression(format!("{path}.messageExpression"), message_expression, scope, Wanted::Text);
         }
+
         if !message.is_empty() && message.trim().is_empty() {
             self.add(Problem::invalid(format!("{path}.message"), message, "must be non-empty if specified"));
         } else if message.trim().contains(['\n', '\r']) {
@@ -182,6 +190,7 @@ impl Found {
             let why = format!("must not have more than {MAX_ANNOTATIONS} auditAnnotations");
             self.add(Problem::invalid("spec.auditAnnotations", all.len(), why));
         }
+
         let path_of = |index: usize| format!("spec.auditAnnotations[{index}].key");
         self.keys(all.iter().map(|annotation| &annotation.key), path_of, names::label_value);
         for (index, annotation) in all.iter().enumerate() {
@@ -208,6 +217,7 @@ impl Found {
         if actions.contains(&ValidationAction::Deny) && actions.contains(&ValidationAction::Warn) {
             self.add(Problem::invalid(ACTIONS, actions, "must not contain both Deny and Warn"));
         }
+
         for (index, action) in actions.iter().enumerate() {
             if actions[..index].contains(action) {
                 self.add(Problem::duplicate(format!("{ACTIONS}[{index}]"), action));

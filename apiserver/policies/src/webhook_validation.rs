@@ -52,6 +52,7 @@ impl Found {
         if let Some(seconds) = webhook.timeout_seconds.filter(|seconds| !(1..=30).contains(seconds)) {
             self.add(Problem::invalid(format!("{path}.timeoutSeconds"), seconds, "must be between 1 and 30 seconds"));
         }
+
         for (field, selector) in
             [("namespaceSelector", &webhook.namespace_selector), ("objectSelector", &webhook.object_selector)]
         {
@@ -59,6 +60,7 @@ impl Found {
                 self.add(problem);
             }
         }
+
         self.client_config(&format!("{path}.clientConfig"), &webhook.client_config);
         self.conditions(&format!("{path}.matchConditions"), &webhook.match_conditions, Scope::OF_WEBHOOK);
         self.review_versions(&format!("{path}.admissionReviewVersions"), &webhook.admission_review_versions);

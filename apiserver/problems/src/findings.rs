@@ -76,6 +76,7 @@ impl Finding {
             ProblemKind::NoReadyPod | ProblemKind::CannotWake => Relation::Effect,
             _ => Relation::Apart,
         };
+
         let command = object.command("why");
         Finding {
             problem: Problem::new(kind, object, cause, command),
@@ -130,11 +131,13 @@ pub(crate) fn of(kind: Kind, object: &Object) -> Vec<Finding> {
     if let Some(object::Kind::Namespace(namespace)) = &object.kind {
         return of_namespace(namespace, subject).into_iter().collect();
     }
+
     let parent = subject.parent(object.meta());
     // A Deployment repeats the state of its ReplicaSets.
     if object.meta().deletion_timestamp.is_some() || (kind == Kind::ReplicaSet && parent.is_some()) {
         return Vec::new();
     }
+
     let Some(stored) = StoredDocument::of(object.clone().into()) else { return Vec::new() };
     let finding = match kind {
         Kind::Job => of_job(&stored, parent.unwrap_or(subject)),
@@ -155,6 +158,7 @@ fn of_release(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
     if deployment.status.observed_generation < stored.meta().generation {
         return None;
     }
+
     let condition = |name: &str| deployment.status.conditions.iter().find(|condition| condition.r#type == name);
     let Some(verdict) = ReleaseVerdict::of(stored.meta()).filter(|verdict| verdict.phase.has_failed()) else {
         let late = condition("Progressing").filter(|progress| progress.reason == "ProgressDeadlineExceeded")?;
@@ -162,6 +166,7 @@ fn of_release(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
             Finding::new(ProblemKind::ReleaseFailed, subject.clone(), &late.message, late.last_transition_time);
         return (!deployment.spec.paused).then_some(Finding { relation: Relation::Effect, ..finding });
     };
+
     let consequence = match verdict.phase {
         ReleasePhase::GoingBack | ReleasePhase::RolledBack => "has gone back to the last good revision",
         ReleasePhase::Held => "stays because its pods have claims",
@@ -174,6 +179,7 @@ fn of_release(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
     if let Some(pod) = verdict.failed_pod {
         (finding.problem.pod, finding.problem.container) = (pod.name, pod.container);
     }
+
     // This phase can last for weeks, and the pods are no longer those of the failed release.
     if verdict.phase == ReleasePhase::RolledBack {
         finding.relation = Relation::Apart;
@@ -201,6 +207,7 @@ fn of_service(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
         let cause = format!("it cannot wake: {}", found.message);
         return Some(Finding::new(ProblemKind::CannotWake, subject.clone(), &cause, Some(found.since)));
     }
+
     let is_paused = stored.object.content::<Deployment>().is_some_and(|deployment| deployment.spec.paused);
     let cause = format!("it wants {}, and none is ready", counted(usize::try_from(counts.wanted).unwrap_or(0), "pod"));
     (counts.is_down() && !sleep::rests(stored) && !is_paused).then(|| Finding {
@@ -215,6 +222,7 @@ fn of_job(stored: &StoredDocument, subject: ProblemObject) -> Option<Finding> {
     let cause = format!("the job {} has failed: {why}", stored.name());
     let mut finding = Finding::new(ProblemKind::JobFailed, subject, &cause, Some(ended));
     let conditions = Conditions::of(stored.status_json(), Time::default(), None);
+
     // While a failed pod exists, its own log replaces this command.
     finding.problem.command = match conditions.get(jobs::FAILURE.1)["reason"] == "BackoffLimitExceeded" {
         true => minictl(&["logs", &format!("job/{}", stored.name()), "--gone"], &stored.meta().namespace),
@@ -232,6 +240,7 @@ fn of_cron_job(stored: &StoredDocument, subject: ProblemObject) -> Option<Findin
     let has_succeeded = status.last_successful_time.is_some_and(|time| time.unix_ms() >= started.unix_ms());
     let has_short_ttl =
         spec.job_template["spec"]["ttlSecondsAfterFinished"].as_i64().is_some_and(|ttl| ttl < SAFE_TTL_S);
+
     // After a correction of the clock, `lastScheduleTime` is not the time of a run.
     let is_sure = !has_short_ttl && !stored.meta().annotations.contains_key(FORMER_TIME);
     let cause = format!("the run of {started} has not succeeded, and its job is gone");
@@ -243,6 +252,7 @@ fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Finding> {
     if status.observed_generation < metadata.generation {
         return None;
     }
+
     let changed = |name: &str| status.conditions.iter().find(|found| found.r#type == name)?.last_transition_time;
     if let Some(failure) = history::failure(&status) {
         let cause = format!("revision {} has failed: {}", status.revision, without_output(failure));
@@ -250,6 +260,7 @@ fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Finding> {
         let relation = if status.phase == Phase::RolledBack { Relation::Apart } else { Relation::Cause };
         return Some(Finding { relation, ..finding });
     }
+
     let obstacles = [Reason::NoRoom, Reason::Delayed, Reason::DisruptionBudget, Reason::NodeTooOld];
     let obstacles = obstacles.map(|reason| format!("{reason:?}"));
     let own = status.problems.iter().find(|problem| obstacles.contains(&problem.reason));

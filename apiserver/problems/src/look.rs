@@ -95,6 +95,7 @@ impl Look<'_> {
             has_begun |= sighting.has_begun;
             self.found.insert(twin, sighting);
         }
+
         if has_begun || self.is_due(problem.id.kind, self.since_ms(&problem.id, since)) {
             self.list(since, problem);
         } else {
@@ -151,6 +152,7 @@ impl Look<'_> {
         if has_time {
             self.set_aside(id.clone(), Delay::RecoversUntil(until_ms));
         }
+
         has_time
     }
 

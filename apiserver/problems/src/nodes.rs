@@ -59,12 +59,14 @@ impl Toll {
         let mut cause = cause.to_owned();
         cause.extend((!waiting.is_empty()).then(|| format!("; this affects {}", waiting.join(" and "))));
         cause.extend((!down.is_empty()).then(|| format!("; no pod is ready in {}", some_of(&down))));
+
         let command = id.object.command("why");
         let mut problem = Problem::new(id.kind, id.object, &cause, command);
         (problem.count, problem.affected_pods) = (pods.max(1), self.pods.clone());
         if !down.is_empty() {
             problem.severity = Severity::Critical;
         }
+
         problem
     }
 }
@@ -156,6 +158,7 @@ impl<'a> SuspectNodes<'a> {
                 *claims.entry(node.to_owned()).or_default() += 1;
             }
         }
+
         for (name, (stored, toll)) in &self.nodes {
             match stored.as_node() {
                 Some(node) if node.is_ready() => report_pressures(node, toll, look),
@@ -163,6 +166,7 @@ impl<'a> SuspectNodes<'a> {
                 None => {}
             }
         }
+
         self.report_network(look);
     }
 
@@ -175,6 +179,7 @@ impl<'a> SuspectNodes<'a> {
         if cut.is_empty() {
             return;
         }
+
         let all = self.view.list(Kind::Node, "");
         let away: Vec<&Node> =
             all.iter().filter_map(|stored| stored.as_node()).filter(|node| is_away(node, look)).collect();
@@ -182,15 +187,18 @@ impl<'a> SuspectNodes<'a> {
             .iter()
             .flat_map(|node| [Some(format!("{}:", node.name())), node.address("InternalIP").map(str::to_owned)]);
         let words: BTreeSet<String> = words.flatten().collect();
+
         // A node whose peers are all lost cannot tell that from a closed firewall.
         let lost = nodes().filter(|node| is_out_of_contact(node)).count();
         let is_alone = lost > 0 && lost + 1 == all.len();
         cut.retain(|(_, condition)| !is_alone && !names_only(&condition.message, &words));
         let object = ProblemObject::of_cluster("Network", "");
+
         // The node that misses the most other nodes has the longest message.
         let Some((worst, condition)) = cut.iter().max_by_key(|(_, condition)| condition.message.len()) else {
             return look.hide(ProblemId { object, kind: ProblemKind::PodNetworkBroken });
         };
+
         let cause = format!("the node {} does not reach the pods of all nodes: {}", worst.name(), condition.message);
         let mut problem =
             Problem::new(ProblemKind::PodNetworkBroken, object, &cause, minictl(&["network", "status"], ""));
@@ -248,13 +256,16 @@ fn report_unready(node: &Node, toll: &Toll, claims: usize, look: &mut Look) {
         }
         None => (ProblemKind::NodeNotReady, format!("the node cannot run pods: {message}"), changed),
     };
+
     // Nobody can tell whether the node's other problems have ended.
     PRESSURES.iter().for_each(|(_, other, _)| look.hide(id_of(node, *other)));
+
     // An administrator has drained this node for maintenance. DaemonSets stay on such a node.
     let is_idle = claims == 0 && toll.workloads.iter().all(|workload| workload.kind == Kind::DaemonSet.name());
     if node.spec().unschedulable && is_idle {
         return [kind].into_iter().chain(kind.twin()).for_each(|kind| look.hide(id_of(node, kind)));
     }
+
     // The administrator may uncordon the node while its machine still boots.
     if kind == ProblemKind::NodeLost && look.may_recover(&id_of(node, kind)) {
         return;
@@ -271,11 +282,13 @@ pub(crate) fn report_scheduler(toll: &Toll, since_ms: Option<i64>, look: &mut Lo
         Some(_) => "no scheduler looks at new pods, so they get no node",
         None => return,
     };
+
     let id = ProblemId { object: ProblemObject::of_cluster("Scheduler", ""), kind: ProblemKind::NoScheduler };
     // A scheduler that works has a young pod to look at in many moments.
     if !is_absent && since_ms.is_some_and(|since_ms| !look.is_due(id.kind, since_ms)) {
         return look.doubt(id);
     }
+
     let earliest_ms =
         look.since_ms(&id, look.facts.scheduler_left_at.filter(|_| is_absent)).min(since_ms.unwrap_or(i64::MAX));
     let mut problem = toll.problem(id, cause, 0, look.view);

@@ -46,8 +46,10 @@ impl Warnings {
         if !is_refusal && !OF_NODES.contains(&event.reason.as_str()) {
             return;
         }
+
         let key = (event.namespace().to_owned(), involved.uid.clone());
         let last_ms = minipod_columns::last_seen(event).map_or(0, |time| time.unix_ms());
+
         // The API server counts equal events in one object for an hour, also across pauses.
         let since_ms = match self.0.get(&key) {
             Some(earlier) if earlier.last_ms > last_ms => return,
@@ -55,6 +57,7 @@ impl Warnings {
             Some(_) => last_ms,
             None => event.first_timestamp.map_or(last_ms, |time| time.unix_ms()),
         };
+
         let object =
             ProblemObject { kind: involved.kind.clone(), namespace: key.0.clone(), name: involved.name.clone() };
         let message = crate::problem::one_line(event.message.trim_start_matches("Error creating: "));

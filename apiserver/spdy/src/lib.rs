@@ -98,6 +98,7 @@ impl Decoder {
             if self.buffer.len() < HEAD_BYTES + length {
                 break;
             }
+
             let mut rest = self.buffer.split_to(HEAD_BYTES + length).freeze().slice(HEAD_BYTES..);
             let version = (first >> 16) as u16;
             let kind = first as u16;
@@ -107,6 +108,7 @@ impl Decoder {
             if version != CONTROL {
                 return Err(Broken("the version is not 3"));
             }
+
             let number = rest.try_get_u32().map_err(|_| SHORT)?;
             match kind {
                 // Skip the 6 bytes before the headers: the associated stream's id, the priority and the slot.
@@ -119,6 +121,7 @@ impl Decoder {
                 _ => {}
             }
         }
+
         Ok(None)
     }
 
@@ -237,6 +240,7 @@ mod tests {
                 frames.push(frame);
             }
         }
+
         Ok(frames)
     }
 

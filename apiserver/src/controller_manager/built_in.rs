@@ -28,6 +28,7 @@ pub(super) fn objects(services: ServiceRange) -> Vec<Object> {
     for name in ["kube-system", "kube-public", "kube-node-lease"] {
         all.push((Kind::Namespace, json!({"metadata": {"name": name}})));
     }
+
     for (name, value) in BUILT_IN_CLASSES {
         let description = "For pods that the cluster or a node needs to work.";
         all.push((
@@ -35,6 +36,7 @@ pub(super) fn objects(services: ServiceRange) -> Vec<Object> {
             json!({"metadata": {"name": name}, "value": value, "description": description}),
         ));
     }
+
     all.extend(gateway_ca_reader());
     self::services().chain(all.into_iter().filter_map(read)).collect()
 }

@@ -80,12 +80,14 @@ impl Lead for Leader {
         } else if !self.is_free(seen.as_ref()) {
             return false;
         }
+
         let sent = Instant::now();
         let guard = Guard::new(keys::leader(), seen.map_or(0, |seen| seen.revision));
         let written =
             self.registry.storage.txn(vec![guard], vec![KeyWrite::Put(keys::leader(), self.name.clone().into())]).await;
         let Ok(CommitOutcome::Done { revision }) = written else { return false };
         *renewed = self.registry.cache.reach(revision).await.ok().map(|()| sent);
+
         // Right after a takeover this returns false, because the plan may have missed the previous leader's last
         // writes.
         is_ours && renewed.is_some()

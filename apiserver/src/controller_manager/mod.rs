@@ -172,6 +172,7 @@ impl Controllers {
         if let Some(outcome) = self.check_before_stop(task).await {
             return outcome;
         }
+
         self.keep_last_lines(task).await;
         let mut brake = lock(&self.brakes).remove(task).unwrap_or_default();
         let refusal = refusal.or_else(|| brake.refusal().map(str::to_owned));
@@ -182,6 +183,7 @@ impl Controllers {
         {
             lock(&self.brakes).insert(task.clone(), brake);
         }
+
         outcome
     }
 
@@ -193,12 +195,14 @@ impl Controllers {
             ControllerTask::Control(..) => minipod_controllers::plan(task, &self.context(refusal)),
             ControllerTask::Collect(kind, key) => self.plan_collection(task, *kind, key),
         };
+
         // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
         if let ControllerTask::Control(kind, key) = task
             && let Some(subject) = ClusterView::get(self.cache(), *kind, key)
         {
             brake.hold(&mut plan, &subject, &self.context(refusal));
         }
+
         self.perform_as_leader(task, plan, brake).await
     }
 
@@ -213,6 +217,7 @@ impl Controllers {
         if !self.leader.confirm().await {
             return TaskOutcome::Outdated;
         }
+
         let outcome = self.perform(task, plan, brake).await;
         self.until_cached().await;
         outcome.err().unwrap_or(TaskOutcome::Done { again_at })
@@ -261,8 +266,10 @@ impl Controller for Controllers {
         {
             self.forget(kind, &entry.key, queue);
         }
+
         queue.extend(self.after_extension(entry));
         self.forget_last_lines(old.as_deref(), new.as_deref());
+
         // The Sidecar of a helper may be gone, or no longer select the pod.
         let sources = entry.outline.helpers.iter().flat_map(|helpers| &helpers.sources);
         let pod = new.as_ref().or(old.as_ref()).and_then(|object| object.as_pod());
@@ -272,6 +279,7 @@ impl Controller for Controllers {
             }
             queue.push(task);
         }
+
         queue.extend(lock(&self.triggers).after(self.cache(), old.as_deref(), new.as_deref()));
     }
 

@@ -87,6 +87,7 @@ impl Controllers {
                     };
                     tell(("Warning", reason, format!("{start}{error}")));
                 }
+
                 Err(TaskOutcome::Failed {
                     refusal: (is_refused && (*is_creation || scales)).then(|| error.to_string()),
                 })
@@ -157,16 +158,19 @@ impl Controllers {
         let check = |stored: &Object| observer.counting.check(&wanted, stored).map_err(ApiError::Forbidden);
         check(&wanted)?;
         let request = WriteRequest::by_controller(Operation::Create, kind_of(&wanted)?);
+
         // Only a webhook can alter the object. Without one, the copy and the decoding of each pod are saved.
         if !self.chain.extensions.has_rules_for(&request) {
             self.chain.create(&request, wanted).await?;
             lock(&observer.effects).push(WriteEffect::Created { is_altered: false, is_counted: true });
             return Ok(());
         }
+
         if observer.needs_dry_run {
             let dry_run = request.clone().with_dry_run(true);
             check(&self.chain.create(&dry_run, wanted.clone()).await?.object()?)?;
         }
+
         let stored = self.chain.create(&request, wanted.clone()).await?.object()?;
         lock(&observer.effects).push(WriteEffect::of_creation(&wanted, &stored, &observer.counting));
         check(&stored)
@@ -176,6 +180,7 @@ impl Controllers {
         let kind = kind_of(&wanted)?;
         let key = wanted.key();
         let request = WriteRequest::by_controller(Operation::Update, kind).with_subresource(subresource);
+
         // Only a webhook can undo the change.
         let old = self.cache().get(kind, &key).filter(|_| self.chain.extensions.has_rules_for(&request));
         let edit = |old: &Object| match subresource {

@@ -138,6 +138,7 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
                 (Some(now + (RETRY.0 * (1 << old.failures.min(10))).min(RETRY.1)), old.failures + 1, refusal)
             }
         };
+
         // A failed task may have triggered itself by its own writes. The pause keeps it from running in a busy loop.
         let changed_at = old.due.map(|due| if failures > 0 { now + RETRY.0 } else { due });
         if let Some(due) = changed_at.into_iter().chain(again_at).min() {
@@ -146,6 +147,7 @@ impl<Key: Clone + Hash + Ord> TaskQueue<Key> {
         } else if is_waiting {
             self.states.insert(task, TaskState::default());
         }
+
         self.is_busy.store(!self.states.is_empty(), SeqCst);
     }
 }
@@ -168,6 +170,7 @@ mod tests {
         queue.push(task.clone());
         queue.push(task.clone());
         assert_eq!(queue.start_next(soon()), Some((task.clone(), None)));
+
         queue.push(task.clone());
         assert_eq!(queue.start_next(soon()), None, "it runs");
         queue.finish(task.clone(), TaskOutcome::Done { again_at: None }, soon());
@@ -178,6 +181,7 @@ mod tests {
             now += Duration::from_millis(pause_ms);
             assert_eq!(queue.next_timer(), Some(now));
         }
+
         queue.forget(task);
         assert!(queue.states.is_empty() && queue.order.is_empty());
     }
@@ -193,6 +197,7 @@ mod tests {
             assert_eq!((queue.has(&"a"), queue.is_busy.load(SeqCst), queue.next_timer()), (stays, stays, None));
             queue.repeat_all();
         }
+
         assert_eq!(queue.start_next(soon()), None);
     }
 }

@@ -135,12 +135,14 @@ pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registr
     let mut signals = controller.signals().fuse();
     let mut running = JoinSet::new();
     let mut uncounted = JoinSet::new();
+
     loop {
         until_turned_on(controller.runs_on(), &registry).await;
         let may_start = match controller.runs_on() {
             RunsOn::Leader(leader) => leader.may_lead(),
             RunsOn::EveryServer | RunsOn::EveryServerWithControllers => true,
         };
+
         while may_start
             && running.len() < controller.max_running()
             && let Some((key, refusal)) = queue.start_next(Instant::now())
@@ -148,11 +150,13 @@ pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registr
             let tasks = if C::counts_as_running(&key) { &mut running } else { &mut uncounted };
             tasks.spawn(run_task(Arc::clone(&controller), key, refusal));
         }
+
         queue.note_depth(may_start, Instant::now());
         let wake = match may_start {
             true => queue.next_timer().filter(|_| running.len() < controller.max_running()),
             false => Some(Instant::now() + STANDBY_PAUSE),
         };
+
         // All arms are cancel safe.
         tokio::select! {
             changes = follower.next() => note_all(&*controller, changes, &registry.cache, &mut queue).await,

@@ -91,6 +91,7 @@ impl Controller for SetupController {
                 }
             }
         }
+
         Ok(TaskOutcome::DONE)
     }
 }
@@ -104,6 +105,7 @@ async fn set_up(chain: &WriteChain, started: Time) {
     let create = |object: Object| async move {
         persist(registry, &object.key(), || create_unless_cached(chain, object.clone())).await;
     };
+
     // The registry joins writes of the same moment into one transaction.
     join_all(built_in::objects(services).into_iter().map(create)).await;
     persist(registry, "the ServiceCIDR", || update_service_cidr(registry, services)).await;
@@ -152,6 +154,7 @@ async fn note_old_dependents(registry: &Registry, started: Time) -> Result<(), A
             registry.cache.set_old_dependents(list.value.as_chunks().0.iter().copied().collect());
             return Ok(());
         }
+
         let all = registry.cache.in_namespace("").into_iter().flat_map(|(_, entries)| entries);
         let own_time = started.unix_ms()..=registry.now().unix_ms();
         let is_new = |meta: &ObjectMeta| meta.creation_timestamp.is_some_and(|time| own_time.contains(&time.unix_ms()));
@@ -218,11 +221,13 @@ mod tests {
                         .on_change(&ObjectChange { kind, before: Some(&last), after: None, last: &last }, &mut queue);
                 }
             }
+
             let now = Instant::now() + later;
             registry.catch_up().await.expect("the store answers");
             while let Some((task, _)) = queue.start_next(now) {
                 controller.reconcile(&task, None).await.expect("a creation");
             }
+
             registry.catch_up().await.expect("the store answers");
             assert_eq!(objects.map(|(kind, key)| registry.cache.has(kind, key)), want, "{is_missed} {later:?}");
         }

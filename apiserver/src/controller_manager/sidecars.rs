@@ -69,6 +69,7 @@ impl Controllers {
         let mut plan = sidecar::plan(object, &mut memory, &of_others, &PlanContext { now, ..self.context(None) });
         busy.insert(task.clone(), std::mem::take(&mut plan.workloads));
         drop(busy);
+
         let rested_at = began + (began.elapsed() * REST_FACTOR).clamp(SHORTEST_REST, LONGEST_REST);
         let outcome = self.perform_sidecar(task, plan, &mut memory).await;
         self.releases.busy.lock().await.remove(task);
@@ -91,16 +92,19 @@ impl Controllers {
         if !self.leader.confirm().await {
             return TaskOutcome::Outdated;
         }
+
         changes.truncate(CHANGES_PER_PLAN);
         let mut failed = self.change_helpers(trials, true).await;
         failed.retain(|(_, setback)| setback.blames_revision);
         if failed.is_empty() {
             failed = self.change_helpers(changes, false).await;
         }
+
         memory.setbacks.extend(failed);
         for (trial, refusal) in self.try_templates(templates).await {
             memory.templates.note(trial, refusal);
         }
+
         self.until_cached().await;
         // A failed change triggers nothing, and the status has to show it.
         TaskOutcome::Done { again_at: Some(Instant::now()) }

@@ -87,11 +87,13 @@ impl Controllers {
             lock(&self.wake_checks.watched).remove(&key);
             return None;
         };
+
         lock(&self.wake_checks.watched).entry(key).or_default();
         self.wake_checks.added.notify_one();
         if !subject.is_about_to_stop() {
             return None;
         }
+
         // Boxed, so that other tasks keep no memory for these rare steps.
         let plan = self.plan_check(&subject, &Box::pin(self.admit_next_pods(&subject, (0, 0))).await?);
         if plan.writes.is_empty() {
@@ -107,10 +109,12 @@ impl Controllers {
             if lock(&self.wake_checks.watched).is_empty() {
                 self.wake_checks.added.notified().await;
             }
+
             tokio::time::sleep(pause).await;
             if !self.leader.may_lead() {
                 continue;
             }
+
             let began = Instant::now();
             let keys: Vec<Key> = lock(&self.wake_checks.watched).keys().cloned().collect();
             let mut digests: HashMap<String, u64> = HashMap::new();
@@ -138,6 +142,7 @@ impl Controllers {
         let Some(admitted) = admitted else { return };
         let plan = self.plan_check(&subject, &admitted);
         let mut agrees = plan.writes.is_empty();
+
         if !agrees && has_disagreed {
             // In an idle cluster nobody leads. A takeover needs no new plan here: the write compares the revision.
             self.leader.confirm().await;
@@ -145,6 +150,7 @@ impl Controllers {
             let outcome = Box::pin(self.perform_as_leader(&task, plan, &mut Brake::default())).await;
             agrees = matches!(outcome, TaskOutcome::Done { .. });
         }
+
         if let Some(memory) = lock(&self.wake_checks.watched).get_mut(&key) {
             *memory = if agrees { Memory::Agreed(admitted) } else { Memory::Disagreed };
         }
@@ -166,6 +172,7 @@ impl Controllers {
                 }
             }
         }
+
         (!pods.is_empty()).then(|| Admitted { pods: Ok(pods), inputs, expires: Instant::now() + ADMITTED_FOR })
     }
 
@@ -203,17 +210,20 @@ fn has_room(cache: &Cache, node: &str, pod: &Pod, leaving: &[SharedObject]) -> b
     if fits(&stored) {
         return true;
     }
+
     let preempts = pod.node_name().is_none() && pod.spec().preemption_policy != "Never";
     let gives_way = |other: &&Pod| {
         other.is_terminating()
             || (preempts && other.spec().priority.unwrap_or(0) < pod.spec().priority.unwrap_or(0))
             || leaving.iter().any(|gone| gone.meta().uid == other.uid())
     };
+
     let mut room = Arc::unwrap_or_clone(stored);
     for other in cache.pods_of(node).iter().filter_map(|entry| entry.object.as_pod()).filter(gives_way) {
         if let Ok(Some((_, freed))) = ledger::charged(other) {
             room.release(&freed);
         }
     }
+
     fits(&room)
 }

@@ -98,6 +98,7 @@ impl ProblemFinder {
                 *lock(&self.survey) = None;
                 self.used.notified().await;
             }
+
             // `closed` ends at once if there is no subscriber. A look goes on when `follow` is dropped.
             tokio::select! {
                 biased;
@@ -117,6 +118,7 @@ impl ProblemFinder {
             self.subscribers.send_if_modified(|told| told.replace(Arc::clone(&found)) != Some(found));
             let due = sleep(lasts);
             sleep(GATHER).await;
+
             // All arms are cancel safe. A wake-up costs little, because only a change for the rules causes a look.
             tokio::select! {
                 () = due => {}

@@ -38,6 +38,7 @@ fn render(found: &FoundProblems) -> String {
             [("kind", problem.kind.as_str()), ("namespace", namespace), ("severity", problem.severity.as_str())];
         page.gauge("minipod_problems", &labels, "The problems that `minictl problems` lists.").add(1);
     }
+
     let help = "1 if minipod_problems is complete and up to date.";
     page.gauge("minipod_problems_certain", &[], help)
         .set((found.doubts.is_empty() && found.unproven.is_empty()).into());

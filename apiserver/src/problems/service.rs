@@ -34,6 +34,7 @@ impl ProblemsApi {
         if !namespace.is_empty() {
             keys::check_name("namespace", &namespace)?;
         }
+
         let viewer = Viewer { policy: &policy, user: &caller.user, namespace: &namespace };
         self.admit(&viewer)?;
         let (found, _) = self.finder.newest().await;
@@ -43,9 +44,11 @@ impl ProblemsApi {
             let why = cache.trouble().unwrap_or_default();
             return Err(Status::unavailable(format!("this API server has not read its store yet: {why}")));
         }
+
         if list.problems.is_empty() && !namespace.is_empty() && !cache.has(Kind::Namespace, &namespace) {
             return Err(ApiError::NotFound { kind: Kind::Namespace, key: namespace }.into());
         }
+
         Ok(Response::new(ProblemList {
             doubts: found.doubts.iter().cloned().chain(viewer.doubt_about(&found.unproven)).collect(),
             now: Some(minipod_clock::now().into()),
@@ -61,6 +64,7 @@ impl ProblemsApi {
         if user.node_name().is_some() {
             return Err(Status::permission_denied(format!("user {:?} cannot list problems: it is a node", user.name)));
         }
+
         let mut namespaces =
             namespace.is_empty().then(|| self.finder.cache().all(Kind::Namespace)).into_iter().flatten();
         let sees_nodes = namespace.is_empty() && viewer.may_list(Kind::Node, "");
@@ -70,6 +74,7 @@ impl ProblemsApi {
         {
             return Ok(());
         }
+
         let place =
             if namespace.is_empty() { "any namespace".to_owned() } else { format!("the namespace {namespace}") };
         let message = format!("user {:?} cannot list problems: it may not list pods in {place}", user.name);

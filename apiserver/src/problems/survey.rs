@@ -73,11 +73,13 @@ impl FoundProblems {
         } else {
             None
         };
+
         let mut problems: Vec<Problem> = report.problems.iter().map(|problem| problem.to_message()).collect();
         // A cache that is not filled yet may show the objects of the past.
         problems.retain(|problem| inputs.is_filled || Kind::from_name(&problem.object_kind).is_none());
         let mut undecided: Vec<String> = report.undecided.iter().map(ToString::to_string).collect();
         undecided.sort_unstable();
+
         let doubts = doubt.into_iter().map(str::to_owned).collect();
         let young = report.young.iter().filter(|_| inputs.is_filled);
         let young = young.map(|fault| Problem { since: None, ..fault.to_message() }).collect();
@@ -177,21 +179,25 @@ impl Survey {
         let cache = &*sources.cache;
         let cpu_before = thread_cpu_time();
         let timers = Timers::now();
+
         // Both are read before the objects. A change during the look then causes another look.
         let inputs = LookInputs::read(sources, timers);
         let revision = cache.revision();
         let earlier_debt_ends = earlier.as_ref().map(|earlier| earlier.debt_ends);
+
         // The revision goes back if the store is restored from a snapshot.
         let (mut tracker, noted_until) = match earlier {
             Some(earlier) if (1..=revision).contains(&earlier.noted_until) => (earlier.tracker, earlier.noted_until),
             _ => (ProblemTracker::new(sources.patience), 0),
         };
+
         tracker.forget_missing(|kind, key| cache.get(kind, key).is_some_and(|entry| may_be_suspect(&entry)));
         for kind in all_kinds().filter(|kind| ProblemTracker::notes(*kind) && cache.changed_at(*kind) > noted_until) {
             for entry in cache.all_where(kind, |entry| entry.revision > noted_until && may_be_suspect(entry)) {
                 tracker.note(kind, &entry.key, Some(&*entry.object.peek()));
             }
         }
+
         let report = tracker.look(cache, &inputs.facts(sources), timers);
         let awaits_node = !report.is_settled && !sources.has_heard_all_nodes(timers.steady_since_ms);
         let found = Arc::new(FoundProblems::of(&report, &inputs, awaits_node));
@@ -214,10 +220,12 @@ impl Survey {
     pub fn lasts(&self, sources: &ProblemSources) -> Duration {
         let timers = Timers::now();
         let inputs = LookInputs::read(sources, timers);
+
         // A list must not seem certain for the rest of a pause after the store has failed.
         if (inputs.is_filled, inputs.is_cut_off) != (self.inputs.is_filled, self.inputs.is_cut_off) {
             return Duration::ZERO;
         }
+
         let due_ms = if inputs == self.inputs { self.due_ms.unwrap_or(i64::MAX) } else { timers.now_ms };
         let until_due = Duration::from_millis(due_ms.saturating_sub(timers.now_ms).try_into().unwrap_or(0));
         let rest_of_pause = self.pause_ends.saturating_duration_since(Instant::now());

@@ -74,6 +74,7 @@ impl Viewer<'_> {
                 add(&mut list, || Some(problem.clone()));
                 continue;
             }
+
             list.is_partial |= self.asks_for(&problem.namespace);
             for namespace in problem.affected_pods.keys() {
                 if self.asks_for(namespace) && self.may_list(Kind::Pod, namespace) {
@@ -81,6 +82,7 @@ impl Viewer<'_> {
                 }
             }
         }
+
         list
     }
 }
@@ -167,6 +169,7 @@ mod tests {
             let seen = seen.collect::<Vec<_>>().join(" ");
             assert_eq!((seen.as_str(), list.is_partial), (wanted, is_partial), "{user} in {namespace:?}");
         }
+
         let of_team = format!("{:?}", select("team", "", &all));
         assert!(!of_team.contains("secret-app") && !of_team.contains("\"b\""), "{of_team}");
     }

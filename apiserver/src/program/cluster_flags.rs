@@ -44,6 +44,7 @@ impl ClusterFlags {
         if services.overlaps(pods) {
             return Err(format!("--service-cidr: \"{services}\", want a range outside of --cluster-cidr {pods}"));
         }
+
         let pod_security = self.pod_security.unwrap_or(defaults.pod_security);
         let has_controllers = self.controllers.as_deref() != Some("none");
         let named = Setting::ALL.into_iter().filter(|setting| self.names(*setting)).collect();

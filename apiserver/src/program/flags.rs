@@ -176,6 +176,7 @@ impl Args {
         if self.node_grace < Duration::from_millis(100) {
             return Err(FlagsError::Grace);
         }
+
         let store = self.store_at()?;
         let settings = self.cluster.chosen().map_err(FlagsError::Other)?;
         Ok(Config {
@@ -269,11 +270,13 @@ impl Args {
                     Some(listen) => listen,
                     None => listen_of(members, &name)?,
                 };
+
                 let tls = TlsFiles::from_flags(
                     self.peer_cert_file.clone(),
                     self.peer_key_file.clone(),
                     self.peer_trusted_ca_file.clone(),
                 )?;
+
                 let dir = self.data_dir.clone();
                 let members = members.clone();
                 Ok(StoreAt::Replica(Replica { dir, name, members, listen, tls }))
@@ -330,6 +333,7 @@ fn store(text: &str) -> Result<StoreArg, String> {
     if text == "embedded" {
         return Ok(StoreArg::Embedded);
     }
+
     let wrong =
         || format!("{text:?} is no store; write it like embedded, etcd://127.0.0.1:2379 or etcd://a:2379,b:2379");
     let hosts = text.strip_prefix("etcd://").ok_or_else(wrong)?;
@@ -457,14 +461,17 @@ mod tests {
         for bad in ["", "a:1", "etcd://", "etcd://a", "etcd://a:0", "etcd://a:1,", "etcd://:1", "http://a:1"] {
             assert!(store(bad).is_err(), "{bad}");
         }
+
         assert_eq!(address("[::1]:7650"), Ok(SocketAddr::from(([0, 0, 0, 0, 0, 0, 0, 1], 7650))));
         for bad in ["", ":7650", "7650", "api-1:7650", "10.0.0.1"] {
             assert!(address(bad).is_err(), "{bad}");
         }
+
         assert_eq!((quota("2Gi"), quota("0"), quota("16Mi")), (Ok(2 << 30), Ok(0), Ok(16 << 20)));
         for bad in ["", "2", "-1", "x", "1e30", "15Mi"] {
             assert!(quota(bad).is_err(), "{bad}");
         }
+
         assert_eq!(duration("15s"), Ok(Duration::from_secs(15)));
         assert_eq!(duration("0"), Ok(Duration::ZERO));
         for (text, ms) in [("1m30s", 90_000), ("15", 15_000), ("1.5s", 1_500), ("1d", 86_400_000), ("1us", 1)] {

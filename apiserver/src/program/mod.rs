@@ -98,22 +98,26 @@ async fn serve(args: Args) -> Result<(), MainError> {
         joined = join => joined.map_err(MainError::Join)?,
         () = shutdown.asked() => return Ok(()),
     }
+
     let store = config.store.clone();
     let running = serve::start(config, shutdown).await.map_err(|error| add_advice(error, &args, &store))?;
     if let Some((mark, dir)) = &marked {
         mark.set(&wal_dir(dir));
     }
+
     println!("minipod-apiserver listens on {}", running.address);
     if let Some(secure) = running.secure {
         // This goes to standard error. Scripts read the address from standard output, which must have only one line.
         eprintln!("minipod-apiserver has its secure port at https://{secure}");
     }
+
     if let Some(path) = args.port_file {
         // The rename ensures that a process that waits for the file never sees half of it.
         let text = format!("{}\n", running.address.port());
         let written = replace(&path, &path.with_extension("new"), text.as_bytes(), ReadableBy::Umask, Fsync::Nothing);
         written.map_err(|source| MainError::PortFile { path, source })?;
     }
+
     // The task always returns a result: a panic aborts the process, and nobody cancels the task.
     let outcome = running.ended.await.unwrap_or(Ok(()));
     telemetry::flush();

@@ -24,6 +24,7 @@ pub fn identity(
             "--advertise is not HOST:PORT; write it like 192.0.2.1:6443 or [2001:db8::1]:6443"
         );
     }
+
     let of_machine = ip::default_addresses();
     let secure = bound.map(|bound| secure_address(&config.advertise, bound, &of_machine)).unwrap_or_default();
     let for_both = bound.filter(|_| config.serves_both_families);
@@ -39,12 +40,14 @@ pub fn identity(
         flags: config.compared_flags(),
         ..Identity::new(address.clone(), relay)
     };
+
     if let StoreAt::Replica(replica) = &config.store {
         check_urls(replica.members.values().flatten(), replica.tls.is_some())?;
         let tls = replica.tls.as_ref().map(PeerTls::load).transpose()?;
         let own = replica.members.get(&replica.name).and_then(|urls| urls.first()).cloned();
         return Ok((named(own.unwrap_or_default()), tls));
     }
+
     // Other API servers can use the plain port only if the operator has opened it for them.
     let is_open = matches!(config.listen, Some((_, PlainRule::Everybody)));
     if is_open || secure.is_empty() {
@@ -57,6 +60,7 @@ pub fn identity(
         }
         return Ok((named(format!("http://{address}")), None));
     }
+
     Ok((named(format!("https://{secure}")), None))
 }
 
@@ -75,6 +79,7 @@ fn secure_address(advertise: &str, bound: SocketAddr, of_machine: &[IpAddr]) -> 
     if !bound.ip().is_unspecified() {
         return bound.to_string();
     }
+
     // `0.0.0.0` takes only IPv4, and `::` both families.
     let address =
         of_machine.iter().copied().find(|address| address.is_ipv4() || bound.is_ipv6()).unwrap_or_else(|| {

@@ -160,6 +160,7 @@ impl Config {
             // The files may have different names.
             flags.push("--audit-log-path=FILE".to_owned());
         }
+
         let oidc = &self.oidc;
         for (name, value) in [
             ("issuer", &oidc.oidc_issuer),
@@ -171,6 +172,7 @@ impl Config {
         ] {
             flags.extend(value.iter().map(|value| format!("--oidc-{name}={value}")));
         }
+
         flags.extend(
             oidc.oidc_required_claim.iter().map(|(claim, value)| format!("--oidc-required-claim={claim}={value}")),
         );

@@ -43,12 +43,14 @@ impl EtcdFlags {
                 "--etcd-cafile and --etcd-user are for --store=etcd://HOST:PORT, not for --store=embedded".into()
             );
         }
+
         let mut access = EtcdAccess::default();
         if let Some(authority) = self.etcd_cafile.clone() {
             let own = self.etcd_certfile.clone().zip(self.etcd_keyfile.clone()).map(Into::into);
             let loaded = access.with_tls(authority, own);
             access = loaded.map_err(|error| format!("--etcd-cafile, --etcd-certfile or --etcd-keyfile: {error}"))?;
         }
+
         let from_file = self.etcd_password_file.as_deref().map(read_password).transpose()?;
         if let Some((user, password)) = self.etcd_user.clone().zip(from_file.or_else(|| self.etcd_password.clone())) {
             access = access.with_login(user, Secret(password));

@@ -90,6 +90,7 @@ pub async fn serve(
         }
         other => Some(other),
     });
+
     let server = Server::builder()
         // Requests that are not gRPC, such as /version, may use HTTP/1.
         .accept_http1(true)

@@ -51,17 +51,20 @@ impl JoinFlags {
             let is_ours = fingerprint(&own.authority_certificate).ok() == Some(token.authority);
             return if is_ours { Ok(()) } else { Err(other_cluster(&directory.0, "the keys").into()) };
         }
+
         let store_dir = if let StoreAt::Embedded(dir) = &config.store { Some(dir) } else { None };
         let record = store_dir.map(|dir| MemberRecord::read(dir)).transpose()?.flatten();
         if let Some(dir) = store_dir.filter(|dir| record.is_none() && has_log(dir)) {
             return Err(other_cluster(dir, "the store").into());
         }
+
         let token = daemon::at_servers(token, self.server.as_ref());
         let joining = match store_dir {
             Some(dir) => self.describe_member(dir, record.clone().unwrap_or_default(), config)?,
             None => daemon::this_machine(),
         };
         let (keys, join_at) = daemon::cluster_keys_as(&directory.0, &token, store_dir.is_some(), joining).await?;
+
         // Write the record first. If only the keys were saved, a restart would create a second store for the cluster.
         if let Some(dir) = store_dir {
             MemberRecord { join_at, ..record.unwrap_or_default() }.write(dir)?;

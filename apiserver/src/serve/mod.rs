@@ -285,12 +285,14 @@ async fn serve(
         shutdown.asked().await;
         tokio::time::sleep(DRAIN).await;
     };
+
     // Watches never end by themselves. They are dropped after the drain time.
     let outcome = tokio::select! {
         served = grpc::serve(connections, services, guard, shutdown.clone()) => served.map_err(ServeError::from),
         () = drained => Ok(()),
         how = store::ended(embedded.as_ref()) => Err(ServeError::Store(how)),
     };
+
     if let Some(store) = embedded {
         store.shutdown().await;
     }
@@ -311,12 +313,14 @@ impl Parts {
             &self.metrics,
         );
         tasks::spawn(claim_data::runner::run(Arc::clone(&self.claim_data), Arc::clone(&controllers.leader)), shutdown);
+
         let chain = Arc::clone(&self.chain);
         let leader = Arc::clone(&controllers.leader);
         tasks::spawn(
             tasks::site_certificates::run(chain, self.pki.clone(), self.gateway.subscribe(), leader),
             shutdown,
         );
+
         let upkeep = ImageUpkeep::new(self.image_keepers.clone(), self.chain.recorder.clone(), config.node_grace);
         let cache = Arc::clone(&self.registry.cache);
         let leader = Arc::clone(&controllers.leader);
@@ -345,6 +349,7 @@ impl Parts {
         self.start_controller(AttachmentController::new(chain()), shutdown);
         self.start_controller(EphemeralClaimController::new(chain()), shutdown);
         self.start_controller(ClaimRemovalController { registry: registry(), tunnels: tunnels() }, shutdown);
+
         let outbound = Arc::clone(&self.outbound);
         let metrics = Arc::clone(&self.metrics);
         self.start_controller(ApiServiceController { chain: chain(), outbound, pki: pki(), metrics }, shutdown);
@@ -354,6 +359,7 @@ impl Parts {
             DirectoryController { chain: chain(), tunnels: tunnels(), sessions, begun_sessions },
             shutdown,
         );
+
         let api_port = secure.map_or(0, |address| address.port());
         let lists = self.addresses.clone();
         let told = Mutex::default();
@@ -380,6 +386,7 @@ impl Parts {
         if config.secure.is_some() {
             tasks::spawn(tasks::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
         }
+
         tasks::spawn(tasks::pki::follow_keys(Arc::clone(&self.keeper), self.snapshots.clone()), shutdown);
     }
 

@@ -54,6 +54,7 @@ pub(super) fn watch(config: &Config, identity: &Identity) -> impl Future<Output 
     {
         tracing::warn!("this API server was at {} and is now at {now}; {AS_ONLY_SERVER}", login.server);
     }
+
     let store = config.store.clone();
     let own_url = format!("https://{}", identity.secure);
     async move {

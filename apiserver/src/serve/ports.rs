@@ -32,12 +32,14 @@ impl Ports {
         if config.listen.is_none() && config.secure.is_none() {
             return Err(StartError::NoPort);
         }
+
         let plain = config.listen.map(|(address, rule)| bind(address, config).map(|listener| (listener, rule)));
         let plain = plain.transpose()?;
         let secure = config.secure.map(|wanted| bind_secure(wanted, config)).transpose()?;
         let address = |listener: &TcpListener| listener.local_addr().ok();
         let plain_address = plain.as_ref().and_then(|(listener, _)| address(listener));
         let secure_address = secure.as_ref().and_then(address);
+
         if let (Some(address), Some((_, PlainRule::Everybody))) = (plain_address, &plain) {
             tracing::warn!(
                 %address,
@@ -45,6 +47,7 @@ impl Ports {
                  clients use the secure port"
             );
         }
+
         let early = EarlyDoor::new(config);
         Ok(Ports { plain, secure, early, plain_address, secure_address })
     }

@@ -50,6 +50,7 @@ fn process(page: &Registry, started: Time) {
         let kib = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB"))?;
         Some(kib.trim().parse::<i64>().ok()? << 10)
     };
+
     let open = fs::read_dir("/proc/self/fd").ok().and_then(|files| files.count().try_into().ok());
     let limit = getrlimit(Resource::RLIMIT_NOFILE).ok().and_then(|(limit, _)| limit.try_into().ok());
     for (name, help, value) in [
@@ -79,12 +80,14 @@ fn objects(page: &Registry, cache: &Cache) {
     let built_in = Kind::ALL.into_iter().filter(|kind| *kind != Kind::Custom);
     let mut counts: BTreeMap<_, _> = built_in.map(|kind| ((kind.plural(), kind.group()), cache.count(kind))).collect();
     counts.extend(definitions.iter().filter_map(|entry| Some((entry.key.split_once('.')?, 0))));
+
     for entry in &custom {
         let mut parts = entry.key.split('/');
         if let Some((group, plural)) = parts.next().zip(parts.next()) {
             *counts.entry((plural, group)).or_default() += 1;
         }
     }
+
     for ((plural, group), count) in counts {
         let count = count.try_into().unwrap_or(i64::MAX);
         let name = if group.is_empty() { plural.to_owned() } else { format!("{plural}.{group}") };

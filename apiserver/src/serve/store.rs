@@ -67,6 +67,7 @@ pub async fn open(
             (store, members)
         }
     };
+
     let client = store.client(None).await?;
     let follower = store.client(Some(storage::following())).await?;
     let storage = Storage::from_clients(&client, &follower, config.max_txn_ops).with_own(store.transactor());
@@ -87,6 +88,7 @@ async fn open_growing(
     let mut options = minipod_store::service::Config::alone(dir.to_owned());
     options.client_urls = config.store_listen.iter().map(StoreListen::url).collect();
     options.peer_tls = Some(seat.tls.clone());
+
     let mut listener = None;
     if is_joined {
         let lost = |what| GrowthError::Lost { dir: dir.to_owned(), what };
@@ -97,10 +99,12 @@ async fn open_growing(
             // Without this check the member would create a second, empty store with the cluster's keys.
             return Err(lost("log").into());
         }
+
         let keys = config.pki.shared_files().map_err(|error| GrowthError::Certificate(error.to_string()))?;
         listener = Some(seat.take(&keys.ok_or_else(|| lost("keys"))?.authority_key).await?);
         (options.name, options.client_urls) = (name, seat.client_urls.clone());
     }
+
     let store = open_embedded(options, config, metrics).await?;
     let own = own_member(&store).await?;
     let dialer = Dialer { tls: Some(seat.tls.clone()), ..dialer };
@@ -117,6 +121,7 @@ pub(super) fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identi
     let listen = config.member.listen.unwrap_or(SocketAddr::new(own_ip, port));
     let api = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
     let is_alone = growth::noted_others(dir).is_some_and(|others| others.is_empty());
+
     if record.url.is_empty() || (is_alone && moved::is_outdated(&record.url, &config.advertise)) {
         let has_own_address = !listen.ip().is_unspecified() && config.advertise.is_empty();
         let host = api.rsplit_once(':').map_or("", |(host, _)| host);
@@ -125,6 +130,7 @@ pub(super) fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identi
         let host_name = || nix::unistd::gethostname().unwrap_or_default().to_string_lossy().to_lowercase();
         record.name = config.member.name.clone().unwrap_or_else(host_name);
     }
+
     let client_urls = vec![config.store_listen.as_ref().map_or_else(|| format!("https://{api}"), StoreListen::url)];
     let takes_both_families = config.serves_both_families;
     Seat { dir: dir.to_owned(), record, listen, takes_both_families, client_urls, tls: PeerTls::unset() }
@@ -149,12 +155,14 @@ async fn open_embedded(
                     "--store-listen has no TLS: every user of this machine can read and write the store; give --store-cert-file"
                 );
             }
+
             let tls = wanted.tls.as_ref().map(PeerTls::load).transpose().map_err(StartError::StoreTls)?;
             let bound = TcpListener::bind(wanted.address).await;
             Some((bound.map_err(|source| StartError::Listen { address: wanted.address, source })?, tls))
         }
         None => None,
     };
+
     options.face.max_txn_ops = config.max_txn_ops;
     options.face.quota_bytes = config.store_quota_bytes;
     options.timed = Timed::of(metrics);
@@ -164,6 +172,7 @@ async fn open_embedded(
     if let Some((listener, tls)) = listener {
         store.serve_clients(listener, tls.as_ref());
     }
+
     Ok(store)
 }
 

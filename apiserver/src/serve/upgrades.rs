@@ -35,6 +35,7 @@ where
         request.extensions_mut().insert(MayUpgrade);
         request.map(Body::new)
     });
+
     let mut server = Builder::new(TokioExecutor::new());
     server.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
     server.http2().max_header_list_size(HEADER_LIMIT_BYTES);

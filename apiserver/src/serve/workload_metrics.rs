@@ -31,6 +31,7 @@ fn of_sleep(workload: &Object) -> Vec<Gauge> {
     if !workload.meta().annotations.contains_key(AFTER) {
         return Vec::new();
     }
+
     let status = &workload.to_json()["status"];
     let sleeps = Sleeping::of(status).is_some_and(|it| it.state.is_asleep());
     let is_down = CannotWake::while_down(status).is_some();

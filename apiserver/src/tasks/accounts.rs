@@ -50,6 +50,7 @@ impl Controller for AccountController {
         if self.chain.registry.cache.get(Kind::Namespace, namespace).is_none_or(|known| known.outline.is_terminating) {
             return Ok(TaskOutcome::DONE);
         }
+
         self.chain.ensure_default_account(namespace).await?;
         let meta =
             ObjectMeta { namespace: namespace.clone(), name: ROOT_CA_CONFIG_MAP.to_owned(), ..ObjectMeta::default() };

@@ -75,6 +75,7 @@ impl Controller for ApiEndpointController {
     async fn reconcile(&self, (): &(), _: Option<String>) -> Result<TaskOutcome, ApiError> {
         self.chain.registry.catch_up().await?;
         let servers = self.sessions.running_servers();
+
         // The Service has only IPv4, which a server with an advertised IPv6 address may have too.
         let seconds = second_addresses(self.sessions.identity(), &self.chain.registry.cache);
         let all = Vec::from_iter(servers.iter().chain(servers.iter().filter_map(|first| seconds.get(first))).cloned());
@@ -104,6 +105,7 @@ async fn resolve(servers: &[String]) -> Addresses {
             }
         }
     }
+
     addresses
 }
 
@@ -111,6 +113,7 @@ async fn write_endpoints(chain: &WriteChain, addresses: &Addresses) -> Result<()
     if addresses.is_empty() {
         return Ok(());
     }
+
     let cache = &chain.registry.cache;
     let wanted = objects(addresses);
     for (kind, document) in &wanted {
@@ -121,12 +124,14 @@ async fn write_endpoints(chain: &WriteChain, addresses: &Addresses) -> Result<()
             Some(_) => chain.update_as_server(object).await?,
         }
     }
+
     let own = Filter::parse(Kind::EndpointSlice, "default", &format!("{}={}", MANAGED_BY.0, MANAGED_BY.1), "")?;
     for slice in cache.list(Kind::EndpointSlice, &own).0 {
         if wanted.iter().all(|(_, document)| document.meta().name != slice.object.meta().name) {
             chain.delete_entry(WriteRequest::by_server(Operation::Delete, Kind::EndpointSlice), slice).await?;
         }
     }
+
     Ok(())
 }
 

@@ -101,6 +101,7 @@ impl ApiServiceController {
             self.outbound.set_resources(name, None);
             return Ok(TaskOutcome::DONE);
         };
+
         let mut served = None;
         let condition = match stored.object.content::<APIService>().and_then(|api| AggregatedServer::of(&api.spec)) {
             None => ("True", "Local", "the API server serves this group itself".to_owned()),
@@ -114,6 +115,7 @@ impl ApiServiceController {
             },
         };
         let pause = if condition.0 == "False" { PAUSE_WHILE_DOWN } else { PAUSE };
+
         // A client that has waited for the condition must find the resources, so they come first.
         self.outbound.set_resources(name, served);
         self.write_condition(&stored, condition).await.map(|()| TaskOutcome::again_after(pause))
@@ -136,6 +138,7 @@ impl ApiServiceController {
                 .update(&request.with_subresource(Subresource::Status), stored.name(), &|_| Ok(new.clone()))
                 .await?;
         }
+
         if goes_down {
             let labels = [("name", stored.name()), ("reason", reason)];
             let help = "Times that this server has marked an available APIService as not available.";
@@ -158,6 +161,7 @@ async fn publish_authorities(chain: &WriteChain, cluster: &Authority) -> Result<
         ("requestheader-group-headers", list(GROUP_HEADER)),
         ("requestheader-extra-headers-prefix", list(EXTRA_HEADERS)),
     ];
+
     let meta = ObjectMeta { namespace: namespace.to_owned(), name: name.to_owned(), ..ObjectMeta::default() };
     let data = data.map(|(key, value)| (key.to_owned(), value)).into();
     chain.ensure_config_map(ConfigMap { metadata: Some(meta), data, ..ConfigMap::default() }).await
@@ -172,6 +176,7 @@ async fn create_reader(chain: &WriteChain) -> Result<(), ApiError> {
     if cache.has(Kind::Role, &format!("{namespace}/{name}")) {
         return Ok(());
     }
+
     chain.registry.catch_up().await?;
     let is_bound = |binding: &RoleBinding| binding.metadata.namespace == namespace && binding.role_ref.name == name;
     let has_server =
@@ -179,6 +184,7 @@ async fn create_reader(chain: &WriteChain) -> Result<(), ApiError> {
     if !cache.all(Kind::APIService).iter().any(has_server) && roles::objects(cache).bindings.iter().any(is_bound) {
         return Ok(());
     }
+
     let verbs = ["get", "list", "watch"];
     let rule = json!({"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [map], "verbs": verbs});
     let role = json!({"kind": "Role", "metadata": {"namespace": namespace, "name": name}, "rules": [rule]});

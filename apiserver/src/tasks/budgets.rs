@@ -58,16 +58,19 @@ impl Controller for BudgetController {
             };
             return queue.push_after(key.clone(), DEBOUNCE);
         }
+
         // A budget may count the replicas of a workload, but not the workload's status.
         let generations = [change.before, change.after].map(|state| state.map(|entry| entry.outline.generation));
         if scopes.is_empty() || (change.kind != Kind::Pod && generations[0] == generations[1]) {
             return;
         }
+
         let prefix = format!("{}/", change.last.namespace());
         let mut budgets = scopes.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(&prefix)).peekable();
         if budgets.peek().is_none() {
             return;
         }
+
         let labels: Vec<_> = change.before.into_iter().chain(change.after).map(|entry| entry.object.labels()).collect();
         for (key, scope) in budgets {
             let selects = scope.selector().is_some_and(|selector| labels.iter().any(|labels| selector.matches(labels)));
@@ -92,6 +95,7 @@ async fn update_status(registry: &Registry, entry: &CachedObject) -> Result<(), 
     if stored_counts(budget) == Some(counts) {
         return Ok(());
     }
+
     let now = registry.now();
     let written = registry.modify_without_admission(Kind::PodDisruptionBudget, &entry.key, |object| {
         let Some(budget) = object.as_budget() else { return Ok(Verdict::Keep) };

@@ -66,6 +66,7 @@ impl Controller for ClaimRemovalController {
         let Some(claim) = stored.as_ref().and_then(|entry| entry.object.as_claim()) else {
             return Ok(TaskOutcome::DONE);
         };
+
         // A finalizer may protect the data, for example until a backup is complete.
         if is_held(claim.meta()) || has_pod(&self.registry, claim) {
             return Ok(TaskOutcome::DONE);
@@ -73,6 +74,7 @@ impl Controller for ClaimRemovalController {
         if users::stopped_holder(&*self.registry.cache, claim).is_some() {
             return Ok(TaskOutcome::again_after(HOLDER_CHECK_PAUSE));
         }
+
         unless_gone(remove(&self.registry, &self.tunnels, claim).await).map(|()| TaskOutcome::DONE)
     }
 }
@@ -114,10 +116,12 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
             while tunnel.next().await.map_err(|status| ApiError::Relayed(Box::new(status)))?.is_some() {}
             Ok::<(), ApiError>(())
         };
+
         let late =
             |_| ApiError::Unavailable(format!("node {node} has not answered within {} s", NODE_TIMEOUT.as_secs()));
         tokio::time::timeout(NODE_TIMEOUT, removed).await.map_err(late)??;
     }
+
     let decide = |stored: &Object| {
         let meta = stored.meta();
         let is_this = meta.uid == claim.uid() && meta.deletion_timestamp.is_some() && !is_held(meta);

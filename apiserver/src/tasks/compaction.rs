@@ -22,6 +22,7 @@ pub async fn run(storage: Storage, cache: Arc<Cache>, keep: Duration) {
             Ok(now) => revisions.push_back(now),
             Err(error) => tracing::debug!(%error, "the store's past is not compacted"),
         }
+
         if revisions.len() > ROUNDS as usize
             && let Some(revision) = revisions.pop_front().filter(|revision| *revision != compacted)
         {
@@ -41,6 +42,7 @@ async fn revision_to_keep(storage: &Storage, cache: &Cache) -> Result<i64, Store
     if cache.paged_revision.load(Ordering::Relaxed) != now {
         return Ok(now);
     }
+
     let mark = KeyWrite::Put(mark_key(), now.to_string().into_bytes());
     // A full store refuses the write, and needs the compaction all the more.
     if let Err(error) = storage.txn(Vec::new(), vec![mark]).await {

@@ -77,6 +77,7 @@ impl ContactTask {
             if let Err(error) = &outcome {
                 tracing::debug!(%error, "the summary of sessions is not written");
             }
+
             // Cancel safe: a sleep.
             tokio::select! {
                 () = tokio::time::sleep(if outcome.is_ok() { every } else { every.min(MAX_RETRY_PAUSE) }) => {}
@@ -91,9 +92,11 @@ impl ContactTask {
         let nodes = sessions.nodes();
         let replicas = registry.cache.replicas();
         let mut writes = Vec::new();
+
         // A lone server without nodes writes nothing, so that an idle store stays idle.
         let is_alone = replicas.keys().all(|id| *id == ours.id);
         let had_nodes = replicas.get(&ours.id).is_some_and(|seen| !seen.nodes.is_empty());
+
         // A repeated summary is only a sign of life for other servers, and each write wears an SD card. The members
         // decide too, because a server of version 0.1.0 reads summaries but writes none while it has no nodes.
         let is_stored = replicas.get(&ours.id).is_some_and(|seen| *seen.nodes == *nodes);
@@ -104,6 +107,7 @@ impl ContactTask {
             let summary = self.own_failures.add_to(ours.summary(nodes), registry.now());
             writes.push(KeyWrite::Put(keys::replica(&ours.id), summary.encode_to_vec()));
         }
+
         let old = replicas
             .into_iter()
             .filter(|(id, seen)| *id != ours.id && seen.at.elapsed() > interval * SUMMARY_INTERVALS);
@@ -111,6 +115,7 @@ impl ContactTask {
         if writes.is_empty() {
             return Ok(());
         }
+
         writes.truncate(registry.storage.max_ops());
         registry.storage.txn(Vec::new(), writes).await?;
         Ok(())
@@ -124,6 +129,7 @@ impl ContactTask {
         let every = (grace / 8).clamp(Duration::from_millis(50), Duration::from_secs(1));
         let mut tick = tokio::time::interval(every);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
         let mut remover = Remover::new(self);
         // When the feed from the store broke; `None` while it runs.
         let mut broken_since = None::<Instant>;
@@ -135,8 +141,10 @@ impl ContactTask {
                 _ = tick.tick() => {}
                 () = shutdown.asked() => return,
             }
+
             // This regular reading notices the clock's jumps for all timers of the server.
             let _ = Timers::now();
+
             // While the feed is broken, this server does not hear of contacts at other servers.
             if registry.cache.trouble().is_some() {
                 if broken_since.get_or_insert_with(Instant::now).elapsed() > grace / 2 {
@@ -146,17 +154,20 @@ impl ContactTask {
                 }
                 continue;
             }
+
             // After the feed was broken or this process was paused, the known contact times are outdated. They would
             // make live nodes look silent.
             if broken_since.take().is_some() || waiting.elapsed() > every + grace / 2 {
                 sessions.reset_contacts();
             }
+
             for gone in sessions.tell_servers() {
                 let own = &sessions.identity().secure;
                 let message = format!("the API server at {gone} has stopped or is silent, as seen from {own}");
                 tracing::warn!(server = gone, "another API server has stopped or is silent");
                 self.recorder.of_cluster(("Warning", "APIServerGone", message));
             }
+
             let cache = &registry.cache;
             let mut nodes = Vec::new();
             if tidied.elapsed() < TIDY_PAUSE_PER_NODE * u32::try_from(cache.count(Kind::Node)).unwrap_or(u32::MAX) {
@@ -169,6 +180,7 @@ impl ContactTask {
                     tracing::warn!(%error, "what a deleted node has left cannot be removed yet");
                 }
             }
+
             if let Err(error) = self.mark_silent(&nodes).await {
                 tracing::warn!(%error, "a silent node cannot be marked yet");
             }
@@ -194,6 +206,7 @@ impl ContactTask {
             // The guard keeps the record of a session that has begun meanwhile.
             registry.storage.txn(vec![Guard::new(key.clone(), revision)], vec![KeyWrite::Delete(key)]).await?;
         }
+
         Ok(())
     }
 
@@ -211,11 +224,13 @@ impl ContactTask {
                 self.unmark_node(&entry.key).await?;
             }
         }
+
         for entry in nodes {
             // The usual case: the node is not silent.
             if sessions.silence(&entry.key, now) < grace {
                 continue;
             }
+
             // If a session begins meanwhile on any server, the agent is alive, and the writes of the marks must fail.
             // So this guard is made before the silence is checked for the last time.
             let session_revision = registry.cache.session_of(&entry.key).map_or(0, |seen| seen.revision);
@@ -226,10 +241,12 @@ impl ContactTask {
             if entry.object.as_node().is_some_and(lacks_mark) {
                 self.mark_node(&entry.key, &no_new_session).await?;
             }
+
             // This also runs if the node is marked already, because the server that marked it may have ended before it
             // marked the pods.
             self.mark_pods(&entry.key, &no_new_session).await?;
         }
+
         Ok(())
     }
 
@@ -254,6 +271,7 @@ impl ContactTask {
                 Verdict::put(node)
             }))
         });
+
         match written.await {
             // If another API server has marked the node first, that server records the event.
             Ok(written) if is_marked => {
@@ -263,6 +281,7 @@ impl ContactTask {
             Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Overtaken(_)) => {}
             Err(error) => return Err(error),
         }
+
         Ok(())
     }
 
@@ -295,6 +314,7 @@ impl ContactTask {
             Err(ApiError::NotFound { .. }) => {}
             Err(error) => return Err(error),
         }
+
         Ok(())
     }
 
@@ -307,6 +327,7 @@ impl ContactTask {
             if !entry.object.as_pod().is_some_and(needs_mark) {
                 continue;
             }
+
             let marked = registry.modify_without_admission_while(
                 Kind::Pod,
                 &entry.key,
@@ -327,6 +348,7 @@ impl ContactTask {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(())
     }
 }

@@ -23,6 +23,7 @@ pub async fn run(keeper: Arc<Keeper>, mut running: watch::Receiver<Vec<String>>)
                 tracing::warn!(%error, "the administrator's kubeconfig does not name all API servers");
             }
         }
+
         // Both arms are cancel safe. A closed channel leaves only the timer.
         tokio::select! {
             Ok(()) = running.changed() => {}

@@ -58,6 +58,7 @@ impl<'a> Remover<'a> {
                 };
                 due.is_ok() && tolerance_left(pod, taint, timers) == Some(Duration::ZERO)
             };
+
             let mut pods = registry.cache.pods_of(&entry.key);
             pods.retain(|pod| pod.object.as_pod().is_some_and(is_due));
             let (heard, all) = *heard.get_or_insert_with(|| self.count_heard(nodes));
@@ -73,6 +74,7 @@ impl<'a> Remover<'a> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -125,6 +127,7 @@ impl<'a> Remover<'a> {
             true => self.task.registry.move_pod(pod, guards).await?,
             false => self.task.registry.give_up_pod(pod, guards).await?,
         };
+
         match written {
             Verdict::Put(new) if new.meta().uid != old.uid => {
                 tracing::warn!(pod = pod.key, node, "the pod is made anew, because its node {why}");
@@ -137,6 +140,7 @@ impl<'a> Remover<'a> {
             }
             Verdict::Put(_) | Verdict::Keep => {}
         }
+
         Ok(())
     }
 
@@ -152,6 +156,7 @@ impl<'a> Remover<'a> {
             if since < ORPHAN_GRACE {
                 continue;
             }
+
             for pod in cache.pods_of(&node) {
                 if !pod.object.as_pod().is_some_and(|pod| node_loss::is_movable(pod) && !pod.is_terminal()) {
                     self.task.registry.remove_without_node(&pod).await?;
@@ -160,6 +165,7 @@ impl<'a> Remover<'a> {
                 }
             }
         }
+
         for (node, revision) in cache.orphaned_leases() {
             let key = keys::node_lease(&node);
             storage.txn(vec![Guard::new(key.clone(), revision)], vec![KeyWrite::Delete(key)]).await?;

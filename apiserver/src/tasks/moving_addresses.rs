@@ -76,11 +76,13 @@ impl Controller for AddressController {
         if self.lists.borrow().is_none() {
             super::retry::caught_up(registry).await;
         }
+
         let cache = &*registry.cache;
         let Some(stored) = exposure::stored_pool(cache) else {
             self.send(MovingAddresses::default());
             return Ok(TaskOutcome::DONE);
         };
+
         let settings = registry.settings.get();
         let nodes = cache.all(Kind::Node);
         let mut taken = own_addresses(&nodes, cache);
@@ -93,12 +95,14 @@ impl Controller for AddressController {
         for problem in problems.into_iter().filter(|problem| !told.contains(problem)) {
             self.chain.recorder.of_controlled(Kind::ConfigMap, stored.meta(), ("Warning", "BadAddress", problem));
         }
+
         let spared_nodes = nodes.iter().filter(|node| is_spared(node)).map(|node| node.key.clone()).collect();
         self.send(MovingAddresses { spared_nodes, ..list_of(&pool, is_usable, &pki, self.api_port) });
         let next = address_pool::next(&stored, cache, is_usable, registry.now());
         if next != stored && settings.has_controllers {
             write_unless_changed(registry, next.into(), Verdict::put).await?;
         }
+
         Ok(TaskOutcome::Waiting)
     }
 }
@@ -146,6 +150,7 @@ fn list_of(pool: &Pool, is_usable: impl Fn(Ipv4Addr) -> bool, pki: &Pki, api_por
     if list == MovingAddresses::default() {
         return list;
     }
+
     // Each API server derives the same key, and nothing of the CA's key follows from it.
     let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, pki.authority.key().as_bytes()), b"moving addresses");
     let authority = pki.authority.certificate().to_owned();

@@ -36,6 +36,7 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
     let follower = cache.follow(|kind, _| {
         matches!(kind, Kind::Service | Kind::EndpointSlice | Kind::Namespace | Kind::ConfigMap | Kind::Node)
     });
+
     let mut services = Services::default();
     let mut servers = ServerAddresses { members, of_store: Vec::new(), due: Instant::now() };
     let mut number = 0;
@@ -46,6 +47,7 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
             () = tokio::time::sleep_until(servers.due.into()), if !services.exposed.is_empty() => Some(Vec::new()),
             _ = registry.settings.until(|now| now.services != range) => Some(Vec::new()),
         };
+
         let start = Instant::now();
         let has_new_rows = services.follow(cache, changes).await;
         range = registry.settings.get().services;
@@ -62,6 +64,7 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
             number += 1;
             tables.send_replace(Some(Arc::new(RuleTable::new(number, services.rows.clone()))));
         }
+
         // The pause is at least as long as the work, so the task takes at most half of a core.
         tokio::time::sleep(start.elapsed().max(SETTLE)).await;
     }
@@ -96,10 +99,12 @@ impl Services {
             stale.extend(self.rows.keys().map(|key| key.to_string()));
             stale.extend(cache.all(Kind::Service).iter().map(|entry| entry.key.clone()));
         }
+
         let changes = changes.unwrap_or_else(|| {
             self.addresses = OuterAddresses::default();
             cache.all(Kind::Node).into_iter().map(|node| (None, Some(node))).collect()
         });
+
         let mut has_new_rows = false;
         let mut has_new_pool = false;
         for (before, after) in &changes {
@@ -114,9 +119,11 @@ impl Services {
                 _ => {}
             }
         }
+
         if has_new_pool {
             stale.extend(cache.exposed_services().iter().map(|service| service.key()));
         }
+
         for key in stale {
             let route = network::route(&key, &network::slices_of(&key, cache), cache);
             let old = self.exposed.remove(&key);
@@ -126,6 +133,7 @@ impl Services {
             self.exposed.extend(new.map(|addresses| (key, addresses)));
             tokio::task::coop::consume_budget().await;
         }
+
         has_new_rows
     }
 
@@ -167,6 +175,7 @@ impl OuterAddresses {
         for address in before {
             self.users.remove(&(address.clone(), kind, key.to_owned()));
         }
+
         self.users.extend(after.iter().map(|address| (address.clone(), kind, key.to_owned())));
         for address in before.iter().chain(after) {
             if self.has(address, Kind::Node) && self.has(address, Kind::Service) {

@@ -36,6 +36,7 @@ pub async fn run(
         let of_api = newest.borrow().as_ref().map(|list| list.of_api.clone()).filter(|address| !address.is_empty());
         Vec::from_iter(own_hosts().into_iter().chain(of_api).collect::<BTreeSet<String>>())
     };
+
     // The certificate has the first address of the cluster's range of Services.
     let mut services = settings.until(|_| true).await.services;
     let mut certified_hosts = hosts();
@@ -47,6 +48,7 @@ pub async fn run(
         tracing::warn!(%error, "the kubeconfig files of the administrator and the scheduler are not written");
         Some(format!("the API server cannot renew admin.conf and scheduler.conf: {error}"))
     };
+
     let mut checked = issued;
     failures.note_renewal(renew_logins(&pki));
     keeper.slot.set(pki);
@@ -59,6 +61,7 @@ pub async fn run(
             () = next_check(checked) => {}
         }
         checked = minipod_clock::now();
+
         let mut failure = renew_logins(&pki);
         let present_hosts = hosts();
         let now = minipod_clock::now();

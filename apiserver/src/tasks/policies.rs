@@ -46,9 +46,11 @@ async fn run(registry: Arc<Registry>, follower: Arc<Follower>, table: watch::Sen
             }
             None => resolver.refresh_all(cache),
         }
+
         follower.need_peers(resolver.has_named_groups());
         let changes = resolver.take_changes();
         table.send_if_modified(|table| table.advance(changes, policy_changes));
+
         // The pause is at least as long as the work, so the task takes at most half of a core.
         tokio::time::sleep(start.elapsed().max(SETTLE)).await;
     }
@@ -65,6 +67,7 @@ fn concerned((before, after): &States) -> Option<(Kind, &str)> {
         };
         Some((&object.meta().labels, address))
     }
+
     let entry = after.as_ref().or(before.as_ref())?;
     let kind = entry.object.kind_of()?;
     let ignored = |entry: Option<&Arc<CachedObject>>| {

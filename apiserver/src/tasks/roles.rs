@@ -73,11 +73,13 @@ async fn keep_external_ips(chain: &WriteChain) -> Result<(), ApiError> {
     if chain.registry.storage.get(key.clone()).await?.0.is_some() {
         return Ok(());
     }
+
     if has_roles {
         for binding in to_objects(&ClusterObjects { roles: Vec::new(), bindings: vec![external_ips_for_all()] }) {
             chain.create_if_missing(binding).await?;
         }
     }
+
     chain.registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![KeyWrite::Put(key, b"decided".to_vec())]).await?;
     Ok(())
 }
@@ -88,6 +90,7 @@ async fn write_defaults(chain: &WriteChain) -> Result<(), ApiError> {
     let existing = objects(&chain.registry.cache);
     let (due, withheld) = due_defaults(&existing);
     let changes = reconcile(&existing.cluster, &due);
+
     // The registry joins writes of the same moment into one transaction.
     let create = |object| chain.create_if_missing(object);
     join_all(to_objects(&changes.create).into_iter().map(create)).await.into_iter().collect::<Result<(), _>>()?;
@@ -96,6 +99,7 @@ async fn write_defaults(chain: &WriteChain) -> Result<(), ApiError> {
     for notice in changes.notices.into_iter().chain(withheld) {
         tracing::warn!("{notice}");
     }
+
     chain.registry.catch_up().await?;
     chain.access.roles.defaults_are_stored();
     Ok(())
@@ -111,6 +115,7 @@ async fn write_aggregated(chain: &WriteChain) -> Result<(), ApiError> {
         Some(ClusterRole { rules, ..role })
     });
     let outdated = ClusterObjects { roles: outdated.collect(), bindings: Vec::new() };
+
     // Tools that compare roles with their manifests know this manager.
     let apply = |role| chain.apply_as_server(role, "rules", "clusterrole-aggregation-controller");
     join_all(to_objects(&outdated).into_iter().map(apply)).await.into_iter().collect()

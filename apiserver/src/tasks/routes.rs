@@ -26,6 +26,7 @@ pub async fn run(registry: Arc<Registry>, mut lists: AddressLists, table: watch:
     let mut known_stage = None;
     let mut routes = BTreeMap::<String, Route>::new();
     let mut holders = AddressHolders::default();
+
     loop {
         // All arms are cancel safe.
         tokio::select! {
@@ -33,6 +34,7 @@ pub async fn run(registry: Arc<Registry>, mut lists: AddressLists, table: watch:
             () = cache.encryption_stage_changed() => {}
             Ok(()) = lists.changed() => {}
         }
+
         let stage = cache.encryption_stage();
         let is_same_stage = known_stage.replace(stage) == Some(stage);
         let changes = follower.take().filter(|_| is_same_stage).unwrap_or_else(|| {
@@ -40,6 +42,7 @@ pub async fn run(registry: Arc<Registry>, mut lists: AddressLists, table: watch:
             holders = AddressHolders::default();
             cache.all(Kind::Node).into_iter().map(|node| (None, Some(node))).collect()
         });
+
         for (before, after) in changes {
             if let Some(node) = before {
                 routes.remove(&node.key);
@@ -51,6 +54,7 @@ pub async fn run(registry: Arc<Registry>, mut lists: AddressLists, table: watch:
                 holders.set(&entry.key, Some((node, entry.revision)));
             }
         }
+
         let moving = match &*lists.borrow_and_update() {
             _ if stage.stage == EncryptionStage::Off => BTreeMap::new(),
             Some(list) => holders.of(list),

@@ -72,6 +72,7 @@ impl Controller for ServiceRangeController {
                 return Ok(TaskOutcome::Outdated);
             }
         }
+
         let awaits_services = registry.cache.all(Kind::ServiceCIDR).iter().any(|entry| entry.outline.is_terminating);
         Ok(if awaits_services { TaskOutcome::Waiting } else { TaskOutcome::DONE })
     }

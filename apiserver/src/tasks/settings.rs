@@ -55,6 +55,7 @@ impl SettingsTask {
             let (item, _) = storage.get(keys::SETTINGS).await?;
             let stored = item.as_ref().and_then(decode);
             let agrees = stored.as_ref().is_some_and(|stored| self.ignored(&stored.values).next().is_none());
+
             // The usual start reads no nodes and Services.
             let in_use = if agrees { InUse::default() } else { read_in_use(storage).await? };
             let chosen = decide(stored.as_ref(), &self.own, &in_use);
@@ -71,6 +72,7 @@ impl SettingsTask {
                     Err(error) => return Err(error),
                 }
             }
+
             self.adopt(chosen.values);
             self.tell(stored.as_ref(), &chosen.values, &in_use);
             return Ok(Proposal::Stored);
@@ -108,6 +110,7 @@ impl SettingsTask {
             tracing::warn!("{message}");
             self.recorder.of_cluster(("Warning", reason, message));
         };
+
         for setting in self.ignored(now) {
             let message = format!(
                 "the API server at {server} ignores its {} and works with the cluster's {}, because the flag does not \
@@ -117,6 +120,7 @@ impl SettingsTask {
             );
             warn("SettingIgnored", message);
         }
+
         for setting in Setting::ALL {
             let flag = now.flag(setting);
             match stored.map(|stored| stored.values.flag(setting)) {
@@ -133,6 +137,7 @@ impl SettingsTask {
                 _ => {}
             }
         }
+
         let outside = in_use.parts.iter().filter(|part| now.pods.index(&part.range).is_none()).count();
         if outside > 0 {
             let message = format!(
@@ -160,6 +165,7 @@ async fn read_in_use(storage: &Storage) -> Result<InUse, StoreError> {
             indices.insert(&item.value, index);
         }
     }
+
     let mut in_use = InUse::default();
     for item in storage.all(&keys::kind_prefix(Kind::Node), revision).await?.0 {
         if let Ok(object) = Object::decode_inner(Kind::Node, &item.value)
@@ -169,6 +175,7 @@ async fn read_in_use(storage: &Storage) -> Result<InUse, StoreError> {
             in_use.parts.push(NodePart { range: node.spec().pod_cidr.clone(), index });
         }
     }
+
     let prefix = keys::service_address("");
     for item in storage.all(&String::from_utf8_lossy(&prefix), revision).await?.0 {
         // Node ports have keys here too.
@@ -179,5 +186,6 @@ async fn read_in_use(storage: &Storage) -> Result<InUse, StoreError> {
             in_use.services.push(address);
         }
     }
+
     Ok(in_use)
 }

@@ -70,6 +70,7 @@ impl Controller for TaintController {
         if *kind == Kind::Node {
             return Ok(if has_evicting_taint(&subject) { TaskOutcome::Waiting } else { TaskOutcome::DONE });
         }
+
         match (cache.get(Kind::Node, subject.node()).filter(|node| has_evicting_taint(node)), cache.trouble()) {
             (None, _) => Ok(TaskOutcome::DONE),
             (Some(_), Some(_)) => Ok(TaskOutcome::again_after(TROUBLE_PAUSE)),
@@ -112,6 +113,7 @@ async fn evict_if_due(
     let Some((node, pod)) = node_entry.object.as_node().zip(pod_entry.object.as_pod()) else {
         return Ok(TaskOutcome::DONE);
     };
+
     let same_node = Guard::new(keys::object(Kind::Node, &node_entry.key), node_entry.revision);
     // A finalizer may keep a pod that is given up already.
     let written = if is_stranded(pod, node)
@@ -144,6 +146,7 @@ async fn evict(chain: &WriteChain, pod: &Arc<CachedObject>, taint: &Taint, node:
         chain.registry.end_tainted(pod, &message, node).await
     };
     let deleted = deleted.await;
+
     match &deleted {
         Ok(Verdict::Keep) | Err(ApiError::NotFound { .. }) => {}
         Ok(_) => {
@@ -155,6 +158,7 @@ async fn evict(chain: &WriteChain, pod: &Arc<CachedObject>, taint: &Taint, node:
             chain.recorder.of_pod(pod.object.meta(), ("Warning", "FailedEviction", message));
         }
     }
+
     deleted
 }
 

@@ -35,6 +35,7 @@ impl Storage {
         if *known == found {
             return Ok(Some(found));
         }
+
         Err(StoreError::Replaced { known: known.clone(), found: Some(found) })
     }
 

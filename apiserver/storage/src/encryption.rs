@@ -126,6 +126,7 @@ impl Storage {
                 *value = key.encrypt(store_key, value).map_err(refused)?;
             }
         }
+
         Ok(())
     }
 

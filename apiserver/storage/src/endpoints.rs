@@ -57,11 +57,13 @@ impl Endpoint {
         if let Some(clients) = self.clients.get() {
             return Ok(clients);
         }
+
         let make = || async {
             let client = self.access.client(&self.address, ConnectOptions::new()).await?;
             let follower = self.access.client(&self.address, ConnectOptions::new().with_require_leader(true)).await?;
             Ok(Clients::new(&client, follower))
         };
+
         // Boxed, because this large future is rarely needed and would otherwise enlarge the future of every request.
         let made = timeout_at(deadline, Box::pin(self.clients.get_or_try_init(make))).await;
         made.map_err(|_| late("log in", Request::Read))?.map_err(|error| read_error("log in", &error))
@@ -92,10 +94,12 @@ impl Endpoints {
             }
             endpoints.push(Endpoint { address: address.clone(), access: access.clone(), clients: OnceCell::new() });
         }
+
         if endpoints.is_empty() {
             let detail = "no address is given".to_owned();
             return Err(StoreError::Refused { operation: "connect", detail });
         }
+
         // A random first member, so that several API servers do not all use the same one.
         let first = uuid::Uuid::new_v4().as_u128() % endpoints.len() as u128;
         Ok(Endpoints(Arc::new(Shared { endpoints, current: AtomicUsize::new(first as usize) })))
@@ -167,6 +171,7 @@ impl Endpoints {
                     Err(_) => late(operation, request),
                 },
             };
+
             attempts_left -= 1;
             match error {
                 // Nothing was written, so the next endpoint may get the request.
@@ -177,6 +182,7 @@ impl Endpoints {
                 }
                 _ => return Err(error),
             }
+
             if attempts_left == 0 || Instant::now() >= deadline {
                 return Err(error);
             }

@@ -53,6 +53,7 @@ impl Storage {
         // etcd 3.4.23 accepts a watch from the revision of its last compaction, but leaves out the deletions of that
         // revision. It refuses a watch that begins one revision earlier, so the caller learns of the gap.
         let start = if from > 1 { from - 1 } else { from };
+
         // The watch covers all keys, not only minipod's. So the revisions of its events and progress reports follow the
         // store's revision, even if another program writes to the store.
         let options = WatchOptions::new().with_all_keys().with_start_revision(start).with_progress_notify();
@@ -86,6 +87,7 @@ impl Feed {
             let Some(answer) = answer else {
                 return Err(StoreError::Unavailable { operation: "watch", detail: "the stream has ended".into() });
             };
+
             if answer.compact_revision() > 0 {
                 return Err(StoreError::Compacted { operation: "watch" });
             }
@@ -96,12 +98,14 @@ impl Feed {
             if answer.created() {
                 continue;
             }
+
             let revision = answer.header().map_or(0, |header| header.revision());
             let events = answer.events().iter().filter_map(|event| raw_event(event, &self.keys));
             let events: Vec<RawEvent> = events.filter(|event| event.revision >= self.from).collect();
             if events.is_empty() && !answer.events().is_empty() {
                 continue;
             }
+
             // The header has the store's revision. But if the watch is behind, the store has sent only the changes up
             // to the last event.
             let sent = events.last().map_or(revision, |event| event.revision);

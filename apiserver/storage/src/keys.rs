@@ -200,6 +200,7 @@ pub fn parse(key: &[u8]) -> Parsed<'_> {
             else {
                 return Parsed::Unknown;
             };
+
             let group = if group == CORE { "" } else { group };
             let is_it = |kind: &Kind| kind.is_document() && (kind.group(), kind.plural()) == (group, plural);
             match Kind::ALL.into_iter().find(is_it) {
@@ -279,12 +280,14 @@ pub fn check_range(kind: Kind, namespace: &str) -> Result<(), ApiError> {
     if !kind.namespaced() {
         return Err(ApiError::Invalid(format!("namespace: {namespace:?}, but a {kind} lives in none; leave it empty")));
     }
+
     check_name("namespace", namespace)?;
     if namespace.len() > LABEL_LIMIT || namespace.contains('.') {
         return Err(ApiError::Invalid(format!(
             "namespace: {namespace:?} is no DNS label: at most {LABEL_LIMIT} characters, and no dots"
         )));
     }
+
     Ok(())
 }
 
@@ -301,6 +304,7 @@ pub fn check_name(field: &str, name: &str) -> Result<(), ApiError> {
     if good {
         return Ok(());
     }
+
     let shown: String = name.chars().take(64).collect();
     Err(ApiError::Invalid(format!(
         "{field}: {shown:?} is no name: it has 1 to {NAME_LIMIT} lower case letters, digits, '-' or '.', and begins and ends \
@@ -318,9 +322,11 @@ mod tests {
         assert_eq!(parse(&key), Parsed::Object(Kind::Pod, "default/a"));
         assert_eq!(parse(&object(Kind::Node, "n")), Parsed::Object(Kind::Node, "n"));
         assert_eq!(object(Kind::Lease, "a/b"), b"/minipod/documents/coordination.k8s.io/leases/a/b");
+
         for (kind, key) in [(Kind::ServiceAccount, "default/a"), (Kind::ClusterRole, "system:node")] {
             assert_eq!(parse(&object(kind, key)), Parsed::Object(kind, key));
         }
+
         let custom = custom_key("example.com/widgets/", "a", "b").expect("a key");
         assert_eq!(parse(b"/minipod/documents/example.com/widgets/a/b"), Parsed::Object(Kind::Custom, &custom));
         assert_eq!((namespace_of(Kind::Custom, &custom), namespace_of(Kind::Custom, "a.b/c/d")), (Some("a"), None));
@@ -348,6 +354,7 @@ mod tests {
             let error = object_key(Kind::Pod, bad, "a").expect_err(bad).to_string();
             assert!(error.starts_with("namespace: "), "{error}");
         }
+
         assert!(object_key(Kind::Pod, &"a".repeat(64), "a").is_err());
         assert!(object_key(Kind::Node, "default", "a").is_err());
         assert_eq!(object_key(Kind::Pod, "default", "a.b-c").expect("good"), "default/a.b-c");

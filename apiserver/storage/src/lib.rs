@@ -145,10 +145,12 @@ impl Storage {
             let (revision, answer) = read.map_err(|status| read_error(operation, &Error::GRpcStatus(status)))?;
             return Ok((direct::items(answer).next().flatten(), revision));
         }
+
         let get = self.endpoints.keys(operation, Request::Read, |mut kv| {
             let key = key.clone();
             async move { kv.get(key, None).await }
         });
+
         // Boxed, so that the etcd client's large future does not enlarge each read of the embedded store.
         let mut answer = Box::pin(get).await?;
         let revision = answer.header().map_or(0, |header| header.revision());
@@ -238,18 +240,21 @@ impl Storage {
     ) -> Result<i64, StoreError> {
         // Items of one page: thousands of pods need few requests, and each answer stays within the store's limits.
         const PAGE: i64 = 2_000;
+
         // For each page the store counts all remaining keys. So a long range gets larger pages, and not more of them.
         const MAX_PAGES: i64 = 16;
         let end = prefix_end(prefix);
         let mut at = revision;
         let mut from = prefix.as_bytes().to_vec();
         let mut limit = PAGE;
+
         loop {
             let page = self.page(from, end.clone(), limit, at).await?;
             limit = limit.max(page.count / MAX_PAGES);
             if at == 0 {
                 at = page.revision;
             }
+
             let next = page.items.last().filter(|_| page.more).map(|last| after(&last.key));
             take(page.items);
             match next {

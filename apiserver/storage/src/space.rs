@@ -48,16 +48,19 @@ pub fn judge<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> StoreS
         if member.alarms.iter().any(|alarm| alarm.kind == "NOSPACE") {
             return StoreSpace::None { advice };
         }
+
         let MemberStatus { size_bytes, used_bytes, quota_bytes, .. } = *member;
         if quota_bytes == 0 {
             continue;
         }
+
         if !member.is_ours() && size_bytes >= quota_bytes - quota_bytes / FILE_RESERVE_DIVISOR {
             space = StoreSpace::Scarce { advice, used_bytes: size_bytes, quota_bytes };
         } else if used_bytes >= quota_bytes - quota_bytes / RESERVE_DIVISOR {
             space = StoreSpace::Scarce { advice, used_bytes, quota_bytes };
         }
     }
+
     space
 }
 
@@ -131,6 +134,7 @@ mod tests {
             MemberStatus { alarms: vec![Alarm { member_id: 1, kind: "CORRUPT".into() }], ..status_of(2, 1, 100) };
         let scarce = StoreSpace::Scarce { advice: ADVICE, used_bytes: 95, quota_bytes: 100 };
         let alarmed = MemberStatus { alarms: full.alarms.clone(), ..etcd(40, 100) };
+
         for (what, members, space) in [
             ("nobody answers", vec![], StoreSpace::Enough),
             ("room", vec![status_of(1, 94, 100)], StoreSpace::Enough),

@@ -109,6 +109,7 @@ pub(super) fn read_error(operation: &'static str, error: &etcd_client::Error) ->
             _ => StoreError::Unavailable { operation, detail },
         };
     };
+
     let detail = status.message().to_owned();
     match status.code() {
         Code::OutOfRange if detail.contains("compacted") => StoreError::Compacted { operation },
@@ -158,14 +159,17 @@ mod tests {
         let refused = tonic::Status::from_error(ConnectError("refused".into()).into());
         let refused = write_error("write", &etcd_client::Error::GRpcStatus(refused));
         assert!(matches!(refused, StoreError::Unavailable { .. }), "{refused}");
+
         let reset = write_error("write", &status(Code::Unavailable, "connection reset"));
         assert!(matches!(reset, StoreError::Uncertain { .. }), "{reset}");
         let unknown = write_error("write", &status(Code::Unknown, "h2 protocol error"));
         assert!(matches!(unknown, StoreError::Uncertain { .. }), "{unknown}");
+
         let full = write_error("write", &status(Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"));
         assert!(matches!(full, StoreError::Full { .. }) && full.to_string().contains("etcdctl defrag"), "{full}");
         let busy = write_error("write", &status(Code::ResourceExhausted, "etcdserver: too many requests"));
         assert!(matches!(busy, StoreError::Unavailable { .. }), "nothing was done: {busy}");
+
         let large = write_error("write", &status(Code::ResourceExhausted, "grpc: received message larger than max"));
         assert!(matches!(large, StoreError::TooLarge { .. }), "{large}");
         let compacted = read_error("list", &status(Code::OutOfRange, "required revision has been compacted"));

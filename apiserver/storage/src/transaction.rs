@@ -120,6 +120,7 @@ impl Storage {
         if outcomes.len() == parts.len() {
             return Ok(outcomes.into_iter().map(|outcome| self.decrypted_outcome(outcome)).collect());
         }
+
         let detail = format!("{} answers to {} transactions", outcomes.len(), parts.len());
         Err(StoreError::Uncertain { operation: "write", detail })
     }

@@ -84,9 +84,11 @@ async fn a_status_carries_metadata_unless_it_comes_from_update_status() {
     let patch = "{metadata: {labels: {a: b}, annotations: {c: d}, finalizers: [example.com/e]}, spec: {hostname: f}}";
     admin.expect(&format!("PATCH {CORE}/pods/a/status"), patch, 200).await;
     admin.expect(&format!("PATCH {CORE}/pods/a/status"), "{metadata: {labels: {a: no value}}}", 422).await;
+
     let bare = Pod::try_from(object("Pod", "name: a", "status: {message: g}")).expect("a pod");
     let pod = secure.admin().update_status(bare).await.expect("written");
     assert_eq!((pod.status().message.as_str(), pod.spec().hostname.as_str()), ("g", ""));
+
     let meta = pod.metadata.expect("metadata");
     assert_eq!([&meta.labels["a"], &meta.annotations["c"], &meta.finalizers[0]], ["b", "d", "example.com/e"]);
 }
@@ -98,6 +100,7 @@ async fn a_dry_run_checks_and_chooses_addresses_but_takes_none() {
     let service = |name: &str, ip: &str| {
         format!("{{metadata: {{name: {name}}}, spec: {{clusterIP: '{ip}', ports: [{{port: 80}}]}}}}")
     };
+
     let dry_run = format!("POST {CORE}/services?dryRun=All");
     admin.expect(&dry_run, &service("a", "192.0.2.1"), 422).await;
     let chosen = admin.expect(&dry_run, &service("a", ""), 201).await;
@@ -180,6 +183,7 @@ async fn the_example_limits_the_life_of_tokens() {
     {
         secure.add(object).await;
     }
+
     let request = format!("POST {CORE}/serviceaccounts/default/token");
     admin.expect(&request, "{}", 201).await;
     admin.expect(&request, "{spec: {expirationSeconds: 86401}}", 403).await;
@@ -187,6 +191,7 @@ async fn the_example_limits_the_life_of_tokens() {
     for (kind, code) in [("kubernetes.io/service-account-token", 403), ("Opaque", 201)] {
         admin.expect(&format!("POST {CORE}/secrets"), &secret.replace("TYPE", kind), code).await;
     }
+
     let request = minipod_proto::v1::CreateTokenRequest {
         namespace: "default".into(),
         name: "default".into(),
@@ -205,6 +210,7 @@ async fn a_certificate_request_names_its_sender() {
     let garbage = "{metadata: {name: a}, spec: {request: YQ==, signerName: example.com/a, usages: [client auth], \
         username: forged, groups: [forged]}}";
     admin.expect(&format!("POST {REQUESTS}"), garbage, 422).await;
+
     let forged = &garbage.replace("YQ==", request);
     let created = admin.expect(&format!("POST {REQUESTS}"), forged, 201).await;
     assert_eq!(created["spec"]["username"], "system:serviceaccount:default:cluster-admin");
@@ -289,6 +295,7 @@ async fn a_taint_ends_a_pod_that_comes_later_when_its_toleration_is_over() {
             admin.until_shown(&format!("{CORE}/pods/{name}"), "DeletionByTaintManager").await;
         }
     }
+
     let pod = admin.expect(&format!("PATCH {CORE}/pods/stays"), "{metadata: {labels: null}}", 200).await;
     assert!(pod["metadata"]["deletionTimestamp"].is_null(), "{pod}");
 }

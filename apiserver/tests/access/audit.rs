@@ -146,6 +146,7 @@ async fn the_first_matching_rule_decides() {
         {level: Metadata, namespaces: [shop]},
         {level: Metadata, nonResourceURLs: ['/minipod.v1.Identities/*']}]";
     let (log, secure) = Log::start(policy).await;
+
     for (user, group, kind, namespace, name) in [
         ("quiet", "loud", Kind::Pod, "shop", "web"),
         ("a", "loud", Kind::Pod, "shop", "web"),
@@ -156,6 +157,7 @@ async fn the_first_matching_rule_decides() {
     ] {
         let _ = secure.client(user, group).get_object(kind, namespace, name).await;
     }
+
     let _ = secure.client("e", "").evict("shop", "web", &Default::default()).await;
     let _ = secure.client("f", "loud").who_am_i().await;
     let expected = ["a Request", "b RequestResponse", "c Metadata", "d RequestResponse", "e Request", "f Metadata"];
@@ -183,6 +185,7 @@ async fn calls_of_kubernetes_clients_have_names_objects_and_violations() {
     let (log, secure) = Log::start(policy).await;
     let labels = "pod-security.kubernetes.io/audit: restricted, pod-security.kubernetes.io/enforce: baseline";
     secure.add(object("Namespace", &format!("name: shop, labels: {{{labels}}}"), "")).await;
+
     let user = User::with_role(&secure, "cluster-admin", "").await;
     let spec = |on_host: bool| json!({"hostNetwork": on_host, "containers": [{"name": "c", "image": "i"}]});
     let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": spec(false)});
@@ -191,6 +194,7 @@ async fn calls_of_kubernetes_clients_have_names_objects_and_violations() {
     let deployments = "/apis/apps/v1/namespaces/shop/deployments";
     let (_, generated) = user.ask(pods, json!({"metadata": {"generateName": "p-"}, "spec": spec(false)})).await;
     let generated = generated["metadata"]["name"].as_str().expect("a name");
+
     for (request, body) in [
         (pods.to_owned(), json!({"metadata": {"generateName": "q-"}, "spec": spec(true)})),
         (format!("POST {deployments}"), json!({"metadata": {"name": "d"}, "spec": workload})),
@@ -201,6 +205,7 @@ async fn calls_of_kubernetes_clients_have_names_objects_and_violations() {
     ] {
         user.ask(&request, body).await;
     }
+
     assert_eq!(
         log.lines("/verb /objectRef/name /responseStatus/code /responseObject/kind /annotations/minipod.dev~1dry-run"),
         [
@@ -213,9 +218,11 @@ async fn calls_of_kubernetes_clients_have_names_objects_and_violations() {
             "create n 201 Namespace true",
         ]
     );
+
     let violations = log.lines("/annotations/pod-security.kubernetes.io~1audit-violations");
     let are_noted = Vec::from_iter(violations.iter().map(|text| text.contains("runAsNonRoot")));
     assert_eq!(are_noted, [true, true, true, true, true, false, false]);
+
     let events = log.events("log");
     assert_eq!(events[2]["requestObject"]["spec"], workload);
     assert_eq!(events[4]["requestObject"]["spec"]["template"]["spec"]["hostname"], "h");

@@ -49,6 +49,7 @@ impl Adapter {
                 tokio::spawn(pod.clone().serve(tls.clone(), streams::accept(&node, &mut session).await));
             }
         });
+
         let ready =
             "{metadata: {labels: {app: a}}, status: {phase: Running, conditions: [{type: Ready, status: 'True'}]}}";
         admin.expect(&format!("PATCH {CORE}/pods/a/status"), ready, 200).await;
@@ -56,6 +57,7 @@ impl Adapter {
         for group in ["custom", "external"] {
             register(secure, admin, group, "v1beta1").await;
         }
+
         adapter
     }
 
@@ -77,6 +79,7 @@ impl Adapter {
             stream.write_all(answer.as_bytes()).await.ok()?;
             stream.flush().await.ok()?;
         }
+
         None
     }
 
@@ -178,6 +181,7 @@ async fn a_custom_resource_is_scaled_through_its_scale() {
         labelSelectorPath: .spec.pods}}}]}";
     secure.add(object("CustomResourceDefinition", "name: farms.example.com", spec)).await;
     add_policy(&secure, "UPDATE", "farms/scale", "object.metadata.name != 'fixed'").await;
+
     for (name, kind, spec, reason) in [
         ("good", "Farm", "size: 1, pods: app=a", "lastScaleTime"),
         ("fixed", "Farm", "size: 1, pods: app=a", "FailedUpdateScale"),
@@ -191,6 +195,7 @@ async fn a_custom_resource_is_scaled_through_its_scale() {
         secure.add(scaler(&format!("of-{name}"), &workload, "Pods", "metric: {name: rate}")).await;
         admin.until_shown(&format!("{SCALERS}/of-{name}"), reason).await;
     }
+
     adapter.until_asked("custom", "v1beta1", "pods/*/rate?labelSelector=app%3Da").await;
     admin.until_shown(&format!("{FARMS}/good"), r#""size":3"#).await;
     admin.until_shown(&format!("{CORE}/events"), "FailedRescale").await;
@@ -206,6 +211,7 @@ async fn a_hanging_adapter_fails_only_its_own_autoscalers() {
     for number in 0..PATIENCE.as_secs() / 10 + 2 {
         secure.add(scaler(&format!("waiting-{number}"), DEPLOYMENT, "External", "metric: {name: hangs}")).await;
     }
+
     adapter.until_asked("external", "v1beta1", "hangs").await;
     let source = "metric: {name: rate}, describedObject: {apiVersion: v1, kind: Service, name: a}";
     secure.add(scaler("other", DEPLOYMENT, "Object", source)).await;

@@ -27,6 +27,7 @@ async fn a_definition_waits_for_a_kind_that_another_one_has() {
     admin.expect("GET /apis/example.com/v1/spheres", "{}", 404).await;
     admin.expect(&format!("DELETE {DEFINITIONS}/balls.example.com"), "{}", 200).await;
     admin.until_shown("/apis/example.com/v1/spheres", "BallList").await;
+
     let own = "{status: {conditions: [{message: own}]}}";
     let written = admin.expect(&format!("PATCH {DEFINITIONS}/spheres.example.com/status"), own, 200).await;
     assert_eq!(written["status"]["conditions"][0]["message"], "own");
@@ -65,11 +66,13 @@ async fn the_apply_of_a_status_owns_no_metadata() {
     let versions = "versions: [{name: v1, served: true, storage: true, subresources: {status: {}}, \
                     schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]";
     define(&admin, "balls", versions).await;
+
     let ball = |color: &str| {
         let metadata = format!("{{name: a, labels: {{color: {color}}}}}");
         format!("{{apiVersion: example.com/v1, kind: Ball, metadata: {metadata}, status: {{phase: Flying}}}}")
     };
     admin.expect(&format!("APPLY {BALL}?fieldManager=user"), &ball("red"), 201).await;
+
     let shown = admin.expect(&format!("APPLY {BALL}/status?fieldManager=operator"), &ball("blue"), 200).await;
     assert!(shown["metadata"]["labels"]["color"] == "red" && shown["status"]["phase"] == "Flying", "{shown}");
     admin.expect(&format!("APPLY {BALL}?fieldManager=user"), &ball("green"), 200).await;

@@ -41,6 +41,7 @@ pub async fn with_two_nodes(secure: Secure) -> Secure {
         );
         secure.add(object("Pod", &format!("name: {name}"), &spec)).await;
     }
+
     secure.admin().list_objects(Kind::Pod, &Query::all()).await.expect("a list waits for the cache");
     secure
 }
@@ -78,6 +79,7 @@ pub async fn open_tunnel(
         }
     };
     frames.insert(0, tunnel_frame::Frame::Open(id));
+
     let frames: Vec<TunnelFrame> = frames.into_iter().map(|frame| TunnelFrame { frame: Some(frame) }).collect();
     let opened = agent(secure, "a").tunnel(tokio_stream::iter(frames).chain(tokio_stream::pending())).await;
     opened.expect("a tunnel").into_inner()
@@ -98,10 +100,12 @@ async fn a_node_reads_only_its_own_objects() {
         refused(a.list_objects(kind, &Query::namespace(namespace)).await, why);
         refused(a.patch_object(kind, namespace, "a", "{}").await, why);
     }
+
     refused(a.get_object(Kind::Secret, "other", "a").await, why);
     refused(a.get_object(Kind::ConfigMap, "default", "a").await, why);
     let list = async |kind, fields| a.list_objects(kind, &Query::all().with_fields(fields)).await;
     assert_eq!(list(Kind::Pod, "spec.nodeName=a").await.expect("its pods").items.len(), 1);
+
     for fields in ["spec.nodeName=b", "spec.nodeName!=a", "spec.nodeName="] {
         refused(list(Kind::Pod, fields).await, why);
     }
@@ -116,11 +120,13 @@ async fn only_an_administrator_gives_a_node_a_restricted_label() {
         node.metadata.get_or_insert_default().labels.insert(key.into(), value.into());
         agent(&secure, "a").register(RegisterRequest { node: Some(node), ..RegisterRequest::default() }).await
     };
+
     let zone = "node-restriction.kubernetes.io/zone";
     for key in [zone, "shop.node-restriction.kubernetes.io/zone", "minipod.dev/relay"] {
         let refusal = register(key, "safe").await.expect_err("a reserved label");
         assert!(refusal.code() == Code::PermissionDenied && refusal.message().contains(key), "{refusal}");
     }
+
     register("no-node-restriction.kubernetes.io/zone", "safe").await.expect("another domain");
     let patch = format!(r#"{{"metadata": {{"labels": {{"{zone}": "open"}}}}}}"#);
     secure.admin().patch_object(Kind::Node, "", "a", &patch).await.expect("an administrator sets it");
@@ -166,6 +172,7 @@ async fn a_tunnel_belongs_to_its_node() {
     let frames = frames.map(|frame| TunnelFrame { frame: Some(frame) });
     let refusal = agent(&secure, "b").tunnel(tokio_stream::iter(frames.clone())).await.expect_err("another node");
     assert_eq!(refusal.code(), Code::PermissionDenied, "{refusal}");
+
     let _open = agent(&secure, "a").tunnel(tokio_stream::iter(frames)).await.expect("the request still waits");
     request.await.expect("the task").expect("node a has answered");
 }
@@ -180,6 +187,7 @@ async fn a_stream_counts_for_its_user() {
             break open.party;
         }
     };
+
     for path in ["log?follow=true", "proxy/"] {
         let request = format!("GET /api/v1/namespaces/default/pods/a/{path}");
         // The agent never opens the stream, so the request has no answer yet.
@@ -189,6 +197,7 @@ async fn a_stream_counts_for_its_user() {
         };
         assert_eq!(party, "the service accounts of namespace \"default\"", "{path}");
     }
+
     let admin = secure.admin();
     tokio::select! {
         party = next_party() => assert_eq!(party, "", "the API server's own request"),
@@ -294,6 +303,7 @@ async fn a_daemon_outlives_its_first_certificate() {
     let path = files.path().join("node.conf");
     let file = Kubeconfig::new(&[secure.url()], secure.authority.certificate(), "daemon", &first);
     std::fs::write(&path, file.to_yaml()).expect("written");
+
     let open = async || {
         let login = DaemonLogin::open(&path, None, "a").await.expect("a good file").expect("a login");
         let options = Options { credentials: Some(login.credentials.clone()), ..super::patient(&secure.url()) };

@@ -60,11 +60,13 @@ async fn a_pod_keeps_its_token_for_its_grace_period() {
     secure.account("robot").await;
     support::register(&secure.cluster.server, support::node("n", "1", "1Gi", "9")).await;
     secure.add(object("Pod", KEPT, "spec: {nodeName: n, containers: [{name: c, image: i}]}")).await;
+
     let delete = async |seconds| {
         let options = DeleteOptions { grace_seconds: Some(seconds), ..DeleteOptions::default() };
         admin.delete_object(Kind::Pod, "default", "kept", &options).await.expect("marked");
     };
     delete(3_600).await;
+
     // The server's cache has the mark when it shows this later write.
     secure.bearer(&secure.account("later").await).who_am_i().await.expect("a login");
     let token = admin.create_token(&bound_to(Kind::Pod)).await.expect("a token for a pod that stops").token;
@@ -84,6 +86,7 @@ async fn the_deletion_of_a_binding_with_a_finalizer_warns() {
             "roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: view}",
         ))
         .await;
+
     let request = "DELETE /apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings/kept";
     let answer = user.send(request, "application/json", String::new()).await;
     let warning = answer.headers()["warning"].to_str().expect("text");

@@ -94,6 +94,7 @@ async fn every_call_needs_its_right() {
             } else {
                 vec![name.into(), format!("{name}/x")]
             };
+
             for (name, method) in
                 names.iter().flat_map(|name| ["GET", "POST", "PUT", "PATCH", "DELETE"].map(|one| (name, one)))
             {
@@ -175,6 +176,7 @@ async fn a_pod_cannot_preempt_against_its_class() {
     let pods = "POST /api/v1/namespaces/default/pods";
     let (code, answer) = user.ask(pods, json!({"metadata": {"name": "a"}, "spec": spec})).await;
     assert_eq!(code, 403, "{answer}");
+
     let owner = json!({"apiVersion": "example.com/v1", "kind": "Set", "name": "s", "uid": "1", "controller": true});
     let (code, pod) =
         user.ask(pods, json!({"metadata": {"name": "b", "ownerReferences": [owner]}, "spec": spec})).await;
@@ -188,6 +190,7 @@ async fn an_apply_needs_the_rights_of_what_it_does() {
     secure.add(object("ClusterRole", "name: patcher", rules)).await;
     secure.add(object("ConfigMap", "name: old", "")).await;
     secure.add(object("Role", "name: old", "")).await;
+
     let user = User::with_role(&secure, "patcher", "default").await;
     let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, rules: [{verbs: ['*'], apiGroups: ['*'], resources: ['*']}]}";
     for (path, body, code) in [
@@ -210,6 +213,7 @@ async fn endless_and_slow_clients_do_not_hold_up_others() {
         let map = json!({"metadata": {"name": format!("m{number}")}, "data": {"a": "x".repeat(500_000)}});
         assert_eq!(user.ask(&format!("POST {MAPS}"), map).await.0, 201);
     }
+
     let piece = || Ok::<_, tonic::Status>(http_body::Frame::data(bytes::Bytes::from_static(&[b' '; 4096])));
     let endless = http_body_util::StreamBody::new(tokio_stream::iter(std::iter::repeat_with(piece)));
     assert_eq!(user.send_body(&format!("POST {MAPS}"), JSON, Body::new(endless)).await.status(), 413);
@@ -269,6 +273,7 @@ async fn wrong_input_gets_a_clear_error() {
     let operations = "application/json-patch+json";
     let doubling: Json =
         (0..60).map(|number| json!({"op": "copy", "from": "/data", "path": format!("/data/{number}")})).collect();
+
     for (request, media_type, body, code, words) in [
         (post.as_str(), JSON, "x".repeat((3 << 20) + 1), 413, "at most 3 MiB"),
         (&post, JSON, "[".repeat(100_000), 400, "recursion"),
@@ -292,5 +297,6 @@ async fn wrong_input_gets_a_clear_error() {
         let (found, lines) = user.lines(request, media_type, body).await;
         assert!(found == code && lines[0]["message"].to_string().contains(words), "{request}: {found} {}", lines[0]);
     }
+
     assert_eq!(user.ask(&format!("GET {MAPS}/a"), json!({})).await.1["data"], json!({"a": "b"}));
 }

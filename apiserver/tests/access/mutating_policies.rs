@@ -23,6 +23,7 @@ fn policy(resource: &str, expressions: &[&str], more: &str) -> String {
         true => json!({"patchType": "JSONPatch", "jsonPatch": {"expression": expression}}),
         false => json!({"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": expression}}),
     };
+
     let mut spec = yaml(&format!("{{{more}}}"));
     let rule = json!({"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": [resource]});
     spec["matchConstraints"] = json!({"resourceRules": [rule]});
@@ -30,6 +31,7 @@ fn policy(resource: &str, expressions: &[&str], more: &str) -> String {
     if spec["reinvocationPolicy"].is_null() {
         spec["reinvocationPolicy"] = "Never".into();
     }
+
     format!("{{{GROUP}, kind: MutatingAdmissionPolicy, spec: {spec}}}")
 }
 
@@ -202,6 +204,7 @@ async fn the_runs_for_all_parameters_have_one_limit() {
     for number in 0..26 {
         secure.add(object("ConfigMap", &format!("name: p{number}, labels: {{a: b}}"), "")).await;
     }
+
     let reference = "paramRef: {selector: {matchLabels: {a: b}}, parameterNotFoundAction: Allow}";
     for (mutations, on_failure, code) in [(2, "Fail", 201), (39, "Fail", 403), (39, "Ignore", 201)] {
         let more = format!("paramKind: {{apiVersion: v1, kind: ConfigMap}}, failurePolicy: {on_failure}");

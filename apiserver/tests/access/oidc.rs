@@ -92,6 +92,7 @@ impl Provider {
         let signed = parts.map(|part| encode(part.to_string().as_bytes())).join(".");
         let random = SystemRandom::new();
         let mut proof = vec![0; self.rsa.public().modulus_len()];
+
         match algorithm {
             "RS256" => {
                 self.rsa.sign(&signature::RSA_PKCS1_SHA256, &random, signed.as_bytes(), &mut proof).expect("signed")
@@ -99,6 +100,7 @@ impl Provider {
             "ES256" => proof = self.p256.sign(&random, signed.as_bytes()).expect("signed").as_ref().to_vec(),
             _ => proof.clear(),
         }
+
         format!("{signed}.{}", encode(&proof))
     }
 }
@@ -177,6 +179,7 @@ async fn new_keys_replace_the_old_ones() {
     let [old, new] = ["RS256", "ES256"].map(|algorithm| secure.bearer(&provider.token(algorithm, json!({}))));
     let who = old.who_am_i().await.expect("a login");
     assert_eq!((who.user, who.groups[0].as_str()), (format!("{}#7", provider.issuer), "sso:x"));
+
     refused(new.who_am_i().await, "no key of");
     provider.publish("ES256");
     eventually("the new key counts", || async { new.who_am_i().await.map_err(|error| error.to_string()) }).await;

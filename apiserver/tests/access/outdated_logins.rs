@@ -133,6 +133,7 @@ async fn a_name_is_free_after_the_removal_of_a_node_with_a_random_serial_number(
     let signed = secure.authority.sign_after(&key.request, &key.subject, SystemTime::now(), serial);
     let login = KeyAndCertificate { certificate: signed.expect("signed"), key: key.private };
     assert_eq!(Certificate::from_pem(&login.certificate).expect("PEM").issued_us(), i64::MAX);
+
     register(&secure, &login).await.expect("a valid login");
     secure.admin().delete_object(Kind::Node, "", "a", &DeleteOptions::default()).await.expect("deleted");
     let new = Key::of_node();
@@ -147,8 +148,10 @@ async fn of_other_users_only_a_scheduler_with_an_early_login_gets_a_renewal() {
     assert_final(&secure, &scheduler.login(ca, -400), "has expired").await;
     assert_final(&secure, &Key::of("admin", MASTERS).login(ca, -400), "has expired").await;
     assert_final(&secure, &Key::of("admin", MASTERS).login(ca, 400), "not valid yet").await;
+
     let renewed = renew(&secure, &scheduler.login(ca, 800), &scheduler).await.expect("renewed");
     let renewed = Certificate::from_pem(&renewed.certificate).expect("PEM");
+
     // Nobody knows which of the two times is the right one.
     assert!(renewed.is_valid_at(SystemTime::now()) && renewed.is_valid_at(SystemTime::now() + 27 * MONTH));
 }
@@ -167,6 +170,7 @@ async fn a_refused_daemon_heals_without_a_restart() {
             std::fs::write(&path, file.to_yaml()).expect("written");
         };
         write(-400);
+
         let login = DaemonLogin::open(&path, None, "a").await.expect("a good file").expect("a login");
         let options = Options { credentials: Some(login.credentials.clone()), ..super::patient(&secure.url()) };
         let client = Client::new(&options).expect("a client");
@@ -174,6 +178,7 @@ async fn a_refused_daemon_heals_without_a_restart() {
         if is_written_by_server {
             write(0);
         }
+
         tokio::spawn(async move { login.keep_renewed().await });
         eventually("the same client", || async { client.who_am_i().await.map_err(|error| error.to_string()) }).await;
     };

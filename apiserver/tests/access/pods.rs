@@ -64,10 +64,12 @@ async fn a_webhook_sees_the_additions_and_its_container_gets_the_token() {
     let patch = "[{op: add, path: /spec/tolerations/-, value: {key: a, operator: Exists}}, \
                   {op: add, path: /spec/initContainers, value: [{name: injected, image: a}]}]";
     reviews.add_webhook(&secure, "a", ["CREATE", "", "pods"], Some(patch)).await;
+
     let stored = add(&secure, "name: a", "").await;
     let seen = reviews.take()[0]["object"]["spec"].take();
     assert_eq!(seen["containers"][0]["volumeMounts"][0]["name"], seen["volumes"][0]["name"]);
     assert_eq!(seen["serviceAccountName"], json!("default"));
+
     let spec = stored.spec();
     assert!(spec.effective_tolerations().all(|one| one.key == "a"), "{spec:?}");
     assert!(spec.is_token_volume(&spec.init_containers[0].volume_mounts[0].name), "{spec:?}");
@@ -85,6 +87,7 @@ async fn a_runtime_class_gives_its_overhead_and_its_scheduling() {
     assert_eq!((spec.overhead["cpu"].as_str(), spec.node_selector.len()), ("10m", 2));
     assert_eq!(spec.effective_tolerations().map(|one| one.key.as_str()).collect::<Vec<_>>(), ["t"]);
     assert_eq!(minipod_proto::runtime::missing_handler(spec), Some("gvisor"));
+
     add(&secure, "name: b", "runtimeClassName: safe, overhead: {cpu: 0.01}").await;
     for (metadata, spec, why) in [
         ("name: c", "runtimeClassName: other", "RuntimeClass \"other\" not found"),

@@ -121,6 +121,7 @@ async fn the_author_of_a_validating_policy_must_be_able_to_read_new_parameters()
     let rules = "rules: [{verbs: ['*'], apiGroups: [admissionregistration.k8s.io], resources: ['*']}, \
         {verbs: [get], apiGroups: [''], resources: [configmaps]}]";
     secure.add(object("ClusterRole", "name: author", rules)).await;
+
     let author = User::with_role(&secure, "author", "").await;
     let policies = format!("{ADMISSION}/validatingadmissionpolicies");
     let bindings = format!("{ADMISSION}/validatingadmissionpolicybindings");
@@ -136,6 +137,7 @@ async fn the_author_of_a_validating_policy_must_be_able_to_read_new_parameters()
             expect(&author, format!("PATCH {collection}/{name}"), label, 200).await;
         }
     }
+
     expect(&author, format!("PATCH {bindings}/maps"), json!({"spec": {"policyName": "secrets"}}), 403).await;
 }
 
@@ -146,16 +148,19 @@ async fn the_validating_policies_of_a_write_have_one_limit() {
     for number in 0..40 {
         secure.add(object("ConfigMap", &format!("name: p{number}, labels: {{a: b}}"), "")).await;
     }
+
     let policies = format!("{ADMISSION}/validatingadmissionpolicies");
     let bindings = format!("{ADMISSION}/validatingadmissionpolicybindings");
     let policy = json!({"metadata": {"name": "a"}, "spec": spec_with_params("ConfigMap")});
     expect(&admin, format!("POST {policies}"), policy, 201).await;
+
     // The first 25 bindings use up the 1,000 runs.
     for number in 0..26 {
         let reference = json!({"selector": {"matchLabels": {"a": "b"}}});
         let binding = binding_with_params(&format!("b{number:02}"), "a", reference);
         expect(&admin, format!("POST {bindings}"), binding, 201).await;
     }
+
     for (on_failure, action, code) in [("Fail", "Deny", 422), ("Fail", "Warn", 201), ("Ignore", "Deny", 201)] {
         expect(&admin, format!("PATCH {policies}/a"), json!({"spec": {"failurePolicy": on_failure}}), 200).await;
         expect(&admin, format!("PATCH {bindings}/b25"), json!({"spec": {"validationActions": [action]}}), 200).await;

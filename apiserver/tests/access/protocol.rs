@@ -73,6 +73,7 @@ async fn the_header_accept_chooses_the_form() {
     let streaming =
         "watch=1&timeoutSeconds=3&allowWatchBookmarks=true&sendInitialEvents=true&resourceVersionMatch=NotOlderThan";
     let review = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+
     for (method, path, accepted, code, words) in [
         ("GET", &*format!("{MAPS}/a"), "application/yaml", 200, "\nkind: ConfigMap\n"),
         ("GET", &format!("{MAPS}/a?includeObject=None"), table, 200, r#""cells":["a",0,"#),
@@ -100,12 +101,14 @@ async fn a_list_counts_its_rest_and_goes_on_after_its_token_has_expired() {
     for name in ["a", "b", "c"] {
         secure.add(object("Secret", &format!("name: {name}"), "")).await;
     }
+
     let page = async |list: &serde_json::Value| {
         let token = list["metadata"]["continue"].as_str().unwrap_or_default();
         admin.ask(&format!("GET {CORE}/secrets?limit=1&continue={token}"), json!({})).await
     };
     let (_, first) = page(&json!({})).await;
     assert_eq!(first["metadata"]["remainingItemCount"], 2);
+
     let expired = eventually("the token expires", || async {
         let (code, answer) = page(&first).await;
         if code == 410 { Ok(answer) } else { Err(answer.to_string()) }
@@ -131,6 +134,7 @@ async fn both_versions_of_an_autoscaler_are_one_object() {
         admin.expect(&format!("POST {old}"), &autoscaler, 201).await["spec"]["targetCPUUtilizationPercentage"],
         80
     );
+
     admin.expect(&format!("PATCH {new}/a"), "spec: {behavior: {scaleUp: {selectPolicy: Min}}}", 200).await;
     admin.expect(&format!("PATCH {old}/a"), "spec: {targetCPUUtilizationPercentage: 50}", 200).await;
     let stored = admin.expect(&format!("GET {new}/a"), "", 200).await;

@@ -39,6 +39,7 @@ async fn services_ask_about_tokens_and_rights() {
     let eve = secure.account("eve").await;
     let name = "system:serviceaccount:default:eve";
     secure.add(binding("default", name, "view")).await;
+
     let pods = |verb| json!({"verb": verb, "resource": "pods", "namespace": "default"});
     let path =
         |path| json!({"groups": ["system:authenticated"], "nonResourceAttributes": {"verb": "get", "path": path}});
@@ -56,14 +57,17 @@ async fn services_ask_about_tokens_and_rights() {
         let (code, status) = post(&secure, token, at, spec.clone()).await;
         assert_eq!((code, status.pointer(field)), (201, Some(&value)), "{spec}: {status}");
     }
+
     for (at, codes) in [(TOKEN, [401, 403, 400]), (ACCESS, [401, 403, 400]), (OWN_ACCESS, [401, 400, 400])] {
         for (token, code) in ["", &eve, &service].into_iter().zip(codes) {
             assert_eq!(post(&secure, token, at, json!({})).await.0, code, "{at}");
         }
     }
+
     let (_, status) = post(&secure, &service, TOKEN, json!({"token": eve})).await;
     let id = &status["user"]["extra"]["authentication.kubernetes.io/credential-id"][0];
     assert!(id.as_str().is_some_and(|id| id.starts_with("JTI=")), "{status}");
+
     for (token, code) in [("", 200), (&eve, 200), ("x", 401)] {
         assert_eq!(post(&secure, token, "/version", json!({})).await.0, code, "{token}");
     }

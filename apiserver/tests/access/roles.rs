@@ -40,6 +40,7 @@ async fn a_binding_counts_from_its_creation_to_its_deletion() {
         admin.delete_object(Kind::RoleBinding, "default", "eve", &DeleteOptions::default()).await.expect("deleted");
         refused(eve.list_objects(Kind::Pod, &query).await, "cannot list pods");
     }
+
     // Deleting a binding that the server has created by default must take its rights away too.
     admin.delete_object(Kind::ClusterRoleBinding, "", SCHEDULER, &DeleteOptions::default()).await.expect("deleted");
     refused(secure.client(SCHEDULER, "").list_objects(Kind::Pod, &query).await, "cannot list pods");
@@ -90,6 +91,7 @@ async fn default_roles_collect_the_rules_of_others() {
     let one = Query::all().with_fields("metadata.name=collected");
     secure.add(binding("", "eve", "admin")).await;
     refused(eve.list_objects(Kind::Node, &one).await, "cannot list nodes");
+
     let metadata = "name: more, labels: {rbac.authorization.k8s.io/aggregate-to-view: 'true'}";
     let rules = "rules: [{verbs: [list], apiGroups: [''], resources: [nodes], resourceNames: [collected]}]";
     secure.add(object("ClusterRole", metadata, rules)).await;
@@ -157,6 +159,7 @@ async fn impersonation_needs_a_right_for_each_name() {
             Some(Impersonation { user: user.into(), groups: groups.iter().map(ToString::to_string).collect() });
         Client::new(&Options { impersonation, ..secure.options("eve", "") })?.who_am_i().await
     };
+
     let account = "system:serviceaccount:default:a";
     assert_eq!(who(account, &[]).await.expect("edit may").groups, User::service_account("default", "a").groups);
     refused(who(account, &[MASTERS]).await, "cannot impersonate groups");
@@ -212,12 +215,14 @@ async fn constrained_impersonation_needs_rights_for_the_identity_and_the_request
             ..Default::default()
         });
         *request.metadata_mut() = MetadataMap::from_headers(headers(user, group));
+
         let said =
             ObjectsClient::new(channel.clone()).list(request).await.err().map(|status| status.message().to_owned());
         assert!(
             said.as_ref().map_or(refusal.is_empty(), |said| !refusal.is_empty() && said.contains(refusal)),
             "{user} {kind}: {said:?}"
         );
+
         let code = get(headers(user, group), &format!("/api/v1/{}?fieldSelector={fields}", kind.plural())).await;
         assert_eq!(code, if refusal.is_empty() { 200 } else { 403 }, "{user} {kind}");
     }
@@ -245,6 +250,7 @@ async fn a_server_that_has_not_read_its_store_decides_nothing() {
             issued: now,
             key_hash: [0; 32],
         }));
+
         let request = http::Request::post(format!("/minipod.v1.{call}")).header("content-type", "application/grpc");
         let request = request.extension(Peer { address: None, login }).body(Body::empty()).expect("a request");
         let Ok(answer) = guard.clone().oneshot(request).await;

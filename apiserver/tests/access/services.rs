@@ -78,6 +78,7 @@ async fn only_the_api_server_says_since_when_a_service_has_a_port() {
     let admin = secure.admin();
     let record = |service: Object| service.meta().annotations.get(ADDED_AT).cloned();
     assert_eq!(record(secure.add(service("web", "type: LoadBalancer, ports: [{port: 80}]")).await), None);
+
     let added = record(patch(&admin, "web", "{spec: {ports: [{port: 81}]}}").await.expect("patched"));
     assert!(added.as_ref().is_some_and(|added| added.starts_with("TCP/81=")), "{added:?}");
     for value in ["null", "'TCP/81=0'"] {
@@ -122,6 +123,7 @@ async fn a_health_port_is_taken_like_a_node_port() {
         health_port(&patch(&admin, "web", "{spec: {healthCheckNodePort: null}}").await.expect("patched")),
         Some(port)
     );
+
     refused(patch(&admin, "web", "{spec: {healthCheckNodePort: 30000}}").await, "field is immutable");
     // A list waits until the cache has the Service.
     admin.list_objects(Kind::Service, &minipod_client::Query::all()).await.expect("listed");
@@ -135,6 +137,7 @@ async fn a_health_port_is_taken_like_a_node_port() {
     ] {
         refused(admin.create_object(service("new", &spec), false).await, why);
     }
+
     let change = "{spec: {externalTrafficPolicy: Cluster, allocateLoadBalancerNodePorts: false, ports: [{port: 80}]}}";
     let web = patch(&admin, "web", change).await.expect("patched");
     assert!(health_port(&web).is_none() && web.to_json()["spec"]["ports"][0]["nodePort"].is_null(), "{web:?}");
@@ -148,6 +151,7 @@ async fn the_health_port_of_an_earlier_release_takes_and_frees_no_port() {
     let node_port = |name, port| service(name, &format!("type: NodePort, ports: [{{port: 80, nodePort: {port}}}]"));
     secure.add(node_port("holder", 30_001)).await;
     secure.add(service("balancer", "type: LoadBalancer, ports: [{port: 30003, nodePort: 30004}]")).await;
+
     let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the store");
     for (name, port) in [("gone", 30_001), ("taken", 30_001), ("free", 30_002), ("exposed", 30_003)] {
         let spec = format!("{LOCAL}, ports: [{{port: 80}}]");
@@ -159,6 +163,7 @@ async fn the_health_port_of_an_earlier_release_takes_and_frees_no_port() {
         let write = KeyWrite::Put(keys::object(Kind::Service, &stored.key()), stored.encode_inner());
         storage.txn(Vec::new(), vec![write]).await.expect("stored");
     }
+
     // A list waits until the cache has these Services.
     admin.list_objects(Kind::Service, &minipod_client::Query::all()).await.expect("listed");
     patch(&admin, "gone", "{spec: {externalTrafficPolicy: Cluster}}").await.expect("patched");
@@ -166,6 +171,7 @@ async fn the_health_port_of_an_earlier_release_takes_and_frees_no_port() {
     assert!(health_port(&patch(&admin, "taken", review).await.expect("patched")).is_some_and(|port| port != 30_001));
     assert!(health_port(&patch(&admin, "exposed", review).await.expect("patched")).is_some_and(|port| port != 30_003));
     assert_eq!(health_port(&patch(&admin, "free", review).await.expect("patched")), Some(30_002));
+
     refused(admin.create_object(node_port("new", 30_001), false).await, "service default/holder has it");
     refused(admin.create_object(node_port("new", 30_002), false).await, "service default/free has it");
 }

@@ -117,6 +117,7 @@ async fn quota_and_pod_security_see_the_helper_of_a_new_pod() {
     secure.add(object("ResourceQuota", "name: a", "spec: {hard: {requests.cpu: 1}}")).await;
     let container = "resources: {requests: {cpu: 1m}}, securityContext: {capabilities: {add: [SYS_TIME]}}";
     secure.add(object("Sidecar", "name: a", &spec(container, ""))).await;
+
     let create = async || secure.admin().create_object(object("Pod", "name: a", APP), false).await;
     refused(create().await, "exceeded quota");
     let baseline = "{metadata: {labels: {pod-security.kubernetes.io/enforce: baseline}}}";
@@ -157,15 +158,18 @@ async fn admission_tries_a_revision_on_workloads_without_pods() {
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let baseline = "{metadata: {labels: {pod-security.kubernetes.io/enforce: baseline}}}";
     admin.expect(&format!("PATCH {CORE}"), baseline, 200).await;
+
     // The quota takes the app only with the default of the limit range.
     secure.add(object("LimitRange", "name: a", "spec: {limits: [{type: Container, defaultRequest: {cpu: 1}}]}")).await;
     secure.add(object("ResourceQuota", "name: a", "spec: {hard: {requests.cpu: 2}}")).await;
+
     // Admission refuses the second workload with any helper or none.
     for (name, more) in [("name: a", ""), ("name: b", "hostPID: true")] {
         let pod = format!("{{spec: {{restartPolicy: Never, containers: [{{name: app, image: a}}], {more}}}}}");
         let fields = format!("spec: {{schedule: '0 0 29 2 *', jobTemplate: {{spec: {{template: {pod}}}}}}}");
         secure.add(object("CronJob", name, &fields)).await;
     }
+
     for (name, container, phase, why) in [
         ("a", "securityContext: {privileged: true}", Phase::RolledBack, "violates PodSecurity"),
         ("b", "resources: {requests: {cpu: 2}}", Phase::RolledBack, "exceeded quota"),

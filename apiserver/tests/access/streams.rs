@@ -61,6 +61,7 @@ pub async fn accept(secure: &Secure, session: &mut Streaming<ServerMessage>) -> 
             break open.stream_id;
         }
     };
+
     let (sender, frames) = mpsc::channel(4);
     sender.send(TunnelFrame { frame: Some(Frame::Open(id)) }).await.expect("room");
     let mut inbound = agent(secure, "a").tunnel(ReceiverStream::new(frames)).await.expect("a tunnel").into_inner();
@@ -95,6 +96,7 @@ async fn logs_programs_and_watches_come_over_websocket() {
     let program = [exec_frame::Frame::Stdout("hi".into()), exec_frame::Frame::ExitCode(0)];
     let program = program.map(|frame| Frame::Exec(ExecFrame { frame: Some(frame) })).to_vec();
     let exec = "exec?command=a&stdout=1";
+
     for (part, protocol, frames, want) in [
         ("log", "binary.k8s.io", &log, &b"\x82\x02hi"[..]),
         ("log", "base64.binary.k8s.io", &log, b"\x81\x04aGk="),
@@ -110,6 +112,7 @@ async fn logs_programs_and_watches_come_over_websocket() {
         assert!(head.starts_with("HTTP/1.1 101") && head.contains(&header), "{head}");
         assert_eq!(read_until(&mut client, CLOSE).await, [want, CLOSE].concat(), "{part} {protocol}");
     }
+
     let mut client = send(&secure, &user, "GET /api/v1/watch/namespaces/default/pods", WEBSOCKET).await;
     read_head(&mut client).await;
     for _ in ["a", "b"] {

@@ -30,6 +30,7 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
     object.meta_mut().expect("metadata").clone_from(&metadata);
     let kind = kind.to_owned();
     let metadata = Some(metadata);
+
     match call.strip_prefix("Objects/").unwrap_or(call) {
         "Create" => CreateRequest { object: Some(object), dry_run: true }.encode_to_vec(),
         "CreateMany" => CreateManyRequest { objects: vec![object], dry_run: true }.encode_to_vec(),
@@ -129,6 +130,7 @@ fn allows(entries: &[&str], caller: &str, place: &str) -> bool {
     if matches!(caller, "root" | "masters") {
         return !entries.iter().any(|entry| entry.strip_prefix('-') == Some(caller));
     }
+
     entries.iter().any(|entry| match (*entry, entry.strip_suffix('+')) {
         ("login", _) => caller != "anonymous",
         ("NODE", _) => caller == "node",
@@ -146,6 +148,7 @@ async fn callers(secure: &Secure) -> Vec<(String, Channel)> {
         ("node".to_owned(), secure.user("system:node:own", NODES)),
         ("scheduler".to_owned(), secure.user(SCHEDULER, "")),
     ];
+
     for role in defaults().roles.into_iter().map(|role| role.metadata.name) {
         let holders = match role.as_str() {
             SCHEDULER => Vec::new(),
@@ -159,6 +162,7 @@ async fn callers(secure: &Secure) -> Vec<(String, Channel)> {
             callers.push((name, secure.user(&user, "")));
         }
     }
+
     callers
 }
 
@@ -189,6 +193,7 @@ async fn every_call_by_every_role() {
     secure.add(object("Namespace", "name: other", "")).await;
     let callers = callers(&secure).await;
     let mut wrong = Vec::new();
+
     for (call, kind, entries) in rows() {
         for place in ["own", "other"] {
             let message = message(call, kind, place);
@@ -203,6 +208,7 @@ async fn every_call_by_every_role() {
             }
         }
     }
+
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 

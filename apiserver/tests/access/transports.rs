@@ -59,6 +59,7 @@ fn script(kind: Kind, sample: &Sample) -> Vec<(Verb, Json, Outcome)> {
     use {Outcome::*, Verb::*};
     let label = |value: &str| json!({"metadata": {"labels": {"b": value}}});
     let finalizers = |names: &[&str]| json!({"metadata": {"finalizers": names}});
+
     // As in Kubernetes, an update creates a missing object of these kinds.
     let is_role = matches!(kind, Kind::Role | Kind::RoleBinding | Kind::ClusterRole | Kind::ClusterRoleBinding);
     let is_created_by_update = is_role
@@ -88,6 +89,7 @@ fn script(kind: Kind, sample: &Sample) -> Vec<(Verb, Json, Outcome)> {
         writes.push((UpdateStatus, json!({"status": status}), Changed));
         writes.push((PatchStatus, json!({"status": null, "metadata": {"annotations": {"b": "c"}}}), Changed));
     }
+
     writes.extend([(Update, label("c"), Changed), (Patch, label("no value"), Refused(422))]);
     if kind == Kind::Pod {
         let debug = |name: &str| json!({"spec": {"ephemeralContainers": [{"name": name, "image": "a"}]}});
@@ -101,6 +103,7 @@ fn script(kind: Kind, sample: &Sample) -> Vec<(Verb, Json, Outcome)> {
             (Resize, requests(json!({"cpu": "1"})), Changed),
         ]);
     }
+
     writes.extend(sample.change.clone().map(|change| (Patch, change, Changed)));
     writes.extend([
         (Patch, finalizers(&["example.com/a"]), Changed),
@@ -142,6 +145,7 @@ impl Subject<'_> {
         let object = Some(sent.clone());
         let dry_run = matches!(verb, Verb::CreateDryRun | Verb::UpdateDryRun);
         let [kind, namespace, name] = [self.kind.name(), self.namespace(), self.name()].map(str::to_owned);
+
         match verb {
             Verb::Create | Verb::CreateDryRun => api.create(CreateRequest { object, dry_run }).await.map(drop),
             Verb::Update | Verb::UpdateDryRun => api.update(UpdateRequest { object, dry_run }).await.map(drop),
@@ -176,6 +180,7 @@ impl Subject<'_> {
         if !says(&answer, "must be specified for an update") {
             return answer;
         }
+
         loop {
             let request = support::get(self.kind.name(), self.namespace(), self.name());
             let stored = ObjectsClient::new(self.channel.clone()).get(request).await.expect("it exists").into_inner();
@@ -205,6 +210,7 @@ impl Subject<'_> {
             // gRPC has this policy for all kinds. Kubernetes' default for Jobs is another one.
             Verb::Delete => ("DELETE", "/NAME", json!({"propagationPolicy": "Background"})),
         };
+
         let root = if self.kind.group().is_empty() { "api" } else { "apis" };
         let scope = if self.kind.namespaced() { "/namespaces/default" } else { "" };
         let path = format!("/{root}/{}{scope}/{}{suffix}", self.kind.api_version(), self.kind.plural());
@@ -235,25 +241,30 @@ fn comparable(object: &Object) -> Json {
     json["metadata"]["resourceVersion"].take();
     json["metadata"]["creationTimestamp"].take();
     json["metadata"]["deletionTimestamp"] = meta.deletion_timestamp.is_some().into();
+
     let owners: Vec<Json> = serde_json::from_str(&meta.managed_fields_json).unwrap_or_default();
     for owner in owners.iter().filter(|owner| owner["manager"] == "minipod-grpc") {
         json["owned"][owner["subresource"].to_string()] = owner["fieldsV1"].clone();
     }
+
     if let Some(Json::Array(conditions)) = json.pointer_mut("/status/conditions") {
         for condition in conditions {
             condition["lastTransitionTime"].take();
             condition["lastUpdateTime"].take();
         }
     }
+
     if let Some(Json::Array(revisions)) = json.pointer_mut("/status/revisions") {
         for revision in revisions {
             revision["createdAt"].take();
         }
         json["status"]["stepStartedAt"].take();
     }
+
     if let Some(time) = json.pointer_mut("/status/lastPhaseTransitionTime") {
         time.take();
     }
+
     // Tasks of the server write these at their own pace.
     if let Some(
         Kind::Namespace
@@ -269,6 +280,7 @@ fn comparable(object: &Object) -> Json {
     {
         json["status"].take();
     }
+
     // A task also takes the finalizer `kubernetes` from a deleted namespace.
     if object.kind_of() == Some(Kind::Namespace) && meta.deletion_timestamp.is_some() {
         json["spec"].take();
@@ -283,6 +295,7 @@ async fn both_transports_store_and_refuse_the_same() {
     let start = || Secure::with_config(|config| config.settings.values.has_controllers = false);
     let clusters = [start().await, start().await];
     let channels = clusters.each_ref().map(|it| it.with(&it.authority, ("admin", MASTERS), SystemTime::now()));
+
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::ComponentStatus) {
         let sample = samples.get(kind.name()).unwrap_or_else(|| panic!("add a {kind} to testdata/kinds.yaml"));
         let [grpc, https] = channels.clone().map(|channel| Subject { channel, kind, sample });
@@ -293,6 +306,7 @@ async fn both_transports_store_and_refuse_the_same() {
             let stored = grpc.stored().await;
             let other = https.stored().await;
             assert!(stored == other, "{case}: {answers:?}\ngRPC stores  {stored}\nHTTPS stores {other}");
+
             let found = match &answers {
                 (Ok(()), Ok(())) if stored == before => Outcome::Unchanged,
                 (Ok(()), Ok(())) => Outcome::Changed,
@@ -306,6 +320,7 @@ async fn both_transports_store_and_refuse_the_same() {
             assert_eq!(found, wanted, "{case}: {answers:?}\nbefore {before}\nafter  {stored}");
             before = stored;
         }
+
         let release = json!({"metadata": {"finalizers": null}});
         grpc.write_by_grpc(Verb::Patch, &release).await.expect("the finalizer goes");
         https.write_by_http(Verb::Patch, &release).await.expect("the finalizer goes");

@@ -20,6 +20,7 @@ async fn a_pod_in_another_spelling_is_the_same_pod() {
         {"name": "a", "image": "a"},
         {"name": "b", "image": "b", "resources": {"requests": {"memory": "1Gi"}}},
     ]);
+
     let volumes = json!([{"name": "kube-api-access-abcde", "emptyDir": {}}]);
     let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": containers, "volumes": volumes}});
     let (_, mut pod) = admin.ask(&format!("POST {PODS}"), pod).await;
@@ -27,9 +28,11 @@ async fn a_pod_in_another_spelling_is_the_same_pod() {
     pod["metadata"]["labels"] = json!({"new": "yes"});
     pod["spec"]["containers"][0]["resources"] = json!({});
     pod["spec"]["containers"][1]["resources"]["requests"]["memory"] = "1073741824".into();
+
     let (code, stored) = admin.ask(&format!("PUT {PODS}/p"), pod.clone()).await;
     assert_eq!((code, &stored["metadata"]["generation"]), (200, &json!(1)), "{stored}");
     assert_eq!(stored["spec"]["volumes"][0]["name"], "kube-api-access-abcde");
+
     pod["spec"]["containers"][1]["resources"]["requests"]["memory"] = "2Gi".into();
     expect(&admin, format!("PUT {PODS}/p"), pod, 422).await;
 }
@@ -132,6 +135,7 @@ async fn parses_by_kind(secure: &Secure, admin: &User<'_>, name: &str) -> Vec<(&
             json!({"capacity": {"storage": "2Gi"}}),
         ),
     ];
+
     let mut counts = Vec::new();
     for (kind, path, spec, change) in cases {
         let new = object(kind, &format!("name: {name}"), &format!("spec: {spec}"));
@@ -140,6 +144,7 @@ async fn parses_by_kind(secure: &Secure, admin: &User<'_>, name: &str) -> Vec<(&
         let patch = parses_of(admin, &format!("PATCH {path}/{name}?dryRun=All"), &json!({"spec": change}), 200).await;
         counts.push((kind, creation, patch));
     }
+
     counts
 }
 

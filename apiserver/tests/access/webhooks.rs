@@ -52,6 +52,7 @@ impl Reviews {
             "name": format!("{name}.example.com"), "sideEffects": "None", "admissionReviewVersions": ["v1"],
             "rules": [{"operations": [operation], "apiGroups": [group], "apiVersions": ["v1"], "resources": [resource]}],
         });
+
         let url = format!("https://{}", listener.local_addr().expect("an address"));
         webhook["clientConfig"] = json!({"url": url, "caBundle": base64::encode(authority.as_bytes())});
         let mut kind = "ValidatingWebhookConfiguration";
@@ -59,6 +60,7 @@ impl Reviews {
             kind = "MutatingWebhookConfiguration";
             webhook["reinvocationPolicy"] = "IfNeeded".into();
         }
+
         let patch = patch.map(|patch| base64::encode(yaml(patch).to_string().as_bytes()));
         tokio::spawn(self.clone().serve(name, listener, tls.into(), patch));
         secure.add(object(kind, &format!("name: {name}"), &format!("webhooks: [{webhook}]"))).await;
@@ -118,6 +120,7 @@ async fn a_change_in_the_second_round_calls_the_later_webhooks_again() {
         );
         reviews.add_webhook(&secure, name, ["CREATE", "", "secrets"], Some(&patch)).await;
     }
+
     let stored = secure.add(object("Secret", "name: a", "")).await;
     assert_eq!(
         reviews.take().iter().map(|review| review["webhook"].clone()).collect::<Json>(),
@@ -150,6 +153,7 @@ async fn the_garbage_collector_asks_about_a_custom_resource() {
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let example = manifest::parse_all(include_str!("../../../deploy/extensions/backups.yaml"), |_| Vec::new());
     secure.add(example.expect("the example").remove(0)).await;
+
     let reviews = Reviews::default();
     reviews.add_webhook(&secure, "a", ["DELETE", "example.com", "backups"], None).await;
     let orphan = "{metadata: {name: a, ownerReferences: [{apiVersion: v1, kind: Secret, name: gone, uid: a}]}, spec: {claim: a}}";
@@ -167,6 +171,7 @@ async fn a_webhook_sees_a_new_pod_as_in_kubernetes_and_may_choose_its_class() {
         {op: add, path: /spec/priorityClassName, value: high}, \
         {op: add, path: /spec/containers/0/resources/limits, value: {cpu: '1'}}]";
     reviews.add_webhook(&secure, "a", ["CREATE", "", "pods"], Some(patch)).await;
+
     let pod = secure.add(object("Pod", "name: a", "spec: {containers: [{name: a, image: a}]}")).await.to_json();
     assert_eq!(pod["spec"]["priority"], 7);
     assert_eq!(pod["spec"]["containers"][0]["resources"]["requests"]["cpu"], "1");
@@ -192,6 +197,7 @@ async fn a_webhook_that_fails_names_the_cause() {
     admin.expect(&format!("POST {CONFIGURATIONS}"), &configuration("1 +"), 422).await;
     admin.expect(&format!("POST {CONFIGURATIONS}"), &configuration("size(object.metadata.labels) > 0"), 201).await;
     admin.expect(&format!("POST {CORE}/secrets"), "{metadata: {name: a}}", 403).await;
+
     let status = admin.expect(&format!("POST {CORE}/secrets"), "{metadata: {name: a, labels: {a: b}}}", 500).await;
     let message = status["message"].as_str().expect("a message");
     assert!(message.contains(&format!("{url}?timeout=1s\": context deadline exceeded")), "{message}");

@@ -83,6 +83,7 @@ impl Storage for ModelDisk {
             self.is_full.store(true, Ordering::Relaxed);
             return Err(io::ErrorKind::StorageFull.into());
         }
+
         state.written.extend(name.contains("/data/").then(|| name.to_owned()));
         state.files.insert(name.to_owned(), content.into());
         Ok(())

@@ -49,6 +49,7 @@ async fn restorable(world: &World) -> Vec<u64> {
             numbers.push(number);
         }
     }
+
     numbers
 }
 
@@ -132,6 +133,7 @@ async fn the_next_backup_heals_a_layer_that_a_check_has_found_damaged() {
     }
     assert_eq!(protect::verify(&*world, "", 100).await.unwrap().damaged_files, 1);
     assert_eq!(restorable(&world).await, [0; 0]);
+
     world.pass_days(1).await;
     assert_eq!(restorable(&world).await, [0]);
 }

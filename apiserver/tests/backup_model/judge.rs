@@ -49,6 +49,7 @@ impl Judge {
                     return Err(format!("{RESTORES}: {} lacks its part in {namespace}", whole.name));
                 }
             }
+
             if self.rotten_until.contains_key(namespace) {
                 self.newest.retain(|key, _| !key.starts_with(namespace));
             }
@@ -56,6 +57,7 @@ impl Judge {
                 self.look_at_claim(world, &claim, &listed)?;
             }
         }
+
         self.rotten_until.retain(|_, until| *until > now);
         self.newest.retain(|key, _| world.claim(key).is_some());
         self.excused_at.retain(|key, _| world.claim(key).is_some());
@@ -80,6 +82,7 @@ impl Judge {
         if saved_at < self.newest.get(&key).copied() {
             return Err(format!("{LAST_STAYS}: {key}"));
         }
+
         self.newest.extend(saved_at.map(|time| (key.clone(), time)));
         let plan = world.plan("");
         let is_told = plan.status.phase == Phase::Failed
@@ -87,6 +90,7 @@ impl Judge {
             || plan.is_overdue(world.now())
             || claim.is_lost()
             || !claim.data().backup_problem.is_empty();
+
         let excused_at = self.excused_at.entry(key.clone()).or_insert(now);
         if is_told {
             *excused_at = now;
@@ -94,6 +98,7 @@ impl Judge {
         if now - saved_at.unwrap_or(0).max(*excused_at) > QUIET_SECONDS {
             return Err(format!("{TOLD}: {key}, {:?}", plan.status));
         }
+
         Ok(())
     }
 }
@@ -106,6 +111,7 @@ pub fn restore(world: &World, namespace: &str, backup: &BackupSummary) -> Result
         repository.read_file(&backup.name, OBJECTS_FILE, &mut objects)?;
         assert_eq!(objects, backup.name.as_bytes());
     }
+
     for copy in backup.claims.iter().filter(|copy| copy.damage.is_empty()) {
         let into = scratch();
         repository.restore_tree(&copy.snapshot, &copy.name, into.path(), Arc::default())?;
@@ -116,5 +122,6 @@ pub fn restore(world: &World, namespace: &str, backup: &BackupSummary) -> Result
             assert_eq!(fs::read_to_string(into.path().join(name)).unwrap(), content);
         }
     }
+
     Ok(())
 }

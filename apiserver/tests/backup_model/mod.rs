@@ -55,6 +55,7 @@ impl History {
             self.judge.look(&world).await?;
             assert!(world.backups("shop").await.unwrap().len() <= MAX_BACKUPS);
         }
+
         self.heal();
         world.pass_days(3).await;
         self.judge.look(&world).await?;
@@ -80,6 +81,7 @@ impl History {
             "crash", "clock", "delete", "rot", "verify", "verify", "prune", "restore", "nothing", "nothing",
         ];
         let event = events[self.rng.usize(..events.len())];
+
         match event {
             "kill" => world.kill_node_of(claim),
             "remove" => world.remove_node_of(claim),
@@ -109,6 +111,7 @@ impl History {
             }
             _ => {}
         }
+
         format!("{event} ({claim}, {namespace:?}, {number})")
     }
 
@@ -131,6 +134,7 @@ impl History {
         } else {
             disk.files.remove(name);
         }
+
         self.judge.rotten_until.insert(namespace.to_owned(), now + 31 * DAY);
     }
 }

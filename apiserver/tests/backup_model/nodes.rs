@@ -94,6 +94,7 @@ impl Shelf for World {
         if Arc::strong_count(&lock) > 2 {
             return Box::pin(ready(Err(Setback::Wait("the repository is busy".to_owned()))));
         }
+
         let repository = self.repository(namespace);
         Box::pin(ready(Ok(LockedRepository {
             files: repository.for_node(),
@@ -140,6 +141,7 @@ impl ModelOrigin {
         for (name, content) in files_of(&claim.key(), seconds) {
             fs::write(root.join(name), content).unwrap();
         }
+
         let tree = Tree {
             root,
             claim: claim.name().to_owned(),
@@ -159,6 +161,7 @@ impl ModelOrigin {
         if manifest.namespace.is_empty() {
             self.world.save_store(&manifest.name);
         }
+
         let objects = Box::new(Cursor::new(manifest.name.clone()));
         let written = repository.finish(manifest, vec![(OBJECTS_FILE.to_owned(), objects)])?;
         let planted = self.world.state().planted;
@@ -170,6 +173,7 @@ impl ModelOrigin {
             let names = repository.backups()?.into_iter().map(|backup| backup.name);
             repository.forget(&Vec::from_iter(names.filter(|name| *name != written.name)))?;
         }
+
         Ok(written)
     }
 }

@@ -73,6 +73,7 @@ async fn a_retry_keeps_the_claims_and_namespaces_that_were_deleted_since_the_fir
     assert_eq!(shown(&world, "shop").await, ["0106 files db"]);
     assert_eq!(world.listed("shop").await[0].claims[0], first.claims[0]);
     assert_eq!(world.listed("").await[0].namespaces, ["blog", "shop"]);
+
     world.restore_store(&first.name);
     assert_eq!(world.claim("shop/files").unwrap().uid(), "files");
 }
@@ -157,6 +158,7 @@ async fn a_claim_that_is_newer_than_the_restored_store_keeps_its_last_backup() {
     world.pass_days(2).await;
     assert_eq!(shown(&world, "blog").await, ["0107 new posts", "0109 posts"]);
     assert_eq!(world.plan("").status.unknown_claims, ["blog/new"]);
+
     world.revive("blog/new");
     world.pass_days(1).await;
     assert_eq!(shown(&world, "blog").await, ["0110 new posts"]);
@@ -202,6 +204,7 @@ async fn a_claim_that_exceeds_its_pause_is_frozen_once_a_day_and_only_warns_the_
             let status = world.plan(namespace).status;
             assert!(status.phase == phase && status.warnings[0].contains("blog/posts"), "{status:?}");
         }
+
         assert_eq!(shown(&world, namespace).await, ["0106!"]);
         let seen = world.plan(namespace).status;
         world.set_status(namespace, &PlanStatus { observed_generation: 0, ..seen.clone() });
@@ -234,6 +237,7 @@ async fn a_failed_hook_costs_the_claims_of_its_pod_and_the_hooks_after_a_backup_
         pod.status_mut().phase = "Running".to_owned();
         world.put(pod);
     }
+
     let spec = "'0 3 * * *', exclude: [{namespace: blog}], \
                 hooks: [{namespace: shop, selector: {matchLabels: {app: db}}, command: ['false']}, \
                         {namespace: shop, selector: {matchLabels: {app: asleep}}, command: [dump]}, \
@@ -242,6 +246,7 @@ async fn a_failed_hook_costs_the_claims_of_its_pod_and_the_hooks_after_a_backup_
     world.add_plan("", spec).await;
     world.pass_days(1).await;
     assert_eq!(journal(&world), ["false in db", "lock in files", "shop/files", "unlock in db", "unlock in files"]);
+
     world.pass(HOUR).await;
     assert_eq!(journal(&world), ["false in db", "unlock in db"]);
     assert_eq!(world.listed("").await[0].missing, ["shop/db"]);
@@ -309,9 +314,11 @@ async fn a_deletion_makes_room_in_a_full_destination() {
     world.disk.state().capacity_bytes = Some(used_bytes);
     world.pass_days(1).await;
     assert_eq!(world.plan("blog").status.phase, Phase::Failed);
+
     for backup in world.backups("blog").await.unwrap() {
         protect::delete(&*world, "blog", &backup).await.unwrap();
     }
+
     assert_eq!((world.disk.state().used_bytes(), world.claim("blog/posts").unwrap().data().backup), (0, None));
     world.pass(HOUR).await;
     assert_eq!(shown(&world, "blog").await, ["0108 posts"]);

@@ -77,6 +77,7 @@ impl Etcd {
             .stderr(Stdio::null())
             .spawn();
         self.child = Some(child.expect("etcd must be installed: apt-get install etcd-server"));
+
         let deadline = Instant::now() + PATIENCE;
         // Wait until etcd is healthy and not only until it listens. An etcd that is killed before it has written its
         // first entries can never elect a leader again.
@@ -255,6 +256,7 @@ impl Cluster {
                 }
             }
         }
+
         history
     }
 }

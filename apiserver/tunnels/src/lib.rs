@@ -135,6 +135,7 @@ impl Tunnels {
                 pod_uid: pod_uid.to_owned(),
                 party: party.0,
             };
+
             loop {
                 let missed = match self.sessions.locate(node) {
                     SessionLocation::Here => match self.open_here(node, open.clone()).await? {
@@ -179,11 +180,13 @@ impl Tunnels {
             }
             waiting.insert(id.clone(), Expected { node: node.to_owned(), party: open.party.clone(), sender });
         }
+
         let _registration = Waiting { tunnels: self, id: id.clone() };
         let open = OpenStream { stream_id: id, ..open };
         if !self.sessions.ask(node, open).await {
             return Ok(None);
         }
+
         match tokio::time::timeout(ARRIVAL, receiver).await {
             Ok(Ok(tunnel)) => Ok(Some(tunnel)),
             _ => {
@@ -206,10 +209,12 @@ impl Tunnels {
         let Ok(Ok(Some(TunnelFrame { frame: Some(Frame::Open(id)) }))) = first else {
             return Err(ApiError::Invalid("frame: a tunnel begins with open and the id of the OpenStream".into()));
         };
+
         let mut all = lock(&self.waiting);
         if let Some(caller) = caller.filter(|caller| all.get(&id).is_some_and(|expected| expected.node != *caller)) {
             return Err(ApiError::Forbidden(format!("open: the request is for another node than {caller}")));
         }
+
         let nobody = || ApiError::Precondition("open: nobody waits for this stream (any more)".into());
         let Expected { node, sender, .. } = all.remove(&id).ok_or_else(nobody)?;
         let (outbound, receiver) = mpsc::channel(FRAMES);

@@ -77,14 +77,17 @@ impl Dialer {
             replica: record.replica.clone(),
             key: record.key.clone(),
         };
+
         let (outbound, frames) = mpsc::channel::<Result<TunnelFrame, Status>>(FRAMES);
         let frame = |frame| RelayFrame { frame: Some(frame) };
+
         // No caller sends an error into this channel. An error would end the stream.
         let frames =
             ReceiverStream::new(frames).map_while(Result::ok).map(move |tunnel| frame(Relayed::Tunnel(tunnel)));
         let frames = tokio_stream::once(frame(Relayed::Start(start))).chain(frames);
         let mut client = RelaysClient::new(channel);
         let answer = tokio::time::timeout(ARRIVAL + MARGIN, client.relay(frames)).await;
+
         match answer {
             Ok(Ok(answer)) => Ok(Tunnel { inbound: answer.into_inner(), outbound, node: node.to_owned() }),
             Ok(Err(status)) if status.code() == Code::NotFound => Err(gone(format!("says: {}", status.message()))),
@@ -112,6 +115,7 @@ impl Dialer {
                 let endpoint = endpoint.and_then(|endpoint| tls.dial(endpoint));
                 return set_up(endpoint.map_err(describe)?).connect().await.map_err(describe);
             }
+
             let pki = self.pki.get().ok_or("this API server does not have the cluster's CA yet")?;
             let trust = Trust::Authorities(pki.authority.certificate().to_owned());
             let config = tls::client(&trust, Some(Arc::clone(&pki.own))).map_err(|error| error.to_string())?;
@@ -153,6 +157,7 @@ fn check(replica: &str, key: &str, own: &Identity) -> Result<(), Status> {
             own.address
         )));
     }
+
     // The comparison takes the same time wherever the keys differ, so that its duration reveals nothing about the key.
     let differ = key.bytes().zip(own.key.bytes()).fold(0, |seen, (a, b)| seen | (a ^ b));
     if key.len() != own.key.len() || differ != 0 {
@@ -177,11 +182,13 @@ impl RelayApi {
         let Ok(Ok(Some(RelayFrame { frame: Some(Relayed::Start(mut start)) }))) = first else {
             return Err(Status::invalid_argument("frame: a relay begins with start"));
         };
+
         check(&start.replica, &start.key, self.tunnels.identity())?;
         let open = start.open.take().unwrap_or_default();
         if open.request.is_none() {
             return Err(Status::invalid_argument("start.open.request: missing"));
         }
+
         // A relayed request is never relayed again.
         let tunnel = self.tunnels.open_here(&start.node, open).await?;
         let tunnel =
@@ -230,6 +237,7 @@ async fn carry(mut tunnel: Tunnel, mut inbound: Streaming<RelayFrame>, out: mpsc
             }
         }
     });
+
     loop {
         // Both arms are cancel safe. When the user leaves, the relay ends, and the agent notices that.
         let next = tokio::select! {
@@ -245,6 +253,7 @@ async fn carry(mut tunnel: Tunnel, mut inbound: Streaming<RelayFrame>, out: mpsc
             break;
         }
     }
+
     input.abort();
 }
 
@@ -261,6 +270,7 @@ mod tests {
         };
         assert_eq!(start(&own.id, &own.key), Ok(()));
         assert_eq!(start("another", &own.key), Err(Code::NotFound));
+
         let last = if own.key.ends_with('0') { "1" } else { "0" };
         let near = format!("{}{last}", &own.key[..own.key.len() - 1]);
         for wrong in ["", &near, &own.key[1..], &format!("{}0", own.key)] {

@@ -72,6 +72,7 @@ pub fn flags_of_running(own: &Identity, cache: &Cache) -> Vec<ServerFlags> {
     for seen in fresh {
         others.insert(shown(seen.secure, seen.address), seen.flags);
     }
+
     let own_address = shown(own.secure.clone(), own.address.clone());
     others.remove(&own_address);
     let all = std::iter::once((own_address, own.flags.clone())).chain(others);

@@ -169,6 +169,7 @@ impl Sessions {
         if let Some(old) = open.insert(node.to_owned(), handle) {
             old.end.send_replace(Some(Ending::Replaced));
         }
+
         self.count.set(i64::try_from(open.len()).unwrap_or(i64::MAX));
         drop(open);
         self.note_contact(node);
@@ -193,6 +194,7 @@ impl Sessions {
             Some(last) => last,
             None => contacts.entry(node.to_owned()).or_insert(now),
         };
+
         // Remember the other server's contact here, because that server's next summary leaves out a node whose session
         // has ended. Otherwise the node would seem silent at once, for example while its agent restarts.
         *last = elsewhere.map_or(*last, |at| at.max(*last));

@@ -149,12 +149,14 @@ async fn pump<T: TwoWay>(
     // counts the input bytes that may still be sent to the agent.
     let credit = Arc::new(Semaphore::new(INPUT_BYTES));
     let input = tokio::spawn(pump_input(inbound, to_agent, Arc::clone(&credit)));
+
     loop {
         // Both arms are cancel safe.
         let next = tokio::select! {
             next = tunnel.next() => next,
             () = out.closed() => break,
         };
+
         match next {
             Ok(Some(Frame::Taken(0))) => {
                 if let Some(end) = end.take() {
@@ -185,6 +187,7 @@ async fn pump<T: TwoWay>(
             }
         }
     }
+
     input.abort();
 }
 
@@ -205,6 +208,7 @@ async fn pump_input<T: TwoWay>(
             return;
         }
     }
+
     // The user sends nothing more, or is gone. A process that still runs gets the end of its input.
     let _ = to_agent.send(frame(T::closed())).await;
 }

@@ -181,6 +181,7 @@ mod tests {
         recorder.of_node(&meta, what("NodeShutdown"));
         recorder.of_node_work("n", Kind::PersistentVolumeClaim, &meta, what("VolumeResizeFailed"));
         recorder.of_controlled(Kind::Job, &meta, what("Completed"));
+
         for want in [
             ["kubelet", "n", ""],
             ["default-scheduler", "", "Successfully assigned ns/p to n - bound ns/p to n"],

@@ -150,6 +150,7 @@ impl ApiResource {
         } else if let Some(schema) = self.built_in_schema() {
             check::remove_unknown(&mut trail, schema, json);
         }
+
         if self.kind() == Kind::CustomResourceDefinition {
             minipod_apiserver_custom::definition::remove_unknown_keywords(&mut trail, json);
         }
@@ -166,6 +167,7 @@ impl ApiResource {
             ApiResource::AutoscalerV1 => autoscaler_v1::to_v2(&mut json),
             ApiResource::BuiltIn(_) | ApiResource::Custom(_) => {}
         }
+
         let metadata = json.get_mut("metadata").and_then(Json::as_object_mut);
         // An empty list counts as none, and so keeps the stored list, as in Kubernetes.
         let record = metadata.and_then(|fields| fields.swap_remove("managedFields")).filter(|list| !list[0].is_null());
@@ -176,6 +178,7 @@ impl ApiResource {
         if let (Some(meta), Some(record)) = (object.meta_mut(), record) {
             meta.managed_fields_json = record.to_string();
         }
+
         Ok(object)
     }
 }

@@ -52,6 +52,7 @@ impl Shared {
         let missed_lines = state.missed_lines;
         let follow = request.follow;
         state.log_requests.push(request);
+
         let log = log.ok_or_else(|| Status::not_found(format!("no log of {key}")))?;
         let chunk = |piece| Ok(LogChunk { data: log.slice_ref(piece), missed_lines: 0 });
         let mut pieces: Vec<_> = log.chunks(7).map(chunk).collect();
@@ -67,6 +68,7 @@ impl Shared {
         let Some(PortFrame { frame: Some(port_frame::Frame::Start(start)) }) = input.message().await? else {
             return Err(Status::invalid_argument("the first frame must be start"));
         };
+
         let (sender, receiver) = mpsc::channel(EXEC_QUEUE);
         tokio::spawn(async move {
             if start.port != 7 {
@@ -74,6 +76,7 @@ impl Shared {
                 let _ = sender.send(Err(refused)).await;
                 return;
             }
+
             while let Ok(Some(frame)) = input.message().await {
                 let last = matches!(frame.frame, Some(port_frame::Frame::Closed(_)));
                 if sender.send(Ok(frame)).await.is_err() || last {
@@ -92,10 +95,12 @@ impl Shared {
         let Some(CopyFrame { frame: Some(copy_frame::Frame::Start(start)) }) = input.message().await? else {
             return Err(Status::invalid_argument("the first frame must be start"));
         };
+
         if !start.upload {
             let frames: Vec<_> = out.into_iter().map(|frame| Ok(CopyFrame { frame: Some(frame) })).collect();
             return Ok(Response::new(Box::pin(stream::iter(frames))));
         }
+
         // Answers before the files arrive, like a real server, which only passes the files on to a node.
         let (sender, receiver) = mpsc::channel(EXEC_QUEUE);
         let shared = self.clone();
@@ -123,6 +128,7 @@ impl Shared {
         let Some(ExecFrame { frame: Some(Frame::Attach(start)) }) = input.message().await? else {
             return Err(Status::invalid_argument("the first frame must be attach"));
         };
+
         let (sender, receiver) = mpsc::channel(EXEC_QUEUE);
         tokio::spawn(async move {
             if !start.stdin {
@@ -144,10 +150,12 @@ impl Shared {
         let Some(ExecFrame { frame: Some(Frame::Start(start)) }) = input.message().await? else {
             return Err(Status::invalid_argument("the first frame must be start"));
         };
+
         let key = format!("{}/{}", start.namespace, start.pod);
         if !self.lock().objects.contains_key(&(Kind::Pod, key.clone())) {
             return Err(Status::not_found(format!("Pod {key:?} not found")));
         }
+
         let (sender, receiver) = mpsc::channel(EXEC_QUEUE);
         tokio::spawn(async move {
             let words: Vec<&str> = start.command.iter().map(String::as_str).collect();
@@ -224,6 +232,7 @@ impl Shared {
         else {
             return Err(Status::invalid_argument("the first message must be start"));
         };
+
         let mut file = Vec::new();
         let mut complete = false;
         while let Some(message) = input.message().await? {
@@ -233,9 +242,11 @@ impl Shared {
                 Some(image_load_request::Message::Start(_)) | None => {}
             }
         }
+
         if !complete {
             return Err(Status::cancelled("the load was broken off"));
         }
+
         let name = if start.name.is_empty() { "fake:latest".to_owned() } else { start.name.clone() };
         let image = image_info(name, &file);
         let mut state = self.lock();

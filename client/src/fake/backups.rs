@@ -138,6 +138,7 @@ impl FakeCare {
         if namespaces.contains("") {
             namespaces.extend(state.backups.all.iter().filter_map(|backup| backup.namespace.clone()));
         }
+
         let repositories = namespaces.into_iter().map(|namespace| destination_usage::Repository {
             used_bytes: state.backups.used_bytes(&namespace),
             limit_bytes: 0,

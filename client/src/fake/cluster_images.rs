@@ -72,6 +72,7 @@ impl FakeKeepers {
         let Some(Message::Start(start)) = input.message().await?.and_then(|request| request.message) else {
             return Err(Status::invalid_argument("the first message must be start"));
         };
+
         let mut wanted = BTreeMap::from_iter(start.files.iter().map(|file| (file.digest.clone(), file.bytes)));
         wanted.retain(|digest, _| !shared.lock().kept_images.digests.contains(digest));
         let first = News::Wanted(Wanted { digests: wanted.keys().cloned().collect() });
@@ -83,6 +84,7 @@ impl FakeKeepers {
                     _ => return Err(Status::cancelled("the load was broken off")),
                 }
             }
+
             let mut state = shared.lock();
             state.kept_images.digests.extend(wanted.into_keys());
             state.kept_images.loads.push((start, sent));

@@ -138,6 +138,7 @@ impl Fake {
             .add_service(AlarmsServer::new(shared.clone()))
             .add_service(ProblemsServer::new(problems::FakeProblems(shared.clone())))
             .add_service(ImagesServer::new(shared.clone()));
+
         // If the server fails, the test's next call shows it.
         runtime.spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
         Ok(Fake { address, shared, runtime: Some(runtime) })
@@ -323,6 +324,7 @@ impl State {
         let before = self.objects.get(&key).cloned();
         let revision = self.revision;
         let uid = before.as_ref().map(|before| before.meta().uid.clone());
+
         if let Some(meta) = object.meta_mut() {
             meta.resource_version = revision.to_string();
             meta.creation_timestamp.get_or_insert_with(|| Time::from(minipod_clock::now()));
@@ -330,6 +332,7 @@ impl State {
                 meta.uid = uid.unwrap_or_else(|| format!("uid-{revision}"));
             }
         }
+
         self.objects.insert(key, object.clone());
         let kind = if before.is_some() { watch_event::Type::Modified } else { watch_event::Type::Added };
         self.history.push(Event { revision, kind, object, before });

@@ -58,6 +58,7 @@ impl Selection {
             (true, true) => watch_event::Type::Modified,
             (true, false) => watch_event::Type::Deleted,
         };
+
         let mut object = event.object.clone();
         if let Some(last_matching) =
             event.before.as_ref().filter(|_| !after && event.kind != watch_event::Type::Deleted)
@@ -67,6 +68,7 @@ impl Selection {
                 meta.resource_version.clone_from(&event.object.meta().resource_version);
             }
         }
+
         Some(WatchEvent { r#type: kind.into(), object: Some(object), revision: event.revision })
     }
 }
@@ -97,6 +99,7 @@ fn prepare_write(object: Option<Object>) -> Result<(Object, Kind, String), Statu
             return Err(Status::invalid_argument("metadata.name: required"));
         }
     }
+
     let key = object.key();
     Ok((object, kind, key))
 }
@@ -123,9 +126,11 @@ fn merge(target: &mut serde_json::Value, patch: serde_json::Value) {
         *target = patch;
         return;
     };
+
     if !target.is_object() {
         *target = serde_json::Value::Object(serde_json::Map::new());
     }
+
     let Some(target) = target.as_object_mut() else { return };
     for (name, value) in patch {
         if value.is_null() {
@@ -197,6 +202,7 @@ impl Shared {
                 }
             });
         }
+
         Ok(Response::new(CreateManyResponse { results }))
     }
 
@@ -213,6 +219,7 @@ impl Shared {
         state.check_reading(&request.namespace)?;
         let selection =
             Selection::new(&request.kind, &request.namespace, &request.label_selector, &request.field_selector)?;
+
         // The token is `REVISION:OFFSET`: the revision of the first page, and the number of objects in the earlier
         // pages.
         let (revision, start) = match request.r#continue.split_once(':') {
@@ -226,6 +233,7 @@ impl Shared {
             None if start > 0 => return Err(Status::out_of_range("the list's revision is gone")),
             _ => state.objects.values().filter(|object| selection.matches(object)).cloned().collect(),
         };
+
         let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         let end = start + limit.min(state.page).min(all.len().saturating_sub(start));
         let items = all.iter().skip(start).take(end - start).cloned().collect();
@@ -233,6 +241,7 @@ impl Shared {
         if start == 0 && !next.is_empty() {
             state.lists.insert(revision, all);
         }
+
         Ok(Response::new(ListResponse { items, revision, r#continue: next }))
     }
 
@@ -247,6 +256,7 @@ impl Shared {
             meta.creation_timestamp = old.meta().creation_timestamp;
             meta.uid.clone_from(&old.meta().uid);
         }
+
         if request.dry_run { Ok(Response::new(object)) } else { self.write(state, object) }
     }
 
@@ -290,6 +300,7 @@ impl Shared {
         let wrong = |error: serde_json::Error| Status::invalid_argument(format!("patch: {error}"));
         let mut value = serde_json::to_value(&old).map_err(wrong)?;
         merge(&mut value, serde_json::from_slice(&request.merge_patch).map_err(wrong)?);
+
         let mut object = Object::from_json(kind, value).map_err(wrong)?;
         copy_status(&mut object, &old);
         if object == old {
@@ -308,6 +319,7 @@ impl Shared {
         if !request.uid.is_empty() && request.uid != old.meta().uid {
             return Err(Status::failed_precondition(format!("uid {} is not that of {key}", request.uid)));
         }
+
         let alive = old.as_pod().is_some_and(|pod| pod.node_name().is_some() && !pod.is_terminal());
         let grace = request.grace_period_seconds.or_else(|| old.as_pod().map(|pod| pod.spec().grace_seconds()));
         let gone = !alive || grace == Some(0);
@@ -322,6 +334,7 @@ impl Shared {
             state.put(marked);
             state.objects.get(&(kind, key)).cloned()
         };
+
         drop(state);
         self.changed();
         Ok(Response::new(DeleteResponse { object, gone }))
@@ -333,6 +346,7 @@ impl Shared {
         if request.dry_run {
             return Err(Status::unimplemented("the fake judges no budgets"));
         }
+
         let delete = DeleteRequest {
             kind: Kind::Pod.name().to_owned(),
             namespace: request.namespace,
@@ -356,6 +370,7 @@ impl Shared {
                     format!("revision {} is compacted away; the oldest is {}", request.revision, state.compacted);
                 return Err(Status::out_of_range(text));
             }
+
             let mut first = Vec::new();
             if request.revision == 0 {
                 let present = state.objects.values().filter(|object| selection.matches(object));
@@ -364,6 +379,7 @@ impl Shared {
             }
             (if request.revision == 0 { state.revision } else { request.revision }, state.epoch, first)
         };
+
         let (sender, receiver) = mpsc::channel(WATCHER_QUEUE);
         let shared = self.clone();
         let mut changed = self.changed.subscribe();
@@ -373,12 +389,14 @@ impl Shared {
                     return;
                 }
             }
+
             loop {
                 changed.mark_unchanged();
                 let (news, lag) = {
                     let state = shared.lock();
                     (news(&state, &selection, epoch, &mut cursor), state.lag)
                 };
+
                 for item in news {
                     tokio::time::sleep(lag).await;
                     let last = item.is_err();
@@ -386,6 +404,7 @@ impl Shared {
                         return;
                     }
                 }
+
                 // Both arms are cancel safe: a closed channel stays closed, and the channel remembers a change.
                 tokio::select! {
                     () = sender.closed() => return,
@@ -405,6 +424,7 @@ fn news(state: &State, selection: &Selection, epoch: u64, cursor: &mut i64) -> V
     if *cursor < state.compacted {
         return vec![Err(Status::out_of_range(format!("revision {cursor} is compacted away")))];
     }
+
     let new = state.history.iter().filter(|event| event.revision > *cursor);
     let seen = new.filter_map(|event| selection.to_watch_event(event).map(Ok)).collect();
     *cursor = state.revision;
@@ -449,6 +469,7 @@ impl Shared {
                 }
             });
         }
+
         drop(state);
         self.changed();
         Ok(Response::new(BindBatchResponse { results }))
@@ -468,6 +489,7 @@ impl Shared {
                 state.put(pod.into());
             }
         }
+
         drop(state);
         self.changed();
         Ok(Response::new(ReportUnschedulableResponse {}))
@@ -486,6 +508,7 @@ impl Shared {
             };
             self.delete(Request::new(delete)).await?;
         }
+
         Ok(Response::new(PreemptResponse::default()))
     }
 }

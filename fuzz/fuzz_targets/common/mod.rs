@@ -54,6 +54,7 @@ impl Node {
             let left: Vec<String> = names(&data.join(part)).into_iter().filter(|name| name != ".lock").collect();
             assert_eq!(left, [""; 0], "in {part}");
         }
+
         let witness = std::fs::read_to_string(self.dir.path().join("witness"));
         assert_eq!(witness.as_deref().ok(), Some(WITNESS));
         let beside = names(self.dir.path());

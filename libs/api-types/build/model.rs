@@ -69,6 +69,7 @@ impl Builder<'_> {
             Some(known) => return Err(format!("{} and {message} need two names: see TYPE_NAMES", known.message).into()),
             None => {}
         }
+
         let is_kind = KINDS.split_whitespace().any(|kind| kind == message);
         let mut members = Vec::new();
         self.add_members(message, message, &name, &mut members)?;
@@ -89,6 +90,7 @@ impl Builder<'_> {
                 members.push(self.member(field, owner, name)?);
             }
         }
+
         Ok(())
     }
 
@@ -97,6 +99,7 @@ impl Builder<'_> {
         let path = format!("{owner_name}.{name}");
         let facts = self.facts.get(&(owner, name)).copied().unwrap_or_default();
         let is_needed = REQUIRED.split_whitespace().any(|needed| needed == path);
+
         // In Go, such a field is a pointer: 0, false or the empty string differs from its absence.
         let is_pointer = facts.keeps_zero && !["0", "false", "\"\""].contains(&facts.default) && !is_needed;
         let shape = field.shape;
@@ -132,6 +135,7 @@ impl Builder<'_> {
         if words.is_empty() || self.model.enums.get(name).is_some_and(|known| *known != new) {
             return Err(format!("{path} has no words, or other words or another default than the enum {name}").into());
         }
+
         self.model.enums.insert(name, new);
         Ok(Some(name))
     }

@@ -9,6 +9,7 @@ pub fn all(model: &Model) -> Result<String, fmt::Error> {
     for (name, definition) in &model.enums {
         print_enum(&mut code, name, definition)?;
     }
+
     for (name, definition) in &model.structs {
         print_struct(&mut code, name, definition)?;
         print_value(&mut code, name, &definition.members)?;
@@ -16,6 +17,7 @@ pub fn all(model: &Model) -> Result<String, fmt::Error> {
             print_kind(&mut code, name, definition)?;
         }
     }
+
     let kinds = model.structs.iter().filter(|(_, definition)| definition.is_kind);
     let calls: String = kinds.map(|(name, _)| format!("$check::<$crate::{name}>();")).collect();
     writeln!(code, "#[cfg(test)] macro_rules! for_each_kind {{ ($check:ident) => {{ {calls} }} }}")?;
@@ -41,6 +43,7 @@ fn print_struct(code: &mut String, name: &str, definition: &Struct) -> fmt::Resu
         let value = if member.is_optional { format!("Option<{}>", member.value) } else { member.value.clone() };
         writeln!(code, "    pub {}: {value},", identifier(&member.name))?;
     }
+
     writeln!(code, "    pub other_fields: OtherFields,\n}}\njson_form!({name});\nimpl {name} {{")?;
     for Member { name, value, .. } in definition.members.iter().filter(|member| member.is_optional) {
         let field = identifier(name);
@@ -53,6 +56,7 @@ fn print_struct(code: &mut String, name: &str, definition: &Struct) -> fmt::Resu
         writeln!(code, "    /// The field, or else 0, false or an empty value.")?;
         writeln!(code, "    #[inline] pub fn {field}(&self) -> {result} {{ {body} }}")?;
     }
+
     writeln!(code, "}}")
 }
 
@@ -67,6 +71,7 @@ fn print_value(code: &mut String, name: &str, members: &[Member]) -> fmt::Result
         writeln!(reads, "        reader.{read}({name:?}, &mut self.{field});")?;
         writeln!(writes, "        writer.{write}({name:?}, &self.{field});")?;
     }
+
     writeln!(
         code,
         "impl JsonField for {name} {{
@@ -102,5 +107,6 @@ fn identifier(name: &str) -> String {
         }
         snake.push(letter.to_ascii_lowercase());
     }
+
     if snake == "type" { "r#type".to_owned() } else { snake }
 }

@@ -216,10 +216,12 @@ mod tests {
             let mut object = Object::from_json(kind, json.expect("YAML")).expect("an object");
             let found = Dormancy::of(&object);
             assert_eq!(found.is_some(), !lack.is_empty(), "{kind} {fields}");
+
             if let Some(found) = found {
                 assert!(found.lack.starts_with(lack), "{found:?}");
                 assert_eq!(found.patch.is_some(), fields == deleted, "{found:?}");
             }
+
             object.meta_mut().expect("metadata").annotations.insert(mark.to_owned(), "true".to_owned());
             assert!(Dormancy::of(&object).is_none(), "{kind} {fields}");
         }

@@ -39,6 +39,7 @@ pub fn rules_needing_mark(service: &ObjectMeta, content: &ParsedContent<Service>
     if spec.r#type == ServiceType::ExternalName || spec.is_headless() {
         return Vec::new();
     }
+
     let fields = [
         ("loadBalancerSourceRanges", source_ranges(service, content).is_some()),
         (HEALTH_PORT, needs_health_port(spec)),
@@ -116,6 +117,7 @@ pub fn warnings(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<S
             warnings.push(format!("the annotation {key} has no effect: use spec.trafficDistribution: PreferSameZone"));
         }
     }
+
     let Some(ranges) = source_ranges(service, content).filter(|_| spec.load_balancer_class.is_none()) else {
         return warnings;
     };
@@ -124,6 +126,7 @@ pub fn warnings(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<S
     } else if ranges.iter().all(|range| range.contains(':')) {
         warnings.push("the source ranges allow no client, because this cluster has only IPv4".to_owned());
     }
+
     if spec.ports.iter().any(|port| port.node_port != 0) || spec.allocate_load_balancer_node_ports != Some(false) {
         warnings.push(
             "the source ranges do not hold at the node ports: to have none, set spec.allocateLoadBalancerNodePorts: \
@@ -131,5 +134,6 @@ pub fn warnings(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<S
                 .to_owned(),
         );
     }
+
     warnings
 }

@@ -13,6 +13,7 @@ pub fn has_new_spec(old: &Object, new: &Object) -> bool {
     if generation != 0 {
         return false;
     }
+
     let spec = |document: &Document| document.fields().ok().and_then(|mut fields| fields.swap_remove("spec"));
     let documents = old.as_document().zip(new.as_document());
     old.meta().deletion_timestamp != new.meta().deletion_timestamp

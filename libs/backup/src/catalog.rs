@@ -89,11 +89,13 @@ impl Catalog {
             };
             manifests.push(Stored { id, top: Some(snapshot.tree), manifest });
         }
+
         let named: BTreeSet<Id> = manifests.iter().flat_map(Stored::claim_snapshots).collect();
         for (&id, _) in snapshots.0.iter().filter(|(id, snapshot)| snapshot.is_none() && !named.contains(id)) {
             let manifest = unreadable(format!("unreadable-{id:.8}"), format!("the file {SNAPSHOTS}/{id} is damaged"));
             manifests.push(Stored { id, top: None, manifest });
         }
+
         manifests.sort_by_key(|it| (it.manifest.sequence, snapshots.0[&it.id].as_ref().map(|snapshot| snapshot.time)));
         Ok(Catalog { snapshots, manifests })
     }
@@ -107,11 +109,13 @@ fn manifest_json(snapshot: &Snapshot, blobs: &Follower) -> Result<Vec<u8>, Error
     if let Some(json) = &snapshot.description {
         return Ok(json.clone().into_bytes());
     }
+
     // `restic tag` and `restic copy` drop the description.
     let file = blobs.child(Some(snapshot.tree), MANIFEST_FILE)?;
     if file.size > MAX_MANIFEST_BYTES {
         return Err(Error::damage("the manifest is larger than 16 MiB"));
     }
+
     let mut json = Vec::new();
     blobs.copy_file(&file, &mut json).map(|()| json)
 }
@@ -127,6 +131,7 @@ impl Repository {
             None => Some(SNAPSHOT_GONE.to_owned()),
             Some(top) => record.damaged.contains(&top).then(|| BLOCKS_GONE.to_owned()),
         };
+
         let mut names = BTreeSet::new();
         let mut backups = Vec::new();
         for Stored { top, mut manifest, .. } in manifests.into_iter().rev() {
@@ -136,6 +141,7 @@ impl Repository {
                 backups.push(manifest);
             }
         }
+
         backups.reverse();
         backups.sort_by_key(|manifest| (manifest.place(), manifest.time_ms));
         Ok(backups)

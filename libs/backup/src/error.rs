@@ -75,16 +75,19 @@ impl Error {
             if let Some(own) = error.downcast_ref::<Error>() {
                 cause = own.cause;
             }
+
             if let Some(io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =
                 error.downcast_ref().map(io::Error::kind)
             {
                 cause = Cause::Full;
             }
+
             let text = error.to_string();
             if !parts.last().is_some_and(|last| last.contains(&text)) {
                 parts.push(text);
             }
         }
+
         Error { cause, ..Error::new(parts.join(": ")) }
     }
 }

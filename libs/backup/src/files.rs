@@ -80,6 +80,7 @@ impl Files {
                 break;
             }
         }
+
         Ok(if parts.len() == 1 { parts.pop() } else { Some(parts.concat().into()) })
     }
 
@@ -141,10 +142,12 @@ impl Files {
                     }
                 }
             }
+
             if all.len() == listed.len() {
                 return Ok(all);
             }
         }
+
         Err(Error::new(format!("read {dir}: its files keep vanishing")))
     }
 
@@ -173,6 +176,7 @@ impl Files {
             offset += bytes.len() as u32;
             parts.push(bytes);
         }
+
         let mut header = self.cipher.seal(&pack::encode_header(&slots));
         header.extend((header.len() as u32).to_le_bytes());
         parts.push(header.into());

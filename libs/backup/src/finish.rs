@@ -118,12 +118,14 @@ impl Repository {
                 nodes.insert(node.name(), node);
             }
         }
+
         nodes.extend(stored.into_iter().map(|node| (node.name(), node)));
         for (name, content) in files {
             let mut node = Node::private(&name, Type::File);
             writer.store_file(&mut node, Stream::new(content), format!("/{name}").as_bytes())?;
             nodes.insert(name.into_bytes(), node);
         }
+
         let mut outline = Outline::new(self.files.may_compress);
         nodes.into_values().try_for_each(|node| outline.add(0, node, &mut writer))?;
         let top = outline.finish(&mut writer)?;
@@ -169,6 +171,7 @@ fn settle(manifest: &mut Manifest, sequence: u64, faults: &BTreeMap<u32, String>
             manifest.missing.push(claim.name);
         }
     }
+
     for claim in &mut manifest.claims {
         claim.damage = None;
         if claim.sequence == 0 {

@@ -51,6 +51,7 @@ impl Storage for Guard {
             let reason = "a node may write only packs, their index and the snapshots of claims";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         }
+
         self.0.storage.write(name, content)
     }
 

@@ -103,6 +103,7 @@ fn newest_files(
             }
         }
     }
+
     Ok(found)
 }
 

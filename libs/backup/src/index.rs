@@ -95,9 +95,11 @@ impl Listings {
                 None if !file.packs.is_empty() && file.packs_to_delete.is_empty() => {}
                 _ => drop(all.stale.insert(id)),
             }
+
             all.packs.extend(file.packs.into_iter().map(|listing| Listing { file: Some(id), ..listing }));
             all.packs.extend(file.packs_to_delete.into_iter().filter(|listing| !listing.blobs.is_empty()));
         }
+
         all.packs.iter_mut().for_each(|listing| listing.blobs.sort_by_key(|slot| slot.offset));
         Ok(all)
     }
@@ -129,6 +131,7 @@ impl Listings {
         pending.sort_by_key(|(_, places)| std::cmp::Reverse(places.len()));
         let mut replaced = Vec::new();
         let mut batch = Vec::new();
+
         while let Some((id, places)) = pending.pop() {
             replaced.push(id);
             batch.extend(places);
@@ -140,6 +143,7 @@ impl Listings {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -179,6 +183,7 @@ impl Listings {
             batch.iter().for_each(|place| self.packs[*place].file = Some(id));
             places = rest;
         }
+
         Ok(())
     }
 }

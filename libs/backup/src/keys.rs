@@ -68,6 +68,7 @@ fn cipher(file: &KeyFile, password: &str) -> Result<Cipher, Error> {
     if !is_usable {
         return Err(unusable());
     }
+
     let parameters = scrypt::Params::new(file.n.ilog2() as u8, file.r, file.p).map_err(|_| unusable())?;
     let mut key = [0; 64];
     scrypt::scrypt(password.as_bytes(), &file.salt.0, &parameters, &mut key).map_err(|_| unusable())?;
@@ -90,6 +91,7 @@ pub(crate) fn create(storage: &dyn Storage, password: &str) -> Result<Cipher, Er
         data: Base64::default(),
     };
     file.data.0 = cipher(&file, password)?.seal(&plain);
+
     let content = serde_json::to_vec(&file).context("encode the key file")?;
     let name = format!("keys/{}", Id::of(&content));
     storage.write(&name, vec![content.into()]).context(format_args!("write {name}"))?;
@@ -119,5 +121,6 @@ pub(crate) fn find(storage: &dyn Storage, password: &str) -> Result<Option<Ciphe
             Err(error) => outcome = Err(error),
         }
     }
+
     outcome
 }

@@ -128,6 +128,7 @@ impl Reader {
         if slot.length > SMALL_BLOB_BYTES {
             return self.files.read(PACKS, pack, start as u64..end as u64);
         }
+
         let mut windows = lock(&self.windows);
         let place = windows.iter().position(|window| window.get(pack, start..end).is_some());
         if let Some(window) = place.and_then(|place| windows.remove(place)) {
@@ -142,6 +143,7 @@ impl Reader {
             }
             windows.push_front(Window { pack, start, content: content.unwrap_or_default() });
         }
+
         Ok(windows[0].get(pack, start..end))
     }
 }
@@ -155,6 +157,7 @@ impl Blobs for Reader {
                 None => last_pack = Some(pack),
             }
         }
+
         let Some(pack) = last_pack else {
             return Err(Error::damage(format!("the repository is damaged: it has lost the block {:.8}", key.0)));
         };
@@ -190,6 +193,7 @@ impl Blobs for Follower {
                 Err(error) if error.is_damage() => error,
                 other => return other,
             };
+
             let mut newest = lock(&self.reader);
             if Arc::ptr_eq(&used, &newest) {
                 if self.files.list(INDEX)?.keys().eq(&used.index.listings().loaded) {

@@ -98,6 +98,7 @@ impl Repository {
             None if storage.list("index").context("list index")?.is_empty() => keys::create(&*storage, password)?,
             None => return Err(Error::new("the storage has data, but no config and no key for this password")),
         };
+
         let config = Config {
             version: 2,
             id: Id(random()),

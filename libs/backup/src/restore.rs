@@ -43,6 +43,7 @@ impl Repository {
             let root = blobs.volume(top, claim)?;
             let mut pieces = Pieces { blobs, levels: Vec::new(), chunks: VecDeque::new(), queue: VecDeque::new() };
             pieces.enter(Vec::new(), root)?;
+
             let mut builder = Builder::new(into)?;
             let mut zeros = HashMap::new();
             while let Some(entry) = pieces.next_entry()? {
@@ -91,6 +92,7 @@ impl Pieces {
                 self.queue.push_back(Piece::Chunk(id, task.transpose()?));
                 continue;
             }
+
             let Some((directory, nodes)) = self.levels.last_mut() else { break };
             let Some(node) = nodes.next::<Node>()? else {
                 self.levels.pop();
@@ -99,6 +101,7 @@ impl Pieces {
             let path = if directory.is_empty() { node.name() } else { [&directory[..], &node.name()].join(&b'/') };
             self.enter(path, node)?;
         }
+
         Ok(())
     }
 
@@ -125,13 +128,16 @@ impl Pieces {
                 progress.fetch_add(*length, Ordering::Relaxed);
                 continue;
             }
+
             let chunk = task.map_or_else(|| self.blobs.chunk(id), Task::wait)?;
             if chunk.iter().all(|byte| *byte == 0) {
                 zeros.insert(id, chunk.len() as u64);
             }
+
             file.write(&chunk)?;
             progress.fetch_add(chunk.len() as u64, Ordering::Relaxed);
         }
+
         Ok(file.finish()?)
     }
 }

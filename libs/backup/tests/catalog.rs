@@ -14,14 +14,17 @@ fn the_newest_backup_of_a_name_counts() {
         let manifest = Manifest { format: 1, name: name.into(), time_ms, ..Manifest::default() };
         repository.finish(&manifest, vec![("z".into(), Box::new(Cursor::new(content.to_vec())))]).unwrap()
     };
+
     let large = noise(3, 1_500_000);
     finish("a", 1, b"old");
     let a = finish("a", 3, &large);
     let b = finish("b", 2, b"");
     assert_eq!(repository.backups().unwrap(), [a, b.clone()]);
+
     let mut read = Vec::new();
     repository.read_file("a", "z", &mut read).unwrap();
     assert!(read == large);
+
     let error = repository.read_file("b", "y", &mut read).unwrap_err();
     assert_eq!(error.to_string(), "read y of backup b: the snapshot has no \"y\"");
     assert_eq!(repository.forget(&[]).unwrap(), 1);

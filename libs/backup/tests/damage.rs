@@ -31,6 +31,7 @@ fn the_next_backup_stores_the_blobs_of_a_missing_or_short_pack_again() {
             None => fs::remove_file(&pack).unwrap(),
             Some(bytes) => fs::File::options().write(true).open(&pack).unwrap().set_len(bytes).unwrap(),
         }
+
         fixture.repository.mend().unwrap();
         assert_eq!(fixture.damaged(), ["first"]);
         let second = fixture.back_up("second", Some(&first));
@@ -53,12 +54,15 @@ fn a_verify_finds_a_wrong_bit_in_its_part_and_only_that_blob_is_stored_again() {
         let rest = fixture.repository.verify(&others).unwrap();
         let own = fixture.repository.verify(&[part]).unwrap();
         assert_eq!((rest.damaged_files, own.damaged_files, rest.read_bytes + own.read_bytes), (0, 1, own.stored_bytes));
+
         fixture.repository.mend().unwrap();
         assert_eq!(fixture.damaged(), damaged);
+
         // restic reads the index with the record of damage.
         assert_eq!(fixture.restic(&["--no-lock", "dump", "latest", "/objects"]), "the objects");
         assert_eq!(fixture.back_up("second", Some(&first)).added_bytes / 50_000, damaged.len() as u64);
         assert_eq!(fixture.damaged(), [""; 0]);
+
         fixture.repository.prune().unwrap();
         assert_restores(&fixture, &first);
         fixture.restic(&["check", "--read-data"]);
@@ -74,6 +78,7 @@ fn a_verify_reads_at_least_its_share_and_a_failed_restore_names_the_bad_part() {
         assert!(found.read_bytes * 100 >= found.stored_bytes * u64::from(percent), "{percent}: {found:?}");
         assert_eq!(found.read_bytes == 0, percent == 0);
     }
+
     flip(&pack, 70_000);
     let restored = fixture.repository.restore_tree(&saved.snapshot, "data", &fixture.path("scratch"), Arc::default());
     let part = restored.unwrap_err().suspect_part().unwrap();
@@ -100,9 +105,11 @@ fn a_prune_spares_what_a_lost_directory_may_name_and_frees_later_garbage() {
     fs::rename(&directories, fixture.path("away")).unwrap();
     assert!(fixture.repository.prune().unwrap().held_bytes > 100_000);
     assert_eq!(fixture.damaged(), ["first"]);
+
     fixture.write("garbage", noise(7, 30_000));
     fixture.draft("failed", None);
     assert_eq!(fixture.repository.prune().unwrap().freed_bytes / 10_000, 3);
+
     fs::rename(fixture.path("away"), &directories).unwrap();
     fixture.repository.mend().unwrap();
     assert_eq!(fixture.damaged(), [""; 0]);
@@ -116,6 +123,7 @@ fn files_may_leave_and_come_back_in_any_order_between_prunes() {
     let files = [directories, data, fixture.path("repository/snapshots").join(&first.snapshot)];
     let mut random = fastrand::Rng::with_seed(1);
     let mut order = [0, 0, 1, 1, 2, 2];
+
     for _ in 0..10 {
         random.shuffle(&mut order);
         for number in order {
@@ -126,6 +134,7 @@ fn files_may_leave_and_come_back_in_any_order_between_prunes() {
             assert_eq!(fixture.damaged().is_empty(), files.iter().all(|file| file.exists()), "{order:?}");
         }
     }
+
     assert_restores(&fixture, &first);
 }
 
@@ -140,6 +149,7 @@ fn a_prune_finds_damage_in_a_blob_that_it_would_move() {
     fixture.repository.prune().unwrap();
     assert_eq!(fixture.damaged(), ["second"]);
     assert!(fixture.repository.prune().unwrap().held_bytes > 0);
+
     flip(&pack, 100);
     assert!(fixture.repository.prune().unwrap().freed_bytes > 50_000);
     assert_eq!(fixture.damaged(), [""; 0]);
@@ -179,11 +189,13 @@ fn an_unreadable_directory_that_the_index_has_is_saved_again() {
         let fixture = Fixture::new();
         let (first, [pack, _]) = first_backup(&fixture);
         fs::write(&pack, vec![0; pack.metadata().unwrap().len() as usize]).unwrap();
+
         // Without a parent the node reads no directory, and only the walk at the end finds the damage.
         if !has_parent {
             assert_eq!(fixture.finish("second", &fixture.save("second", None)).missing, ["data"]);
             assert_eq!(fixture.damaged(), ["first"]);
         }
+
         let second = fixture.save_instant(fixture.draft("second", has_parent.then_some(&first)));
         assert_eq!(fixture.finish("second", &second).missing, [""; 0]);
         assert_restores(&fixture, &second);
@@ -201,6 +213,7 @@ fn a_backup_is_not_complete_without_its_snapshots_and_their_blobs() {
     };
     let forgotten = copy("forgotten", 0, 1);
     assert_eq!(fixture.repository.forget(&[]).unwrap(), 1);
+
     let good = copy("good", 2, 1);
     let other = ClaimCopy { name: "other".into(), group: 3, ..good.clone() };
     let claims = vec![forgotten, copy("db", 1, 10_000), copy("log", 1, 1), good, other];

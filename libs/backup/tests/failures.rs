@@ -73,6 +73,7 @@ fn each_error_of_the_storage_fails_a_save_and_a_prune() {
     let parent = fixture.back_up("first", None).snapshot;
     fail_each_call(&fixture, |repository| repository.prune().map(drop));
     fail_each_call(&fixture, |repository| repository.verify(&all_parts()).map(drop));
+
     let manifest = fixture.repository.backups().unwrap().remove(0);
     fail_each_call(&fixture, |repository| {
         // The leftovers of a try would give each next one more calls.
@@ -80,6 +81,7 @@ fn each_error_of_the_storage_fails_a_save_and_a_prune() {
         repository.finish(&manifest, Vec::new()).map(drop)
     });
     fixture.write("new", "other content");
+
     let tree = fixture.tree("second");
     fail_each_call(&fixture, |repository| {
         fixture.repository.prune().unwrap();
@@ -107,6 +109,7 @@ fn an_unreadable_file_fails_the_save() {
         again.args(["--exact", "failures::an_unreadable_file_fails_the_save"]).env_remove("TMPDIR").uid(65534);
         return assert!(run(&mut again).contains("1 passed"));
     }
+
     let fixture = Fixture::inside(&std::env::temp_dir());
     fixture.write("secret", "content");
     fs::set_permissions(fixture.path("volume/secret"), fs::Permissions::from_mode(0o000)).unwrap();

@@ -55,6 +55,7 @@ impl Fixture {
             assert!(Instant::now() < deadline, "no sync vouches for an old file");
             std::thread::sleep(Duration::from_millis(20));
         }
+
         let sync = SyncPoint::make(&root).unwrap();
         let scratch = self.path("scratch");
         Tree {

@@ -27,6 +27,7 @@ for line in sys.stdin:
     pages[0] = ord(line[0])
     print(flush=True)
 ";
+
         let mut python = Command::new("python3");
         python.args(["-c", script]).current_dir(fixture.path("volume")).stdin(Stdio::piped()).stdout(Stdio::piped());
         MmapWriter(python.spawn().unwrap())
@@ -72,6 +73,7 @@ fn writes_through_mmap_reach_the_next_save_and_the_instant() {
 fn files_with_equal_size_and_times_change_places() {
     let fixture = Fixture::new();
     let volume = fixture.path("volume");
+
     // Two files get one ctime when they change within one tick of the clock.
     let twins = "
 import os
@@ -84,12 +86,14 @@ for attempt in range(1000):
     if os.stat('a/file').st_ctime_ns == os.stat('b/file').st_ctime_ns: break
 ";
     python(&volume, twins);
+
     let swap =
         || [("a", "c"), ("b", "a"), ("c", "b")].map(|(a, b)| fs::rename(volume.join(a), volume.join(b)).unwrap());
     let first = fixture.save("first", None);
     swap();
     let second = fixture.save("second", Some(&first));
     assert_eq!(fs::read(fixture.restore(&second).join("a/file")).unwrap(), b"b");
+
     let draft = fixture.draft("third", Some(&second));
     swap();
     let third = fixture.save_instant(draft);
@@ -111,11 +115,13 @@ os.setxattr('a-b', 'user.new', b'1'); os.remove('link'); os.symlink('other', 'li
 open('zero', 'w'); open('zz-hole', 'w').truncate(10000)
 ";
     python(&volume, changes);
+
     let expected = describe(&volume);
     let instant = draft.capture(later()).unwrap();
     fixture.write("hard", "too late");
     fs::remove_dir_all(&volume).unwrap();
     assert_eq!(fs::read_dir(fixture.path("scratch")).unwrap().count(), 0);
+
     let saved = fixture.repository.save_instant(instant, Arc::default()).unwrap();
     assert_eq!(describe(&fixture.restore(&saved)), expected);
 }
@@ -151,16 +157,19 @@ fn only_a_changed_file_is_opened() {
     for name in ["a/inner/old", "c/changed", "c/gone", "c/same"] {
         fixture.write(name, name);
     }
+
     let first = fixture.save("first", None);
     fs::remove_file(fixture.path("volume/c/gone")).unwrap();
     fs::rename(fixture.path("volume/a"), fixture.path("volume/bb")).unwrap();
     let watch = inotify::init(inotify::CreateFlags::NONBLOCK).unwrap();
+
     // Some kernels report the descriptors that only name a file, which the first pass takes.
     inotify::add_watch(&watch, fixture.path("volume/c"), inotify::WatchFlags::ACCESS).unwrap();
     let draft = fixture.draft("second", Some(&first));
     fixture.write("c/changed", "new");
     inotify::add_watch(&watch, fixture.path("volume/c"), inotify::WatchFlags::OPEN).unwrap();
     draft.capture(later()).unwrap();
+
     let mut buffer = [std::mem::MaybeUninit::uninit(); 4096];
     let mut events = inotify::Reader::new(&watch, &mut buffer);
     let mut names = Vec::new();
@@ -168,6 +177,7 @@ fn only_a_changed_file_is_opened() {
         names
             .extend(event.file_name().filter(|name| *name != c"inner").map(|name| name.to_string_lossy().into_owned()));
     }
+
     names.dedup();
     assert_eq!(names, ["changed"]);
 }

@@ -44,6 +44,7 @@ fn a_crash_after_any_step_of_a_deletion_loses_nothing() {
         fixture.repository.forget(&old).unwrap();
         assert_eq!(fixture.repository.prune().unwrap().used_bytes as usize / FILE_BYTES, ROUNDS + 1);
     };
+
     for files in memory.record(delete) {
         memory.state().files = files.clone();
         assert_listed_backups_restore(&fixture);
@@ -65,6 +66,7 @@ fn a_crash_after_any_step_of_a_verify_hides_no_damage() {
     if let Some(pack) = memory.state().files.values_mut().max_by_key(|content| content.len()) {
         *pack = [&[!pack[0]], &pack[1..]].concat().into();
     }
+
     let history = memory.record(|| assert_eq!(fixture.repository.verify(&all_parts()).unwrap().damaged_files, 1));
     assert!(history.len() > 2);
     for files in history.into_iter().skip(1) {
@@ -89,6 +91,7 @@ fn a_prune_frees_what_it_can_on_a_full_disk() {
         assert!(pruned.freed_bytes as usize > if free_bytes == FILE_BYTES { (ROUNDS - 1) * FILE_BYTES } else { 0 });
         assert_listed_backups_restore(&fixture);
     }
+
     memory.state().capacity_bytes = Some(0);
     assert!(fixture.repository.save_still(&fixture.tree("next"), None, Arc::default()).unwrap_err().is_full());
     fixture.repository.forget(&[(ROUNDS - 1).to_string()]).unwrap();
@@ -118,6 +121,7 @@ fn an_interrupted_save_keeps_its_uploads() {
     fixture.write("large", &content);
     memory.state().capacity_bytes = Some(17 << 20);
     assert!(fixture.repository.save_tree(&fixture.tree("backup"), None, Arc::default()).err().unwrap().is_full());
+
     memory.state().capacity_bytes = Some(21 << 20);
     assert!(size(&memory.state().files) > 1 << 20);
     fixture.repository.mend().unwrap();
@@ -133,6 +137,7 @@ fn a_prune_joins_small_files() {
     for _ in 0..20 {
         fixture.repository.finish(&last, vec![("objects".into(), Box::new(&b"the objects"[..]))]).unwrap();
     }
+
     fixture.repository.prune().unwrap();
     let count = |dir| memory.state().files.keys().filter(|name| name.starts_with(dir)).count();
     assert_eq!((count("data"), count("index")), (2, 2));

@@ -61,6 +61,7 @@ fn a_blob_of_an_image_is_read_once_and_outlives_its_first_backup() {
         ("first", &|_| Ok(Box::new(Cursor::new(layer.clone()))), "has arrived damaged"),
         ("second", &|_| Err(io::Error::other("away")), "away"),
     ];
+
     for (name, open, reason) in sources {
         let manifest = Manifest { name: name.into(), ..Manifest::default() };
         repository.finish(&manifest, vec![("store".into(), Box::new(name.as_bytes()))]).unwrap();
@@ -68,12 +69,14 @@ fn a_blob_of_an_image_is_read_once_and_outlives_its_first_backup() {
         assert!(blobs.failures.len() == 1 && blobs.failures[&wrong].ends_with(reason), "{:?}", blobs.failures);
         repository.amend_with_blobs(&manifest, blobs).unwrap();
     }
+
     repository.forget(&["first".into()]).unwrap();
     repository.prune().unwrap();
     let found = repository.find_blobs(&digests).unwrap();
     let mut read = Vec::new();
     found.copy(&digest, &mut read).unwrap();
     assert!(found.copy(&wrong, &mut read).unwrap_err().to_string().starts_with("no backup has"));
+
     fixture.restic(&["check", "--read-data"]);
     fixture.restic(&["restore", "latest", "--target", "files"]);
     assert!(read == layer && fs::read(fixture.path(&format!("files/image-blob-{digits}"))).unwrap() == layer);
@@ -89,6 +92,7 @@ fn a_restore_gives_the_saved_tree() {
     let progress = Arc::new(AtomicU64::new(0));
     let saved = fixture.repository.save_still(&fixture.tree("backup"), None, progress.clone()).unwrap();
     assert_eq!((saved.files, saved.bytes), (17, progress.load(Ordering::Relaxed)));
+
     let restored = fixture.restore(&saved);
     assert_eq!(describe(&restored), describe(&fixture.path("volume")));
     assert!(fs::metadata(restored.join("sparse")).unwrap().blocks() < 200);
@@ -129,15 +133,18 @@ fn a_prune_refuses_while_restic_runs_and_the_list_shows_what_restic_has_forgotte
     let mut restic = Command::new("restic");
     restic.env("RESTIC_PASSWORD", PASSWORD).env("RESTIC_REPOSITORY", fixture.path("repository"));
     restic.args(["--no-cache", "--quiet", "backup", "--stdin"]).stdin(Stdio::piped()).stderr(Stdio::null());
+
     let mut restic = restic.spawn().unwrap();
     let deadline = later();
     while !fixture.storage().list("locks").unwrap().iter().any(|(name, _)| name.len() == 64) {
         assert!(restic.try_wait().unwrap().is_none() && std::time::Instant::now() < deadline, "restic takes no lock");
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
+
     let refused = fixture.repository.prune();
     restic.wait().unwrap();
     assert!(refused.unwrap_err().to_string().contains("restic has locked it"));
+
     fixture.repository.prune().unwrap();
     assert_eq!(fixture.damaged(), [""; 0]);
     fixture.restic(&["forget", &saved.snapshot]);

@@ -44,6 +44,7 @@ impl Server {
                 let header = |name| head.iter().find_map(|line| line.strip_prefix(name));
                 let mut body = vec![0; header("content-length: ").map_or(0, |length| length.parse().unwrap())];
                 stream.read_exact(&mut body).unwrap();
+
                 let words: Vec<_> = head[0].split(' ').collect();
                 let url = Url::parse(&format!("http://{}{}", header("host: ").unwrap(), words[1])).unwrap();
                 let (status, body) = match count % 7 {
@@ -56,6 +57,7 @@ impl Server {
                 stream.get_mut().write_all(&[head.as_bytes(), &body].concat()).unwrap();
             }
         });
+
         let access_key = "id".into();
         let secret_key = "secret".into();
         S3 { endpoint, bucket: "bucket".into(), prefix: "/a/b/".into(), access_key, secret_key, ..S3::default() }
@@ -79,6 +81,7 @@ impl Server {
             Some("127.0.0.1") => "/bucket/",
             _ => return error(403, "PathStyleDomainForbidden", url),
         };
+
         let token = query.get("X-Amz-Security-Token").map(|token| &**token);
         let id = if token == Some("to/ken+") { "temporary/" } else { "id/" };
         let Some(key) = url.path().strip_prefix(start) else { return error(404, "NoSuchBucket", url) };
@@ -141,6 +144,7 @@ fn other_services_work_with_host_style_and_a_session_token() {
             storage.write(name, vec!["a".into(), "bc".into()]).unwrap();
             assert_eq!(storage.read(name, None).unwrap(), "abc");
         }
+
         assert_eq!(storage.list("namespaces/b").unwrap(), [("1".to_owned(), 3)]);
         assert_eq!(storage.directories("namespaces").unwrap(), ["a", "b"]);
     }
@@ -153,11 +157,13 @@ fn a_backup_passes_through_pages_and_server_errors() {
     let mut fixture = Fixture::new();
     fixture.repository = Repository::open_or_create(storage.clone(), PASSWORD).unwrap();
     fixture.write("file", "content");
+
     let saved = fixture.save("backup", None);
     assert_eq!(storage.list("data").unwrap().len(), 2);
     assert_eq!(fs::read(fixture.restore(&saved).join("file")).unwrap(), b"content");
     assert_eq!(fixture.repository.forget(&[]).unwrap(), 1);
     assert_eq!(storage.list("snapshots").unwrap(), []);
+
     drop(runtime);
     let error = fixture.repository.restore_tree(&saved.snapshot, "data", &fixture.path("scratch"), Arc::default());
     assert!(error.unwrap_err().to_string().ends_with("the program is ending"));
@@ -171,11 +177,13 @@ fn errors_name_their_code_and_no_signed_url() {
         let opened = s3(&settings, runtime.handle().clone()).and_then(|storage| Repository::open(storage, PASSWORD));
         opened.err().unwrap().to_string()
     };
+
     let expected = "S3 answered 404 Not Found NoSuchBucket: create the bucket, or check its name";
     assert_eq!(
         error(S3 { bucket: "other".into(), ..settings.clone() }),
         format!("read the repository's config: {expected}")
     );
+
     let wrong_key = error(S3 { access_key: "other".into(), ..settings.clone() });
     assert!(wrong_key.contains("403 Forbidden InvalidAccessKeyId: check AWS_ACCESS_KEY_ID"), "{wrong_key}");
     assert!(error(S3 { session_token: "old".into(), ..settings.clone() }).contains("AWS_SESSION_TOKEN has expired"));

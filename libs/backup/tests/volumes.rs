@@ -73,6 +73,7 @@ fn each_pass_can_be_stopped() {
     let waiting = draft().unwrap();
     let instant = draft().unwrap().capture(later()).unwrap();
     tree.stop.store(true, Ordering::Relaxed);
+
     let last = fixture.repository.save_instant(instant, Arc::default());
     for error in [draft().err(), waiting.capture(later()).err(), last.err()].map(Option::unwrap) {
         assert!(error.to_string().ends_with("was stopped") && !error.is_about_volume(), "{error}");

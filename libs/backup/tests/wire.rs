@@ -86,6 +86,7 @@ fn limited_storages_refuse_changes() {
     let pack = format!("data/ba/{ID}");
     let write = |storage: &Shared, name: &str, text: &'static str| storage.write(name, vec![text.into()]);
     assert_eq!(appending.read(&pack, None).unwrap_err().kind(), ErrorKind::NotFound);
+
     appending.write(&pack, vec!["a".into(), "bc".into()]).unwrap();
     for refused in [
         write(&appending, &pack, "other"),
@@ -98,6 +99,7 @@ fn limited_storages_refuse_changes() {
     ] {
         assert_eq!(refused.unwrap_err().kind(), ErrorKind::PermissionDenied);
     }
+
     assert_eq!(appending.read(&pack, Some(1..9)).unwrap(), "bc");
     assert_eq!(appending.list("data").unwrap(), [(ID.to_owned(), 3)]);
     assert!(appending.read(&pack, Some(0..u64::MAX)).unwrap_err().to_string().contains("the limit is"));
@@ -115,6 +117,7 @@ fn only_names_of_a_repository_pass() {
             assert_eq!(result.unwrap_err().kind(), ErrorKind::InvalidInput, "{name}");
         }
     }
+
     assert_eq!(
         directory(&dir.path().join("a")).write("../config", vec![]).unwrap_err().kind(),
         ErrorKind::InvalidInput
@@ -225,12 +228,14 @@ fn damaged_messages_cause_no_panic_and_no_change() {
     let answer = [vec![0], field(&[&3u64.to_be_bytes()[..], &field(b"name")].concat())].concat();
     let mut served = 0;
     let mut listed = 0;
+
     for seed in 0..3000 {
         let mut random = fastrand::Rng::with_seed(seed);
         served += u32::from(serve(&*storage, &damage(&mut random, requests.concat())[..], io::sink()).is_ok());
         listed += u32::from(remote(Cursor::new(damage(&mut random, answer.clone())), io::sink()).list("data").is_ok());
         assert_eq!(storage.read("config", None).unwrap(), "abc", "seed {seed}");
     }
+
     assert!((300..2700).contains(&served) && (300..2700).contains(&listed), "{served} and {listed} passed");
     let huge = [vec![3], field(b"config"), u32::MAX.to_be_bytes().to_vec()].concat();
     assert_eq!(serve(&*storage, &huge[..], io::sink()).unwrap_err().kind(), ErrorKind::InvalidData);

@@ -82,6 +82,7 @@ mod tests {
     fn a_jump_neither_ends_a_timer_nor_stops_it() {
         const START_MS: i64 = 1_800_000_000_000;
         const DAY_S: i64 = 86_400;
+
         // The clock jumps 10 s after the start.
         for (seconds, jump_s, remaining_s) in [
             (60, 0, 50),

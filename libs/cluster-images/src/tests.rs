@@ -34,6 +34,7 @@ fn a_reference_finds_the_version_for_the_node() {
     let row = ImageRow { image: "docker.io/library/web:latest".into(), versions };
     let mut table = ImageTable::default();
     table.apply(&ClusterImageChanges { rows: [("web".into(), row.encode())].into(), ..Default::default() });
+
     for (name, pin, architecture, wanted) in [
         ("web", None, "amd64", Some('c')),
         ("library/web:latest", None, "arm64", Some('b')),
@@ -50,6 +51,7 @@ fn a_reference_finds_the_version_for_the_node() {
         let found = table.find(&reference, architecture).map(|(_, version)| version.id.clone());
         assert_eq!(found, wanted.map(digest), "{reference} on {architecture}");
     }
+
     table.apply(&ClusterImageChanges { is_complete: true, ..Default::default() });
     assert_eq!(table, ImageTable::default());
 }

@@ -66,6 +66,7 @@ mod tests {
         ] {
             assert_eq!(human(seconds), text, "{seconds}");
         }
+
         assert_eq!(since(None, Time::from_unix(5, 0)), "<unknown>");
         assert_eq!(since(Some(Time::from_unix(-3, 0)), Time::from_unix(5, 0)), "8s");
     }

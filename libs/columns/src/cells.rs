@@ -119,6 +119,7 @@ pub(super) fn endpoints(object: &Json) -> String {
             all.extend(addresses().map(shown));
         }
     }
+
     or_none(&all.join(","))
 }
 
@@ -150,6 +151,7 @@ fn metric(wanted: &MetricSpec, measured: &[MetricStatus]) -> String {
         MetricSpec { external: Some(source), .. } => (source.metric.name.as_str(), &source.target),
         _ => ("other", &MetricTarget::default()),
     };
+
     let current = measured.iter().find_map(|status| value_for(wanted, status)).cloned().unwrap_or_default();
     let current = amount(current.average_utilization, current.average_value.or(current.value));
     let target = amount(target.average_utilization, target.average_value.as_ref().or(target.value.as_ref()).cloned());

@@ -82,6 +82,7 @@ impl Template {
         if !text.contains('{') && text.starts_with(['.', '$', '[']) {
             return Ok(Self(vec![Part::Value(Path::parse(text)?)]));
         }
+
         // Each open range has its path, and the parts that stand before the range.
         let mut open: Vec<(Path, Vec<Part>)> = Vec::new();
         let mut parts = Vec::new();
@@ -90,6 +91,7 @@ impl Template {
             if !before.is_empty() {
                 parts.push(Part::Text(before.to_owned()));
             }
+
             let mut reader = Reader { text: after, depth: 0 };
             loop {
                 reader.skip_blanks();
@@ -115,6 +117,7 @@ impl Template {
             }
             rest = reader.text;
         }
+
         if !rest.is_empty() {
             parts.push(Part::Text(rest.to_owned()));
         }
@@ -234,6 +237,7 @@ fn is_true(one: &Value, left: &Operand, relation: Option<&(Relation, Operand)>) 
         (Value::String(left), Value::String(right)) => Some(left.cmp(right)),
         (left, right) => (left == right).then_some(Ordering::Equal),
     };
+
     match relation {
         Relation::Equal => order == Some(Ordering::Equal),
         Relation::Unequal => order != Some(Ordering::Equal),
@@ -292,8 +296,10 @@ impl Reader<'_> {
         if self.depth > MAX_DEPTH {
             return Err(format!("more than {MAX_DEPTH} filters in each other"));
         }
+
         let before = self.text;
         let mut steps = Vec::new();
+
         // `$` and `@` both mean the value to which the path is applied.
         let _ = self.take("$") || self.take("@");
         loop {
@@ -321,20 +327,24 @@ impl Reader<'_> {
             steps.push(vec![Step::All]);
             return Ok(());
         }
+
         let mut name = String::new();
         loop {
             let end = self.text.find(|c| !is_name_char(c)).unwrap_or(self.text.len());
             let (part, rest) = self.text.split_at(end);
             name.push_str(part);
             self.text = rest;
+
             // A backslash escapes the next character, as in .metadata.labels.app\.kubernetes\.io/name.
             if !self.take("\\") {
                 break;
             }
+
             let mut rest = self.text.chars();
             name.push(rest.next().ok_or_else(|| self.wrong("a character"))?);
             self.text = rest.as_str();
         }
+
         if !name.is_empty() {
             steps.push(vec![Step::Member(name)]);
         } else if self.text.starts_with('.') {
@@ -379,6 +389,7 @@ impl Reader<'_> {
             let step = step.ok_or_else(|| self.wrong("a step of 1 or more before it"))?;
             return Ok(vec![Step::Slice(from, to, step)]);
         }
+
         let wanted = "a number, a name in quotes, * or ?(…)";
         let mut indices = vec![Step::Element(from.ok_or_else(|| self.wrong(wanted))?)];
         while self.comma() {
@@ -414,12 +425,14 @@ impl Reader<'_> {
         if self.text.starts_with(['"', '\'']) {
             return self.quoted().map(|text| Operand::Value(text.into()));
         }
+
         if self.text.starts_with(['@', '$', '.']) {
             self.depth += 1;
             let path = self.path()?;
             self.depth -= 1;
             return Ok(Operand::Path(path));
         }
+
         let end = self.text.find([')', ' ', '=', '!', '<', '>']).unwrap_or(self.text.len());
         let (word, rest) = self.text.split_at(end);
         let value =
@@ -447,6 +460,7 @@ impl Reader<'_> {
                 Some(c) => text.push(c),
             }
         }
+
         self.text = rest.as_str();
         Ok(text)
     }
@@ -538,6 +552,7 @@ mod tests {
             let error = Template::parse(template).expect_err(template);
             assert!(error.contains(part), "{template}: {error}");
         }
+
         let deep = "{.a[?(@".repeat(100);
         assert!(Template::parse(&deep).is_err());
         let deep = format!("{{{}", ".a[?(@".repeat(100_000));

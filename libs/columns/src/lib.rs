@@ -71,6 +71,7 @@ pub fn titles(kind: Kind, columns: Columns<'_>) -> Vec<String> {
     if columns.namespace && kind.namespaced() {
         header.push("NAMESPACE");
     }
+
     let (narrow, wide): (&[&str], &[&str]) = match kind {
         Kind::Pod => {
             (&["NAME", "READY", "STATUS", "RESTARTS", "AGE"], &["IP", "NODE", "NOMINATED NODE", "READINESS GATES"])
@@ -97,6 +98,7 @@ pub fn titles(kind: Kind, columns: Columns<'_>) -> Vec<String> {
         }
         _ => (&["NAME"], &[]),
     };
+
     header.extend(narrow);
     if columns.wide {
         header.extend(wide);
@@ -104,6 +106,7 @@ pub fn titles(kind: Kind, columns: Columns<'_>) -> Vec<String> {
     if kind.is_document() {
         header.extend(documents::titles(kind, columns.wide));
     }
+
     let keys: Vec<String> = columns.keys.iter().map(|key| title(key)).collect();
     header.extend(keys.iter().map(String::as_str));
     if columns.labels {
@@ -120,10 +123,12 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
     if columns.namespace && object.kind_of().is_some_and(Kind::namespaced) {
         cells.push(meta.namespace.clone());
     }
+
     let name = match object.kind_of() {
         Some(kind) if columns.kind => format!("{}/{}", kind.name().to_ascii_lowercase(), meta.name),
         _ => meta.name.clone(),
     };
+
     let old = age::since(meta.creation_timestamp, now);
     let wide = match &object.kind {
         Some(object::Kind::Pod(pod)) => {
@@ -193,6 +198,7 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
     if columns.wide {
         cells.extend(wide);
     }
+
     cells.extend(columns.keys.iter().map(|key| meta.labels.get(key).cloned().unwrap_or_default()));
     if columns.labels {
         let labels: Vec<String> = meta.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -330,6 +336,7 @@ pub fn size(bytes: u64) -> String {
         (rest, whole) = (whole % 1024, whole / 1024);
         unit += 1;
     }
+
     let name = units.get(unit).copied().unwrap_or_default();
     if unit == 0 { format!("{whole}{name}") } else { format!("{whole}.{}{name}", rest * 10 / 1024) }
 }

@@ -54,6 +54,7 @@ pub fn summary(pod: &Pod) -> Summary {
     if pod.condition("PodScheduled").is_some_and(|condition| condition.reason == "SchedulingGated") {
         summary.status = "SchedulingGated".to_owned();
     }
+
     let initializing = init_containers(pod, &mut summary);
     if !initializing || pod.condition_true("Initialized") {
         app_containers(pod, &mut summary);
@@ -61,15 +62,18 @@ pub fn summary(pod: &Pod) -> Summary {
     if Depth::Freeze.is_reached_by(pod) {
         summary.status = "Sleeping".to_owned();
     }
+
     // The states of the containers are those of the node's last report. Unlike kubectl, the columns do not trust them.
     if node_loss::has_stale_status(pod) && !pod.is_terminal() {
         summary.ready = 0;
         summary.status = node_loss::NODE_NOT_READY.to_owned();
     }
+
     // For the user, the eviction is more important than how the containers ended.
     if status.reason == "Evicted" {
         summary.status.clone_from(&status.reason);
     }
+
     if pod.is_terminating() {
         if status.reason == "NodeLost" {
             summary.status = "Unknown".to_owned();
@@ -77,6 +81,7 @@ pub fn summary(pod: &Pod) -> Summary {
             summary.status = "Terminating".to_owned();
         }
     }
+
     summary
 }
 
@@ -91,6 +96,7 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
         let Some(container) = spec.init_containers.iter().find(|container| container.name == status.name) else {
             continue;
         };
+
         let sidecar = container.is_sidecar();
         restarts += i64::from(status.restart_count);
         sidecar_restarts += if sidecar { i64::from(status.restart_count) } else { 0 };
@@ -102,9 +108,11 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
             }
             continue;
         }
+
         if word.is_some() {
             continue;
         }
+
         let state = status.state.clone().unwrap_or_default();
         match (state.terminated, waiting_reason(status)) {
             (Some(ended), _) if ended.exit_code == 0 => {}
@@ -116,6 +124,7 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
             _ => word = Some(format!("Init:{index}/{}", spec.init_containers.len())),
         }
     }
+
     // Until all init containers are done, their restarts count for the pod. Afterwards only the restarts of the
     // sidecars count.
     summary.restarts = if word.is_some() && !pod.condition_true("Initialized") { restarts } else { sidecar_restarts };
@@ -132,6 +141,7 @@ fn delays_app(pod: &Pod, helper: &PodHelper) -> bool {
 fn app_containers(pod: &Pod, summary: &mut Summary) {
     let mut running = false;
     let mut failure = None;
+
     // The first container's state has priority, so it is written last.
     for status in pod.status().container_statuses.iter().rev() {
         summary.restarts += i64::from(status.restart_count);
@@ -150,6 +160,7 @@ fn app_containers(pod: &Pod, summary: &mut Summary) {
             summary.ready += 1;
         }
     }
+
     // One container has completed. If another has failed or still runs, the pod must not show `Completed`.
     if summary.status == "Completed" {
         match failure {
@@ -252,6 +263,7 @@ mod tests {
         let mut status = ContainerStatus { restart_count: restarts.parse().unwrap(), started, ..Default::default() };
         let (word, detail) = text.split_once('=').unwrap_or((text, ""));
         let mut state = ContainerState::default();
+
         match word {
             "wait" => state.waiting = Some(ContainerStateWaiting { reason: detail.into(), message: String::new() }),
             "run" => state.running = Some(ContainerStateRunning::default()),
@@ -271,6 +283,7 @@ mod tests {
             }
             _ => panic!("container {text:?}"),
         }
+
         status.state = Some(state);
         (sidecar, status)
     }
@@ -285,6 +298,7 @@ mod tests {
             reason: reason.into(),
             ..Default::default()
         };
+
         for word in text.split_whitespace() {
             let sidecar = if word.starts_with('~') { "~" } else { "" };
             let bare = word.trim_start_matches('~');
@@ -323,6 +337,7 @@ mod tests {
                 }
             }
         }
+
         (pod.spec, pod.status) = (Some(spec), Some(status));
         pod
     }

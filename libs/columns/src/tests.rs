@@ -19,6 +19,7 @@ fn cells_are_those_of_kubectl() {
         {"addresses": [{"ip": "10.0.0.2"}]},
         {"notReadyAddresses": [{"ip": "10.0.0.3"}], "ports": [{"port": 80}]},
     ]);
+
     let scaler = json!({
         "spec": {"metrics": [
             {"resource": {"name": "cpu", "target": {"averageUtilization": 80}}},
@@ -30,6 +31,7 @@ fn cells_are_those_of_kubectl() {
             {"resource": {"name": "cpu", "current": {"averageUtilization": 35, "averageValue": "70m"}}},
         ]},
     });
+
     let time = "1970-01-01T00:00:10Z";
     let care = json!({"uid": "u", "caredAt": time, "verifiedAt": time, "usedBytes": 2048, "damage": {"a": "b"}});
     let cared = |uid: &str| json!({"metadata": {"uid": uid, "annotations": {"minipod.dev/care": care.to_string()}}});
@@ -38,6 +40,7 @@ fn cells_are_those_of_kubectl() {
     let target = json!({"spec": {"scaleTargetRef": {"kind": "Deployment", "name": "shop"}}});
     let owners =
         json!([{"name": "a"}, {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "controller": true}]);
+
     for (kind, mut json, title, expected) in [
         (Kind::APIService, available("True"), "AVAILABLE", "True"),
         (Kind::APIService, available("False"), "AVAILABLE", "False (Why)"),

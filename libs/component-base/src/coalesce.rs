@@ -46,6 +46,7 @@ impl<T: AsyncWrite + Unpin> Coalesced<T> {
                 written => self.written += written,
             }
         }
+
         let keep = if self.buffer.len() < IDLE_BYTES { IDLE_BYTES } else { KEEP_BYTES };
         self.buffer.clear();
         self.buffer.shrink_to(keep);
@@ -78,6 +79,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Coalesced<T> {
                 return Pin::new(&mut self.inner).poll_write_vectored(cx, slices);
             }
         }
+
         slices.iter().for_each(|slice| self.buffer.extend_from_slice(slice));
         Poll::Ready(Ok(len))
     }
@@ -96,6 +98,7 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Coalesced<T> {
             }
             ready!(self.poll_drain(cx))?;
         }
+
         Pin::new(&mut self.inner).poll_flush(cx)
     }
 
@@ -145,6 +148,7 @@ mod tests {
         let (ours, mut theirs) = duplex(1 << 20);
         let mut connection = Coalesced::new(Counting { inner: ours, writes: 0, most: usize::MAX });
         let mut flushes = 0;
+
         // Imitates the task of an HTTP/2 connection: it writes a frame, begins a flush that does not finish, writes
         // another frame, and so on.
         poll_fn(|cx| {
@@ -157,6 +161,7 @@ mod tests {
         .await
         .expect("flush");
         assert_eq!((connection.inner.writes, flushes), (1, 2));
+
         let mut got = [0; 10];
         theirs.read_exact(&mut got).await.expect("read");
         assert_eq!(&got, b"frameframe");
@@ -184,6 +189,7 @@ mod tests {
                 }
                 connection.shutdown().await.expect("shutdown");
             });
+
             let mut got = Vec::new();
             theirs.read_to_end(&mut got).await.expect("read");
             writer.await.expect("writer");

@@ -56,6 +56,7 @@ impl SeriesLabels {
             }
             text.push('"');
         }
+
         SeriesLabels(text)
     }
 }
@@ -145,6 +146,7 @@ impl MetricFamily<'_> {
             ("", only) | (only, "") => self.text.extend(["{", only, "} "]),
             (first, last) => self.text.extend(["{", first, ",", last, "} "]),
         }
+
         // Writing to a String cannot fail.
         let _ = value.print(self.text);
         self.text.push('\n');

@@ -65,6 +65,7 @@ pub async fn serve_checks(
                 accepted = listener.accept() => accepted,
                 () = shutdown.asked() => return,
             };
+
             let metrics = Arc::clone(&metrics);
             let checks = checks.clone();
             match connection {
@@ -95,6 +96,7 @@ async fn serve_connection(mut connection: TcpStream, metrics: &Registry, checks:
             return Ok(());
         }
     }
+
     let (status, body) = answer(&String::from_utf8_lossy(&head), metrics, checks);
     send(&mut connection, status, &body).await
 }
@@ -107,6 +109,7 @@ fn answer(head: &str, metrics: &Registry, checks: &Checks) -> (&'static str, Str
     if method != "GET" {
         return ("405 Method Not Allowed", "only GET is served here\n".to_owned());
     }
+
     let check_result = |check: &Health| match check() {
         Ok(()) => ("200 OK", "ok\n".to_owned()),
         Err(problem) => ("503 Service Unavailable", format!("{problem}\n")),
@@ -151,6 +154,7 @@ mod tests {
             let healthy = Arc::clone(&healthy);
             move || if healthy.load(Ordering::Relaxed) { Ok(()) } else { Err("etcd cannot be reached".to_owned()) }
         });
+
         let (trigger, shutdown) = Shutdown::manual();
         let checks = Checks { health, ready: Arc::new(|| Err("the store is full".to_owned())) };
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -158,6 +162,7 @@ mod tests {
         let get = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
         assert!(ask(address, &get("/metrics")).await.contains("seen_total 1"));
         assert!(ask(address, &get("/healthz")).await.starts_with("HTTP/1.1 200"));
+
         let unready = ask(address, &get("/readyz")).await;
         assert!(unready.starts_with("HTTP/1.1 503") && unready.ends_with("the store is full\n"), "{unready}");
         healthy.store(false, Ordering::Relaxed);

@@ -16,6 +16,7 @@ pub fn escape(text: &str) -> String {
             line.push(letter);
         }
     }
+
     line
 }
 

@@ -67,8 +67,10 @@ fn add_first_arena() {
             numa_node: c_int,
         ) -> bool;
     }
+
     let access = libc::PROT_READ | libc::PROT_WRITE;
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE;
+
     // SAFETY: the mapping is new, filled with zeros and never unmapped, and only mimalloc gets its address. If a call
     // fails, mimalloc maps its memory itself.
     unsafe {
@@ -128,6 +130,7 @@ mod tests {
             assert_eq!(block.as_ptr().addr() % 256, 0);
             assert_eq!(block, vec![Aligned(7); length]);
         }
+
         std::thread::spawn(move || drop(block)).join().expect("another thread frees it");
     }
 }

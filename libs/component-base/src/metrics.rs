@@ -198,6 +198,7 @@ impl Registry {
     pub fn render(&self) -> String {
         let appended: String =
             self.collectors.lock().unwrap_or_else(PoisonError::into_inner).iter().map(|collect| collect()).collect();
+
         // Requests need the lock, so the long formatting works on a copy.
         let families = self.families.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut page = Exposition::default();
@@ -209,6 +210,7 @@ impl Registry {
                 None => continue,
             };
             let mut samples = page.family(name, kind, family.help);
+
             for (labels, metric) in &family.metrics {
                 match metric {
                     Metric::Counter(counter) => samples.sample(labels, counter.value()),
@@ -217,6 +219,7 @@ impl Registry {
                 }
             }
         }
+
         page.finish() + &appended
     }
 }
@@ -231,12 +234,14 @@ mod tests {
         let looks = registry.gauge("looks", &[], "Looks.");
         registry.before_render(move || looks.add(1));
         assert!(registry.render().contains("\nlooks 1\n"));
+
         registry.counter("calls_total", &[("code", "O\"K")], "Calls.").add(2);
         registry.counter("calls_total", &[("code", "O\"K")], "Calls.").increment();
         registry.gauge("streams", &[], "Open streams.").set(-1);
         let seconds = registry.histogram("call_seconds", &[("kind", "Pod")], "Duration.");
         seconds.observe(Duration::from_millis(3));
         seconds.observe(Duration::from_secs(60));
+
         let text = registry.render();
         for line in [
             "# HELP calls_total Calls.",

@@ -21,6 +21,7 @@ pub fn chain(error: &(dyn Error + 'static)) -> String {
         }
         source = cause.source();
     }
+
     if text.len() > MAX_BYTES {
         let more = format!("… ({} bytes in all)", text.len());
         text.truncate(text.floor_char_boundary(MAX_BYTES - more.len()));

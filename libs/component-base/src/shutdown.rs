@@ -70,6 +70,7 @@ mod tests {
             let shutdown = shutdown.clone();
             async move { shutdown.asked().await }
         });
+
         assert!(!shutdown.is_asked());
         trigger.end();
         early.await.expect("the task ends");

@@ -64,10 +64,12 @@ impl Collector {
         if wants_otlp == Some(false) || non_empty("OTEL_SDK_DISABLED").is_some_and(|value| is(&value, "true")) {
             return None;
         }
+
         let trace_setting = |name: &str| {
             non_empty(&format!("OTEL_EXPORTER_OTLP_TRACES_{name}"))
                 .or_else(|| non_empty(&format!("OTEL_EXPORTER_OTLP_{name}")))
         };
+
         let attributes = non_empty("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
         let is_name = |pair: &str| pair.split_once('=').is_some_and(|(key, _)| key.trim() == "service.name");
         let endpoint = trace_setting("ENDPOINT").or_else(|| wants_otlp.map(|_| DEFAULT_ENDPOINT.to_owned()))?;
@@ -176,6 +178,7 @@ pub fn init() -> Result<(), TelemetryError> {
     let collector = Collector::from_variables(|name| std::env::var(name).ok());
     let own_name = collector.as_ref().filter(|collector| !collector.names_service).map(|_| program_name());
     let mut problem = None;
+
     match collector.map(|collector| Traces::new(collector, None)) {
         Some(Ok(traces)) => {
             layers.push(span_layer(traces.tracer.clone()));
@@ -185,6 +188,7 @@ pub fn init() -> Result<(), TelemetryError> {
         Some(Err(error)) => problem = Some(error),
         None => {}
     }
+
     tracing_subscriber::registry().with(layers).try_init().map_err(|_| TelemetryError::Twice)?;
     if let Some(problem) = problem {
         let reason = problem.source().map(ToString::to_string).unwrap_or_default();
@@ -192,6 +196,7 @@ pub fn init() -> Result<(), TelemetryError> {
     } else if let Some(service) = own_name {
         tracing::info!("traces are sent as the service {service}");
     }
+
     Ok(())
 }
 
@@ -228,12 +233,14 @@ fn exporter(collector: Collector, service: Option<&'static str>) -> Result<SdkTr
     if let Some(protocol) = collector.other_protocol {
         return Err(TelemetryError::Protocol(protocol));
     }
+
     let endpoint = collector.endpoint.clone();
     let builder = SpanExporter::builder().with_tonic().with_endpoint(&endpoint);
     let builder =
         if endpoint.starts_with("http://") { builder } else { builder.with_tls_config(tls_config(&collector)?) };
     let exporter = builder.build().map_err(|source| TelemetryError::Endpoint { endpoint, source })?;
     let exporter = LoggingExporter { exporter, is_failing: AtomicBool::new(false) };
+
     // The builder reads the service's name and attributes from the environment.
     let resource = match service {
         Some(service) => Resource::builder().with_service_name(service),
@@ -286,6 +293,7 @@ fn tls_config(collector: &Collector) -> Result<ClientTlsConfig, TelemetryError> 
     if let Some(file) = &collector.authority {
         return Ok(config.ca_certificate(Certificate::from_pem(read("CERTIFICATE", file)?)));
     }
+
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     Ok(config.trust_anchors(roots.roots))
@@ -393,6 +401,7 @@ mod tests {
                 variables.iter().find(|(known, _)| *known == short).map(|(_, value)| (*value).to_owned())
             })
         };
+
         let to = |endpoint: &str| Some(Collector { endpoint: endpoint.into(), ..Collector::default() });
         let named = Some(Collector { names_service: true, ..to("a").expect("one") });
         for (variables, collector) in [
@@ -436,11 +445,13 @@ mod tests {
         };
         let error = exporter_for("not a url", None).expect_err("refused").to_string();
         assert!(error.contains("not a url") && error.contains("http://127.0.0.1:4317"), "{error}");
+
         let error = exporter_for("https://127.0.0.1:1", Some("/nowhere.pem")).expect_err("refused").to_string();
         assert!(error.contains("/nowhere.pem") && error.contains("PEM"), "{error}");
         let over_http = Collector { other_protocol: Some("http/json".into()), ..Collector::default() };
         let error = exporter(over_http, None).expect_err("refused").to_string();
         assert!(error.contains("http/json") && error.contains("only grpc"), "{error}");
+
         let error = log_lines("xml", std::io::sink).map(|_| ()).expect_err("refused").to_string();
         assert!(error.contains("only text and json"), "{error}");
     }

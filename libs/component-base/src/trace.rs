@@ -75,6 +75,7 @@ pub fn gateway_request(ingress: &str, caller: &str) -> (tracing::Span, Option<St
         server.address = Empty,
         network.peer.address = Empty,
     );
+
     // This fails only for a span that has started or that no layer exports.
     let _ = span.set_parent(context(caller));
     let traceparent = format(&span.context());
@@ -207,6 +208,7 @@ impl PastSpan<'_> {
         if traceparent.is_empty() {
             return String::new();
         }
+
         let tracer = match self.service {
             Service::Own => telemetry::tracer(),
             Service::Supervisor => telemetry::supervisor_tracer(),
@@ -214,12 +216,14 @@ impl PastSpan<'_> {
         let Some(tracer) = tracer else { return String::new() };
         let attributes = self.attributes.iter().filter(|(_, value)| !value.is_empty());
         let attributes = attributes.map(|(key, value)| KeyValue::new(*key, (*value).to_owned()));
+
         // The spans of the crate `tracing` always begin now, so this one goes directly to OpenTelemetry.
         let builder = tracer.span_builder(self.name).with_start_time(self.began).with_attributes(attributes);
         let mut span = builder.start_with_context(tracer, &context(traceparent));
         if !self.error.is_empty() {
             span.set_status(Status::error(self.error.to_owned()));
         }
+
         span.end_with_timestamp(self.ended);
         sampled(&Context::new().with_remote_span_context(span.span_context().clone()))
     }

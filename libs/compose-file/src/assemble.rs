@@ -85,6 +85,7 @@ impl<'a> TreeAssembler<'a> {
         let origin = Rc::new(FileOrigin { place, directory: directory.to_owned(), variables: variables.clone() });
         let mut tree = YamlNode::new(&origin, 0, YamlValue::Map(YamlMap::new()));
         let mut is_complete = true;
+
         for text in texts {
             let documents = text.documents(loading, directory, &variables);
             is_complete &= documents.is_some();
@@ -97,6 +98,7 @@ impl<'a> TreeAssembler<'a> {
             }
             self.including.pop();
         }
+
         settle(&mut tree);
         is_complete.then_some(tree)
     }
@@ -111,6 +113,7 @@ impl<'a> TreeAssembler<'a> {
                 None => is_complete = false,
             }
         }
+
         is_complete
     }
 
@@ -121,6 +124,7 @@ impl<'a> TreeAssembler<'a> {
                 Some((fields.required("path"), fields.get("project_directory"), fields.get("env_file")))
             })?,
         };
+
         let mut texts = Vec::new();
         for field in path?.one_or_more() {
             let path = local_file(&field)?;
@@ -131,16 +135,19 @@ impl<'a> TreeAssembler<'a> {
             }
             texts.push(ComposeText::read(self.loading, &path, Some(&field))?);
         }
+
         let Some(first) = texts.first() else { return item.fail("want at least one path") };
         let directory = match directory {
             Some(directory) => directory.path()?,
             None => first.path.parent()?.to_owned(),
         };
+
         let env_files: Vec<_> =
             env_file.iter().flat_map(FieldReader::one_or_more).filter_map(|file| file.path()).collect();
         let inherited = &item.node.origin.variables;
         let bytes = inherited.of_files.iter().map(|(name, value)| name.len() + value.len()).sum();
         self.loading.charge(&item.node.place(), inherited.of_files.len(), bytes)?;
+
         let mut variables = ProjectVariables::clone(inherited);
         find::add_variables(self.loading, &mut variables, &env_files, env_files.is_empty().then_some(&directory));
         self.assemble(&texts, &directory, variables)
@@ -172,6 +179,7 @@ fn import(loading: &Loading, included: YamlNode, document: &mut YamlNode) {
             }
             continue;
         }
+
         let target = own.entry(key.clone()).or_insert_with(|| section.with(YamlValue::Null));
         if target.is_null() || (section.map().is_none() && !section.is_null()) {
             target.value = section.value;
@@ -234,6 +242,7 @@ impl<'a> ServiceExtender<'a> {
         let loading = self.loading;
         let owner = KeyOwner::new(self.loading, &[]);
         self.waiting.push((path.to_owned(), name.to_owned()));
+
         let base = self.base(path, &owner.reader(&extends, &format!("services.{name}.extends")));
         self.waiting.pop();
         match (base, self.service(path, name)) {
@@ -255,6 +264,7 @@ impl<'a> ServiceExtender<'a> {
                 Some((fields.required("service")?, file))
             })?,
         };
+
         let name = service.text()?;
         let path = file.as_ref().map_or_else(|| Some(own_path.to_owned()), local_file)?;
         if self.waiting.iter().any(|(file, waiting)| *file == path && *waiting == name) {
@@ -263,10 +273,12 @@ impl<'a> ServiceExtender<'a> {
         } else if self.waiting.len() > MAX_DEPTH {
             return service.fail(format!("found more than {MAX_DEPTH} services that extend each other"));
         }
+
         if !self.files.contains_key(&path) {
             let services = self.read_services(&path, file.as_ref()?);
             self.files.insert(path.clone(), services);
         }
+
         self.extend(&path, &name);
         let services = self.files.get(&path)?.as_ref()?;
         let Some(base) = services.get(&name) else {
@@ -274,6 +286,7 @@ impl<'a> ServiceExtender<'a> {
             let file = quoted(&self.loading.place_of(&path).file);
             return service.fail(format!("found {}, want a service of {file}{hint}", service.node.shown()));
         };
+
         let (values, bytes) = base.size();
         self.loading.charge(&extends.node.place(), values, bytes)?;
         let mut base = base.clone();

@@ -23,6 +23,7 @@ pub(crate) fn strict_yaml<'t>(loading: &Loading, place: &FilePlace, text: &'t st
         if loading.charge(place, 0, mended.len() + insertions.len() * indent.len()).is_none() {
             break;
         }
+
         let mut next = String::new();
         let mut copied = 0;
         for (position, addition) in insertions {
@@ -31,6 +32,7 @@ pub(crate) fn strict_yaml<'t>(loading: &Loading, place: &FilePlace, text: &'t st
         }
         mended = Cow::Owned(next + &mended[copied..]);
     }
+
     Cow::Borrowed(text)
 }
 

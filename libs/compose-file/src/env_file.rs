@@ -65,10 +65,12 @@ impl EnvFile<'_> {
             self.loading.error(place, "", WANT_ENTRY);
             return line_end(rest).1;
         }
+
         let Some(rest) = rest.strip_prefix(['=', ':']) else {
             self.insert(name, (self.outer)(name), place, values);
             return rest;
         };
+
         let rest = rest.trim_start_matches(|letter: char| letter.is_whitespace() && letter != '\n');
         let (value, rest) = match rest.chars().next() {
             Some(quote @ ('"' | '\'')) => {
@@ -143,6 +145,7 @@ fn unescape(mut rest: &str) -> String {
             rest = &after[4..];
             continue;
         }
+
         let (meaning, length) = match after.bytes().next() {
             Some(b'a') => ("\x07", 1),
             Some(b'b') => ("\x08", 1),
@@ -158,5 +161,6 @@ fn unescape(mut rest: &str) -> String {
         text.push_str(meaning);
         rest = &after[length..];
     }
+
     text + rest
 }

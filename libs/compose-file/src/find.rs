@@ -94,6 +94,7 @@ pub(crate) fn add_variables(
             Err(error) => loading.error(&place, "", format!("cannot read the file: {}", read_fault(&error))),
         }
     }
+
     for (name, written) in values {
         variables.of_files.entry(name).or_insert(written.value);
     }
@@ -131,6 +132,7 @@ pub(crate) fn given_name(loading: &Loading, options: &ComposeOptions, variables:
         let message = format!("found {found}, want lower-case letters, digits, - and _, and a letter or digit first");
         loading.error(&FilePlace::default(), key, message);
     }
+
     Some(name)
 }
 

@@ -11,6 +11,7 @@ pub(crate) fn interpolate<'t>(loading: &Loading, node: &'t mut YamlNode, path: &
     if node.text().is_some_and(|text| text.contains('$')) {
         return interpolate_text(loading, node, path);
     }
+
     match &mut node.value {
         YamlValue::List(items) => items.iter_mut().for_each(|item| interpolate(loading, item, path)),
         YamlValue::Map(map) => {

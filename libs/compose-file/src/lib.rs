@@ -149,5 +149,6 @@ fn name_of_files(loading: &Loading, texts: &[ComposeText], found: &ProjectFiles)
     if let Some(name) = &mut name {
         interpolate::interpolate(loading, name, &mut vec!["name"]);
     }
+
     is_complete.then(|| find::implied_name(loading, name.as_ref(), &found.directory))
 }

@@ -88,11 +88,13 @@ impl<'a> Loading<'a> {
         if self.is_exhausted() {
             return None;
         }
+
         let used = self.used.get();
         self.used.set((used.0 + values, used.1 + bytes));
         if !self.is_exhausted() {
             return Some(());
         }
+
         let message = format!(
             "the project has more than {MAX_VALUES} values or {} MiB of text, with all copies by aliases, extends, \
              include, variables and ranges of ports",
@@ -145,6 +147,7 @@ impl<'a> Loading<'a> {
         if self.is_exhausted() {
             return Ok(None);
         }
+
         let bytes = self.inputs.read(path)?;
         let place = self.place_of(path);
         if bytes.len() > MAX_FILE_BYTES {
@@ -153,6 +156,7 @@ impl<'a> Loading<'a> {
         if self.charge(&place, VALUES_PER_FILE, bytes.len()).is_none() || bytes.len() > MAX_FILE_BYTES {
             return Ok(None);
         }
+
         let (line, found) = match encoding::decode_text(&bytes) {
             Err(fault) => (fault.line, format!("bytes that are not {}", fault.encoding)),
             Ok(text) => match text.split_once('\0') {
@@ -174,14 +178,17 @@ impl<'a> Loading<'a> {
             warnings.extend(unset.into_iter().filter(|warning| seen.insert(warning.message.clone())));
             return Ok((result, warnings.into_iter().collect()));
         }
+
         let mut problems: Vec<_> = errors.into_iter().chain(self.suspicions.into_inner()).collect();
         problems.sort();
+
         // A variable without a value often is the cause of an error in its line.
         for problem in &mut problems {
             if let Some(warning) = unset.iter().find(|warning| warning.place == problem.place) {
                 problem.message = format!("{} ({})", problem.message, warning.message);
             }
         }
+
         if problems.len() >= MAX_PROBLEMS {
             let message = format!("the search ended after {MAX_PROBLEMS} problems");
             problems.push(ComposeProblem::new(&FilePlace::default(), "", message));

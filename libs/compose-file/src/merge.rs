@@ -80,6 +80,7 @@ fn entry_of(loading: &Loading, rule: KeyRule, item: &YamlNode, path: &[&str]) ->
         loading.error(&item.place(), &path.join("."), message);
         return None;
     };
+
     Some(match (rule, text.split_once('=')) {
         (KeyRule::Pairs, Some((name, value))) => (name.to_owned(), item.with(YamlValue::Text(value.to_owned()))),
         (KeyRule::Dependencies, _) => {
@@ -113,6 +114,7 @@ pub(crate) fn merge(loading: &Loading, node: &mut YamlNode, later: YamlNode, pat
         *node = later;
         return;
     }
+
     let place = later.place();
     match (&mut node.value, later.value) {
         (_, YamlValue::Null) => {}

@@ -25,6 +25,7 @@ pub(crate) fn read_documents(loading: &Loading, origin: &Rc<FileOrigin>, text: &
             format!("found the space U+{:04X}, which YAML takes for a letter, want a plain space", u32::from(space));
         loading.suspect(&origin.place.at_line(line), message);
     }
+
     let text = dialect::strict_yaml(loading, &origin.place, text);
     let mut reader = YamlReader { loading, origin, parser: Parser::new_from_str(&text), anchors: HashMap::new() };
     let mut documents = Vec::new();
@@ -76,6 +77,7 @@ impl<'a> YamlReader<'a> {
         if depth > MAX_DEPTH {
             return self.too_deep(line);
         }
+
         let (value, anchor, tag) = match event {
             Event::Alias(anchor) => return self.alias(anchor, line, depth),
             Event::Scalar(text, style, anchor, tag) => {
@@ -87,11 +89,13 @@ impl<'a> YamlReader<'a> {
             Event::MappingStart(anchor, tag) => (YamlValue::Map(self.map(depth)?), anchor, tag),
             _ => return self.fail(line, "not YAML: a value is missing"),
         };
+
         let mut node = YamlNode::new(self.origin, line, value);
         node.tag = tag.and_then(|tag| self.merge_tag(&tag, line));
         if node.tag == Some(MergeTag::Reset) {
             node.value = YamlValue::Null;
         }
+
         self.loading.charge(&node.place(), 1, 0)?;
         if anchor > 0 {
             self.anchors.insert(anchor, self.copy(&node, line)?);
@@ -148,6 +152,7 @@ impl<'a> YamlReader<'a> {
                     return self.fail(line, format!("want a text of at most {MAX_KEY_BYTES} bytes as a key; put a value that begins with {{ in quotes"));
                 }
             };
+
             let (event, value_line) = self.next()?;
             let node = YamlNode { line, ..self.node(event, value_line, depth + 1)? };
             if key == "<<" && is_plain {
@@ -161,6 +166,7 @@ impl<'a> YamlReader<'a> {
                 map.insert(key, node);
             }
         }
+
         for source in merged {
             let YamlValue::Map(entries) = source.value else {
                 return self.fail(source.line, "want a map or a list of maps after <<");
@@ -169,6 +175,7 @@ impl<'a> YamlReader<'a> {
                 map.entry(key).or_insert(node);
             }
         }
+
         Some(map)
     }
 }

@@ -37,6 +37,7 @@ pub(crate) fn add(draft: &mut ProjectDraft, name: &str, (place, key): (&FilePlac
     if let Some(class) = own.class.as_deref().or(defaults.class.as_deref()) {
         spec["storageClassName"] = class.into();
     }
+
     let kind = Kind::PersistentVolumeClaim;
     let name = name.to_owned();
     let place = place.clone();
@@ -62,25 +63,30 @@ pub(crate) fn of_named_volumes<'a>(draft: &mut ProjectDraft<'a>) -> BTreeMap<&'a
             if let Some(section) = &volume.minipod {
                 findings.without_effect(&section.place, format!("{key}.x-minipod"), "the volume is external");
             }
+
             claims.insert(name.as_str(), claim);
             continue;
         }
+
         let driver = volume.driver.iter().filter(|driver| driver.value != "local");
         if let Some(option) = driver.chain(volume.driver_opts.values()).next() {
             let message = "drivers and their options are not supported: mount a path of the node, name a StorageClass \
                            in `x-minipod: {class: NAME}`, or create a claim and write `external: true`";
             findings.refuse(&option.place, &key, message);
         }
+
         if let Some(own_name) = &volume.name {
             findings.without_effect(&own_name.place, format!("{key}.name"), "the claim is named after the key");
         }
         if let Some(label) = volume.labels.values().next() {
             findings.without_effect(&label.place, format!("{key}.labels"), LABELS);
         }
+
         let claim = label_of(&[name]);
         add(draft, &claim, (&volume.place, key), &extension);
         claims.insert(name.as_str(), claim);
     }
+
     claims
 }
 
@@ -92,6 +98,7 @@ pub(crate) fn keep_together(draft: &mut ProjectDraft, groups: &[ServiceGroup], p
     for (position, pod) in pods.iter().enumerate() {
         pod.claims.iter().for_each(|claim| users.entry(claim.clone()).or_default().push(position));
     }
+
     let mut by_use: Vec<String> = users.keys().cloned().collect();
     by_use.sort_by_key(|claim| std::cmp::Reverse(users[claim].len()));
     for common in by_use {
@@ -104,6 +111,7 @@ pub(crate) fn keep_together(draft: &mut ProjectDraft, groups: &[ServiceGroup], p
                 }
             }
         }
+
         let node = linked.iter().find_map(|position| pods[*position].spec.node_selector.get(NODE_LABEL).cloned());
         for position in linked {
             let pod = &mut pods[position];
@@ -117,6 +125,7 @@ pub(crate) fn keep_together(draft: &mut ProjectDraft, groups: &[ServiceGroup], p
             }
         }
     }
+
     for (group, pod) in groups.iter().zip(pods) {
         pod.claims.iter().for_each(|claim| draft.objects.add_users(Kind::PersistentVolumeClaim, claim, &group.names()));
     }

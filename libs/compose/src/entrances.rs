@@ -60,17 +60,20 @@ impl<'a> ProjectEntrances<'a> {
             draft.findings.without_effect(first, member.key("ports"), reason);
             return None;
         }
+
         if let Some(port) = member.service.ports.get(MAX_PORTS) {
             let message = format!("want at most {MAX_PORTS} ports: for a larger range, use `network_mode: host`");
             draft.findings.refuse(&port.place, member.key("ports"), message);
             return None;
         }
+
         let fixed_name = label_of(&[&member.id, "published"]);
         let any_name = label_of(&[&member.id, "node-ports"]);
         let mut fixed = Vec::new();
         let mut any = Vec::new();
         let mut open = BTreeSet::new();
         let mut without_number = BTreeSet::new();
+
         for written in &member.service.ports {
             let PortMapping { target, protocol, .. } = written.value;
             let Some(port) = self.node_port(draft, member, written) else { continue };
@@ -79,10 +82,12 @@ impl<'a> ProjectEntrances<'a> {
                 None if without_number.insert((target, protocol)) => any.push(service_port(target, target, protocol)),
                 None => continue,
             }
+
             open.insert((target, protocol));
             let service_object = if port.is_some() { fixed_name.clone() } else { any_name.clone() };
             self.add(member, ServiceEntrance::Published { service_object, port, target, protocol });
         }
+
         let selector = json!({SERVICE_LABEL: member.id});
         if !fixed.is_empty() {
             // Node ports would be a second entrance that the file does not name.
@@ -91,10 +96,12 @@ impl<'a> ProjectEntrances<'a> {
             });
             draft.add_own(member, Kind::Service, &fixed_name, (first, "ports"), json!({"spec": spec}));
         }
+
         if !any.is_empty() {
             let spec = json!({"type": "NodePort", "selector": selector, "ports": any});
             draft.add_own(member, Kind::Service, &any_name, (first, "ports"), json!({"spec": spec}));
         }
+
         let ports: Vec<_> =
             open.iter().map(|(port, protocol)| json!({"port": port, "protocol": protocol_name(*protocol)})).collect();
         (!ports.is_empty()).then(|| json!({"ports": ports}))
@@ -117,6 +124,7 @@ impl<'a> ProjectEntrances<'a> {
         let target = mapping.target;
         let protocol = mapping.protocol;
         let range = mapping.published.clone().filter(|range| *range.start() > 0);
+
         match mapping.host_ip.map(|address| address.to_canonical()) {
             Some(address) if address.is_loopback() => {
                 draft.findings.note(
@@ -124,6 +132,7 @@ impl<'a> ProjectEntrances<'a> {
                     key,
                     "a port on a loopback address is not published. `minictl port-forward` reaches it",
                 );
+
                 let port = range.map_or(target, |range| *range.start());
                 if protocol == PortProtocol::Tcp {
                     self.add(member, ServiceEntrance::Loopback { port, target });
@@ -138,9 +147,11 @@ impl<'a> ProjectEntrances<'a> {
             }
             _ => {}
         }
+
         if mapping.is_host_mode {
             draft.findings.note(place, &key, "`mode: host` has no effect: every node answers at the port");
         }
+
         let Some(range) = range else { return Some(None) };
         let port = range.clone().find(|port| !self.ports.contains_key(&(*port, protocol))).unwrap_or(*range.start());
         if self.has_gateway && protocol == PortProtocol::Tcp && [HTTP_PORT, HTTPS_PORT].contains(&port) {
@@ -157,6 +168,7 @@ impl<'a> ProjectEntrances<'a> {
             }
             return None;
         }
+
         match self.ports.insert((port, protocol), (member.name, target)) {
             None => return Some(Some(port)),
             // Files name a port twice for IPv4 and IPv6.
@@ -165,6 +177,7 @@ impl<'a> ProjectEntrances<'a> {
                 draft.findings.refuse(place, key, format!("the service {other} has this port already: choose another"))
             }
         }
+
         None
     }
 
@@ -180,6 +193,7 @@ impl<'a> ProjectEntrances<'a> {
             draft.findings.refuse(place, member.key(KEY), "want `port` beside it, with the container's port for HTTP");
             return None;
         };
+
         if leader.has_network_mode("none") {
             draft.findings.refuse(place, member.key(KEY), "the service has no network: remove `network_mode: none`");
         } else if leader.has_network_mode("host") {
@@ -187,16 +201,19 @@ impl<'a> ProjectEntrances<'a> {
                 format!("an administrator must run `minictl gateway set host-network-backends={}`", draft.namespace);
             draft.findings.note(place, member.key(KEY), message);
         }
+
         // The Service with the service's own name may list pods that are not ready.
         let backend = label_of(&[&member.id, "http"]);
         let spec =
             json!({"selector": {SERVICE_LABEL: leader.id}, "ports": [service_port(port, port, PortProtocol::Tcp)]});
         draft.add_own(member, Kind::Service, &backend, (place, KEY), json!({"spec": spec}));
+
         let path = extension.path.as_deref().unwrap_or("/");
         let service = json!({"name": backend, "port": {"number": port}});
         let paths = json!([{"path": path, "pathType": "Prefix", "backend": {"service": service}}]);
         let mut rules = Vec::new();
         let mut with_tls = Vec::new();
+
         for Written { value: host, place, .. } in &extension.hosts {
             if let Some(other) = self.routes.insert((host.clone(), path.to_owned()), member.name) {
                 draft.findings.refuse(
@@ -205,6 +222,7 @@ impl<'a> ProjectEntrances<'a> {
                     format!("the service {other} has this host already: add a `path`"),
                 );
             }
+
             rules.push(json!({"host": host, "http": {"paths": paths}}));
             // A host in `tls` gets a redirect to port 443, which a cluster of `minictl up` lacks.
             if host != "localhost" && !host.ends_with(".localhost") {
@@ -212,10 +230,12 @@ impl<'a> ProjectEntrances<'a> {
             }
             self.add(member, ServiceEntrance::Host { host: host.clone(), path: path.to_owned() });
         }
+
         let mut spec = json!({"ingressClassName": CLASS, "rules": rules});
         if !with_tls.is_empty() {
             spec["tls"] = json!([{"hosts": with_tls}]);
         }
+
         draft.add_own(member, Kind::Ingress, &member.id, (place, KEY), json!({"spec": spec}));
         let gateway = json!({
             "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": NAMESPACE}},

@@ -59,6 +59,7 @@ impl<'a> SectionReader<'a> {
                 &[]
             }
         };
+
         for (name, entry) in entries.iter().filter(|(name, _)| !known.contains(&name.as_str())) {
             let advice = match near(name, known.iter().copied()) {
                 Some(meant) => format!("did you mean {meant}?"),
@@ -66,6 +67,7 @@ impl<'a> SectionReader<'a> {
             };
             findings.refuse(&entry.place, format!("{key}.{name}"), format!("unknown key, {advice}"));
         }
+
         Self { key, entries, findings }
     }
 
@@ -86,6 +88,7 @@ impl<'a> SectionReader<'a> {
             self.findings.refuse(&entry.place, key, format!("want {wanted}"));
             return None;
         };
+
         let text = Written { value: text.clone(), place: entry.place.clone(), from_variable: entry.from_variable };
         if !is_valid(&text.value) {
             self.findings.want(&text, key, wanted);
@@ -149,6 +152,7 @@ impl ServiceExtension {
             Some(Written { value: LooseValue::List(hosts), .. }) => hosts.iter().collect(),
             single => Vec::from_iter(single),
         };
+
         let wanted_host = "a host name in lower case, such as shop.example.org";
         let is_host = |text: &str| is_subdomain(text.strip_prefix("*.").unwrap_or(text));
         let depth = reader.text("sleep_depth", "Freeze or Stop", |text| matches!(text, "Freeze" | "Stop"));
@@ -197,6 +201,7 @@ fn backup_plan(section: &LooseEntry, findings: &mut ComposeFindings) -> PlanSpec
         let wanted = "want a destination and a schedule, as in {destination: nas, schedule: \"0 3 * * *\"}";
         reader.findings.refuse(&section.place, KEY, wanted);
     }
+
     let destination = reader.text("destination", "the name of a backup destination", is_subdomain);
     let schedule = reader.text("schedule", "the five fields of cron, such as \"0 3 * * *\"", is_schedule);
     let zone = reader.text("time_zone", "a time zone such as Europe/Berlin", |text| !text.is_empty());

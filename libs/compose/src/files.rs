@@ -87,6 +87,7 @@ impl SmallFile {
                 Ok(LocalEntry::Special) | Err(_) => return Ok(None),
             }
         }
+
         found.sort_by(|one, other| one.path.cmp(&other.path));
         Ok(Some(found))
     }
@@ -118,6 +119,7 @@ fn fields_of(kind: Kind, files: &[SmallFile]) -> Value {
         };
         fields.entry(field).or_default().insert(file.key(), value);
     }
+
     json!(fields)
 }
 
@@ -154,6 +156,7 @@ pub(crate) fn mount_local(
     };
     let kind = kind_for(files.iter().any(SmallFile::looks_secret));
     let name = mount_name(&member.id, &mount.value.target);
+
     // The files belong to root, and not to their local owner. So every user of the container must be able to read them.
     let items = files.iter().map(|file| KeyToPath {
         key: file.key(),
@@ -165,6 +168,7 @@ pub(crate) fn mount_local(
         volume_of(kind, name.clone(), &name, items.collect()),
         read_only_mount(&mount.value.target, sub_path),
     );
+
     let fields = fields_of(kind, &files);
     pod.contents.update(fields.to_string());
     draft.add_own(member, kind, &name, (&mount.place, "volumes"), fields);
@@ -188,6 +192,7 @@ pub(crate) fn content_objects(draft: &mut ProjectDraft) -> BTreeMap<String, Cont
         mounted.extend(service.configs.iter().map(|mount| ("configs", &mount.value.source)));
         mounted.extend(service.secrets.iter().map(|mount| ("secrets", &mount.value.source)));
     }
+
     let mut objects = BTreeMap::new();
     for (section, entries) in [("configs", &project.configs), ("secrets", &project.secrets)] {
         for (name, content) in entries.iter().filter(|(name, _)| mounted.contains(&(section, *name))) {
@@ -196,6 +201,7 @@ pub(crate) fn content_objects(draft: &mut ProjectDraft) -> BTreeMap<String, Cont
             );
         }
     }
+
     objects
 }
 
@@ -209,6 +215,7 @@ fn content_object(
     for untyped in &content.untyped {
         other_keys::judge(other_keys::OF_OTHERS, &format!("{key}."), untyped, &mut draft.findings);
     }
+
     let is_secret = section == "secrets" || content.source.from_variable;
     let file = match &content.source.value {
         ContentSource::External => {
@@ -226,9 +233,11 @@ fn content_object(
             .map_err(|message| draft.findings.refuse(&content.source.place, &key, message))
             .ok()?,
     };
+
     if let Some(own_name) = &content.name {
         draft.findings.without_effect(&own_name.place, format!("{key}.name"), "the object is named after the key");
     }
+
     let kind = kind_for(is_secret || file.looks_secret());
     let fields = fields_of(kind, &[SmallFile { path: CONTENT_KEY.to_owned(), ..file }]);
     Some(ContentObject::Copied(kind, fields))
@@ -257,6 +266,7 @@ pub(crate) fn mount_contents(
                     (*kind, name)
                 }
             };
+
             let mut mode = mode.unwrap_or(0o444) & 0o777;
             if [uid, gid].into_iter().flatten().any(|id| *id != 0) {
                 let message =
@@ -264,6 +274,7 @@ pub(crate) fn mount_contents(
                 draft.findings.note(place, member.key(section), message);
                 mode |= 0o044;
             }
+
             let item =
                 KeyToPath { key: CONTENT_KEY.to_owned(), path: CONTENT_KEY.to_owned(), mode: i32::try_from(mode).ok() };
             let volume = volume_of(kind, mount_name(&member.id, target), &name, vec![item]);

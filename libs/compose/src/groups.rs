@@ -44,6 +44,7 @@ pub(crate) fn in_order<'a>(project: &'a ComposeProject, findings: &mut ComposeFi
         findings.refuse(&service.place, "services", format!("want at most {MAX_SERVICES} services: split the project"));
         return Vec::new();
     }
+
     let mut by_leader: BTreeMap<&str, Vec<PodMember>> = BTreeMap::new();
     for (name, service) in &project.services {
         let key = format!("services.{name}");
@@ -54,10 +55,12 @@ pub(crate) fn in_order<'a>(project: &'a ComposeProject, findings: &mut ComposeFi
                           beginning and ending with a letter or digit";
             findings.refuse(&service.place, key, wanted);
         }
+
         let leader = network_owner(project, name);
         let members = by_leader.entry(leader).or_default();
         members.insert(if leader == name { 0 } else { members.len() }, member);
     }
+
     let mut awaited = AwaitedNames::default();
     for (name, dependency) in project.services.values().flat_map(|service| &service.depends_on) {
         match dependency.value.condition {
@@ -66,6 +69,7 @@ pub(crate) fn in_order<'a>(project: &'a ComposeProject, findings: &mut ComposeFi
             DependencyCondition::Started => {}
         }
     }
+
     let groups = by_leader.into_values().map(|members| {
         check_members(&members, &awaited, findings);
         ServiceGroup { is_one_off: members.len() == 1 && is_one_off(&members[0], &awaited), members }
@@ -116,6 +120,7 @@ fn check_members(members: &[PodMember], awaited: &AwaitedNames, findings: &mut C
             let message = "a one-off service cannot share a network by network_mode: use `networks`";
             findings.refuse(&service.place, member.key(""), message);
         }
+
         let has_keys_of_pod = extension.sleep.is_some()
             || extension.rollback.is_some()
             || extension.node.is_some()
@@ -123,6 +128,7 @@ fn check_members(members: &[PodMember], awaited: &AwaitedNames, findings: &mut C
             || service.hostname.is_some()
             || service.domainname.is_some()
             || !service.ports.is_empty();
+
         if position > 0 && has_keys_of_pod {
             let message = format!(
                 "shares the pod of {}: give ports, hostname, domainname, scale, sleep, rollback and node \
@@ -139,6 +145,7 @@ fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, findings: &mut ComposeFindings) -> 
     for (position, group) in groups.iter().enumerate() {
         position_of.extend(group.names().into_iter().map(|name| (name, position)));
     }
+
     let mut waiting_counts = vec![0_usize; groups.len()];
     let mut dependents = vec![Vec::new(); groups.len()];
     for (position, group) in groups.iter().enumerate() {
@@ -147,6 +154,7 @@ fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, findings: &mut ComposeFindings) -> 
             dependents[*other].push(position);
         }
     }
+
     let mut free: BTreeSet<usize> = (0..groups.len()).filter(|position| waiting_counts[*position] == 0).collect();
     let mut left: Vec<_> = groups.into_iter().map(Some).collect();
     let mut ordered = Vec::new();
@@ -159,6 +167,7 @@ fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, findings: &mut ComposeFindings) -> 
             }
         }
     }
+
     // The file has no circle, so only services that share a pod can close one.
     for group in left.iter().flatten().filter(|group| group.members.len() > 1) {
         let message = format!(
@@ -167,5 +176,6 @@ fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, findings: &mut ComposeFindings) -> 
         );
         findings.refuse(&group.leader().service.place, group.leader().key(""), message);
     }
+
     ordered
 }

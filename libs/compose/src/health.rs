@@ -58,6 +58,7 @@ pub(crate) fn probes(
             ["/bin/sh", "-c"].map(str::to_owned).into_iter().chain(words.iter().cloned()).collect()
         }
     };
+
     match (&check.test, command.as_mut_slice()) {
         _ if !written.from_variable => {}
         (HealthTest::Shell(_), [_, _, script]) => {
@@ -68,6 +69,7 @@ pub(crate) fn probes(
         // Nodes replace no variables in a probe, and the image may lack a shell.
         _ => findings.note(&written.place, member.key("healthcheck"), VISIBLE_VARIABLE),
     }
+
     let readiness = Probe {
         exec: Some(ExecAction { command }),
         timeout_seconds: whole_seconds(check.timeout.unwrap_or(DEFAULT_TIME)),
@@ -75,11 +77,13 @@ pub(crate) fn probes(
         failure_threshold: i32::try_from(check.retries.unwrap_or(DEFAULT_RETRIES)).unwrap_or(i32::MAX),
         ..Probe::default()
     };
+
     // The startup probe finds the first success soon, also with a long interval. Readiness follows at once.
     let period_seconds = check.start_interval.map_or(1, whole_seconds);
     if period_seconds < readiness.period_seconds {
         container.startup_probe =
             Some(Box::new(Probe { period_seconds, failure_threshold: i32::MAX, ..readiness.clone() }));
     }
+
     container.readiness_probe = Some(Box::new(readiness));
 }

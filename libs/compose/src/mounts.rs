@@ -86,11 +86,13 @@ fn with_inherited<'a>(
                 mounts.entry(mount.value.target.as_str()).or_insert((owner, inherited));
             }
         }
+
         for source in &service.volumes_from {
             let (other, mode) = source.value.split_once(':').unwrap_or((&source.value, ""));
             pending.push((other, is_read_only || mode == "ro"));
         }
     }
+
     mounts
 }
 
@@ -116,15 +118,18 @@ impl MountTranslator<'_, '_> {
         for source in service.volumes_from.iter().filter(|source| source.value.starts_with("container:")) {
             self.draft.findings.want(source, member.key("volumes_from"), "a service of this project");
         }
+
         let mounts = with_inherited(self.draft.project, member.name);
         for (owner, mount) in mounts.values() {
             self.mount(owner, mount);
         }
+
         if let Some(size) =
             service.shm_size_bytes.as_ref().filter(|size| size.value > 0 && !mounts.contains_key("/dev/shm"))
         {
             self.attach_at(in_memory(mount_name(&member.id, "/dev/shm"), Some(size.value)), "/dev/shm");
         }
+
         let is_privileged = service.privileged.as_ref().is_some_and(|privileged| privileged.value);
         for Written { value: device, place, .. } in &service.devices {
             if !is_privileged || !device.source.starts_with('/') {
@@ -208,6 +213,7 @@ impl MountTranslator<'_, '_> {
             self.note(mount, "with several replicas, an anonymous volume ends with its pod. Use a named one for data");
             return Volume { name, empty_dir: Some(EmptyDirVolumeSource::default()), ..Volume::default() };
         }
+
         claims::add(
             self.draft,
             &name,
@@ -226,6 +232,7 @@ impl MountTranslator<'_, '_> {
         if SYSTEM_PATHS.iter().any(|system| path.starts_with(system)) {
             return;
         }
+
         self.pod.is_exclusive |= !mount.value.read_only;
         if !self.pod.spec.node_selector.contains_key(NODE_LABEL) {
             let message = "this is a path of the service's node, which no backup has. The service stays on that node. \
@@ -262,6 +269,7 @@ impl MountTranslator<'_, '_> {
             }
             _ => SmallFile::read(files, path).map(|file| Some(SmallContent::File(file))),
         };
+
         match content {
             Ok(Some(content)) => {
                 if !mount.value.read_only {

@@ -35,6 +35,7 @@ fn membership(name: &str, network: &ComposeNetwork) -> (String, Value) {
     if network.external {
         peer["namespaceSelector"] = json!({});
     }
+
     (label, peer)
 }
 
@@ -59,6 +60,7 @@ pub(crate) fn check_all(draft: &mut ProjectDraft) {
                 other_keys::judge(other_keys::OF_OTHERS, &format!("{key}."), untyped, findings);
             }
         }
+
         if let Some(driver) = network.driver.as_ref().filter(|driver| !matches!(&*driver.value, "bridge" | "overlay")) {
             findings.want(
                 driver,
@@ -66,6 +68,7 @@ pub(crate) fn check_all(draft: &mut ProjectDraft) {
                 "bridge or overlay. For the node's network, use `network_mode: host`",
             );
         }
+
         if network.external {
             let message = "the pods of every namespace can join this network. Other projects call SERVICE.PROJECT";
             findings.note(&network.place, key, message);
@@ -100,6 +103,7 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
             _ => draft.findings.want(mode, leader.key("network_mode"), "host, none, bridge or service:NAME"),
         }
     }
+
     let mut peers = Vec::new();
     for name in leader.service.networks.keys() {
         let network = draft.project.networks.get(name).cloned().unwrap_or_default();
@@ -115,14 +119,17 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
         pod.labels.insert(label, "true".to_owned());
         peers.push(peer);
     }
+
     let is_closed = is_closed(draft, leader);
     if open_rules.is_empty() && !is_closed && !peers.is_empty() {
         return;
     }
+
     let mut spec = json!({"podSelector": {"matchLabels": {SERVICE_LABEL: leader.id}}, "policyTypes": ["Ingress"]});
     if !open_rules.is_empty() {
         spec["ingress"] = open_rules.into();
     }
+
     if is_closed {
         spec["policyTypes"] = json!(["Ingress", "Egress"]);
         // A rule without peers would allow everything.
@@ -130,6 +137,7 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
             spec["egress"] = json!([{"to": peers}]);
         }
     }
+
     let name = label_of(&["service", &leader.id]);
     draft.add_own(leader, Kind::NetworkPolicy, &name, (&leader.service.place, ""), json!({"spec": spec}));
 }
@@ -146,6 +154,7 @@ pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, 
             findings.refuse(&entry.place, member.key("extra_hosts"), message);
         }
     }
+
     for server in &service.dns {
         if has_peers {
             let message = "with other nameservers, the service would not find the other services: remove it, and \
@@ -155,9 +164,11 @@ pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, 
         pod.spec.dns_policy = "None".to_owned();
         pod.spec.dns_config.get_or_insert_default().nameservers.push(server.value.clone());
     }
+
     for domain in service.dns_search.iter().filter(|domain| domain.value != ".") {
         pod.spec.dns_config.get_or_insert_default().searches.push(domain.value.to_ascii_lowercase());
     }
+
     for option in &service.dns_opt {
         let mut parts = option.value.splitn(2, ':').map(str::to_owned);
         let option = PodDnsConfigOption { name: parts.next().unwrap_or_default(), value: parts.next() };

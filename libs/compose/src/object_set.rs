@@ -82,6 +82,7 @@ impl ComposeObjectSet {
                 Err(problems) => problems.iter().for_each(|problem| refuse_invalid(draft, problem, findings)),
             }
         }
+
         let external = self.external.into_iter().map(|(key, (kind, if_missing))| ExternalObject {
             kind,
             services: users_of(&key),
@@ -116,6 +117,7 @@ fn checked_object(draft: &mut DraftObject, namespace: &str) -> Result<Object, Ve
     if draft.kind != Kind::Namespace {
         json["metadata"]["namespace"] = namespace.into();
     }
+
     let mut object = manifest::from_value(draft.kind, json).map_err(|problems| problems.list)?;
     object.set_type();
     let mut with_defaults = object.clone();
@@ -125,6 +127,7 @@ fn checked_object(draft: &mut DraftObject, namespace: &str) -> Result<Object, Ve
         minipod_kube_schema::defaults::apply(document);
         problems.extend(rules::problems(None, document));
     }
+
     if problems.is_empty() { Ok(object) } else { Err(problems) }
 }
 

@@ -113,6 +113,7 @@ pub(crate) fn of_service(member: &PodMember, pod: &mut PodDraft, findings: &mut 
             _ => judge(OF_SERVICES, &format!("{}.", member.key("")), untyped, findings),
         }
     }
+
     let other_action = service.deploy.update_failure_action.as_ref().filter(|action| action.value != "rollback");
     let with_platforms = service.build.as_ref().filter(|build| !build.value.platforms.is_empty());
     let typed: [(&str, Option<&FilePlace>, &str); 5] = [

@@ -41,6 +41,7 @@ pub(crate) fn of_group<'a>(
         other_keys::of_service(member, &mut pod, findings);
         resources::select_nodes(member, &mut pod, findings);
         networks::resolver(member, around.has_peers && !leader.service.networks.is_empty(), &mut pod, findings);
+
         let mut container = process::container(draft, member, around.images, &mut pod);
         container.security_context = Some(Box::new(security::context(member, &names, &mut pod, &mut draft.findings)));
         container.resources = resources::requirements(member, &mut draft.findings);
@@ -48,6 +49,7 @@ pub(crate) fn of_group<'a>(
             .mount_all();
         files::mount_contents(draft, member, &around.contents, (&mut container, &mut pod));
         open_rules.extend(around.entrances.route(draft, member, leader));
+
         if let Some(probe) = container.readiness_probe.as_deref().filter(|_| is_awaited_in_pod(member, group)) {
             // The other containers start only when the startup probe of a sidecar has passed.
             let startup = Probe { failure_threshold: i32::MAX, ..probe.clone() };
@@ -58,6 +60,7 @@ pub(crate) fn of_group<'a>(
             pod.spec.containers.push(container);
         }
     }
+
     networks::join(draft, group, open_rules, &mut pod);
     let stops_first = leader.service.deploy.update_order.as_ref().is_some_and(|order| order.value == "stop-first");
     pod.is_exclusive |= stops_first || !pod.claims.is_empty();

@@ -50,11 +50,13 @@ pub(crate) fn container(
         ..Container::default()
     };
     image(draft, member, images, &mut container);
+
     let findings = &mut draft.findings;
     if let Some(directory) = service.working_dir.as_ref().filter(|directory| directory.from_variable) {
         let message = "the value of a variable stands in the workload, and not in a Secret";
         findings.note(&directory.place, member.key("working_dir"), message);
     }
+
     let mut hidden = BTreeMap::new();
     for (name, value) in &service.environment {
         if env_name(name).is_err() {
@@ -66,6 +68,7 @@ pub(crate) fn container(
             container.env.push(EnvVar { name: name.clone(), value: as_text(&value.value), value_from: None });
         }
     }
+
     command(member, &mut container, &mut hidden, findings);
     health::probes(member, &mut container, &mut hidden, findings);
     hooks(member, &mut container, findings);
@@ -74,6 +77,7 @@ pub(crate) fn container(
         // The infra container is then process 1, and collects the orphans.
         pod.spec.share_process_namespace = Some(true);
     }
+
     hide(draft, member, &hidden, &mut container, pod);
     container
 }
@@ -89,6 +93,7 @@ fn image(draft: &mut ProjectDraft, member: &PodMember, images: &PinnedImages, co
     if let Some(image) = service.image.as_ref().filter(|image| !is_reference(&image.value)) {
         draft.findings.want(image, member.key("image"), "the name of an image, such as nginx:1.27");
     }
+
     let pinned = images.get(&name).cloned();
     let policy = match service.pull_policy.as_ref().filter(|_| service.build.is_none() && pinned.is_none()) {
         // Docker pulls only a missing image, also with the tag `latest`.
@@ -144,6 +149,7 @@ fn command(
         let message = "no shell runs this, so NAME=VALUE at its start sets no variable: move it to `environment`";
         findings.note(&list.place, member.key(key), message);
     }
+
     let arguments = words(service.command.as_ref(), "MINIPOD_COMMAND", hidden);
     match &service.entrypoint {
         Some(entrypoint) if entrypoint.value.iter().all(String::is_empty) => {
@@ -177,11 +183,13 @@ fn hook(hooks: &[Written<LifecycleHook>], key: String, findings: &mut ComposeFin
     if let Some(second) = hooks.get(1) {
         findings.refuse(&second.place, &key, "a container has one such hook: join the commands with sh -c");
     }
+
     if first.value.user.is_some() || first.value.working_dir.is_some() {
         let message =
             "a hook has the container's user and directory: remove `user` and `working_dir`, or use a one-off service";
         findings.refuse(&first.place, &key, message);
     }
+
     if first.from_variable {
         findings.note(&first.place, key, health::VISIBLE_VARIABLE);
     }
@@ -200,6 +208,7 @@ fn stop(member: &PodMember, container: &mut Container, pod: &mut PodDraft, findi
     let Some(name) = found.map(|(name, _)| name).or(written.starts_with("RTM").then_some(written)) else {
         return findings.want(signal, member.key("stop_signal"), "a signal such as SIGINT");
     };
+
     container.lifecycle.get_or_insert_default().stop_signal = format!("SIG{name}");
     // Kubernetes accepts a signal only in a pod that names its system.
     pod.spec.os = Some(PodOs { name: "linux".to_owned() });
@@ -216,6 +225,7 @@ fn hide(
     if hidden.is_empty() {
         return;
     }
+
     let secret = label_of(&[&member.id, "env"]);
     let mut data = BTreeMap::new();
     for (name, value) in hidden {
@@ -225,6 +235,7 @@ fn hide(
         let value_from = Some(EnvVarSource { secret_key_ref, ..EnvVarSource::default() });
         container.env.push(EnvVar { name: name.clone(), value: String::new(), value_from });
     }
+
     let fields = json!({"data": data});
     pod.contents.update(fields.to_string());
     draft.add_own(member, Kind::Secret, &secret, (&member.service.place, "environment"), fields);

@@ -22,6 +22,7 @@ fn quantities(amounts: &ResourceAmounts) -> impl Iterator<Item = (String, String
 pub(crate) fn requirements(member: &PodMember, findings: &mut ComposeFindings) -> Option<ResourceRequirements> {
     let service = member.service;
     let mut resources = ResourceRequirements { limits: quantities(&service.limits).collect(), ..Default::default() };
+
     // A limit reserves nothing in Docker. Without a request, the API server would reserve the whole limit.
     resources.requests = resources.limits.keys().map(|name| (name.clone(), "0".to_owned())).collect();
     resources.requests.extend(quantities(&service.reservations));
@@ -36,9 +37,11 @@ pub(crate) fn requirements(member: &PodMember, findings: &mut ComposeFindings) -
         if request.count.is_none() {
             findings.note(place, key, "the node chooses the GPUs, and `all` gives one. Use `count` for more");
         }
+
         gpus =
             gpus.saturating_add(request.count.unwrap_or(u32::try_from(request.device_ids.len()).unwrap_or(1).max(1)));
     }
+
     if gpus > 0 {
         resources.limits.insert("nvidia.com/gpu".to_owned(), gpus.to_string());
     }
@@ -57,6 +60,7 @@ pub(crate) fn select_nodes(member: &PodMember, pod: &mut PodDraft, findings: &mu
             _ => findings.want(platform, member.key("platform"), "linux/amd64 or linux/arm64"),
         }
     }
+
     for constraint in &member.service.deploy.constraints {
         match constraint.value.split_once("==").and_then(|(field, value)| Some((node_label(field.trim())?, value))) {
             Some((label, value)) => _ = selector.insert(label.to_owned(), value.trim().to_owned()),
@@ -66,6 +70,7 @@ pub(crate) fn select_nodes(member: &PodMember, pod: &mut PodDraft, findings: &mu
             }
         }
     }
+
     if let Some(node) = &member.extension.node {
         selector.insert(NODE_LABEL.to_owned(), node.value.clone());
     }

@@ -34,8 +34,10 @@ pub(crate) fn context(
         allow_privilege_escalation: Some(true),
         ..SecurityContext::default()
     };
+
     let add = capabilities(&service.cap_add, member.key("cap_add"), findings);
     let mut drop = capabilities(&service.cap_drop, member.key("cap_drop"), findings);
+
     // Docker keeps a capability that both lists name, and a node would drop it.
     drop.retain(|name| name == "ALL" || !add.contains(name));
     context.capabilities = (!add.is_empty() || !drop.is_empty()).then_some(Capabilities { add, drop });
@@ -51,6 +53,7 @@ pub(crate) fn context(
         let message = "a node sets only Kubernetes' safe sysctls, and those of its agent's --allowed-unsafe-sysctls";
         findings.note(&first.place, member.key("sysctls"), message);
     }
+
     namespaces(member, pod_members, pod, findings);
     context
 }
@@ -78,6 +81,7 @@ fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, f
             None => findings.want(group, member.key("group_add"), "the group's number"),
         }
     }
+
     let Some(written) = member.service.user.as_ref().filter(|user| !user.value.is_empty()) else { return };
     let (user, group) = written.value.split_once(':').unwrap_or((&written.value, ""));
     let user = if user.is_empty() { Some(0) } else { number_of(user) };
@@ -85,6 +89,7 @@ fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, f
         (context.run_as_user, context.run_as_group) = (user, number_of(group));
         return;
     }
+
     pod.annotations.insert(format!("{USER_ANNOTATION_PREFIX}{}", member.id), written.value.clone());
     // An agent of an earlier release ignores the annotation, and must not run the process as root instead.
     context.run_as_non_root = (user != Some(0)).then_some(true);
@@ -108,6 +113,7 @@ fn security_option(
                     "a privileged container may always gain rights: remove one of the two",
                 );
             }
+
             // Kubernetes refuses `false` beside SYS_ADMIN. Nodes allow no new privileges without the field either.
             context.allow_privilege_escalation = (!has_admin).then_some(false);
         }
@@ -135,6 +141,7 @@ fn namespaces(member: &PodMember, pod_members: &[&str], pod: &mut PodDraft, find
             _ => findings.want(pid, member.key("pid"), WANTED),
         }
     }
+
     if let Some(ipc) = &member.service.ipc {
         match ipc.value.as_str() {
             "" | "private" | "shareable" => {}
@@ -143,6 +150,7 @@ fn namespaces(member: &PodMember, pod_members: &[&str], pod: &mut PodDraft, find
             _ => findings.want(ipc, member.key("ipc"), WANTED),
         }
     }
+
     if pod.spec.host_pid {
         // The node's first process collects the orphans, and a pod cannot have both fields.
         pod.spec.share_process_namespace = None;

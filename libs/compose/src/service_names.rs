@@ -36,16 +36,19 @@ fn other_names<'a>(groups: &'a [ServiceGroup]) -> BTreeMap<&'a str, Vec<OtherNam
         for aliases in service.networks.values() {
             aliases.value.iter().for_each(|alias| add(member.name, alias, &aliases.place, "networks", true));
         }
+
         for link in &service.links {
             link.value
                 .alias
                 .iter()
                 .for_each(|alias| add(link.value.service.as_str(), alias, &link.place, "links", true));
         }
+
         for (key, name) in [("container_name", &service.container_name), ("hostname", &service.hostname)] {
             name.iter().for_each(|name| add(member.name, &name.value, &name.place, key, false));
         }
     }
+
     names
 }
 
@@ -62,12 +65,14 @@ pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &
         for other in &others {
             add_alias(draft, leader, other, &mut owners);
         }
+
         let checks: Vec<_> = group.members.iter().filter_map(|member| health::own_check(member.service)).collect();
         // /etc/hosts has the host name. A check that calls another name of its own pod needs that name first.
         let mut own_names =
             others.iter().map(|other| other.name).chain([leader.name]).filter(|name| *name != pod.spec.hostname);
         let calls_itself =
             own_names.any(|name| checks.iter().flat_map(|check| check.1).any(|word| word.contains(name)));
+
         // While old and new pods run side by side, a client must not get a new one that fails its check.
         let has_one_version = pod.is_exclusive || group.is_one_off;
         let stops = matches!(leader.extension.sleep, Some((_, Depth::Stop)));
@@ -80,9 +85,11 @@ pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &
                 spec["publishNotReadyAddresses"] = true.into();
             }
         }
+
         draft.add_own(leader, Kind::Service, &leader.id, (&leader.service.place, ""), json!({"spec": spec}));
         hidden.push(!checks.is_empty() && !stops && !has_one_version && !calls_itself);
     }
+
     hidden
 }
 
@@ -101,6 +108,7 @@ fn ports_for_stop(draft: &mut ProjectDraft, group: &ServiceGroup) -> Vec<serde_j
             "only TCP wakes a service with the depth Stop: use Freeze",
         );
     }
+
     ports.into_iter().map(|(port, protocol)| service_port(port, port, protocol)).collect()
 }
 
@@ -142,10 +150,12 @@ fn host_name(draft: &mut ProjectDraft, leader: &PodMember, pod: &mut PodDraft) {
         }
         return;
     }
+
     // Replicas need different names. A single pod keeps its name, because RabbitMQ and others store data under it.
     if own.is_none() && domain.is_none() && service.replicas.as_ref().is_some_and(|replicas| replicas.value > 1) {
         return;
     }
+
     let parts = [Some(own.map_or(&leader.id, |name| &name.value)), domain.map(|name| &name.value)];
     let name =
         parts.into_iter().flatten().cloned().collect::<Vec<_>>().join(".").to_ascii_lowercase().replace('_', "-");

@@ -122,6 +122,7 @@ fn add_workload<'a>(
     if !causes.is_empty() {
         pod.annotations.insert(RESTARTS_WITH.to_owned(), short_hash(&causes, 16));
     }
+
     let services: Vec<PlannedService> = (group.members.iter())
         .map(|member| PlannedService {
             name: member.name.to_owned(),
@@ -143,6 +144,7 @@ fn add_workload<'a>(
         let has_check = health::own_check(member.service).is_some();
         earlier.insert(member.name, EarlierService { fingerprint, is_one_off: group.is_one_off, has_check, is_hidden });
     }
+
     services
 }
 
@@ -167,5 +169,6 @@ fn awaited(
         };
         awaited.push(AwaitedService { service: name.to_owned(), condition, is_required: dependency.value.required });
     }
+
     awaited
 }

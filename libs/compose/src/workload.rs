@@ -39,19 +39,23 @@ pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDr
     if !pod.fill.is_empty() {
         pod.annotations.insert(fill::ANNOTATION.to_owned(), json!(pod.fill).to_string());
     }
+
     // A container of Docker gets neither a login for the cluster nor variables for other services.
     (pod.spec.automount_service_account_token, pod.spec.enable_service_links) = (Some(false), Some(false));
     if group.is_one_off {
         pod.spec.restart_policy = "Never".to_owned();
     }
+
     let mut template = json!({"metadata": {"labels": pod.labels}, "spec": pod.spec});
     if !pod.annotations.is_empty() {
         template["metadata"]["annotations"] = json!(pod.annotations);
     }
+
     let fingerprint = hex::encode(&pod.contents.clone().chain_update(template.to_string()).finalize()[..8]);
     if let Some(mode) = leader.service.deploy.mode.as_ref().filter(|mode| !mode.value.starts_with("replicated")) {
         draft.findings.want(mode, leader.key("deploy.mode"), "replicated. For a pod on each node, write a DaemonSet");
     }
+
     let mut fields = match group.is_one_off {
         true => job(draft, leader, &fingerprint),
         false => deployment(draft, group, &pod, is_loaded),
@@ -67,11 +71,13 @@ fn job(draft: &mut ProjectDraft, member: &PodMember, fingerprint: &str) -> Value
     if let Some((after, _)) = &member.extension.sleep {
         draft.findings.refuse(&after.place, member.key("x-minipod.sleep"), "a one-off service cannot sleep: remove it");
     }
+
     let repeats = match service.restart.as_ref().map(|restart| restart.value) {
         None | Some(RestartRule::No) => 0,
         Some(RestartRule::OnFailure { max_retries: Some(repeats @ 1..) }) => repeats,
         Some(_) => DEFAULT_REPEATS,
     };
+
     let always = [RestartRule::Always, RestartRule::UnlessStopped];
     if let Some(restart) = service.restart.as_ref().filter(|restart| always.contains(&restart.value)) {
         draft.findings.note(
@@ -80,12 +86,14 @@ fn job(draft: &mut ProjectDraft, member: &PodMember, fingerprint: &str) -> Value
             "a one-off service starts again only after a failure",
         );
     }
+
     let mut spec = json!({"backoffLimit": repeats});
     let mut fingerprint = fingerprint.to_owned();
     if let Some(replicas) = service.replicas.as_ref().filter(|replicas| replicas.value != 1) {
         (spec["completions"], spec["parallelism"]) = (replicas.value.into(), replicas.value.into());
         fingerprint = format!("{fingerprint}-{}", replicas.value);
     }
+
     json!({"metadata": {"annotations": {FINGERPRINT_ANNOTATION: fingerprint}}, "spec": spec})
 }
 
@@ -101,6 +109,7 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
             draft.findings.note(&restart.place, member.key("restart"), message);
         }
     }
+
     let mut annotations = BTreeMap::from([(RELEASE, GUARDED.to_owned())]);
     let asks_for_rollback = deploy.update_failure_action.as_ref().is_some_and(|action| action.value == "rollback");
     if leader.extension.rollback.unwrap_or(asks_for_rollback) {
@@ -109,10 +118,12 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
         let reason = "a service without volumes always goes back";
         draft.findings.without_effect(&service.place, leader.key("x-minipod.rollback"), reason);
     }
+
     let watch = deploy.update_monitor.as_ref().map_or(Duration::ZERO, |monitor| monitor.value.min(MAX_WATCH));
     if !watch.is_zero() {
         annotations.insert(WATCH, format!("{}s", health::whole_seconds(watch)));
     }
+
     if let Some((after, depth)) = &leader.extension.sleep {
         if pod.spec.host_network {
             draft.findings.refuse(&after.place, leader.key("x-minipod.sleep"), "remove it, or `network_mode: host`");
@@ -120,18 +131,22 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
         annotations.insert(sleep::AFTER, after.value.clone());
         annotations.extend((*depth == Depth::Stop).then(|| (sleep::DEPTH, "Stop".to_owned())));
     }
+
     let mut spec =
         json!({"selector": {"matchLabels": {SERVICE_LABEL: leader.id}}, "strategy": strategy(draft, leader, pod)});
+
     // Without the field, `up` keeps the number that `minictl scale` or an autoscaler has set.
     if let Some(replicas) = &service.replicas {
         spec["replicas"] = replicas.value.into();
     }
+
     let patience = group.members.iter().map(|member| health::patience(member.service)).max().unwrap_or_default();
     if !patience.is_zero() || !watch.is_zero() {
         let deadline = patience.saturating_add(watch + if is_loaded { START_TIME } else { PULL_TIME });
         // The highest number would mean no deadline.
         spec["progressDeadlineSeconds"] = health::whole_seconds(deadline).min(i32::MAX - 1).into();
     }
+
     json!({"metadata": {"annotations": annotations}, "spec": spec})
 }
 
@@ -147,6 +162,7 @@ fn strategy(draft: &mut ProjectDraft, leader: &PodMember, pod: &PodDraft) -> Val
         }
         return json!({"type": "Recreate"});
     }
+
     let surge = match deploy.update_parallelism.as_ref().map(|count| count.value) {
         None => json!("25%"),
         Some(0) => json!("100%"),

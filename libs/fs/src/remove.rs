@@ -129,6 +129,7 @@ impl Remover<'_> {
             if matches!(name.to_bytes(), b"." | b"..") {
                 continue;
             }
+
             found = true;
             match self.unlink(dir, name, UnlinkatFlags::NoRemoveDir) {
                 Ok(()) | Err(Errno::ENOENT) => {}
@@ -136,6 +137,7 @@ impl Remover<'_> {
                 Err(errno) => return Err(errno.into()),
             }
         }
+
         Ok(found)
     }
 
@@ -199,6 +201,7 @@ mod tests {
             std::fs::create_dir(top.join(at)).expect("make");
             deep(&top.join(at), 3000);
         }
+
         let small = std::thread::Builder::new().stack_size(256 << 10);
         let removed = small.spawn(move || (tree(&top), top)).expect("a thread");
         let (removed, top) = removed.join().expect("it does not die of it");
@@ -215,6 +218,7 @@ mod tests {
             std::fs::create_dir_all(&small).expect("make");
             std::fs::write(small.join("file"), "x").expect("write");
         }
+
         let part = top.join("part");
         // The other thread may already have removed the directory, so any result is right.
         let other = std::thread::spawn(move || drop(tree(&part)));
@@ -235,9 +239,11 @@ mod tests {
         symlink(&outside, top.join("a/dir-link")).expect("link");
         symlink(outside.join("kept"), top.join("a/b/file-link")).expect("link");
         symlink(&top, top.join("loop")).expect("link");
+
         let link = dir.path().join("link");
         symlink(&outside, &link).expect("link");
         assert!(tree(&link).is_err(), "a link is no tree");
+
         tree(&top).expect("removed");
         assert!(!top.exists() && outside.join("kept").exists());
         assert_eq!(tree(&top).expect_err("gone").kind(), io::ErrorKind::NotFound);
@@ -252,10 +258,12 @@ mod tests {
         for made in [&deepest, &top.join("twice"), &outside.join("inner")] {
             std::fs::create_dir_all(made).expect("make");
         }
+
         let kept = outside.join("kept");
         for file in [&kept, &top.join("file"), &top.join("twice/hidden")] {
             std::fs::write(file, "x").expect("write");
         }
+
         let bind = |source: &Path, target: &Path| {
             mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>).expect("mount (needs root)");
         };
@@ -263,6 +271,7 @@ mod tests {
         for target in [deepest, top.join("twice"), top.join("twice"), top.join("twice/inner"), top.clone()] {
             bind(&outside, &target);
         }
+
         tree_with_mount_points(&top).expect("removed");
         assert!(!top.exists() && kept.exists() && outside.join("inner").exists());
     }
@@ -274,6 +283,7 @@ mod tests {
         std::fs::create_dir_all(&inside).expect("make");
         mount(Some("tmpfs"), &inside, Some("tmpfs"), MsFlags::empty(), None::<&str>).expect("mount (needs root)");
         std::fs::write(inside.join("kept"), "x").expect("write");
+
         let refused = tree(&dir.path().join("top"));
         let kept = inside.join("kept").exists();
         umount2(&inside, MntFlags::MNT_DETACH).expect("unmount");

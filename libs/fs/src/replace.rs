@@ -65,6 +65,7 @@ pub fn replace_and_keep_open(
     if fsync != Fsync::Nothing {
         file.sync_all()?;
     }
+
     fs::rename(draft, path)?;
     if fsync == Fsync::ContentAndName {
         sync_parent(path)?;
@@ -146,9 +147,11 @@ mod tests {
             replace_by_exchange(&path, &spare, content.as_bytes()).expect("replace");
             assert_eq!(std::fs::read_to_string(&path).expect("read"), content);
         }
+
         // Simulate a process that was killed while writing.
         std::fs::write(&spare, b"half of").expect("write");
         assert_eq!(std::fs::read(&path).expect("read"), b"");
+
         replace_by_exchange(&path, &spare, b"x").expect("replace");
         assert_eq!(std::fs::read(&path).expect("read"), b"x");
         std::fs::remove_dir_all(dir.path()).expect("remove");

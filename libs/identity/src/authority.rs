@@ -108,6 +108,7 @@ impl Authority {
         params.key_usages =
             vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
         set_validity(&mut params, now, DAY * AUTHORITY_DAYS);
+
         // Clients in Go check the CA's dates, and nobody can replace a CA that was made while the clock was ahead.
         params.not_before = rcgen::date_time_ymd(1970, 1, 1);
         let certificate = params.self_signed(&key).map_err(failed)?.pem();
@@ -196,11 +197,13 @@ pub(crate) fn params(subject: &Subject, now: SystemTime) -> Result<CertificatePa
     if !subject.group.is_empty() {
         params.distinguished_name.push(DnType::OrganizationName, subject.group.clone());
     }
+
     params.distinguished_name.push(DnType::CommonName, subject.name.clone());
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     if !subject.hosts.is_empty() {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
     }
+
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
     params.serial_number = Some(serial(now));

@@ -41,6 +41,7 @@ impl Certificate {
         if name.is_empty() {
             return Err(CertificateError("its common name, which names the user, is missing".to_owned()));
         }
+
         let groups = subject.iter_organization().filter_map(|group| group.as_str().ok()).map(str::to_owned);
         Ok(Certificate {
             user: User::new(name, groups),
@@ -131,6 +132,7 @@ mod tests {
         let signed = again.sign(&request, &subject("eve", "", &["10.0.0.1", "eve"]), now).expect("a certificate");
         let read = Certificate::from_pem(&signed).expect("it can be read");
         assert_eq!(read.user, User::new("eve", []));
+
         for wrong in ["", "x", "-----BEGIN CERTIFICATE REQUEST-----\nAAAA\n-----END CERTIFICATE REQUEST-----\n"] {
             let error = authority.sign(wrong, &subject("eve", "", &[]), now).expect_err("refused").to_string();
             assert!(error.starts_with("the certificate signing request is invalid: "), "{error}");

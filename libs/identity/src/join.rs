@@ -57,6 +57,7 @@ impl BootstrapToken {
             let indices = bytes.iter().filter(|byte| **byte < 252).map(|byte| usize::from(*byte) % LETTERS.len());
             letters.extend(indices.filter_map(|index| LETTERS.get(index)).map(|letter| char::from(*letter)));
         }
+
         let (id, rest) = letters.split_at(ID_LENGTH);
         Some(BootstrapToken { id: id.to_owned(), secret: rest.chars().take(SECRET_LENGTH).collect() })
     }
@@ -117,6 +118,7 @@ impl FromStr for JoinToken {
         if !servers.iter().all(is_address) {
             return Err(TokenError::Join("a server is not HOST:PORT"));
         }
+
         Ok(JoinToken { bootstrap: bootstrap.parse()?, authority, servers })
     }
 }

@@ -49,6 +49,7 @@ impl FromStr for Proxy {
             Some("socks5") => (Protocol::Socks5, 1080),
             _ => return Err(WANTED),
         };
+
         let authority = uri.authority().filter(|authority| !authority.host().is_empty()).ok_or(WANTED)?;
         let port = match authority.port_u16() {
             Some(port) => port,
@@ -127,6 +128,7 @@ mod tests {
             b"CONNECT api:7 HTTP/1.1\r\nHost: api:7\r\nProxy-Authorization: Basic bWU6YUBi\r\n\r\n",
             b"HTTP/1.1 200 OK\r\n\r\n",
         )];
+
         let socks: Steps = &[(b"\x05\x01\0", b"\x05\0"), (b"\x05\x01\0\x03\x03api\0\x07", b"\x05\0\0\x01\0\0\0\0\0\0")];
         for (start, steps) in [("http://me:a%40b@", http), ("socks5://", socks)] {
             let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

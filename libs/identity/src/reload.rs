@@ -74,6 +74,7 @@ impl<T: Clone> Reloaded<T> {
                 Err(error) => tracing::warn!(files = ?self.paths, %error, "the former certificates stay in use"),
             }
         }
+
         state.value.clone()
     }
 }
@@ -104,6 +105,7 @@ mod tests {
         let file = dir.path().join("number");
         let parse = |texts: &[String]| texts[0].parse::<u8>().map_err(|error| TlsError::Unusable(error.to_string()));
         assert!(matches!(Reloaded::new(vec![file.clone()], parse), Err(LoadError::Read { .. })));
+
         fs::write(&file, "1").unwrap();
         let number = Reloaded::new(vec![file.clone()], parse).unwrap();
         for (text, value) in [(Some("2"), 2), (Some("two"), 2), (None, 2), (Some("\u{feff}3"), 3)] {

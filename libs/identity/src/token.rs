@@ -142,6 +142,7 @@ impl TokenKey {
     pub fn verify(&self, token: &str, audiences: &[&str], now_s: i64) -> Result<Claims, TokenError> {
         let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Foreign)?;
         let signature = decode(signature).ok_or(TokenError::Foreign)?;
+
         // Always verifies with ES256 and ignores the algorithm in the token's header, because the cluster signs only
         // with ES256.
         let public = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, self.pair.public_key().as_ref());
@@ -151,6 +152,7 @@ impl TokenKey {
         if claims.exp.is_some_and(|exp| exp <= now_s) {
             return Err(TokenError::Expired);
         }
+
         // Such a token would last much longer than its owner has asked. A pod's token still ends with its pod.
         if claims.exp.is_some() && claims.kubernetes.pod.is_none() && is_from_future(claims.nbf, now_s) {
             return Err(TokenError::NotYetValid);
@@ -158,6 +160,7 @@ impl TokenKey {
         if !claims.aud.iter().any(|own| audiences.contains(&own.as_str())) {
             return Err(TokenError::Audience(claims.aud.join(", ")));
         }
+
         Ok(claims)
     }
 

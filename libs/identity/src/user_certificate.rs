@@ -46,6 +46,7 @@ impl UserRequest {
             "its signature is wrong, or its key is not supported: want Ed25519, RSA with 2048 to 8192 bits, or P-256 \
              or P-384 with a signature by SHA-256 or SHA-384",
         )?;
+
         let users: Vec<String> = info.subject.iter_common_name().map(allowed_name).collect::<Result<_, _>>()?;
         let [user] = <[String; 1]>::try_from(users)
             .map_err(|users| format!("it has {} common names: want one, which names the user", users.len()))?;
@@ -63,8 +64,10 @@ impl UserRequest {
         let subject = Subject { name: self.user.clone(), group: String::new(), hosts: Vec::new(), lifetime };
         let mut params = authority::params(&subject, now).map_err(failed)?;
         params.not_before = params.not_after - lifetime - CLOCK_SKEW;
+
         let draft = params.signed_by(&self.key, &authority.issuer).map_err(failed)?;
         let der = with_subject(draft.der(), &self.subject(), authority.issuer.key()).map_err(failed)?;
+
         // 48 bytes give the 64 characters of a line (RFC 7468).
         let lines: Vec<String> = der.chunks(48).map(base64::encode).collect();
         Ok(format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")))
@@ -92,6 +95,7 @@ fn allowed_name(attribute: &AttributeTypeAndValue) -> Result<String, String> {
     if name.starts_with(RESERVED) {
         return Err(format!("found the name {shown:?}: want no user or group that begins with {RESERVED:?}"));
     }
+
     // The server of an APIService gets the names in headers of HTTP, which lose the blanks at their ends.
     if name.is_empty() || name.trim() != name || name.contains(char::is_control) {
         return Err(format!("found the name {shown:?}: want a text without control characters or blanks at its ends"));
@@ -109,6 +113,7 @@ fn with_subject(certificate: &[u8], subject: &[u8], key: &impl SigningKey) -> Re
     let [signed, algorithm, _] = <[Vec<u8>; 3]>::try_from(elements(certificate)?).map_err(|_| malformed())?;
     let mut fields = elements(&signed)?;
     *fields.get_mut(SUBJECT_POSITION).ok_or_else(malformed)? = subject.to_vec();
+
     let signed = sequence(fields);
     let signature = key.sign(&signed)?;
     let signature = yasna::construct_der(|writer| writer.write_bitvec_bytes(&signature, signature.len() * 8));
@@ -146,6 +151,7 @@ mod tests {
                 params.distinguished_name.push(kind, *name);
             }
         }
+
         params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap()
     }
 
@@ -188,6 +194,7 @@ mod tests {
             let refusal = refusal(&request(users, groups));
             assert!(refusal.contains(why), "{users:?} {groups:?}: {refusal}");
         }
+
         for subject in rbac::defaults().bindings.iter().flat_map(|binding| &binding.subjects) {
             assert!(refusal(&request(&[&subject.name], &[])).contains("begins with"), "{subject:?}");
         }

@@ -58,6 +58,7 @@ fn messages_of(file: &FileDescriptorProto) -> Vec<Definition> {
     let comments: HashMap<&[i32], &str> = locations.map(|at| (at.path.as_slice(), at.leading_comments())).collect();
     let comment = |path: &[i32]| comments.get(path).copied().unwrap_or_default().to_owned();
     let mut messages = Vec::new();
+
     // A comment's path has the numbers of the fields in descriptor.proto: 4 is `message_type`, and 2 is `field`.
     for (index, message) in (0..).zip(&file.message_type) {
         let mut fields = Vec::new();
@@ -70,6 +71,7 @@ fn messages_of(file: &FileDescriptorProto) -> Vec<Definition> {
         let name = format!("{}.{}", file.package(), message.name());
         messages.push(Definition { name, comment: comment(&[4, index]), fields });
     }
+
     messages
 }
 
@@ -103,6 +105,7 @@ fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
     let manifest =
         format!("[package]\nname = 'question'\nedition = '2024'\n[dependencies]\n{dependency}\n[workspace]\n");
     fs::write(package.join("Cargo.toml"), manifest)?;
+
     // With the workspace's lock file, cargo needs only crates that it has already downloaded.
     fs::copy("../../Cargo.lock", package.join("Cargo.lock"))?;
     let mut cargo = Command::new(env::var("CARGO")?);

@@ -18,12 +18,14 @@ fn main() -> Result<(), Failure> {
     for line in facts::FACTS.lines() {
         facts::read_facts(line);
     }
+
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let mut table = String::new();
     let mut texts = String::new();
     for message in definitions::messages(&out)? {
         write_message(&message, &mut table, &mut texts)?;
     }
+
     fs::write(out.join("table.txt"), table)?;
     Ok(fs::write(out.join("texts.txt"), texts)?)
 }

@@ -74,12 +74,14 @@ pub fn apply(carried: Vec<Definition>) -> Result<Vec<Definition>, Failure> {
     for (name, comment) in MESSAGES {
         messages.push(Definition { name: name.to_owned(), comment: comment.to_owned(), fields: Vec::new() });
     }
+
     let mut owner = "";
     for line in FIELDS.lines() {
         let Some(words) = line.strip_prefix("  ") else {
             owner = line;
             continue;
         };
+
         let field = read_field(owner, words).ok_or_else(|| format!("found {line:?}: want NAME 1 SHAPE TYPE: TEXT"))?;
         let message = messages.iter_mut().find(|message| message.name == owner);
         let message = message.ok_or_else(|| format!("there is no message {owner}"))?;
@@ -88,6 +90,7 @@ pub fn apply(carried: Vec<Definition>) -> Result<Vec<Definition>, Failure> {
         }
         message.fields.push(field);
     }
+
     Ok(messages)
 }
 
@@ -102,6 +105,7 @@ fn carry_over(mut message: Definition) -> Option<Definition> {
             field.value = field.value.replace(BETA, STABLE);
         }
     }
+
     message.fields.retain(|field| field.value != REMOVED);
     (message.name != REMOVED).then_some(message)
 }
@@ -116,6 +120,7 @@ fn read_field(owner: &str, line: &'static str) -> Option<FieldDefinition> {
         "set" => ("list", "+listType=set"),
         _ => return None,
     };
+
     let package = owner.rsplit_once('.')?.0;
     let value = if value.starts_with(char::is_uppercase) { format!("{package}.{value}") } else { value.to_owned() };
     let comment = format!("{description}\n{marker}");

@@ -40,6 +40,7 @@ pub fn remove_unknown(trail: &mut Trail, message: &'static Message, json: &mut J
                 false
             };
         };
+
         match (field.message(), field.shape, value) {
             (Some(inner), Shape::One, value) => trail.field(name, |trail| remove_unknown(trail, inner, value)),
             (Some(inner), Shape::List, Json::Array(list)) => trail.field(name, |trail| {
@@ -82,6 +83,7 @@ fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
             None => unknown(trail, message, name),
         });
     }
+
     // Fields in a status are never required, because controllers write a status piece by piece. Lists and maps are
     // never required, because protobuf cannot tell an empty one from a missing one.
     for field in message.members.iter().filter(|field| field.facts.is_required && field.shape == Shape::One) {
@@ -115,6 +117,7 @@ pub(crate) fn each_value(
             }
         }
     }
+
     Ok(())
 }
 
@@ -122,6 +125,7 @@ fn value(trail: &mut Trail, field: &Field, json: &Json) {
     if let Some(message) = field.message() {
         return object(trail, message, json);
     }
+
     let is_text = |is_right: fn(&str) -> bool| json.as_str().is_some_and(is_right);
     let is_int32 = json.as_i64().is_some_and(|number| i32::try_from(number).is_ok());
     let (is_right, wanted) = match field.value {
@@ -138,6 +142,7 @@ fn value(trail: &mut Trail, field: &Field, json: &Json) {
         Type::Strings => (json.as_array().is_some_and(|list| list.iter().all(Json::is_string)), "a list of texts"),
         Type::Json | Type::Message(_) => return,
     };
+
     let allowed = field.facts.allowed;
     if !is_right {
         trail.found(json, wanted);
@@ -160,9 +165,11 @@ mod tests {
         let shown = |problems: Vec<Problem>| problems.iter().map(ToString::to_string).collect::<Vec<_>>();
         let unknown = ["spec.tipe: unknown field, did you mean type?", "spec.ports[1].x: unknown field"];
         assert!(unknown.iter().all(|one| shown(problems(service, &json)).contains(&(*one).to_owned())));
+
         let mut trail = Trail::default();
         remove_unknown(&mut trail, service, &mut json);
         assert_eq!(shown(trail.problems), unknown);
+
         let others = [
             "spec.type: found \"Nope\": want one of ClusterIP, ExternalName, LoadBalancer, NodePort",
             "spec.ports[0].port: found \"80\": want a 32 bit integer",

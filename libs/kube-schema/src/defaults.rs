@@ -54,6 +54,7 @@ fn tidy(message: &'static Message, json: &mut Json, sets_defaults: bool) {
             fields.entry(field.name).or_insert_with(|| serde_json::from_str(field.facts.default).unwrap_or_default());
         }
     }
+
     for (name, value) in fields {
         let Some(field) = message.field(name) else { continue };
         field.each_value(value, |value| match (field.message(), field.value, &*value) {
@@ -204,6 +205,7 @@ fn service(spec: &mut Fields) -> Json {
     if !has_affinity {
         spec.shift_remove("sessionAffinityConfig");
     }
+
     let mut defaults = json!({
         "clusterIPs": spec.get("clusterIP").map(|address| [address]),
         "sessionAffinityConfig": has_affinity.then(|| json!({})),
@@ -212,14 +214,17 @@ fn service(spec: &mut Fields) -> Json {
         spec.shift_remove("internalTrafficPolicy");
         return defaults;
     }
+
     let get = |name: &str| spec.get(name).unwrap_or(&Json::Null);
     let kind = text(get("type"));
     let is_external = matches!(kind, "NodePort" | "LoadBalancer") || !elements(get("externalIPs")).is_empty();
+
     // The user lists the endpoints of a headless Service without a selector, and they may be of both families.
     let has_both_families = get("clusterIP") == "None"
         && get("selector").is_null()
         && get("ipFamilyPolicy") != "SingleStack"
         && elements(get("ipFamilies")).len() != 1;
+
     defaults["internalTrafficPolicy"] = "Cluster".into();
     defaults["ipFamilies"] = if has_both_families { json!(["IPv4", "IPv6"]) } else { json!(["IPv4"]) };
     defaults["ipFamilyPolicy"] = if has_both_families { "RequireDualStack" } else { "SingleStack" }.into();
@@ -251,15 +256,18 @@ mod tests {
         let mut document =
             Document::from_json(json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": spec})).expect("JSON");
         apply(&mut document);
+
         let once = document.clone();
         let spec = document.to_json()["spec"].take();
         assert_eq!((&spec["replicas"], spec.get("paused")), (&json!(0), None));
         assert_eq!(spec["strategy"]["rollingUpdate"]["maxSurge"], "25%");
+
         let container = json!({
             "name": "a", "image": "b:1", "imagePullPolicy": "IfNotPresent", "resources": {"limits": {"cpu": "500m"}},
             "terminationMessagePath": "/dev/termination-log", "terminationMessagePolicy": "File",
         });
         assert_eq!(spec["template"]["spec"]["containers"][0], container);
+
         apply(&mut document);
         assert_eq!(document, once);
     }

@@ -36,6 +36,7 @@ pub(crate) fn read_facts(line: &'static str) -> ((&'static str, &'static str), F
             }
         }
     }
+
     (names, facts)
 }
 
@@ -53,6 +54,7 @@ mod tests {
         let (names, facts) = read_facts("minipod.v1.Plan phase required zero default=1 enum=A,B");
         assert_eq!(names, ("minipod.v1.Plan", "phase"));
         assert_eq!((facts.is_required, facts.keeps_zero, facts.default, facts.allowed), (true, true, "1", "A,B"));
+
         for word in ["requried", "defualt=1", "default", "enum", "zero=true", ""] {
             let line: &'static str = format!("minipod.v1.Plan phase zero {word}").leak();
             let refusal = std::panic::catch_unwind(|| read_facts(line)).expect_err(line);

@@ -47,6 +47,7 @@ impl AddedMembers {
                 fields.insert(field.name.to_owned(), json!({}));
                 self.0.push(format!("{pointer}/{}", field.name));
             }
+
             let Some(value) = fields.get_mut(field.name) else { continue };
             let Some(inner) = field.message() else { continue };
             match (field.shape, value) {

@@ -54,6 +54,7 @@ fn respell_spec<T: Clone + PartialEq + Serialize + DeserializeOwned>(message: &s
     if stored == new {
         return;
     }
+
     let Some(message) = Message::named(message) else { return };
     let (Ok(before), Ok(given)) = (serde_json::to_value(stored), serde_json::to_value(&*new)) else { return };
     let mut after = given.clone();
@@ -70,6 +71,7 @@ fn respell(message: &'static Message, stored: &Json, new: &mut Json) {
     if message.short_name() == "PodTemplateSpec" {
         return;
     }
+
     let Json::Object(fields) = new else { return };
     for field in &message.members {
         let before = &stored[field.name];
@@ -93,6 +95,7 @@ fn respell_parts(field: &Field, stored: &Json, new: &mut Json) {
             respell(message, stored, new);
         }
     };
+
     match (field.shape, stored, new) {
         (Shape::One, stored @ Json::Object(_), new) => respell_value(stored, new),
         (Shape::List, Json::Array(stored), Json::Array(new)) => {
@@ -131,6 +134,7 @@ fn is_same_field(field: &Field, left: &Json, right: &Json) -> bool {
     if left == right {
         return true;
     }
+
     let default = serde_json::from_str(field.facts.default).unwrap_or(Json::Null);
     let [left, right] = [left, right].map(|value| if is_unset(field, value) { &default } else { value });
     match (field.shape, left, right) {
@@ -149,6 +153,7 @@ fn is_same_value(field: &Field, left: &Json, right: &Json) -> bool {
     if left == right {
         return true;
     }
+
     match (field.value, left, right) {
         (Type::Quantity, Json::String(left), Json::String(right)) => parse_alike::<Quantity>(left, right),
         (Type::Time | Type::MicroTime, Json::String(left), Json::String(right)) => {

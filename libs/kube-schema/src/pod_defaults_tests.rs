@@ -56,12 +56,15 @@ fn a_pod_gets_all_defaults_of_a_template_and_few_more() {
     spec["serviceAccount"] = "a".into();
     spec["containers"][0]["ports"][0]["containerPort"] = 80.into();
     spec["containers"][0]["resources"]["limits"] = json!({"cpu": "1"});
+
     let pod = leaves("", &in_pod(&spec));
     let template = leaves("", &in_template(&spec));
     let missing: Vec<_> = template.difference(&pod).filter(|leaf| !leaf.ends_with(r#".restartPolicy="""#)).collect();
     assert!(missing.is_empty(), "{missing:?}");
+
     let as_in_kubernetes =
         [".containers.ports.hostPort=80", r#".containers.resources.requests.cpu="1""#, ".enableServiceLinks=true"];
+
     // Older API servers give a Pod these defaults at each update, and would refuse the update if the Pod lacked them.
     let for_older_servers = [
         r#".containers.resizePolicy.restartPolicy="NotRequired""#,

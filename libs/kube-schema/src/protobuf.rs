@@ -37,6 +37,7 @@ pub fn to_json(body: &[u8]) -> Result<Json, String> {
     let message = Message::of_kind(api_version, kind).ok_or("its apiVersion and kind are not known")?;
     let mut object = Map::from_iter([("apiVersion".to_owned(), api_version.into()), ("kind".to_owned(), kind.into())]);
     Decoder { values_left: MAX_VALUES, depth: 0 }.fill(&mut object, message, bytes_at(envelope, 2)?)?;
+
     let mut object = object.into();
     // Go encodes a non-pointer field even if it is not set, with its zero value.
     crate::defaults::remove_unset(message, &mut object);
@@ -59,6 +60,7 @@ impl Decoder {
                 None => return Err(format!("Kubernetes 1.{MINOR} has no field {number} in {}", message.name)),
             }
         }
+
         Ok(())
     }
 
@@ -66,6 +68,7 @@ impl Decoder {
         if let Some(inner) = field.inline().and_then(Message::named) {
             return self.fill(object, inner, wire.bytes()?);
         }
+
         match field.shape {
             Shape::One => {
                 let value = self.value(field, wire)?;
@@ -84,6 +87,7 @@ impl Decoder {
                 map.as_object_mut().ok_or("it comes twice")?.insert(key.into(), self.value(field, Wire::Bytes(value))?);
             }
         }
+
         Ok(())
     }
 
@@ -171,6 +175,7 @@ fn next_field<'a>(bytes: &mut &'a [u8]) -> Result<Option<(u32, Wire<'a>)>, Strin
     if bytes.is_empty() {
         return Ok(None);
     }
+
     let varint = |bytes: &mut &[u8]| decode_varint(bytes).map_err(|_| "a number is broken");
     let key = varint(bytes)?;
     let number = u32::try_from(key >> 3).map_err(|_| "the number of a field is too large")?;
@@ -291,6 +296,7 @@ mod tests {
         let image = bytes(5, &[&bytes(1, &[&bytes(1, &[b"a@sha256:0"])])]);
         let numbers = bytes(2, &[&bytes(1, &[b"a"]), &bytes(2, &[&number(6, 0), &number(6, 2)])]);
         let factor = bytes(13, &[&bytes(1, &[b"cpu"]), &bytes(2, &[&bytes(2, &[&bytes(1, &[b"2"])])])]);
+
         for (kind, fields, pointer, want) in [
             (
                 "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy",
@@ -328,6 +334,7 @@ mod tests {
         ] {
             assert_eq!(to_json(&body(kind, &[&fields])).expect(kind).pointer(pointer), Some(&want), "{kind}");
         }
+
         assert!(Message::of_kind("admissionregistration.k8s.io/v1beta1", "MutatingAdmissionPolicy").is_none());
     }
 
@@ -360,6 +367,7 @@ mod tests {
                 Err(_) => errors += 1,
             }
         }
+
         assert!((1_000..4_900).contains(&errors), "{errors}");
     }
 }

@@ -42,6 +42,7 @@ mod tests {
         lease.meta_mut().expect("metadata").managed_fields_json =
             json!([entry("soon"), entry("2030-01-01t00:00:00z")]).to_string();
         mend(&mut lease);
+
         let json = lease.to_json();
         assert_eq!(json["spec"]["renewTime"], "2030-01-01T00:00:00.123000Z");
         let record: serde_json::Value = serde_json::from_str(&lease.meta().managed_fields_json).expect("JSON");

@@ -65,6 +65,7 @@ pub fn kind_problems(rules: Rules, kind: Kind, old: Option<&Json>, new: &Json) -
         let stored = validation::of_status(kind, old, old);
         problems.extend(validation::of_status(kind, old, new).into_iter().filter(|problem| !stored.contains(problem)));
     }
+
     problems
 }
 

@@ -44,6 +44,7 @@ fn merge_object(message: Option<&'static Message>, old: Json, mut patch: Object)
         let kept: HashSet<&str> = list(&kept, RETAIN_KEYS)?.iter().filter_map(Json::as_str).collect();
         object.retain(|name, _| kept.contains(name.as_str()));
     }
+
     let (directives, mut changes): (Object, Object) =
         patch.into_iter().partition(|(name, _)| name.starts_with(DELETE_VALUES) || name.starts_with(ORDER));
     for (name, values) in &directives {
@@ -59,6 +60,7 @@ fn merge_object(message: Option<&'static Message>, old: Json, mut patch: Object)
             }
         }
     }
+
     for (name, change) in changes {
         let field = message.and_then(|message| message.field(&name));
         let is_replaced = field.is_some_and(|field| field.patch_strategy == "replace");
@@ -77,6 +79,7 @@ fn merge_object(message: Option<&'static Message>, old: Json, mut patch: Object)
             object.insert(name, new);
         }
     }
+
     Ok(Some(object.into()))
 }
 
@@ -90,12 +93,14 @@ fn merge_list(field: &Field, old: Json, mut changes: Vec<Json>, order: Option<&J
         "" => Ok(element.clone()),
         key => element.get(key).cloned().ok_or_else(|| format!("an element lacks {key}, by which it is found")),
     };
+
     let is_replaced = changes.extract_if(.., |change| change[PATCH] == "replace").count() > 0;
     let mut elements: Vec<Option<Json>> = match old {
         Json::Array(old) if !is_replaced => old.into_iter().map(Some).collect(),
         _ => Vec::new(),
     };
     let mut old_count = elements.len();
+
     // Of several elements with the same key, such as a port for TCP and for UDP, a patch finds the first.
     let keys = elements.iter().enumerate().rev().filter_map(|(at, one)| Some((key_of(one.as_ref()?).ok()?, at)));
     let mut positions: HashMap<Json, usize> = keys.collect();
@@ -107,6 +112,7 @@ fn merge_list(field: &Field, old: Json, mut changes: Vec<Json>, order: Option<&J
             positions.insert(key.clone(), elements.len());
             elements.push(None);
         }
+
         let at = positions[&key];
         elements[at] = match change {
             Json::Object(change) => merge_object(field.message(), elements[at].take().unwrap_or_default(), change)?,
@@ -114,12 +120,14 @@ fn merge_list(field: &Field, old: Json, mut changes: Vec<Json>, order: Option<&J
         };
         named.push(at);
     }
+
     if let Some(order) = order {
         let keys: Vec<Json> = list(order, ORDER)?.iter().map(key_of).collect::<Result<_, _>>()?;
         named.splice(..0, keys.iter().filter_map(|key| positions.get(key).copied()));
         // For each deleted element, Kubernetes orders one new element as if it had been at the end of the old list.
         old_count += elements[..old_count].iter().filter(|element| element.is_none()).count();
     }
+
     Ok(ordered(elements, old_count, named).into())
 }
 
@@ -136,6 +144,7 @@ fn ordered(mut elements: Vec<Option<Json>>, old_count: usize, named: Vec<usize>)
         }
         all.push(element);
     }
+
     all.extend(others.map(|(_, other)| other));
     all
 }

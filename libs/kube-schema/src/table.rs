@@ -97,6 +97,7 @@ impl Message {
             "apiregistration" => "kube_aggregator.pkg.apis",
             _ => "api",
         };
+
         // Kinds such as DeleteOptions exist in every API group, and are defined once in `meta.v1`.
         Message::named(&format!("{family}.{package}.{version}.{kind}"))
             .or_else(|| Message::named(&format!("apimachinery.pkg.apis.meta.v1.{kind}")))
@@ -169,6 +170,7 @@ fn read() -> HashMap<&'static str, Message> {
             }
         }
     }
+
     let mut messages: HashMap<&str, Message> = messages.into_iter().map(|message| (message.name, message)).collect();
     let facts: HashMap<(&str, &str), FieldFacts> = FACTS.lines().map(read_facts).collect();
     for name in messages.keys().copied().collect::<Vec<_>>() {
@@ -177,6 +179,7 @@ fn read() -> HashMap<&'static str, Message> {
         members.iter_mut().for_each(|field| field.facts = facts.get(&(short, field.name)).copied().unwrap_or_default());
         messages.entry(name).and_modify(|message| message.members = members);
     }
+
     // Templates take these defaults from the same table as Pods. A test compares that table with `facts.txt`.
     for shared in pod_defaults::ALL {
         if let Some(message) = messages.get_mut(format!("api.core.v1.{}", shared.message).as_str())
@@ -185,6 +188,7 @@ fn read() -> HashMap<&'static str, Message> {
             field.facts.default = shared.json;
         }
     }
+
     messages
 }
 
@@ -205,6 +209,7 @@ fn read_field(words: &'static str, line: usize) -> Field {
         "map" => Shape::Map,
         _ => Shape::One,
     };
+
     let value = match value.rsplit('.').next().unwrap_or_default() {
         "string" => Type::String,
         "bytes" => Type::Bytes,
@@ -220,6 +225,7 @@ fn read_field(words: &'static str, line: usize) -> Field {
         "ExtraValue" | "Verbs" => Type::Strings,
         _ => Type::Message(value),
     };
+
     let number = number.parse().unwrap_or_default();
     let is_atomic = map_type == "atomic";
     let facts = FieldFacts::default();
@@ -263,6 +269,7 @@ mod tests {
             let has_status = theirs.field("status").is_some();
             assert!(!kind.is_document() || has_status == kind.has_status(), "the mark Status of {kind}");
         }
+
         missing.sort();
         missing.dedup();
         assert_eq!(missing.join(" "), "");

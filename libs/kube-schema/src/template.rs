@@ -15,6 +15,7 @@ pub(crate) fn pod_of(template: &Json, claims: &Json) -> Result<Object, Problems>
         let claimed = claims.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}}));
         spec["volumes"] = own.chain(claimed).collect();
     }
+
     for list in ["containers", "initContainers"] {
         for container in spec.get_mut(list).and_then(Json::as_array_mut).into_iter().flatten() {
             // A template may have a blank where a tool fills in the image later. A pod may not.
@@ -23,6 +24,7 @@ pub(crate) fn pod_of(template: &Json, claims: &Json) -> Result<Object, Problems>
             }
         }
     }
+
     let meta = json!({"name": "template", "labels": meta["labels"], "annotations": meta["annotations"]});
     let mut pod = manifest::from_value(Kind::Pod, json!({"metadata": meta, "spec": spec}))?;
     defaults::apply(&mut pod);

@@ -51,6 +51,7 @@ pub fn patch(message: Option<&'static Message>, states: States) -> Object {
             _ => {}
         }
     }
+
     for name in states.last_applied.as_object().into_iter().flat_map(Map::keys) {
         if states.manifest.get(name).is_none() && !states.live[name].is_null() {
             patch.insert(name.clone(), Json::Null);
@@ -72,6 +73,7 @@ fn object_patch(field: Option<&Field>, states: States) -> Object {
             changes.insert(RETAIN_KEYS.to_owned(), json!(kept));
         }
     }
+
     changes
 }
 
@@ -92,6 +94,7 @@ fn list_patch(field: &Field, states: States) -> Object {
             changes.push(element.clone());
             continue;
         };
+
         let last_applied = earlier.get(key).copied().unwrap_or(&Json::Null);
         let mut change = object_patch(Some(field), States { last_applied, manifest: element, live });
         if !change.is_empty() {
@@ -137,6 +140,7 @@ fn replacement(field: &Field, states: States) -> Object {
     if manifest.len() == elements(states.live).len() && (0..manifest.len()).all(is_unchanged) {
         return Object::new();
     }
+
     let list = manifest.iter().cloned().chain([json!({PATCH: "replace"})]).collect();
     Object::from_iter([(field.name.to_owned(), list)])
 }
@@ -189,6 +193,7 @@ mod tests {
                 json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"finalizers": finalizers}, "spec": spec})
             });
             assert_eq!(applied(States { last_applied: &old, manifest: &new, live: &old }), new, "{old}");
+
             let again = States { last_applied: &new, manifest: &new, live: &new };
             assert_eq!(patch(Message::of_kind("v1", "Pod"), again), Object::new(), "{new}");
         }

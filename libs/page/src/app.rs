@@ -17,6 +17,7 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
         "deployment" | "statefulset" | "daemonset" => format!("minictl rollout history {target}"),
         _ => format!("minictl describe {target}"),
     };
+
     let entrances = format!("minictl get ingresses,services -n {namespace}");
     let sidecars = format!("minictl get sidecars -n {namespace}");
     let pods = part(&view.pods, "the pods", |pods| pod_table(pods));

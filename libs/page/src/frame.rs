@@ -111,6 +111,7 @@ pub fn notice_view(frame: &PageFrame, notice: &PageNotice) -> String {
         PageNotice::Failed(reason) => ("The view could not be read", reason.clone(), ""),
         PageNotice::WrongAddress => ("No such view", "This address names no app and no pod.".to_owned(), ""),
     };
+
     let is_loading = matches!(notice, PageNotice::Loading);
     let content = html! {
         @if is_loading {

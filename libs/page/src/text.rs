@@ -18,6 +18,7 @@ pub(crate) fn with_visible_controls(html: &str) -> String {
             visible.push(character);
         }
     }
+
     visible
 }
 
@@ -40,6 +41,7 @@ pub(crate) fn without_colours(line: &str) -> String {
             None => plain.extend(["\x1b[", piece]),
         }
     }
+
     plain
 }
 

@@ -123,6 +123,7 @@ pub(crate) fn tally(healths: impl IntoIterator<Item = Health>) -> Markup {
     for health in healths {
         *counts.entry(health).or_default() += 1;
     }
+
     html! {
         span.tally {
             @for (health, count) in counts {

@@ -55,6 +55,7 @@ mod tests {
         let names: BTreeSet<String> = hosts.into_iter().map(secret_name).collect();
         assert_eq!(names.len(), hosts.len());
         assert_eq!(secret_name("a.b"), "minipod-gateway-tls-a-b-2e7336dc8eba87ef472df568c35482ab");
+
         for name in names {
             assert!(name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')), "{name}");
             assert!(name.len() <= 253 && !name.ends_with('-'), "{name}");

@@ -23,6 +23,7 @@ pub fn parse_addresses(text: &str) -> Result<Vec<IpAddr>, String> {
     if count > MAX_ADDRESSES {
         return Err(format!("found {count} addresses: write at most {MAX_ADDRESSES}"));
     }
+
     let parse = |part: &str| match part.parse::<IpAddr>() {
         Ok(address) if !address.is_unspecified() && !address.is_multicast() => Ok(address.to_canonical()),
         _ => {

@@ -102,12 +102,15 @@ impl Matcher {
                 }
                 PathMatch::Pattern(text) => matcher.patterns.push((index, pattern(text)?)),
             }
+
             if let Some(conditions) = &route.conditions {
                 matcher.conditions.insert(index, Compiled::new(conditions)?);
             }
+
             matcher.is_guarded.push(route.guards != Guards::default() || is_closed(route));
             matcher.asks_server.push(route.guards.external.is_some());
         }
+
         let root = routes.iter().position(|route| route.path == PathMatch::default() && route.conditions.is_none());
         matcher.catch_all = root.filter(|root| routes.iter().all(|other| is_as_open(other, &routes[*root])));
         Ok(matcher)
@@ -154,6 +157,7 @@ impl Matcher {
         let groups = pattern.and_then(|pattern| pattern.captures(path).or_else(|| pattern.captures(&spelled)));
         let mut parts = target.split('$');
         let mut rewritten = parts.next().unwrap_or_default().to_owned();
+
         for part in parts {
             match part.chars().next().and_then(|digit| digit.to_digit(10)) {
                 Some(number) => {
@@ -163,6 +167,7 @@ impl Matcher {
                 None => rewritten.extend(["$", part]),
             }
         }
+
         rewritten
     }
 
@@ -204,6 +209,7 @@ mod tests {
         for (path, want) in [("/%40admin/x", 0), ("/a+b/ä|", 1), ("/a%2Bb/%C3%A4%7C", 1), ("/user%3Aanna", 2)] {
             assert_eq!(matcher.choose(path), Choice::Route(want), "{path}");
         }
+
         assert_eq!(matcher.choose("/%2540admin"), Choice::None);
         assert_eq!(matcher.rewrite(2, "/user%3Aanna", "/$1"), "/anna");
     }
@@ -226,6 +232,7 @@ mod tests {
         for path in ["/admin%2Fusers", "/admin;x/users", "/%5Cadmin"] {
             assert_eq!(matcher.choose(path), Choice::Ambiguous, "{path}");
         }
+
         assert_eq!(matcher.choose("/a%2Fb"), Choice::Route(4));
         assert_eq!(matcher.rewrite(1, "/api/v1/x", "/$2/$9$"), "/v1/x/$");
         assert_eq!(Matcher::new(&routes[..2]).expect("valid patterns").choose("/b"), Choice::None);

@@ -80,6 +80,7 @@ pub fn one_spelling(normal: &str) -> Cow<'_, str> {
     if normal.bytes().all(is_kept) {
         return Cow::Borrowed(normal);
     }
+
     let mut spelled = String::new();
     let mut bytes = normal.bytes().enumerate();
     while let Some((at, byte)) = bytes.next() {
@@ -93,6 +94,7 @@ pub fn one_spelling(normal: &str) -> Cow<'_, str> {
             None => spelled += &format!("%{byte:02X}"),
         }
     }
+
     Cow::Owned(spelled)
 }
 
@@ -121,6 +123,7 @@ pub(crate) fn decode_unreserved(path: &str) -> Result<String, BadPath> {
         }
         decoded.push_str(rest);
     }
+
     Ok(decoded)
 }
 
@@ -134,6 +137,7 @@ fn resolve(path: &str) -> String {
             name => segments.push(name),
         }
     }
+
     if matches!(path.rsplit('/').next(), Some("" | "." | "..")) {
         segments.push("");
     }
@@ -170,6 +174,7 @@ mod tests {
         ] {
             assert_eq!(normalise(path).as_deref().map_err(|bad| *bad), want, "{path}");
         }
+
         assert_eq!(lenient_reading("/admin;a=b%2Fusers").as_deref(), Some("/admin/users"));
         assert_eq!(lenient_reading("/%2Fadmin").as_deref(), Some("/admin"));
         assert_eq!(lenient_reading("/%C3%A4"), None);
@@ -189,6 +194,7 @@ mod tests {
             assert!(!normal.contains("//") && !normal.contains("%2E"), "{path}");
             assert!(split_loosely(&normal).split('/').all(|segment| segment != "." && segment != ".."), "{path}");
         }
+
         assert!(accepted > 10_000, "{accepted}");
     }
 }

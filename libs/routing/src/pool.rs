@@ -81,12 +81,14 @@ impl Pool {
             };
             pool.problems.extend(read.err().map(|problem| format!("{key}: {problem}")));
         }
+
         if let Some(address) = pool.gateway.take_if(|gateway| Some(*gateway) == pool.api) {
             pool.problems.push(format!("{GATEWAY}: found {address}: the API has this address, so choose another one"));
         }
         for address in [pool.gateway, pool.api].into_iter().flatten().filter(|address| pool.classes.remove(address)) {
             pool.problems.push(format!("{CLASSES}: found {address}: the gateway or the API has it, so choose another"));
         }
+
         let takes_all_back = addresses.as_ref().is_some_and(BTreeSet::is_empty);
         let mut given = std::mem::take(&mut pool.given);
         given.retain(|service, address| match pool.is_of_gateway(*address) {
@@ -112,6 +114,7 @@ impl Pool {
                 _ => result = Err(format!("found \"{entry:.90}\": write ADDRESS=NAMESPACE, such as 192.168.1.198=git")),
             }
         }
+
         result
     }
 
@@ -188,11 +191,13 @@ pub fn parse_addresses(text: &str) -> Result<BTreeSet<Ipv4Addr>, String> {
         if first > last {
             return Err(format!("found {first}-{last}: write the lower address first"));
         }
+
         all.extend((first..=last).take(MAX_ADDRESSES + 1));
         if all.len() > MAX_ADDRESSES {
             return Err(format!("found {first}-{last}: a pool has at most {MAX_ADDRESSES} addresses"));
         }
     }
+
     Ok(all)
 }
 

@@ -51,11 +51,13 @@ pub fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Result<Optio
     let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
     socket.bind_auto()?;
     socket.connect(&NetlinkAddr::new(0, 0))?;
+
     // The kernel answers before `send` returns. If it does not, an error is better than waiting.
     socket.set_non_blocking(true)?;
     socket.send(&encode_request(client, server), 0)?;
     let mut answer = Vec::with_capacity(ANSWER_BYTES);
     socket.recv(&mut answer, 0)?;
+
     let answer = NetlinkMessage::<SockDiagMessage>::deserialize(&answer).map_err(io::Error::other)?;
     match answer.payload {
         NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(found)) => Ok(Some(parse_response(&found))),
@@ -85,6 +87,7 @@ fn encode_request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
             cookie: ANY_COOKIE,
         },
     };
+
     let mut header = NetlinkHeader::default();
     header.flags = NLM_F_REQUEST;
     let mut message = NetlinkMessage::new(header, SockDiagMessage::InetRequest(request).into());

@@ -37,6 +37,7 @@ pub fn pack(base: &PathRoot, path: &[u8], emit: &mut dyn FnMut(Frame) -> bool) -
     if is_pseudo(&handle).map_err(|error| TransferError::io("look at", path, error))? {
         return Err(TransferError::Pseudo { path: display_path() });
     }
+
     let mut packer = Packer { emit, linked: HashMap::new(), buffer: vec![0; MAX_DATA_BYTES] };
     match kind(&stat) {
         SFlag::S_IFREG => {
@@ -51,6 +52,7 @@ pub fn pack(base: &PathRoot, path: &[u8], emit: &mut dyn FnMut(Frame) -> bool) -
         }
         _ => return Err(TransferError::Kind { path: display_path() }),
     }
+
     packer.send(Frame::Complete(true))
 }
 
@@ -102,6 +104,7 @@ impl Packer<'_> {
             if count > MAX_DIRECTORIES || pending_dirs.len() > MAX_DIRECTORIES {
                 return Err(TransferError::TooMany);
             }
+
             let opened = open_below(top, &path, OFlag::O_RDONLY | OFlag::O_DIRECTORY);
             match opened.map(|dir| (fstat(&dir), is_pseudo(&dir), dir)) {
                 Ok((Ok(stat), Ok(false), dir)) => {
@@ -113,6 +116,7 @@ impl Packer<'_> {
                 Ok((_, Err(error), _)) | Err(error) => self.report_skipped(&path, error.to_string())?,
             }
         }
+
         Ok(())
     }
 
@@ -134,6 +138,7 @@ impl Packer<'_> {
             if matches!(name, b"." | b"..") {
                 continue;
             }
+
             let child_path = join(path, name);
             match fstatat(&dir, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
                 Ok(stat) if kind(&stat) == SFlag::S_IFDIR => pending_dirs.push(child_path),
@@ -143,6 +148,7 @@ impl Packer<'_> {
                 Err(errno) => self.report_skipped(&child_path, errno.desc())?,
             }
         }
+
         Ok(())
     }
 
@@ -177,6 +183,7 @@ impl Packer<'_> {
                                 self.linked.insert(id, path.to_vec());
                             }
                         }
+
                         self.send_entry(path, &opened_stat, Kind::File, Vec::new())?;
                         self.send_content(path, file)
                     }

@@ -87,6 +87,7 @@ impl Unpacker {
         if !name.is_empty() && names(name).is_none_or(|names| names.len() != 1) {
             return Err(refused(name, "it is no name of a file"));
         }
+
         let mut root_path = path.to_vec();
         let (dir, name) = match base.open(path) {
             Ok(dir) if fstat(&dir).is_ok_and(|stat| kind(&stat) == SFlag::S_IFDIR) => {
@@ -109,9 +110,11 @@ impl Unpacker {
                 (base.open(dir).map_err(|error| failed(dir, error))?, name.to_vec())
             }
         };
+
         if is_pseudo(&dir).map_err(|error| failed(path, error))? {
             return Err(TransferError::Pseudo { path: lossy(path) });
         }
+
         let file = None;
         let parent = None;
         let directories = Vec::new();
@@ -130,6 +133,7 @@ impl Unpacker {
         if self.complete {
             return Err(refused(b"", "it comes after the end"));
         }
+
         match frame {
             Frame::Data(data) => {
                 let (file, entry) = self.file.as_mut().ok_or_else(|| refused(b"", "content without a file"))?;
@@ -147,6 +151,7 @@ impl Unpacker {
             Frame::Left(left) => return Ok(Some(left)),
             Frame::Start(_) | Frame::Done(_) => return Err(refused(b"", "it is no part of a tree")),
         }
+
         Ok(None)
     }
 
@@ -164,6 +169,7 @@ impl Unpacker {
         if !self.complete || !self.has_root {
             return Err(refused(b"", "the stream was broken off"));
         }
+
         self.parent = None;
         // Subdirectories come first, because the final permissions of their parent may not allow this process to enter
         // it.
@@ -177,6 +183,7 @@ impl Unpacker {
             self.set_attributes(&File::from(dir), &entry)
                 .map_err(|error| with_root_path(&self.root_path, failed(error)))?;
         }
+
         Ok(())
     }
 
@@ -195,6 +202,7 @@ impl Unpacker {
         } else if !self.has_root {
             return Err(refused(&entry.path, "it comes before the tree that it is in"));
         }
+
         let full_path = join(&self.name, &entry.path);
         let mut parts = names(&full_path).ok_or_else(|| refused(&entry.path, "the path leads out of the tree"))?;
         let name = parts.pop().unwrap_or_default().to_vec();
@@ -215,6 +223,7 @@ impl Unpacker {
         {
             return duplicate(dir);
         }
+
         let dir = self.open_dir(path, entry)?;
         let copy = duplicate(&dir)?;
         self.parent = Some((path.to_vec(), dir));
@@ -232,6 +241,7 @@ impl Unpacker {
         if is_pseudo(&dir).map_err(|error| TransferError::io("look at the directory of", entry_name(entry), error))? {
             return Err(TransferError::Pseudo { path: entry_name(entry) });
         }
+
         Ok(dir)
     }
 
@@ -291,10 +301,12 @@ impl Unpacker {
             let why = format!("it is a link out of what is copied, to {:?}", lossy(&entry.link));
             return Ok(Some(CopyLeft { path: entry.path.clone(), why }));
         }
+
         let failed = |errno: Errno| TransferError::io("make link", entry_name(&entry.path), errno);
         if !remove_existing(dir.as_fd(), name, entry)? {
             return Err(failed(Errno::EBUSY));
         }
+
         symlinkat(&entry.link[..], &dir, name).map_err(failed)?;
         let meta = || -> io::Result<()> {
             if self.policy.owners {
@@ -317,6 +329,7 @@ impl Unpacker {
         if kind_at(from.as_fd(), old) != Some(SFlag::S_IFREG) {
             return Err(refused(&entry.path, "the hard link leads to no file of the tree"));
         }
+
         let failed = |errno: Errno| TransferError::io("link", entry_name(&entry.path), errno);
         if !remove_existing(dir.as_fd(), name, entry)? {
             return Err(failed(Errno::EBUSY));

@@ -196,6 +196,7 @@ fn a_hostile_stream_makes_nothing_outside() {
         ),
         ("a missing directory", vec![root(), entry("a/b", Kind::File, ""), Frame::Complete(true)]),
     ];
+
     for (what, frames) in cases {
         let dir = tempfile::tempdir().expect("tempdir");
         let error = unpacked((dir.path(), "tree"), ALL, frames).expect_err(what);
@@ -206,6 +207,7 @@ fn a_hostile_stream_makes_nothing_outside() {
         assert_eq!(fs::read(outside.path().join("file")).expect("read"), b"untouched", "{what}");
         assert!(!dir.path().join("x").exists(), "{what}");
     }
+
     // A file over a link replaces the link.
     let dir = tempfile::tempdir().expect("tempdir");
     let over = vec![
@@ -218,6 +220,7 @@ fn a_hostile_stream_makes_nothing_outside() {
     unpacked((dir.path(), "tree"), ALL, over).expect("unpacked");
     assert_eq!(fs::read(dir.path().join("tree/l")).expect("read"), b"new");
     assert_eq!(fs::read(outside.path().join("file")).expect("read"), b"untouched");
+
     // With the careful policy, links out of the tree are left out. The link l is also left out: its target d/.. looks
     // like a path in the tree, but d is a link.
     let dir = tempfile::tempdir().expect("tempdir");
@@ -243,6 +246,7 @@ fn what_is_exchanged_while_it_is_read_leads_nowhere_else() {
     fs::create_dir_all(tree.join("part")).expect("make");
     fs::write(tree.join("part/file"), "open").expect("write");
     symlink(&secret, tree.join("link")).expect("link");
+
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         // Exchanges a directory and a link all the time, as a program in the container could do.
@@ -254,12 +258,14 @@ fn what_is_exchanged_while_it_is_read_leads_nowhere_else() {
                 let _ = nix::fcntl::renameat2(nix::fcntl::AT_FDCWD, &part, nix::fcntl::AT_FDCWD, &link, flags);
             }
         });
+
         let mut seen = 0;
         for round in 0..3_000 {
             let frames = packed(&tree).expect("packed");
             seen += frames.iter().filter(|frame| **frame == data("open")).count();
             assert!(!frames.contains(&data("secret")), "in round {round}");
         }
+
         done.store(true, Ordering::Relaxed);
         assert!(seen > 0, "the directory was never there");
     });
@@ -274,6 +280,7 @@ fn links_of_a_container_lead_about_in_it() {
     symlink("/etc/passwd", root.join("to-file")).expect("link");
     symlink("/etc", root.join("to-dir")).expect("link");
     symlink("../../../../../..", root.join("up")).expect("link");
+
     let base = || PathRoot::Container(fs::File::open(&root).expect("open").into());
     let read = |path: &str| {
         let mut text = Vec::new();
@@ -288,13 +295,16 @@ fn links_of_a_container_lead_about_in_it() {
     for path in ["/etc/passwd", "/to-file", "/to-dir/passwd", "/up/etc/passwd", "/../../etc/passwd"] {
         assert_eq!(read(path).expect(path), "the container's", "{path}");
     }
+
     assert!(read("/root").is_err(), "that is a name of the node's alone");
     let mut unpack = Unpacker::begin(&base(), b"/to-dir", b"new", ALL).expect("begin");
     for frame in [entry("", Kind::File, ""), data("written"), Frame::Complete(true)] {
         unpack.process(frame).expect("taken");
     }
+
     unpack.finish().expect("finished");
     assert_eq!(fs::read(root.join("etc/new")).expect("read"), b"written");
+
     // The sender stops if nobody receives its frames.
     assert!(matches!(pack(&base(), b"/", &mut |_| false), Err(TransferError::Gone)));
 }

@@ -45,6 +45,7 @@ impl Applier {
         if item.is(Kind::HardLink) {
             return self.target.link(&item.path, &item.target);
         }
+
         let is_update = item.is_update;
         let entry = item.into_entry().during("read from the sender")?;
         let (file, underneath) = if is_update && entry.kind == FileKind::File {
@@ -52,11 +53,13 @@ impl Applier {
         } else {
             (self.target.create(&entry)?, Underneath::Hole)
         };
+
         let Some(file) = file else { return Ok(()) };
         // Setting an equal size would change the ctime, and the file would be read again.
         if file.metadata().at("inspect", &entry.path)?.len() != entry.size {
             file.set_len(entry.size).at("set the size of", &entry.path)?;
         }
+
         self.file = Some(OpenFile { file, entry, underneath, writeback_offset: 0 });
         Ok(())
     }
@@ -82,15 +85,18 @@ impl OpenFile {
         if length == 0 || data.len() as u64 != length {
             return Err(invalid(format!("block {number} does not fit the size of the file")));
         }
+
         content::write_sparse(&self.file, offset, data, self.underneath)?;
         let end = offset + length;
         let waiting_bytes = end.saturating_sub(self.writeback_offset);
+
         // This advice starts the writing of dirty pages and drops only clean ones. An updated file has clean pages,
         // which the scan after the pass needs.
         if self.underneath == Underneath::Hole && waiting_bytes >= WRITEBACK_BYTES {
             fs::fadvise(&self.file, self.writeback_offset, NonZeroU64::new(waiting_bytes), Advice::DontNeed)?;
             self.writeback_offset = end;
         }
+
         Ok(())
     }
 }

@@ -33,11 +33,13 @@ fn read_xattrs(path: &str) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         Ok(_) | Err(Errno::RANGE) => {}
         Err(errno) => return Err(errno.into()),
     }
+
     let mut list = vec![0u8; XATTR_BYTES];
     let mut value = vec![0u8; XATTR_BYTES];
     let list_bytes = fs::listxattr(path, &mut list[..])?;
     let mut total_bytes = list_bytes;
     let mut xattrs = Vec::new();
+
     for name in list[..list_bytes].split(|byte| *byte == 0).filter(|name| !name.is_empty() && *name != SELINUX) {
         let length = match fs::getxattr(path, name, &mut value[..]) {
             Err(Errno::NODATA) => continue,
@@ -49,6 +51,7 @@ fn read_xattrs(path: &str) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         }
         xattrs.push((name.to_vec(), value[..length].to_vec()));
     }
+
     xattrs.sort_unstable();
     Ok(xattrs)
 }
@@ -60,9 +63,11 @@ pub(crate) fn set(handle: impl AsFd, wanted: &Attributes) -> io::Result<()> {
     if wanted.uid == u32::MAX || wanted.gid == u32::MAX || wanted.mtime.nanos.max(wanted.atime.nanos) > 999_999_999 {
         return Err(invalid("an owner or a time is out of range"));
     }
+
     let path = proc_path(&handle);
     let stat = fs::fstat(&handle)?;
     let mut present = read(&handle, &stat)?;
+
     // The owner comes first: a change of it removes the setuid bit and the capabilities.
     let is_new_owner = present.uid != wanted.uid || present.gid != wanted.gid;
     if is_new_owner {
@@ -70,6 +75,7 @@ pub(crate) fn set(handle: impl AsFd, wanted: &Attributes) -> io::Result<()> {
         fs::chownat(&handle, "", owner, Some(Gid::from_raw(wanted.gid)), AtFlags::EMPTY_PATH)?;
         present.xattrs = read_xattrs(&path)?;
     }
+
     let has_new_xattrs = present.xattrs != wanted.xattrs;
     if has_new_xattrs {
         // A new file inherits the default ACL of its directory.
@@ -81,9 +87,11 @@ pub(crate) fn set(handle: impl AsFd, wanted: &Attributes) -> io::Result<()> {
             fs::setxattr(&path, &name[..], value, XattrFlags::empty())?;
         }
     }
+
     if (is_new_owner || has_new_xattrs || present.mode != wanted.mode) && file_type(&stat) != FileType::Symlink {
         fs::chmod(&path, Mode::from_raw_mode(wanted.mode & 0o7777))?;
     }
+
     if present.mtime != wanted.mtime || present.atime != wanted.atime {
         let timespec = |time: Timestamp| Timespec { tv_sec: time.seconds, tv_nsec: time.nanos.into() };
         let times = Timestamps { last_access: timespec(wanted.atime), last_modification: timespec(wanted.mtime) };

@@ -39,6 +39,7 @@ pub fn read_padded(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::R
             Err(error) => return Err(error),
         }
     }
+
     buffer.fill(0);
     Ok(())
 }
@@ -64,8 +65,10 @@ pub(crate) fn write_sparse(file: &File, mut offset: u64, mut data: &[u8], undern
                 other => other?,
             }
         }
+
         offset += length as u64;
         data = rest;
     }
+
     Ok(())
 }

@@ -121,10 +121,12 @@ impl LinkGroups {
         if entry.links < 2 || entry.kind == FileKind::Directory {
             return None;
         }
+
         let Some(group) = self.0.get_mut(&entry.inode) else {
             self.0.insert(entry.inode, LinkGroup { first_path: entry.path.clone(), unseen: entry.links - 1 });
             return None;
         };
+
         group.unseen -= 1;
         if group.unseen > 0 {
             return Some(group.first_path.clone());

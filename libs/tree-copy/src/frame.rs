@@ -64,6 +64,7 @@ impl Frame<'_> {
             output.write_all(head)?;
             output.write_all(tail)
         };
+
         match self {
             Frame::Hello { version } => put(1, &version.to_le_bytes(), &[]),
             Frame::Item(item) => put(2, &item.encode_to_vec(), &[]),

@@ -58,6 +58,7 @@ pub(crate) fn names(directory: impl AsFd) -> io::Result<Vec<Vec<u8>>> {
             names.push(name.to_vec());
         }
     }
+
     names.sort_unstable();
     // A name that is removed and made again meanwhile can appear twice.
     names.dedup();

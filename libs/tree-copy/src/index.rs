@@ -90,6 +90,7 @@ impl Index {
             self.next.write(output).during("send the index of the copy")?;
             self.next = Frame::read(&mut self.file).during(READ)?;
         }
+
         self.file.rewind().during(READ)?;
         self.next = Frame::read(&mut self.file).during(READ)?;
         Ok(())

@@ -85,6 +85,7 @@ impl Item {
             FileKind::CharDevice(device) => (Kind::CharDevice, Vec::new(), *device),
             FileKind::BlockDevice(device) => (Kind::BlockDevice, Vec::new(), *device),
         };
+
         let attributes = &entry.attributes;
         Item {
             path: entry.path.clone(),
@@ -123,6 +124,7 @@ impl Item {
             Ok(Kind::BlockDevice) => FileKind::BlockDevice(self.device),
             Ok(Kind::HardLink) | Err(_) => return Err(invalid(format!("{} is no kind of file", self.kind))),
         };
+
         let attributes = Attributes {
             mode: self.mode,
             uid: self.uid,

@@ -36,6 +36,7 @@ pub fn receive(
         Ok((root, index))
     });
     let (root, mut index) = stream.answer(started)?;
+
     loop {
         let end = stream.apply_pass(&root)?;
         let settled = settle(&root, scratch, index, &end);

@@ -67,6 +67,7 @@ pub(crate) fn scan(
         scan.visit(&entry)?;
         scan.changes.progress(&scan.totals);
     }
+
     scan.remove_while(|_| true)?;
     Ok((scan.next.finish()?, scan.totals))
 }
@@ -88,17 +89,21 @@ impl Scan<'_> {
     fn visit(&mut self, entry: &Entry) -> Result<(), Error> {
         self.remove_while(|old| compare_paths(&old.path, &entry.path).is_lt())?;
         let old = self.previous.item_if(|old| old.path == entry.path)?;
+
         // Every directory is reported: the receiver opens it for the paths below, and sets its mtime after them.
         if entry.kind == FileKind::Directory {
             return self.report(Item::of(entry), None);
         }
+
         self.gone = Some(entry.path.clone());
         self.totals.files += 1;
+
         // Every hard link is reported, because its first name may have become a new inode at the receiver. Only a
         // first name is ever updated in place, so no two files of this tree write to one inode there.
         if let Some(first) = self.links.earlier_name(entry) {
             return self.report(Item::hard_link(entry.path.clone(), first), None);
         }
+
         let bytes_after = self.totals.bytes + self.walker.data_bytes();
         let stamp = Stamp::of(entry);
         match old {
@@ -106,6 +111,7 @@ impl Scan<'_> {
             _ => {
                 let is_update = entry.kind == FileKind::File && old.is_some_and(|old| old.is(Kind::File));
                 let file = self.walker.open(entry)?;
+
                 // A file that has just lost its last name is reported as all zeros, and the next scan corrects that.
                 let is_whole = file.is_some() || entry.kind != FileKind::File;
                 let stamp = (is_whole && self.sync.vouches_for(entry.ctime)).then_some(stamp);
@@ -116,6 +122,7 @@ impl Scan<'_> {
                 self.clear_blocks_before(entry.size.div_ceil(BLOCK_BYTES))?;
             }
         }
+
         self.totals.bytes = bytes_after;
         Ok(())
     }
@@ -154,6 +161,7 @@ impl Scan<'_> {
             let length = BLOCK_BYTES.min(entry.size - number * BLOCK_BYTES);
             let data = &mut self.block[..length as usize];
             content::read_padded(file, number * BLOCK_BYTES, data).at("read", &entry.path)?;
+
             if !content::is_zero(data) {
                 let hash = hash(data);
                 self.next.add_hash(number, hash)?;
@@ -162,10 +170,12 @@ impl Scan<'_> {
                     self.totals.sent_bytes += length;
                 }
             }
+
             self.totals.read_bytes += length;
             self.totals.bytes = bytes_after.min(self.totals.bytes + length);
             self.changes.progress(&self.totals);
         }
+
         Ok(())
     }
 

@@ -59,6 +59,7 @@ impl<R: Read, W: Write> Sender<R, W> {
             Pass::Live => SyncPoint::make_at(&self.root)?,
             Pass::Last => SyncPoint::NEVER,
         };
+
         let mut changes = Outgoing { stream: &mut self.stream, progress, unchecked_bytes: 0 };
         let (index, totals) = scan(&self.root, &self.scratch, previous, sync, &mut changes)?;
         match kind {
@@ -68,6 +69,7 @@ impl<R: Read, W: Write> Sender<R, W> {
             }
             Pass::Last => self.stream.ask(&Frame::EndLast(index.digest))?,
         }
+
         Ok(totals)
     }
 }
@@ -87,6 +89,7 @@ impl<R: Read, W: Write> Stream<R, W> {
             }
             _ => return Err(out_of_place()).during(HEAR),
         }
+
         let mut index = IndexWriter::new(scratch)?;
         loop {
             match Frame::read(&mut self.input).during(HEAR)? {
@@ -132,6 +135,7 @@ impl<R: Read, W: Write> Changes for Outgoing<'_, R, W> {
         if self.unchecked_bytes < CHECK_BYTES {
             return Ok(());
         }
+
         self.unchecked_bytes = 0;
         self.stream.ask(&Frame::Check)
     }

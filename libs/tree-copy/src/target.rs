@@ -99,6 +99,7 @@ impl Target {
         if !is_parent_open || compare_paths(latest, path).is_ge() {
             return Err(invalid("paths must be sorted, each after its directory")).at("accept", path);
         }
+
         self.levels.drain(depth..).rev().try_for_each(|directory| directory.close(latest))?;
         self.path = Some(path.to_vec());
         Ok(name)
@@ -111,6 +112,7 @@ impl Target {
         if !stays {
             remove_all(parent, name, self.levels.len())?;
         }
+
         match &entry.kind {
             FileKind::File => {
                 let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -124,6 +126,7 @@ impl Target {
             FileKind::CharDevice(number) => fs::mknodat(parent, name, FileType::CharacterDevice, PRIVATE, *number)?,
             FileKind::BlockDevice(number) => fs::mknodat(parent, name, FileType::BlockDevice, PRIVATE, *number)?,
         }
+
         let handle = existing(parent, name)?;
         if entry.kind == FileKind::Directory {
             let attributes = Some(entry.attributes.clone());
@@ -131,6 +134,7 @@ impl Target {
         } else {
             attributes::set(handle, &entry.attributes)?;
         }
+
         Ok(None)
     }
 
@@ -142,11 +146,13 @@ impl Target {
             // The handle of a symbolic link is no directory, so the next call fails.
             directory = existing(&directory, step)?;
         }
+
         let inode = fs::fstat(existing(&directory, first_name)?)?.st_ino;
         // A new link would change the ctime, and the file would be read again.
         if fs::statat(self.parent(), name, AtFlags::SYMLINK_NOFOLLOW).is_ok_and(|stat| stat.st_ino == inode) {
             return Ok(());
         }
+
         remove_all(self.parent(), name, self.levels.len())?;
         Ok(fs::linkat(&directory, first_name, self.parent(), name, AtFlags::empty())?)
     }
@@ -174,6 +180,7 @@ fn remove_all(parent: &OwnedFd, name: &[u8], depth: usize) -> io::Result<()> {
         Err(Errno::ISDIR) if depth <= MAX_DEPTH => {}
         Err(errno) => return Err(errno.into()),
     }
+
     let directory = existing(parent, name)?;
     for child in handle::names(&directory)? {
         remove_all(&directory, &child, depth + 1)?;

@@ -40,6 +40,7 @@ fn count(root: Dir, limit: Duration) -> io::Result<Usage> {
             levels.pop();
             continue;
         };
+
         let name = entry.file_name().to_bytes();
         if name == b"." || name == b".." {
             continue;
@@ -47,6 +48,7 @@ fn count(root: Dir, limit: Duration) -> io::Result<Usage> {
         if start.elapsed() >= limit {
             return Ok(Usage { is_complete: false, ..usage });
         }
+
         let stat = match fs::statat(level.fd()?, name, AtFlags::SYMLINK_NOFOLLOW) {
             Err(Errno::NOENT) => continue,
             other => other?,
@@ -58,6 +60,7 @@ fn count(root: Dir, limit: Duration) -> io::Result<Usage> {
             }
             continue;
         }
+
         let Some(child) = handle::open_child(level.fd()?, name)? else { continue };
         if levels.len() > MAX_DEPTH {
             usage.is_complete = false;
@@ -65,5 +68,6 @@ fn count(root: Dir, limit: Duration) -> io::Result<Usage> {
             levels.push(Dir::new(handle::reopen(child, OFlags::RDONLY)?)?);
         }
     }
+
     Ok(usage)
 }

@@ -77,19 +77,23 @@ impl Walker {
         if !std::mem::replace(&mut self.has_begun, true) {
             return true;
         }
+
         while let Some(level) = self.levels.last_mut() {
             let Some(name) = level.names.next() else {
                 self.levels.pop();
                 continue;
             };
+
             self.path.truncate(level.path_bytes);
             if !self.path.is_empty() {
                 self.path.push(b'/');
             }
+
             self.path.extend_from_slice(&name);
             self.name = name;
             return true;
         }
+
         false
     }
 
@@ -122,6 +126,7 @@ impl Walker {
         if self.levels.len() > MAX_DEPTH {
             return Err(invalid(format!("it is too deep; the limit is {MAX_DEPTH} levels")));
         }
+
         // The ctime is read first, so that every change after it shows in the next walk.
         let stat = fs::fstat(&handle)?;
         let kind = kind(&handle, &stat)?;
@@ -134,6 +139,7 @@ impl Walker {
             ctime: ctime(&stat),
             kind,
         };
+
         self.data_bytes = handle::data_bytes(&stat);
         match entry.kind {
             // A subvolume of btrfs is no mount, but its inode numbers repeat those of the tree.
@@ -145,6 +151,7 @@ impl Walker {
             FileKind::File => self.file = Some(handle),
             _ => {}
         }
+
         Ok(entry)
     }
 }

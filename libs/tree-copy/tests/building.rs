@@ -17,6 +17,7 @@ fn a_builder_makes_what_a_walker_saw() {
         let mut walker = Walker::new(&site.source).unwrap();
         let mut builder = Builder::new(&site.copy).unwrap();
         let mut paths = Vec::new();
+
         while let Some(entry) = walker.next().transpose().unwrap() {
             if let Some(mut file) = builder.add(&entry).unwrap() {
                 let mut content = Vec::new();
@@ -26,6 +27,7 @@ fn a_builder_makes_what_a_walker_saw() {
             }
             paths.push(entry.path);
         }
+
         builder.finish().unwrap();
         assert!(paths.is_sorted_by(|a, b| compare_paths(a, b).is_lt()));
         site.assert_equal();
@@ -44,18 +46,21 @@ fn a_builder_refuses_paths_that_leave_the_root() {
         links: 1,
         ctime: Timestamp::default(),
     };
+
     let site = Site::new();
     let outside = site.outside_times();
     let secret = site.outside.join("secret");
     let mut builder = Builder::new(&site.copy).unwrap();
     let link = FileKind::Symlink(site.outside.as_os_str().as_bytes().to_vec());
     builder.add(&entry(b"!link", link)).unwrap();
+
     for path in
         [&b"!link/secret"[..], b"!link", b"..", b"../outside/secret", b"", b"z\0", secret.as_os_str().as_bytes()]
     {
         let error = builder.add(&entry(path, FileKind::File)).unwrap_err();
         assert!(text(&error).starts_with("accept "), "{}", text(&error));
     }
+
     assert_eq!(site.outside_times(), outside);
 }
 

@@ -20,6 +20,7 @@ fn a_tree_that_changes_during_the_passes_is_equal_after_the_last() {
         let outside = site.outside_times();
         fill(&site, &mut rng);
         age();
+
         let mut connection = site.connect();
         thread::scope(|scope| {
             let passes = scope.spawn(|| (0..3).for_each(|_| _ = connection.live()));
@@ -30,6 +31,7 @@ fn a_tree_that_changes_during_the_passes_is_equal_after_the_last() {
         });
         connection.last();
         site.assert_equal();
+
         // A new copy starts from what the receiver has.
         (0..100).for_each(|_| change(&site, &mut rng));
         site.connect().last();
@@ -46,11 +48,13 @@ fn changes_in_the_middle_of_a_pass_are_copied_by_the_next() {
         let site = Site::new();
         let outside = site.outside_times();
         fill(&site, &mut rng);
+
         let mut connection = site.connect();
         for _ in 0..3 {
             age();
             connection.sender.pass(Pass::Live, &mut |_| change(&site, &mut rng)).unwrap();
         }
+
         connection.last();
         site.assert_equal();
         assert_eq!(site.outside_times(), outside);
@@ -63,10 +67,12 @@ fn a_later_pass_reads_changed_files_and_sends_changed_blocks() {
     for number in 0..5 {
         fs::write(site.source.join(number.to_string()), random_bytes(number, 1 << 20)).unwrap();
     }
+
     age();
     let mut connection = site.connect();
     assert_eq!(connection.live().sent_bytes, 5 << 20);
     assert_eq!(connection.live().read_bytes, 0);
+
     File::options().write(true).open(site.source.join("3")).unwrap().write_all_at(b"new", 100_000).unwrap();
     let totals = connection.last();
     assert_eq!([totals.files, totals.bytes, totals.read_bytes, totals.sent_bytes], [5, 5 << 20, 1 << 20, 64 << 10]);
@@ -81,6 +87,7 @@ fn files_that_were_linked_go_their_own_ways() {
     fs::hard_link(&a, &b).unwrap();
     fs::hard_link(&a, &c).unwrap();
     age();
+
     let mut connection = site.connect();
     connection.live();
     fs::remove_file(&a).unwrap();
@@ -97,12 +104,14 @@ fn holes_are_neither_read_nor_filled() {
     file.write_all_at(b"middle", 1 << 39).unwrap();
     fs::hard_link(site.source.join("sparse"), site.source.join("twice")).unwrap();
     assert_eq!(site.connect().last().read_bytes, 64 << 10);
+
     let copy = File::open(site.copy.join("sparse")).unwrap();
     let mut middle = [0; 6];
     copy.read_exact_at(&mut middle, 1 << 39).unwrap();
     assert_eq!(&middle, b"middle");
     assert_eq!(copy.metadata().unwrap().len(), 1 << 40);
     assert_eq!(copy.metadata().unwrap().blocks(), file.metadata().unwrap().blocks());
+
     let usage = measure(&site.copy, Duration::MAX).unwrap();
     assert_eq!((usage.bytes, usage.files, usage.is_complete), (file.metadata().unwrap().blocks() * 512, 2, true));
     assert!(!measure(&site.copy, Duration::ZERO).unwrap().is_complete);
@@ -116,6 +125,7 @@ memory = mmap.mmap(file.fileno(), 0)
 for line in sys.stdin:
     memory[0] = ord(line[0])
     print(flush=True)";
+
     let site = Site::new();
     let path = site.source.join("mapped");
     fs::write(&path, [1; 4096]).unwrap();
@@ -129,6 +139,7 @@ for line in sys.stdin:
     };
     write('a');
     age();
+
     // The receiver's sync would clean the page too, so the write comes before the end of the pass.
     let mut connection = site.connect();
     let mut write_after_read = |totals: &minipod_tree_copy::Totals| {
@@ -138,6 +149,7 @@ for line in sys.stdin:
     };
     connection.sender.pass(Pass::Live, &mut write_after_read).unwrap();
     assert_eq!(fs::read(site.copy.join("mapped")).unwrap()[0], b'a');
+
     connection.last();
     assert_eq!(fs::read(site.copy.join("mapped")).unwrap()[0], b'b');
     assert!(writer.wait().unwrap().success());

@@ -81,17 +81,20 @@ fn damaged_input_fails_or_gives_an_equal_copy_and_stays_inside() {
     const ANSWERS: [u8; 19] = [1, 4, 0, 0, 0, 1, 0, 0, 0, 9, 0, 0, 0, 0, 9, 0, 0, 0, 0];
     let site = Site::new();
     let outside = site.outside_times();
+
     // Without a disk, the sync of each round costs nothing.
     let _fast = Tmpfs::mount(&site.copy, "16m");
     fs::create_dir(site.source.join("b")).unwrap();
     fs::write(site.source.join("b/secret"), "content").unwrap();
     fs::hard_link(site.source.join("b/secret"), site.source.join("c")).unwrap();
     symlink(&site.outside, site.source.join("a")).unwrap();
+
     let mut valid = Vec::new();
     let sender = Sender::start(&site.source, site.top.path(), &ANSWERS[..], &mut valid);
     sender.unwrap().pass(Pass::Last, &mut |_| {}).unwrap();
     let run = |input: &[u8]| receive(&site.copy, site.top.path(), input, io::sink(), || Ok(()));
     run(&valid).unwrap();
+
     let mut rng = Rng::with_seed(1);
     for round in 0..1500 {
         let mut input = if round % 20 == 0 { random_bytes(round, 200) } else { valid.clone() };
@@ -103,11 +106,13 @@ fn damaged_input_fails_or_gives_an_equal_copy_and_stays_inside() {
             site.assert_equal();
         }
     }
+
     // Each path of the stream in turn leads through the symbolic link.
     for position in (0..valid.len()).filter(|position| valid[*position..].starts_with(b"b/secret")) {
         let mut input = valid.clone();
         input[position] = b'a';
         run(&input).unwrap_err();
     }
+
     assert_eq!(site.outside_times(), outside);
 }

@@ -41,14 +41,17 @@ pub fn fill(site: &Site, rng: &mut Rng) {
     symlink(site.outside.join("secret"), fixed.join("link")).unwrap();
     lchown(fixed.join("link"), Some(7), Some(8)).unwrap();
     lsetxattr(fixed.join("link"), "trusted.note", b"of the link", XattrFlags::empty()).unwrap();
+
     let mut directory = File::open(&fixed).unwrap();
     for _ in 0..20 {
         let deeper = short_path(&directory).join("d".repeat(255));
         fs::create_dir(&deeper).unwrap();
         directory = File::open(&deeper).unwrap();
     }
+
     fs::write(short_path(&directory).join("deep"), "beyond PATH_MAX").unwrap();
     fs::hard_link(short_path(&directory).join("deep"), fixed.join("shallow")).unwrap();
+
     // A new file in the copy inherits this ACL, and must lose it.
     lsetxattr(&site.copy, "system.posix_acl_default", &acl(11), XattrFlags::empty()).unwrap();
     for _ in 0..300 {

@@ -127,6 +127,7 @@ fn describe_into(path: &Path, name: PathBuf, firsts: &mut HashMap<u64, PathBuf>,
     let numbers = [m.uid().into(), m.gid().into(), m.mtime(), m.mtime_nsec(), m.rdev() as i64];
     let link = fs::read_link(path).ok();
     all.insert(name.clone(), format!("{:o} {numbers:?} {first:?} {content} {link:?} {:?}", m.mode(), xattrs(path)));
+
     if m.is_dir() {
         let directory = File::open(path).unwrap();
         let mut children: Vec<_> = fs::read_dir(path).unwrap().map(|child| child.unwrap().file_name()).collect();

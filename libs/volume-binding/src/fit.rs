@@ -74,11 +74,13 @@ impl Inventory {
         if !host.mounts_volumes {
             return Err("its agent is too old for the pod's volumes, and needs an upgrade".to_owned());
         }
+
         // A small claim must not take the only volume that is large enough for another one.
         let mut ordered = claims.to_vec();
         ordered.sort_by_cached_key(|claim| Reverse(size(claim)));
         let mut choices = Vec::new();
         let mut wanted = BTreeSet::new();
+
         for claim in ordered {
             let mut volume = self.volumes.get(claim.volume_name());
             if let Some(volume) = volume {
@@ -97,6 +99,7 @@ impl Inventory {
             }
             wanted.extend(self.csi_volume(claim, volume));
         }
+
         self.check_limits(&wanted, host, present)?;
         Ok(choices)
     }
@@ -113,15 +116,18 @@ impl Inventory {
         if let Some(best) = offers.min_by_key(|volume| volume.rank()) {
             return Ok(Some(best));
         }
+
         let name = claim.name();
         let Some(class) = self.classes.get(claim.class()).filter(|it| it.external_provisioner().is_some()) else {
             return Err(format!(
                 "node(s) didn't find available persistent volumes to bind to persistentvolumeclaim {name:?}"
             ));
         };
+
         if !class.allows_topology(&host.labels) {
             return Err(format!("it is outside of the allowedTopologies of the storage class {}", claim.class()));
         }
+
         let driver = &class.provisioner;
         // A provisioner need not be a CSI driver. But if it is one, it keeps failing for a node without the driver.
         if !self.nodes.get(&host.name).is_some_and(|node| has_driver(&node.spec, driver))
@@ -130,12 +136,14 @@ impl Inventory {
         {
             return Err(format!("the CSI driver {driver} is not registered there"));
         }
+
         if self.drivers.get(driver).is_some_and(|driver| driver.spec.storage_capacity)
             && let Some(size) = size(claim)
             && !self.capacities.values().any(|capacity| capacity.has_room(claim.class(), &size, &host.labels))
         {
             return Err(format!("node(s) did not have enough free storage for persistentvolumeclaim {name:?}"));
         }
+
         Ok(None)
     }
 

@@ -112,9 +112,11 @@ fn of_volume(volume: &Volume) -> Vec<Member> {
     } else if !volume.is_dormant() {
         members.push(Member { rank: Some(Box::new(volume.rank())), ..member(StorageQuery::FreeVolumes, class) });
     }
+
     if volume.status.phase != PersistentVolumePhase::Bound {
         members.push(member(StorageQuery::UnboundVolumes, class));
     }
+
     members.extend(volume.csi().map(|csi| member(StorageQuery::VolumesOfHandle, &csi.volume_handle)));
     members
 }
@@ -128,6 +130,7 @@ fn of_claim(claim: &Claim) -> Vec<Member> {
         members.push(Member::new(StorageQuery::WaitingClaims, claim.class(), &key));
         members.extend(claim.selected_node().map(|node| Member::new(StorageQuery::WaitingOnNode, node, &key)));
     }
+
     members.extend(claim.node().map(|_| Member::new(StorageQuery::ClaimsOfVolume, &claim.own_volume_name(), &key)));
     members
 }

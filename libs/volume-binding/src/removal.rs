@@ -18,6 +18,7 @@ pub fn keeps_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
     if pod.node_name().is_none() || (is_unprotected && pod.is_terminal()) {
         return false;
     }
+
     if claims::is_ephemeral(pod, claim.name()) {
         // After a deletion in the foreground, the pod stays until its claim is gone.
         let has_ended = pod.meta().deletion_grace_period_seconds == Some(0);
@@ -48,6 +49,7 @@ mod tests {
             meta.name = "data".into();
             meta.finalizers.extend(has_finalizer.then(|| claims::PROTECTION.to_owned()));
             meta.annotations.extend(is_marked.then(|| (UNPROTECTED.to_owned(), "true".to_owned())));
+
             let source = PersistentVolumeClaimVolumeSource { claim_name: "data".into(), read_only: false };
             let mut pod = Pod::default();
             pod.spec_mut().volumes.push(Volume { persistent_volume_claim: Some(source), ..Volume::default() });

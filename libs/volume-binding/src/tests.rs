@@ -22,6 +22,7 @@ fn inventory(objects: &[&str]) -> Inventory {
         let document = Document::from_json(manifest::parse_value(&yaml).expect("YAML")).expect("an object");
         inventory.set(Kind::from_name(kind).expect("a kind"), name, Some(&document));
     }
+
     inventory
 }
 
@@ -73,12 +74,14 @@ fn a_claim_gets_a_volume_only_where_there_is_or_can_be_one() {
         (&[LATE, &roomy, &fragmented, "CSIDriver d spec: {storageCapacity: true}"], "[new]", "enough free storage"),
         (&[LATE, "CSIDriver d spec: {}", "CSINode a spec: {drivers: [{name: d}]}"], "[new]", "not registered"),
     ];
+
     for (objects, on_a, on_b) in cases {
         for (zone, want) in [("a", on_a), ("b", on_b)] {
             let found = shown(inventory(objects).fit(&[&claim("c", "2Gi")], &host(zone), &[]));
             assert!(found.contains(want), "{objects:?} on {zone}: {found}");
         }
     }
+
     assert!(shown(inventory(&[&local]).fit(&[&bound("c", "v")], &host("b"), &[])).contains("node affinity"));
     assert!(shown(inventory(&[]).fit(&[], &Host::of(&Node::default()), &[])).contains("too old"));
 }
@@ -98,6 +101,7 @@ fn a_volume_counts_once_against_the_limit_of_its_driver() {
     let limit = "CSINode a spec: {drivers: [{name: d, allocatable: {count: 1}}]}";
     let inventory = inventory(&[LATE, limit, &v, &w, &other]);
     let present = bound("present", "v");
+
     for (claim, fits) in
         [(bound("c", "v"), true), (bound("c", "w"), false), (bound("c", "other"), true), (claim("c", "2Gi"), false)]
     {
@@ -127,6 +131,7 @@ fn each_wait_has_its_reason() {
         (&[&disk("v", "1Gi", "claimRef: {uid: c}, rbd: {}")], &[&named], Some("rbd.csi.ceph.com")),
         (&[&disk("v", "1Gi", "claimRef: {uid: c}, nfs: {}")], &[&named], None),
     ];
+
     for (objects, claims, want) in cases {
         match (inventory(objects).wait_of_pod(claims).map(Wait::into_message), want) {
             (Some(found), Some(want)) => assert!(found.contains(want), "{found}"),

@@ -50,6 +50,7 @@ impl Inventory {
         if !claim.volume_name().is_empty() {
             return self.wait_for_named(claim);
         }
+
         let name = claim.name();
         let class_name = claim.class();
         let class = self.classes.get(class_name);
@@ -62,6 +63,7 @@ impl Inventory {
         if is_promised || (has_offer && claim.selected_node().is_none()) {
             return Some(being_bound(claim));
         }
+
         if let Some(provisioner) = provisioner {
             let place = claim.selected_node().map(|node| format!(" for node {node}")).unwrap_or_default();
             return Some(Wait::Provisioner(format!(
@@ -69,6 +71,7 @@ impl Inventory {
                  If this lasts, read the claim's events, and check that the provisioner runs"
             )));
         }
+
         let of_class = self.volumes().filter(|volume| volume.spec.storage_class_name == class_name);
         let mut near = of_class.filter(|volume| volume.status.phase != PersistentVolumePhase::Bound);
         let near =
@@ -78,6 +81,7 @@ impl Inventory {
                 "no available PersistentVolume fits persistentvolumeclaim {name:?}. {near}"
             )));
         }
+
         let why = match class {
             _ if class_name.is_empty() => "it has no storage class".to_owned(),
             None => format!("its storage class {class_name:?} does not exist"),
@@ -94,15 +98,18 @@ impl Inventory {
         if claim.is_lost() {
             return Some(Wait::Lost(format!("the {subject} is gone or has another claim, so the claim is Lost")));
         }
+
         let Some(volume) = self.volumes.get(claim.volume_name()) else {
             // A scheduler may see a claim before its new volume.
             let is_new = claim.is_bound() || claim.selected_node().is_some();
             let text = format!("the {subject} does not exist");
             return Some(if is_new { Wait::Binding(text) } else { Wait::NoVolume(text) });
         };
+
         if let Some(why) = volume.refusal(claim) {
             return Some(Wait::NoVolume(format!("the {subject} {why}")));
         }
+
         for source in volume.spec.sources().keys() {
             if let Some(advice) = unsupported::volume_alternative(source) {
                 return Some(Wait::NoVolume(format!(
@@ -110,6 +117,7 @@ impl Inventory {
                 )));
             }
         }
+
         (!claim.is_bound() || !volume.is_bound_to(claim)).then(|| being_bound(claim))
     }
 }

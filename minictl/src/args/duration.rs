@@ -47,6 +47,7 @@ mod tests {
         ] {
             assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
         }
+
         for text in [
             "",
             "m",
@@ -63,6 +64,7 @@ mod tests {
         ] {
             assert!(duration(text).is_err(), "{text}");
         }
+
         for (text, waited, watched) in [
             ("0", Ok(Duration::MAX), Ok(Duration::ZERO)),
             ("2m", Ok(Duration::from_secs(120)), Ok(Duration::from_secs(120))),
@@ -76,6 +78,7 @@ mod tests {
                 "{text}"
             );
         }
+
         for (text, whole) in [("0s", 0), ("1ms", 1), ("1s", 1), ("1.001s", 2)] {
             assert_eq!(duration(text).map(seconds), Ok(whole), "{text}");
         }

@@ -89,6 +89,7 @@ fn split(text: &str) -> Vec<&str> {
             _ => {}
         }
     }
+
     parts.extend(text.get(start..));
     parts
 }
@@ -110,6 +111,7 @@ mod tests {
         let columns: Format =
             "custom-columns=NAME:.metadata.name,READY:{.status.conditions[?(@.type=='a,b')].status}".parse().unwrap();
         assert!(matches!(columns, Format::Columns(columns) if columns.len() == 2 && columns[1].0 == "READY"));
+
         for (wrong, part) in [
             ("", "want wide, json"),
             ("xml", "want wide, json"),

@@ -30,16 +30,19 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
     let Facts { store, objects, lists, members, kernels, .. } = facts;
     let is_wanted = |source: Source| only.is_none_or(|only| only.contains(&source));
     kernels.retain(|name, _| store.nodes.contains_key(name));
+
     let read_lists = async {
         if is_wanted(Source::Lists) {
             *lists = all_lists(client).await;
         }
     };
+
     let read_objects = async {
         for &(kind, _) in LISTED_KINDS {
             if LISTED_ONCE.contains(&kind) && matches!(objects.get(&kind), Some(Ok(_))) {
                 continue;
             }
+
             // No rule needs the other Secrets, or the events of pods.
             let fields = match kind {
                 Kind::Secret => format!("type={TOKEN_SECRET}"),
@@ -55,11 +58,13 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
             objects.insert(kind, items);
         }
     };
+
     let read_members = async {
         if is_wanted(Source::Members) {
             *members = Some((store.revision, client.inspect_members(store.revision).await.map_err(unanswered)));
         }
     };
+
     let nodes = store.nodes.values().filter(|node| is_wanted(Source::Node(node.name().to_owned())));
     let requests: Vec<_> = nodes.map(|node| named_kernel(client, node)).collect();
     let read_kernels = futures_util::stream::iter(requests).buffer_unordered(NODES_AT_ONCE).collect::<Vec<_>>();
@@ -67,6 +72,7 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
         tokio::join!(read_objects, read_lists, read_members, read_kernels, problems(client));
     kernels.extend(answers);
     facts.problems = Some(problems);
+
     // Missing parameters give only warnings, so the checker asks again only if a list of policies has failed.
     if !had_policies {
         let needs = params::needs(facts);

@@ -88,6 +88,7 @@ pub fn needs(facts: &Facts) -> Vec<Need> {
                 kinds.insert(&object.meta().name, kind);
             }
         }
+
         for object in facts.objects_of(binding_kind).iter().filter(has_effect) {
             let (policy, reference) = if is_mutating {
                 let spec = MutatingAdmissionPolicyBinding::of(object).spec;
@@ -101,6 +102,7 @@ pub fn needs(facts: &Facts) -> Vec<Need> {
             }
         }
     }
+
     all
 }
 
@@ -150,6 +152,7 @@ impl Need {
         if reference.parameter_not_found_action != ParameterNotFoundAction::Deny {
             return Ok(None);
         }
+
         let (parameter, value) = match reference.selector.as_ref().map(LabelSelector::from_message) {
             Some(Ok(selector)) => ("labelSelector", selector.to_string()),
             Some(Err(_)) => return Ok(None),
@@ -200,6 +203,7 @@ mod tests {
             }
             facts.objects.insert(kind, Ok(vec![object]));
         }
+
         needs(&facts)
     }
 

@@ -119,6 +119,7 @@ impl fmt::Display for Report {
                 }
             }
         }
+
         let problems = ", and minictl problems lists the problems";
         for (title, sentences, more) in [("warning", &self.warnings, problems), ("note", &self.notes, "")] {
             for sentence in sentences.iter().take(SHOWN) {
@@ -128,9 +129,11 @@ impl fmt::Display for Report {
                 writeln!(f, "{title}: and {} more; -o json shows all{more}", sentences.len() - SHOWN)?;
             }
         }
+
         if !self.settings.is_empty() {
             writeln!(f, "settings: {}", text::line(&self.settings.join(" ")))?;
         }
+
         let Report { revision, nodes, inspected_nodes, pods, .. } = self;
         writeln!(f, "revision {revision}, pods: {pods}, nodes: {nodes}, kernels read: {inspected_nodes}")?;
         writeln!(f, "Each letter names a rule that a healthy cluster keeps. `minictl check --help` explains them.")?;

@@ -44,12 +44,14 @@ impl Suspects {
             if self.proven.contains_key(&key) || since.is_none() && !self.admits(finding) {
                 continue;
             }
+
             let is_proven = match finding.proof {
                 Proof::Once => true,
                 Proof::Twice => since.is_some(),
                 Proof::Lasting => since.is_some_and(|since| now >= since + PATIENCE),
                 Proof::Probed => since.is_some_and(|since| now >= since + PROBE_PATIENCE),
             };
+
             if is_proven {
                 self.proven.insert(key, finding.text.clone());
             } else {
@@ -57,6 +59,7 @@ impl Suspects {
                 sources.extend(finding.sources.iter().cloned());
             }
         }
+
         let gaps = || judgement.gaps.iter().filter(|_| now < PATIENCE);
         self.retried = gaps().map(|gap| gap.source.clone()).collect();
         sources.extend(self.retried.iter().cloned());
@@ -105,6 +108,7 @@ mod tests {
             };
             judgement.findings.push(Finding::new(Invariant::Orphans, proof, node.to_owned()).on([node]));
         }
+
         judgement
     }
 

@@ -67,6 +67,7 @@ pub(super) fn answer_shell(definition: fn() -> Command, words: &[OsString]) -> b
     if std::env::var_os(VARIABLE).is_none() {
         return false;
     }
+
     let words = join_flags(words);
     // The words are: minictl, --, and the user's line. Most shells pass the index of the word at the cursor. With fish,
     // it is the last word.
@@ -75,6 +76,7 @@ pub(super) fn answer_shell(definition: fn() -> Command, words: &[OsString]) -> b
     let typed = Arc::new(Typed::read(definition(), line, cursor.unwrap_or(line.len().saturating_sub(1))));
     let command = || with_completers(definition(), "", &typed);
     let asked = CompleteEnv::with_factory(command).var(VARIABLE);
+
     // An error means that there is no completion. An error message would only disturb the user's command line.
     asked.try_complete(words.clone(), std::env::current_dir().ok().as_deref()).unwrap_or(true)
 }

@@ -58,6 +58,7 @@ pub(super) fn with_groups(root: Command) -> Command {
             Command::new("group").disable_help_subcommand(true).subcommands(entries).help_template("{subcommands}");
         lists += &format!("{title_style}{title}:{title_style:#}\n{}\n", group.render_help().ansi());
     }
+
     let options = format!("{title_style}Options of all commands:{title_style:#}\n{{options}}");
     root.help_template(format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{lists}{options}{{after-help}}"))
 }

@@ -225,6 +225,7 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
     if complete::answer_shell(Cli::command, &words) {
         return ExitCode::SUCCESS;
     }
+
     // Only the help needs examples and groups, and clap returns the help as an error. So the first parse leaves them
     // out, and a second parse with them follows only after an error.
     let parsed = switches::parse(Cli::command(), words.clone());
@@ -238,6 +239,7 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
+
     let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -246,6 +248,7 @@ pub fn main_with(words: Vec<OsString>) -> ExitCode {
         }
     };
     let result = runtime.block_on(run(cli, words.first()));
+
     // minictl must not wait for a thread that still reads standard input.
     runtime.shutdown_background();
     match result {

@@ -25,9 +25,11 @@ fn switch_with_value(words: &[OsString], error: &clap::Error) -> Option<(usize, 
         Some(ContextValue::String(text)) => Some(text.as_str()),
         _ => None,
     };
+
     if error.kind() != ErrorKind::TooManyValues {
         return None;
     }
+
     let switch = context(ContextKind::InvalidArg)?;
     let value = context(ContextKind::InvalidValue)?;
     let is_on = value.parse::<bool>().ok()?;

@@ -24,8 +24,10 @@ fn no_argument_has_the_name_of_a_global_one_above_it() {
                 globals.push(name);
             }
         }
+
         command.get_subcommands().for_each(|command| look(command, &globals, found));
     }
+
     let mut found = Vec::new();
     look(&Cli::command(), &[], &mut found);
     assert_eq!(found, ["fit namespace"], "there it is meant to be so");

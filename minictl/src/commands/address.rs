@@ -74,6 +74,7 @@ fn list(pool: &Pool, nodes: &[Node]) -> Result<(), CliError> {
     for problem in &pool.problems {
         print_warning!("{problem}");
     }
+
     let mut table = Table::new(&["ADDRESS", "FOR", "HOLDER"]);
     let named = [(pool.api, "api", "a ready API server"), (pool.gateway, "gateway", "a gateway")];
     let of_classes = pool.classes.iter().map(|address| (Some(*address), "internal sites", "a gateway"));
@@ -82,6 +83,7 @@ fn list(pool: &Pool, nodes: &[Node]) -> Result<(), CliError> {
             table.row([address.to_string(), user.to_owned(), holder(address, need, nodes)]);
         }
     }
+
     for (address, key) in pool.given.iter().map(|(key, address)| (address, key)).collect::<BTreeSet<_>>() {
         let user = format!("service {}", text::line(key));
         table.row([address.to_string(), user, holder(*address, "a way to the Service's pods", nodes)]);
@@ -92,6 +94,7 @@ fn list(pool: &Pool, nodes: &[Node]) -> Result<(), CliError> {
     for (address, namespaces) in &pool.grants {
         print_stderr!("these namespaces may share {address}: {}", Vec::from_iter(namespaces.clone()).join(", "));
     }
+
     match pool.addresses.len() {
         0 if table.is_empty() => print_stderr!("the cluster has no moving addresses: see minictl address set --help"),
         0 => {}
@@ -138,6 +141,7 @@ async fn set(client: &Client, options: &SetArgs, nodes: &[Node]) -> Result<(), C
     for (key, address) in kept.iter().filter(|(_, address)| retired.contains(address)) {
         print_warning!("service {key} keeps {address}, which is outside of the pool now");
     }
+
     print("the addresses are set; minictl address list shows which node holds each\n")
 }
 
@@ -156,15 +160,18 @@ fn change(data: &mut BTreeMap<String, String>, options: &SetArgs, nodes: &[Node]
             None => {}
         }
     }
+
     let pool = Pool::read(data);
     if let Some(problem) = pool.problems.first() {
         return Err(problem.clone());
     }
+
     if let Some(address) =
         pool.grants.keys().find(|it| options.share.is_some() && (!pool.contains(**it) || pool.api == Some(**it)))
     {
         return Err(format!("share: found {address}: name an address of the pool or of the gateway"));
     }
+
     for node in nodes {
         let mut own = node.status().addresses.iter().filter_map(|address| address.address.parse().ok());
         if let Some(address) = own.find(|address| pool.contains(*address)) {
@@ -176,6 +183,7 @@ fn change(data: &mut BTreeMap<String, String>, options: &SetArgs, nodes: &[Node]
             return Err(format!("found {address}: it is for pods, so name an address of the nodes' own network"));
         }
     }
+
     Ok(())
 }
 
@@ -197,6 +205,7 @@ mod tests {
             node.status_mut().moving_addresses = Some(Box::new(state));
             node
         };
+
         for (states, want) in [
             ("waits holds", "n1"),
             ("holds holds", "n0, n1: these nodes do not hear each other"),

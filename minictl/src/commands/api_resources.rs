@@ -37,6 +37,7 @@ pub async fn run(connection: &Connection, options: &ApiResourcesArgs) -> Result<
             |one: &HttpResource| format!("{}.{}", one.plural, group(one)).trim_end_matches('.').to_owned() + "\n";
         return print(&all.iter().map(name).collect::<String>());
     }
+
     let width = if options.output.is_some() { 6 } else { 5 };
     let mut table = Table::new(&["NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND", "VERBS"][..width]);
     for HttpResource { api_version, plural, kind, short_names, is_namespaced, verbs, .. } in all {
@@ -46,5 +47,6 @@ pub async fn run(connection: &Connection, options: &ApiResourcesArgs) -> Result<
                 .take(width),
         );
     }
+
     print(&table.render(!options.no_headers))
 }

@@ -32,10 +32,12 @@ pub async fn chosen_nodes(connection: &Connection, options: &NodesArgs) -> Resul
         let name = |word: &String| targets::name_of(Kind::Node, word).map(str::to_owned);
         return options.nodes.iter().map(name).collect();
     };
+
     // An empty selector would select all nodes. It is probably a variable without a value, as in `-l "$POOL"`.
     if selector.trim().is_empty() {
         return Err(CliError::usage("the selector of nodes is empty", "such as -l pool=old; or name the nodes"));
     }
+
     let nodes = connection.client.list::<Node>(&Query::all().with_labels(selector)).await?.items;
     if nodes.is_empty() {
         return Err(CliError::usage(format!("no node matches {selector:?}"), "see: minictl get nodes --show-labels"));
@@ -55,5 +57,6 @@ pub async fn set_cordoned(connection: &Connection, nodes: &[String], cordoned: b
         connection.client.patch::<Node>("", name, &format!(r#"{{"spec":{{"unschedulable":{cordoned}}}}}"#)).await?;
         print(&format!("node/{} {word}\n", text::line(node.name())))?;
     }
+
     Ok(())
 }

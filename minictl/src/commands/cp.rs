@@ -81,6 +81,7 @@ impl Side {
         let Some((pod, path)) = remote else {
             return if words.is_empty() { Err("the path is empty".to_owned()) } else { Ok(Self::Local(words.into())) };
         };
+
         let (namespace, pod) = pod.split_once('/').unwrap_or(("", pod));
         if pod.is_empty() || pod.contains('/') {
             return Err(format!("{words:?} is no [NAMESPACE/]POD:PATH; a file here with a colon is written ./FILE"));
@@ -88,6 +89,7 @@ impl Side {
         if path.is_empty() {
             return Err(format!("{words:?} has no path: write {pod}:PATH"));
         }
+
         Ok(Self::Remote { namespace: namespace.to_owned(), pod: pod.to_owned(), path: path.to_owned() })
     }
 }
@@ -163,6 +165,7 @@ async fn start(
         visit.wake_pod(connection, namespace, pod).await?;
         (namespace, pod.to_owned())
     };
+
     let choice = ContainerArgs { container: container.to_owned(), ..ContainerArgs::default() };
     let container = containers::choose(connection, (namespace, &pod), &choice).await?;
     Ok(CopyStart {
@@ -216,6 +219,7 @@ async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<bool
             frame => sender.blocking_send(frame),
         })
     });
+
     let mut left_out = LeftOutEntries::default();
     // Sends the files and reads the answers at the same time, because the container's side may end the copy early.
     let (read, done) = tokio::join!(reading, async {
@@ -229,9 +233,11 @@ async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<bool
             }
         }
     });
+
     while let Ok(entry) = left.try_recv() {
         left_out.report(&entry);
     }
+
     match (read.map_err(|error| CliError::usage(error.to_string(), "try again"))?, done) {
         (_, Ok(Some(false))) if must_be_whole => Ok(false),
         (Err(TransferError::Gone), _) if must_be_whole && left_out.0 > 0 => Err(CliError::FailedWithoutHint(format!(
@@ -256,6 +262,7 @@ async fn download(connection: &Connection, start: CopyStart, to: PathBuf, policy
         let Some(first) = frames.blocking_recv() else { return Err(TransferError::Gone) };
         let mut unpack = Unpacker::begin(&PathRoot::Process, to.as_os_str().as_bytes(), &name, policy)?;
         let mut next = Some(first);
+
         while let Some(frame) = next {
             if let Some(entry) = unpack.process(frame)? {
                 left_out.report(&entry);
@@ -264,6 +271,7 @@ async fn download(connection: &Connection, start: CopyStart, to: PathBuf, policy
         }
         unpack.finish().map(|()| left_out)
     });
+
     // The end of this block closes the channel, which tells the thread that no more frames come.
     let receive = async move {
         while let Some(frame) = copy.next().await? {
@@ -312,9 +320,11 @@ mod tests {
         assert_eq!(Side::parse("web:/a/b"), Ok(remote("", "web", "/a/b")));
         assert_eq!(Side::parse("web:a/b"), Ok(remote("", "web", "a/b")));
         assert_eq!(Side::parse("ns/web:/a:b"), Ok(remote("ns", "web", "/a:b")));
+
         for here in ["a", "/a", "./a:b", "../a:b", "/a:b", "."] {
             assert_eq!(Side::parse(here), Ok(Side::Local(here.into())), "{here}");
         }
+
         for (wrong, part) in
             [("", "empty"), (":/a", "no [NAMESPACE/]POD"), ("web:", "has no path"), ("a/b/c:/d", "no [NAME")]
         {

@@ -108,9 +108,11 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
     if options.force && !options.dry_run {
         print_warning!("the objects are removed at once; what runs of them on a node that cannot be reached runs on");
     }
+
     let all = objects.len() + custom.len();
     let mut errors = Vec::new();
     let mut ending = Vec::new();
+
     // Custom resources are deleted first, because their finalizers need an operator that the same manifests may
     // describe.
     let mut catalog = Catalog::default();
@@ -120,6 +122,7 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
             deleted => errors.extend(deleted.err()),
         }
     }
+
     for chosen in objects {
         let kind = chosen.kind;
         match delete_built_in(connection, &chosen, grace_seconds, options).await {
@@ -133,6 +136,7 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
             Err(error) => errors.push(error),
         }
     }
+
     if options.waits() {
         wait(connection, options, ending).await?;
     }
@@ -158,6 +162,7 @@ async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<Ch
         let (known, custom): (Vec<_>, _) = objects.into_iter().partition(|object| object.kind_of().is_some());
         return Ok((known.into_iter().filter_map(ChosenObject::of).collect(), custom));
     }
+
     let chosen = match resources::custom(connection, &options.targets).await {
         None => (targets::choose(connection, &options.targets, &options.select, options.all).await?, Vec::new()),
         Some((resource, names)) => {
@@ -181,6 +186,7 @@ async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<Ch
     if chosen.0.is_empty() && chosen.1.is_empty() {
         print_stderr!("nothing is selected");
     }
+
     Ok(chosen)
 }
 
@@ -215,10 +221,12 @@ async fn delete_built_in(
         let (object, is_gone) = connection.client.delete_object(*kind, namespace, name, &how).await?;
         return Ok((!is_gone).then_some(object));
     }
+
     // Only Kubernetes' HTTP API has dry runs and the other policies. There, a path without a name means all objects.
     if name.is_empty() {
         return Err(CliError::usage(format!("a {kind} has no name"), "name the object that you want to delete"));
     }
+
     let resource = HttpResource::of(*kind);
     let grace = grace_seconds.map(|seconds| seconds.to_string()).unwrap_or_default();
     let parameters = [options.cascade.parameter(), options.dry_run_parameter(), ("gracePeriodSeconds", grace.as_str())];
@@ -239,12 +247,14 @@ async fn delete_custom(
     if name.is_empty() {
         return Err(CliError::usage(format!("a {} has no name", resource.kind), "give it one in metadata.name"));
     }
+
     let path = resource.path(&namespace, name, &[options.cascade.parameter(), options.dry_run_parameter()]);
     let delete = HttpRequest { method: "DELETE", ..HttpRequest::get(path) };
     let mut left = resource.send(connection, "delete", name, &delete).await?;
     let what = format!("{} {:?}", resource.kind.to_ascii_lowercase(), text::line(name));
     let start = Instant::now();
     print(&format!("{what} deleted{}\n", dry_run_note(options.dry_run)))?;
+
     while options.waits() && !left["metadata"]["deletionTimestamp"].is_null() {
         if !options.timeout.is_zero() && start.elapsed() > options.timeout {
             let last = format!("it has the finalizers {}", left["metadata"]["finalizers"]);
@@ -254,9 +264,11 @@ async fn delete_custom(
                 last,
             });
         }
+
         tokio::time::sleep(POLL).await;
         left = if_found(resource.get(connection, &namespace, name).await)?.unwrap_or_default();
     }
+
     Ok(())
 }
 
@@ -271,6 +283,7 @@ async fn wait(connection: &Connection, options: &DeleteArgs, ending: Vec<(Kind, 
             return Err(CliError::Waited { what, seconds: options.timeout.as_secs(), last });
         }
     }
+
     Ok(())
 }
 

@@ -30,9 +30,11 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
             objects.push(connection.get(target.kind, name).await?);
         }
     }
+
     if objects.is_empty() {
         print_stderr!("nothing found");
     }
+
     let nodes: Vec<&Node> = objects.iter().filter_map(Object::as_node).collect();
     let all_nodes = super::network::nodes_around(&connection.client, &nodes).await;
     let survey = Survey::new(&all_nodes);
@@ -62,6 +64,7 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
         };
         print(&format!("{gap}{text}"))?;
     }
+
     Ok(())
 }
 

@@ -30,6 +30,7 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
         let hint = "after `up --no-nodes`, give the same TMPDIR; only root sees and ends the clusters of root";
         return Err(CliError::usage("you have no cluster on this machine", hint));
     }
+
     if !options.clusters.is_empty() {
         // Finds all clusters first: if one name is wrong, no cluster ends.
         let mut named: Vec<&KnownCluster> =
@@ -47,15 +48,18 @@ pub fn run(options: &DownArgs) -> Result<(), CliError> {
             Ok(())
         });
     }
+
     let kept: Vec<&KnownCluster> = known.iter().filter(|known| known.is_kept()).collect();
     let has_person = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
     if asks_first(options, kept.len(), has_person) && !confirm(&kept) {
         return Err(CliError::usage("no cluster was ended", "end one of them: minictl down NAME"));
     }
+
     let removed = local::remove_abandoned()?;
     if removed.is_empty() {
         print_stderr!("there is no cluster to end");
     }
+
     removed.iter().try_for_each(|number| print(&format!("cluster {number} is down\n")))?;
     known.iter().for_each(note_data);
     Ok(())
@@ -112,6 +116,7 @@ mod tests {
         let known = [cluster(0, "", "http://a"), cluster(1, "dev", "http://b"), cluster(2, "", "")];
         let number = |name: &str| find(&known, name).map(|known| known.number);
         assert!(matches!((number("0"), number("dev"), number("1"), number("2")), (Ok(0), Ok(1), Ok(1), Ok(2))));
+
         for name in ["3", "de", "", "01"] {
             let error = number(name).expect_err("unknown");
             assert!(error.to_string().contains(&format!("{name:?}")), "{error}");

@@ -68,6 +68,7 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
     if !options.leave_claims {
         wake_owners_of_claims(connection, &nodes, options.dry_run).await?;
     }
+
     let (before_cordon, ending, last_reason) = Default::default();
     let moves = Moves::new(connection, options.leave_claims);
     let mut drain = Drain { connection, options, nodes, moves, before_cordon, ending, last_reason };
@@ -76,12 +77,14 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
     check_data(&pods, options, "nothing was changed")?;
     drain.moves.announce(&drain.nodes, &pods, &options.pod_selector, options.dry_run).await?;
     loaded_images::warn_of_last_copies(&connection.client, &drain.nodes).await;
+
     if options.dry_run {
         for pod in &pods {
             print(&format!("pod {:?} would be evicted\n", text::line(&pod.key())))?;
         }
         return Ok(());
     }
+
     if options.leave_claims {
         // Without this, the API server would move the claims of a class with moveOnDrain.
         let patch = serde_json::json!({"metadata": {"annotations": {LEAVE_CLAIMS: "true"}}}).to_string();
@@ -89,6 +92,7 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
             connection.client.patch::<Node>("", name, &patch).await?;
         }
     }
+
     set_cordoned(connection, &drain.nodes, true).await?;
     drain.run().await?;
     for name in drain.nodes {
@@ -162,25 +166,30 @@ impl Drain<'_> {
     async fn round(&mut self, deadline: Instant) -> Result<Option<String>, CliError> {
         // Lists the pods again in each round: a pod that was bound just before the node was cordoned may appear late.
         let mut pods = self.pods().await?;
+
         // A pod that came after the cordon and tolerates it was put there on purpose, for example to maintain the node.
         // Its creator would replace it after an eviction, so it stays.
         pods.retain(|pod| self.before_cordon.contains(pod.uid()) || !tolerates_unschedulable(&pod.spec().tolerations));
         self.report_gone(&pods)?;
         check_data(&pods, self.options, "the nodes stay cordoned")?;
         self.moves.advance(&pods).await?;
+
         let moving = self.moves.unfinished();
         if pods.is_empty() && moving.is_none() {
             return Ok(None);
         }
+
         let mut refused = None;
         for pod in &pods {
             if !self.ending.contains_key(pod.uid()) && !self.moves.evicts(pod) {
                 refused = self.evict(pod).await?.or(refused);
             }
         }
+
         if let Some(reason) = &refused {
             self.report(reason);
         }
+
         let round_end = deadline.min(Instant::now() + ROUND);
         let ending = match pods.iter().find(|pod| self.ending.contains_key(pod.uid())) {
             Some(pod) => {
@@ -203,6 +212,7 @@ impl Drain<'_> {
                 Query::all().with_fields(format!("spec.nodeName={name}")).with_labels(&self.options.pod_selector);
             pods.extend(self.connection.client.list::<Pod>(&query).await?.items);
         }
+
         // Pods of DaemonSets stay, because their DaemonSet would create them again on the same node.
         let daemon_set =
             |pod: &Pod| pod.meta().controller().filter(|it| it.kind == "DaemonSet").map(|it| it.uid.clone());
@@ -216,6 +226,7 @@ impl Drain<'_> {
             };
             pods.retain(|pod| daemon_set(pod).is_none_or(|uid| sets.iter().all(|set| set.meta().uid != uid)));
         }
+
         Ok(pods)
     }
 

@@ -188,6 +188,7 @@ impl<'a> Moves<'a> {
             let query = Query::all().with_fields("spec.nodeName=").with_labels(labels);
             waiting = self.connection.client.list::<Pod>(&query).await?.items;
         }
+
         let groups = groups(&Vec::from_iter(pods.iter().chain(&waiting)), &all);
         self.stranded = groups.iter().filter(|group| !pods.iter().any(|pod| group.is_used_by(pod))).cloned().collect();
         for group in groups.iter().filter(|_| is_dry_run && !self.leaves_claims) {
@@ -196,6 +197,7 @@ impl<'a> Moves<'a> {
                 None => print_escaped(&format!("{} would be moved\n", group.names()))?,
             }
         }
+
         for claim in all.iter().filter(|claim| claim.meta().controller().is_none_or(|owner| owner.kind != "Pod")) {
             let key = claim.key();
             let node = claim.node().unwrap_or_default();
@@ -210,6 +212,7 @@ impl<'a> Moves<'a> {
                 print_note!("claim {key:?} stays on {node}, because no drained pod uses it; to move it: {command}");
             }
         }
+
         Ok(())
     }
 
@@ -219,6 +222,7 @@ impl<'a> Moves<'a> {
             self.start(group.clone()).await?;
             self.stranded.pop();
         }
+
         let mut new: Vec<&Pod> = pods.iter().filter(|pod| !self.seen.contains(pod.uid())).collect();
         new.retain(|pod| !claims::of_pod(pod).is_empty() && !self.evicts(pod));
         new.retain(|pod| !self.staying.iter().any(|group| group.is_used_by(pod)));
@@ -228,6 +232,7 @@ impl<'a> Moves<'a> {
             }
             self.seen.extend(new.iter().map(|pod| pod.uid().to_owned()));
         }
+
         for index in (0..self.running.len()).rev() {
             self.poll(index).await?;
         }
@@ -268,6 +273,7 @@ impl<'a> Moves<'a> {
             self.leave(group, &why);
             return Ok(());
         }
+
         let spec = MoveSpec { claim: group.claims.first().cloned().unwrap_or_default(), ..MoveSpec::default() };
         match operations::start_move(self.connection, &group.namespace, &spec).await {
             Ok(started) => {
@@ -277,6 +283,7 @@ impl<'a> Moves<'a> {
             Err(error) if waiting::is_temporary(&error) => return Err(error.into()),
             Err(error) => self.leave(group, &error.to_string()),
         }
+
         Ok(())
     }
 
@@ -287,6 +294,7 @@ impl<'a> Moves<'a> {
             let message = format!("the move of {} was deleted before its end", group.names());
             return Err(CliError::failed(message, "the nodes stay cordoned; drain them again, or add --leave-claims"));
         };
+
         let status = operations::progress(&object);
         let why_staying = match status.phase {
             Phase::Succeeded => {
@@ -300,6 +308,7 @@ impl<'a> Moves<'a> {
             Phase::Waiting => self.obstacle(group).await?,
             Phase::Copying | Phase::Switching | Phase::Starting => None,
         };
+
         match why_staying {
             Some(why) => {
                 // A move that waits for a dead node would be in the way of a promotion or a restore.
@@ -311,6 +320,7 @@ impl<'a> Moves<'a> {
             }
             None => self.running[index].meter.show(&status),
         }
+
         Ok(())
     }
 
@@ -338,6 +348,7 @@ mod tests {
             claim.bind(node);
             claim
         });
+
         let pod = |names: &str| {
             let mut pod = Pod::default();
             pod.spec_mut().node_name = "here".into();
@@ -347,6 +358,7 @@ mod tests {
             }
             pod
         };
+
         for (pods, want) in [("a b", "a b"), ("a b a+b c", "a+b c"), ("a a", "a"), ("far unknown", ""), ("a+far", "a")]
         {
             let pods: Vec<Pod> = pods.split(' ').map(pod).collect();

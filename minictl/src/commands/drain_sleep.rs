@@ -36,6 +36,7 @@ pub async fn wake_owners_of_claims(
     if claims.is_empty() {
         return Ok(());
     }
+
     let keys: BTreeSet<(&str, &str)> = claims.iter().map(|claim| (claim.namespace(), claim.name())).collect();
     let has_data = |pod: &Pod| claims::of_pod(pod).into_iter().any(|name| keys.contains(&(pod.namespace(), name)));
     let mut owners = sleepers::all(connection, "").await;
@@ -43,6 +44,7 @@ pub async fn wake_owners_of_claims(
     if !owners.iter().any(Sleeper::lacks_pods) {
         return Ok(());
     }
+
     let mut woken = Vec::new();
     for owner in owners {
         // A workload that is awake gets the request too. Otherwise it could stop while the others start.
@@ -52,6 +54,7 @@ pub async fn wake_owners_of_claims(
             woken.extend((!is_dry_run).then_some(owner));
         }
     }
+
     let begun = Instant::now();
     for owner in woken {
         let left = PATIENCE.saturating_sub(begun.elapsed());
@@ -59,6 +62,7 @@ pub async fn wake_owners_of_claims(
             print_warning!("{}", error.sentence());
         }
     }
+
     Ok(())
 }
 

@@ -35,11 +35,13 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
         let before = content(&live);
         let text = manifest::value_to_yaml(before.clone());
         let path = draft(&live.meta().name, &text)?;
+
         // Some editors use Ctrl-C as a normal key. The terminal then sends an interrupt to minictl too, which must not
         // end before the editor.
         let _caught = [SignalKind::interrupt(), SignalKind::quit()].map(signal);
         run_editor(&path, &text)?;
         let text = encoding::read(&path)?;
+
         // If the server or the parser refuses the text, the file is not deleted: it may hold an hour of work.
         let refused = |why: String| {
             let path = path.display();
@@ -54,11 +56,13 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
             [after] => objects::merge_patch(&before, &content(after)),
             more => return Err(refused(format!("found {} objects, want one", more.len()))),
         };
+
         if let Some((live, edited)) = live.as_pod().zip(after.first().and_then(Object::as_pod)) {
             for title in edited_helpers(live, edited).map(helpers::title) {
                 print_warning!("the {title} stays as it is: edit its Sidecar instead");
             }
         }
+
         match patch {
             None => print_stderr!("{} stays as it is", objects::name(&live)),
             Some(patch) => {
@@ -70,6 +74,7 @@ pub async fn run(connection: &Connection, options: &EditArgs) -> Result<(), CliE
         }
         std::fs::remove_file(&path).map_err(CliError::file("remove", &path))?;
     }
+
     Ok(())
 }
 
@@ -103,6 +108,7 @@ fn draft(name: &str, text: &str) -> Result<PathBuf, CliError> {
 fn run_editor(path: &Path, draft: &str) -> Result<(), CliError> {
     let set = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
     let editor = ["KUBE_EDITOR", "VISUAL", "EDITOR"].into_iter().find_map(set).unwrap_or_else(|| "vi".to_owned());
+
     // A shell starts the editor, because the environment variable may include arguments. The trap keeps an interrupt
     // from ending the shell, so the shell keeps waiting for the editor.
     let script = format!("trap : INT QUIT; {editor} \"$1\"");
@@ -111,11 +117,13 @@ fn run_editor(path: &Path, draft: &str) -> Result<(), CliError> {
     if status.success() {
         return Ok(());
     }
+
     let message = format!("{editor}: {status}");
     if std::fs::read_to_string(path).is_ok_and(|text| text != draft) {
         let hint = format!("nothing was changed; what was written is in {}", path.display());
         return Err(CliError::usage(message, hint));
     }
+
     // The editor has failed, and the file is unchanged. So no work is lost if the file is deleted.
     std::fs::remove_file(path).map_err(CliError::file("remove", path))?;
     Err(CliError::usage(message, "nothing was changed; EDITOR names another editor"))

@@ -50,10 +50,12 @@ pub async fn run(connection: &Connection, options: &EventsArgs) -> Result<(), Cl
         };
         fields.push(format!("involvedObject.kind={},involvedObject.name={name}", kind.name()));
     }
+
     // There are only two types of events. If the user names both, no filter is needed.
     if let [only] = options.types.as_slice() {
         fields.push(format!("type={only}"));
     }
+
     let select = SelectArgs {
         all_namespaces: options.all_namespaces,
         field_selector: fields.join(","),

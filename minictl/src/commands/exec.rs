@@ -46,6 +46,7 @@ pub async fn run(connection: &Connection, options: &ExecArgs) -> Result<(), CliE
         let hint = "minictl exec --help has the options; a command that begins with a dash stands after --";
         return Err(CliError::usage(format!("unexpected argument {word:?}"), hint));
     }
+
     let visit = Visit { command: "exec", timeout: options.choice.pod_running_timeout, is_quiet: options.choice.quiet };
     let (namespace, name) = match (&options.pod, &options.file) {
         (Some(pod), _) => (connection.namespace.clone(), visit.pod_name(connection, pod).await?),
@@ -55,10 +56,12 @@ pub async fn run(connection: &Connection, options: &ExecArgs) -> Result<(), CliE
             (namespace, name)
         }
     };
+
     let tty = options.tty && options.stdin && std::io::stdin().is_terminal();
     if options.tty && !tty && !options.choice.quiet {
         print_stderr!("no terminal for the command: that needs -i, and standard input to be one");
     }
+
     let start = ExecStart {
         container: containers::choose(connection, (&namespace, &name), &options.choice).await?,
         namespace,

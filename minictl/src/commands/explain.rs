@@ -31,6 +31,7 @@ pub async fn run(connection: &Connection, options: &ExplainArgs) -> Result<(), C
     let found = all.find(|one| {
         one.is_called(word) && options.api_version.as_ref().is_none_or(|wanted| *wanted == one.api_version)
     });
+
     let missing = || {
         CliError::usage(format!("there is no kind {word:?} with a description"), "see all kinds: minictl api-resources")
     };
@@ -39,6 +40,7 @@ pub async fn run(connection: &Connection, options: &ExplainArgs) -> Result<(), C
     let document = resource.send(connection, "explain", "", &request).await?;
     let schemas = Schemas(&document["components"]["schemas"]);
     let mut field = schemas.of_kind(&resource.kind).ok_or_else(missing)?;
+
     for name in path.split('.').filter(|name| !name.is_empty()) {
         let members = &schemas.content(field)["properties"];
         field = members.get(name).ok_or_else(|| {
@@ -50,10 +52,12 @@ pub async fn run(connection: &Connection, options: &ExplainArgs) -> Result<(), C
             CliError::usage(format!("{} has no field {name:?} in {path:?}", resource.kind), hint)
         })?;
     }
+
     let mut page = format!("KIND:     {}\nVERSION:  {}\n", resource.kind, resource.api_version);
     if !path.is_empty() {
         page += &format!("FIELD:    {path} <{}>\n", schemas.type_name(field));
     }
+
     let idle = Kind::from_name(&resource.kind)
         .filter(|kind| kind.api_version() == resource.api_version)
         .and_then(Kind::idle_warning);
@@ -102,6 +106,7 @@ impl<'a> Schemas<'a> {
                 if elements(&content["required"]).iter().any(|one| one == name) { " -required-" } else { "" };
             page += &format!("\n  {name} <{}>{required}\n{}", self.type_name(member), details(member));
         }
+
         page
     }
 }
@@ -119,5 +124,6 @@ fn details(field: &Value) -> String {
             }
         }
     }
+
     lines.into_iter().map(|line| line + "\n").collect()
 }

@@ -44,12 +44,14 @@ pub async fn run(connection: &Connection, options: &FitArgs) -> Result<(), CliEr
             _ => print_stderr!("{kind} {key} is passed over: only pods are placed"),
         }
     }
+
     if pods.is_empty() {
         return Err(CliError::usage(
             format!("no pods in {}", options.files.join(", ")),
             "fit places objects of kind Pod",
         ));
     }
+
     let fit = connection.client.fit(FitRequest { pods, count: options.copies }).await?;
     match options.output {
         Some(ExplanationFormat::Json) => print(&explanation::fit_json(&fit)),

@@ -60,6 +60,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     if !options.no_node {
         node_name(&options.machine)?;
     }
+
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
     let login = StoreDir::of(&server_options).admin_login();
     let address_before = own_server(&login).ok().map(|client| client.servers());
@@ -74,11 +75,13 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
             "to add an API server to that cluster: minictl join TOKEN; to leave it: minictl uninstall",
         ));
     }
+
     if options.no_encryption {
         new_cluster::finish()?;
     } else if StoreDir::of(&server_options).is_unused() && server_options.get("MINIPOD_APISERVER_JOIN").is_none() {
         new_cluster::begin()?;
     }
+
     let client = start_server(&mut server_options, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
     Service::Scheduler.start().inspect_err(|_| remind_of_encryption())?;
     print(&format!("the API server runs at {}; its administrator's login is {}\n", client.servers(), login.display()))?;
@@ -88,18 +91,22 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
              default route, run: minictl init --address IP"
         );
     }
+
     if !options.no_node {
         join_own_node(&client, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
     }
+
     if new_cluster::is_unfinished() {
         encrypt_new_cluster(&client).await.inspect_err(|_| remind_of_encryption())?;
     } else if !options.no_encryption {
         network::warn_if_plain(&client).await;
     }
+
     if options.restore.is_some() || address_before.is_some_and(|before| before != client.servers()) {
         print_stderr!("machines that do not know this address must join again, and so must all other API servers:");
         return print(STEPS_AFTER_A_MOVE);
     }
+
     print_stderr!("next:");
     print(NEXT_STEPS)
 }
@@ -130,10 +137,12 @@ pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArg
     if let Some(name) = &machine.name {
         server_options.set("MINIPOD_NAME", name);
     }
+
     address::save(machine.address)?;
     if let Some(address) = address::chosen(machine.address) {
         address::advertise(server_options, address);
     }
+
     server_options.save()?;
     Service::ApiServer.start()?;
     let connect = async || {
@@ -163,6 +172,7 @@ pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), 
             "remove MINIPOD_STORE or MINIPOD_PEERS there, or restore each member: minictl store restore --help",
         ));
     }
+
     // A damaged backup must not stop a server that works.
     minipod_store::tool::verify_saved(snapshot)?;
     Service::ApiServer.stop()?;

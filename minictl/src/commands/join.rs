@@ -128,12 +128,14 @@ pub fn node_name(machine: &MachineArgs) -> Result<String, CliError> {
         let message = format!("--address {wanted}: MINIPOD_FLAGS in /etc/minipod/nodeagent.env has --node-ip={flag}");
         return Err(CliError::usage(message, "remove one of the two addresses"));
     }
+
     if let Some((flag, wanted)) =
         options.flag("--name").zip(machine.name.clone()).filter(|(flag, wanted)| flag != wanted)
     {
         let message = format!("--name {wanted}: MINIPOD_FLAGS in /etc/minipod/nodeagent.env names the node {flag}");
         return Err(CliError::usage(message, "remove one of the two names"));
     }
+
     valid_name_or_host(machine.name.clone().or_else(|| saved_node_name(&options)))
 }
 
@@ -184,6 +186,7 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     let name = node_name(machine)?;
     let login = node_login(&options);
     DaemonLogin::join_as(&login, token, &name, describe_machine(machine)?).await?;
+
     // The node's certificate contains the name. So the name is saved, and stays the same when the host name changes.
     options.set("MINIPOD_NODE_NAME", &name);
     address::save(machine.address)?;
@@ -193,6 +196,7 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     if machine.kubelet_port {
         options.set("MINIPOD_KUBELET_LISTEN", &format!("0.0.0.0:{KUBELET_PORT}"));
     }
+
     options.save()?;
     Service::Agent.start()?;
     let is_ready = async || {

@@ -40,6 +40,7 @@ pub async fn join_as_machine(
     let node_name = node_name(&node)?;
     let name = machine.name.clone().or(of_server).or_else(|| Some(node_name.clone()));
     let client = join_as_server(token, &MachineArgs { name, ..machine.clone() }, examined, Some(node_name)).await?;
+
     // After a restart of its member, the store may need a moment for a new leader.
     Service::ApiServer.wait(async || client.join_tokens().await.map_err(|error| error.to_string())).await?;
     join_own_node(&client, &node).await
@@ -153,10 +154,12 @@ fn server_address(
             "all API servers need addresses of one IP family; a node may use the other: minictl token create",
         ));
     }
+
     let chosen = address::chosen(machine.address);
     if chosen.is_some() || ADDRESS_VARIABLES.iter().any(|name| options.get(name).is_some()) {
         return Ok(chosen);
     }
+
     if let Some(seen) = examined.seen_address.parse::<IpAddr>().ok().filter(|seen| !ip::is_own(*seen)) {
         let message = format!("this machine is behind NAT: the cluster sees it at {seen}, which it does not have");
         let hint = format!(
@@ -166,9 +169,11 @@ fn server_address(
         if examined.daemon == "machine" {
             return Err(CliError::usage(message, hint));
         }
+
         // Earlier releases have accepted this, and a network may translate in one direction only.
         print_warning!("{message}; {hint}");
     }
+
     Ok(in_place_of_default(ip::default_addresses().first().copied(), &sources))
 }
 
@@ -200,12 +205,14 @@ async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), C
         None if cluster.servers().split(',').next() == Some(own_server(&login)?.servers().as_str()) => return Ok(()),
         None => {}
     }
+
     Service::ApiServer.stop()?;
     // If the token's server was this machine's under another address, its store must stay.
     if let Err(error) = daemon::examine(token).await {
         Service::ApiServer.start()?;
         return Err(error.into());
     }
+
     dir.set_aside(true)
 }
 
@@ -218,6 +225,7 @@ async fn give_up_join_at_other_address(token: &JoinToken, dir: &StoreDir, advert
     if hosts.is_none_or(|((before, _), (now, _))| before == now) {
         return Ok(());
     }
+
     // A server that has never had the store has written no administrator's login.
     DaemonLogin::join(&dir.join_login(), token, "").await?;
     let cluster = client_at(&dir.join_login(), &[])?;
@@ -226,6 +234,7 @@ async fn give_up_join_at_other_address(token: &JoinToken, dir: &StoreDir, advert
     if own.is_some_and(|own| !own.is_learner) {
         return Ok(());
     }
+
     Service::ApiServer.stop()?;
     if let Some(own) = own {
         let named = StoreMember { name: members::name_of(&all, own.id), ..own.clone() };

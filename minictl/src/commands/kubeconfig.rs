@@ -28,6 +28,7 @@ pub async fn run(connection: &Connection, options: &KubeconfigArgs) -> Result<()
     let mut context = connection
         .context()
         .ok_or_else(|| CliError::usage(missing(), "name the administrator's admin.conf with --kubeconfig"))?;
+
     // The command also works while no server answers. The file then has the servers that minictl knows.
     context.add_servers(connection.client.cluster_servers().await.unwrap_or_default());
     let text = Kubeconfig::of_context(&context).to_yaml();
@@ -35,6 +36,7 @@ pub async fn run(connection: &Connection, options: &KubeconfigArgs) -> Result<()
     if path.exists() && !options.force {
         return Err(CliError::usage(format!("{} exists already", path.display()), "name another file, or say --force"));
     }
+
     let write = || {
         path.parent().into_iter().try_for_each(std::fs::create_dir_all)?;
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;

@@ -74,11 +74,13 @@ pub async fn run(connection: &Connection, options: &LabelArgs, field: MetadataMa
         let hint = format!("minictl {command} pod NAME KEY=VALUE; KEY- removes it");
         return Err(CliError::usage("there is nothing to change", hint));
     }
+
     let objects = choose(connection, options, &targets).await?;
     // All patches are computed before the first is sent. So if one object would need `--overwrite`, no object is
     // changed.
     let patches = objects.iter().map(|object| patch(object, field, &changes, options.overwrite));
     let patches = patches.collect::<Result<Vec<_>, _>>()?;
+
     for (object, patch) in objects.iter().zip(patches) {
         let kind = object.kind_of().unwrap_or(Kind::Pod);
         let meta = object.meta();
@@ -100,10 +102,12 @@ pub async fn run(connection: &Connection, options: &LabelArgs, field: MetadataMa
             None if options.list => {}
             None => print(&format!("{name} not {}\n", field.past_verb()))?,
         }
+
         if options.list {
             now.iter().try_for_each(|(key, value)| print(&format!("{}\n", text::line(&format!("{key}={value}")))))?;
         }
     }
+
     Ok(())
 }
 
@@ -148,6 +152,7 @@ fn patch(object: &Object, field: MetadataMap, changes: &Changes, overwrite: bool
             }
         }
     }
+
     Ok((!map.is_empty()).then(|| json!({"metadata": {field.name(): map}})))
 }
 

@@ -59,6 +59,7 @@ pub async fn run(connection: &Connection, options: &PatchArgs) -> Result<(), Cli
         [Target { kind, names }] if names.len() == 1 => (*kind, &names[0]),
         _ => return Err(CliError::usage("a patch is for one object", "minictl patch pod NAME -p PATCH")),
     };
+
     let (source_name, text) = read(options)?;
     let wrong = |problems: Problems| CliError::Manifest { source_name: source_name.clone(), problems };
     let patch: Value = manifest::parse_value(&text).map_err(wrong)?;
@@ -73,6 +74,7 @@ pub async fn run(connection: &Connection, options: &PatchArgs) -> Result<(), Cli
     if let Some(format) = &options.output {
         return console::print_object(format, &updated);
     }
+
     let is_unchanged = updated.meta().resource_version == live.meta().resource_version;
     let remark = if is_unchanged && !options.dry_run { " (no change)" } else { dry_run_note(options.dry_run) };
     print(&format!("{} patched{remark}\n", objects::name(&updated)))
@@ -103,6 +105,7 @@ fn patched(kind: Kind, live: &Object, patch_type: PatchType, patch: &Value) -> R
         PatchType::Merge => json_patch::merge(&mut json, patch),
         PatchType::Strategic => json = objects::strategic_patch(kind, json, patch.clone()).map_err(wrong)?,
     }
+
     for (name, expected) in [("apiVersion", kind.api_version()), ("kind", kind.name())] {
         if json[name] != expected {
             return Err(Problem::new(name, format!("cannot be changed by a patch: want {expected}")).into());

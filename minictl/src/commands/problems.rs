@@ -58,6 +58,7 @@ pub async fn run(connection: &Connection, options: &ProblemsArgs) -> Result<(), 
     if list.lacks_alarm_target && options.output.is_none() {
         print_note!("to get a message for each new problem: minictl alarms add NAME URL");
     }
+
     Ok(())
 }
 
@@ -100,6 +101,7 @@ async fn watch(
             }
             print_list(&list, namespace, format)?;
         }
+
         shown = content;
         tokio::time::sleep(PAUSE).await;
         match connection.client.problems(namespace).await {

@@ -38,6 +38,7 @@ pub async fn run(connection: &Connection, options: &ReplaceArgs) -> Result<(), C
     if options.force {
         return recreate(connection, objects, options.grace_period).await;
     }
+
     let dry = dry_run_note(options.dry_run);
     for object in objects {
         let name = objects::name(&object);
@@ -45,6 +46,7 @@ pub async fn run(connection: &Connection, options: &ReplaceArgs) -> Result<(), C
         connection.client.update_object(object, options.dry_run).await?;
         print(&format!("{name} replaced{dry}\n"))?;
     }
+
     Ok(())
 }
 
@@ -66,6 +68,7 @@ async fn recreate(connection: &Connection, objects: Vec<Object>, grace_seconds: 
             return Err(error.into());
         }
     }
+
     // From here on objects are deleted. An error with one of them must not prevent the creation of the others.
     let all = objects.len();
     let mut errors = Vec::new();
@@ -79,6 +82,7 @@ async fn recreate(connection: &Connection, objects: Vec<Object>, grace_seconds: 
             Err(error) => errors.push(error.into()),
         }
     }
+
     let mut free = Vec::new();
     for (kind, object, gone) in deleted {
         if !gone {
@@ -94,6 +98,7 @@ async fn recreate(connection: &Connection, objects: Vec<Object>, grace_seconds: 
         }
         free.push(object);
     }
+
     for object in free {
         let name = objects::name(&object);
         match connection.client.create_object(object, false).await {
@@ -101,5 +106,6 @@ async fn recreate(connection: &Connection, objects: Vec<Object>, grace_seconds: 
             Err(error) => errors.push(error.into()),
         }
     }
+
     console::report_all(errors, all)
 }

@@ -55,6 +55,7 @@ impl FromStr for Amounts {
             let parsed = text.parse::<Quantity>().map_err(|error| error.to_string())?;
             Ok(Some(parsed.to_string()))
         };
+
         let (request, limit) = text.split_once(':').unwrap_or((text, ""));
         let amounts = Amounts { request: quantity(request)?, limit: quantity(limit)? };
         if amounts.request.is_none() && amounts.limit.is_none() {
@@ -116,6 +117,7 @@ fn new_resources(
             new.limits.insert(name.to_owned(), limit);
         }
     }
+
     new
 }
 
@@ -152,6 +154,7 @@ mod tests {
         ] {
             assert_eq!(new_resources(&present, Some(&amounts(cpu)), None), want, "{cpu}");
         }
+
         assert_eq!(new_resources(&of(&[], &[]), None, Some(&amounts("1Gi"))), of(&[("memory", "1Gi")], &[]));
         for bad in ["", ":", "x", "1:y", "1Gb"] {
             assert!(bad.parse::<Amounts>().is_err(), "{bad}");

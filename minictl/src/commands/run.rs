@@ -80,11 +80,13 @@ pub async fn run(connection: &Connection, options: &RunArgs) -> Result<(), CliEr
     if options.rm && !is_attached {
         return Err(CliError::usage("--rm removes the pod when its user has seen its end", "add -i, or --attach"));
     }
+
     let pod = make_pod(options, &connection.namespace)?;
     let created = match options.dry_run {
         DryRun::Client => pod.into(),
         dry_run => connection.client.create_object(pod.into(), dry_run.is_on()).await?,
     };
+
     let dry_run = dry_run_note(options.dry_run.is_on());
     match options.output {
         // minictl will attach, so standard output must have only the container's output.
@@ -92,16 +94,20 @@ pub async fn run(connection: &Connection, options: &RunArgs) -> Result<(), CliEr
         Some(SimpleFormat::Wide) | None => print(&format!("{} created{dry_run}\n", objects::name(&created)))?,
         Some(format) => print_object(&Format::Simple(format), &created)?,
     }
+
     if !is_attached || options.dry_run.is_on() {
         return Ok(());
     }
+
     // minictl catches signals only with `--rm`, because it then has to delete the pod before it ends.
     let mut signals = if options.rm { EndSignals::listen()? } else { EndSignals::default() };
+
     // It is safe to cancel `show_output` at any point, because nothing resumes it after a signal.
     let outcome = tokio::select! {
         outcome = show_output(connection, options) => outcome,
         code = signals.next() => Err(CliError::Exit(code)),
     };
+
     if options.rm {
         // Another pod may have taken the name during a long session.
         operations::delete(connection, Kind::Pod, created.meta()).await?;
@@ -109,6 +115,7 @@ pub async fn run(connection: &Connection, options: &RunArgs) -> Result<(), CliEr
             print_stderr!("pod {:?} deleted", options.name);
         }
     }
+
     outcome
 }
 
@@ -126,6 +133,7 @@ async fn show_output(connection: &Connection, options: &RunArgs) -> Result<(), C
             attached => return attached,
         }
     }
+
     let namespace = connection.namespace.clone();
     let pod = options.name.clone();
     let request = LogsRequest { namespace, pod, container: options.name.clone(), follow: true, ..Default::default() };
@@ -134,6 +142,7 @@ async fn show_output(connection: &Connection, options: &RunArgs) -> Result<(), C
         print_bytes(&piece)?;
         logs::warn_of_missed_lines(&request, &mut log);
     }
+
     let code =
         waiting::until(connection, Kind::Pod, namespace_and_name, |object| match object.and_then(Object::as_pod) {
             Some(pod) => pod.status().container_statuses.iter().find_map(|status| {
@@ -160,9 +169,11 @@ fn make_pod(options: &RunArgs, namespace: &str) -> Result<Pod, CliError> {
         let (key, value) = pair.split_once('=').ok_or_else(wrong)?;
         meta.labels.insert(key.to_owned(), value.to_owned());
     }
+
     if options.labels.is_empty() {
         meta.labels.insert("run".to_owned(), options.name.clone());
     }
+
     let words: Vec<String> = options.plain.iter().chain(&options.words).cloned().collect();
     let (command, args) = if options.command { (words, Vec::new()) } else { (Vec::new(), words) };
     let port = |port: u16| ContainerPort { container_port: port.into(), ..ContainerPort::default() };

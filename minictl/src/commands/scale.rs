@@ -38,6 +38,7 @@ pub async fn run(connection: &Connection, options: &ScaleArgs) -> Result<(), Cli
         // A role that may patch the workload need not name its subresource too.
         connection.client.patch_object(kind, &connection.namespace, name, &patch).await?;
     }
+
     print(&format!("{} scaled\n", objects::name(&workload)))
 }
 

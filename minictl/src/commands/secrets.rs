@@ -28,10 +28,12 @@ pub async fn run(connection: &Connection, command: &SecretsCommand) -> Result<()
     for secret in &done.discarded {
         print(&format!("secret {} deleted\n", text::line(secret)))?;
     }
+
     print(&format!("Secrets encrypted with the new key {}: {}\n", text::line(&done.key), done.encrypted))?;
     for warning in &done.warnings {
         print_warning!("{warning}");
     }
+
     print_stderr!("earlier snapshots and backups lack the new key; make a new one: minictl store snapshot FILE");
     Ok(())
 }

@@ -50,6 +50,7 @@ pub async fn run(connection: &Connection, options: &TaintArgs) -> Result<(), Cli
     if targets::parse(&words)?.iter().any(|target| target.kind != Kind::Node) {
         return Err(CliError::usage("only nodes have taints", "minictl taint node NAME KEY=VALUE:NoSchedule"));
     }
+
     let select = SelectArgs { selector: options.selector.trim().to_owned(), ..SelectArgs::default() };
     let mut nodes = Vec::new();
     for chosen in targets::choose(connection, &words, &select, options.all).await? {
@@ -58,15 +59,18 @@ pub async fn run(connection: &Connection, options: &TaintArgs) -> Result<(), Cli
         changed(&node, &changes, options.overwrite)?;
         nodes.push(node);
     }
+
     if nodes.is_empty() {
         print_stderr!("nothing is selected");
     }
+
     check_removals(&nodes, &changes)?;
     for node in nodes {
         let attempt = async || change_node(connection, options, node.name(), &changes).await;
         let result = waiting::despite_conflicts(attempt).await?;
         print(&format!("node/{} {result}{}\n", text::line(node.name()), dry_run_note(options.dry_run)))?;
     }
+
     Ok(())
 }
 
@@ -82,6 +86,7 @@ async fn change_node(
     if taints == node.spec().taints {
         return Ok("unchanged");
     }
+
     if !options.dry_run {
         // The patch replaces the whole list, and the API server sets taints too.
         let patch = json!({"metadata": {"resourceVersion": node.meta().resource_version}, "spec": {"taints": taints}});
@@ -109,10 +114,12 @@ fn change(word: &str) -> Result<Change, CliError> {
     let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
     names::qualified_name(key).map_err(|wanted| wrong("key", wanted))?;
     names::label_value(value).map_err(|wanted| wrong("value", wanted))?;
+
     let means_all_effects = is_removal && text == key;
     if !means_all_effects && ![NO_SCHEDULE, PREFER_NO_SCHEDULE, NO_EXECUTE].contains(&effect) {
         return Err(wrong("effect", "want NoSchedule, PreferNoSchedule or NoExecute"));
     }
+
     let taint = Taint { key: key.to_owned(), value: value.to_owned(), effect: effect.to_owned(), time_added: None };
     Ok(Change { taint, is_removal })
 }
@@ -152,6 +159,7 @@ fn changed(node: &Node, changes: &[Change], overwrite: bool) -> Result<Vec<Taint
             }
         }
     }
+
     Ok(taints)
 }
 
@@ -172,6 +180,7 @@ mod tests {
             assert!(is_removal || !taint.effect.is_empty(), "{word}");
             accepted += 1;
         }
+
         assert!(accepted > 50, "{accepted}");
     }
 

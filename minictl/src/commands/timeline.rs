@@ -29,6 +29,7 @@ pub async fn run(connection: &Connection, options: &TimelineArgs) -> Result<(), 
     if let Some(note) = timeline::note(&pod, &recorded) {
         print_note!("{note}");
     }
+
     let rows = timeline::rows(&pod, &recorded);
     match options.output {
         Some(JsonFormat::Json) => print(&timeline::json(&pod, &rows)),

@@ -80,11 +80,13 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
         }
         TopCommand::Nodes { node, options } => (Kind::Node, "", node.as_deref(), options, Layout::Nodes),
     };
+
     let request = UsageRequest {
         namespace: namespace.to_owned(),
         name: name.unwrap_or_default().to_owned(),
         label_selector: options.selector.clone().unwrap_or_default(),
     };
+
     let is_redrawn = options.watch && std::io::stdout().is_terminal();
     loop {
         let report = connection.client.usage(kind, request.clone()).await?;
@@ -93,6 +95,7 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
         if is_redrawn {
             shown = one_screen(&shown);
         }
+
         print(&shown)?;
         let silent: Vec<_> = report.nodes.iter().filter(|node| !node.problem.is_empty()).collect();
         if let Some(first) = silent.first() {
@@ -101,6 +104,7 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
         } else if table.is_empty() {
             print_stderr!("{}", if kind == Kind::Pod { "no container runs in these pods" } else { "nothing found" });
         }
+
         if !options.watch {
             let all = report.nodes.len();
             return if all > 0 && silent.len() == all {

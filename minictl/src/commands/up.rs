@@ -95,6 +95,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     if options.kubelet_port && !agent_options.iter().any(|option| option.starts_with("--kubelet-listen=")) {
         agent_options.push(format!("--kubelet-listen=0.0.0.0:{KUBELET_PORT}"));
     }
+
     let cluster = Options {
         name: options.name.clone().or_else(|| options.keep_data.then(|| "default".to_owned())).unwrap_or_default(),
         keeps_data: options.keep_data,
@@ -108,6 +109,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
             nodes.iter().map(|text| node(text, &agent_options)).collect::<Result<_, _>>()?,
         )
     };
+
     print_stderr!(
         "starting: {}, {} API server(s), {} scheduler(s), {}",
         if options.store == Store::Etcd { "etcd" } else { "embedded store" },
@@ -115,10 +117,12 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
         options.schedulers,
         if options.no_nodes { "no nodes".to_owned() } else { format!("nodes {}", nodes.join(" ")) }
     );
+
     let cluster = until_interrupted(LocalCluster::start(cluster)).await??;
     if options.no_nodes {
         return keep_without_nodes(cluster);
     }
+
     cluster.warnings().iter().for_each(|warning| print_stderr!("warning: {warning}"));
     let archives = match &options.images {
         Some(dir) => archives_in(dir)?,
@@ -128,6 +132,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
         }),
     };
     let images = until_interrupted(load_images(cluster.client(), &archives)).await??;
+
     // A minictl in --bin-dir may be of another release.
     let ports = cluster.open_site_ports(&bin_dir(None)?).map_err(CliError::from);
     let ports =
@@ -171,12 +176,14 @@ pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>
     if local::find("minictl").as_ref() != Some(&own) {
         lines.push(format!("alias minictl={}", own.display()));
     }
+
     lines.push("minictl get nodes".to_owned());
     lines.push("minictl ui   # shows the cluster in your browser".to_owned());
     if images.iter().any(|image| image.starts_with("minipod.local/busybox")) {
         let example = built_in::examples(programs).join("helloworld.yaml");
         lines.push(format!("minictl apply -f {}   # needs no registry", example.display()));
     }
+
     lines.push(if *has_uplink && cluster.warnings().is_empty() {
         "minictl run web --image=nginx   # from a registry".to_owned()
     } else {
@@ -186,6 +193,7 @@ pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>
         let urls = format!("http://shop.localhost:{http} or https://shop.localhost:{https}");
         lines.push(format!("minictl expose deployment/NAME --host shop.localhost   # then open {urls}"));
     }
+
     let admin = cluster.admin_kubeconfig().display().to_string();
     lines.push(format!("minictl --kubeconfig {admin} auth whoami   # users other than root need a copy of this file"));
     lines.push(format!("minictl down {handle}   # ends this cluster and no other\n"));
@@ -209,6 +217,7 @@ fn node(text: &str, flags: &[String]) -> Result<NodeOptions, CliError> {
             "want NAME or NAME=cpu=2,memory=2Gi",
         ));
     }
+
     Ok(NodeOptions {
         name: name.to_owned(),
         allocatable: allocatable.to_owned(),
@@ -241,6 +250,7 @@ pub async fn load_images(client: &Client, archives: &[PathBuf]) -> Result<Vec<St
                 "see: minictl get nodes",
             ));
         }
+
         for node in summary.nodes {
             if !node.error.is_empty() {
                 let message = format!("{}: node {}: {}", archive.display(), node.node, node.error);
@@ -249,6 +259,7 @@ pub async fn load_images(client: &Client, archives: &[PathBuf]) -> Result<Vec<St
             names.extend(node.images.into_iter().flat_map(|image| image.names));
         }
     }
+
     names.sort();
     names.dedup();
     Ok(names)

@@ -25,6 +25,7 @@ pub async fn run(args: &ConnectionArgs, options: &VersionArgs) -> Result<(), Cli
     if options.client {
         return Ok(());
     }
+
     let connection = connection::open(args)?;
     print(&format!("server:  {}\n", connection.client.servers()))?;
     let of_server = match connection.client.server_version().await {
@@ -32,6 +33,7 @@ pub async fn run(args: &ConnectionArgs, options: &VersionArgs) -> Result<(), Cli
         answer => answer?,
     };
     print(&format!("apiserver: {}\n", text::line(&of_server)))?;
+
     let nodes = match connection.client.list::<Node>(&Query::all()).await {
         // A denial is not an error here, because most users have rights only in their namespaces and may not list
         // nodes.
@@ -43,5 +45,6 @@ pub async fn run(args: &ConnectionArgs, options: &VersionArgs) -> Result<(), Cli
         let status = columns::node_status(&node);
         print(&format!("node {}: {} ({status})\n", text::line(node.name()), text::line(version)))?;
     }
+
     Ok(())
 }

@@ -91,10 +91,12 @@ impl Goal {
                 let Some(found) = conditions.and_then(|all| all.iter().find(has_name)) else {
                     return Err(format!("has no condition {name}"));
                 };
+
                 let status = found["status"].as_str().unwrap_or_default();
                 if status.eq_ignore_ascii_case(wanted) {
                     return Ok(());
                 }
+
                 let why = [&found["reason"], &found["message"]].map(|part| part.as_str().unwrap_or_default()).join(" ");
                 Err(format!("has {name}={status} {}", why.trim()).trim_end().to_owned())
             }
@@ -122,16 +124,19 @@ enum WaitOutcome {
 pub async fn run(connection: &Connection, options: &WaitArgs) -> Result<(), CliError> {
     let deadline = waiting::deadline(options.timeout);
     let all = targets::choose(connection, &options.targets, &options.select, options.all).await?;
+
     // With `--for=delete`, the objects may be gone already.
     if all.is_empty() && options.goal != Goal::Delete {
         return Err(CliError::usage("nothing is selected", "see what there is: minictl get KIND"));
     }
+
     for ChosenObject { kind, namespace, name, object } in all {
         let object_name = format!("{}/{}", kind.name().to_ascii_lowercase(), text::line(&name));
         if options.goal != Goal::Delete && options.goal != Goal::Create {
             // Fails with the usual error if the object does not exist.
             connection.client.get_object(kind, &namespace, &name).await?;
         }
+
         let mut last = String::new();
         let mut uid = object.map(|object| object.meta().uid.clone());
         let waiting = waiting::within(connection, kind, (&namespace, &name), deadline, |object| {
@@ -140,6 +145,7 @@ pub async fn run(connection: &Connection, options: &WaitArgs) -> Result<(), CliE
             let now = object.map(|object| object.meta().uid.clone());
             let is_other = uid.is_some() && now.is_some() && uid != now;
             uid = uid.take().or(now);
+
             let json = object.filter(|_| !(is_other && options.goal == Goal::Delete)).map(objects::json);
             match options.goal.check(json.as_ref()) {
                 Ok(()) => Some(WaitOutcome::Reached),
@@ -150,6 +156,7 @@ pub async fn run(connection: &Connection, options: &WaitArgs) -> Result<(), CliE
                 }
             }
         });
+
         match waiting.await? {
             Some(WaitOutcome::Reached) => print(&format!("{object_name} condition met\n"))?,
             Some(WaitOutcome::Deleted) => {
@@ -161,6 +168,7 @@ pub async fn run(connection: &Connection, options: &WaitArgs) -> Result<(), CliE
             }
         }
     }
+
     Ok(())
 }
 
@@ -193,6 +201,7 @@ mod tests {
             let judged = |object| parsed.check(object).err().unwrap_or_else(|| "reached".to_owned());
             assert_eq!((judged(Some(&pod)).as_str(), judged(None).as_str()), (of_pod, of_none), "{goal}");
         }
+
         for wrong in ["", "ready", "condition", "condition=", "jsonpath=", "jsonpath={.a", "delete=x"] {
             assert!(wrong.parse::<Goal>().is_err(), "{wrong}");
         }

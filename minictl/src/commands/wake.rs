@@ -52,6 +52,7 @@ pub async fn run(connection: &Connection, options: &WakeArgs) -> Result<(), CliE
     if let [only] = &chosen[..] {
         return wake(connection, options, only).await;
     }
+
     let wakes: Vec<_> = chosen.iter().map(|sleeper| wake(connection, options, sleeper)).collect();
     let mut results = futures_util::stream::iter(wakes).buffer_unordered(AT_ONCE);
     let mut failed = 0;
@@ -61,6 +62,7 @@ pub async fn run(connection: &Connection, options: &WakeArgs) -> Result<(), CliE
             failed += 1;
         }
     }
+
     if failed == 0 { Ok(()) } else { Err(CliError::PartlyFailed { failed, all: chosen.len() }) }
 }
 
@@ -72,16 +74,19 @@ async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<Sleep
         let hint = "want deployment/NAME, statefulset/NAME or service/NAME";
         return Err(CliError::usage(format!("this command does not work with {}", kind.plural()), hint));
     }
+
     let chosen = targets::choose(connection, words, select, options.all).await?;
     if chosen.is_empty() {
         print_stderr!("nothing found");
     }
+
     let mut by_uid = BTreeMap::new();
     for target in chosen {
         let kind = target.kind;
         let is_named = target.object.is_none();
         let object = target.read(connection).await?;
         let mut found = sleepers::behind(connection, &object).await;
+
         // A workload that is scaled to 0 is an error only for a user who has asked for just that one.
         found.retain(|it| it.replicas > 0 || (is_named && kind != Kind::Service));
         if found.is_empty() {
@@ -90,6 +95,7 @@ async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<Sleep
         }
         by_uid.extend(found.into_iter().map(|it| (it.object.meta().uid.clone(), it)));
     }
+
     Ok(by_uid.into_values().collect())
 }
 
@@ -98,6 +104,7 @@ async fn wake(connection: &Connection, options: &WakeArgs, sleeper: &Sleeper) ->
         let hint = format!("give it one: minictl scale {} --replicas=1", sleeper.argument());
         return Err(CliError::failed(format!("{} has 0 replicas", sleeper.name()), hint));
     }
+
     waking::request(connection, sleeper, options.hold, "").await?;
     if options.wait {
         let timeout = options.timeout.unwrap_or_else(|| sleeper.time_to_wake());

@@ -43,6 +43,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
             None => print(&of_object(connection, &options.pod).await?),
         };
     };
+
     let pod = match connection.client.get::<Pod>(&connection.namespace, name).await {
         Err(error) if error.is_not_found() && options.output != Some(ExplanationFormat::Json) => {
             let set = sleepers::set_of(connection, &connection.namespace, name).await.filter(Sleeper::lacks_pods);
@@ -54,6 +55,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
     if options.output == Some(ExplanationFormat::Json) {
         return Ok(());
     }
+
     // The user can read the first part while a slow node answers for the second.
     print(&surroundings_of_pod(connection, &pod).await)
 }
@@ -74,6 +76,7 @@ pub async fn of_pod(connection: &Connection, pod: &Pod, output: Option<Explanati
             None
         }
     };
+
     let events = events::readable(connection, &pod.clone().into()).await?;
     let is_wide = output == Some(ExplanationFormat::Wide);
     let reasons = match pod.node_name() {
@@ -106,6 +109,7 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
     let without_pods = [Kind::PersistentVolumeClaim, Kind::Node, Kind::APIService];
     let kinds = [&SCALABLE[..], &others, &sidecars::KINDS, &why_held::CONTAINERS, &without_pods];
     let (kind, object) = named.get(connection, &kinds.concat()).await?;
+
     if let Some(node) = object.as_node() {
         let name = &object.meta().name;
         let ready = if node.is_ready() { joined(&[format!("node {name} is ready")]) } else { String::new() };
@@ -113,6 +117,7 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
         let affected = if node.is_ready() { Vec::new() } else { super::why_nodes::affected(connection, name).await };
         return Ok(ready + &problems + &unusual_paths(connection, node, Weight::Note).await + &joined(&affected));
     }
+
     if let Some(claim) = object.as_claim() {
         let mut lines = super::why_claims::of_claim(connection, claim).await;
         let stopped = sleepers::stand_ins(connection, &connection.namespace, &[]).await;
@@ -124,6 +129,7 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
         }
         return Ok(joined(&lines));
     }
+
     if kind == Kind::APIService {
         return Ok(joined(&[why_workload::api_service(&object)]));
     }
@@ -133,17 +139,20 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
     if why_held::CONTAINERS.contains(&kind) {
         return Ok(joined(&why_held::deletion(kind, &object)));
     }
+
     let mut pods = Vec::new();
     if let Some(selector) = fields::pod_selector(&object) {
         let query = Query::namespace(&connection.namespace).with_labels(selector.to_string());
         pods = connection.client.list(&query).await?.items;
     }
+
     let events = events::readable(connection, &object).await?;
     let mut lines = why_workload::lines(kind, &object, &pods, &events);
     if kind == Kind::Deployment && !fields::conditions(&object).iter().any(|it| it.r#type == "ReplicaFailure") {
         let refused = refused_sets(connection, &object.meta().name).await;
         lines.splice(1..1, refused.iter().map(|line| format!("  {line}")));
     }
+
     why_held::add_to(&mut lines, &object, &pods, &events);
     super::why_release::add_to(&mut lines, connection, &object, &pods).await;
     super::why_sleep::add_to(&mut lines, connection, &object, &pods).await;
@@ -199,6 +208,7 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
         }
         Err(error) => return Err(error.into()),
     };
+
     let now = minipod_clock::now().into();
     let problems = why::node_problems(name, node.as_ref(), now);
     let is_movable = node_loss::is_movable(pod);
@@ -206,12 +216,14 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
         let moves = is_movable && !pod.is_terminating() && !outlook::waits_for_promotion(pod);
         return Ok(problems + if moves { "this pod is then made anew for another node\n" } else { "" });
     };
+
     let mut all = Vec::new();
     if (is_movable || node_loss::replacer(pod).is_some()) && node_loss::unreachable(&node).is_some() {
         // The pod moves to another node only while enough nodes are reachable, so the answer needs all nodes. A user
         // who may not list them still gets the rest of the answer.
         all = connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default();
     }
+
     let paths = unusual_paths(connection, &node, Weight::Fault).await;
     Ok(problems + &paths + &outlook::outlook(pod, &node, &all, now))
 }

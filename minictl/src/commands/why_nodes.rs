@@ -26,6 +26,7 @@ pub async fn lacks(connection: &Connection, answer: Option<&Explanation>) -> Str
             lines += &why::node_problems(&verdict.node, Some(&node), minipod_clock::now().into());
         }
     }
+
     lines
 }
 
@@ -41,6 +42,7 @@ pub async fn affected(connection: &Connection, node: &str) -> Vec<String> {
     if counts.is_empty() {
         return vec!["it has no pods".to_owned()];
     }
+
     let mut lines = vec!["this affects:".to_owned()];
     lines.extend(counts.iter().take(MAX_WORKLOADS).map(|(workload, count)| match count {
         1 => format!("  {workload}"),

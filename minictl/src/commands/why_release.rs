@@ -16,6 +16,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     if deployment.kind_of() != Some(Kind::Deployment) || !is_guarded(deployment.meta()) {
         return;
     }
+
     let mut more = releases::last_lines(connection, deployment).await;
     let sets = targets::owned(connection, deployment, Kind::ReplicaSet).await.unwrap_or_default();
     let verdict = ReleaseVerdict::of(deployment.meta()).unwrap_or_default();
@@ -25,12 +26,14 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
         let argument = in_namespace(&argument, &deployment.meta().namespace);
         more.push(format!("its node keeps more lines for a day: minictl logs {argument} --gone"));
     }
+
     let [newest, stable] = [&verdict.set, &verdict.stable].map(|name| sets.iter().find(|set| set.meta().name == *name));
     if let Some((stable, newest)) = stable.zip(newest).filter(|_| verdict.phase.has_failed()) {
         let changed = release::changed_sources(stable.meta(), newest.meta());
         more.extend((!changed.is_empty()).then(|| release::earlier_contents(&changed)));
         more.extend(release::changed_images(stable.meta(), newest.meta()).into_iter().map(|(_, sentence)| sentence));
     }
+
     for set in &sets {
         let is_own = |pod: &&Pod| pod.meta().controller().is_some_and(|owner| owner.uid == set.meta().uid);
         let own: Vec<&Pod> = pods.iter().filter(is_own).filter(|pod| !pod.is_terminal()).collect();
@@ -45,6 +48,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
                     more.push(format!("{users} of its pods still use an old content of {source}"));
                 }
             }
+
             let followers = count_users(&own, source.kind, &source.name);
             if followers > 0 {
                 let argument = in_namespace(&objects::name(deployment), &deployment.meta().namespace);
@@ -55,6 +59,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
             }
         }
     }
+
     let place = lines.iter().position(|line| line.starts_with("more: ")).unwrap_or(lines.len());
     lines.splice(place..place, more.iter().map(|line| format!("  {line}")));
 }

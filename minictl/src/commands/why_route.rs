@@ -58,8 +58,10 @@ pub async fn url(connection: &Connection, url: &str) -> Result<(), CliError> {
         let hint = "want one such as https://shop.example.org/cart, in ASCII and without spaces";
         return Err(CliError::usage(format!("{url:?} is not a URL of HTTP or HTTPS"), hint));
     };
+
     // The query, the fragment and a password choose no route, and may be secret.
     let path = url.parse::<Uri>().map(|uri| uri.path().to_owned()).unwrap_or_default();
+
     // The port of a name below `localhost` is one of this machine.
     let port = destination.port.filter(|_| !sites::is_localhost(&destination.host));
     let port = port.map(|port| format!(":{port}")).unwrap_or_default();
@@ -132,6 +134,7 @@ fn localhost_step(destination: &Destination, ports: Option<SitePorts>) -> Step {
     let Some(ports) = ports else {
         return warning(format!("{host} means this machine, so the URL works only on a node, or through a tunnel"));
     };
+
     let (scheme, right) = if *is_https { ("https", ports.https) } else { ("http", ports.http) };
     if *port == Some(right) {
         passes(format!("{host} means this machine, whose port {right} leads to the nodes"))
@@ -158,9 +161,11 @@ fn name_step(destination: &Destination, found: &BTreeSet<IpAddr>, nodes: Option<
     let listed = |addresses: &mut dyn Iterator<Item = &IpAddr>| {
         addresses.take(MAX_ADDRESSES).map(IpAddr::to_string).collect::<Vec<_>>().join(", ")
     };
+
     if found.is_empty() {
         return wrong(format!("this machine finds no address for {host}. Enter the nodes' addresses in your DNS"));
     }
+
     let leads = format!("{host} leads to {}", listed(&mut found.iter()));
     let standard = destination.standard_port();
     match (nodes, destination.port.filter(|port| *port != standard)) {

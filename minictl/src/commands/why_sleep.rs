@@ -35,6 +35,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, object: &O
         }
         added.extend(facts);
     }
+
     added.extend(pods.iter().find_map(why_sleep::failure));
     added.extend(clients(connection, pods).await);
     let second = lines.len().min(1);
@@ -53,6 +54,7 @@ pub async fn clients(connection: &Connection, pods: &[Pod]) -> Vec<String> {
             Some((pod.name(), answer.ok()?.ok()?))
         });
     }
+
     let answers: Vec<_> = futures_util::future::join_all(questions).await.into_iter().flatten().collect();
     why_sleep::of_use(&answers, pods.first().map_or("", |pod| pod.namespace()))
 }

@@ -66,6 +66,7 @@ impl ConfigFile {
             }
             Ok(_) => {}
         }
+
         let text = std::fs::read_to_string(&path).map_err(CliError::file("read", &path))?;
         ConfigFile::parse(&text, &path)
     }
@@ -88,6 +89,7 @@ impl ConfigFile {
         if value.is_null() {
             return Ok(ConfigFile::default());
         }
+
         let hint = "start over: minictl config set-context NAME --server URL";
         let file: ConfigFile = serde_json::from_value(value)
             .map_err(|error| CliError::usage(format!("{}: {error}", path.display()), hint))?;
@@ -96,6 +98,7 @@ impl ConfigFile {
             let message = format!("{}: found {api_version} {kind}, want {API_VERSION} {KIND}", path.display());
             return Err(CliError::usage(message, "name another file with --config"));
         }
+
         Ok(file)
     }
 
@@ -162,6 +165,7 @@ mod tests {
             ],
             ..ConfigFile::default()
         };
+
         let path = Path::new("c.yaml");
         assert_eq!(ConfigFile::parse(&config.to_yaml(), path).unwrap(), config);
         assert_eq!(ConfigFile::parse("# nothing\n", path).unwrap(), ConfigFile::default());

@@ -24,12 +24,14 @@ pub(super) fn context(token: Option<&str>, timeout: Duration) -> Result<Option<R
     if merged.current_context().is_none() {
         return Ok(None);
     }
+
     let name = Path::new(KUBECTL_VARIABLE);
     let anonymous = merged.resolve_anonymous(None, name).map_err(wrong)?;
     if let Err(reason) = check_is_minipod(&anonymous, timeout) {
         let operation = Operation::new("use", KUBECTL_VARIABLE);
         return Err(ClientError::Unreachable { operation, servers: anonymous.servers().join(","), reason }.into());
     }
+
     merged.resolve(None, name, token).map(Some).map_err(wrong)
 }
 
@@ -49,6 +51,7 @@ fn check_is_minipod(anonymous: &ResolvedContext, timeout: Duration) -> Result<()
             Err(_) => Err(format!("no answer within {} s", timeout.as_secs())),
         }
     };
+
     // The caller's thread belongs to a runtime already, so it cannot drive a second one.
     let drive = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -109,6 +109,7 @@ fn open_or(
             servers.join(",")
         }
     };
+
     let of_context = chosen.as_ref().map(|context| context.login.namespace.clone()).filter(|name| !name.is_empty());
     let options = options(args, &servers, chosen.as_ref())?;
     Ok(Connection {
@@ -144,12 +145,14 @@ fn options(args: &ConnectionArgs, servers: &str, context: Option<&ResolvedContex
         (None, Some(of_file)) => Some(Impersonation { groups, ..of_file }),
         (None, None) => return Err(CliError::usage("--as-group needs a user", "add --as USER")),
     };
+
     // The client sends a token only with TLS. Without TLS, the command would run with an administrator's rights instead
     // of the token's.
     if args.bearer_token.is_some() && servers.split(',').any(|server| !server.trim().starts_with("https://")) {
         let message = format!("--token needs the secure port, not {servers}");
         return Err(CliError::usage(message, "name it with --kubeconfig FILE or --server https://HOST:6443"));
     }
+
     Ok(Options {
         credentials: context.map(|context| Credentials::of(&context.login)).transpose().map_err(unusable)?,
         config: args.config.clone(),
@@ -203,6 +206,7 @@ impl Connection {
             context.other_servers.clear();
             context.add_servers(servers.split(',').filter(|url| url.starts_with("https://")).map(str::to_owned));
         }
+
         context.impersonation = self.options.impersonation.clone().or(context.impersonation);
         context.login.namespace.clone_from(&self.namespace);
         Some(context)
@@ -289,11 +293,13 @@ fn settings(args: &ConnectionArgs, variable: Option<String>, config: &ConfigFile
         let kubeconfig = Some(KubeconfigContext { path: path.clone(), context: args.context.clone() });
         return Ok(Settings { servers: flag, kubeconfig, namespace });
     }
+
     let context = match &args.context {
         Some(name) => Some(config.context(name)?),
         None if config.current.is_empty() => None,
         None => Some(config.context(&config.current)?),
     };
+
     let variable = variable.filter(is_set);
     // `--server` or `MINIPOD_SERVER` may name another cluster than the current context does. So with either of them, a
     // context's credentials are used only if `--context` asks for them.

@@ -49,6 +49,7 @@ pub async fn choose(connection: &Connection, pod: (&str, &str), choice: &Contain
     if choice.pod_running_timeout.is_some() {
         waiting::for_start(connection, pod, &chosen, choice.pod_running_timeout).await?;
     }
+
     Ok(chosen)
 }
 

@@ -44,6 +44,7 @@ pub async fn attach(
 ) -> Result<(), CliError> {
     let AttachOptions { stdin, tty, from_start, is_quiet } = options;
     let streams = streams_of(pod, container);
+
     // The API server refuses a container that does not exist, and notes about its manifest would mislead.
     let is_quiet = is_quiet || streams.is_none();
     let streams = streams.unwrap_or_default();
@@ -54,6 +55,7 @@ pub async fn attach(
     if tty && !streams.tty && !is_quiet {
         print_stderr!("container {:?} has no terminal: its manifest has no tty: true", text::line(container));
     }
+
     // In raw mode all keys go to the container. Without -i minictl sends no input, so the terminal stays as it is.
     let is_raw = streams.tty && sends_input && std::io::stdin().is_terminal();
     let start = AttachStart {
@@ -65,6 +67,7 @@ pub async fn attach(
         from_start,
     };
     let attached = connection.client.attach(start, is_raw).await?;
+
     // A container that has just started will still print its prompt. A container that has run for longer printed its
     // prompt before minictl attached.
     if is_raw && !from_start && !is_quiet {
@@ -99,15 +102,18 @@ pub async fn connect(mut process: Exec) -> Result<(), CliError> {
         }
         None => (None, EndSignals::default()),
     };
+
     if let Some(stdin) = process.take_stdin() {
         pass_stdin(stdin);
     }
+
     loop {
         // Both arms are cancel safe.
         let output = tokio::select! {
             output = process.next() => output?,
             code = signals.next() => return Err(CliError::Exit(code)),
         };
+
         match output {
             ExecOutput::Stdout(data) => print_bytes(&data)?,
             ExecOutput::Stderr(data) => {

@@ -42,6 +42,7 @@ impl RawMode {
                 previous_hook(info);
             }));
         });
+
         let guard = Self(());
         tcsetattr(stdin(), OptionalActions::Drain, &raw).map_err(failed)?;
         Ok(guard)

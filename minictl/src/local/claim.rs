@@ -23,12 +23,14 @@ pub(super) fn claim(name: &str) -> Result<Slot, LocalError> {
     if name.is_empty() {
         return claim_number();
     }
+
     places::prepare()?;
     let path = Place::Run.path().join(NAMES_LOCK);
     make_dir(&Place::Run.path())?;
     let lock = File::options().create(true).truncate(false).write(true).open(&path);
     let locked = lock.and_then(|lock| lock.lock().map(|()| lock));
     let _names = locked.map_err(LocalError::file("lock", path))?;
+
     for known in clusters().into_iter().filter(|known| known.name == name) {
         match Slot::lock(known.number)?.filter(|slot| !slot.is_kept()) {
             // The cluster is neither locked nor kept, so the process that owned it has crashed.
@@ -36,6 +38,7 @@ pub(super) fn claim(name: &str) -> Result<Slot, LocalError> {
             None => return Err(LocalError::NameTaken { name: name.to_owned(), number: known.number }),
         }
     }
+
     let slot = match clusters().into_iter().find(|known| known.name == name && known.keeps_data()) {
         Some(saved) => Slot::lock(saved.number)?.ok_or(LocalError::Owned(saved.number))?,
         None => claim_number()?,
@@ -50,6 +53,7 @@ fn claim_number() -> Result<Slot, LocalError> {
         if slot.is_kept() || saved_file(number).exists() {
             continue;
         }
+
         remove(&slot)?;
         // `remove` has also deleted the lock file, so the old lock no longer excludes other processes. Create and lock
         // a new file. If another process was faster, try the next number.
@@ -57,5 +61,6 @@ fn claim_number() -> Result<Slot, LocalError> {
         make_dir(&slot.data())?;
         return Ok(slot);
     }
+
     Err(LocalError::Full(SLOTS))
 }

@@ -65,9 +65,11 @@ impl LocalCluster {
             Store::Etcd => Some(process::find("etcd").ok_or(LocalError::NotInstalled("etcd", "etcd-server"))?),
             Store::Embedded => None,
         };
+
         if !options.is_on_loopback && !places::is_root() {
             return Err(LocalError::NotRoot);
         }
+
         let slot = claim(&options.name)?;
         let own_host = if options.is_on_loopback { Ipv4Addr::LOCALHOST } else { slot.gateway() };
         let host = |index| options.machine_of_server(index).map_or(own_host, |machine| slot.node_ip(machine));
@@ -90,6 +92,7 @@ impl LocalCluster {
         if cluster.options.keeps_data {
             Saved { name: cluster.options.name.clone(), shape: cluster.options.shape(), servers }.write(number)?;
         }
+
         Ok(cluster)
     }
 
@@ -97,6 +100,7 @@ impl LocalCluster {
         if !self.options.is_on_loopback {
             network::create(&self.slot, self.options.machines())?;
         }
+
         let etcd = etcd.map(|etcd| self.start_etcd(&etcd)).transpose()?;
         let secure = servers.iter().map(ServerAddresses::secure_url).collect();
         let logins = Logins::create(&self.slot.data().join("certs"), &servers::peers(servers), secure)?;
@@ -106,6 +110,7 @@ impl LocalCluster {
             self.server = logins.servers().join(",");
             self.client = connect(&self.server, Some(logins::credentials(&admin)?))?;
         }
+
         for (index, server) in servers.iter().enumerate() {
             let slot = &self.slot;
             let own = &self.options.apiserver_flags;
@@ -115,18 +120,21 @@ impl LocalCluster {
             arguments.extend(own.iter().cloned());
             self.spawn(&server.name, "minipod-apiserver", &arguments, self.options.machine_of_server(index))?;
         }
+
         for index in 0..self.options.schedulers {
             self.start_scheduler(index, &logins)?;
         }
         for index in 0..self.options.nodes.len() {
             self.start_agent(index, &logins)?;
         }
+
         // Creating the uplink takes some milliseconds. It comes last, so that the daemons start up in the meantime.
         if let Some(nameservers) = &self.nameservers
             && let Err(error) = uplink::create(&self.slot, self.options.nodes.len(), nameservers)
         {
             self.warnings.push(format!("the nodes reach no registry: {error}"));
         }
+
         self.wait_ready().await
     }
 
@@ -154,6 +162,7 @@ impl LocalCluster {
         let name = format!("scheduler-{index}");
         let login = self.slot.data().join(format!("{name}.conf"));
         logins.write(&login, SCHEDULER, "")?;
+
         // Each scheduler gets a different API server first in its list, so that the schedulers spread over the API
         // servers.
         let mut addresses = logins.servers().to_vec();
@@ -185,11 +194,13 @@ impl LocalCluster {
         if !node.allocatable.is_empty() {
             arguments.push(format!("--allocatable={}", node.allocatable));
         }
+
         if let Some(text) = self.nameservers.as_ref().and_then(Nameservers::for_pods) {
             let file = slot.run().join(format!("resolv-{index}.conf"));
             std::fs::write(&file, text).map_err(LocalError::file("write", &file))?;
             arguments.push(format!("--resolv-conf={}", file.display()));
         }
+
         // The agent refuses these options if it gets them twice.
         arguments.retain(|own| !node.flags.iter().any(|flag| option_name(flag) == option_name(own)));
         if let Some(port) = self.options.registry_port {
@@ -197,6 +208,7 @@ impl LocalCluster {
             arguments.push(format!("--registry-http={registry}"));
             arguments.push(format!("--registry-mirror=minipod.local={registry}"));
         }
+
         arguments.extend(node.flags.iter().cloned());
         self.spawn(&node.name, "minipod-nodeagent", &arguments, Some(index))
     }
@@ -309,6 +321,7 @@ impl LocalCluster {
             let is_own = |name: &str| self.options.nodes.iter().any(|node| node.name == name);
             missing.extend(answers.filter(|it| is_own(&it.node) && !it.error.is_empty()).map(|it| it.node));
         }
+
         Ok(missing)
     }
 

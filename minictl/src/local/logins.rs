@@ -41,6 +41,7 @@ impl Logins {
         if !dir.join(CLUSTER_KEYS).exists() {
             certs::make(dir, members, MEMBER_DAYS).map_err(failed)?;
         }
+
         let read = |name: &str| {
             let path = dir.join(CLUSTER_KEYS).join(name);
             fs::read_to_string(&path).map_err(LocalError::file("read", path))

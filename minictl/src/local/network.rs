@@ -42,9 +42,11 @@ fn add_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
     ip(&["netns", "add", &netns])?;
     ip(&["-n", &switch, "link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &netns])?;
     ip(&["-n", &switch, "link", "set", &outer, "master", BRIDGE, "up"])?;
+
     let address = format!("{}/24", slot.node_ip(index));
     ip(&["-n", &netns, "address", "add", &address, "dev", "eth0"])?;
     ip(&["-n", &netns, "link", "set", "lo", "up"])?;
+
     // A real machine keeps its MAC address when it reboots. A fixed MAC address gives the same behaviour after
     // `renew_machine`.
     let mac = format!("02:00:00:00:{:02x}:{index:02x}", slot.number());
@@ -80,6 +82,7 @@ pub(super) fn remove(slot: &Slot) -> Vec<String> {
     // with a number at the end, are from clusters of earlier releases.
     let host = slot.host_link();
     let port = format!("{}h", slot.host_link());
+
     for entry in std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if (name == host || is_numbered(&name, &port))
@@ -89,6 +92,7 @@ pub(super) fn remove(slot: &Slot) -> Vec<String> {
             remains.push(error.to_string());
         }
     }
+
     let switch = slot.switch_netns();
     let prefix = slot.netns_prefix();
     for entry in std::fs::read_dir("/run/netns").into_iter().flatten().flatten() {
@@ -99,6 +103,7 @@ pub(super) fn remove(slot: &Slot) -> Vec<String> {
             remains.push(error.to_string());
         }
     }
+
     remains
 }
 

@@ -112,6 +112,7 @@ mod tests {
         for dir in [&own, &own, &open, &foreign] {
             make_private(dir).expect("made, or there already");
         }
+
         symlink(&own, &link).expect("a link");
         fs::set_permissions(&open, fs::Permissions::from_mode(0o770)).expect("a mode");
         chown(&foreign, Some(4242), None).expect("this test needs root");

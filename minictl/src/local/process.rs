@@ -53,6 +53,7 @@ impl Launch {
         };
         command.args(&self.arguments).envs(self.environment.iter().map(|(name, value)| (name, value)));
         command.stdin(Stdio::null()).stdout(output).stderr(errors).process_group(0);
+
         let child = command.spawn().map_err(LocalError::file("start", &self.program))?;
         let start_ticks = start_ticks(child.id()).unwrap_or(0);
         Ok(Daemon { child, start_ticks, launch: self.clone() })

@@ -30,6 +30,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     end_daemons(slot);
     let mut remains = Vec::new();
+
     // Only root's clusters have nodes. For another user, the links and cgroups with this number are not the cluster's.
     if places::is_root() {
         end_pods(&slot.run(), || cgroups(slot));
@@ -37,11 +38,13 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
         remains.extend(uplink::remove(slot).err().map(|error| error.to_string()));
         remains.extend(remove_cgroups(cgroups(slot)));
     }
+
     let mounts = unmount(&[slot.run(), slot.data()]);
     if !mounts.is_empty() {
         // Removing the directories would delete the files of a mounted volume.
         return Err(LocalError::Remains([remains, mounts].concat().join("\n")));
     }
+
     remains.extend(attached_claim_disks(&slot.data()));
     let data = Some(slot.data()).filter(|_| !saved_file(slot.number()).exists());
     for dir in data.into_iter().chain([slot.run()]) {
@@ -54,6 +57,7 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
             _ => {}
         }
     }
+
     if remains.is_empty() { Ok(()) } else { Err(LocalError::Remains(remains.join("\n"))) }
 }
 
@@ -70,6 +74,7 @@ pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
     if !remains.is_empty() {
         return Err(LocalError::Remains(remains.join("\n")));
     }
+
     fs::remove_dir_all(&run).map_err(LocalError::file("remove", &run))?;
     network::renew_machine(slot, index)
 }
@@ -165,6 +170,7 @@ fn cgroups(slot: &Slot) -> Vec<PathBuf> {
             }
         }
     }
+
     roots
 }
 
@@ -218,6 +224,7 @@ pub(crate) fn attached_claim_disks(root: &Path) -> Vec<String> {
         let is_ours = file.starts_with(&root) && file.parent()?.ends_with(CLAIM_DISKS);
         is_ours.then(|| format!("loop device {} of {}", device.file_name().display(), file.display()))
     };
+
     let mut left = Vec::new();
     wait(KILL_TIMEOUT, || {
         left = fs::read_dir("/sys/block").into_iter().flatten().flatten().filter_map(describe).collect();

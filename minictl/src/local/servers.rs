@@ -72,11 +72,13 @@ pub(super) fn arguments(
         arguments.push(format!("--data-dir={}", data.join(&server.name).display()));
         return arguments;
     }
+
     arguments.push("--store=embedded".to_owned());
     if all.len() == 1 {
         arguments.push(format!("--data-dir={}", data.join("store").display()));
         return arguments;
     }
+
     let name = &server.name;
     let certs = data.join("certs");
     let file = |name: String| certs.join(name).display().to_string();
@@ -109,6 +111,7 @@ mod tests {
             secure: SocketAddr::from(([10, 0, 0, 1], 100 + index)),
             peer: SocketAddr::from(([10, 0, 0, 1], 200 + index)),
         };
+
         let shown = |all: &[ServerAddresses], etcd| arguments(&all[0], all, etcd, Path::new("/d")).join(" ");
         let one = [addresses(0)];
         let two = [addresses(0), addresses(1)];
@@ -116,12 +119,14 @@ mod tests {
             shown(&one, None),
             "--local-port=50 --secure-listen=10.0.0.1:100 --store=embedded --data-dir=/d/store"
         );
+
         for all in [&one[..], &two] {
             assert_eq!(
                 shown(all, Some("etcd://h:1")),
                 "--local-port=50 --secure-listen=10.0.0.1:100 --store=etcd://h:1 --data-dir=/d/apiserver-0"
             );
         }
+
         assert_eq!(
             shown(&two, None),
             "--local-port=50 --secure-listen=10.0.0.1:100 --store=embedded --data-dir=/d/store-apiserver-0 \
@@ -130,6 +135,7 @@ mod tests {
              --peer-cert-file=/d/certs/apiserver-0.pem --peer-key-file=/d/certs/apiserver-0-key.pem \
              --peer-trusted-ca-file=/d/certs/ca.pem"
         );
+
         let names = |count| {
             choose_addresses(|_| Ipv4Addr::LOCALHOST, count).expect("ports").into_iter().map(|server| server.name)
         };

@@ -79,6 +79,7 @@ pub(super) fn open(slot: &Slot, nodes: usize, servers: Vec<String>, bin_dir: &Pa
     let mut command = Command::new(&program);
     command.args(first).arg(FORWARDER).args((0..nodes).map(|index| slot.node_ip(index).to_string()));
     command.stdin(http_socket).stdout(https_socket).stderr(Stdio::null()).process_group(0);
+
     let pid = command.spawn().map_err(LocalError::file("start", &program))?.id();
     slot.record_pid(pid, process::start_ticks(pid).unwrap_or(0))?;
     let record = Record { ports: SitePorts { http, https }, servers };
@@ -133,5 +134,6 @@ async fn pass_on(mut client: TcpStream, nodes: Arc<[Ipv4Addr]>, port: u16) -> io
         }
         tokio::time::sleep(START_TIME / 20).await;
     }
+
     Ok(())
 }

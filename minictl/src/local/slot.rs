@@ -53,6 +53,7 @@ impl Slot {
         if file.try_lock().is_err() {
             return Ok(None);
         }
+
         // Another process may have removed the file after it was opened here. Then this lock is worthless, because a
         // third process can create and lock a new file.
         let is_same = fs::metadata(&path).is_ok_and(|now| file.metadata().is_ok_and(|mine| same_file(&now, &mine)));
@@ -241,12 +242,14 @@ pub fn clusters() -> Vec<KnownCluster> {
         KnownCluster { number, name: read(NAME_FILE), server: read(KEPT_FILE) }
     };
     let mut all: Vec<KnownCluster> = Place::Run.numbers().into_iter().map(known).collect();
+
     for (number, saved) in Place::Data.numbers().into_iter().filter_map(|number| Some((number, Saved::read(number)?))) {
         match all.iter_mut().find(|known| known.number == number) {
             Some(known) => known.name = saved.name,
             None => all.push(KnownCluster { number, name: saved.name, server: String::new() }),
         }
     }
+
     all.sort_by_key(|known| known.number);
     all
 }
@@ -311,9 +314,11 @@ mod tests {
                 (next, all) = (last + 1, all + 1);
             }
         }
+
         assert!(all > 100, "{all}");
         assert_eq!(pod_user_ids(0, 0, 40), Some((0x7000_0000, 0x7000_ffff)));
         assert_eq!(pod_user_ids(1, 1, 2), Some((0x703c_0000, 0x704f_ffff)));
+
         for (index, nodes) in [(0, 41), (3, 3), (0, 0)] {
             assert_eq!(pod_user_ids(0, index, nodes), None, "node {index} of {nodes}");
         }

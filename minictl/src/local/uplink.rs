@@ -52,6 +52,7 @@ impl Nameservers {
         if reachable(own).is_some() {
             return Nameservers::Same;
         }
+
         let options = own.lines().filter(|line| address(line).is_none()).flat_map(|line| [line, "\n"]).collect();
         Nameservers::Instead { address: reachable(of_resolved).unwrap_or(gateway), options }
     }
@@ -87,10 +88,12 @@ pub(super) fn create(slot: &Slot, nodes: usize, nameservers: &Nameservers) -> Re
     if fs::read_to_string(IP_FORWARD).is_ok_and(|value| value.trim() != "1") {
         fs::write(IP_FORWARD, "1").map_err(LocalError::file("write", IP_FORWARD))?;
     }
+
     // Docker and ufw drop forwarded packets by default, and a packet must pass the rules of all programs.
     if forward_chain().lines().any(|line| line == "-P FORWARD DROP") {
         accepting_rules(slot).iter().try_for_each(|rule| iptables(rule))?;
     }
+
     let Nameservers::Instead { address, .. } = nameservers else { return Ok(()) };
     (0..nodes).try_for_each(|index| {
         // The agent reads the machine's /etc/resolv.conf, so its DNS queries go to 127.0.0.0/8. These rules redirect
@@ -103,6 +106,7 @@ pub(super) fn create(slot: &Slot, nodes: usize, nameservers: &Nameservers) -> Re
              add rule ip names output ip daddr 127.0.0.0/8 meta l4proto {{ tcp, udp }} th dport 53 dnat to {address}; \
              add rule ip names postrouting ip saddr 127.0.0.0/8 oifname eth0 masquerade"
         );
+
         let mut command = Command::new("nsenter");
         command.arg(format!("--net={}", slot.netns_path(index).display())).args(["sh", "-c", script, "sh"]);
         process::run(command.arg(&nft).arg(rules), "nft in a node")

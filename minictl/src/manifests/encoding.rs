@@ -54,6 +54,7 @@ mod tests {
         ] {
             assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:x?}");
         }
+
         assert_eq!(decode(b""), Ok(String::new()));
         for (bytes, says) in [
             (b"a: b\nc: \xe4\n".to_vec(), "line 2: found bytes that are not UTF-8"),

@@ -65,6 +65,7 @@ pub async fn read_for_apply(
         Err(refusal) => refusal,
     };
     let Ok(objects) = parse(check_names_and_types) else { return Err(refusal) };
+
     for object in &objects {
         if let Some(kind) = object.kind_of().filter(|kind| kind.is_open() && !check_fields(object).is_empty())
             && connection.client.get_object(kind, &object.meta().namespace, &object.meta().name).await.is_err()
@@ -72,6 +73,7 @@ pub async fn read_for_apply(
             return Err(refusal);
         }
     }
+
     Ok(objects)
 }
 
@@ -103,6 +105,7 @@ fn parse_texts(
             objects.push(object);
         }
     }
+
     if objects.is_empty() {
         let hint = "an object begins with apiVersion and kind; see deploy/examples";
         return Err(CliError::usage(format!("no objects in {}", files.join(", ")), hint));
@@ -166,6 +169,7 @@ fn set_namespace(object: &mut Object, namespace: &str, is_fixed: bool) -> Result
         let message = format!("found {:?} in {kind} {key}, but --namespace says {namespace:?}", meta.namespace);
         return Err(Problem::new("metadata.namespace", message));
     }
+
     Ok(())
 }
 
@@ -176,10 +180,12 @@ fn texts(source: &str, recursive: bool) -> Result<Vec<(String, String)>, CliErro
         let text = text(&name, Path::new("-"), std::io::stdin().lock())?;
         return Ok(vec![(name, text)]);
     }
+
     if ["http://", "https://"].iter().any(|scheme| source.starts_with(scheme)) {
         let hint = format!("have it on standard input: curl -fsSL {source} | minictl apply -f -");
         return Err(CliError::usage(format!("{source}: minictl reads files and fetches nothing"), hint));
     }
+
     let path = Path::new(source);
     let files = if path.is_dir() { directory(path, recursive)? } else { vec![path.to_owned()] };
     files
@@ -200,11 +206,13 @@ fn directory(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError> {
         for entry in std::fs::read_dir(&directory).map_err(CliError::file("read directory", &directory))? {
             let entry = entry.map_err(CliError::file("read directory", &directory))?;
             let file = entry.path();
+
             // This does not follow symbolic links to directories, because they could form a loop.
             if recursive && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 directories.push(file);
                 continue;
             }
+
             let manifest = file
                 .extension()
                 .is_some_and(|extension| ["yaml", "yml", "json"].iter().any(|known| extension == *known));
@@ -217,10 +225,12 @@ fn directory(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError> {
             }
         }
     }
+
     if files.is_empty() {
         let hint = "manifests are files whose names end in .yaml, .yml or .json; -R looks into directories below too";
         return Err(CliError::usage(format!("directory {} has no manifests", path.display()), hint));
     }
+
     files.sort();
     Ok(files)
 }
@@ -308,6 +318,7 @@ mod tests {
         let url = read_in_namespace(&["https://example.org/pod.yaml".to_owned()], false, "default", false)
             .expect_err("a URL");
         assert!(url.hint().is_some_and(|hint| hint.contains("curl -fsSL https://example.org/pod.yaml |")), "{url}");
+
         for (file, says) in [
             ("empty.yaml", "no objects"),
             ("other.yaml", "\"other\""),

@@ -35,6 +35,7 @@ pub fn parse(text: &str) -> Result<IpAddr, String> {
     if is_special || address.is_loopback() || address.is_multicast() {
         return Err("other machines cannot use this address; want one of this machine, or of its router".to_owned());
     }
+
     Ok(address)
 }
 
@@ -99,9 +100,11 @@ mod tests {
         ] {
             assert_eq!(parse(text).expect(text).to_string(), address);
         }
+
         for text in ["", "m1.example", "192.0.2.1:6443", "[2001:db8::1]:6443", "192.0.2.0/24", "fe80::1%eth0"] {
             assert!(parse(text).expect_err(text).contains("without a port"), "{text}");
         }
+
         let special = "127.0.0.1 ::1 ::ffff:127.0.0.1 0.0.0.0 :: 169.254.0.1 fe80::1 224.0.0.1 ff02::1 240.0.0.1";
         for text in special.split(' ') {
             assert!(parse(text).expect_err(text).contains("cannot use"), "{text}");

@@ -24,6 +24,7 @@ fn check(now: SystemTime, built: SystemTime) -> Result<(), CliError> {
     if lag <= ALLOWED_LAG {
         return Ok(());
     }
+
     let days = lag.as_secs() / DAY.as_secs();
     Err(CliError::failed(
         format!("this machine's clock is {days} days behind the date of minipod's program file"),

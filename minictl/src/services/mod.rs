@@ -110,6 +110,7 @@ impl Service {
                 Ok(value) => return Ok(value),
                 Err(problem) => problem,
             };
+
             let restarts =
                 output(Command::new("systemctl").args(["show", "--value", "--property=NRestarts", &self.unit()]));
             if begun.elapsed() > START_TIMEOUT || restarts.trim().parse().is_ok_and(|count: u32| count >= 2) {

@@ -96,6 +96,7 @@ impl StoreDir {
         if names.is_empty() {
             return Ok(());
         }
+
         let unix_ms = minipod_component_base::clock::wall_ms();
         let former = self.0.join(format!("former-{unix_ms}"));
         DirBuilder::new().mode(0o700).create(&former).map_err(CliError::file("create", &former))?;
@@ -103,6 +104,7 @@ impl StoreDir {
             let path = self.0.join(name);
             fs::rename(&path, former.join(name)).map_err(CliError::file("move", &path))?;
         }
+
         print_stderr!("this machine's former store is in {}; delete it when the cluster works", former.display());
         Ok(())
     }
@@ -130,12 +132,15 @@ mod tests {
         dir.set_aside(true).expect("nothing");
         assert_eq!(entries().next(), None);
         assert!(dir.is_unused());
+
         for name in ["wal", "pki", "snapshots"] {
             fs::create_dir(dir.0.join(name)).expect("a directory");
         }
+
         fs::write(dir.0.join("member.json"), r#"{"name":"a","url":"https://a:1"}"#).expect("a file");
         assert_eq!(dir.member().expect("a record").url, "https://a:1");
         assert!(!dir.is_unused());
+
         dir.set_aside(true).expect("moved");
         let former = entries().find(|path| !path.ends_with("snapshots")).expect("a directory");
         assert!(dir.member().is_none() && !dir.0.join("pki").exists() && dir.0.join("snapshots").exists());

@@ -15,6 +15,7 @@ pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now:
     if is_wide {
         titles.extend(["TIME", "PLAN", "AUTHOR", "CONTENT", "LEFT OUT"]);
     }
+
     let mut table = Table::new(&titles);
     for backup in backups {
         let time = Time::from_unix_ms(backup.time_ms);
@@ -28,6 +29,7 @@ pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now:
             let bytes = backup.claims.iter().fold(0, |sum: u64, claim| sum.saturating_add(claim.bytes));
             cells.extend([backup.claims.len().to_string(), text::size(bytes), backup.objects.to_string()]);
         }
+
         cells.push(completeness(backup).to_owned());
         cells.push(backup.left_out.len().to_string());
         if is_wide {
@@ -38,6 +40,7 @@ pub fn table(backups: &[BackupSummary], is_of_cluster: bool, is_wide: bool, now:
         }
         table.row(cells);
     }
+
     table
 }
 
@@ -80,6 +83,7 @@ pub fn outcome(backup: &BackupSummary, place: &str) -> String {
     if backup.is_complete() {
         return format!("backup {name} complete: {place}");
     }
+
     let has = counted(backup.total_claims.max(backup.claims.len() as u64), "claim");
     let lacking = backup.missing.iter().map(|key| match key.strip_suffix('/') {
         Some(namespace) => format!("namespace {namespace}"),
@@ -135,6 +139,7 @@ pub fn destinations(rows: &[DestinationRow<'_>], is_wide: bool, now: Time) -> Ta
     if is_wide {
         titles.extend(["NAMESPACES", "BANDWIDTH", "USED BY"]);
     }
+
     let mut table = Table::new(&titles);
     for row in rows {
         let BackupDestination { metadata, spec, .. } = row.destination;
@@ -144,6 +149,7 @@ pub fn destinations(rows: &[DestinationRow<'_>], is_wide: bool, now: Time) -> Ta
         let check = minipod_columns::last_check(&row.destination.care(), now).unwrap_or_default();
         let check = or(&check, if spec.verify == Some(true) { "<none>" } else { "<off>" });
         let mut cells = vec![metadata.name.clone(), place, row.used(), or(&spec.namespace_limit, "<none>"), check];
+
         if is_wide {
             let parts = row.usage.iter().flatten();
             let parts =
@@ -153,6 +159,7 @@ pub fn destinations(rows: &[DestinationRow<'_>], is_wide: bool, now: Time) -> Ta
         }
         table.row(cells);
     }
+
     table
 }
 
@@ -167,5 +174,6 @@ pub fn shares(rows: &[DestinationRow<'_>], namespace: &str) -> Table {
         };
         table.row([row.destination.metadata.name.clone(), namespace.to_owned(), row.used(), limit]);
     }
+
     table
 }

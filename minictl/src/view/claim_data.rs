@@ -40,6 +40,7 @@ pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layou
     if layout.is_wide {
         titles.extend(["CLASS", "SPARE COPIES"]);
     }
+
     let mut table = Table::new(&titles);
     for claim in all {
         let data = claim.data();
@@ -50,6 +51,7 @@ pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layou
             (None, Some(_)) => "<missing>".to_owned(),
             (None, None) => NONE.to_owned(),
         };
+
         let mut cells = Vec::from_iter(layout.has_namespaces.then(|| claim.namespace().to_owned()));
         cells.extend([
             claim.name().to_owned(),
@@ -67,6 +69,7 @@ pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layou
         }
         table.row(cells);
     }
+
     table
 }
 
@@ -108,6 +111,7 @@ fn spare(claim: &PersistentVolumeClaim, spare: &Spare) -> String {
     if !spare.path.is_empty() {
         line += &format!(" in {}", spare.path);
     }
+
     match spare.until {
         Some(until) => format!("{line}, kept until {until}"),
         // The entry stays after the removal of its node, because the machine may join again with the data.
@@ -130,6 +134,7 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
     if !claim.is_directory() {
         return Vec::new();
     }
+
     let data = claim.data();
     let mut facts =
         Vec::from_iter(measured.map(|it| ("Used", format!("{} in {}", used(it), counted(it.files, "file")))));
@@ -138,6 +143,7 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
         let size = claim.capacity().unwrap_or_default();
         facts.push(("Nearly full", format!("writes beyond {size} fail; raise spec.resources.requests.storage")));
     }
+
     facts.extend(claim.resize_problem().map(|why| ("Size problem", why.to_owned())));
     facts.extend(data.why_held(claim.name()).map(|why| ("Held", why)));
     let standby = match (&data.standby, data.standby_policy()) {
@@ -147,6 +153,7 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
         (None, None) => "none".to_owned(),
     };
     facts.push(("Standby copy", standby));
+
     let problems = [("Standby problem", &data.standby_problem), ("No failover", &data.no_failover)];
     facts.extend(problems.into_iter().filter(|(_, why)| !why.is_empty()).map(|(title, why)| (title, why.clone())));
     let backup = data.backup.as_ref().map(|backup| {
@@ -177,6 +184,7 @@ pub fn lines(claim: &PersistentVolumeClaim, measured: Option<&Measured>, state: 
     if claim.node().is_some() && (claim.is_lost() || state != NodeState::Heard) {
         lines.extend(ways_out(claim, state, now));
     }
+
     lines
 }
 
@@ -187,6 +195,7 @@ fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<S
     let words = format!("{} -n {}", claim.name(), claim.namespace());
     let is_automatic = data.standby.is_some() && data.fails_over() && data.no_failover.is_empty();
     let mut lines = Vec::new();
+
     if let Some(standby) = &data.standby {
         let state = if data.standby_idle {
             "was current at its last check".to_owned()
@@ -194,6 +203,7 @@ fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<S
             format!("is {} old", standby_age(standby, now))
         };
         let copy = format!("the standby copy on node {}, which {state}", standby.node);
+
         if is_automatic {
             lines.push(format!("  automatic failover: when the pod's lease has ended, the API server promotes {copy}"));
         } else {
@@ -201,11 +211,13 @@ fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<S
             lines.push(format!("    minictl volume promote {words}"));
         }
     }
+
     if let Some(backup) = &data.backup {
         let age = age::since(Some(backup.time), now);
         lines.push(format!("  to go on with the backup, which is {age} old, and lose the later writes:"));
         lines.push(format!("    minictl backup restore {} --from {} --claim {words}", backup.name, backup.destination));
     }
+
     if lines.is_empty() && data.spares.iter().any(|spare| newer_data(claim, spare).is_some()) {
         lines.push(format!(
             "  to go on with the newer data, copy it to {} on node {node}",
@@ -219,6 +231,7 @@ fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<S
              minictl node remove {node}"
         ));
     }
+
     lines
 }
 

@@ -32,6 +32,7 @@ mod tests {
             let wide = parts.next().expect("a wide table");
             let objects: Vec<Object> = manifest::parse(objects).unwrap_or_else(|problems| panic!("{problems}\n{case}"));
             let kind = objects[0].kind_of().unwrap();
+
             for (columns, expected) in [
                 (Columns::default(), narrow),
                 (Columns { namespace: true, wide: true, labels: true, ..Columns::default() }, wide),
@@ -44,6 +45,7 @@ mod tests {
                 checked += 1;
             }
         }
+
         assert_eq!(checked, 18);
     }
 
@@ -59,6 +61,7 @@ mod tests {
         let columns = Columns { wide: true, keys: &keys, ..Columns::default() };
         let header = table(Kind::Pod, columns).header();
         assert!(header.ends_with("NOMINATED NODE   READINESS GATES   NAME   TIER"), "{header}");
+
         let cells = row(&objects[0], columns, Time::from_unix(NOW, 0));
         assert_eq!(cells[7..], ["n", "1/2", "web", ""]);
     }

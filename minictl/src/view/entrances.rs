@@ -56,6 +56,7 @@ mod tests {
             Service::of(&manifest::parse(&format!("{{{head}, status: {status}}}")).expect("a Service")[0])
         };
         let served = service("{loadBalancer: {ingress: [{ip: 192.0.2.1}]}}");
+
         for (port, target, protocol, service, expected) in [
             (Some(8080), 80, PortProtocol::Tcp, &served, Some("http://192.0.2.1:8080/")),
             (Some(8080), 443, PortProtocol::Tcp, &served, Some("https://192.0.2.1:8080/")),

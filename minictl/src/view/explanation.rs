@@ -28,12 +28,14 @@ pub fn text(explanation: &Explanation, wide: bool) -> String {
     if !explanation.gates.is_empty() {
         let _ = writeln!(out, "scheduling gates are closed: {}", explanation.gates.join(", "));
     }
+
     if explanation.nodes.is_empty() {
         if explanation.state.is_empty() {
             let _ = writeln!(out, "{}", explanation.summary);
         }
         return out;
     }
+
     let fitting = explanation.nodes.iter().filter(|node| node.reason.is_empty()).count();
     // If the pod fits on a node but waits for something else, "it fits" alone would contradict the lines above.
     let is_waiting = fitting > 0 && !(explanation.state.is_empty() && explanation.gates.is_empty());
@@ -44,6 +46,7 @@ pub fn text(explanation: &Explanation, wide: bool) -> String {
     } else {
         group_nodes(&mut out, &explanation.nodes);
     }
+
     if fitting == 0 {
         list_remedies(&mut out, explanation);
     }
@@ -69,6 +72,7 @@ fn group_nodes(out: &mut String, nodes: &[NodeVerdict]) {
     for node in nodes {
         kinds.entry(&node.kind).or_default().push(node);
     }
+
     let mut kinds: Vec<(&str, Vec<&NodeVerdict>)> = kinds.into_iter().collect();
     kinds.sort_by_key(|(_, nodes)| std::cmp::Reverse(nodes.len()));
     let mut table = Table::new(&["NODES", "AGAINST THEM", "NEAREST", "SUCH AS"]);
@@ -81,6 +85,7 @@ fn group_nodes(out: &mut String, nodes: &[NodeVerdict]) {
         let kind = if kind.is_empty() { "nothing: it fits" } else { kind };
         table.row([nodes.len().to_string(), kind.to_owned(), nearest, names.join(", ") + more]);
     }
+
     *out += &indented(&table.render(true));
     let _ = writeln!(out, "  every node: -o wide");
 }
@@ -106,11 +111,13 @@ fn list_remedies(out: &mut String, explanation: &Explanation) {
         let _ = writeln!(out, "no end of pods on a single node would make it fit");
         return;
     }
+
     let _ = writeln!(out, "it would fit");
     for (node, remedy) in remedies.into_iter().take(MAX_REMEDIES) {
         let own = if remedy.by_preemption { ", which the scheduler may do itself (lower priority)" } else { "" };
         let _ = writeln!(out, "  on {} after the end of {}{own}", node.node, pods(remedy));
     }
+
     let tried = usize::try_from(explanation.remedies_tried).unwrap_or(usize::MAX);
     if tried < explanation.nodes.len() {
         let _ = writeln!(out, "  (pods to end were looked for on {tried} of {} nodes)", explanation.nodes.len());
@@ -147,6 +154,7 @@ fn value(explanation: &Explanation) -> Value {
             json!({"resource": short.resource, "requested": amount(short.requested), "free": amount(short.free),
                 "missing": amount(short.requested.saturating_sub(short.free)), "allocatable": amount(short.allocatable)})
         });
+
         let remedy = node.remedy.as_ref().map(|remedy| {
             let evict = remedy.evict.iter().map(
                 |pod| json!({"namespace": pod.namespace, "name": pod.name, "priority": pod.priority}),
@@ -170,6 +178,7 @@ pub fn fit_text(fit: &FitResponse, wide: bool) -> String {
     for placement in &fit.placements {
         *nodes.entry(&placement.node).or_default().entry(&placement.pod).or_default() += 1;
     }
+
     if !nodes.is_empty() {
         let mut table = Table::new(&["NODE", "PODS", "WHICH"]);
         for (node, pods) in nodes {
@@ -178,9 +187,11 @@ pub fn fit_text(fit: &FitResponse, wide: bool) -> String {
         }
         out += &table.render(true);
     }
+
     if !fit.group.is_empty() {
         let _ = writeln!(out, "group {}: none of it would be bound", fit.group);
     }
+
     if let Some(why) = &fit.why {
         let copy = fit.unplaced_copy;
         let _ = writeln!(out, "the first that finds none is {}, copy {copy}:", fit.unplaced);
@@ -214,6 +225,7 @@ mod tests {
             name: (*name).into(),
             priority: *priority,
         });
+
         let missing = (1 << 30) - free;
         NodeVerdict {
             node: node.into(),
@@ -257,12 +269,14 @@ it would fit
             kind: "not ready".into(),
             ..NodeVerdict::default()
         }));
+
         let told = told(nodes);
         let short = text(&told, false);
         assert_eq!(short.lines().count(), 6, "{short}");
         assert!(short.contains("4000    too little memory") && short.contains("n3999, n3998, n3997, …"), "{short}");
         assert!(short.contains("1000    not ready"), "{short}");
         assert_eq!(text(&told, true).lines().count(), 5_003);
+
         let value: Value = serde_json::from_str(&json(&told)).expect("JSON");
         assert_eq!(value["nodes"].as_array().map(Vec::len), Some(5_000));
         assert_eq!(value["nodes"][0]["shortfalls"][0]["missing"], "1Gi");
@@ -281,6 +295,7 @@ it would fit
         };
         let shown = fit_text(&fit, false);
         assert!(shown.starts_with("3 of 40 pods find a place; nothing was created\nNODE   PODS   WHICH\na      1      web × 1\nb      2      web × 2\nthe first that finds none is web, copy 4:\n  it fits on 0 of 2 nodes\n"), "{shown}");
+
         let value: Value = serde_json::from_str(&fit_json(&fit)).expect("JSON");
         assert_eq!((&value["placed"], &value["unplaced"]["copy"]), (&json!(3), &json!(4)));
     }

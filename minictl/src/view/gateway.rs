@@ -16,6 +16,7 @@ pub fn steps(steps: &[Step]) -> String {
         };
         lines += &format!("{verdict:<7}{:<13}{}\n", text::line(&step.name), text::line(&step.text));
     }
+
     match steps.iter().find(|step| step.is_wrong) {
         Some(step) => format!("{lines}The first wrong step is: {}\n", text::line(&step.name)),
         None => lines + "No step is wrong.\n",

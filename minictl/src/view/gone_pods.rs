@@ -34,6 +34,7 @@ pub fn table(pods: &[GonePod], now: Time) -> Table {
             pod.ending(),
         ]);
     }
+
     table
 }
 
@@ -84,6 +85,7 @@ pub fn nothing(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str) -
         let hint = format!("the gone pods have the uids {}{more}", uids.join(", "));
         (format!("logs of a pod with the uid {uid:?}{scope}"), hint)
     };
+
     let unknown = format!("it is unknown whether a node keeps {kept}");
     match list.silent_nodes.len() {
         // The lists of the nodes lack their oldest pods, and one of those may have the uid.

@@ -43,6 +43,7 @@ pub fn problem(pod: &Pod, helper: &PodHelper) -> Option<String> {
     if !text.contains(&status.crash) {
         text += &format!("; before: {}", status.crash);
     }
+
     Some(text)
 }
 
@@ -104,6 +105,7 @@ pub(crate) mod tests {
         };
         pod.spec_mut().helpers = vec![version(1, "proxy", "Predecessor"), version(2, "proxy-abcdef", "Current")];
         minipod_proto::helpers::show(&mut pod);
+
         let report = |run_name: &str| PodHelperStatus { run_name: run_name.into(), ..PodHelperStatus::default() };
         pod.status_mut().helpers = vec![
             PodHelperStatus { ready: true, ..report("proxy") },
@@ -121,6 +123,7 @@ helper proxy (sidecar/mesh, revision 2): ErrImagePull: no\nimage
   more: minictl why sidecar/mesh -n shop
 ";
         assert_eq!(text(&pod), expected);
+
         pod.status_mut().init_container_statuses[0].ready = false;
         assert!(text(&pod).contains("revision 1): runs, not ready"), "{}", text(&pod));
         pod.status_mut().init_container_statuses[0].container_id = "minipod://u/proxy-abcdef/0".into();
@@ -149,6 +152,7 @@ Init containers:
   proxy:
     From:          sidecar/mesh, revision 1 (not required)
 ";
+
         let page = describe::pod(&pod, &[], Time::from_unix(60, 0));
         assert!(page.contains(expected), "{page}");
         pod.spec_mut().helpers.remove(0);

@@ -39,6 +39,7 @@ pub fn copies(images: &[ClusterImage], nodes: &[String], away: &[String]) -> Tab
             ]);
         }
     }
+
     table
 }
 
@@ -57,6 +58,7 @@ pub fn is_kept(images: &[ClusterImage], reference: &str) -> bool {
 pub fn unavailable(image: &ClusterImage) -> Option<String> {
     let name = &image.spec.image;
     let reason = &image.lacks(AVAILABLE)?.message;
+
     // The removal of the name would also end a current version that is whole.
     let lost = image.status.versions.iter().find(|version| version.nodes.is_empty()).map(|version| &version.id);
     let removal = lost.map(|id| format!(". To give it up: minictl image rm {id}")).unwrap_or_default();
@@ -88,6 +90,7 @@ pub fn waits(pod: &Pod, node: Option<&Node>, images: &[ClusterImage]) -> Vec<Str
         if policy == "Always" && !reference.contains("sha256:") {
             return Some(format!("{belongs}, but imagePullPolicy Always asks a registry: set IfNotPresent"));
         }
+
         let keepers = BTreeSet::from_iter(image.named_by(reference).into_iter().flat_map(|version| &version.nodes));
         let keepers = Vec::from_iter(keepers.into_iter().map(String::as_str)).join(", ");
         let fetched = format!("{belongs}; the node's next attempt fetches it from {keepers}");
@@ -131,6 +134,7 @@ mod tests {
             nodes,
             ..Default::default()
         });
+
         let (r#type, status, message) = (lack.into(), "False".into(), "REASON".into());
         image.status.conditions.push(Condition { r#type, status, message, ..Default::default() });
         image

@@ -45,6 +45,7 @@ fn after_loss(pod: &Pod, (node, taint): (&Node, &Taint), all: &[Node], now: Time
             Ok(due) => due,
             Err(why) => return waits(pod, node, why),
         };
+
     let what = if pod.is_terminating() { "removed" } else { "made anew for another node" };
     let reachable = all.iter().filter(|node| node_loss::unreachable(node).is_none()).count();
     if !node_loss::are_enough_heard(reachable, all.len()) {
@@ -53,6 +54,7 @@ fn after_loss(pod: &Pod, (node, taint): (&Node, &Taint), all: &[Node], now: Time
             all.len()
         );
     }
+
     let lease_end = taint.time_added.unwrap_or(now).plus_seconds(MOVE_AFTER_GRACE.as_secs().try_into().unwrap_or(0));
     let due = std::cmp::max_by_key(toleration_end, lease_end, Time::unix_ms);
     let condition = match replacer {
@@ -109,6 +111,7 @@ mod tests {
                 toleration_seconds,
                 ..Toleration::default()
             });
+
             let said = outlook(&pod, &node, &[], time(now));
             assert!(said.contains(want), "{said}");
             assert_eq!(outlook(&pod, &Node::default(), &[], time(now)), "");

@@ -33,12 +33,14 @@ pub fn render(list: &ProblemList, namespace: &str) -> String {
     if list.left_out > 0 {
         blocks.push(format!("The list leaves out {} more. With -n it shows one namespace.\n", list.left_out));
     }
+
     if list.problems.is_empty() {
         let verdict = if list.doubts.is_empty() { "No problems" } else { "No problem is known" };
         let place = if namespace.is_empty() { String::new() } else { format!(" in the namespace {namespace}") };
         let rights = if list.is_partial { ", as far as your login may see" } else { "" };
         blocks.push(wrap(&format!("{verdict}{place}{rights}."), ""));
     }
+
     blocks.join("\n")
 }
 

@@ -72,6 +72,7 @@ pub fn of(workload: &Object) -> UpdateProgress {
     };
     let [wanted, all, updated, available] = facts.pods;
     let to_update = wanted - facts.partition.min(wanted);
+
     if workload.kind_of() == Some(Kind::Deployment) && release::awaits_changes(workload) {
         UpdateProgress::Going("the release waits a moment for further changes".to_owned())
     } else if facts.observed_generation < workload.meta().generation {

@@ -22,6 +22,7 @@ pub fn lines<'a>(events: impl IntoIterator<Item = &'a Event>, now_ms: i64) -> Ve
             *known = event;
         }
     }
+
     newest.retain(|_, event| is_refusal(event) && now_ms - seen_ms(event) < RECENT_MS);
     newest.iter().map(|(name, event)| format!("{name}: {}: {}", event.reason, event.message)).collect()
 }
@@ -46,6 +47,7 @@ mod tests {
             serde_json::from_str(&json.to_string()).expect("an event")
         };
         let refusal = |second| event("FailedCreate", "policy 'p' denied request", second);
+
         for (events, count) in [
             (vec![event("SuccessfulCreate", "", 800), refusal(900)], 1),
             (vec![refusal(900), event("SuccessfulCreate", "", 950)], 0),

@@ -68,6 +68,7 @@ impl Table {
                 line.extend(std::iter::repeat_n(' ', padding));
             }
         }
+
         line.truncate(line.trim_end().len());
         line
     }

@@ -20,6 +20,7 @@ fn clean(text: &str, lines: bool) -> Cow<'_, str> {
     if text.chars().all(stays) {
         return Cow::Borrowed(text);
     }
+
     let mut out = String::with_capacity(text.len() + 8);
     for c in text.chars() {
         if stays(c) {
@@ -28,6 +29,7 @@ fn clean(text: &str, lines: bool) -> Cow<'_, str> {
             out.extend(c.escape_default());
         }
     }
+
     Cow::Owned(out)
 }
 
@@ -88,6 +90,7 @@ impl LogFilter {
             }
             rest = after;
         }
+
         out
     }
 
@@ -115,6 +118,7 @@ fn colour(text: &[u8]) -> Colour {
         Some(b'[') => {}
         Some(_) => return Colour::Other,
     }
+
     for (index, byte) in text.iter().enumerate().skip(2) {
         match byte {
             b'm' => return Colour::Complete(index + 1),
@@ -122,6 +126,7 @@ fn colour(text: &[u8]) -> Colour {
             _ => return Colour::Other,
         }
     }
+
     Colour::Incomplete
 }
 
@@ -169,6 +174,7 @@ mod tests {
             let bytes: Vec<&[u8]> = log.as_bytes().chunks(1).collect();
             assert_eq!(filtered(&bytes), shown, "{log:?} byte by byte");
         }
+
         let long = format!("\x1b[{}m", "1;".repeat(1000));
         assert!(filtered(&[long.as_bytes()]).starts_with("^[[1;"));
     }

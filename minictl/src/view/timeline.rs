@@ -39,6 +39,7 @@ pub fn rows(pod: &Pod, recorded: &Timeline) -> Vec<Row> {
     if recorded.committed.is_none() {
         committed.detail = "the API server does not know the time".into();
     }
+
     let mut rows = vec![Row::done("accepted", None, accepted), committed, bound(pod, recorded.committed.or(accepted))];
     for (kind, container) in node_stages(pod) {
         let row = match recorded.stages.iter().find(|stage| stage.kind() == kind && stage.container == container) {
@@ -54,6 +55,7 @@ pub fn rows(pod: &Pod, recorded: &Timeline) -> Vec<Row> {
         }
         rows.push(row);
     }
+
     if pod.is_terminal() {
         rows.retain(|row| row.state != State::Ahead);
     }
@@ -66,6 +68,7 @@ fn bound(pod: &Pod, committed: Option<Time>) -> Row {
         let detail = scheduled.map(|condition| condition.message.clone()).unwrap_or_default();
         return Row { name: "bound", state: State::Running, began: committed, detail, ..Row::default() };
     };
+
     // The condition `PodScheduled` has the time at which the binding was decided. For a pod that was created with a
     // `nodeName`, that time is before the commit of the pod, so the commit time is used instead.
     let at = scheduled.and_then(|condition| condition.last_transition_time);
@@ -106,6 +109,7 @@ fn recorded_row(stage: &PodStage) -> Row {
         Some(_) if stage.is_aborted => State::Aborted,
         Some(_) => State::Done,
     };
+
     let failures = match stage.failures {
         0 => String::new(),
         1 => "1 failed attempt".to_owned(),
@@ -127,6 +131,7 @@ fn row_of_status(pod: &Pod, kind: Kind, container: &str) -> Row {
         let condition = pod.condition(kind).filter(|condition| condition.status == "True");
         condition.map(|condition| done(None, condition.last_transition_time))
     };
+
     let status = status_of(pod, container).cloned().unwrap_or_default();
     let state = status.state.unwrap_or_default();
     let last = status.last_state.unwrap_or_default();
@@ -134,6 +139,7 @@ fn row_of_status(pod: &Pod, kind: Kind, container: &str) -> Row {
     let started = state.running.and_then(|running| running.started_at).or(ended.and_then(|ended| ended.started_at));
     let all_statuses = || pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
     let has_run = |status: &ContainerStatus| !status.container_id.is_empty();
+
     match kind {
         Kind::Received => pod.status().start_time.map(|at| done(None, Some(at))).unwrap_or_default(),
         Kind::Volumes => done_if(all_statuses().any(has_run)),
@@ -197,6 +203,7 @@ pub fn table(pod: &Pod, rows: &[Row], now: Time) -> String {
         |row: &Row| shown(milliseconds(row.began, if row.state == State::Running { Some(now) } else { row.ended }));
     let width = rows.iter().flat_map(|row| [at(row).len(), took(row).len()]).max().unwrap_or_default();
     let mut table = Table::new(&["STAGE", &format!("{:>width$}", "AT"), &format!("{:>width$}", "TOOK"), "DETAIL"]);
+
     for row in rows {
         let state = match row.state {
             State::Ahead => "not yet",
@@ -204,6 +211,7 @@ pub fn table(pod: &Pod, rows: &[Row], now: Time) -> String {
             State::Done => "",
             State::Aborted => "the pod ended",
         };
+
         let stage = format!("{} {}", row.name, row.container).trim_end().to_owned();
         table.row([
             stage,
@@ -212,6 +220,7 @@ pub fn table(pod: &Pod, rows: &[Row], now: Time) -> String {
             joined(state, &row.detail),
         ]);
     }
+
     let mut heading = format!("pod {}", text::line(&pod.key()));
     heading.extend(accepted.map(|at| format!(", accepted at {}", MicroTime::from(at))));
     heading.extend(trace::trace_id(&pod.meta().traceparent).map(|id| format!(", trace {id}")));
@@ -252,6 +261,7 @@ pub fn json(pod: &Pod, rows: &[Row]) -> String {
             "detail": row.detail,
         })
     };
+
     let trace_id = trace::trace_id(&pod.meta().traceparent);
     let stages = rows.iter().map(stage).collect::<Value>();
     format!("{:#}\n", json!({"pod": pod.key(), "uid": pod.uid(), "traceID": trace_id, "stages": stages}))
@@ -278,6 +288,7 @@ mod tests {
         if !node.is_empty() {
             pod.status_mut().set_condition("PodScheduled", "True", "", "", at(5).expect("a time"));
         }
+
         pod
     }
 
@@ -322,6 +333,7 @@ mod tests {
             PodStage { failures: 2, detail: "no such image".into(), ..stage(Kind::Image, "main", 9, None) },
             stage(Kind::Init, "prepare", 20, None),
         ];
+
         let waiting =
             r#"{"initContainerStatuses": [{"name": "prepare", "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]}"#;
         let pod = pod("a", waiting);

@@ -52,6 +52,7 @@ pub fn table(report: &UsageReport, layout: Layout, order: Order) -> Table {
         Order::Cpu => lines.sort_by_key(|(_, used)| Reverse(used.map(|used| used.cpu_micros))),
         Order::Memory => lines.sort_by_key(|(_, used)| Reverse(used.map(|used| used.memory_bytes))),
     }
+
     let mut table = Table::new(&titles);
     lines.into_iter().for_each(|(cells, _)| table.row(cells));
     table
@@ -84,6 +85,7 @@ fn pod_lines(report: &UsageReport, has_namespaces: bool, has_containers: bool) -
         sum.cpu_micros = sum.cpu_micros.saturating_add(used.cpu_micros);
         sum.memory_bytes = sum.memory_bytes.saturating_add(used.memory_bytes);
     }
+
     let line = |(names, used): (Vec<&String>, Amounts)| {
         (names.into_iter().cloned().chain([cpu(used), memory(used)]).collect(), Some(used))
     };
@@ -123,12 +125,14 @@ mod tests {
             container("b", "y", amounts(2, 1)),
             container("a", "x", amounts(10, 30)),
         ];
+
         let used = amounts(500, 256);
         let capacity = amounts(2_000, 512);
         let nodes = vec![
             NodeUsage { node: "two".into(), used, capacity, containers, ..NodeUsage::default() },
             NodeUsage { node: "one".into(), problem: "silent".into(), ..NodeUsage::default() },
         ];
+
         let pods = |is_detailed| Layout::Pods { has_namespaces: is_detailed, has_containers: is_detailed };
         for (layout, order, expected) in [
             (pods(false), Order::Name, "a 10m 30Mi b 11m 2Mi"),

@@ -34,11 +34,13 @@ pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> Str
     if !pod.status().message.is_empty() {
         line(&mut out, 0, &format!("status: {}", pod.status().message));
     }
+
     let mut newest: Vec<&Event> = events.iter().collect();
     newest.sort_by_key(|event| std::cmp::Reverse(columns::last_seen(event).map(|time| (time.seconds, time.nanos))));
     if !newest.is_empty() {
         line(&mut out, 0, "events, newest first:");
     }
+
     for event in newest.into_iter().take(EVENTS) {
         let times = if event.count > 1 { format!(" ({} times)", event.count) } else { String::new() };
         let seen = age::since(columns::last_seen(event), now);
@@ -59,6 +61,7 @@ pub fn trouble(pod: &Pod) -> Option<String> {
         };
         Some(format!("{title}: {}", container_problem(it)?))
     });
+
     let of_pod =
         status.conditions.iter().find(|it| it.status != "True" && !it.message.is_empty()).map(|it| it.message.clone());
     let reason = of_container.or(of_pod).unwrap_or_else(|| [summary(pod).status, status.message.clone()].join(" "));
@@ -87,6 +90,7 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
         );
         return out;
     };
+
     let since_and_message = |condition: &NodeCondition| {
         format!("for {}: {}", age::since(condition.last_transition_time, now), condition.message)
     };
@@ -95,6 +99,7 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
         Some(ready) => line(&mut out, 0, &format!("node {name} is not ready {}", since_and_message(ready))),
         None => line(&mut out, 0, &format!("node {name} has never been ready")),
     }
+
     if minipod_proto::node_loss::is_marked_silent(node) {
         line(&mut out, 1, "its pods show what it said last; the log of minipod-nodeagent there says why");
         line(&mut out, 1, "if the machine runs, check its clock, its data disk and its way to the API server");
@@ -105,6 +110,7 @@ pub fn node_problems(name: &str, node: Option<&Node>, now: Time) -> String {
         // A node that was not ready before it became silent keeps its reason.
         line(&mut out, 1, "that is what it said last: it is silent now");
     }
+
     for problem in network_problems(name, node, now) {
         line(&mut out, 0, &problem);
     }
@@ -119,6 +125,7 @@ pub fn network_problems(name: &str, node: &Node, now: Time) -> Vec<String> {
         problems
             .push(format!("node {name} has the pod addresses {part} outside of the cluster's {range}: minictl check"));
     }
+
     if let Some(cut_off) = node.condition(NETWORK_UNAVAILABLE).filter(|condition| condition.status == "True") {
         let since = age::since(cut_off.last_transition_time, now);
         problems.push(format!("node {name} does not reach all other nodes' pods for {since}: {}", cut_off.message));
@@ -132,6 +139,7 @@ fn scheduling(out: &mut String, pod: &Pod, reasons: Option<&str>, now: Time) {
     if pod.node_name().is_some() {
         return reasons.into_iter().flat_map(str::lines).for_each(|text| line(out, 0, text));
     }
+
     let Some(condition) = scheduled.filter(|condition| condition.status != "True") else {
         let gates: Vec<&str> = pod.spec().scheduling_gates.iter().map(|gate| gate.name.as_str()).collect();
         let scheduler = Some(pod.spec().scheduler_name.as_str()).filter(|name| !name.is_empty());
@@ -145,12 +153,14 @@ fn scheduling(out: &mut String, pod: &Pod, reasons: Option<&str>, now: Time) {
         reasons.into_iter().flat_map(str::lines).for_each(|text| line(out, 1, text));
         return;
     };
+
     let since = age::since(condition.last_transition_time, now);
     line(out, 0, &format!("not scheduled for {since}: {}", condition.reason));
     if let Some(reasons) = reasons {
         reasons.lines().for_each(|text| line(out, 1, text));
         return;
     }
+
     let (head, nodes) = condition.message.split_once(": ").unwrap_or((condition.message.as_str(), ""));
     line(out, 1, head);
     for node in nodes.split("; ").map(str::trim).filter(|node| !node.is_empty()) {
@@ -170,11 +180,13 @@ fn containers(out: &mut String, pod: &Pod) {
                 None => line(out, 0, &format!("{what} {}: {text}", container.name)),
             }
         }
+
         out_of_memory(out, pod, container);
         if lacks_example(pod, container) {
             line(out, 1, "an image of the examples: cargo xtask images makes it, minictl image load FILE brings it");
         }
     }
+
     for helper in helpers::incoming(pod) {
         if let Some(text) = helpers::problem(pod, helper) {
             troubled_helper(out, pod, helper, &text);
@@ -189,6 +201,7 @@ fn out_of_memory(out: &mut String, pod: &Pod, container: &ContainerStatus) {
     if end.is_none_or(|end| end.reason != "OOMKilled") {
         return;
     }
+
     let own = spec.resources.as_ref().and_then(|resources| resources.limits.get("memory"));
     let raise = "raise resources.limits.memory, or make the program use less";
     let (limit, advice) = match (own, resize::pod_resources(pod.spec()).limits.get("memory")) {
@@ -231,6 +244,7 @@ fn container_problem(container: &ContainerStatus) -> Option<String> {
         let reason = if waiting.reason.is_empty() { "waiting" } else { waiting.reason.as_str() };
         return Some(format!("{reason}{message}{before}"));
     }
+
     if let Some(terminated) = state.terminated {
         return (terminated.exit_code != 0).then(|| format!("ended: {}", ended(&terminated)));
     }
@@ -305,6 +319,7 @@ mod tests {
             assert_eq!(why(pod, None, &events, Time::from_unix(1_790_000_000, 0)).trim_end(), expected.trim_end());
             checked += 1;
         }
+
         assert_eq!(checked, 6);
     }
 
@@ -319,18 +334,21 @@ mod tests {
             }
             node_problems("a", Some(&node), now)
         };
+
         let well = ("Ready", "True", "");
         assert_eq!(trouble(&[well, ("NetworkUnavailable", "False", "")]), "");
         let silent = trouble(&[("Ready", "Unknown", "not heard from")]);
         assert!(silent.starts_with("node a is not ready for 60s: not heard from\n  its pods show"), "{silent}");
         assert!(silent.contains("check its clock, its data disk"), "{silent}");
         assert_eq!(trouble(&[("Ready", "False", "no network")]), "node a is not ready for 60s: no network\n");
+
         let mut both = Node::default();
         both.status_mut().set_condition("Ready", "False", "DNSFailed", "no names", then);
         minipod_proto::node_loss::set_unreachable(&mut both, now);
         assert!(
             node_problems("a", Some(&both), now).ends_with("no names\n  that is what it said last: it is silent now\n")
         );
+
         let cut_off = trouble(&[well, ("NetworkUnavailable", "True", "no way to b")]);
         assert_eq!(cut_off, "node a does not reach all other nodes' pods for 60s: no way to b\n");
         let mut outside = Node::default();

@@ -26,10 +26,12 @@ pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
     };
     let problems = Vec::from_iter(fields::conditions(object).into_iter().filter(is_problem).map(|held| held.message));
     lines.extend(problems.iter().map(|problem| format!("  {problem}")));
+
     let own = &meta.finalizers;
     if !own.is_empty() {
         lines.push(format!("  it has finalizers of its own: {}", own.join(", ")));
     }
+
     if !own.is_empty() || problems.iter().any(|problem| problem.contains("finalizers remaining")) {
         lines
             .push("  a program removes its finalizer when it has cleaned up. If that program is gone for good:".into());
@@ -37,6 +39,7 @@ pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
         let patch = r#"{"metadata":{"finalizers":null}}"#;
         lines.push(format!("  minictl patch KIND NAME -n {namespace} --type=merge -p '{patch}'"));
     }
+
     if let Some(object::Kind::Namespace(namespace)) = &object.kind
         && dormant::waits_for_finalizers(object)
     {
@@ -44,6 +47,7 @@ pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
         lines.push(format!("  it waits for spec.finalizers: {finalizers}. If their programs are gone for good:"));
         lines.push(format!(r#"  echo '{{"metadata":{{"name":"{name}"}}}}' | kubectl replace --raw /api/v1/namespaces/{name}/finalize -f -"#));
     }
+
     if kind == Kind::Namespace && problems.iter().any(|problem| problem.contains(" pods. has ")) {
         lines.push("  the pods go first, and the other objects wait for them".into());
         lines.push(format!("more: minictl get pods -n {name}"));
@@ -90,6 +94,7 @@ fn stuck_pod(StatefulSet { spec, status, .. }: StatefulSet, pods: &[Pod]) -> Opt
     if status.update_revision.is_empty() || spec.update_strategy.r#type == UpdateStrategyType::OnDelete || !is_ordered {
         return None;
     }
+
     let is_outdated = |pod: &Pod| pod.meta().labels.get("controller-revision-hash") != Some(&status.update_revision);
     let pod = pods.iter().find(|pod| is_outdated(pod) && !pod.condition_true("Ready") && !pod.is_terminating())?;
     Some(format!(
@@ -119,6 +124,7 @@ mod tests {
         ]);
         let mut namespace = json!({"metadata": {"name": "a"}, "status": {"conditions": conditions}});
         assert_eq!(deletion_of(&namespace), ["namespace a: is in use"]);
+
         namespace["metadata"]["deletionTimestamp"] = "2030-01-01T12:00:00Z".into();
         let want = [
             "namespace a: is being deleted since 2030-01-01T12:00:00Z",
@@ -149,6 +155,7 @@ mod tests {
         claim.meta_mut().name = "data".into();
         claim.meta_mut().finalizers = vec![claims::PROTECTION.into(), "example.com/b".into()];
         assert_eq!(claim_deletion(&claim, &pods), [""; 0]);
+
         claim.meta_mut().deletion_timestamp = Some(Time::from_unix(0, 0));
         let want = [
             "  it is being deleted since 1970-01-01T00:00:00Z",

@@ -19,6 +19,7 @@ pub fn lines(claim: &str, operations: &[Object]) -> Vec<String> {
             None => states.push((state, object, 0)),
         }
     }
+
     let lines = states.iter().take(MAX_LINES).map(|(state, first, more)| {
         let kind = first.kind_of().map_or("", Kind::name).to_ascii_lowercase();
         let others = if *more == 0 { String::new() } else { format!(" and {more} more") };

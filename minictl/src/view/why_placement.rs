@@ -18,6 +18,7 @@ fn lost_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> String {
     let directory = directory(claim);
     let delete = format!("minictl delete -n {} pvc/{} pod/{}", claim.namespace(), claim.name(), pod.name());
     let data = claim.data();
+
     // The deletion of the claim would delete its standby copy too.
     let otherwise = if data.standby.is_some() || data.backup.is_some() {
         "if not, go on with its standby copy or its backup; the commands are below\n".to_owned()
@@ -128,6 +129,7 @@ mod tests {
         });
         let mut cordoned = nodes.clone();
         cordoned[1].spec_mut().unschedulable = true;
+
         for (places, spec, nodes, is_named) in [
             (&["a", "a", "a"][..], "", &nodes[..], true),
             (&["a", "a", "b"], "", &nodes, false),
@@ -154,6 +156,7 @@ mod tests {
         (meta.namespace, meta.name, meta.uid) = ("shop".into(), "data".into(), "u".into());
         claim.bind("m2");
         assert_eq!(lost_claims(&pod("", WITH_CLAIM), &[claim.clone()]), "");
+
         claim.mark_lost();
         assert_eq!(lost_claims(&pod("", ""), &[claim.clone()]), "");
         let text = lost_claims(&pod("", WITH_CLAIM), &[claim]);

@@ -23,6 +23,7 @@ pub fn of_workload(status: &Json, now: Time) -> Vec<String> {
         }
     };
     facts.extend(Hold::of(status).map(|hold| format!("{} until {}", hold.message(), hold.until())));
+
     let denial = |it: DeniedWake| format!("a wake was denied {} ago: {}", age::since(Some(it.since), now), it.message);
     facts.extend(DeniedWake::of(status).map(denial));
     facts
@@ -57,6 +58,7 @@ pub fn of_use(answers: &[(&str, PodUse)], namespace: &str) -> Vec<String> {
             lines.push(format!("pod {pod} has had no use for {}", span(unused_ms)));
         }
     }
+
     let clients = || answers.iter().flat_map(|(_, answer)| &answer.clients);
     if clients().any(|client| client.is_gateway) {
         let ingress = super::sidecar::in_namespace("ingress/NAME", namespace);
@@ -65,6 +67,7 @@ pub fn of_use(answers: &[(&str, PodUse)], namespace: &str) -> Vec<String> {
     if clients().any(|client| !client.is_gateway) {
         lines.push(format!("the annotations {PORTS} and {CLIENTS} leave a port or a client out"));
     }
+
     lines
 }
 
@@ -139,6 +142,7 @@ mod tests {
             ("b", PodUse { is_watched: true, unused_ms: Some(7_000), ..PodUse::default() }),
             ("c", PodUse { node_problem: "its node is silent".into(), ..PodUse::default() }),
         ];
+
         let expected = "\
 pod a is kept awake by:
   exec, which still runs

@@ -19,6 +19,7 @@ const PODS: usize = 5;
 pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec<String> {
     let subject = format!("{} {}", kind.name().to_ascii_lowercase(), object.key());
     let mut lines = vec![format!("{subject}: {}", state(kind, object, pods))];
+
     // The pods of a wake are no update.
     let sleep = Sleeping::of(&object.to_json()["status"]).map(|sleeping| sleeping.state);
     let wakes = sleep.is_some_and(|state| state.is_down() || state == State::Woken);
@@ -29,17 +30,20 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
             UpdateProgress::Stuck(why) => Some(format!("  it {why}")),
         });
     }
+
     if kind == Kind::Service {
         lines.extend(lack_of_address(Service::of(object)).map(|why| format!("  it has no external address: {why}")));
         if allows_no_client(object) {
             lines.push("  its loadBalancerSourceRanges allow no client: none is a valid IPv4 range".to_owned());
         }
     }
+
     let problems = fields::conditions(object).into_iter().filter(is_problem);
     lines.extend(problems.map(|problem| format!("  {}: {}", problem.reason, problem.message)));
     let troubled: Vec<(&Pod, String)> = pods.iter().filter_map(|pod| Some((pod, why::trouble(pod)?))).collect();
     lines.extend(troubled.iter().take(PODS).map(|(pod, trouble)| format!("  pod {} {trouble}", pod.name())));
     lines.extend((troubled.len() > PODS).then(|| format!("  {} more pods are not ready", troubled.len() - PODS)));
+
     // Events may be up to an hour old and out of date, so only the newest event is considered.
     let last = events.iter().max_by_key(|event| columns::last_seen(event).map(|time| time.unix_ms()));
     if let Some(event) = last.filter(|event| event.r#type == "Warning") {
@@ -48,12 +52,14 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
             lines.push(format!("  last event: {warning}"));
         }
     }
+
     lines.extend(troubled.first().map(|(pod, _)| format!("more: minictl why {} -n {}", pod.name(), pod.namespace())));
     let is_failure = |condition: &StatusCondition| condition.r#type == "Failed" && condition.status == "True";
     if kind == Kind::Job && troubled.is_empty() && fields::conditions(object).iter().any(is_failure) {
         let meta = object.meta();
         lines.push(format!("the logs of its gone pods: minictl logs job/{} --gone -n {}", meta.name, meta.namespace));
     }
+
     lines
 }
 
@@ -181,6 +187,7 @@ mod tests {
         let on_delete = "spec: {updateStrategy: {type: OnDelete}}, status: {desiredNumberScheduled: 2}";
         let cron = "spec: {schedule: '@daily'}, status: {lastScheduleTime: '2030-01-01T00:00:00Z'}";
         let scaler = format!("spec: {{minReplicas: 2, maxReplicas: 4}}, status: {{conditions: [{limited}]}}");
+
         for (kind, fields, want) in [
             (Kind::Deployment, "spec: {replicas: 2, paused: true}", "present template; the update is paused"),
             (Kind::Deployment, &format!("status: {{conditions: [{late}]}}"), "it is stuck: late"),
@@ -218,6 +225,7 @@ mod tests {
         let of_other_proxy = format!("{marked}, labels: {{service.kubernetes.io/service-proxy-name: other}}");
         let only_ipv6 = "loadBalancerSourceRanges: ['2001:db8::/32']";
         let with_class = format!("{only_ipv6}, loadBalancerClass: example.org/other");
+
         for (meta, spec, is_named) in [
             (marked.as_str(), only_ipv6, true),
             (&marked, "loadBalancerSourceRanges: [wrong, '::/0']", true),

@@ -57,6 +57,7 @@ pub async fn minictl_with_input(fake: &Fake, arguments: &[&str], input: &[u8]) -
         drop(stdin);
         child.wait_with_output().expect("it can be waited for")
     });
+
     match tokio::time::timeout(PATIENCE, waited).await {
         Ok(output) => ran(output.expect("the wait does not fail")),
         Err(_) => {

@@ -75,6 +75,7 @@ impl Resolver {
             // A client must not take half of an answer for all of it.
             answer.answers.clear();
         }
+
         encode(&answer, limit_bytes)
     }
 
@@ -107,6 +108,7 @@ impl Resolver {
                     return code.unwrap_or(ResponseCode::ServFail);
                 }
             };
+
             let is_asked = |data: &RData| [data.record_type(), RecordType::ANY].contains(&query.query_type);
             if let [alias @ RData::CNAME(target)] = &records[..]
                 && !is_asked(alias)
@@ -116,13 +118,16 @@ impl Resolver {
                 found = self.find(&name);
                 continue;
             }
+
             records.retain(is_asked);
             if records.is_empty() {
                 answer.authorities.extend(authority(&name));
             }
+
             answer.answers.extend(shuffled(records).map(|data| Record::from_rdata(name.clone(), TTL_S, data)));
             return ResponseCode::NoError;
         }
+
         ResponseCode::ServFail
     }
 
@@ -152,6 +157,7 @@ fn empty_answer(request: &Message) -> Message {
         edns.set_max_payload(PAYLOAD_BYTES).set_dnssec_ok(asked.flags().dnssec_ok);
         answer.set_edns(edns);
     }
+
     answer
 }
 

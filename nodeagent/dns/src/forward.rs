@@ -61,6 +61,7 @@ impl Forwarder {
         if let Some((answer, _)) = lock(&self.kept).get(key).filter(|(_, expires)| Instant::now() < *expires) {
             return Some([id, &answer[2..]].concat());
         }
+
         let _permit = self.waiting.try_acquire().ok()?;
         let servers = servers();
         let plan = lock(&self.upstream).plan(&servers, Instant::now());
@@ -69,6 +70,7 @@ impl Forwarder {
             let question = question.to_vec();
             tokio::spawn(async move { ask_one(&upstream, server, &question, is_tcp).await });
         }
+
         let mut partial = None;
         for server in plan.order {
             let Some(answer) = ask_one(&self.upstream, server, question, is_tcp).await else { continue };
@@ -83,6 +85,7 @@ impl Forwarder {
                 partial = Some(answer);
             }
         }
+
         partial
     }
 
@@ -105,6 +108,7 @@ async fn ask_one(upstream: &Mutex<Upstream>, server: SocketAddr, question: &[u8]
     lock(upstream).asked(server, Instant::now());
     let answer = in_time(is_tcp).await.ok()?.ok()?;
     lock(upstream).answered(server);
+
     // A datagram that fills the buffer may have been longer.
     let is_cut = || answer.len() >= DATAGRAM_BYTES || answer.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
     if !is_tcp
@@ -113,6 +117,7 @@ async fn ask_one(upstream: &Mutex<Upstream>, server: SocketAddr, question: &[u8]
     {
         return Some(whole);
     }
+
     Some(answer)
 }
 
@@ -122,12 +127,14 @@ async fn exchange(server: SocketAddr, question: &[u8], is_tcp: bool) -> io::Resu
         send(&mut stream, question).await?;
         return receive(&mut stream).await;
     }
+
     // Each query gets a random source port, which makes answers hard to forge.
     let any: SocketAddr =
         if server.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
     let socket = UdpSocket::bind(any).await?;
     socket.connect(server).await?;
     socket.send(question).await?;
+
     loop {
         let mut answer = Vec::with_capacity(DATAGRAM_BYTES);
         socket.recv_buf(&mut answer).await?;

@@ -76,6 +76,7 @@ impl RulesWriter {
         for service in services {
             encoding::message::encode(SERVICES, service, &mut bytes);
         }
+
         // The mark comes last, so a cut file lacks it.
         bytes.extend(NetworkRules { is_complete: true, ..NetworkRules::default() }.encode_to_vec());
         let draft = self.path.with_extension("draft");
@@ -142,6 +143,7 @@ impl RulesReader {
                 return Ok(news);
             }
         }
+
         let mut file = File::open(&self.path)?;
         bytes.clear();
         file.read_to_end(&mut bytes)?;
@@ -161,6 +163,7 @@ fn parse(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
     {
         length = bytes.len() - rest.len();
     }
+
     let Some(first) = NetworkRules::decode(&bytes[..length]).ok().filter(|first| first.is_complete) else {
         return (Vec::new(), 0);
     };
@@ -211,17 +214,21 @@ mod tests {
         let mut reader = RulesReader::new(path.clone());
         let mut writer = RulesWriter::new(path.clone());
         assert_eq!((shown(&reader.news()).as_str(), writer.is_current()), ("", false));
+
         fs::write(&path, NetworkRules { is_complete: true, ..change("old") }.encode_to_vec()).expect("written");
         assert_eq!(shown(&reader.news()), "old!");
         writer.replace([service("a"), service("b")].iter(), &NetworkRules::default()).expect("written");
         writer.append(&change("c"));
         assert_eq!(shown(&reader.news()), "ab!c");
+
         writer.append(&change("d"));
         writer.append(&change("e"));
         assert_eq!((shown(&reader.news()).as_str(), shown(&reader.news()).as_str()), ("de", ""));
+
         let by_old_program = NetworkRules::decode(&*fs::read(&path).expect("read")).expect("decoded");
         assert_eq!(shown(&[by_old_program]), "ab!");
         assert!(writer.is_current());
+
         writer.append(&change(&"x".repeat(CHANGES_BYTES)));
         assert_eq!((shown(&reader.news()).as_str(), writer.is_current()), ("", false));
     }

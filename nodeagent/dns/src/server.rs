@@ -81,6 +81,7 @@ impl Server {
         loop {
             while tasks.try_join_next().is_some() {}
             let server = Arc::clone(&self);
+
             // All arms are cancel safe: `end` is kept for the next round. An error concerns only one client.
             tokio::select! {
                 received = self.udp.recv_from(&mut buffer) => {
@@ -102,6 +103,7 @@ impl Server {
                 () = &mut end => break,
             }
         }
+
         // After the time limit, only idle connections are left.
         let _ = timeout(DRAIN, tasks.join_all()).await;
     }

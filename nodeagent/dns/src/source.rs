@@ -21,6 +21,7 @@ impl Source {
             if message.is_complete {
                 self.zone = None;
             }
+
             let zone = self.zone.get_or_insert_default();
             for key in &message.removed_services {
                 zone.remove(key);
@@ -29,6 +30,7 @@ impl Source {
                 zone.set(service);
             }
         }
+
         self.zone.as_ref()
     }
 }

@@ -45,6 +45,7 @@ fn outside_answer(question: &[u8], is_tcp: bool) -> Vec<u8> {
         ("missing", _) => (0, false, ResponseCode::NXDomain),
         _ => (1, false, ResponseCode::NoError),
     };
+
     answer.metadata.truncation = is_cut;
     answer.metadata.response_code = code;
     let address = |last| RData::A(std::net::Ipv4Addr::new(192, 0, 2, last).into());
@@ -53,6 +54,7 @@ fn outside_answer(question: &[u8], is_tcp: bool) -> Vec<u8> {
         let (_, soa) = zone::authority("").expect("a record");
         answer.authorities.push(Record::from_rdata(Name::from_ascii("test.").expect("a name"), 60, soa));
     }
+
     answer.to_vec().expect("encoded")
 }
 
@@ -107,6 +109,7 @@ async fn exchange(server: SocketAddr, question: &Message, way: Way) -> Message {
             forward::send(&mut stream, &bytes).await.expect("sent");
             return forward::receive(&mut stream).await.expect("an answer");
         }
+
         let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
         socket.send_to(&bytes, server).await.expect("sent");
         let (answer, _) = receive(&socket).await;
@@ -160,6 +163,7 @@ fn write_services(file: &Path) {
     for name in ["small", "large", "partly", "neverwhole", "broken", "missing"] {
         services.push(alias(name, &format!("{name}.test")));
     }
+
     let rules = NetworkRules { services, is_complete: true, ..NetworkRules::default() };
     std::fs::write(file, rules.encode_to_vec()).expect("written");
 }
@@ -178,6 +182,7 @@ async fn names_get_their_records() {
     let file = dir.path().join("services");
     let server = start(&file, vec![start_outside()], std::future::pending());
     assert_eq!(ask(server, "web.n.svc.cluster.local", A, Way::Udp).await, "ServFail");
+
     write_services(&file);
     for (name, kind, want) in [
         ("WEB.n.svc.cluster.local", A, "NoError 10.43.0.9"),
@@ -235,6 +240,7 @@ async fn names_get_their_records() {
 async fn a_cut_answer_has_the_records_that_fit() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start_with_services(dir.path());
+
     // The encoder needs room for a whole name before it compresses it, so the last address may be left out.
     for (name, way, addresses, is_cut) in [
         ("many.n.svc.cluster.local", Way::Udp, 28..=29, true),
@@ -281,6 +287,7 @@ async fn the_form_of_the_answer_follows_the_query() {
             assert!(answer.metadata.authoritative, "{name}");
         }
     }
+
     let usual = question("web.n.svc.cluster.local", RecordType::A, Way::Edns);
     let [mut newer, mut notify, mut double] = [usual.clone(), usual.clone(), usual.clone()];
     newer.edns.as_mut().expect("EDNS").set_version(1);
@@ -299,6 +306,7 @@ async fn a_silent_nameserver_is_asked_first_only_after_it_has_answered_again() {
     let upstream = vec![first.local_addr().expect("an address"), start_outside()];
     let server = start(Path::new("/nowhere"), upstream, std::future::pending());
     assert_eq!(ask(server, "a.test", RecordType::A, Way::Udp).await, "NoError 192.0.2.1");
+
     receive(&first).await;
     // From now on the first nameserver answers, and says that no name exists.
     tokio::spawn(async move {
@@ -310,12 +318,14 @@ async fn a_silent_nameserver_is_asked_first_only_after_it_has_answered_again() {
         }
     });
     assert_eq!(ask(server, "b.test", RecordType::A, Way::Udp).await, "NoError 192.0.2.1", "from the second one");
+
     for number in 0..300 {
         if ask(server, &format!("c{number}.test"), RecordType::A, Way::Udp).await == "NXDomain" {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     panic!("the first nameserver does not get its place back");
 }
 

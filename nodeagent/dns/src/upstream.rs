@@ -45,6 +45,7 @@ impl Upstream {
         for server in &probes {
             self.asked(*server, now);
         }
+
         Plan { order, probes }
     }
 
@@ -73,6 +74,7 @@ mod tests {
         assert_eq!(upstream.plan(&[a, b], at(500)), plan([b, a], &[]));
         assert_eq!(upstream.plan(&[a, b], at(2_000)), plan([b, a], &[a]));
         assert_eq!(upstream.plan(&[a, b], at(2_001)), plan([b, a], &[]), "one copy is enough");
+
         upstream.asked(b, at(2_001));
         assert_eq!(upstream.plan(&[a, b], at(3_000)), plan([b, a], &[]), "both are silent, and b has answered later");
         upstream.answered(a);

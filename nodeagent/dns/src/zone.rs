@@ -78,6 +78,7 @@ impl Zone {
         for (reverse, host) in &names.pointers {
             self.hosts.entry(reverse.clone()).or_default().push(host.clone());
         }
+
         self.namespaces.entry(namespace.to_owned()).or_default().insert(name.to_owned(), names);
     }
 
@@ -89,6 +90,7 @@ impl Zone {
         if services.is_empty() {
             self.namespaces.remove(namespace);
         }
+
         for (reverse, host) in names.pointers {
             let Some(hosts) = self.hosts.get_mut(&reverse) else { continue };
             hosts.retain(|other| *other != host);
@@ -103,6 +105,7 @@ impl Zone {
         if !is_ours(name) {
             return Some(self.hosts.get(name)?.iter().map(|host| RData::PTR(PTR(host.clone()))).collect());
         }
+
         let labels: Vec<&str> = name.strip_suffix(CLUSTER_DOMAIN)?.split_terminator('.').collect();
         match labels[..] {
             [] => Some(vec![authority(name)?.1]),
@@ -151,6 +154,7 @@ impl ServiceNames {
                 names.add_ports(service, own, &host, endpoint.ports.iter().copied());
             }
         }
+
         names
     }
 
@@ -206,15 +210,18 @@ mod tests {
             endpoints: vec![Endpoint { ip: ip.into(), ..Endpoint::default() }],
             ..ServiceRoute::default()
         };
+
         let count = |zone: &Zone, name: &str| zone.find(name).map(|records| records.len());
         let mut zone = Zone::default();
         zone.set(&headless("n/a", "10.42.0.1"));
         zone.set(&headless("n/b", "10.42.0.1"));
         assert_eq!(count(&zone, "1.0.42.10.in-addr.arpa"), Some(2));
+
         zone.set(&headless("n/a", "10.42.0.2"));
         assert_eq!(count(&zone, "1.0.42.10.in-addr.arpa"), Some(1));
         assert_eq!(count(&zone, "10-42-0-1.a.n.svc.cluster.local"), None);
         assert_eq!(count(&zone, "10-42-0-2.a.n.svc.cluster.local"), Some(1));
+
         zone.remove("n/a");
         assert_eq!(count(&zone, "n.svc.cluster.local"), Some(0));
         zone.remove("n/b");

@@ -84,9 +84,11 @@ impl Dispatcher {
                     continue;
                 }
             };
+
             while self.doors.iter().map(load).sum::<usize>() >= self.max_connections {
                 self.make_room().await;
             }
+
             self.shared.is_crowded.store(false, Ordering::Relaxed);
             if let (Ok(stream), Some(door)) = (stream.into_std(), self.doors.iter().min_by_key(|door| load(door))) {
                 door.connections.fetch_add(1, Ordering::Relaxed);
@@ -176,10 +178,12 @@ impl Acceptors {
                 started.push(Acceptor::start(&dispatcher, adopt(listener)?, Entrance { port: None, is_tls }));
             }
         }
+
         let mut inherited = HashMap::new();
         for listener in inner.inherited {
             inherited.insert(listener.local_addr()?.port(), adopt(listener)?);
         }
+
         let mut acceptors = Acceptors {
             dispatcher,
             _of_node: started,
@@ -212,6 +216,7 @@ impl Acceptors {
             let port = port.row.as_ref()?;
             Some((port.inner, Entrance { port: Some(Arc::clone(name)), is_tls: port.has_tls() }))
         });
+
         let like_node = [false, true].map(|is_tls| Entrance { port: None, is_tls });
         for (inner, entrance) in of_gateways.chain(table.settings.service_ports.into_iter().flatten().zip(like_node)) {
             let listener = match former.remove(&inner) {
@@ -222,6 +227,7 @@ impl Acceptors {
                 Some(changed) => Ok(Arc::clone(&changed.listener)),
                 None => inherited.remove(&inner).map_or_else(|| open((self.inner_address, inner).into()), Ok),
             };
+
             match listener {
                 Ok(listener) => {
                     self.of_gateways.insert(inner, Acceptor::start(&self.dispatcher, listener, entrance));

@@ -18,6 +18,7 @@ impl Alarm {
         if deadline < sleep.deadline() {
             sleep.as_mut().reset(deadline);
         }
+
         loop {
             ready!(sleep.as_mut().poll(cx));
             if sleep.deadline() >= deadline {

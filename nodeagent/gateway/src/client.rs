@@ -145,6 +145,7 @@ impl Client {
         if self.is_busy() {
             return None;
         }
+
         let (stage, since) = self.stage.get();
         let usual = match (stage, pressure.draining_since) {
             (Stage::Handshake, _) => since + limits.handshake,
@@ -200,6 +201,7 @@ mod tests {
         let draining = |after| Pressure { draining_since: Some(start + Duration::from_secs(after)), is_crowded: false };
         let crowded = Pressure { draining_since: None, is_crowded: true };
         let seconds = |pressure| client.deadline(&Limits::default(), pressure).map(|end| (end - start).as_secs());
+
         for (stage, pressure, want) in [
             (Stage::Handshake, Pressure::default(), 10),
             (Stage::Head, draining(0), 30),
@@ -211,6 +213,7 @@ mod tests {
             client.stage.set((stage, start));
             assert_eq!(seconds(pressure), Some(want), "{stage:?} {pressure:?}");
         }
+
         let _open = OpenRequest::new(Rc::clone(&client));
         assert_eq!(seconds(crowded), None);
         client.blocked_since.set(Some(start));

@@ -28,6 +28,7 @@ impl Interim {
             if found.status() == StatusCode::CONTINUE || count.fetch_add(1, Ordering::Relaxed) >= MAX_ANSWERS {
                 return;
             }
+
             let mut answer = Response::new(());
             *answer.status_mut() = found.status();
             *answer.headers_mut() = found.headers().clone();

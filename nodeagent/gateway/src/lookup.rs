@@ -49,6 +49,7 @@ impl Found<'_> {
             PathMatch::Prefix(prefix) => segments(prefix).count(),
             PathMatch::Exact(_) | PathMatch::Pattern(_) => usize::MAX,
         };
+
         // Some backends choose their handler before they decode. For them, `/%6Fpen` is outside of the route `/open`.
         let mut pairs = segments(sent).zip(segments(request.path)).take(named);
         let is_plain = pairs.all(|(sent, normal)| sent.eq_ignore_ascii_case(normal));
@@ -87,6 +88,7 @@ pub fn route<'a>(table: &'a Table, client: &Client, host: &str, request: &Reques
             return at_node(site, client, request);
         }
     }
+
     let port = gateway_port(table, client, host).ok_or(NO_HOST)?;
     let listener = port.listener(host).ok_or(NO_HOST)?;
     let is_right_connection = match listener.mode {
@@ -97,6 +99,7 @@ pub fn route<'a>(table: &'a Table, client: &Client, host: &str, request: &Reques
     if !is_right_connection {
         return Err(MISDIRECTED);
     }
+
     in_listener(table, port, listener, host, request)
 }
 
@@ -127,6 +130,7 @@ fn at_node<'a>(site: &'a Site, client: &Client, request: &Request<'_>) -> Result
     if site.is_hidden_at(client.local) {
         return Err(NO_HOST);
     }
+
     let first = in_site(site, request, usual_port(client))?.ok_or(NO_PATH)?;
     let mut routes = site.routes.iter().enumerate().skip(first.index);
     let here = routes.find(|(_, other)| other.is_at(client.local) && other.route.path == first.counted.route.path);
@@ -168,6 +172,7 @@ pub fn certificate(
         let certificate = table.certificate(Some(host)).filter(|_| site.gateway.as_ref() == Some(&port.gateway));
         return certificate.map(|certificate| Arc::clone(&certificate.key));
     }
+
     let parent = host.split_once('.').map(|(_, parent)| parent);
     let is_for_host = |name: &String| name == host || (parent.is_some() && name.strip_prefix("*.") == parent);
     let all = listener.certificates.iter().filter_map(|name| table.certificates.get(name.as_str())?.row.as_ref());

@@ -98,15 +98,18 @@ pub async fn handle(
             answer::refused(refusal)
         }
     };
+
     interim.finish().await;
     let must_close = is_malformed || worker.draining_since.get().is_some();
     if is_http1 && must_close && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+
     // hyper leaves out the body of an answer to HEAD, but h2 does not.
     if !is_http1 && head.method == Method::HEAD {
         *response.body_mut() = Content::Text(Bytes::new());
     }
+
     open.is_answered = true;
     Ok(response.map(|content| Answer { content, _open: open }))
 }
@@ -188,6 +191,7 @@ impl<'a> Visit<'a> {
         if let Some(details) = &mut self.details {
             details.bytes = response.body().size_hint().exact();
         }
+
         response
     }
 
@@ -264,11 +268,13 @@ impl<'a> Visit<'a> {
             let location = self.values().expand("https://$host$request_uri");
             return Err(Refusal::redirect(308, &location, "the route needs HTTPS"));
         }
+
         let must_log_in = guards::check_ranges(&route.guards, self.sender.address)?;
         *self.slot = self.worker.shared.admit(route, self.sender.address)?;
         if let Some(preflight) = route.cors.as_ref().and_then(|cors| cors::preflight(cors, head)) {
             return Err(preflight);
         }
+
         // The box keeps the state of this rare step out of each connection's memory.
         let new_cookies = if must_log_in { Box::pin(self.log_in(route, head)).await? } else { None };
         if let Some(auth) = route.guards.external.as_ref().filter(|_| new_cookies.is_none()) {
@@ -278,6 +284,7 @@ impl<'a> Visit<'a> {
             // The password is for the gateway. The backend must not learn it.
             head.headers.remove(header::AUTHORIZATION);
         }
+
         let (action, changes) = choice::action(&route.action);
         head.headers.insert(header::HOST, self.target.authority().clone());
         for change in &changes {
@@ -286,6 +293,7 @@ impl<'a> Visit<'a> {
         if let Some(changes) = &route.headers {
             edits::apply_with(&self.values(), &changes.request, &mut head.headers)?;
         }
+
         let result = match action {
             Action::Forward(forward) => self.forward(found, forward, head, body, upgrade).await,
             Action::Redirect { status, location } => {
@@ -311,6 +319,7 @@ impl<'a> Visit<'a> {
         for cookie in new_cookies.into_iter().flatten() {
             response.headers_mut().append(header::SET_COOKIE, cookie);
         }
+
         Ok(response)
     }
 
@@ -327,6 +336,7 @@ impl<'a> Visit<'a> {
                 return Ok(None);
             }
         }
+
         let Some(auth) = &route.guards.external else { return challenge.map_or(Ok(None), Err) };
         let woken = wake::table_after(&shared.table, self.table, &auth.backend).await?;
         let backend = woken.as_deref().unwrap_or(self.table).backend(&auth.backend);

@@ -204,6 +204,7 @@ impl Table {
                 };
             }
         }
+
         next
     }
 
@@ -252,6 +253,7 @@ impl Line<'_> {
             new.insert(Arc::clone(name), Arc::clone(same));
             return;
         }
+
         let row = Row::from_json(self.json.as_bytes()).map_err(|_| "it is damaged, or from a newer release");
         let row = row.and_then(compile);
         if let Err(problem) = row {
@@ -299,6 +301,7 @@ fn certificate(row: Row) -> Result<Certificate, Problem> {
     if matches!(key.keys_match(), Err(rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch))) {
         return Err("the key does not belong to the certificate");
     }
+
     let parsed = key.cert.first().and_then(|leaf| x509_parser::parse_x509_certificate(leaf).ok());
     let not_after = parsed.as_ref().map(|(_, leaf)| leaf.validity().not_after.timestamp());
     let alternatives = parsed.as_ref().and_then(|(_, leaf)| leaf.subject_alternative_name().ok()?);
@@ -345,6 +348,7 @@ mod tests {
         let old = Table::default().next(&file(1), &registry);
         let new = old.next(&file(2), &registry);
         assert!(Arc::ptr_eq(&old.sites["a"], &new.sites["a"]));
+
         let [old, new] = [&old, &new].map(|table| table.backend("b").expect("a backend"));
         assert_eq!(new.endpoints[0].address.port(), 2);
         assert!(Arc::ptr_eq(&old.turn, &new.turn));

@@ -84,6 +84,7 @@ pub fn run(config: Config, ready: impl FnOnce(), ending: impl Future<Output = ()
         let doors: io::Result<Vec<Door>> = (0..config.threads.max(1)).map(|_| start_worker(&shared, &alive)).collect();
         let doors = doors?;
         drop(alive);
+
         let connections = doors.iter().map(|door| Arc::clone(&door.connections)).collect();
         let sources = control::Sources { shared: Arc::clone(&shared), connections };
         let acceptors = Acceptors::start([config.http, config.https], config.inner, doors, Arc::clone(&shared))?;
@@ -135,6 +136,7 @@ async fn work(worker: Rc<Worker>, mut inbox: mpsc::UnboundedReceiver<Order>, ros
             Order::Review => roster.wake_all(),
         }
     }
+
     worker.draining_since.set(Some(Instant::now()));
     roster.wake_all();
     let _ = timeout(worker.shared.limits.drain, roster.emptied()).await;

@@ -52,6 +52,7 @@ async fn a_head_has_a_size() {
     for (bytes, want) in [(60_000, 200), (70_000, 431)] {
         assert_eq!(gateway.ask(get("/").header("large", "a".repeat(bytes))).await.status, want);
     }
+
     let many = format!("GET / HTTP/1.1\r\nHost: shop.test\r\n{}\r\n", "A: b\r\n".repeat(100));
     assert!(raw(gateway.http, many).await.starts_with("HTTP/1.1 431 "));
     let request = get("/").header("large", "a".repeat(70_000));
@@ -67,6 +68,7 @@ async fn no_spelling_of_a_path_passes_its_guard() {
     let gateway =
         Gateway::start(&shop([Route { guards, ..route("/admin", web()) }, route("/", web())], &[backend.address]))
             .await;
+
     for (path, want) in [
         ("/open/../admin", 403),
         ("/open/%2e%2E/admin/", 403),
@@ -84,6 +86,7 @@ async fn no_spelling_of_a_path_passes_its_guard() {
             assert_eq!(connection.ask(get(path)).await.status, want, "{path}");
         }
     }
+
     assert_eq!(count(&backend.counts.requests), 0);
 }
 
@@ -93,6 +96,7 @@ async fn a_flood_of_resets_ends_its_connection() {
     let rows = shop([route("/", web())], &[backend.address]);
     let gateway =
         Gateway::with_limits(&rows, Limits { h2_resets: 5, head: NEVER, idle: NEVER, ..Limits::default() }).await;
+
     // A slow flood gets each request to the backend first. h2 itself does not count those resets.
     for is_slow in [true, false] {
         let (mut sender, connection) = h2::client::handshake(tcp(gateway.http).await).await.expect("HTTP/2");
@@ -111,6 +115,7 @@ async fn a_flood_of_resets_ends_its_connection() {
         soon(flood).await;
         assert_eq!(gateway.ask(get("/")).await.status, 200);
     }
+
     until(async || gateway.metric("open_connections").await == Some(0.0)).await;
 }
 
@@ -118,6 +123,7 @@ async fn a_flood_of_resets_ends_its_connection() {
 async fn idle_connections_and_a_hanging_backend_do_not_stop_others() {
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
     setrlimit(Resource::RLIMIT_NOFILE, files, files).expect("a higher limit");
+
     // This process has both ends of each connection, and the other tests need files too.
     let connections = (files.saturating_sub(2_500) / 2).min(10_000);
     let backend = Backend::start("a");
@@ -130,9 +136,11 @@ async fn idle_connections_and_a_hanging_backend_do_not_stop_others() {
     for stream in &mut streams[..100] {
         stream.write_all(b"GET /hang HTTP/1.1\r\nHost: shop.test\r\n\r\n").await.expect("a request");
     }
+
     until(async || count(&backend.counts.requests) == 100).await;
     until(async || gateway.metric("open_connections").await == Some(connections as f64)).await;
     assert_eq!(gateway.ask(get("/")).await.status, 200);
+
     drop(streams);
     until(async || count(&backend.counts.closed_connections) >= 100).await;
     until(async || gateway.metric("open_connections").await == Some(0.0)).await;
@@ -148,6 +156,7 @@ async fn at_the_limit_idle_connections_make_room_and_busy_ones_stay() {
     for _ in 0..25 {
         idle.push(tcp(gateway.http).await);
     }
+
     assert!(gateway.metric("open_connections").await.is_some_and(|open| open <= 10.0));
     let answer = raw(gateway.http, "GET / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n").await;
     assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");

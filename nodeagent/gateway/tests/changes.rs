@@ -48,6 +48,7 @@ impl Load {
                 }
             }
         }
+
         load
     }
 
@@ -116,12 +117,14 @@ async fn no_request_fails_while_routes_certificates_and_endpoints_change() {
     let mut tunnel = websocket(gateway.http).await;
     let mut load = Load::start(&gateway, &[old, new], false);
     let mut ending = JoinSet::new();
+
     for version in 1..=100 {
         // As in a rolling update, an endpoint leaves the table, and ends when the gateway has let go of it.
         let leaving = (version % 10 == 0).then(|| backends.remove(0));
         backends.resize_with(2, || Backend::start("a"));
         gateway.change(&rows(if version < 50 { old } else { new }, version, &addresses(&backends)), "").await;
         load.go_on(40).await;
+
         if let Some(leaving) = leaving {
             ending.spawn(async move {
                 let counts = &leaving.counts;
@@ -131,6 +134,7 @@ async fn no_request_fails_while_routes_certificates_and_endpoints_change() {
             });
         }
     }
+
     soon(ending.join_all()).await;
     load.go_on(100).await;
     load.end().await;
@@ -145,6 +149,7 @@ async fn no_get_fails_when_an_endpoint_ends_before_the_table_says_so() {
     let gateway = Gateway::start(&rows(&certificate("team/tls", HOST), 0, &addresses)).await;
     let answers = Arc::new(AtomicUsize::new(0));
     let mut clients = JoinSet::new();
+
     for path in ["/", "/h2", "/", "/h2", "/", "/h2"] {
         let mut connection = Connection::http1(gateway.http).await;
         let answers = Arc::clone(&answers);
@@ -155,6 +160,7 @@ async fn no_get_fails_when_an_endpoint_ends_before_the_table_says_so() {
             }
         });
     }
+
     for step in 1..5 {
         until(async || count(&answers) > step * 300).await;
         backends.pop();
@@ -174,6 +180,7 @@ async fn no_request_fails_while_a_second_gateway_takes_over() {
     };
     let mut gateway = Gateway::with(&rows, setup()).await;
     let mut load = Load::start(&gateway, &[&certificate], true);
+
     for _ in 0..3 {
         load.go_on(300).await;
         let mut old = std::mem::replace(&mut gateway, Gateway::with(&rows, setup()).await);
@@ -181,6 +188,7 @@ async fn no_request_fails_while_a_second_gateway_takes_over() {
         old.begin_drain();
         old.ended().await;
     }
+
     load.go_on(100).await;
     load.end().await;
 }

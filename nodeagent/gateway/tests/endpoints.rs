@@ -36,6 +36,7 @@ async fn endpoints_take_turns_over_kept_connections_across_changes() {
             order += reply.header("backend");
             gateway.change(&shop(routes.clone(), &addresses), "").await;
         }
+
         assert_eq!(order, "abcabcabc");
         assert_eq!(backends.each_ref().map(|backend| count(&backend.counts.connections)), [1, 1, 1]);
     }
@@ -56,6 +57,7 @@ async fn an_endpoint_that_refuses_or_never_accepts_is_left_out() {
     let backend = Backend::start("a");
     let closed = bound();
     let refusing = closed.local_addr().expect("a port");
+
     // With a full queue, the kernel drops the first packet of each further connection.
     let listener = bound().listen(0).expect("a listener");
     let silent = listener.local_addr().expect("a port");
@@ -68,6 +70,7 @@ async fn an_endpoint_that_refuses_or_never_accepts_is_left_out() {
         }
         assert_eq!(gateway.metric(RETRIES).await, Some(1.0));
     }
+
     for (addresses, want) in [(&[][..], 503), (&[refusing], 502), (&[silent], 504)] {
         let connect_timeout_ms = (want == 504).then_some(200);
         let gateway = steady(&shop([route("/", Forward { connect_timeout_ms, ..web() })], addresses)).await;
@@ -93,6 +96,7 @@ async fn only_a_harmless_request_is_repeated_after_a_close_without_an_answer() {
         let gateway = steady(&shop([route("/", web())], &[address])).await;
         let mut connection = Connection::http1(gateway.http).await;
         assert_eq!(connection.ask(get("/")).await.status, 200);
+
         let reply = connection.ask_with(get("/").method(method), full(body)).await;
         assert_eq!((reply.status, count(&seen)), (want, heads), "{method}");
     }
@@ -104,6 +108,7 @@ async fn a_kept_connection_that_its_endpoint_has_closed_fails_no_request() {
     let b = Backend::start("b");
     let gateway = steady(&shop([route("/", web())], &[a.address, b.address])).await;
     assert_eq!(gateway.ask(get("/")).await.header("backend"), "a");
+
     let counts = Arc::clone(&a.counts);
     drop(a);
     until(async || count(&counts.closed_connections) == 1).await;
@@ -125,6 +130,7 @@ async fn a_refused_stream_goes_to_another_endpoint_with_its_body() {
             });
         }
     });
+
     let routes = [route("/", Forward { protocol: Protocol::H2c, ..web() })];
     let gateway = steady(&shop(routes, &[refusing, backend.address])).await;
     let reply = Connection::http2(gateway.http).await.ask_with(Request::post("/"), full("hi")).await;
@@ -143,6 +149,7 @@ async fn many_open_streams_get_more_connections() {
             open.push((sender, connection.send(Request::post("/echo"), body).await.expect("a head")));
         }
     }
+
     assert_eq!(count(&backend.counts.connections), 3);
 }
 

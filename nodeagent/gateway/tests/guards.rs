@@ -54,6 +54,7 @@ async fn the_guards_come_in_their_order() {
         cors: Some(Cors { origins: vec!["*".into()], ..Cors::default() }),
         ..route("/", Forward { max_body_bytes: Some(1), ..web() })
     };
+
     type Change = fn(&mut Route);
     let steps: [(Change, &[u16]); 8] = [
         (|_| (), &[308]),
@@ -65,6 +66,7 @@ async fn the_guards_come_in_their_order() {
         (|route| route.guards.external = None, &[413]),
         (|route| route.action = Action::Refuse, &[503]),
     ];
+
     for (step, statuses) in steps {
         step(&mut guarded);
         let rows = [shop([guarded.clone()], &[backend.address]), vec![endpoints("auth", &[auth.address])]].concat();
@@ -75,6 +77,7 @@ async fn the_guards_come_in_their_order() {
             assert_eq!(Connection::http1(gateway.http).await.ask_with(request, full("hi")).await.status, *want);
         }
     }
+
     assert_eq!([count(&auth.counts.requests), count(&backend.counts.requests)], [1, 0]);
 }
 
@@ -95,6 +98,7 @@ async fn a_rate_limit_is_shared_by_an_ingress_and_survives_changes() {
     for (path, want) in [("/a", 200), ("/b", 200), ("/a", 429), ("/c", 200), ("/d", 200), ("/d", 200), ("/d", 200)] {
         assert_eq!(gateway.ask(get(path)).await.status, want, "{path}");
     }
+
     routes.pop();
     gateway.change(&shop(routes, &[backend.address]), "").await;
     let reply = gateway.ask(get("/b")).await;
@@ -111,12 +115,14 @@ async fn a_password_opens_a_route_until_its_hash_changes() {
     let gateway = Gateway::start(&rows(&USERS)).await;
     let reply = gateway.ask(get("/")).await;
     assert_eq!((reply.status, reply.header("www-authenticate")), (401, r#"Basic realm="the \"shop\"  X: y""#));
+
     let ask = async |user, password| gateway.ask(get("/").header("authorization", login(user, password))).await;
     for (user, _) in [USERS, USERS].concat() {
         let reply = ask(user, PASSWORD).await;
         assert_eq!((reply.status, reply.seen("authorization").len()), (200, 0), "{user}");
         assert_eq!(ask(user, "wrong").await.status, 401, "{user}");
     }
+
     assert_eq!(ask("unknown", PASSWORD).await.status, 401);
     gateway.change(&rows(&[("sha", "{SHA}2jmj7l5rSw0yVb/vlWAYkK/YBwk=")]), "").await;
     assert_eq!([ask("sha", PASSWORD).await.status, ask("md5", PASSWORD).await.status], [401, 401]);
@@ -165,12 +171,14 @@ async fn the_question_describes_the_request_without_its_body() {
         let heads = heads.clone();
         async move { heads.send(read_head(&mut stream).await) }
     });
+
     let guards = Guards { external: Some(external()), ..Guards::default() };
     let gateway =
         Gateway::start(&[site(HOST, [Route { guards, ..route("/", web()) }]), endpoints("auth", &[auth])]).await;
     let request = Request::put("/b/../a?c").header("cookie", "a=1").header("x-original-method", "GET");
     let request = request.header("x-user", "claimed");
     assert_eq!(Connection::http1(gateway.http).await.ask_with(request, full("hi")).await.status, 500);
+
     let head = soon(seen.recv()).await.flatten().expect("a question");
     for line in [
         "GET /check?for=%2Fa%3Fc HTTP/1.1",
@@ -183,6 +191,7 @@ async fn the_question_describes_the_request_without_its_body() {
     ] {
         assert!(head.lines().any(|found| found == line), "{line} in {head}");
     }
+
     assert!(!["content-length", "claimed", "method: GET"].iter().any(|text| head.contains(text)), "{head}");
 }
 
@@ -193,6 +202,7 @@ async fn a_login_server_gets_its_method_and_the_true_host_and_sets_all_its_cooki
         let cookies: String = head.trim().lines().map(|line| format!("Set-Cookie: {line}\r\n")).collect();
         stream.write_all(format!("HTTP/1.1 401 No\r\n{cookies}Content-Length: 0\r\n\r\n").as_bytes()).await
     });
+
     let external = Some(ExternalAuth {
         method: Some("POST".into()),
         sign_in: Some("https://login.test?rm=$request_method".into()),
@@ -200,12 +210,14 @@ async fn a_login_server_gets_its_method_and_the_true_host_and_sets_all_its_cooki
         request_headers: vec![HeaderEdit::Set("X-Site".into(), "$scheme://$host".into())],
         ..external()
     });
+
     let settings = Row::Settings(Settings { trusted_proxies: vec![range("127.0.0.1")], ..Settings::default() });
     let routes = [guarded("/", Guards { external, ..Guards::default() })];
     let gateway = Gateway::start(&[settings, site(HOST, routes), endpoints("auth", &[auth])]).await;
     let request = Request::put("/a//b").header("x-forwarded-host", "open.test").header("x-forwarded-proto", "https");
     let reply = gateway.ask(request.header("x-request-id", "7").header("proxy-authorization", "Basic YTpi")).await;
     assert_eq!(reply.header("location"), "https://login.test?rm=PUT&next=https%3A%2F%2Fshop.test%2Fa%2F%2Fb");
+
     for line in [
         "POST /check?for=%2Fa%2Fb HTTP/1.1",
         "x-forwarded-host: shop.test",
@@ -236,6 +248,7 @@ async fn one_guard_may_be_enough_but_no_client_names_its_own_user() {
     let routes = routes.map(|route| Route { headers: Some(Box::new(headers.clone())), ..route });
     let gateway =
         Gateway::start(&[shop(routes, &[backend.address]), vec![endpoints("auth", &[auth.address])]].concat()).await;
+
     for (path, password, verdict, want) in [
         ("/home", "wrong", 403, (200, "")),
         ("/away", "wrong", 403, (401, "")),
@@ -263,6 +276,7 @@ async fn a_download_and_a_websocket_count_until_they_end() {
     let mut tunnel = websocket(gateway.http).await;
     assert_echoes(&mut tunnel).await;
     assert_eq!([gateway.ask(get("/")).await.status, gateway.ask(get("/free")).await.status], [429, 200]);
+
     drop(tunnel);
     until(async || gateway.ask(get("/")).await.status == 200).await;
 }

@@ -146,6 +146,7 @@ async fn a_path_changes_only_where_a_guard_needs_it() {
     let mut rows = shop([guarded("/admin", closed), route("/", web())], &[backend.address]);
     rows.extend([site("open.test", [route("/", web())]), site("part.test", [route("/a", web())])]);
     rows.push(site("secure.test", [Route { needs_https: true, ..route("/", web()) }]));
+
     let gateway = Gateway::start(&rows).await;
     let ask = async |host: &str, path: &str| gateway.ask(get(path).header("host", host)).await;
     for (path, with_guard, of_part) in [
@@ -160,6 +161,7 @@ async fn a_path_changes_only_where_a_guard_needs_it() {
             assert_eq!(ask(host, path).await.seen(":uri").concat(), want.unwrap_or(path), "{host}{path}");
         }
     }
+
     assert_eq!(ask("secure.test", "/a//b").await.header("location"), "https://secure.test/a//b");
 }
 
@@ -171,6 +173,7 @@ async fn an_ingress_changes_headers_in_both_directions() {
         request: vec![set("X-Client", "$remote_addr"), set("X-Team", "$remote_user"), set("Upgrade", "h2c")],
         answer: vec![set("X-For", "$http_origin"), HeaderEdit::Remove("Backend".into()), set("Content-Length", "1")],
     };
+
     let forward = Forward { rewrite: Some("/$2".into()), forwarded_prefix: Some("/$1".into()), ..web() };
     let routes = [Route { path: PathMatch::Pattern("/(app)/(.*)".into()), ..route("", forward) }, Route::default()];
     let routes = routes.map(|route| Route { headers: Some(Box::new(headers.clone())), ..route });
@@ -179,6 +182,7 @@ async fn an_ingress_changes_headers_in_both_directions() {
     let names = ["x-client", "x-team", "x_team", "upgrade", "x-forwarded-prefix", "via"];
     assert_eq!(names.map(|name| reply.seen(name).concat()), ["127.0.0.1", "", "", "", "/app", "2 cdn, 1.1 minipod"]);
     assert_eq!(reply.header("backend"), "");
+
     let own = gateway.ask(get("/").header("origin", "https://a.test")).await;
     assert_eq!((own.status, own.header("x-for")), (503, "https://a.test"));
 }

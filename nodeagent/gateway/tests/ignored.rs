@@ -33,6 +33,7 @@ async fn ignored_requests_and_visitors_never_share_a_connection() {
             stream.write_all(answer.as_bytes()).await.expect("written");
         }
     });
+
     let frozen = bound();
     let endpoints = [frozen.local_addr().expect("a port"), awake];
     let gateway = Gateway::start(&rows(checks(false), &endpoints, None)).await;
@@ -46,6 +47,7 @@ async fn ignored_requests_and_visitors_never_share_a_connection() {
     ] {
         assert_eq!(client.ask(get(path)).await.header("ignored"), want, "{path}");
     }
+
     for (ignored, want) in [
         (Ignored { clients: vec![range("127.0.0.0/8")], ..Ignored::default() }, "true"),
         (Ignored { clients: vec![range("192.0.2.0/24")], ..Ignored::default() }, "false"),
@@ -65,6 +67,7 @@ async fn the_gateway_answers_only_for_a_workload_that_sleeps_and_can_wake() {
     let limits = Limits { sleep_news: SHORT, ..Limits::default() };
     let gateway = Gateway::with_limits(&rows(checks(false), &[], wake), limits).await;
     assert_eq!(gateway.ask(get("/healthz")).await.status, 503, "it cannot wake");
+
     for asleep in [rows(checks(true), &[], wake), rows(checks(true), &refusing, None)] {
         gateway.change(&asleep, "").await;
         let reply = gateway.ask(get("/healthz")).await;
@@ -72,6 +75,7 @@ async fn the_gateway_answers_only_for_a_workload_that_sleeps_and_can_wake() {
         assert_eq!(gateway.ask(Request::post("/healthz")).await.status, 503);
         assert_eq!(gateway.ask(get("/status/closed")).await.status, 403);
     }
+
     gateway.change(&rows(checks(false), &refusing, None), "").await;
     assert_eq!(gateway.ask(get("/healthz")).await.status, 502, "it is awake and broken");
     assert_eq!(count(&service.counts.connections), 0, "nothing has knocked");

@@ -23,6 +23,7 @@ async fn a_route_rewrites_or_redirects() {
     let reply = gateway.ask(get("/Files/a?b")).await;
     let seen = [":uri", "host", "x-forwarded-host"].map(|name| reply.seen(name).concat());
     assert_eq!(seen, ["/public/a?b", "inner.test", HOST]);
+
     for (path, status, location) in [
         ("/files../secret", 400, ""),
         ("/files%2e%2e/secret", 400, ""),
@@ -50,6 +51,7 @@ async fn a_body_has_its_limit_with_and_without_a_length() {
                         let _ = sender.send(Frame::data(part.into())).await;
                     }
                 });
+
                 for body in [full(text), chunked] {
                     let mut connection = Connection::over(tcp(gateway.http).await, is_h2).await;
                     assert_eq!(
@@ -78,6 +80,7 @@ async fn only_named_origins_get_the_headers_of_cors() {
     let gateway = Gateway::start(&shop([Route { cors: Some(cors), ..route("/", web()) }], &[backend.address])).await;
     let names = ["allow-origin", "allow-credentials", "expose-headers", "allow-methods", "allow-headers", "max-age"];
     let good = "https://a.app.test";
+
     for (method, origin, status, want) in [
         ("OPTIONS", good, 204, [good, "true", "X-B", "GET, PUT", "X-A", "600"]),
         ("OPTIONS", "https://other.test", 204, [""; 6]),
@@ -102,10 +105,12 @@ async fn a_cookie_keeps_a_client_at_its_endpoint_at_every_gateway() {
     let first = gateway.ask(get("/")).await;
     let (cookie, attributes) = first.header("set-cookie").split_once("; ").expect("a cookie");
     assert_eq!((first.header("backend"), attributes), ("a", "Path=/; HttpOnly; Max-Age=60; SameSite=Lax"));
+
     for gateway in [&gateway, &gateway, &other, &other] {
         let reply = gateway.ask(get("/").header("cookie", format!("x=y; {cookie}"))).await;
         assert_eq!([reply.header("backend"), reply.header("set-cookie")], ["a", ""]);
     }
+
     gateway.change(&rows(&[b.address]), "").await;
     let reply = gateway.ask(get("/").header("cookie", cookie)).await;
     assert_eq!(reply.header("backend"), "b");
@@ -138,6 +143,7 @@ async fn a_canary_is_chosen_by_header_then_cookie_then_weight() {
     let gateway =
         Gateway::start(&[shop(routes, &[old.address]), vec![endpoints("new", &[new.address])]].concat()).await;
     let mut connection = Connection::http1(gateway.http).await;
+
     for (path, header, cookie, want) in [
         ("/none", "", "", "old"),
         ("/none", "always", "never", "new"),
@@ -152,6 +158,7 @@ async fn a_canary_is_chosen_by_header_then_cookie_then_weight() {
         let reply = connection.ask(get(path).header("try", header).header("cookie", format!("try={cookie}"))).await;
         assert_eq!(reply.header("backend"), want, "{path} {header} {cookie}");
     }
+
     assert_eq!(gateway.log("team/canary", "").await.entries.len(), 4);
     let mut seen = BTreeSet::new();
     for _ in 0..64 {
@@ -172,6 +179,7 @@ async fn equal_parts_lead_to_one_endpoint_at_every_gateway_while_it_exists() {
     let routes = parts.clone().map(|(path, part)| route(path, Forward { hash_by: vec![part], ..web() }));
     let of_three = Gateway::start(&shop(routes.clone(), &[a.address, b.address, c.address])).await;
     let of_two = Gateway::start(&shop(routes, &[b.address, a.address])).await;
+
     for (path, _) in parts {
         let mut used = std::collections::BTreeSet::new();
         for doc in 0..50 {

@@ -50,6 +50,7 @@ async fn bodies_stream_in_both_directions_and_end_with_trailers() {
                 let frame = soon(answer.frame()).await.expect("a frame").expect("no error");
                 assert_eq!(frame.into_data().expect("data"), message);
             }
+
             drop(sender);
             let end = soon(answer.collect()).await.expect("an end");
             assert_eq!(end.trailers().expect("trailers")["grpc-status"], "0", "{protocol:?}");

@@ -69,12 +69,14 @@ async fn the_log_of_an_ingress_has_its_malformed_requests() {
     for (path, more) in [("/a?b=\"c\"", String::new()), ("/a/%", String::new()), ("/a/many", "A: b\r\n".repeat(100))] {
         raw(gateway.http, format!("GET {path} HTTP/1.1\r\nHost: {HOST}\r\n{more}\r\n")).await;
     }
+
     Connection::http2(gateway.http).await.ask(get("/a/large").header("a", "b".repeat(70_000))).await;
     // Empty settings, and a GET for `/a?"`, which no client library would send.
     let frames = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x08\x01\x05\0\0\0\x01\x82\x87\x04\x04/a?\"";
     let mut stream = tls(gateway.https, HOST, &config).await.expect("TLS");
     stream.write_all(frames).await.expect("a request");
     until(async || gateway.log("team/shop", "").await.entries.len() == 5).await;
+
     let entries = gateway.log("team/shop", "").await.entries;
     let found: Vec<_> = entries.iter().map(|it| (&*it.path, it.status, it.reason.contains("need an escape"))).collect();
     assert_eq!(
@@ -160,10 +162,12 @@ async fn a_routed_request_has_a_span_until_its_head() {
             )
         })
     });
+
     let rows = shop([route("/a", web())], &[backend.address]);
     let gateway = Gateway::with(&rows, Setup { tracer: Some(tracer), ..Setup::default() }).await;
     assert_eq!(gateway.ask(get("/b")).await.status, 404);
     assert_eq!(gateway.ask(get("/a")).await.seen("traceparent"), ["team/shop"]);
+
     let want = [
         "http.request.method=\"GET\"",
         "server.address=\"shop.test\"",

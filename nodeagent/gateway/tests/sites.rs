@@ -66,6 +66,7 @@ async fn answers_over_tls_have_hsts_unless_the_app_sets_its_own() {
     for (request, want) in [(get("/a"), "max-age=9"), (get("/missing"), "max-age=9"), (own, "max-age=0")] {
         assert_eq!(connection.ask(request).await.header("strict-transport-security"), want);
     }
+
     assert_eq!(gateway.ask(get("/a")).await.header("strict-transport-security"), "");
 }
 
@@ -92,6 +93,7 @@ async fn a_backend_ends_tls_itself_behind_the_guards_that_can_hold() {
     assert_eq!(ask(HOST).await.expect("an answer").header("backend"), "secure");
     assert_eq!(ask("other.test").await.expect("an answer").status, 421);
     assert_eq!(gateway.ask(get("/")).await.header("backend"), "plain");
+
     for guards in [
         Guards { allowed: vec![range("192.0.2.9")], ..Guards::default() },
         Guards { basic: Some(BasicAuth::default()), ..Guards::default() },

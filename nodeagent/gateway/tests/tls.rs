@@ -38,6 +38,7 @@ async fn the_name_chooses_the_certificate_and_alpn_the_protocol() {
         endpoints("web", &[backend.address]),
     ];
     rows.extend([&own, &wildcard, &default, &broken].map(|certificate| Row::Certificate(certificate.clone())));
+
     let gateway = Gateway::start(&rows).await;
     for (host, want) in [
         ("SHOP.test", &own),
@@ -48,6 +49,7 @@ async fn the_name_chooses_the_certificate_and_alpn_the_protocol() {
     ] {
         tls(gateway.https, host, &trusting(&[want], "h2").into()).await.expect(host);
     }
+
     for protocol in ["h2", "http/1.1"] {
         let stream = tls(gateway.https, HOST, &trusting(&[&own], protocol).into()).await.expect("TLS");
         assert_eq!(stream.get_ref().1.alpn_protocol(), Some(protocol.as_bytes()));

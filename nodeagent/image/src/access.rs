@@ -94,6 +94,7 @@ impl Access {
         if self.allows_in_any_repository(image, |_| Vec::new()) {
             return Some(LayerAccess::RepositoryUsers);
         }
+
         let is_allowed = self.allows_in_any_repository(image, |_| pod_credentials.cloned().into_iter().collect());
         let has_sent_all_layers = self.0.get(repository).is_some_and(|grant| !grant.is_partial);
         is_allowed.then_some(if has_sent_all_layers {
@@ -194,6 +195,7 @@ mod tests {
             let pod_credentials = pod_credentials.clone();
             move |_: &str| vec![pod_credentials.clone()]
         };
+
         let right = pod_credentials("r", "word");
         let wrong = pod_credentials("r", "other");
         let elsewhere = pod_credentials("s", "word");
@@ -203,17 +205,21 @@ mod tests {
         assert!(access.grant(&one, "r/a", Some(&right)) && !access.grant(&one, "r/a", Some(&right)));
         assert!(access.allows(&one, "r/a", has(&right)) && access.allows_in_any_repository(&one, has(&right)));
         assert!(!access.allows(&one, "r/a", nothing) && !access.allows_in_any_repository(&one, nothing));
+
         for no in [&wrong, &elsewhere] {
             assert!(!access.allows(&one, "r/a", has(no)) && !access.allows_in_any_repository(&one, has(no)), "{no:?}");
         }
+
         assert!(!access.allows(&other, "r/a", has(&right)), "a proof is of one image");
         assert!(!access.allows(&one, "r/b", has(&right)), "the registry was not asked for that one");
         assert!(access.grant(&one, "r/b", None));
         assert!(access.allows(&one, "r/b", nothing) && !access.allows(&one, "r/a", nothing));
+
         let mut both = Access::default();
         both.grant(&one, "r/a", Some(&wrong));
         both.add_older(&access);
         assert!(both.allows(&one, "r/a", has(&wrong)) && both.allows(&one, "r/a", has(&right)));
+
         let text = serde_json::to_string(&both).expect("written");
         assert!(!text.contains("word") && !text.contains("user"), "{text}");
         assert_eq!(serde_json::from_str::<Access>(&text).expect("read"), both);
@@ -234,6 +240,7 @@ mod tests {
             Some(LayerAccess::RepositoryUsers),
             "nobody has pulled it"
         );
+
         access.grant(&image, "r/a", Some(&right));
         for (repository, pod_credentials, want) in [
             ("r/a", Some(&right), Some(LayerAccess::RepositoryUsers)),
@@ -247,10 +254,12 @@ mod tests {
                 "{repository} {pod_credentials:?}"
             );
         }
+
         assert!(
             access.repository_may_grant(&image, "r/a", None)
                 && access.repository_may_grant(&image, "r/a", Some(&wrong))
         );
+
         // An image of another repository with the same layer, which that repository has not sent.
         let mut partial = Access::default();
         partial.grant(&image, "r/b", Some(&right));
@@ -261,13 +270,16 @@ mod tests {
             !partial.repository_may_grant(&image, "r/b", None)
                 && !partial.repository_may_grant(&image, "r/b", Some(&wrong))
         );
+
         let text = serde_json::to_string(&partial).expect("written");
         assert_eq!(serde_json::from_str::<Access>(&text).expect("read"), partial);
+
         // Once a repository has sent all layers, the record keeps that.
         let mut whole = Access::default();
         whole.grant(&image, "r/b", Some(&wrong));
         partial.add_older(&whole);
         assert!(partial.repository_may_grant(&image, "r/b", None) && partial.repository_may_grant(&image, "r/a", None));
+
         access.grant(&image, "r/b", None);
         assert_eq!(
             access.layer_access(&image, "r/c", None),
@@ -283,10 +295,12 @@ mod tests {
             registry: "r".into(),
             credentials: Credentials { user: "token".into(), password: number.to_string() },
         };
+
         let mut access = Access::default();
         for number in 0..300 {
             assert!(access.grant(&image, "r/a", Some(&pod_credentials(number))));
         }
+
         let mut newer = Access::default();
         newer.grant(&image, "r/a", Some(&pod_credentials(300)));
         newer.add_older(&access);

@@ -58,6 +58,7 @@ pub fn read(dir: &Path, host: &str) -> Result<Option<Certs>, CertsError> {
     if matches!(host, "" | "." | "..") || host.contains(['/', '\0']) {
         return Ok(None);
     }
+
     let dir = dir.join(host);
     let entries = match std::fs::read_dir(&dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -66,6 +67,7 @@ pub fn read(dir: &Path, host: &str) -> Result<Option<Certs>, CertsError> {
     let paths = entries.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>();
     let mut paths = paths.map_err(file_error("read", &dir))?;
     paths.sort();
+
     let mut certs = Certs { trusted: Vec::new(), identity: None };
     for path in paths {
         let content = |path: &Path| std::fs::read(path).map_err(file_error("read", path));
@@ -85,6 +87,7 @@ pub fn read(dir: &Path, host: &str) -> Result<Option<Certs>, CertsError> {
             _ => {}
         }
     }
+
     Ok(Some(certs))
 }
 
@@ -117,6 +120,7 @@ mod tests {
                 std::fs::write(dir.path().join(host).join(name), content).expect("written");
             }
         }
+
         std::fs::write(dir.path().join("file.example"), "").expect("written");
         for (host, wanted) in [
             ("empty.example", "0 trusted"),

@@ -51,6 +51,7 @@ pub fn plan(
     let idle_ms = |image: &Candidate| now_ms.saturating_sub(image.last_used_ms);
     let mut excess_bytes = bytes_to_free(policy, total, free, has_disk_pressure);
     let mut to_remove = Vec::new();
+
     for image in unused {
         // A pod may have used the image until `known_since_ms` without the store's knowledge.
         let surely_idle_ms = idle_ms(image).min(now_ms.saturating_sub(known_since_ms));
@@ -60,6 +61,7 @@ pub fn plan(
             to_remove.push(image.id.clone());
         }
     }
+
     to_remove
 }
 
@@ -99,6 +101,7 @@ mod tests {
             image(4, 900, 1, true),
             image(5, 90, 950, false),
         ];
+
         // Each case is a disk of 1000 bytes: its free bytes, whether the node has disk pressure, and the removed
         // images.
         for (free, pressed, want) in [
@@ -113,6 +116,7 @@ mod tests {
             let gone: Vec<Digest> = want.iter().map(|number| Digest::from_hash(&[*number; 32])).collect();
             assert_eq!(plan(&policy, (1000, free), &images, (0, 1000), pressed), gone, "{free} free");
         }
+
         let never = Policy { high_percent: 100, ..policy };
         assert!(plan(&never, (1000, 0), &images, (0, 1000), false).is_empty());
         assert!(

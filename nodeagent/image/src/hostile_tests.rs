@@ -94,6 +94,7 @@ fn directories_that_a_path_implies_count_as_entries() {
     let path = |top: &str| format!("{top}/{}file", "d/".repeat(600));
     let one = far(&path("a"));
     load(&store, dir.path(), &one, "x").expect("some hundred are fine");
+
     // The end marker of the first archive is cut off, so that the second one continues it.
     let two = [&one[..one.len() - 1024], &far(&path("b"))[..]].concat();
     match load(&store, dir.path(), &two, "x") {
@@ -107,11 +108,13 @@ fn headers_without_an_entry_and_directories_without_an_end_take_bounded_memory()
     let dir = tempfile::tempdir().expect("tempdir");
     let limits = Limits { metadata_bytes: 1 << 20, directory_bytes: 64 << 10, ..Limits::default() };
     let store = open(dir.path(), limits).expect("a store");
+
     // Each header alone is small enough. Some contain attributes for one entry, others comments for the whole archive.
     let record = |number: usize| {
         let text = format!(" SCHILY.xattr.user.{number}={}\n", "x".repeat(60_000));
         format!("{}{text}", text.len() + 5)
     };
+
     for kind in [EntryType::XHeader, EntryType::XGlobalHeader, EntryType::GNULongName] {
         let mut tar = Builder::new(Vec::new());
         for number in 0..40 {
@@ -122,6 +125,7 @@ fn headers_without_an_entry_and_directories_without_an_end_take_bounded_memory()
             header.set_cksum();
             tar.append(&header, text.as_bytes()).expect("append");
         }
+
         tar.append(&header(FILE, "file", ""), std::io::empty()).expect("append");
         let tar = tar.into_inner().expect("a tar");
         for archive in [tar.clone(), oci(&[tar], keep)] {
@@ -131,6 +135,7 @@ fn headers_without_an_entry_and_directories_without_an_end_take_bounded_memory()
             }
         }
     }
+
     // The times of directories stay in memory until the layer is complete.
     let name = "n".repeat(90);
     let items: Vec<Item<'_>> = (0..1000).map(|_| (DIR, name.as_str(), "")).collect();
@@ -138,6 +143,7 @@ fn headers_without_an_entry_and_directories_without_an_end_take_bounded_memory()
         Err(ImageError::TooBig { unit, .. }) => assert!(unit.contains("directories"), "{unit}"),
         other => panic!("{other:?}"),
     }
+
     assert_eq!((names(&dir.path().join("layers")), store.list()), (vec![], vec![]));
 }
 
@@ -148,6 +154,7 @@ fn a_layer_as_deep_as_paths_go_can_be_refused_and_removed() {
     let good = far(&deepest);
     let refused = tarball(&[(FILE, "../file", "")]);
     let bad = [&good[..good.len() - 1024], &refused[..]].concat();
+
     // The removal must work on a small stack and with a service's usual number of open files.
     let small = std::thread::Builder::new().stack_size(512 << 10);
     let path = dir.path().to_owned();
@@ -155,6 +162,7 @@ fn a_layer_as_deep_as_paths_go_can_be_refused_and_removed() {
         let store = store(&path);
         assert!(matches!(load(&store, &path, &bad, "x"), Err(ImageError::Refused { .. })));
         assert_eq!(names(&path.join("layers")), [""; 0]);
+
         // A file replaces the whole tree.
         let replaced = [&good[..good.len() - 1024], &tarball(&[(FILE, "d", "x")])[..]].concat();
         load(&store, &path, &replaced, "y").expect("loaded");
@@ -162,6 +170,7 @@ fn a_layer_as_deep_as_paths_go_can_be_refused_and_removed() {
         for name in ["x", "y"] {
             store.remove(&format!("docker.io/library/{name}:latest"), &Default::default()).expect("removed");
         }
+
         assert_eq!(names(&path.join("layers")), [""; 0]);
         // The next start must be able to remove such a tree after a crash.
         fs::create_dir(path.join("layers/.work-9")).expect("make");
@@ -180,6 +189,7 @@ fn whiteouts_reach_nothing_but_their_own_layer() {
     let outside = dir.path().join("outside");
     fs::create_dir(&outside).expect("create");
     fs::write(outside.join("kept"), "x").expect("write");
+
     let target = outside.to_str().expect("UTF-8");
     // These whiteouts go through symlinks of their own layer, which are followed inside that layer. The end of this
     // test checks that the node's files are unchanged.
@@ -191,6 +201,7 @@ fn whiteouts_reach_nothing_but_their_own_layer() {
         (FILE, "b/.wh.layers", ""),
     ];
     load(&store, dir.path(), &tarball(&items), "w").expect("load");
+
     let table: [(&[Item<'_>], &str); 3] = [
         (&[(DIR, "a", ""), (FILE, "a/../.wh.b", "")], "leads out"),
         (&[(FILE, ".wh.", "")], "names no file"),
@@ -200,6 +211,7 @@ fn whiteouts_reach_nothing_but_their_own_layer() {
         let error = load(&store, dir.path(), &tarball(items), "x").expect_err(part);
         assert!(error.to_string().contains(part), "{items:?}: {error}");
     }
+
     // Whiteouts for a symlink of the lower layer, below such a symlink, and for the layer's own directory; and
     // whiteouts that are links themselves. They may only change the upper layer.
     let below = tarball(&[(SYMLINK, "l", target), (DIR, "d", ""), (FILE, "d/file", "x"), (SYMLINK, "m", target)]);
@@ -222,13 +234,16 @@ fn whiteouts_reach_nothing_but_their_own_layer() {
     for gone in ["l", "m/kept", "s", "h"] {
         assert!(is_whiteout(&lowers[0].join(gone)), "{gone}");
     }
+
     // The layer's own directory stays, but hides that of the layer below.
     assert_eq!(fs::read(lowers[0].join("d/file")).expect("its own"), b"y");
     assert_eq!(names(&lowers[0]), ["d", "h", "l", "m", "s"]);
+
     for opaque in ["", "d"] {
         let mark = xattr::get(lowers[0].join(opaque), "trusted.overlay.opaque").expect("xattr");
         assert_eq!(mark.as_deref(), Some(b"y".as_slice()), "{opaque:?}");
     }
+
     assert_eq!(fs::read_link(lowers[1].join("l")).expect("untouched").to_str(), Some(target));
     assert_eq!(
         (names(&outside), fs::read(outside.join("kept")).expect("kept")),
@@ -248,6 +263,7 @@ fn marks_of_overlayfs_and_labels_of_the_host_are_not_taken_from_a_layer() {
     let records: Vec<_> = records.into_iter().chain([own]).collect();
     tar.append_pax_extensions(records.iter().map(|(key, value)| (key.as_str(), value.as_slice()))).expect("append");
     tar.append(&header(DIR, "d", ""), std::io::empty()).expect("append");
+
     let image = load(&store, dir.path(), &tar.into_inner().expect("a tar"), "x").expect("load").remove(0);
     let place = store.lower_dirs(&image)[0].join("d");
     let kept: Vec<_> = xattr::list(&place).expect("list").filter(|name| name != "security.selinux").collect();
@@ -267,9 +283,11 @@ fn a_config_is_bounded_and_its_texts_are_not_repeated_at_length() {
             }
         })
     };
+
     // The store checks the size and the digest before it reads the text as a config.
     let bigger = load(&store, dir.path(), &spoil("A=1", "x".repeat(5 << 20)), "").expect_err("5 MiB");
     assert!(matches!(bigger, ImageError::TooBig { unit: "bytes", .. }), "{bigger}");
+
     let other = load(&store, dir.path(), &spoil("web", huge.clone()), "").expect_err("not what was promised");
     assert!(matches!(other, ImageError::DigestMismatch { .. }), "{other}");
     let error = user::resolve(&huge, "", "").expect_err("nobody is called that");

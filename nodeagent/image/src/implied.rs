@@ -56,11 +56,13 @@ pub(super) fn corrected_dirs(layers: &[PathBuf], max_bytes: usize) -> Result<Opt
     if implied.iter().all(BTreeSet::is_empty) {
         return Ok(None);
     }
+
     implied.push(read(lowest)?);
     let path_bytes: usize = implied.iter().flatten().map(|path| size_of::<Vec<u8>>() + path.len()).sum();
     if path_bytes > max_bytes {
         return Err(too_big(max_bytes as u64, "bytes of paths", "directories that layers imply"));
     }
+
     let failed = |path: &Path| io_error("look at the directories of", path);
     let tops =
         layers.iter().map(|layer| Dir::top(&layer.join("fs")).map_err(failed(layer))).collect::<Result<_, _>>()?;
@@ -82,11 +84,13 @@ impl LayerStack {
                 next = Some(parent_and_name(path).0);
             }
         }
+
         // For each directory: the indexes of the layers that have it, and the index of the layer with the right
         // attributes. The loop visits a parent before its children.
         let mut seen: BTreeMap<&[u8], (Vec<usize>, usize)> = BTreeMap::new();
         let mut wrong_dirs: Vec<&[u8]> = Vec::new();
         let all: Vec<usize> = (0..self.layers.len()).collect();
+
         for path in paths {
             let (parent, _) = parent_and_name(path);
             let parent_layers = if path.is_empty() { Some(&all) } else { seen.get(parent).map(|(layers, _)| layers) };
@@ -104,6 +108,7 @@ impl LayerStack {
             }
             seen.insert(path, (layers_with_dir, defining_layer));
         }
+
         let mut corrected = BTreeMap::new();
         for path in wrong_dirs {
             let mut next = Some(path);
@@ -112,6 +117,7 @@ impl LayerStack {
                 next = (!path.is_empty()).then(|| parent_and_name(path).0);
             }
         }
+
         Ok((!corrected.is_empty()).then_some(CorrectedDirs(corrected)))
     }
 
@@ -132,6 +138,7 @@ impl LayerStack {
                 Err(error) => return Err(error),
             }
         }
+
         Ok(layers_with_dir)
     }
 
@@ -161,6 +168,7 @@ impl CorrectedDirs {
                 hash.update(part);
             }
         }
+
         // The times are set last, because making a directory changes the time of its parent.
         for (path, attributes) in self.0.iter().rev() {
             top.open(path)?.set_mtime(attributes.meta().mtime)?;

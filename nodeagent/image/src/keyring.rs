@@ -102,6 +102,7 @@ fn covers_repository(scope: &str, repository: &str) -> bool {
         // The brackets of an IPv6 address are not a pattern.
         return name.starts_with(path) && port == image_port && host.eq_ignore_ascii_case(image_host);
     }
+
     let labels = |host: &str| -> Vec<String> { host.split('.').map(str::to_ascii_lowercase).collect() };
     let pattern = labels(host);
     let image_labels = labels(image_host);
@@ -132,6 +133,7 @@ fn glob_matches(mut pattern: &[u8], label: &[u8]) -> bool {
                 };
                 rest = &rest[end + 1..];
             }
+
             for index in (0..label.len()).rev() {
                 prefix_matches[index + 1] = prefix_matches[index] && is_in_set(set.0, label[index]) == set.1;
             }
@@ -139,6 +141,7 @@ fn glob_matches(mut pattern: &[u8], label: &[u8]) -> bool {
         }
         pattern = rest;
     }
+
     prefix_matches[label.len()]
 }
 
@@ -174,6 +177,7 @@ mod tests {
             ]
             .map(named),
         );
+
         let cases: [(&str, &[&str]); 19] = [
             ("docker.io/library/busybox", &["https://index.docker.io/v1/"]),
             ("docker.io/me/app", &["docker.io/me", "https://index.docker.io/v1/"]),
@@ -199,15 +203,18 @@ mod tests {
             let users: Vec<&str> = keys.for_repository(repository).iter().map(|one| one.user.as_str()).collect();
             assert_eq!(users, want, "{repository}");
         }
+
         // Credentials are tried in the order in which they were added, without duplicates, up to `MAX_CREDENTIALS`.
         let mut late = Keyring::default();
         let other = |user: String| ("reg.io".to_owned(), Credentials { user, password: "y".to_owned() });
         late.add([other("late".to_owned()), named("reg.io")]);
         keys.append(late.clone());
+
         let users = |keys: &Keyring| -> Vec<String> {
             keys.for_repository("reg.io/app").iter().map(|one| one.user.clone()).collect()
         };
         assert_eq!(users(&keys), ["reg.io", "late"]);
+
         keys.add((0..10_000).map(|number| other(number.to_string())));
         assert_eq!(users(&keys).len(), MAX_CREDENTIALS);
     }

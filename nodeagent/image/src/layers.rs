@@ -104,6 +104,7 @@ impl Layers {
                 unflushed.insert(diff.clone());
             }
         }
+
         Ok(())
     }
 
@@ -114,12 +115,14 @@ impl Layers {
         if !self.durable || !self.has_unflushed(layers) {
             return Ok(());
         }
+
         let open = File::open(&self.dir).map_err(io_error("open", &self.dir))?;
         nix::unistd::syncfs(&open).map_err(|errno| io_error("flush", &self.dir)(errno.into()))?;
         let mut unflushed = lock(&self.unflushed);
         for layer in layers {
             unflushed.remove(layer);
         }
+
         Ok(())
     }
 
@@ -141,6 +144,7 @@ impl Layers {
         // every needed layer is then in `pins` or in `in_use`.
         let in_use = layers_of_images();
         let mut removed = Removed::default();
+
         for layer in layers.iter().filter(|layer| !pins.contains_key(layer) && !in_use.contains(layer)) {
             let layer_dir = self.layer_dir(layer);
             let bytes = self.bytes(layer).unwrap_or(0);
@@ -154,6 +158,7 @@ impl Layers {
                 }
             }
         }
+
         Ok(removed)
     }
 
@@ -176,6 +181,7 @@ impl Layers {
             if !path.is_dir() || in_use.contains(name.as_str()) {
                 continue;
             }
+
             let mut to_remove = path.clone();
             if !name.starts_with(TEMPORARY_PREFIX) {
                 // Rename the layer first. If the agent ends during the removal, it finds the temporary name at its next
@@ -185,6 +191,7 @@ impl Layers {
             }
             minipod_fs::remove::tree(&to_remove).map_err(io_error("remove", &to_remove))?;
         }
+
         Ok(())
     }
 }
@@ -204,12 +211,15 @@ mod tests {
             layers.pin(layer);
             layers.move_in(&from, layer).expect("move in");
         };
+
         let unflushed_count = || all.iter().filter(|layer| layers.has_unflushed(std::slice::from_ref(*layer))).count();
         all.iter().for_each(add_layer);
         assert_eq!(unflushed_count(), 3);
+
         // A load that needs two of these layers flushes them, although other loads have unpacked them.
         layers.flush(&all[1..]).expect("flush");
         assert_eq!(unflushed_count(), 1);
+
         add_layer(&all[1]);
         assert_eq!(unflushed_count(), 1, "it was there");
         layers.unpin(&all);

@@ -43,6 +43,7 @@ impl Layout {
         };
         let blobs = layout.dir.join("blobs/sha256");
         std::fs::create_dir_all(&blobs).map_err(io_error("create", &blobs))?;
+
         let mark = layout.dir.join("oci-layout");
         std::fs::write(&mark, r#"{"imageLayoutVersion":"1.0.0"}"#).map_err(io_error("write", &mark))?;
         Ok(layout)
@@ -99,6 +100,7 @@ impl Drop for Layout {
                     tracing::warn!(error, "a pull's files stay; the next start removes them");
                 }
             };
+
             if has_layers {
                 // The pull has failed, and was the last user of some unpacked layers. Layers have many files, so a
                 // thread removes them in the background.

@@ -40,6 +40,7 @@ fn directories_that_a_layer_only_implies_are_as_the_layers_below_have_them() {
         header.set_cksum();
         header
     };
+
     let layer = |dirs: &[Header], items: &[Item<'_>]| {
         let mut tar = Builder::new(Vec::new());
         for header in dirs {
@@ -49,11 +50,13 @@ fn directories_that_a_layer_only_implies_are_as_the_layers_below_have_them() {
         let dirs = tar.into_inner().expect("a tar");
         [&dirs[..dirs.len() - 1024], &tarball(items)].concat()
     };
+
     let private = ["home/web", "gone", "old", "anew"].map(|path| mode(path, 0o700));
     let base = layer(
         &[&[mode("tmp", 0o1777), mode("home", 0o751)], &private[..]].concat(),
         &[(FILE, "tmp/below", ""), (FILE, "file", ""), (FILE, "anew/below", "")],
     );
+
     let middle =
         layer(&[mode("home", 0o750)], &[(FILE, "tmp/x", ""), (FILE, "old/.wh..wh..opq", ""), (FILE, ".wh.gone", "")]);
     let top = layer(
@@ -73,11 +76,13 @@ fn directories_that_a_layer_only_implies_are_as_the_layers_below_have_them() {
     let layers = [base, middle, top];
     let image = load(&store, dir.path(), &oci(&layers, keep), "x").expect("load").remove(0);
     assert_eq!(image.layers.len(), 4, "one of ours");
+
     let shown = MountedImage::new(&store, &image, &dir.path().join("shown"));
     let about = |path: &str| {
         let about = fs::metadata(shown.0.join(path)).expect(path);
         (about.mode() & 0o7777, about.uid())
     };
+
     for (path, want) in [
         ("tmp", (0o1777, 7)),
         ("home", (0o750, 7)),
@@ -92,19 +97,23 @@ fn directories_that_a_layer_only_implies_are_as_the_layers_below_have_them() {
     ] {
         assert_eq!(about(path), want, "{path}");
     }
+
     assert_eq!(names(&shown.0.join("tmp")), ["below", "x", "y"]);
     assert_eq!(
         (names(&shown.0.join("home")), names(&shown.0.join("anew"))),
         (vec!["web".to_owned()], vec!["new".to_owned()])
     );
+
     drop(shown);
     // Loading the image again gives the same layers. An image without wrong attributes gets no generated layer.
     // Removing an image removes its generated layer too.
     let again = load(&store, dir.path(), &oci(&layers, keep), "x").expect("load").remove(0);
     assert_eq!(again.layers, image.layers);
+
     let flat = [layers[0].clone(), tarball(&[(FILE, "new", "")])];
     let plain = load(&store, dir.path(), &oci(&flat, keep), "y").expect("load").remove(0);
     assert_eq!(plain.layers.len(), 2);
+
     for image in [image, plain] {
         store.remove(image.id.as_str(), &HashSet::new()).expect("removed");
     }
@@ -119,6 +128,7 @@ fn a_layer_that_an_image_has_twice_is_shown_as_the_upper_one() {
     let between = tarball(&[(FILE, "a", "2"), (FILE, "b", "2"), (FILE, "c", "2")]);
     let image = load(&store, dir.path(), &oci(&[twice.clone(), between, twice], keep), "x").expect("load").remove(0);
     assert_eq!(image.layers.len(), 3);
+
     // overlayfs refuses to mount a directory that is listed twice.
     let shown = MountedImage::new(&store, &image, &dir.path().join("shown"));
     assert_eq!(names(&shown.0), ["a", "c"]);
@@ -135,6 +145,7 @@ fn users_are_found_where_etc_is_a_link() {
         (FILE, "nix/users", "web:x:33:34::/srv:/bin/sh\n"),
         (SYMLINK, "nix/etc/passwd", "../users"),
     ]);
+
     let top = tarball(&[(FILE, "nix/etc/group", "log:x:50:web\n")]);
     let image = load(&store, dir.path(), &oci(&[base, top], keep), "x").expect("load").remove(0);
     let user = store.resolve_user(&image, "web").expect("found");

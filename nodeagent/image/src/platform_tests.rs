@@ -21,6 +21,7 @@ pub(super) fn archive(platforms: &[(&str, &str)]) -> Vec<u8> {
         tar.append_data(&mut header, name.unwrap_or(&blob), bytes.as_slice()).expect("append");
         json!({"digest": sha(&bytes).as_str(), "size": bytes.len()})
     };
+
     let mut entries = Vec::new();
     for (architecture, variant) in platforms {
         let config = json!({"architecture": architecture, "os": "linux", "config": {"Cmd": [variant]}, "rootfs": {}});
@@ -32,6 +33,7 @@ pub(super) fn archive(platforms: &[(&str, &str)]) -> Vec<u8> {
         }
         entries.push(entry);
     }
+
     add(Some("oci-layout"), json!({"imageLayoutVersion": "1.0.0"}));
     add(Some("index.json"), json!({"manifests": entries}));
     tar.into_inner().expect("a tar")

@@ -32,12 +32,14 @@ impl Reference {
         if text.contains("://") {
             return Err(bad("an image's name has no scheme: write it without http://, https:// or docker://"));
         }
+
         let (rest, digest) = match text.split_once('@') {
             Some((rest, digest)) => {
                 (rest, Some(Digest::parse(digest).ok_or_else(|| bad("the digest is not sha256:<64 hex digits>"))?))
             }
             None => (text, None),
         };
+
         let (domain, rest) = match rest.split_once('/') {
             Some((first, rest)) if is_domain(first) => (first, rest),
             _ => (DEFAULT_DOMAIN, rest),
@@ -46,6 +48,7 @@ impl Reference {
             Some((path, tag)) => (path, Some(tag)),
             None => (rest, None),
         };
+
         if !is_registry(domain) {
             return Err(bad("the registry's name is not a host name with an optional port"));
         }
@@ -56,12 +59,14 @@ impl Reference {
         if !tag.is_none_or(is_valid_tag) {
             return Err(bad("the tag is malformed"));
         }
+
         let domain = if domain == "index.docker.io" { DEFAULT_DOMAIN } else { domain };
         let official = domain == DEFAULT_DOMAIN && !path.contains('/');
         let repository = format!("{domain}/{}{path}", if official { "library/" } else { "" });
         if repository.len() > MAX_NAME_BYTES {
             return Err(bad("the name is longer than 255 bytes"));
         }
+
         let tag = tag.or(digest.is_none().then_some(DEFAULT_TAG)).map(str::to_owned);
         Ok(Self { repository, tag, digest })
     }
@@ -163,6 +168,7 @@ mod tests {
             (format!("busybox@sha256:{hex}"), format!("docker.io/library/busybox@sha256:{hex}")),
             (format!("r.io/b:1@sha256:{hex}"), format!("r.io/b:1@sha256:{hex}")),
         ];
+
         for (text, want) in table {
             let reference = Reference::parse(&text).unwrap_or_else(|e| panic!("{e}"));
             assert_eq!(reference.to_string(), want, "{text}");
@@ -194,6 +200,7 @@ mod tests {
             "://",
             " ",
         ];
+
         let mut random = fastrand::Rng::with_seed(5);
         let mut good = 0;
         for _ in 0..20_000 {
@@ -203,6 +210,7 @@ mod tests {
             let again = Reference::parse(&reference.to_string()).unwrap_or_else(|error| panic!("{text}: {error}"));
             assert_eq!(again, reference, "{text}");
         }
+
         assert!(good > 500, "{good}");
     }
 

@@ -88,6 +88,7 @@ pub(super) fn save(images: &[ImageToSave<'_>], out: &mut impl Write) -> Result<(
             diff_ids.push(digest.as_str().to_owned());
             blobs.insert(digest, (bytes, Blob::Layer(layer)));
         }
+
         let (config, config_bytes) = add_blob(&mut blobs, &config_of(record, &diff_ids));
         let manifest = json!({
             "schemaVersion": 2,
@@ -97,6 +98,7 @@ pub(super) fn save(images: &[ImageToSave<'_>], out: &mut impl Write) -> Result<(
         });
         let (manifest, manifest_bytes) = add_blob(&mut blobs, &manifest);
         let of_image = descriptor("application/vnd.oci.image.manifest.v1+json", &manifest, manifest_bytes);
+
         // The index lists the image once for each of its names.
         let named = |name: &String| {
             let mut entry = of_image.clone();
@@ -162,6 +164,7 @@ fn config_of(record: &ImageRecord, diff_ids: &[String]) -> Value {
     add("User", json!(config.user), config.user.is_empty());
     add("StopSignal", json!(config.stop_signal), config.stop_signal.is_empty());
     add("Labels", json!(config.labels), config.labels.is_empty());
+
     let volumes: BTreeMap<&String, Value> = config.volumes.iter().map(|path| (path, json!({}))).collect();
     add("Volumes", json!(volumes), volumes.is_empty());
     let foreign = record.foreign_architecture.as_str();
@@ -196,6 +199,7 @@ fn write_file(
             }
         }
     }
+
     let padding = (BLOCK - usize::try_from(bytes % BLOCK as u64).unwrap_or(0)) % BLOCK;
     out.write_all(&[0; BLOCK][..padding]).map_err(ImageError::Archive)
 }
@@ -227,6 +231,7 @@ fn write_layer(top: &Path, out: &mut impl Write) -> Result<(), ImageError> {
             stack.extend(names.into_iter().map(|child| (path.join(&child), join(&name, child.as_bytes()))));
         }
     }
+
     layer.builder.finish().map_err(ImageError::Archive)
 }
 
@@ -249,20 +254,24 @@ impl<W: Write> Layer<'_, W> {
             }
             return Ok(());
         }
+
         if kind.is_char_device() {
             // A whiteout of overlayfs. Unpacked layers contain no other devices.
             let (parent, last) = parent_and_name(name);
             return self.write_marker(&join(parent, &[WHITEOUT, last].concat()));
         }
+
         if kind.is_socket() || kind.is_block_device() {
             return Ok(());
         }
+
         if meta.nlink() > 1 {
             if let Some(first) = self.links.get(&(meta.dev(), meta.ino())).cloned() {
                 return self.write(EntryType::Link, name, meta, (&first, &[]), (io::empty(), 0));
             }
             self.links.insert((meta.dev(), meta.ino()), name.to_vec());
         }
+
         if kind.is_symlink() {
             let target = path.read_link().map_err(io_error("read the link", path))?;
             return self.write(EntryType::Symlink, name, meta, (target.as_os_str().as_bytes(), &[]), (io::empty(), 0));
@@ -270,6 +279,7 @@ impl<W: Write> Layer<'_, W> {
         if kind.is_fifo() {
             return self.write(EntryType::Fifo, name, meta, (b"", &[]), (io::empty(), 0));
         }
+
         let flags = OFlag::O_NOFOLLOW.bits();
         let file = File::options().read(true).custom_flags(flags).open(path).map_err(io_error("open", path))?;
         let attributes = attributes(path)?;
@@ -311,10 +321,12 @@ impl<W: Write> Layer<'_, W> {
         if link.len() > HEADER_PATH_BYTES {
             records.push(("linkpath", link));
         }
+
         records.extend(attributes.iter().map(|(name, value)| (name.as_str(), value.as_slice())));
         if !records.is_empty() {
             self.builder.append_pax_extensions(records).map_err(ImageError::Archive)?;
         }
+
         let fields = header.as_old_mut();
         let fill = |field: &mut [u8; HEADER_PATH_BYTES], text: &[u8]| {
             let bytes = text.len().min(HEADER_PATH_BYTES);
@@ -338,6 +350,7 @@ fn attributes(path: &Path) -> Result<Vec<(String, Vec<u8>)>, ImageError> {
             found.push((format!("SCHILY.xattr.{text}"), value));
         }
     }
+
     found.sort();
     Ok(found)
 }

@@ -25,6 +25,7 @@ fn everything(top: &Path) -> BTreeMap<String, String> {
         }
         paths.push(path);
     }
+
     paths.sort();
     for path in paths {
         let meta = path.symlink_metadata().expect("metadata");
@@ -34,14 +35,17 @@ fn everything(top: &Path) -> BTreeMap<String, String> {
             kind if kind.is_symlink() => fs::read_link(&path).expect("link").display().to_string(),
             _ => String::new(),
         };
+
         let attributes = |name: &str| xattr::get(&path, name).unwrap_or_default();
         let marks = [attributes("trusted.overlay.opaque"), attributes("user.note")];
         let one_with = first_names.entry(meta.ino()).or_insert_with(|| name.clone()).clone();
+
         // An archive keeps no time for a whiteout.
         let time = if meta.file_type().is_char_device() { 0 } else { meta.mtime() };
         let facts = (meta.mode(), meta.uid(), meta.gid(), time, meta.rdev());
         all.insert(name, format!("{facts:?} {marks:?} {one_with} {content}"));
     }
+
     all
 }
 
@@ -120,6 +124,7 @@ fn a_saved_image_has_the_names_that_it_was_asked_for_by() {
     for name in ["a.test/a:1", "a.test/a:2", "b.test/b:1"] {
         load(&here, dir.path(), &image("one"), name).expect("load");
     }
+
     load(&here, dir.path(), &image("two"), "c.test/c:1").expect("load");
     let one = here.get("a.test/a:1").expect("loaded");
     let pinned = format!("a.test/a@{}", one.manifest_digest.as_ref().expect("of an archive"));
@@ -133,20 +138,24 @@ fn a_saved_image_has_the_names_that_it_was_asked_for_by() {
     ] {
         let mut bytes = Vec::new();
         here.save(&references, &mut bytes).expect("save");
+
         // Loads the archive on a node where these names stand for newer images.
         let there = tempfile::tempdir().expect("tempdir");
         let store = store(there.path());
         for name in all {
             load(&store, there.path(), &image("newer"), name).expect("load");
         }
+
         let mut loaded: Vec<Vec<String>> =
             load(&store, there.path(), &bytes, "").expect("load").into_iter().map(|image| image.names).collect();
         loaded.sort();
         assert_eq!(loaded, names, "{references:?}");
+
         let newer = store.list().into_iter().find(|image| image.names.contains(&all[2].to_owned()));
         let moved = names.iter().flatten().any(|name| *name == all[2]);
         assert_eq!(newer.is_some_and(|image| image.size_bytes == 5), !moved, "{references:?}");
     }
+
     let lacking = here.save(&["c.test/c:1", "d.test/d:1"], &mut Vec::new()).expect_err("one is not here");
     assert!(matches!(&lacking, ImageError::NotFound(name) if name == "d.test/d:1"), "{lacking}");
 }

@@ -69,6 +69,7 @@ mod tests {
         .into_iter()
         .map(|(name, key, text)| (name, [(key.to_owned(), text.as_bytes().to_vec())].into()))
         .collect();
+
         let names = ["one", "none", "two", "bad", "odd", "bare"];
         let image_pull_secrets = names.map(|name| LocalObjectReference { name: name.to_owned() }).to_vec();
         let spec = PodSpec { image_pull_secrets, ..PodSpec::default() };
@@ -79,9 +80,11 @@ mod tests {
             let users: Vec<_> = all.for_repository(repository).iter().map(|one| one.user.as_str()).collect();
             assert_eq!(users, want, "{repository}");
         }
+
         let parts =
             ["secret \"none\": not found", "\"bad\": .dockerconfigjson: not a docker config", "\"odd\": has neither"];
         assert_eq!(problems.len(), parts.len());
+
         for (problem, part) in problems.iter().zip(parts) {
             assert!(problem.contains(part), "{problem}");
         }

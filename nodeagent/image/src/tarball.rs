@@ -78,6 +78,7 @@ impl<R: Read> Tar<R> {
                     Err(malformed("a header announces a file that is not there"))
                 };
             };
+
             let kind = header.entry_type();
             let size = if has_content(kind) { number_of(&header, header.entry_size(), |old| &old.size)? } else { 0 };
             if kind.is_pax_local_extensions() {
@@ -102,11 +103,13 @@ impl<R: Read> Tar<R> {
         if kind.is_gnu_sparse() || extra.is_sparse {
             return Err(ImageError::Unsupported("sparse files in an image archive".to_owned()));
         }
+
         let path = extra.path.unwrap_or_else(|| header.path_bytes().into_owned());
         if kind.is_file() && path.ends_with(b"/") {
             // The oldest tar format stores a directory as a regular file whose name ends with a slash.
             kind = EntryType::Directory;
         }
+
         let size = if has_content(kind) { extra.size.unwrap_or(size) } else { 0 };
         let link = extra.link.or_else(|| header.link_name_bytes().map(std::borrow::Cow::into_owned));
         let seconds = i64::try_from(number_of(header, header.mtime(), |old| &old.mtime)?).unwrap_or(0);
@@ -131,11 +134,13 @@ impl<R: Read> Tar<R> {
         if self.ended {
             return Ok(None);
         }
+
         let rest = self.content_left.saturating_add(self.padding);
         (self.skip)(&mut self.inner, rest).map_err(from_io)?;
         self.position = self.position.saturating_add(rest);
         (self.content_left, self.padding) = (0, 0);
         let mut block = [0; BLOCK];
+
         // Unlike `read_exact`, this tells the end of the archive from half a block.
         let mut next_block = self.inner.by_ref().take(BLOCK as u64);
         let read_bytes = io::copy(&mut next_block, &mut block.as_mut_slice()).map_err(from_io)?;
@@ -144,11 +149,13 @@ impl<R: Read> Tar<R> {
             BLOCK => {}
             _ => return Err(cut_short()),
         }
+
         self.position += BLOCK as u64;
         if block.iter().all(|byte| *byte == 0) {
             self.ended = true;
             return Ok(None);
         }
+
         let header = Header::from_byte_slice(&block);
         if header.cksum().ok() != Some(checksum(&block)) {
             return Err(malformed("not a tar archive, or damaged: a header's checksum is wrong"));
@@ -195,10 +202,12 @@ impl<R: Read> Read for Tar<R> {
         if max_bytes == 0 {
             return Ok(0);
         }
+
         let count = self.inner.read(&mut buffer[..max_bytes])?;
         if count == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
+
         self.content_left -= count as u64;
         self.position += count as u64;
         Ok(count)
@@ -235,6 +244,7 @@ impl ExtendedHeaders {
             self.set(&record[..equals], &record[equals + 1..]).ok_or_else(bad)?;
             records = &records[length..];
         }
+
         Ok(())
     }
 
@@ -250,6 +260,7 @@ impl ExtendedHeaders {
             _ if key.starts_with(XATTR) => self.xattrs.push((key[XATTR.len()..].to_vec(), value.to_vec())),
             _ => {}
         }
+
         Some(())
     }
 }
@@ -265,6 +276,7 @@ fn time(text: &[u8]) -> Option<(i64, u32)> {
     if !fraction.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
+
     let nanos = fraction.bytes().chain(std::iter::repeat(b'0')).take(9).fold(0, |n, b| n * 10 + u32::from(b - b'0'));
     let whole: i64 = seconds.parse().ok()?;
     if text.starts_with('-') && nanos > 0 {
@@ -372,6 +384,7 @@ mod tests {
             for field in [&mut old.uid[..], &mut old.gid, &mut old.mode, &mut old.mtime, &mut old.size] {
                 field.fill(blank);
             }
+
             header.set_cksum();
             let archive = [header.as_bytes().as_slice(), &[0; 2 * BLOCK]].concat();
             let mut tar = Tar::new(archive.as_slice(), 1 << 20);
@@ -379,6 +392,7 @@ mod tests {
             let numbers = (entry.uid, entry.gid, entry.mode, entry.mtime, entry.size);
             assert_eq!((entry.path.as_slice(), numbers), (b"a".as_slice(), (0, 0, 0, (0, 0), 0)));
             assert!(tar.next().expect("read").is_none() && tar.is_complete());
+
             header.as_old_mut().uid.copy_from_slice(b"  12x\0  ");
             header.set_cksum();
             assert!(Tar::new(header.as_bytes().as_slice(), 1 << 20).next().is_err(), "what is no number is none");
@@ -392,6 +406,7 @@ mod tests {
         let mut records = b"0 path=a\nb\n".to_vec();
         records[0] = b'0' + u8::try_from(records.len()).expect("short") % 10;
         records.insert(0, b'1');
+
         // "12 path=a\nb\n" is 12 bytes.
         records[1] = b'2';
         let xattr = [b" SCHILY.xattr.security.capability=".as_slice(), value, b"\n"].concat();
@@ -400,6 +415,7 @@ mod tests {
         extra.read_pax(&records).expect("good records");
         assert_eq!(extra.path.as_deref(), Some(b"a\nb".as_slice()));
         assert_eq!(extra.xattrs, [(b"security.capability".to_vec(), value.to_vec())]);
+
         for bad in ["5", "x a=b\n", "99 a=b\n", "6 a=bc", "3 a\n", "0 a=b\n", "12 size=-1\n\n", "+6 a=b\n"] {
             assert!(ExtendedHeaders::default().read_pax(bad.as_bytes()).is_err(), "{bad:?}");
         }

@@ -28,12 +28,14 @@ pub(super) type Item<'a> = (EntryType, &'a str, &'a str);
 pub(super) fn header(kind: EntryType, path: &str, content: &str) -> Header {
     let mut header = Header::new_gnu();
     header.set_entry_type(kind);
+
     // `set_path` would refuse the malicious paths that these tests need.
     header.as_old_mut().name[..path.len()].copy_from_slice(path.as_bytes());
     let is_link = kind.is_symlink() || kind.is_hard_link();
     if is_link {
         header.as_old_mut().linkname[..content.len()].copy_from_slice(content.as_bytes());
     }
+
     header.set_size(if is_link { 0 } else { content.len() as u64 });
     header.set_mode(if kind.is_dir() { 0o755 } else { 0o4750 });
     header.set_uid(7);
@@ -116,12 +118,14 @@ pub(super) fn oci(layers: &[Vec<u8>], change: impl Fn(&str, &mut Vec<u8>)) -> Ve
     let manifest = manifest.to_string().into_bytes();
     let mut entry = descriptor(&manifest);
     entry["annotations"] = serde_json::json!({ "org.opencontainers.image.ref.name": "minipod.local/x:1" });
+
     let index = serde_json::json!({ "manifests": [entry] }).to_string().into_bytes();
     let mut files: Vec<(String, Vec<u8>)> =
         vec![("oci-layout".into(), br#"{"imageLayoutVersion":"1.0.0"}"#.to_vec()), ("index.json".into(), index)];
     for blob in [&config, &manifest].into_iter().chain(layers) {
         files.push((format!("blobs/sha256/{}", sha(blob).hex()), blob.clone()));
     }
+
     let mut tar = Builder::new(Vec::new());
     for (name, mut bytes) in files {
         change(&name, &mut bytes);
@@ -129,6 +133,7 @@ pub(super) fn oci(layers: &[Vec<u8>], change: impl Fn(&str, &mut Vec<u8>)) -> Ve
         header.set_size(bytes.len() as u64);
         tar.append_data(&mut header, format!("./{name}"), bytes.as_slice()).expect("append");
     }
+
     tar.into_inner().expect("a tar")
 }
 
@@ -159,6 +164,7 @@ fn an_image_of_two_layers_is_kept_and_found() {
         (LINK, "./hard", "etc/passwd"),
         (EntryType::Fifo, "./pipe", ""),
     ]);
+
     let top = tarball(&[
         (FILE, "./.wh.gone", ""),
         (FILE, "./dir/.wh..wh..opq", ""),
@@ -172,6 +178,7 @@ fn an_image_of_two_layers_is_kept_and_found() {
         assert_eq!(loaded[0].names, ["minipod.local/x:1"]);
         assert!(matches!(open(dir.path(), Limits::default()), Err(ImageError::Locked(_))), "one store at a time");
     }
+
     let store = store(dir.path());
     let image = store.get("minipod.local/x:1").expect("found after a new start");
     let manifest = image.manifest_digest.as_ref().expect("digest").as_str();
@@ -180,26 +187,33 @@ fn an_image_of_two_layers_is_kept_and_found() {
     {
         assert_eq!(store.get(reference).map(|found| found.id), Some(image.id.clone()), "{reference}");
     }
+
     for reference in ["minipod.local/x", "other.local/x:1", &format!("other.local/x@{manifest}"), "BAD", ""] {
         assert_eq!(store.get(reference), None, "{reference}");
     }
+
     assert_eq!((image.config.cmd.clone(), image.config.entrypoint.len()), (vec!["sh".to_owned()], 0));
     assert_eq!(image.config.volumes, ["/data"]);
     let lowers = store.lower_dirs(&image);
+
     // The upper layer has no entry for /etc, so the store has added a generated layer with one.
     let [ours, top, base] = lowers.as_slice() else { panic!("{lowers:?}") };
     assert_eq!((names(ours), fs::metadata(ours.join("etc")).expect("etc").uid()), (vec!["etc".to_owned()], 7));
+
     let passwd = fs::symlink_metadata(base.join("etc/passwd")).expect("passwd");
     assert_eq!((passwd.uid(), passwd.gid(), passwd.mode() & 0o7777, passwd.mtime()), (7, 8, 0o4750, 1_000_000));
     assert_eq!(passwd.ino(), fs::metadata(base.join("hard")).expect("hard").ino());
     assert_eq!(fs::metadata(base.join("dir")).expect("dir").mtime(), 1_000_000, "not the time of its entries");
     assert_eq!(fs::read_link(base.join("sym")).expect("sym"), Path::new("/absolute/../is/fine"));
+
     let gone = fs::symlink_metadata(top.join("gone")).expect("whiteout");
     assert!(gone.file_type().is_char_device() && gone.rdev() == 0);
     assert_eq!(xattr::get(top.join("dir"), "trusted.overlay.opaque").expect("xattr").as_deref(), Some(b"y".as_slice()));
     assert!(!top.join(".wh.gone").exists());
+
     let user = store.resolve_user(&image, &image.config.user).expect("user");
     assert_eq!((user.uid, user.gid, user.groups, user.home.as_str()), (33, 34, vec![50], "/srv"));
+
     // Loading the same image again changes nothing. Loading it under another name adds that name.
     load(&store, dir.path(), &archive, "minipod.local/y").expect("load");
     assert_eq!(store.list().len(), 1);
@@ -216,10 +230,12 @@ fn a_name_goes_to_the_newer_image_and_removal_keeps_shared_layers() {
     let second = load(&store, dir.path(), &oci(&[shared, top], keep), "").expect("load").remove(0);
     assert_eq!(store.get("minipod.local/x:1").map(|image| image.id), Some(second.id.clone()));
     assert_eq!(store.get(first.id.as_str()).expect("still here").names, [""; 0]);
+
     let in_use = HashSet::from([first.id.clone(), second.id.clone()]);
     assert!(matches!(store.remove("minipod.local/x:1", &in_use), Err(ImageError::InUse(_))));
     store.remove("minipod.local/x:1", &HashSet::new()).expect("remove");
     assert_eq!(names(&dir.path().join("layers")), [first.layers[0].hex()]);
+
     store.remove(first.id.as_str(), &HashSet::new()).expect("remove");
     assert_eq!((names(&dir.path().join("layers")).len(), names(&dir.path().join("images")).len()), (0, 0));
     assert!(matches!(store.remove("minipod.local/x:1", &HashSet::new()), Err(ImageError::NotFound(_))));
@@ -232,6 +248,7 @@ fn a_root_file_system_needs_a_name() {
     let rootfs = tarball(&[(DIR, "bin", ""), (FILE, "bin/sh", "x")]);
     assert!(matches!(load(&store, dir.path(), &rootfs, ""), Err(ImageError::NeedsName)));
     assert!(matches!(load(&store, dir.path(), &rootfs, "Bad Name"), Err(ImageError::BadReference { .. })));
+
     let plain = load(&store, dir.path(), &rootfs, "plain").expect("load").remove(0);
     let packed = load(&store, dir.path(), &gzip(&rootfs), "packed").expect("load").remove(0);
     assert_eq!(plain.id, packed.id, "the same content is the same image");
@@ -247,6 +264,7 @@ fn a_docker_archive_is_read_too() {
     let config = format!(r#"{{"rootfs":{{"diff_ids":["{0}","{0}"]}}}}"#, sha(&layer));
     let manifest = r#"[{"Config":"c.json","RepoTags":["app:1"],"Layers":["k/layer.tar","l/layer.tar"]}]"#;
     let mut tar = Builder::new(Vec::new());
+
     // The same layer a second time, as a symlink.
     tar.append(&header(SYMLINK, "k/layer.tar", "../l/layer.tar"), std::io::empty()).expect("append");
     for (name, bytes) in
@@ -256,6 +274,7 @@ fn a_docker_archive_is_read_too() {
         header.set_size(bytes.len() as u64);
         tar.append_data(&mut header, name, bytes).expect("append");
     }
+
     let archive = tar.into_inner().expect("a tar");
     let image = load(&store, dir.path(), &archive, "").expect("load").remove(0);
     assert_eq!((image.id, image.names), (sha(config.as_bytes()), vec!["docker.io/library/app:1".to_owned()]));
@@ -273,6 +292,7 @@ fn what_crane_and_kaniko_save_is_a_docker_archive() {
     let layer_name = format!("{}.tar.gz", sha(&packed).hex());
     let manifest = format!(r#"[{{"Config":"{config_name}","RepoTags":["r.io/app:1"],"Layers":["{layer_name}"]}}]"#);
     let mut tar = Builder::new(Vec::new());
+
     for (name, bytes) in [
         (config_name.as_str(), config.as_bytes()),
         (layer_name.as_str(), packed.as_slice()),
@@ -282,6 +302,7 @@ fn what_crane_and_kaniko_save_is_a_docker_archive() {
         header.set_size(bytes.len() as u64);
         tar.append_data(&mut header, name, bytes).expect("append");
     }
+
     let image = load(&store, dir.path(), &tar.into_inner().expect("a tar"), "").expect("load").remove(0);
     assert_eq!((image.id.as_str(), image.names), (config_name.as_str(), vec!["r.io/app:1".to_owned()]));
     assert_eq!(image.layers, [sha(&layer)]);
@@ -310,8 +331,10 @@ fn dangerous_entries_are_refused_and_nothing_stays() {
         assert!(matches!(error, ImageError::Refused { .. }), "{items:?}: {error}");
         assert!(error.to_string().contains(part), "{items:?}: {error}");
     }
+
     assert_eq!(names(&outside), [""; 0]);
     assert_eq!((names(&dir.path().join("layers")), store.list()), (vec![], vec![]));
+
     // An absolute path lands inside the layer, and so does the target of a hard link (kaniko writes such targets). A
     // file can replace a symlink without following it.
     let items = [(SYMLINK, "a", target), (FILE, "/a", "x"), (LINK, "b", "/a")];
@@ -355,6 +378,7 @@ fn links_of_a_layer_are_followed_within_it() {
     assert_eq!(fs::metadata(top.join("usr/lib/late")).expect("there").mtime(), 1_000_000);
     assert_eq!(fs::read_link(top.join("lib")).expect("it stays"), Path::new("/usr/lib"));
     assert_eq!((read(&format!("{}/file", &target[1..])), names(&outside)), ("f".into(), vec![]));
+
     // A path through many links takes as much time as many entries, so it counts as many.
     drop(store);
     let store = open(dir.path(), Limits { entries: 1_000, ..Limits::default() }).expect("a store");
@@ -403,6 +427,7 @@ fn what_is_not_what_it_says_is_refused() {
     assert!(matches!(spoil("blob", |bytes| bytes.push(b' ')), ImageError::DigestMismatch { .. }));
     assert!(matches!(spoil("index.json", |bytes| bytes.truncate(10)), ImageError::Malformed(_)));
     assert!(matches!(spoil("index.json", |bytes| *bytes = b"{}".to_vec()), ImageError::Malformed(_)));
+
     for garbage in [&b"not a tar"[..], &[7; 2048], &gzip(b"nor this")] {
         let error = load(&store, dir.path(), garbage, "x").expect_err("garbage");
         assert!(matches!(error, ImageError::Malformed(_)), "{error}");
@@ -426,6 +451,7 @@ fn bombs_are_stopped_by_what_they_unpack() {
     assert_eq!(unit(&zstd(&tarball(&[(FILE, "a", &big)]))), "bytes");
     assert_eq!(unit(&oci(&[zstd(&tarball(&[(FILE, "a", &big)]))], keep)), "bytes");
     assert_eq!(unit(&tarball(&items)), "entries");
+
     drop(store);
     let limits = Limits { ratio: 10, ratio_free_bytes: 32 << 20, ..Limits::default() };
     let store = open(dir.path(), limits).expect("a store");
@@ -435,6 +461,7 @@ fn bombs_are_stopped_by_what_they_unpack() {
         let error = load(&store, dir.path(), &bomb, "x").expect_err("a bomb");
         assert!(error.to_string().contains("per compressed byte"), "{error}");
     }
+
     drop(store);
     // The login logs of an image that has a user with a large id.
     load(&self::store(dir.path()), dir.path(), &oci(&layers, keep), "x").expect("two large files of zeros");
@@ -452,8 +479,10 @@ fn an_archive_brings_the_layers_that_are_not_everybodys() {
         pod_credentials: Some(access::PodCredentials { registry: "r.test".into(), credentials }),
         ..LoadOptions::default()
     };
+
     fs::write(dir.path().join("pulled.tar"), &archive).expect("write");
     store.load(&dir.path().join("pulled.tar"), &options).expect("load");
+
     // The config names the layer, but the file for this layer has other content.
     let forged = oci(std::slice::from_ref(&layer), |name, bytes| {
         if name.ends_with(sha(&layer).hex()) {
@@ -462,6 +491,7 @@ fn an_archive_brings_the_layers_that_are_not_everybodys() {
     });
     let error = load(&store, dir.path(), &forged, "x").expect_err("it does not have the layer");
     assert!(matches!(error, ImageError::DigestMismatch { .. }), "{error}");
+
     load(&store, dir.path(), &archive, "x").expect("it has the layer");
     load(&store, dir.path(), &forged, "y").expect("the layer is everybody's now");
 }
@@ -480,6 +510,7 @@ fn an_image_without_layers_may_say_null() {
         header.set_size(bytes.len() as u64);
         tar.append_data(&mut header, name, bytes).expect("append");
     }
+
     let image = load(&store, dir.path(), &tar.into_inner().expect("a tar"), "").expect("load").remove(0);
     assert_eq!((image.id.clone(), image.layers.len()), (sha(config), 0));
     assert_eq!(store.resolve_user(&image, "").expect("root").uid, 0);
@@ -492,6 +523,7 @@ fn layers_are_read_however_they_are_compressed() {
     let layer = tarball(&[(FILE, "a", &"content".repeat(40_000)), (FILE, "zeros", &"0".repeat(1 << 20))]);
     let plain = load(&store, dir.path(), &oci(std::slice::from_ref(&layer), keep), "x").expect("load").remove(0);
     let (first, second) = layer.split_at(1000);
+
     for packed in [gzip(&layer), zstd(&layer), [zstd(first), zstd(second)].concat()] {
         store.remove(plain.id.as_str(), &HashSet::new()).expect("removed");
         let image = load(&store, dir.path(), &oci(std::slice::from_ref(&packed), keep), "x").expect("load").remove(0);
@@ -499,6 +531,7 @@ fn layers_are_read_however_they_are_compressed() {
         // The whole archive may be compressed too.
         load(&store, dir.path(), &zstd(&oci(&[packed], keep)), "x").expect("load");
     }
+
     let cut = zstd(&layer);
     let error = load(&store, dir.path(), &cut[..cut.len() - 100], "y").expect_err("cut short");
     assert!(minipod_component_base::report::chain(&error).contains("read the image archive"), "{error}");
@@ -549,6 +582,7 @@ fn an_image_on_its_way_holds_up_nothing_else() {
             let name = Reference::parse(name).expect("a reference");
             here.note_access(&used.id, (&name, &used.id), None).expect("noted");
         }
+
         say("a pod may use what is here");
         assert!(here.remove_unused(&unused.id, u64::MAX).expect("removed").is_some());
         say("the disk gets room");
@@ -569,6 +603,7 @@ fn a_clock_that_was_ahead_keeps_no_image() {
     let dir = tempfile::tempdir().expect("tempdir");
     let archive = oci(&[tarball(&[(FILE, "a", "a")])], keep);
     let mut record = load(&store(dir.path()), dir.path(), &archive, "").expect("load").remove(0);
+
     // Simulates a machine whose clock was decades ahead when the image was loaded.
     record.loaded_wall_ms += 1 << 40;
     let file = dir.path().join("images").join(format!("{}.json", record.id.hex()));
@@ -577,6 +612,7 @@ fn a_clock_that_was_ahead_keeps_no_image() {
     let seen_ms = store.now_ms();
     assert!(store.last_used_ms(&record) <= seen_ms);
     assert!(store.remove_unused(&record.id, seen_ms).expect("removed").is_some());
+
     // An image that was loaded after `seen_ms` counts as used.
     load(&store, dir.path(), &archive, "").expect("load");
     assert!(store.remove_unused(&record.id, seen_ms - 1).expect("looked at").is_none());
@@ -618,9 +654,11 @@ fn what_a_crash_left_is_gone_at_the_next_start() {
     half.iter().for_each(|path| fs::create_dir_all(path).expect("create"));
     fs::write(dir.path().join("images/x.new"), b"half").expect("write");
     fs::write(dir.path().join(format!("images/{}.json", "1".repeat(64))), b"{ half").expect("write");
+
     let store = store(dir.path());
     assert_eq!(names(&layers), [image.layers[0].hex()]);
     assert_eq!(store.list().len(), 1);
+
     drop(store);
     fs::remove_dir_all(layers.join(image.layers[0].hex())).expect("remove");
     assert_eq!(super::tests::store(dir.path()).list(), [], "an image without its layer is none");
@@ -638,6 +676,7 @@ async fn an_upload_is_kept_only_when_it_is_whole() {
     let upload = |chunks: Vec<std::io::Result<Vec<u8>>>| {
         store.load_stream(futures_util::stream::iter(chunks), LoadOptions::default())
     };
+
     let mut broken = chunks(&archive[..3000]);
     broken.push(Err(std::io::ErrorKind::BrokenPipe.into()));
     assert!(matches!(upload(broken).await, Err(ImageError::Archive(_))));

@@ -118,6 +118,7 @@ impl Dir {
             Err(error) if is_missing_or_no_dir(&error) => {}
             result => return Ok((result?, 0)),
         }
+
         let mut dir = self.open(b"")?;
         let mut created_dirs = 0;
         for name in path.split(|b| *b == b'/') {
@@ -125,6 +126,7 @@ impl Dir {
             if found == EntryKind::Whiteout {
                 dir.remove(name)?;
             }
+
             dir = if matches!(found, EntryKind::Nothing | EntryKind::Whiteout) {
                 created_dirs += 1;
                 dir.make_dir(name)?
@@ -137,6 +139,7 @@ impl Dir {
                 dir.make_opaque()?;
             }
         }
+
         Ok((dir, created_dirs))
     }
 
@@ -150,6 +153,7 @@ impl Dir {
         let mut resolved = Vec::new();
         let mut links = 0;
         let mut lookups = 0;
+
         while let Some(name) = remaining.pop() {
             lookups += 1;
             match name.as_slice() {
@@ -160,6 +164,7 @@ impl Dir {
                 }
                 _ => {}
             }
+
             match self.open(&resolved.join(&b'/')).and_then(|dir| dir.read_link(&name)) {
                 Ok(Some(target)) => {
                     links += 1;
@@ -176,6 +181,7 @@ impl Dir {
                 Err(error) => return Err(error),
             }
         }
+
         Ok((resolved.join(&b'/'), lookups))
     }
 
@@ -246,6 +252,7 @@ impl Dir {
                 xattrs.push((name, value));
             }
         }
+
         xattrs.sort();
         let mtime = (metadata.mtime(), metadata.mtime_nsec());
         Ok(Attributes { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() & 0o7777, mtime, xattrs })
@@ -312,6 +319,7 @@ impl Dir {
             let mode = Mode::from_bits_truncate(meta.mode);
             nix::sys::stat::fchmodat(AT_FDCWD, path.as_str(), mode, nix::sys::stat::FchmodatFlags::FollowSymlink)?;
         }
+
         Ok(utimensat(&self.0, name, &meta.mtime, &meta.mtime, UtimensatFlags::NoFollowSymlink)?)
     }
 }

@@ -89,6 +89,7 @@ pub(super) fn unpack(
     let free_directory_bytes = tar.inner_mut().budget.limits.directory_bytes;
     let (dir_times, implied) = Default::default();
     let mut writer = Writer { top, layer: label, bytes: 0, dir_times, implied, free_directory_bytes, lookups: 0 };
+
     while let Some(entry) = tar.next()? {
         tar.inner_mut().budget.entries(label, 1)?;
         // Implied directories and look-ups are counted after the work is done. That is safe, because one path causes at
@@ -96,6 +97,7 @@ pub(super) fn unpack(
         let implied = writer.write(&entry, &mut tar)?;
         tar.inner_mut().budget.entries(label, implied + std::mem::take(&mut writer.lookups))?;
     }
+
     let is_complete = tar.is_complete();
     writer.finish()?;
     let Writer { bytes, implied, .. } = writer;
@@ -183,6 +185,7 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
             Compression::Gzip(decoder, diff) => (decoder.into_inner(), diff),
             Compression::Zstd(decoder, diff) => (decoder.into_inner(), diff),
         };
+
         io::copy(&mut rest, &mut io::sink()).map_err(from_io)?;
         let (blob, bytes) = rest.into_inner().finish();
         self.budget.packed_bytes += bytes;
@@ -196,6 +199,7 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
         if bytes > limits.unpacked_bytes {
             return Err(too_big(limits.unpacked_bytes, "bytes", "the layers, unpacked"));
         }
+
         let packed = packed_bytes
             + match &self.coding {
                 Compression::Plain(reader) => reader.get_ref().bytes,
@@ -206,6 +210,7 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
             let detail = format!("{packed} bytes became more than {bytes} bytes");
             return Err(too_big(limits.ratio, "bytes per compressed byte", detail));
         }
+
         Ok(())
     }
 }
@@ -273,11 +278,13 @@ impl Writer<'_> {
             }
             return Ok(0);
         };
+
         let mut parent_dir = self.top.open_or_make(&parent);
         if parent_dir.as_ref().is_err_and(is_blocked) {
             parent = self.resolve_links(entry, &parent)?;
             parent_dir = self.top.open_or_make(&parent);
         }
+
         let (dir, implied) = parent_dir.map_err(self.failed(entry, "make the directory of"))?;
         self.record_implied(&parent, implied)?;
         if name == OPAQUE {
@@ -289,6 +296,7 @@ impl Writer<'_> {
         } else {
             self.create(entry, &dir, (&parent, &name), content)?;
         }
+
         Ok(implied)
     }
 
@@ -338,11 +346,13 @@ impl Writer<'_> {
             // container cannot open devices on its root file system, and a privileged one has the node's.
             return Ok(());
         }
+
         let meta = self.meta(entry)?;
         let found = dir.kind_of(name).map_err(self.failed(entry, "look at"))?;
         if found != EntryKind::Nothing && !(found == EntryKind::Dir && entry.kind.is_dir()) {
             dir.remove(name).map_err(self.failed(entry, "replace"))?;
         }
+
         let failed = self.failed(entry, "unpack");
         if entry.kind.is_dir() {
             let subdir = if found == EntryKind::Dir { dir.open(name) } else { dir.make_dir(name) };
@@ -353,6 +363,7 @@ impl Writer<'_> {
                 // directory must stay hidden.
                 subdir.make_opaque().map_err(self.failed(entry, "mark as opaque"))?;
             }
+
             let path = join(parent, name);
             self.implied.remove(&path);
             self.record_time(path, meta.mtime)?;
@@ -375,6 +386,7 @@ impl Writer<'_> {
         } else {
             return Err(self.refuse(entry, format!("entries of type {:?} are not known", entry.kind.as_byte() as char)));
         }
+
         Ok(())
     }
 
@@ -387,6 +399,7 @@ impl Writer<'_> {
             let parent = self.resolve_links(entry, &parent)?;
             from = self.top.open(&parent);
         }
+
         let absent = || self.refuse(entry, "the target of the hard link is not in this layer");
         let from = match from {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(absent()),
@@ -405,6 +418,7 @@ impl Writer<'_> {
         if matches!(hidden_name, b"" | b"." | b"..") {
             return Err(self.refuse(entry, "the whiteout names no file"));
         }
+
         match dir.kind_of(hidden_name).map_err(self.failed(entry, "look at"))? {
             EntryKind::Nothing => dir.make_whiteout(hidden_name).map_err(self.failed(entry, "make the whiteout")),
             EntryKind::Dir => dir
@@ -425,6 +439,7 @@ impl Writer<'_> {
                 part => parts.push(part),
             }
         }
+
         Ok(parts.pop().map(|name| (parts.join(&b'/'), name.to_vec())))
     }
 
@@ -433,6 +448,7 @@ impl Writer<'_> {
         let (uid, gid) = id(entry.uid)
             .zip(id(entry.gid))
             .ok_or_else(|| self.refuse(entry, format!("owner {}:{} is out of range", entry.uid, entry.gid)))?;
+
         let xattrs = entry.xattrs.iter().filter(|(name, _)| is_image_xattr(name) && !name.contains(&0));
         Ok(Meta {
             uid,

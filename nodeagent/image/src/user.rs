@@ -22,6 +22,7 @@ pub(super) fn resolve(text: &str, passwd: &str, group: &str) -> Result<ResolvedU
         Some((user, group)) => (user, Some(group)),
         None => (text, None),
     };
+
     let user = if user.is_empty() { "0" } else { user };
     // The fields are name:password:uid:gid:comment:home:shell. In files that were written by hand the last fields may
     // be missing.
@@ -31,6 +32,7 @@ pub(super) fn resolve(text: &str, passwd: &str, group: &str) -> Result<ResolvedU
         let uid: u32 = user.parse().ok()?;
         lines().find(|fields| fields[2].parse() == Ok(uid))
     });
+
     let number = |text: &str| text.parse::<u32>().ok().filter(|id| *id != u32::MAX);
     let (uid, gid, home, name) = match &found {
         Some(fields) => {
@@ -43,11 +45,13 @@ pub(super) fn resolve(text: &str, passwd: &str, group: &str) -> Result<ResolvedU
             (number(user).ok_or_else(unknown)?, 0, "/", "")
         }
     };
+
     let gid = match own_group {
         None | Some("") => gid,
         Some(wanted) => group_id(wanted, group)
             .ok_or_else(|| wrong(format!("group {wanted:?} is no number and not in the image's /etc/group")))?,
     };
+
     // A group in `user:group` replaces the supplementary groups, as in other container runtimes.
     let mut groups: Vec<u32> =
         if own_group.is_none() && !name.is_empty() { groups_of(name, group) } else { Vec::new() };
@@ -104,6 +108,7 @@ mod tests {
             ("broken", Err("malformed")),
             ("4294967295", Err("no number")),
         ];
+
         for (text, want) in cases {
             match (resolve(text, passwd, group), want) {
                 (Ok(got), Ok((uid, gid, groups, home))) => {

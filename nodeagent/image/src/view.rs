@@ -93,6 +93,7 @@ impl View {
             };
             current.push(name);
         }
+
         Ok(PathStep::End(None))
     }
 }
@@ -111,10 +112,12 @@ fn look_up(dirs: &[Dir], name: &[u8]) -> io::Result<Lookup> {
             // This file hides the name in the layers below.
             EntryKind::Whiteout | EntryKind::Other => break,
         }
+
         if subdirs.last().is_some_and(Dir::is_opaque) {
             break;
         }
     }
+
     Ok(if subdirs.is_empty() { Lookup::Nothing } else { Lookup::Dirs(subdirs) })
 }
 

@@ -62,6 +62,7 @@ impl<R: BufRead> Read for Decoder<R> {
                 self.next_frame()?;
             }
         }
+
         self.frame.read(buffer)
     }
 }

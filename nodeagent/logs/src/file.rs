@@ -66,6 +66,7 @@ impl LogFile {
         if self.file.is_none() && !self.open()? {
             return Ok(false);
         }
+
         let Some(file) = &self.file else { return Ok(false) };
         let read_bytes = match file.read_at(&mut self.buffer, self.position) {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(true),
@@ -74,12 +75,14 @@ impl LogFile {
         let block = &self.buffer[..read_bytes];
         let end = block.iter().rposition(|byte| *byte == b'\n');
         let complete_bytes = end.map_or(if read_bytes == BLOCK_BYTES { read_bytes } else { 0 }, |end| end + 1);
+
         if complete_bytes > 0 {
             let lines = &block[..end.unwrap_or(complete_bytes)];
             lines.split(|byte| *byte == b'\n').for_each(&mut *on_line);
             self.position += complete_bytes as u64;
             return Ok(true);
         }
+
         match self.after_last_line(file, read_bytes as u64)? {
             AfterLastLine::Wait => Ok(false),
             AfterLastLine::More => Ok(true),
@@ -109,6 +112,7 @@ impl LogFile {
                 first = Some((file, 0));
                 continue;
             };
+
             let (start, found) = start_of_tail(&file, *lines).map_err(file_error("read log", &self.path))?;
             *lines -= found;
             first = Some((file, start));
@@ -116,6 +120,7 @@ impl LogFile {
                 break;
             }
         }
+
         let Some((file, position)) = first else { return Ok(false) };
         (self.file, self.position, self.tail_lines) = (Some(file), position, None);
         Ok(true)
@@ -127,14 +132,17 @@ impl LogFile {
         if current.len() < self.position {
             return Ok(AfterLastLine::Restart);
         }
+
         // The usual case: there is no newer file. This check is quicker than listing all files.
         if std::fs::metadata(&self.path).is_ok_and(|named| FileId::of(&named) == FileId::of(&current)) {
             return Ok(AfterLastLine::Wait);
         }
+
         let Some(next) = successor(&self.path, file).map_err(file_error("open the successor of log", &self.path))?
         else {
             return Ok(AfterLastLine::Wait);
         };
+
         // The supervisor writes nothing to a file when there is a newer one. But it may have written the last lines of
         // this file after the reader reached the end.
         let length = file.metadata().map_err(file_error("look at log", &self.path))?.len();
@@ -164,11 +172,13 @@ pub(super) fn exists(path: &Path) -> bool {
 pub(super) fn end_of(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, bool)> {
     let mut end = Vec::new();
     let mut is_cut = false;
+
     // `open_files` waits for a missing file.
     let files = if path.exists() || rotated_name(path, 1).exists() { open_files(path)? } else { Vec::new() };
     for (file, _) in files {
         let length = file.metadata()?.len();
         let room = max_bytes.saturating_sub(end.len() as u64);
+
         // One more byte shows whether the first line is whole.
         let start = length.saturating_sub(room.saturating_add(1));
         let mut part = vec![0; usize::try_from(length - start).map_err(io::Error::other)?];
@@ -180,6 +190,7 @@ pub(super) fn end_of(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, bool)>
         if length > room {
             part.drain(..part.iter().position(|byte| *byte == b'\n').map_or(0, |line_end| line_end + 1));
         }
+
         part.append(&mut end);
         end = part;
         if length > room {
@@ -187,6 +198,7 @@ pub(super) fn end_of(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, bool)>
         }
         is_cut = line_count::get(&file, line_count::BEFORE).is_some_and(|lines| lines > 0);
     }
+
     Ok((end, is_cut))
 }
 
@@ -211,6 +223,7 @@ fn open_files(path: &Path) -> io::Result<Vec<(File, FileId)>> {
                 Err(error) if error.kind() == ErrorKind::NotFound => break,
                 file => file?,
             };
+
             missing = 0;
             let id = FileId::of(&file.metadata()?);
             if number == 0 {
@@ -220,17 +233,20 @@ fn open_files(path: &Path) -> io::Result<Vec<(File, FileId)>> {
                 files.push((file, id));
             }
         }
+
         match std::fs::metadata(path) {
             Ok(now) if Some(FileId::of(&now)) == newest => return Ok(files),
             Ok(_) => {}
             Err(_) => absent += 1,
         }
+
         // There is no log, or the supervisor could not create a new file because the disk is full.
         if absent == MAX_ABSENT {
             return Ok(files);
         }
         std::thread::sleep(PAUSE);
     }
+
     Err(io::Error::other("it is rotated faster than it can be looked at"))
 }
 
@@ -283,6 +299,7 @@ fn start_of_tail(file: &File, lines: u64) -> io::Result<(u64, u64)> {
     if lines == 0 {
         return Ok((length, 0));
     }
+
     let mut buffer = vec![0; BLOCK_BYTES + HEAD_BYTES];
     let mut found = 0;
     let mut end = length;
@@ -290,6 +307,7 @@ fn start_of_tail(file: &File, lines: u64) -> io::Result<(u64, u64)> {
     while end > 0 {
         let begin = end.saturating_sub(BLOCK_BYTES as u64);
         let size = usize::try_from(end - begin).unwrap_or(BLOCK_BYTES);
+
         // Also reads the beginning of the next block, because a line's time, stream and tag may continue there.
         let read_bytes = read_full_at(file, &mut buffer[..size + HEAD_BYTES], begin)?;
         for position in (0..size.min(read_bytes)).rev() {
@@ -299,6 +317,7 @@ fn start_of_tail(file: &File, lines: u64) -> io::Result<(u64, u64)> {
             if !begins_line {
                 continue;
             }
+
             let head = &buffer[position..read_bytes.min(position + HEAD_BYTES)];
             // A piece with the tag `P` belongs to the line that ends after it. An incomplete line at the end of the
             // file counts as a line.
@@ -312,6 +331,7 @@ fn start_of_tail(file: &File, lines: u64) -> io::Result<(u64, u64)> {
         }
         end = begin;
     }
+
     Ok((start, found))
 }
 
@@ -330,5 +350,6 @@ fn read_full_at(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<usize
             Err(error) => return Err(error),
         }
     }
+
     Ok(filled)
 }

@@ -117,12 +117,14 @@ async fn read(
     let mut ending = false;
     let mut reader = Reader { file: LogFile::new(path, options.tail_lines), lines: Lines::new(&options) };
     let mut last_check = Instant::now();
+
     loop {
         let Some(drained) = reader.drain(sender).await? else { return Ok(()) };
         reader = drained;
         if !follow || ending {
             break;
         }
+
         // Some lines stay incomplete for hours, for example when a program draws a progress bar. So incomplete lines
         // are sent after a while. A line that is completed before then is sent whole.
         if last_check.elapsed() >= CHECK_INTERVAL {
@@ -131,6 +133,7 @@ async fn read(
                 continue;
             }
         }
+
         tokio::select! {
             // Cancel safe: the next read finds all changes, whether or not they were reported.
             () = changed(changes.as_ref()) => {}
@@ -139,6 +142,7 @@ async fn read(
             () = sender.closed() => return Ok(()),
         }
     }
+
     // These lines will never be complete.
     let rest = reader.lines.finish();
     for chunk in rest.chunks(CHUNK_BYTES) {
@@ -146,6 +150,7 @@ async fn read(
             break;
         }
     }
+
     Ok(())
 }
 
@@ -216,6 +221,7 @@ impl Reader {
                 self.lines.end_partial_lines();
             }
         }
+
         let data = self.lines.take_chunk();
         let missed_lines = if self.lines.is_taken() { std::mem::take(&mut self.file.missed_lines) } else { 0 };
         Ok((Chunk { data, missed_lines }, at_end && !self.lines.has_chunk()))

@@ -35,6 +35,7 @@ impl<'a> Entry<'a> {
             b"stderr" => true,
             _ => return None,
         };
+
         // A colon separates tags. The first tag says whether the line is complete.
         let is_last = match tag.split(|byte| *byte == b':').next()? {
             b"F" => true,
@@ -88,19 +89,23 @@ impl Lines {
             self.write(b"\n");
             return;
         };
+
         if self.since.as_ref().is_some_and(|since| entry.time < since.as_bytes()) {
             return;
         }
+
         let stream = usize::from(entry.is_stderr);
         let mut pending = std::mem::take(&mut self.pieces[stream]);
         if self.timestamps && pending.is_empty() && !self.partly_sent[stream] {
             pending.extend_from_slice(entry.time);
             pending.push(b' ');
         }
+
         pending.extend_from_slice(entry.text);
         if entry.is_last {
             pending.push(b'\n');
         }
+
         if entry.is_last || pending.len() > MAX_LINE_BYTES {
             self.write(&pending);
             pending.clear();

@@ -46,6 +46,7 @@ async fn pieces_become_lines_again() {
     append(&log, &pieces.iter().map(|(stream, tag, text)| line(0, stream, tag, text)).collect::<String>());
     append(&log, "not a log line\n");
     assert_eq!(collect(&log, LogOptions::default()).await, "one two\n\nbad news\ntagged\nnot a log line\nunfinished");
+
     let stamped = collect(&log, LogOptions { timestamps: true, ..LogOptions::default() }).await;
     assert!(
         stamped.starts_with("2026-01-31T12:00:00.000000000Z one two\n2026-01-31T12:00:00.000000000Z \n"),
@@ -57,6 +58,7 @@ async fn pieces_become_lines_again() {
 async fn the_last_lines_are_found_from_the_end() {
     let dir = tempfile::tempdir().expect("tempdir");
     let log = dir.path().join("0.log");
+
     // A block holds about 60 of these lines, so some lines begin in one block and continue in the next.
     let filler = "x".repeat(1000);
     let mut text = String::new();
@@ -64,6 +66,7 @@ async fn the_last_lines_are_found_from_the_end() {
         text += &line(n % 60, "stdout", "P", &filler);
         text += &line(n % 60, "stdout", "F", &n.to_string());
     }
+
     append(&log, &text);
     for tail in [0, 1, 2, 61, 62, 63, 64, 65, 66, 130, 299, 300, 301] {
         let got = collect(&log, LogOptions { tail_lines: Some(tail), ..LogOptions::default() }).await;
@@ -71,6 +74,7 @@ async fn the_last_lines_are_found_from_the_end() {
         let want: String = (from..300).map(|n| format!("{filler}{n}\n")).collect();
         assert!(got == want, "the last {tail}: {} lines", got.lines().count());
     }
+
     append(&log, &line(0, "stdout", "P", "and"));
     let options = LogOptions { tail_lines: Some(2), ..LogOptions::default() };
     assert_eq!(collect(&log, options).await, format!("{filler}299\nand"));
@@ -81,10 +85,12 @@ async fn a_moment_and_a_limit_bound_it() {
     let dir = tempfile::tempdir().expect("tempdir");
     let log = dir.path().join("0.log");
     append(&log, &numbers(0, 60));
+
     // 2026-01-31T12:00:57Z
     let since = Some(UNIX_EPOCH + Duration::from_secs(1_769_860_857));
     let options = LogOptions { since, ..LogOptions::default() };
     assert_eq!(collect(&log, options.clone()).await, "line 57\nline 58\nline 59\n");
+
     let options = LogOptions { limit_bytes: Some(10), ..options };
     assert_eq!(collect(&log, options).await, "line 57\nli");
     assert_eq!(collect(&log, LogOptions { limit_bytes: Some(0), ..LogOptions::default() }).await, "");
@@ -123,11 +129,13 @@ async fn following_goes_across_rotation_to_the_end() {
     tokio::time::sleep(Duration::from_millis(20)).await;
     append(&log, &numbers(0, 3));
     assert_eq!(until(&mut chunks, "line 2\n").await, "line 0\nline 1\nline 2\n");
+
     // A single line in two writes.
     let half = line(3, "stdout", "F", "line 3");
     append(&log, &half[..20]);
     append(&log, &half[20..]);
     assert_eq!(until(&mut chunks, "line 3\n").await, "line 3\n");
+
     // Two rotations at once. No line of the file between them may be lost.
     append(&log, &numbers(4, 6));
     fs::rename(&log, dir.path().join("0.log.1")).expect("rotate");
@@ -135,6 +143,7 @@ async fn following_goes_across_rotation_to_the_end() {
     fs::rename(dir.path().join("0.log.1"), dir.path().join("0.log.2")).expect("rotate");
     fs::rename(&log, dir.path().join("0.log.1")).expect("rotate");
     append(&log, &numbers(8, 10));
+
     let want: String = (4..10).map(|n| format!("line {n}\n")).collect();
     assert_eq!(until(&mut chunks, "line 9\n").await, want);
     append(&log, &line(10, "stdout", "P", "the end"));
@@ -154,6 +163,7 @@ async fn who_follows_a_line_without_an_end_sees_it_grow() {
     let options = LogOptions { follow: true, timestamps: true, ..LogOptions::default() };
     let mut chunks = read_log(log.clone(), options, std::future::pending());
     assert_eq!(until(&mut chunks, "1%").await, "2026-01-31T12:00:00.000000000Z 1%");
+
     append(&log, &line(1, "stdout", "P", "\r2%"));
     assert_eq!(until(&mut chunks, "2%").await, "\r2%");
     append(&log, &(line(2, "stdout", "F", "\rdone") + &line(3, "stdout", "F", "next")));
@@ -168,11 +178,13 @@ fn a_line_whose_end_comes_soon_stays_whole() {
     };
     add(&mut lines, "stdout", "P", "one,");
     assert!(!lines.release_old_pieces(), "it has just begun");
+
     add(&mut lines, "stderr", "F", "bad");
     add(&mut lines, "stdout", "F", "two");
     add(&mut lines, "stdout", "P", "three,");
     assert!(!lines.release_old_pieces(), "that was another line");
     assert!(lines.release_old_pieces());
+
     add(&mut lines, "stdout", "F", "four");
     assert_eq!(lines.finish(), b"bad\none,two\nthree,four\n");
 }
@@ -199,6 +211,7 @@ async fn rotated_files_are_read_too() {
     for (path, from, to) in [(name(2), 0, 10), (name(1), 10, 20), (log.clone(), 20, 30)] {
         append(&path, &numbers(from, to));
     }
+
     let lines = |from: u32| (from..30).map(|n| format!("line {n}\n")).collect::<String>();
     assert_eq!(collect(&log, LogOptions::default()).await, lines(0));
     for tail in [0, 1, 9, 10, 11, 19, 20, 21, 29, 30, 31] {
@@ -206,16 +219,20 @@ async fn rotated_files_are_read_too() {
         let tail = u32::try_from(tail).expect("small");
         assert_eq!(collect(&log, options).await, lines(30_u32.saturating_sub(tail)), "the last {tail}");
     }
+
     // `follow` also begins in an older file, and goes on with new lines.
     let options = LogOptions { follow: true, tail_lines: Some(15), ..LogOptions::default() };
     let mut chunks = read_log(log.clone(), options, std::future::pending());
     assert_eq!(until(&mut chunks, "line 29\n").await, lines(15));
+
     append(&log, &numbers(30, 31));
     assert_eq!(until(&mut chunks, "line 30\n").await, "line 30\n");
+
     // Between the two renames of a rotation the newest file is missing.
     fs::remove_file(&log).expect("removed");
     let options = LogOptions { tail_lines: Some(2), ..LogOptions::default() };
     assert_eq!(collect(&log, options).await, "line 18\nline 19\n");
+
     // During a rotation, a reader can see the same file under two names. It must read the file only once.
     fs::hard_link(name(1), &log).expect("linked");
     assert_eq!(collect(&log, LogOptions::default()).await, (0..20).map(|n| format!("line {n}\n")).collect::<String>());
@@ -258,6 +275,7 @@ async fn no_line_is_lost_or_repeated_while_files_are_rotated() {
                 std::thread::sleep(Duration::from_millis(1));
             }
         });
+
         let is_whole = |chunks: Vec<Result<Chunk, LogError>>, least: u32, who: &str| {
             let bytes: Vec<u8> = chunks.into_iter().flat_map(|chunk| chunk.expect("readable").data).collect();
             let text = String::from_utf8(bytes).expect("UTF-8");
@@ -272,6 +290,7 @@ async fn no_line_is_lost_or_repeated_while_files_are_rotated() {
             let chunks = read_log(log.clone(), LogOptions::default(), std::future::pending()).collect().await;
             is_whole(chunks, least, "a reader");
         }
+
         writer.join().expect("written");
         end.send(()).expect("followed");
         let followed = tokio::time::timeout(PATIENCE, follower).await;
@@ -284,6 +303,7 @@ async fn a_follower_that_rotation_overtakes_is_told_what_it_missed() {
     use minipod_fs::line_count::{AFTER, BEFORE, set};
     let dir = tempfile::tempdir().expect("tempdir");
     let log = dir.path().join("0.log");
+
     // Writes a file with these lines, and with the line numbers that the supervisor stores.
     let write = |from: u32, to: u32, tag: &str| {
         let path = dir.path().join("new");
@@ -294,21 +314,25 @@ async fn a_follower_that_rotation_overtakes_is_told_what_it_missed() {
         fs::rename(&path, &log).expect("in its place");
     };
     write(0, 10, "P");
+
     let (end, ended) = oneshot::channel::<()>();
     let over = async move { ended.await.expect("told") };
     let mut chunks = read_log(log.clone(), LogOptions { follow: true, ..LogOptions::default() }, over);
     assert!(until(&mut chunks, "line 8\n").await.starts_with("line 0\n"));
+
     // Rotation has removed the file that is being read, and also the next one.
     write(25, 30, "F");
     end.send(()).expect("still read");
     let rest: Vec<Chunk> = chunks.map(|chunk| chunk.expect("readable")).collect().await;
     let mut told = String::new();
+
     for chunk in rest {
         told += std::str::from_utf8(&chunk.data).expect("UTF-8");
         if chunk.missed_lines > 0 {
             told += &format!("({} lines)\n", chunk.missed_lines);
         }
     }
+
     let next: String = (25..30).map(|n| format!("line {n}\n")).collect();
     assert_eq!(told, format!("line 9\n(15 lines)\n{next}"), "a line that lost its end is no part of the next one");
 }
@@ -321,13 +345,16 @@ async fn a_line_that_is_taken_back_was_never_there() {
         read_log(log.clone(), LogOptions { follow: true, ..LogOptions::default() }, std::future::pending());
     append(&log, &numbers(0, 2));
     assert_eq!(until(&mut chunks, "line 1\n").await, "line 0\nline 1\n");
+
     let whole = fs::metadata(&log).expect("there").len();
     append(&log, "2026-01-31T12:00:02.000000000Z stdout F half a li");
+
     // This gives the follower time to see the incomplete line. The result must be the same if it does not see it.
     tokio::time::sleep(Duration::from_millis(50)).await;
     OpenOptions::new().write(true).open(&log).expect("open").set_len(whole).expect("taken back");
     append(&log, &numbers(2, 4));
     assert_eq!(until(&mut chunks, "line 3\n").await, "line 2\nline 3\n");
+
     // An incomplete line can also remain, for example when the supervisor was killed. It must not be joined with the
     // first line of the next file.
     append(&log, "2026-01-31T12:00:02.000000000Z stdout F torn");

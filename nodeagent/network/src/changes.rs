@@ -58,6 +58,7 @@ impl Changes {
                 // The socket was reported readable, but has no data.
                 Err(_would_block) => continue,
             };
+
             match received {
                 Ok(length) => {
                     let concerns = |payload| match payload {

@@ -94,6 +94,7 @@ pub(super) fn for_open_connections(mut visit: impl FnMut(SocketAddrV4, SocketAdd
         let first = Tuple::parse(attribute(entry, CTA_TUPLE_ORIG)?.0)?;
         OPEN_STATES.contains(state).then_some((first.from, reply.from, mark))
     };
+
     let socket = nfnetlink::open()?;
     socket.send(&message(GET, NLM_F_DUMP, &[]), 0)?;
     receive(&socket, |entry| ends(entry).into_iter().for_each(|(from, to, mark)| visit(from, to, mark)))
@@ -110,6 +111,7 @@ fn delete_where(stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> 
         // The entry may have expired in the meantime.
         minipod_fs::ignore_absence(receive(&socket, |_| {}))?;
     }
+
     Ok(())
 }
 
@@ -172,6 +174,7 @@ mod tests {
                 ];
                 nested(kind, &[nested(CTA_TUPLE_IP, &addresses), nested(CTA_TUPLE_PROTO, &transport)])
             };
+
             let [sender, called, receiver]: [SocketAddrV4; 3] =
                 ["192.0.2.7:1024", "192.0.2.1:2905", "10.42.0.5:9000"].map(|it| it.parse().expect("an address"));
             let tuple = direction(CTA_TUPLE_ORIG, sender, called);
@@ -179,6 +182,7 @@ mod tests {
             let want = Connection { from: *sender.ip(), to: *called.ip(), protocol, port: 2905, receiver };
             assert_eq!(parse_entry(&entry), is_one.then_some((want, &tuple[..])));
         }
+
         assert_eq!(parse_entry(&[]), None);
     }
 }

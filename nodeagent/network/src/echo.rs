@@ -125,11 +125,13 @@ pub(super) fn answered_sizes(from: Ipv4Addr, to: &EchoSizes) -> io::Result<EchoS
     if missing.is_empty() {
         return Ok(answered);
     }
+
     let socket = EchoSocket::open(from)?;
     for _ in 0..ATTEMPTS {
         for (ip, size) in &missing {
             socket.send(*ip, *size);
         }
+
         let deadline = Instant::now() + TIMEOUT / ATTEMPTS;
         while !missing.is_empty() && Instant::now() < deadline {
             match socket.receive()? {
@@ -139,6 +141,7 @@ pub(super) fn answered_sizes(from: Ipv4Addr, to: &EchoSizes) -> io::Result<EchoS
             }
         }
     }
+
     Ok(answered)
 }
 
@@ -189,10 +192,12 @@ mod tests {
         let mut header = vec![0x46; 24];
         header.extend(request(SMALL_BYTES));
         assert!(!is_our_answer(&header), "a request");
+
         header[24] = ECHO_REPLY;
         assert!(is_our_answer(&header));
         header.push(0);
         assert!(!is_our_answer(&header), "of another program");
+
         // The checksum over a packet that contains its own checksum is 0.
         assert_eq!(checksum(&request(1_001)), 0);
         assert_eq!([SMALL_BYTES, 1_420].map(|size| IP_HEADER_BYTES + request(size).len()), [35, 1_420]);

@@ -62,6 +62,7 @@ pub fn hostnames(input: &HostnameInput<'_>) -> Result<Hostnames, String> {
     if let Some(name) = input.of_machine {
         return Ok(Hostnames { hostname: name.to_owned(), domain: String::new(), uts: name.to_owned() });
     }
+
     let hostname = match input.hostname {
         // A pod's name may be longer than a host name and may have dots. The truncated name must not end in a hyphen or
         // a dot.
@@ -70,6 +71,7 @@ pub fn hostnames(input: &HostnameInput<'_>) -> Result<Hostnames, String> {
             .to_owned(),
         explicit => explicit.to_owned(),
     };
+
     let domain = match input.subdomain {
         "" => String::new(),
         subdomain => format!("{subdomain}.{}.svc.{}", input.namespace, input.cluster_domain),
@@ -78,6 +80,7 @@ pub fn hostnames(input: &HostnameInput<'_>) -> Result<Hostnames, String> {
         (true, domain) if !domain.is_empty() => format!("{hostname}.{domain}"),
         _ => hostname.clone(),
     };
+
     if uts.len() > MAX_UTS_BYTES {
         return Err(format!(
             "host name {uts:?} has {} bytes, and the kernel takes {MAX_UTS_BYTES}: shorten spec.hostname or spec.subdomain, \
@@ -85,6 +88,7 @@ pub fn hostnames(input: &HostnameInput<'_>) -> Result<Hostnames, String> {
             uts.len()
         ));
     }
+
     Ok(Hostnames { hostname, domain, uts })
 }
 
@@ -224,6 +228,7 @@ pub fn resolv_conf(input: &DnsInput<'_>) -> ResolvConf {
         out.options.retain(|(other, _)| other != name);
         out.options.push((name.clone(), value.clone()));
     }
+
     let mut out = out.render();
     out.warnings.extend(warning);
     out
@@ -278,6 +283,7 @@ impl DnsSettings {
                 _ => {}
             }
         }
+
         out
     }
 
@@ -290,6 +296,7 @@ impl DnsSettings {
             let omitted = self.nameservers.split_off(MAX_NAMESERVERS).join(" ");
             out.warnings.push(format!("resolvers read {MAX_NAMESERVERS} nameservers: {omitted} left out"));
         }
+
         let mut length = 0;
         let fitting = self.searches.iter().take(MAX_SEARCHES).take_while(|search| {
             // One byte more, for the space between two entries.
@@ -297,18 +304,21 @@ impl DnsSettings {
             length <= MAX_SEARCH_BYTES + 1
         });
         let fitting = fitting.count();
+
         if fitting < self.searches.len() {
             let omitted = self.searches.split_off(fitting).join(" ");
             out.warnings.push(format!(
                 "resolvers read {MAX_SEARCHES} search domains of {MAX_SEARCH_BYTES} bytes: {omitted} left out"
             ));
         }
+
         for server in &self.nameservers {
             let _ = writeln!(out.text, "nameserver {server}");
         }
         if !self.searches.is_empty() {
             let _ = writeln!(out.text, "search {}", self.searches.join(" "));
         }
+
         let option = |(name, value): &(String, Option<String>)| match value {
             Some(value) => format!("{name}:{value}"),
             None => name.clone(),
@@ -316,6 +326,7 @@ impl DnsSettings {
         if !self.options.is_empty() {
             let _ = writeln!(out.text, "options {}", self.options.iter().map(option).collect::<Vec<_>>().join(" "));
         }
+
         out
     }
 }
@@ -356,6 +367,7 @@ mod tests {
             let got = names(pod, hostname, subdomain, fqdn).expect(pod);
             assert_eq!((got.hostname.as_str(), got.domain.as_str(), got.uts.as_str()), want, "{pod}");
         }
+
         let error = names(&"a".repeat(50), "", "sub", true).expect_err("too long");
         assert!(error.contains("the kernel takes 64"), "{error}");
         let long = "a".repeat(50);
@@ -376,9 +388,11 @@ mod tests {
         let ip = "10.1.0.5".parse().expect("ip");
         let text = etc_hosts(ip, &names("web", "", "", false).expect("names"), &aliases);
         assert!(text.starts_with("# Kubernetes-managed hosts file.\n"), "{text}");
+
         for line in ["127.0.0.1\tlocalhost", "10.1.0.5\tweb", "192.0.2.7\ta\tb"] {
             assert!(text.lines().any(|other| other == line), "{line} is not in\n{text}");
         }
+
         let text = etc_hosts(ip, &names("web", "", "sub", false).expect("names"), &[]);
         assert!(text.ends_with("10.1.0.5\tweb.sub.ns.svc.cluster.local\tweb\n"), "{text}");
         assert_eq!(etc_hosts_of_node("127.0.0.1 x", &[]), "127.0.0.1 x\n");
@@ -417,6 +431,7 @@ mod tests {
         ] {
             assert_eq!(resolv(policy, host_network, dns), want, "{policy}");
         }
+
         assert_eq!(DnsPolicy::parse("clusterfirst"), None);
     }
 
@@ -435,10 +450,12 @@ mod tests {
         let want = "nameserver 192.0.2.53\nnameserver 1.1.1.1\nnameserver 2.2.2.2\nsearch lan corp x.y\noptions edns0 ndots:1 rotate\n";
         assert_eq!(out.text, want);
         assert!(out.warnings.len() == 1 && out.warnings[0].contains("3.3.3.3"), "{:?}", out.warnings);
+
         let many: Vec<String> = (0..40).map(|n| format!("d{n}.example")).collect();
         let out = resolv_conf(&DnsInput { policy: DnsPolicy::None, searches: &many, ..DnsInput::default() });
         assert_eq!(out.text.split_whitespace().count(), 1 + MAX_SEARCHES);
         assert!(out.warnings[0].contains("d39.example"));
+
         let wide: Vec<String> = (0..20).map(|n| format!("{n:0>200}")).collect();
         let out = resolv_conf(&DnsInput { policy: DnsPolicy::None, searches: &wide, ..DnsInput::default() });
         assert!(out.text.len() <= "search ".len() + MAX_SEARCH_BYTES + 1 && out.warnings.len() == 1);

@@ -73,6 +73,7 @@ pub(super) fn prepare_machine(config: &NetConfig, has_encryption: bool) -> io::R
     if let Err(error) = sysctls::tune_conntrack() {
         tracing::warn!(%error, "connections through Services may break under load");
     }
+
     let forwarding = sysctls::enable_forwarding();
     let mut rules = machine_rules::for_pods(&config.bridge, DNS_PORT);
     if has_encryption {
@@ -80,6 +81,7 @@ pub(super) fn prepare_machine(config: &NetConfig, has_encryption: bool) -> io::R
             rules.extend(more);
         }
     }
+
     let accepted = machine_rules::add(rules);
     let usable = check_nft(run_nft(&["--version"], ""), try_sample);
     usable.and(forwarding).and(accepted)
@@ -112,8 +114,10 @@ pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
     let table = table_name(&config.bridge);
     let has_ipv6 = Path::new(IPV6).exists();
     let rules = rules(config, wanted, has_ipv6);
+
     // A chain of another release may have another hook, which only a new table can change.
     nft(&rules).or_else(|_| nft(&(delete_table(&table) + &delete_ipv6_table(&table, has_ipv6) + &rules)))?;
+
     // The rules must exist first: without their chain `guard`, `route_localnet` would open the node's 127.0.0.1 to
     // pods.
     let is_api_local = wanted.api.is_some_and(|api| api.server.ip().is_loopback());
@@ -146,6 +150,7 @@ fn route_localnet(bridge: &str, is_needed: bool) {
     if fs::read_to_string(&file).is_ok_and(|now| now.trim() == value) {
         return;
     }
+
     match fs::write(&file, value) {
         Err(error) if is_needed => tracing::warn!(file, %error, "hostPorts do not answer on 127.0.0.1"),
         Err(error) => tracing::warn!(file, %error, "a packet rule alone keeps pods from the node's 127.0.0.1"),
@@ -222,6 +227,7 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
 "#
         )
     };
+
     let back = if forwards.is_empty() {
         String::new()
     } else {
@@ -231,6 +237,7 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
 "#
         )
     };
+
     let gateway = pods.gateway();
     let to_port = "meta l4proto { tcp, udp } th dport";
     let port = config.tunnel_port;
@@ -243,6 +250,7 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
 "#
         )
     };
+
     let mut tunnel = String::new();
     let mut ipv6 = delete_ipv6_table(&table, has_ipv6);
     if let Some(peers) = set_of(&nodes.tunnel_peers) {
@@ -251,6 +259,7 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
             ipv6 = format!("table ip6 {table}\nflush table ip6 {table}\ntable ip6 {table} {{\n{}}}\n", guard(""));
         }
     }
+
     let encryption = nodes.encryption.as_ref().map(|rules| rules.commands(&table, wanted.api)).unwrap_or_default();
     let into_device = nodes.encryption.as_ref().map(EncryptionRules::source_rules).unwrap_or_default();
     let unused = ["prerouting", "output", "ports"].into_iter().filter(|_| forwards.is_empty());
@@ -381,11 +390,13 @@ mod tests {
         let without = rules(&config, &RuleInputs::default(), true);
         let guard = "iifname \"mp0\" ip daddr 127.0.0.0/8 drop";
         assert!(!without.contains("chain ports") && without.contains(guard), "{without}");
+
         let forwards = vec![
             forward(Protocol::Tcp, None, 8080, "10.244.1.2", 80),
             forward(Protocol::Udp, Some("192.0.2.1"), 53, "10.244.1.3", 5353),
         ];
         let text = rules(&config, &RuleInputs { forwards, ..RuleInputs::default() }, true);
+
         for line in [
             "        tcp dport 8080 dnat to 10.244.1.2:80\n",
             "        ip daddr 192.0.2.1 udp dport 53 dnat to 10.244.1.3:5353\n",
@@ -437,9 +448,11 @@ mod tests {
         for (version, takes_sample) in [("v1.0.6", false), ("v1.0.10", false), ("v1.1.0", false), ("v1.0.4", true)] {
             assert_eq!(judge(version, takes_sample), Ok(()), "{version}");
         }
+
         let old = "install nftables 1.0.6 or newer: version 1.0.2 refuses the rules of Services: no";
         assert_eq!(judge("v1.0.2", false), Err(old.to_owned()));
         assert!(judge("v0.9.8", false).is_err() && judge("", false).is_err());
+
         let missing = check_nft(Err(io::Error::other("run nft: not found")), || Ok(())).expect_err("no nft");
         assert_eq!(missing.to_string(), "install nftables 1.0.6 or newer: run nft: not found");
     }

@@ -29,5 +29,6 @@ pub(super) fn reserved(data_dir: &Path) -> Result<Vec<(String, Ipv4Addr)>, NetEr
             all.extend(uid.zip(ip));
         }
     }
+
     Ok(all)
 }

@@ -69,6 +69,7 @@ impl Ipam {
         if let Some(ip) = self.get(uid) {
             return Ok(ip);
         }
+
         // A deliberate bug that the chaos tests must find. Only a build with the feature `failpoints` has it.
         fail::fail_point!("bug:address-given-twice", |_| Ok(self.cidr.pod_address(0)));
         let size = self.cidr.pod_addresses();
@@ -82,6 +83,7 @@ impl Ipam {
                 return Ok(ip);
             }
         }
+
         Err(NetError::Exhausted { cidr: self.cidr.to_string(), size })
     }
 
@@ -112,6 +114,7 @@ impl Ipam {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
             Err(error) => return Err(file_error("create", &file)(error).into()),
         };
+
         remove::file(draft)?;
         self.in_use.insert(ip);
         if linked {
@@ -133,12 +136,14 @@ impl Ipam {
                 remove::file(&path)?;
                 continue;
             };
+
             let ip = self.cidr.pod_address(number);
             self.by_uid.insert(uid, ip);
             self.in_use.insert(ip);
             let mtime = entry.metadata().and_then(|m| m.modified()).ok();
             newest = newest.max(Some((mtime, number)));
         }
+
         self.cursor = newest.map_or(0, |(_, number)| number + 1);
         Ok(())
     }
@@ -178,6 +183,7 @@ mod tests {
         let b = ipam.reserve("b").expect("reserve");
         assert_eq!((a.to_string(), b.to_string()), ("10.9.0.2".into(), "10.9.0.3".into()));
         assert_eq!(ipam.reserve("a").expect("again"), a);
+
         let mut ipam = Ipam::open(dir.path(), range).expect("reopen");
         assert_eq!(ipam.reserve("b").expect("again"), b);
         assert_eq!(ipam.get("a"), Some(a));
@@ -195,6 +201,7 @@ mod tests {
         for uid in ["b", "c", "d", "e"] {
             assert_ne!(ipam.reserve(uid).expect("reserve"), first, "{uid} got the address that was just freed");
         }
+
         assert_eq!(ipam.reserve("f").expect("the last one"), first);
     }
 
@@ -217,6 +224,7 @@ mod tests {
         let range = cidr("10.9.0.0/24");
         let mut ipam = Ipam::open(dir.path(), range).expect("open");
         let a = ipam.reserve("a").expect("reserve");
+
         // In this order: a crash after the link and one before it, an empty file after a power cut, a second address of
         // a pod, an address that no pod may have, and an unknown file.
         for (name, text) in [
@@ -229,6 +237,7 @@ mod tests {
         ] {
             fs::write(ipam.dir.join(name), text).expect("write");
         }
+
         let mut ipam = Ipam::open(dir.path(), range).expect("reopen");
         let now = ipam.get("a").expect("still there");
         assert_eq!(files(&ipam), [now.to_string()]);

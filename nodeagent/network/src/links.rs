@@ -43,6 +43,7 @@ pub(super) fn create_pair(pair: &VethPair<'_>, netns: &Netns) -> RouteNetlinkMes
         peer.attributes.push(LinkAttribute::Mtu(mtu));
         host.attributes.push(LinkAttribute::Mtu(mtu));
     }
+
     host.attributes.push(LinkAttribute::LinkInfo(vec![
         LinkInfo::Kind(InfoKind::Veth),
         LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(peer))),
@@ -255,6 +256,7 @@ impl Hop {
                 _ => {}
             }
         }
+
         Some(Self { link: link?, via_router, is_local: route.header.kind == RouteType::Local, source })
     }
 }
@@ -311,6 +313,7 @@ impl Link {
                 _ => {}
             }
         }
+
         Some(link)
     }
 }

@@ -54,6 +54,7 @@ pub(super) fn add(rules: MachineRules) -> io::Result<()> {
             Err(error) => tracing::warn!(%error, chain = name, "the machine's own rules may drop packets of pods"),
         }
     }
+
     Ok(())
 }
 

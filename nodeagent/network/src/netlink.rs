@@ -58,6 +58,7 @@ impl Netlink {
         for (message, flags) in requests {
             self.append(&mut bytes, message, flags | NLM_F_ACK);
         }
+
         self.send(&bytes)?;
         let mut results: Vec<Option<io::Result<()>>> = (0..count).map(|_| None).collect();
         while results.iter().any(Option::is_none) {
@@ -72,6 +73,7 @@ impl Netlink {
                 }
             }
         }
+
         Ok(results.into_iter().flatten().collect())
     }
 
@@ -100,6 +102,7 @@ impl Netlink {
                 if message.header.sequence_number != self.sequence {
                     continue;
                 }
+
                 match message.payload {
                     NetlinkPayload::InnerMessage(object) if flags & NLM_F_DUMP == 0 => return Ok(vec![object]),
                     NetlinkPayload::InnerMessage(object) => objects.push(object),
@@ -156,6 +159,7 @@ pub(super) fn messages(mut rest: &[u8]) -> io::Result<Vec<NetlinkMessage<RouteNe
         }
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
+
     Ok(messages)
 }
 

@@ -210,6 +210,7 @@ impl Network {
         let outcome = shared.prepare_machine().and(applied).map_err(|error| error.to_string());
         shared.lock().rules_outcome = outcome;
         shared.group_veths()?;
+
         let reaper = thread::Builder::new().name("veth-reaper".to_owned()).spawn({
             let shared = Arc::clone(&shared);
             move || shared.reap()
@@ -245,6 +246,7 @@ impl Network {
             (ip, name, index)
         };
         configure_inside(&mut inside, uid, pod_index, ip, self.shared.config.pod_cidr)?;
+
         let forwards = mappings.iter().map(|mapping| PortForward { mapping: *mapping, pod_ip: ip }).collect();
         self.shared.set_forwards(uid, forwards)?;
         Ok(PodNetwork { ip, host_ifname })
@@ -326,6 +328,7 @@ impl Network {
         if state.ports.reconcile(live)? {
             firewall::apply(&self.shared.config, &state.rules()).map_err(NetError::Ports)?;
         }
+
         let names: HashSet<String> = live.iter().flat_map(|uid| veth_names(uid)).collect();
         for link in self.shared.veths(&mut state.netlink)? {
             match link.alias.strip_prefix(ALIAS) {
@@ -338,6 +341,7 @@ impl Network {
             }
             delete_link(&mut state.netlink, &link)?;
         }
+
         Ok(dead)
     }
 
@@ -355,6 +359,7 @@ impl Network {
             let uid = link.alias.strip_prefix(ALIAS).unwrap_or(&link.name).to_owned();
             all.entry(uid).or_default().veths.push(link.name);
         }
+
         for (uid, ip) in inspect::reserved(&config.data_dir)? {
             all.entry(uid).or_default().reserved.push(ip);
         }
@@ -430,6 +435,7 @@ impl Network {
             (Err(error), _) | (_, Err(NetError::Rules(error))) => Err(error.to_string()),
             _ => Ok(()),
         };
+
         if were_gone {
             // Connections that began while the rules were missing have no address translation. The kernel does not add
             // it later, so the agent deletes the kernel's entries for these connections.
@@ -437,6 +443,7 @@ impl Network {
             let pods = self.shared.config.pod_cidr;
             delete_connections(|opened| pods.contains(opened.from) || ports.contains(&(opened.protocol, opened.port)));
         }
+
         repaired
     }
 }
@@ -494,12 +501,14 @@ impl Shared {
         if !state.ports.set(uid, forwards)? && none {
             return Ok(());
         }
+
         // The rules are made again even if the ports are recorded already: an earlier call may have recorded them and
         // then failed to make the rules.
         firewall::apply(&self.config, &state.rules()).map_err(NetError::Ports)?;
         if !ports.is_empty() {
             delete_connections(|opened| ports.contains(&(opened.protocol, opened.port)));
         }
+
         Ok(())
     }
 
@@ -526,21 +535,25 @@ impl Shared {
                 if !ours {
                     continue;
                 }
+
                 let pod = find_link(inside, POD_IFNAME)?;
                 if let Some(pod) = pod.filter(|p| here && p.peer == Some(link.index) && p.mac == mac_of(ip)) {
                     mark(host, &name, &alias)?;
                     return Ok((name, pod.index));
                 }
+
                 // This veth belongs to an earlier sandbox of the pod, and the kernel has not removed it yet.
                 delete_link(host, &link)?;
                 if self.create(host, &name, &alias, ip, netns)?.is_some() {
                     continue;
                 }
             }
+
             let pod = find_link(inside, POD_IFNAME)?
                 .ok_or_else(|| netlink_error("find eth0 of pod", uid, Errno::ENODEV.into()))?;
             return Ok((name, pod.index));
         }
+
         Err(netlink_error("find a free veth name for pod", uid, Errno::EEXIST.into()))
     }
 
@@ -561,6 +574,7 @@ impl Shared {
             pod_mac: mac_of(ip),
             mtu: self.config.mtu,
         };
+
         match host.call(links::create_pair(&pair, netns), NLM_F_CREATE | NLM_F_EXCL) {
             Ok(()) => mark(host, name, alias).map(|()| None),
             Err(error) if is_errno(&error, Errno::EEXIST) => match find_link(host, name)? {
@@ -676,6 +690,7 @@ fn configure_inside(inside: &mut Netlink, uid: &str, index: u32, ip: Ipv4Addr, c
     for (operation, result) in operations.into_iter().zip(results) {
         ignore_missing_ipv6(result).map_err(|e| netlink_error(operation, uid, e))?;
     }
+
     Ok(())
 }
 
@@ -693,6 +708,7 @@ fn ensure_bridge(netlink: &mut Netlink, config: &NetConfig) -> Result<u32, NetEr
     if !link.is_bridge {
         return Err(netlink_error("use as a bridge the link", name, Errno::EEXIST.into()));
     }
+
     let mut requests = vec![(links::set_up(link.index), 0)];
     // Removes old addresses: the node's pod CIDR may have changed since the bridge was made.
     for message in netlink.dump(links::all_addresses()).map_err(|e| netlink_error("list addresses of", name, e))? {
@@ -703,6 +719,7 @@ fn ensure_bridge(netlink: &mut Netlink, config: &NetConfig) -> Result<u32, NetEr
             requests.push((RouteNetlinkMessage::DelAddress(address), 0));
         }
     }
+
     let address = links::address(link.index, gateway, config.pod_cidr.prefix);
     requests.push((RouteNetlinkMessage::NewAddress(address), NLM_F_CREATE | NLM_F_REPLACE));
     for result in netlink.batch(requests).map_err(|e| netlink_error("configure bridge", name, e))? {

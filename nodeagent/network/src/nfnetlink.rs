@@ -36,6 +36,7 @@ pub(crate) fn message_about(resource: u16, kind: u16, flags: u16, attributes: &[
     bytes.extend(length.to_ne_bytes());
     bytes.extend(kind.to_ne_bytes());
     bytes.extend((NLM_F_REQUEST | flags).to_ne_bytes());
+
     // Sequence number and port, both 0: the agent sends one request at a time.
     bytes.extend([0; 8]);
     bytes.extend([AF_INET, 0]);

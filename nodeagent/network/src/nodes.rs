@@ -84,6 +84,7 @@ impl OtherNodes {
         let mut view = saved.unwrap_or_default();
         view.stage = config.stage.unwrap_or(view.stage);
         view.address = view.address.or(config.node_ip);
+
         // Packets to these nodes keep going through the tunnel, so that open connections of pods do not break.
         view.tunnelled.extend(routes::tunnelled(&existing));
         Ok(Self {
@@ -121,11 +122,13 @@ impl OtherNodes {
         if self.view.nodes.is_some() {
             self.view.tunnelled = self.probed.tunnelled();
         }
+
         let is_active = self.encryption.prepare_device(&mut self.netlink, config, &mut self.view);
         let mut local = LocalNode::new(config, self.probed.tunnelled());
         if is_active || !plain.is_empty() {
             local.read(&mut self.netlink, self.view.address)?;
         }
+
         let encrypted = self.encryption.plan(&mut self.netlink, config, cluster_cidr, &self.view, &local)?;
         self.without_peer = encrypted.iter().flat_map(|plan| plan.unreachable.keys().cloned()).collect();
         let plan = match stage {
@@ -134,13 +137,16 @@ impl OtherNodes {
         };
         let tunnel_peers = plan.as_ref().map_or_else(|| self.rules.tunnel_peers.clone(), Plan::peers);
         let encryption = encrypted.as_ref().map(|plan| plan.packet_rules.clone());
+
         // A tunnel that goes keeps its guard until it is gone.
         let guarded = if tunnel_peers.is_empty() { &self.rules.tunnel_peers } else { &tunnel_peers }.clone();
         let loaded = self.set_rules(NodeRules { tunnel_peers: guarded, encryption: encryption.clone() }, &load);
+
         // The routes of encryption keep packets secret without nft, so they do not wait for it.
         self.encryption.apply(&mut self.netlink, config, encrypted.as_ref(), &self.view, loaded.as_ref().err())?;
         loaded.map_err(NetError::Rules)?;
         let Some(plan) = plan else { return Ok(()) };
+
         // In the stage Sending, the tunnel is there for nodes that still send plain packets.
         let tunnel = routes::make_tunnel(&mut self.netlink, config, &plan)?;
         self.set_rules(NodeRules { tunnel_peers, encryption }, &load).map_err(NetError::Rules)?;
@@ -148,6 +154,7 @@ impl OtherNodes {
             self.mtus = PlainMtus::default();
             return routes::outcome(encrypted.unreachable.into_values().collect());
         }
+
         let unreachable = routes::apply(&mut self.netlink, config, plan, &tunnel, &mut self.mtus)?;
         routes::outcome(with_ipv6_nodes(unreachable, &self.view))
     }
@@ -190,6 +197,7 @@ impl OtherNodes {
                 is_undecided: verdict::is_undecided(&self.encryption.paths()),
             };
         }
+
         let has_new_tunnels = self.probed.record(answers, config.tunnel);
         if has_new_tunnels {
             self.view.tunnelled = self.probed.tunnelled();
@@ -198,6 +206,7 @@ impl OtherNodes {
                 "the network does not carry packets of pods to every node: these nodes get them through the tunnel"
             );
         }
+
         let has_new_mtus = self.mtus.record(asked, answered, *pod_packets);
         ProbeOutcome {
             has_new_paths: has_new_tunnels || has_new_mtus,
@@ -232,6 +241,7 @@ impl OtherNodes {
                 self.encryption.paths().into_iter().map(NodePath::from).chain(waiting).collect()
             }
         };
+
         let problem = self.encryption.problem().filter(|_| wanted != Stage::Off).map(str::to_owned);
         let lacks_nodes = wanted == Stage::Prepared && self.view.nodes.is_none();
         EncryptionReport {

@@ -68,6 +68,7 @@ impl MtuSearch {
             }
             _ => sizes.extend([self.found, self.found + STEP_BYTES].into_iter().filter(|size| *size < self.full)),
         }
+
         sizes.push(self.full);
         sizes
     }

@@ -55,6 +55,7 @@ impl PlainMtus {
             if asked.get(&pods.gateway()).is_none_or(|sizes| *sizes != path.search.sizes()) {
                 continue;
             }
+
             path.is_under_way = false;
             let Some(sizes) = answered.get(&pods.gateway()) else { continue };
             let before = path.search.mtu();
@@ -62,6 +63,7 @@ impl PlainMtus {
             (path.pod_packets, path.is_under_way) = (Some(pod_packets), path.search.is_undecided());
             has_changed |= path.search.mtu() != before;
         }
+
         has_changed
     }
 
@@ -85,18 +87,22 @@ mod tests {
         let pods: Cidr = "10.42.7.0/24".parse().expect("a range");
         let via = |last: u8| std::iter::once((pods, NextHop::Neighbour([10, 0, 0, last].into()), 1_500));
         let mut mtus = PlainMtus::default();
+
         // Makes a round on a path that carries everything, and returns whether the round had any echo.
         let round = |mtus: &mut PlainMtus, is_reached: bool, pod_packets: u64| {
             let asked = mtus.next_round(is_reached.then_some(pods).into_iter(), pod_packets);
             assert!(!mtus.record(&asked, &asked, pod_packets) && !mtus.is_undecided());
             !asked.is_empty()
         };
+
         mtus.set_paths(via(7), &AgentRoutes::new());
         assert!(!round(&mut mtus, false, 0), "the node does not answer");
         assert!(round(&mut mtus, true, 0), "a new path");
+
         mtus.set_paths(via(7), &AgentRoutes::new());
         assert!(!round(&mut mtus, true, 0), "an idle node");
         assert!(round(&mut mtus, true, 5) && !round(&mut mtus, true, 5), "pods have sent packets");
+
         mtus.set_paths(via(8), &AgentRoutes::new());
         assert!(round(&mut mtus, true, 5), "the node has another address");
     }

@@ -116,6 +116,7 @@ impl PortForwards {
                 }
             }
         }
+
         Ok(Self { dir, by_uid })
     }
 
@@ -134,12 +135,14 @@ impl PortForwards {
         if self.of(uid) == forwards {
             return Ok(false);
         }
+
         let path = self.dir.join(uid);
         if forwards.is_empty() {
             remove::file(&path)?;
             self.by_uid.remove(uid);
             return Ok(true);
         }
+
         let text: String = forwards.iter().map(format_line).collect();
         // The write need not be atomic. A crash may leave an incomplete file, but the agent then sets up the pod's
         // network again, which replaces the file: either that setup was not finished, or the machine has restarted.
@@ -194,16 +197,19 @@ pub(super) mod tests {
             forward(Protocol::Tcp, None, 8080, "10.0.0.2", 80),
             forward(Protocol::Udp, Some("192.0.2.1"), 53, "10.0.0.2", 5353),
         ];
+
         let other = vec![forward(Protocol::Sctp, None, 9, "10.0.0.3", 9)];
         let mut ipam = open();
         assert!(ipam.set("web", web.clone()).expect("set"));
         assert!(!ipam.set("web", web.clone()).expect("set"), "the same again");
         assert!(ipam.set("other", other.clone()).expect("set"));
         assert!(!ipam.set("none", Vec::new()).expect("set"));
+
         std::fs::write(dir.path().join("ports/broken"), "tcp x").expect("write");
         let mut ipam = open();
         assert_eq!(ipam.all(), [other, web.clone()].concat());
         assert!(!dir.path().join("ports/broken").exists());
+
         let live = HashSet::from(["web".to_owned()]);
         assert!(ipam.reconcile(&live).expect("reconcile") && !ipam.reconcile(&live).expect("reconcile"));
         assert_eq!(open().all(), web);

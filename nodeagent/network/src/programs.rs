@@ -24,10 +24,12 @@ pub(super) fn run(program: &str, arguments: &[&str], input: &str) -> io::Result<
         // If the program ends early, its own error message says more than the broken pipe here.
         let _ = stdin.write_all(input.as_bytes());
     }
+
     let output = child.wait_with_output()?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
+
     let complaint = String::from_utf8_lossy(&output.stderr);
     Err(io::Error::other(format!("{program}: {}", complaint.lines().next().unwrap_or("failed without a word"))))
 }

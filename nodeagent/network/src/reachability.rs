@@ -81,13 +81,16 @@ impl NodeState {
                 if self.failures < max_failures {
                     return;
                 }
+
                 self.failures = 0;
                 let may_change = may_use_tunnel && !self.has_worked;
+
                 // After the direct path fails, the agent tries the tunnel. The node counts as unreachable only if that
                 // fails too.
                 if !may_change || self.uses_tunnel {
                     self.is_reachable = Some(false);
                 }
+
                 self.uses_tunnel ^= may_change;
                 // A path that has worked gets only one second chance. If it reaches the limit again, the cause is
                 // probably a change of the network and not a restart of the node.
@@ -165,11 +168,13 @@ impl ProbedNodes {
             let is_proven = self.known.is_empty() || self.known.values().any(|(_, state)| state.is_reachable.is_some());
             return if is_proven { Reachability::Complete } else { Reachability::Unknown };
         }
+
         let names: Vec<String> = unreachable
             .iter()
             .take(MAX_NAMED_NODES)
             .map(|node| format!("{} of the node at {}", node.pod_cidr.gateway(), node.via))
             .collect();
+
         let advice = match tunnel {
             Tunnel::Never => "the network may drop packets of pods: start all agents with --tunnel=needed or always",
             Tunnel::Needed => {
@@ -233,6 +238,7 @@ mod tests {
                 };
                 nodes.record(&[(node(7), answer)], tunnel);
             }
+
             let found = match nodes.reachability(tunnel) {
                 Reachability::Unknown => "unknown",
                 Reachability::Complete => "complete",
@@ -260,6 +266,7 @@ mod tests {
                     b.record(&[(node(7), answer)], Tunnel::Needed);
                 }
             }
+
             assert_eq!(
                 (a.reachability(Tunnel::Needed), b.reachability(Tunnel::Needed)),
                 (Reachability::Complete, Reachability::Complete),
@@ -276,6 +283,7 @@ mod tests {
             "there is no other node"
         );
         assert!(!one(&[node(7).via]).tunnelled().is_empty(), "an agent that starts again keeps the tunnel");
+
         let mut probed = ProbedNodes::default();
         let nodes: Vec<NodeRoute> = (1..=200).map(node).collect();
         probed.set_nodes(&nodes, &BTreeSet::new());
@@ -286,6 +294,7 @@ mod tests {
             probed.record(&now.iter().map(|node| (*node, ProbeResult::PodNetwork)).collect::<Vec<_>>(), Tunnel::Needed);
             seen.extend(now.into_iter().map(|node| node.via));
         }
+
         assert_eq!(seen.len(), 200);
         assert!(!probed.is_undecided());
         probed.set_nodes(&nodes[..1], &BTreeSet::new());

@@ -60,6 +60,7 @@ pub(super) fn set_single_addresses(
             netlink.call(RouteNetlinkMessage::DelAddress(address), 0).map_err(failed)?;
         }
     }
+
     for (ip, scope) in wanted {
         let mut address = links::address(index, ip, 32);
         address.header.scope = scope;

@@ -89,6 +89,7 @@ pub(crate) fn change(
         let removed = ignore_errno(netlink.call(RouteNetlinkMessage::DelRoute(key_message(key)), 0), Errno::ESRCH);
         removed.map_err(|e| netlink_error("remove the route to", &key.destination.to_string(), e))?;
     }
+
     Ok(refused)
 }
 
@@ -113,6 +114,7 @@ fn message(key: &RouteKey, route: &AgentRoute) -> RouteMessage {
         let options = options.into_iter().chain(from.map(RouteIpTunnel::Source)).map(RouteLwTunnelEncap::Ip);
         attributes.extend([RouteAttribute::EncapType(RouteLwEnCapType::Ip), RouteAttribute::Encap(options.collect())]);
     }
+
     (message.header.kind, message.header.scope) = match route.next_hop {
         NextHop::Neighbour(via) => {
             attributes.push(RouteAttribute::Gateway(RouteAddress::Inet(via)));
@@ -133,6 +135,7 @@ fn parse(answer: &RouteNetlinkMessage) -> Option<(RouteKey, AgentRoute)> {
     if header.protocol != links::ROUTE_PROTOCOL {
         return None;
     }
+
     let destination = Cidr { base: Ipv4Addr::UNSPECIFIED, prefix: header.destination_prefix_length };
     let mut key = RouteKey { table: header.table.into(), destination, metric: 0 };
     let mut via = None;
@@ -140,6 +143,7 @@ fn parse(answer: &RouteNetlinkMessage) -> Option<(RouteKey, AgentRoute)> {
     let mut source = None;
     let mut ends = None;
     let mut mtu = None;
+
     for attribute in attributes {
         match attribute {
             RouteAttribute::Destination(RouteAddress::Inet(ip)) => key.destination.base = *ip,
@@ -153,6 +157,7 @@ fn parse(answer: &RouteNetlinkMessage) -> Option<(RouteKey, AgentRoute)> {
             _ => {}
         }
     }
+
     let next_hop = match (via, ends) {
         _ if header.kind == RouteType::Unreachable => NextHop::Unreachable,
         (Some(via), _) => NextHop::Neighbour(via),
@@ -178,5 +183,6 @@ fn tunnel_ends(options: &[RouteLwTunnelEncap]) -> Option<(Ipv4Addr, Option<Ipv4A
             _ => {}
         }
     }
+
     Some((to?, from))
 }

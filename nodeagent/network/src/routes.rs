@@ -171,6 +171,7 @@ fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, 
             // The other node is another agent on this machine. Its bridge is here, so it needs no route.
             continue;
         }
+
         let path = hop.and_then(|hop| {
             let link = local.links.get(&hop.link).ok_or("its link is gone")?;
             let path = match local.tunnel {
@@ -191,6 +192,7 @@ fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, 
                 Tunnel::Never => Err("packets between it and this node need a router, and --tunnel=never".to_owned()),
                 Tunnel::Needed | Tunnel::Always => Ok(NodePath::Tunnel { to: node.via, from: local.ip }),
             }?;
+
             plan.link_mtus.insert(node.pod_cidr, link.mtu);
             if local.tunnel != Tunnel::Never {
                 plan.link_mtu = Some(plan.link_mtu.map_or(link.mtu, |mtu| mtu.min(link.mtu)));
@@ -202,6 +204,7 @@ fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, 
             Err(why) => plan.unreachable.push((node, why)),
         }
     }
+
     plan
 }
 
@@ -246,6 +249,7 @@ pub(super) fn apply(
             }
         }
     }
+
     let existing = route_table::read(netlink, RouteKey::is_of_pods)?;
     let sizes = hops.iter().map(|&(pods, hop, mtu)| (pods, hop, config.limit_mtu(mtu).min(config.pod_mtu())));
     mtus.set_paths(sizes, &existing);
@@ -256,6 +260,7 @@ pub(super) fn apply(
     for (pod_cidr, error) in route_table::change(netlink, &existing, &wanted.collect())? {
         plan.unreachable.push((NodeRoute { pod_cidr, via: plan.paths[&pod_cidr].node_address() }, error.to_string()));
     }
+
     Ok(plan.unreachable.iter().map(|(node, why)| format!("{} at {}: {why}", node.pod_cidr, node.via)).collect())
 }
 
@@ -281,6 +286,7 @@ fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<
             find_link(netlink, &name)?.ok_or_else(|| netlink_error("find link", &name, Errno::ENODEV.into()))?
         }
     };
+
     // Packets may come through the tunnel although their answers go directly or through WireGuard. The reverse path
     // filter must be loose or off for that, and the loose mode works only on a link with an address. udev sets the
     // filter shortly after a link appears, so the agent checks it with each update of the routes.
@@ -291,6 +297,7 @@ fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<
     if link.mtu != mtu {
         netlink.call(links::set_mtu(link.index, mtu), 0).map_err(|e| netlink_error("set the MTU of", &name, e))?;
     }
+
     Ok(Link { mtu, ..link })
 }
 
@@ -351,6 +358,7 @@ mod tests {
         let tunnel = |mtu| Ok((NodePath::Tunnel { to: via, from: Some(ip("10.0.0.1")) }, mtu));
         let routed = Hop { via_router: true, ..hop(2) };
         let on_our_other_link = Hop { source: Some(ip("10.1.0.1")), ..hop(2) };
+
         for (what, hop, when, want) in [
             ("a neighbour", Ok(hop(2)), Tunnel::Needed, direct(1500)),
             ("a neighbour", Ok(hop(2)), Tunnel::Never, direct(0)),

@@ -51,9 +51,11 @@ fn tune_conntrack_in(net: &Path, processors: u64) -> io::Result<()> {
     // connection and answers with a reset, which ends the real connection. A rule that drops invalid packets would also
     // drop connections of which the machine forwards only one direction.
     raise(&net.join("netfilter/nf_conntrack_tcp_be_liberal"), 1)?;
+
     // The limit is one for all namespaces. This name of it exists only in the machine's own namespace.
     let limit = net.join("nf_conntrack_max");
     let wanted = MIN_CONNECTIONS.max(processors * CONNECTIONS_PER_PROCESSOR);
+
     // 0 means no limit.
     if limit.exists() && (1..wanted).contains(&read(&limit)?) {
         raise(&net.join("netfilter/nf_conntrack_buckets"), wanted / CONNECTIONS_PER_BUCKET)?;
@@ -99,9 +101,11 @@ mod tests {
             tune_conntrack_in(net.path(), processors).expect("a namespace without the machine's limit");
             assert!(!files[0].exists());
             assert_eq!(read(&liberal).expect("a number"), 1);
+
             for (file, value) in files.iter().zip(before) {
                 fs::write(file, format!("{value}\n")).expect("written");
             }
+
             tune_conntrack_in(net.path(), processors).expect("tuned");
             assert_eq!(files.map(|file| read(&file).expect("a number")), after, "{processors} {before:?}");
         }

@@ -94,6 +94,7 @@ fn talk(from: &Netns, to: &Netns, ip: Ipv4Addr) {
         stream.write_all(&word).expect("write");
         peer.ip()
     });
+
     let connect = || TcpStream::connect_timeout(&address, Duration::from_secs(5));
     let mut stream = from.run(connect).expect("enter").expect("connect to the other pod");
     stream.write_all(b"hello").expect("write");
@@ -113,19 +114,24 @@ fn two_pods_reach_each_other() {
         let pod_b = network.attach("uid-b", &b, &[]).expect("attach b");
         assert_eq!(pod_a.ip, Ipv4Addr::new(10, 99, 0, 2));
         assert_ne!(pod_a.ip, pod_b.ip);
+
         let link = ip_says(&a, &["link", "show", "eth0"]);
         assert!(link.contains("link/ether 0a:58:0a:63:00:02") && link.contains(",UP"), "{link}");
         assert!(ip_says(&a, &["addr", "show", "eth0"]).contains("inet 10.99.0.2/24"));
         assert!(ip_says(&a, &["route"]).contains("default via 10.99.0.1 dev eth0"));
         assert!(ip_says(&a, &["link", "show", "lo"]).contains("<LOOPBACK,UP"));
+
         talk(&a, &b, pod_b.ip);
         talk(&b, &a, pod_a.ip);
+
         // A pod reaches its own address, through lo.
         talk(&a, &a, pod_a.ip);
+
         // Neither end of the veth has an IPv6 address, which the kernel would announce to all pods of the node. Each
         // pod has its own `::1`.
         assert_eq!(ip_says(&a, &["-6", "addr", "show", "dev", "eth0"]), "");
         assert!(ip_says(&a, &["-6", "addr", "show", "dev", "lo"]).contains("::1/128"));
+
         let host = Command::new("ip").args(["-6", "addr", "show", "dev", &pod_a.host_ifname]).output();
         assert_eq!(String::from_utf8_lossy(&host.expect("run ip").stdout), "");
         remove(network);
@@ -141,6 +147,7 @@ fn attach_again_changes_nothing() {
         let first = network.attach("uid-a", &a, &[]).expect("attach");
         let before = links_here();
         assert_eq!(network.attach("uid-a", &a, &[]).expect("again"), first);
+
         drop(network);
         // The agent was killed and starts again.
         let network = open(dir);
@@ -161,8 +168,10 @@ fn a_new_sandbox_keeps_the_address() {
         let second = network.attach("uid-a", &new, &[]).expect("attach the new namespace while the old one lives");
         assert_eq!(first, second);
         assert_eq!(veths_here().len(), 1);
+
         network.attach("uid-b", &other, &[]).expect("attach another");
         talk(&other, &new, second.ip);
+
         // The kernel removes the veth of an old namespace at any time, also during the next attach.
         for _ in 0..10 {
             let next = netns();
@@ -182,6 +191,7 @@ fn a_pod_that_goes_leaves_nothing() {
             let a = netns();
             network.attach("uid-a", &a, &[]).expect("attach");
             assert_eq!(veths_here().len(), 1);
+
             let start = Instant::now();
             network.detach("uid-a").expect("detach");
             let took = start.elapsed();
@@ -205,6 +215,7 @@ fn a_namespace_that_is_held_loses_its_veth() {
         network.detach("uid-a").expect("detach");
         network.attach("uid-b", &b, &[]).expect("attach");
         network.detach("uid-b").expect("detach");
+
         let again = network.attach("uid-b", &b, &[]).expect("attach again before the veth went");
         wait_until("the reaper removes one veth", || veths_here() == [again.host_ifname.clone()]);
         thread::sleep(Duration::from_millis(700));
@@ -220,19 +231,23 @@ fn reconcile_keeps_only_the_living() {
         for (n, space) in spaces.iter().enumerate() {
             network.attach(&format!("uid-{n}"), space, &[]).expect("attach");
         }
+
         // An agent was killed after it made this veth and before it set the alias.
         let unmarked = Command::new("ip")
             .args(["link", "add", "mp123456789abc", "master", BRIDGE, "type", "veth", "peer", "name", "x"])
             .status();
         assert!(unmarked.expect("run ip; install iproute2").success());
+
         // Another program's veth: it has no alias and is not on the agent's bridge.
         let foreign =
             Command::new("ip").args(["link", "add", "mpforeign", "type", "veth", "peer", "name", "y"]).status();
         assert!(foreign.expect("run ip").success());
+
         let live = HashSet::from(["uid-1".to_owned(), "uid-2".to_owned(), "uid-new".to_owned()]);
         assert_eq!(network.reconcile(|| live.clone()).expect("reconcile"), ["uid-0", "uid-3"]);
         assert_eq!(network.reconcile(|| live.clone()).expect("reconcile"), [""; 0]);
         assert_eq!(veths_here().len(), 2);
+
         let names: Vec<String> = links_here().into_iter().map(|link| link.name).collect();
         assert!(names.contains(&"mpforeign".to_owned()) && !names.contains(&"mp123456789abc".to_owned()), "{names:?}");
         assert!(network.address("uid-1").is_some() && network.address("uid-0").is_none());
@@ -249,11 +264,13 @@ fn a_taken_name_is_not_touched() {
         let run =
             |args: &[&str]| assert!(Command::new("ip").args(args).status().expect("run ip").success(), "{args:?}");
         run(&["link", "set", &probe, "alias", "minipod:someone-else"]);
+
         let network = open(dir);
         let b = netns();
         let pod = network.attach("uid-a", &b, &[]).expect("attach under the second name");
         assert_ne!(pod.host_ifname, probe);
         assert!(links_here().iter().any(|link| link.name == probe && link.alias == "minipod:someone-else"));
+
         let taken = netns();
         assert!(taken.run(|| run(&["link", "add", "eth0", "type", "veth", "peer", "name", "y"])).is_ok());
         let error = network.attach("uid-z", &taken, &[]).expect_err("eth0 exists inside");
@@ -269,13 +286,16 @@ fn the_bridge_survives_and_follows_its_range() {
         let before = index(&links_here()).expect("the bridge outlives the agent");
         let network = Network::open(config(dir, "10.98.0.0/24")).expect("open with another range");
         assert_eq!(index(&links_here()), Some(before));
+
         let output = Command::new("ip").args(["-4", "addr", "show", BRIDGE]).output().expect("run ip");
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(text.contains("inet 10.98.0.1/24") && !text.contains("10.99.0"), "{text}");
         assert_eq!(std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").expect("sysctl").trim(), "1");
+
         let rules = Command::new("nft").args(["list", "ruleset"]).output().expect("run nft; install nftables");
         let rules = String::from_utf8_lossy(&rules.stdout).into_owned();
         assert_eq!(rules.matches("masquerade").count(), 1, "{rules}");
+
         remove(network);
         let rules = Command::new("nft").args(["list", "ruleset"]).output().expect("run nft");
         assert_eq!(String::from_utf8_lossy(&rules.stdout).trim(), "");
@@ -309,27 +329,32 @@ fn nodes_reach_each_others_pods_with_masquerade_beyond() {
             },
             &other,
         );
+
         let mut netlink = Netlink::open().expect("netlink");
         netlink.call(wire, netlink_packet_core::NLM_F_CREATE).expect("a link between the nodes");
         let ip = |args: &'static [&'static str]| Command::new("ip").args(args).status().expect("run ip").success();
         assert!(ip(&["addr", "add", "192.168.77.1/24", "dev", "up0"]));
         assert!(other.run(|| ip(&["addr", "add", "192.168.77.2/24", "dev", "up0"])).expect("enter"));
         assert!(other.run(|| ip(&["link", "set", "up0", "up"])).expect("enter"));
+
         let here = Network::open(NetConfig { cluster_cidr: cluster, ..config(&dir.join("a"), "10.99.0.0/24") });
         let here = here.expect("a network");
         let there = other
             .run(|| Network::open(NetConfig { cluster_cidr: cluster, ..config(&dir.join("b"), "10.99.1.0/24") }))
             .expect("enter")
             .expect("the same bridge name in another namespace");
+
         let a = netns();
         let b = netns();
         let pod_a = here.attach("uid-a", &a, &[]).expect("attach");
         let pod_b = there.attach("uid-b", &b, &[]).expect("attach over there");
         assert_eq!(pod_b.ip, Ipv4Addr::new(10, 99, 1, 2));
+
         let to = |cidr: &str, via: [u8; 4]| NodeRoute { pod_cidr: range(cidr), via: via.into() };
         here.set_routes(&[to("10.99.7.0/24", [192, 168, 77, 2])]).expect("a route that will be stale");
         here.set_routes(&[to("10.99.1.0/24", [192, 168, 77, 2])]).expect("routes");
         here.set_routes(&[to("10.99.1.0/24", [192, 168, 77, 2])]).expect("the same again");
+
         // The packet rules are made in the caller's network namespace.
         let back = other.run(|| there.set_routes(&[to("10.99.0.0/24", [192, 168, 77, 1])]));
         back.expect("enter").expect("routes");
@@ -337,6 +362,7 @@ fn nodes_reach_each_others_pods_with_masquerade_beyond() {
         let routes = String::from_utf8_lossy(&routes.stdout).into_owned();
         assert!(routes.contains("10.99.1.0/24 via 192.168.77.2") && !routes.contains("10.99.7"), "{routes}");
         assert_eq!(source_seen(&a, &b, pod_b.ip), IpAddr::V4(pod_a.ip), "the pod network keeps addresses");
+
         let outside = Ipv4Addr::new(192, 168, 77, 2);
         assert_eq!(source_seen(&a, &other, outside), "192.168.77.1".parse::<IpAddr>().expect("an address"));
         other.run(|| remove(there)).expect("enter");
@@ -586,14 +612,17 @@ fn the_tunnel_follows_its_port() {
         ip(&["route", "add", "default", "via", "192.168.1.1"]);
         let here = Netns::at(Path::new("/proc/thread-self/ns/net")).expect("this node's namespace");
         let node = NodeRoute { pod_cidr: "10.99.1.0/24".parse().expect("a range"), via: [192, 168, 2, 2].into() };
+
         for port in [7659, 7660] {
             let config = NetConfig { tunnel_port: port, ..config(dir, "10.99.0.0/24") };
             let network = Network::open(config).expect("a network");
             network.set_routes(&[node]).expect("routes");
             let device = ip_says(&here, &["-d", "link", "show", "mptest0-t"]);
             assert!(device.contains(&format!("dstport {port}")), "{device}");
+
             let routes = ip_says(&here, &["route", "show", "10.99.1.0/24"]);
             assert!(routes.contains("dst 192.168.2.2") && routes.contains("dev mptest0-t"), "{routes}");
+
             // udev does this to each new link.
             let filter = "/proc/sys/net/ipv4/conf/mptest0-t/rp_filter";
             std::fs::write(filter, "2").expect("sysctl");
@@ -608,21 +637,25 @@ fn pods_get_through_the_machines_own_rules() {
     on_a_node(|dir| {
         let other = netns();
         wire(("up0", "192.168.77.1/24"), ("up0", "192.168.77.2/24"), &other);
+
         // Docker and ufw set this policy.
         nft("table ip filter { chain FORWARD { type filter hook forward priority filter; policy drop; }; }");
         let network = open(dir);
         let a = netns();
         network.attach("uid-a", &a, &[]).expect("attach");
+
         let outside = Ipv4Addr::new(192, 168, 77, 2);
         source_seen(&a, &other, outside);
         nft("flush chain ip filter FORWARD");
         network.repair().expect("repair");
         source_seen(&a, &other, outside);
         network.repair().expect("nothing to repair");
+
         let rules = || {
             let rules = Command::new("iptables").args(["-S", "FORWARD"]).output().expect("run iptables; install it");
             String::from_utf8_lossy(&rules.stdout).into_owned()
         };
+
         let of_pods = "-P FORWARD DROP\n-A FORWARD -i mptest0 -j ACCEPT\n-A FORWARD -o mptest0 -j ACCEPT\n";
         assert_eq!(rules(), format!("{of_pods}-A FORWARD -m connmark --mark 0x4000/0x4000 -j ACCEPT\n"));
         remove(network);
@@ -755,11 +788,13 @@ fn nobody_sends_a_pod_more_than_the_machines_link_takes() {
     on_a_node(|dir| {
         let other = netns();
         wire(("up0", "192.168.77.1/24"), ("up0", "192.168.77.2/24"), &other);
+
         // The other end of the link keeps its larger MTU.
         ip(&["link", "set", "up0", "mtu", "1400"]);
         let network = open(dir);
         let a = netns();
         network.attach("uid-a", &a, &[]).expect("attach");
+
         let address = SocketAddr::from(([192, 168, 77, 2], 8084));
         let listener = other.run(|| TcpListener::bind(address)).expect("enter").expect("listen");
         let connect = || TcpStream::connect_timeout(&address, Duration::from_secs(5));
@@ -786,6 +821,7 @@ fn ports_of_the_node_lead_to_pods() {
         ];
         let pod = network.attach("uid-a", &a, &mappings).expect("attach");
         network.attach("uid-b", &b, &[]).expect("attach");
+
         let listener = a.run(|| TcpListener::bind((pod.ip, 8080))).expect("enter").expect("listen");
         listener.set_nonblocking(true).expect("nonblocking");
         let connect = |ip: Ipv4Addr, port: u16| {
@@ -808,24 +844,29 @@ fn ports_of_the_node_lead_to_pods() {
         };
         all("at first");
         assert!(connect(Ipv4Addr::LOCALHOST, 81).is_err(), "81 is the gateway's alone");
+
         let udp = a.run(|| std::net::UdpSocket::bind((pod.ip, 8080))).expect("enter").expect("bind");
         let sender = std::net::UdpSocket::bind((gateway, 0)).expect("bind");
         sender.send_to(b"word", (gateway, 80)).expect("send");
         udp.set_read_timeout(Some(Duration::from_secs(5))).expect("a patience");
         let mut word = [0; 8];
         assert_eq!(udp.recv(&mut word).expect("receive"), 4);
+
         // A restarted agent forwards the ports at once. `reconcile` keeps the ports of live pods.
         drop(network);
         let network = open(dir);
         all("after a restart");
         network.reconcile(|| HashSet::from(["uid-a".to_owned(), "uid-b".to_owned()])).expect("reconcile");
         all("after a look at what there is");
+
         // With this setting the kernel accepts packets to 127.0.0.1 from pods.
         let localnet = || std::fs::read_to_string("/proc/sys/net/ipv4/conf/mptest0/route_localnet").expect("sysctl");
         assert_eq!(localnet().trim(), "1");
+
         network.detach("uid-a").expect("detach");
         assert_eq!(localnet().trim(), "0");
         assert!(connect(gateway, 80).is_err(), "gone with the pod");
+
         let rules = Command::new("nft").args(["list", "ruleset"]).output().expect("run nft");
         assert!(!String::from_utf8_lossy(&rules.stdout).contains("chain ports"));
         remove(network);
@@ -847,6 +888,7 @@ fn who_sends_on_to_a_port_reaches_the_pod_that_has_it_now() {
         let network = open(dir);
         ip(&["link", "set", "lo", "up"]);
         let gateway = Ipv4Addr::new(10, 99, 0, 1);
+
         // The sender uses the same port for all packets, like a resolver or a logger.
         let sender = std::net::UdpSocket::bind((gateway, 0)).expect("bind");
         let send = || sender.send_to(b"word", (gateway, 53)).map(drop);
@@ -878,6 +920,7 @@ fn who_has_sent_while_the_rules_were_gone_reaches_the_pod_once_they_are_back() {
         let pod = network.attach("uid-a", &netns, &[mapping]).expect("attach");
         let socket = netns.run(|| std::net::UdpSocket::bind((pod.ip, 5353))).expect("enter").expect("bind");
         socket.set_nonblocking(true).expect("nonblocking");
+
         // The machine's firewall reloads its rules, and drops packets by the state of their connection, as most
         // firewalls do.
         nft("flush ruleset");
@@ -889,6 +932,7 @@ fn who_has_sent_while_the_rules_were_gone_reaches_the_pod_once_they_are_back() {
             socket.recv(&mut [0; 8]).is_ok()
         };
         assert!(!reaches(), "nothing leads to the pod");
+
         network.repair().expect("repair");
         wait_until("the pod is reached", reaches);
     });
@@ -904,6 +948,7 @@ fn exhaustion_is_an_error_and_ends() {
         let error = network.attach("uid-b", &b, &[]).expect_err("there is one address");
         assert!(matches!(error, NetError::Exhausted { size: 1, .. }), "{error}");
         assert_eq!(veths_here().len(), 1);
+
         network.detach("uid-a").expect("detach");
         drop(a);
         network.attach("uid-b", &b, &[]).expect("freed");
@@ -919,6 +964,7 @@ fn the_namespace_of_a_process() {
             .stdin(Stdio::null())
             .spawn()
             .expect("run unshare; install util-linux");
+
         let own = std::fs::read_link("/proc/thread-self/ns/net").expect("own namespace");
         wait_until("unshare has its namespace", || {
             std::fs::read_link(format!("/proc/{}/ns/net", child.id())).is_ok_and(|theirs| theirs != own)
@@ -949,6 +995,7 @@ fn many_pods_at_once_and_their_time() {
             .collect();
         times.sort();
         println!("attach: median {:?}, slowest {:?}", times[times.len() / 2], times[times.len() - 1]);
+
         let failed = AtomicBool::new(false);
         thread::scope(|scope| {
             for (n, space) in spaces[20..].iter().enumerate() {

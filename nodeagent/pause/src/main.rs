@@ -113,9 +113,11 @@ extern "C" fn main(arguments: usize) -> ! {
         unsafe { call(number::WRITE, 1, ABOUT.as_ptr().addr(), ABOUT.len(), 0) };
         exit(0);
     }
+
     let mask: u64 = 1 << (SIGINT - 1) | 1 << (SIGTERM - 1) | 1 << (SIGCHLD - 1);
     let set = (&raw const mask).addr();
     let size = size_of::<u64>();
+
     // SAFETY: `set` points to a signal mask of 8 bytes that lives as long as this function. The null pointer means that
     // the kernel does not return the old mask.
     unsafe { call(number::RT_SIGPROCMASK, SIG_BLOCK, set, 0, size) };

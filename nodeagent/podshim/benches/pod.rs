@@ -27,6 +27,7 @@ fn main() {
         // wait for one, so that all measurements are comparable.
         std::thread::sleep(Duration::from_millis(30));
     }
+
     let names = ["spawn", "sandbox", "init", "two_containers", "start", "stop"];
     for (at, name) in names.iter().enumerate() {
         let mut values: Vec<f64> = samples.iter().map(|sample| sample[at]).collect();
@@ -34,6 +35,7 @@ fn main() {
         println!("{name}_p50_ms={:.2}", values[values.len() / 2]);
         println!("{name}_p90_ms={:.2}", values[values.len() * 9 / 10]);
     }
+
     pss_kb.sort_unstable();
     println!("shim_and_pause_pss_kb={}", pss_kb[pss_kb.len() / 2]);
     exec_and_logs();
@@ -70,15 +72,18 @@ fn one_pod(at_rest: bool) -> ([f64; 6], u64) {
         hostname: "bench".into(),
         ..Default::default()
     });
+
     let sandbox = ms(at);
     let at = Instant::now();
     pod.start(pod.spec_of("init", 0, &["true"]));
     assert_eq!(pod.agent.ended("init").exit_code, 0);
+
     let init = ms(at);
     let at = Instant::now();
     for name in ["a", "b"] {
         pod.start(pod.spec_of(name, 0, &["sleep", "1000"]));
     }
+
     let two = ms(at);
     let start = ms(began);
     let pause = pod.agent.state().pause_pid;
@@ -88,6 +93,7 @@ fn one_pod(at_rest: bool) -> ([f64; 6], u64) {
     } else {
         0
     };
+
     let at = Instant::now();
     pod.stop();
     ([spawn, sandbox, init, two, start, ms(at)], pss)
@@ -115,6 +121,7 @@ fn exec_and_logs() {
         let mut spec = pod.spec(&name, &format!("cat {}", "/text ".repeat(rounds)));
         let source = volume.to_string_lossy().into_owned();
         spec.mounts.push(Mount { source, target: "/text".into(), readonly: true, ..Mount::default() });
+
         let path = pod.data.path().join("bench.log").to_string_lossy().into_owned();
         // Three rotated files, as an agent would configure.
         spec.log = Some(LogSpec { path, max_bytes: 64 << 20, max_files: 3 });
@@ -122,8 +129,10 @@ fn exec_and_logs() {
         let cpu = cpu_s(pod.shim.id());
         pod.start(spec);
         assert_eq!(pod.agent.ended(&name).exit_code, 0);
+
         let megabytes = (text.len() * rounds) as f64 / 1e6;
         println!("{key}={:.0}", megabytes / at.elapsed().as_secs_f64());
+
         // The throughput per second of processor time, which does not depend on other load on the machine.
         println!("{key}_of_cpu={:.0}", megabytes / (cpu_s(pod.shim.id()) - cpu));
     }

@@ -99,6 +99,7 @@ pub fn clean_up(dir: &Path, cgroup_root: &str, uid: &str) -> Result<(), CleanupE
             let _ = process.signal(libc::SIGKILL);
         }
     }
+
     let _lock = lock_after_death(dir)?;
     let pod = Cgroups::detect()?.pod(cgroup_root, uid);
     pod.kill_until_empty()?;
@@ -153,10 +154,12 @@ mod tests {
         assert_eq!(presence(dir.path()).expect("look"), Presence::Never);
         let file = File::create(dir.path().join(files::LOCK)).expect("create");
         assert_eq!(presence(dir.path()).expect("look"), Presence::Dead);
+
         let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).expect("lock");
         assert_eq!(presence(dir.path()).expect("look"), Presence::Live);
         drop(lock);
         assert_eq!(presence(dir.path()).expect("look"), Presence::Dead);
+
         remove_files(dir.path()).expect("remove");
         assert_eq!(presence(dir.path()).expect("look"), Presence::Never);
     }
@@ -170,6 +173,7 @@ mod tests {
             let ended = Ended { name: "x".into(), ..Ended::default() };
             put_frame(&Event { sequence, kind: Some(EventKind::Ended(ended)) }, &mut bytes).expect("short");
         }
+
         std::fs::write(dir.path().join(files::EVENTS), &bytes[..bytes.len() - 1]).expect("write");
         let unreported_end = Ended { name: "y".into(), exit_code: 7, ..Ended::default() };
         let runs = vec![Run::default(), Run { unreported_end: Some(unreported_end.clone()), ..Run::default() }];

@@ -142,8 +142,10 @@ impl Client {
                 }
             }
         }
+
         self.sent = 0;
         self.outgoing.clear();
+
         // Release the memory after a burst, because a node has many supervisors.
         self.outgoing.shrink_to(4 << 10);
     }
@@ -187,6 +189,7 @@ mod tests {
         here.set_nonblocking(true).expect("set up the socket");
         let mut client = Client::new(here);
         let mut piece = vec![0; MAX_DATA_BYTES / 2];
+
         // Send 16 MiB, always more than the socket accepts at once.
         for _ in 0..512 {
             while client.has_room() {
@@ -196,6 +199,7 @@ mod tests {
             client.flush();
             there.read_exact(&mut piece).expect("what was sent");
         }
+
         assert!(
             !client.broken && client.outgoing.capacity() < 8 * MAX_OUTGOING_BYTES,
             "{}",

@@ -36,6 +36,7 @@ pub fn receive(socket: impl AsFd, buffer: &mut [u8], flags: MsgFlags) -> nix::Re
             message => break message?,
         }
     };
+
     let mut descriptors = Vec::new();
     for control in message.cmsgs()? {
         if let ControlMessageOwned::ScmRights(numbers) = control {
@@ -44,6 +45,7 @@ pub fn receive(socket: impl AsFd, buffer: &mut [u8], flags: MsgFlags) -> nix::Re
             descriptors.extend(numbers.into_iter().map(|number| unsafe { OwnedFd::from_raw_fd(number) }));
         }
     }
+
     Ok((message.bytes, descriptors))
 }
 

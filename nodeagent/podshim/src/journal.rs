@@ -59,6 +59,7 @@ impl Journal {
         while self.pending.front().is_some_and(|event| event.sequence <= self.acknowledged) {
             self.pending.pop_front();
         }
+
         if self.pending.is_empty() && self.file_bytes > MAX_FILE_BYTES {
             match fresh_file(&self.dir) {
                 Ok(file) => (self.file, self.file_bytes) = (file, 0),
@@ -110,14 +111,17 @@ mod tests {
         for sandbox in 1..=3 {
             journal.append(EventKind::SandboxEnded(SandboxEnded { sandbox, message: String::new() }));
         }
+
         assert_eq!(saved_events(dir.path()).len(), 3);
         journal.acknowledge(2);
         assert_eq!(journal.after(0).map(|event| event.sequence), Some(3));
         assert_eq!(journal.after(3), None);
+
         journal.acknowledge(99);
         assert_eq!(journal.positions(), (3, 3), "what did not happen cannot be acknowledged");
         write_state(dir.path(), &State { acknowledged: 3, ..State::default() });
         assert!(saved_events(dir.path()).is_empty());
+
         journal.append(EventKind::SandboxEnded(SandboxEnded { sandbox: 4, message: String::new() }));
         assert_eq!(journal.after(3).map(|event| event.sequence), Some(4));
         assert_eq!(saved_events(dir.path()).len(), 1);
@@ -134,10 +138,12 @@ mod tests {
             let size = std::fs::metadata(dir.path().join(files::EVENTS)).expect("events").len();
             assert!(size <= MAX_FILE_BYTES + 200, "{size}");
         }
+
         for sandbox in 1..=2 {
             write_state(dir.path(), &State { sandbox, ..State::default() });
             assert_eq!(saved_state(dir.path()).map(|state| state.sandbox), Some(sandbox));
         }
+
         // Simulate a supervisor of an old version that died after it had removed the old state file, but before it had
         // renamed the new file.
         std::fs::rename(dir.path().join(files::STATE), dir.path().join(files::NEW_STATE)).expect("rename");

@@ -61,15 +61,18 @@ fn main() -> ExitCode {
         report(info);
         std::process::abort();
     }));
+
     let words: Vec<String> = std::env::args().skip(1).collect();
     if matches!(words.as_slice(), [word] if word == "--version" || word == "-V") {
         println!("minipod-podshim {}", env!("CARGO_PKG_VERSION"));
         return ExitCode::SUCCESS;
     }
+
     let run = || -> Result<(), String> {
         if words == [child::devices::USER_NAMESPACE_FLAG] {
             return child::devices::send_user_namespace().map_err(|error| format!("make a user namespace: {error}"));
         }
+
         set_up_process().map_err(|error| format!("set up the process: {error}"))?;
         let (args, inherited, prepared) = if spare::is_spare(&words) {
             let prepared = Prepared::create()?;
@@ -85,6 +88,7 @@ fn main() -> ExitCode {
         let mut supervisor = supervisor::Supervisor::begin(args, inherited, prepared)?;
         supervisor.run()
     };
+
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -107,6 +111,7 @@ fn parse(mut words: impl Iterator<Item = String>) -> Result<Args, String> {
             _ => return Err(format!("unknown argument {flag:?}: {USAGE}")),
         }
     }
+
     let plain = |name: &str| !name.is_empty() && !name.contains('/') && name != "." && name != "..";
     if !plain(&args.uid) || !plain(&args.cgroup_root) || !args.dir.is_absolute() || !args.pause.is_absolute() {
         return Err(USAGE.to_owned());
@@ -148,11 +153,13 @@ fn release_standard_streams() -> Result<(), String> {
 fn set_up_process() -> std::io::Result<()> {
     nix::unistd::setsid()?;
     nix::unistd::chdir("/")?;
+
     // Block all signals before this process has any children. Writing to a closed pipe then returns an error and sends
     // no signal.
     nix::sys::signal::SigSet::all().thread_block()?;
     sys::reset_ignored_signals();
     sys::use_one_arena();
+
     // The program may be started through a file descriptor. Then the kernel would use the descriptor's number as the
     // process's name.
     nix::sys::prctl::set_name(c"minipod-podshim")?;
@@ -178,6 +185,7 @@ mod tests {
         let parse = |line: &str| parse(line.split(' ').map(str::to_owned));
         let args = parse("--dir /run/p --uid u-1 --cgroup-root minipod --pause /bin/pause").expect("fine");
         assert_eq!((args.uid.as_str(), args.dir), ("u-1", PathBuf::from("/run/p")));
+
         for bad in [
             "--dir /run/p",
             "--dir run --uid u --cgroup-root m --pause /p",

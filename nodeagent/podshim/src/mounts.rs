@@ -79,8 +79,10 @@ fn mount_setattr(tree: impl AsFd, recursive: bool, attributes: &libc::mount_attr
     if recursive {
         flags |= libc::AT_RECURSIVE;
     }
+
     let size = size_of::<libc::mount_attr>();
     let fd = tree.as_fd().as_raw_fd();
+
     // SAFETY: the path is an empty C string, and `size` is the size of `attributes`.
     Errno::result(unsafe {
         libc::syscall(libc::SYS_mount_setattr, fd, c"".as_ptr(), flags, &raw const *attributes, size)
@@ -109,12 +111,14 @@ pub fn new_mount(kind: &CStr, options: &[(CString, Option<CString>)], attributes
         // requires.
         Errno::result(unsafe { libc::syscall(libc::SYS_fsconfig, fd, command, key, value, 0) })
     };
+
     for (key, value) in options {
         match value {
             Some(value) => config(FSCONFIG_SET_STRING, key.as_ptr(), value.as_ptr())?,
             None => config(FSCONFIG_SET_FLAG, key.as_ptr(), ptr::null())?,
         };
     }
+
     config(FSCONFIG_CMD_CREATE, ptr::null(), ptr::null())?;
     // SAFETY: the arguments are numbers.
     owned(unsafe { libc::syscall(libc::SYS_fsmount, fd, FSMOUNT_CLOEXEC, attributes) })

@@ -86,12 +86,14 @@ pub fn run_within<T>(namespaces: &[(CloneFlags, OwnedFd)], work: impl FnOnce() -
     let own_namespaces = own_namespaces.collect::<std::io::Result<Vec<_>>>()?;
     let entered = namespaces.iter().try_for_each(|(kind, namespace)| setns(namespace.as_fd(), *kind));
     let result = entered.map(|()| work());
+
     for (kind, own) in &own_namespaces {
         if let Err(errno) = setns(own.as_fd(), *kind) {
             complain!("return to the own namespaces: {errno}");
             std::process::abort();
         }
     }
+
     Ok(result?)
 }
 
@@ -120,6 +122,7 @@ impl Prepared {
         };
         let kinds: CloneFlags = SHARED_NAMESPACES.iter().map(|(kind, _)| *kind).collect();
         unshare(kinds | CloneFlags::CLONE_NEWNS).map_err(|errno| format!("make namespaces: {errno}"))?;
+
         // Open the namespaces now, because the steps below remove /proc.
         let (shared, memory) = open_namespaces().map_err(|error| format!("open the new namespaces: {error}"))?;
         rootfs::make_mounts_private().map_err(text)?;
@@ -129,6 +132,7 @@ impl Prepared {
                 .map_err(|errno| format!("clear {TEMPORARY_MOUNT}: {errno}"))?;
             self.devs.push(dev);
         }
+
         let tree = shared_memory::make(SHARED_MEMORY).map_err(text)?;
         shared_memory::mount_alone(&tree).map_err(text)?;
         self.namespaces = Some(Namespaces { shared, memory: Some(memory) });

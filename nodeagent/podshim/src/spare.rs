@@ -33,6 +33,7 @@ pub fn wait_for_pod(network: Option<BorrowedFd<'_>>) -> Result<Option<(Args, Inh
         // The error only makes the blank arguments visible in the list of processes.
         complain!("hide the place of a pod's command line: {error}");
     }
+
     let socket = take_descriptor(std::io::stdin().as_fd(), "take the agent's socket")?;
     release_standard_streams()?;
     let network: Vec<BorrowedFd<'_>> = network.into_iter().collect();
@@ -41,6 +42,7 @@ pub fn wait_for_pod(network: Option<BorrowedFd<'_>>) -> Result<Option<(Args, Inh
     else {
         return Ok(None);
     };
+
     let [listener, lock, error_file] =
         <[OwnedFd; 3]>::try_from(descriptors).map_err(|got| format!("a pod came with {} descriptors", got.len()))?;
     nix::unistd::dup2_stderr(&error_file).map_err(|errno| format!("take stderr: {errno}"))?;
@@ -49,6 +51,7 @@ pub fn wait_for_pod(network: Option<BorrowedFd<'_>>) -> Result<Option<(Args, Inh
         // The error only leaves the wrong command line in the list of processes.
         complain!("show the pod in the list of processes: {error}");
     }
+
     Ok(Some((args, Inherited::of(UnixListener::from(listener), File::from(lock))?)))
 }
 
@@ -90,6 +93,7 @@ fn command_line(name: &str, words: &[String], size: usize) -> Vec<u8> {
         bytes.extend_from_slice(word.as_bytes());
         bytes.push(0);
     }
+
     bytes.resize(size, 0);
     if let Some(last) = bytes.last_mut() {
         *last = 0;

@@ -44,6 +44,7 @@ pub unsafe fn clone3(namespaces: libc::c_int, cgroup: Option<BorrowedFd<'_>>) ->
         args.flags |= 0x2_0000_0000;
         args.cgroup = u64::from(cgroup.as_raw_fd().cast_unsigned());
     }
+
     // SAFETY: `args` is a valid clone_args of the given size. Without CLONE_VM, the child gets its own copy of the
     // memory and of this stack. The caller guarantees the other conditions.
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &raw mut args, size_of::<libc::clone_args>()) };
@@ -178,6 +179,7 @@ pub fn close_all() -> Result<()> {
 pub fn exec_fd(program: &OwnedFd, argv: &[CString]) -> Errno {
     let argv = pointers(argv);
     let no_env: [*const libc::c_char; 1] = [ptr::null()];
+
     // SAFETY: both arrays end with a null pointer. Their strings live until the call returns.
     unsafe {
         libc::syscall(
@@ -296,6 +298,7 @@ const CAP_VERSION: u32 = 0x2008_0522;
 pub fn capabilities() -> Result<(u64, u64, u64)> {
     let mut header = CapHeader { version: CAP_VERSION, pid: 0 };
     let mut data = [CapData::default(); 2];
+
     // SAFETY: version 3 reads one header and writes two data structures, and these have that size.
     Errno::result(unsafe { libc::syscall(libc::SYS_capget, &raw mut header, data.as_mut_ptr()) })?;
     let join_halves = |low: u32, high: u32| u64::from(low) | u64::from(high) << 32;
@@ -318,6 +321,7 @@ pub fn set_capabilities(effective: u64, permitted: u64, inheritable: u64) -> Res
         inheritable: (inheritable >> shift) as u32,
     };
     let data = [half(0), half(32)];
+
     // SAFETY: version 3 reads one header and two data structures, and these have that size.
     Errno::result(unsafe { libc::syscall(libc::SYS_capset, &raw mut header, data.as_ptr()) })?;
     Ok(())
@@ -342,6 +346,7 @@ pub fn act_as(id: u32) -> Result<()> {
     let group = Gid::from_raw(id);
     setfsgid(group);
     setfsuid(user);
+
     // These calls return the previous id and no error. So call them again to check the change.
     if setfsgid(group) != group || setfsuid(user) != user {
         return Err(Errno::EPERM);
@@ -355,6 +360,7 @@ pub fn load_seccomp(filter: &[u8]) -> Result<()> {
     if filter.is_empty() || !filter.len().is_multiple_of(size) {
         return Err(Errno::EINVAL);
     }
+
     let instructions: Vec<libc::sock_filter> = filter
         .chunks_exact(size)
         .filter_map(|chunk| {
@@ -366,6 +372,7 @@ pub fn load_seccomp(filter: &[u8]) -> Result<()> {
         .collect();
     let length = u16::try_from(instructions.len()).map_err(|_| Errno::EINVAL)?;
     let program = libc::sock_fprog { len: length, filter: instructions.as_ptr().cast_mut() };
+
     // SAFETY: `program` points to `len` instructions that live until the call returns. The kernel copies and checks
     // them.
     Errno::result(unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program) })?;

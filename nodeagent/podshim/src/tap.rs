@@ -105,6 +105,7 @@ fn copy_to(
             Err(_) => return false,
         }
     }
+
     true
 }
 
@@ -142,10 +143,12 @@ mod tests {
             copy_to_all(&mut taps, &piece, 1, &FirstClient::default());
             got += read(&mut quick);
         }
+
         assert_eq!(got, 10 * piece.len(), "one that reads gets all");
         assert!(taps[2].is_none(), "nobody reads there");
         assert!(taps[0].as_ref().expect("still there").lags);
         assert_eq!(read(&mut slow), 64 << 10, "what its pipe holds");
+
         copy_to_all(&mut taps, b"again", 1, &FirstClient::default());
         assert_eq!(read(&mut slow), 5);
     }

@@ -38,12 +38,14 @@ pub fn open_below(root: &str, owner: u32, window: Window) -> Step<(OwnedFd, Owne
     let resolve = ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS;
     let handle = openat2(&root, path, OpenHow::new().flags(OFlag::O_PATH | OFlag::O_CLOEXEC).resolve(resolve));
     check_multiplexer(&handle.container("find", path)?)?;
+
     // Open `ptmx` again by its path. The descriptor with O_PATH could only be opened through /proc, and the kernel
     // would find no devpts there.
     let flags = OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let master = openat2(&root, path, OpenHow::new().flags(flags).resolve(resolve)).container("open", path)?;
     check_multiplexer(&master)?;
     sys::unlock_terminal(master.as_fd()).node("unlock", "a terminal")?;
+
     let terminal = sys::open_terminal_peer(master.as_fd()).node("open", "a terminal")?;
     fchown(&terminal, Some(Uid::from_raw(owner)), None).node("give away", "a terminal")?;
     resize(master.as_fd(), window).node("set the size of", "a terminal")?;

@@ -17,27 +17,33 @@ fn output_from_now_on_and_the_exit_code() {
     spec.stdin = true;
     pod.start(spec);
     until("the first line", || pod.output("a", 0), |output| output == "before\n");
+
     let mut one = pod.attach("a", true, None).expect("attached");
     let mut other = pod.attach("a", false, None).expect("attached");
     one.input(Input::Stdin(b"x\n".to_vec()));
     assert_eq!(one.shown("got x"), "got x\n");
+
     // Without `stdin_once`, the input stays open when a user disconnects.
     one.input(Input::StdinClosed(Empty {}));
     drop(one);
     let mut two = pod.attach("a", true, None).expect("attached");
     two.input(Input::Stdin(b"bye\n".to_vec()));
+
     let (out, err, code) = two.finish();
     assert_eq!((String::from_utf8_lossy(&out).as_ref(), code), ("got bye\n", 6));
     assert!(err == b"err\n" || err == b"err\nerr\n", "{err:?}");
+
     let (out, err, code) = other.finish();
     assert_eq!(
         (String::from_utf8_lossy(&out).as_ref(), err.as_slice(), code),
         ("got x\ngot bye\n", &b"err\nerr\n"[..], 6)
     );
     assert_eq!(pod.agent.ended("a").exit_code, 6);
+
     let mut lines: Vec<String> = pod.output("a", 0).lines().map(str::to_owned).collect();
     lines.sort();
     assert_eq!(lines, ["before", "err", "err", "got bye", "got x"], "the log has it all the same");
+
     let refused = pod.attach("a", false, None).err().expect("refused");
     assert_eq!((refused.fault(), refused.detail.as_str()), (Fault::Request, "it is not running"));
     pod.stop();
@@ -69,6 +75,7 @@ fn the_first_user_gets_all_output_since_the_start() {
             let mut user = pod.attach_as(from_start(name)).expect("attached");
             assert_eq!(user.finish(), (b"out\n".to_vec(), b"err\n".to_vec(), 3));
         }
+
         assert_eq!(pod.agent.ended(name).exit_code, 3);
         assert!(pod.attach_as(from_start(name)).is_err(), "its end was told");
     }
@@ -102,15 +109,18 @@ fn input_that_ends_with_its_first_user() {
         let mut user = pod.attach(name, true, None).expect("attached");
         user.input(Input::Stdin(b"one\n".to_vec()));
         assert_eq!(user.shown("one"), "one\n");
+
         if goes {
             drop(user);
         } else {
             user.input(Input::StdinClosed(Empty {}));
             assert_eq!(user.finish().2, 0);
         }
+
         assert_eq!(pod.agent.ended(name).exit_code, 0);
         assert_eq!(pod.output(name, 0), "one\nend\n");
     }
+
     pod.stop();
 }
 
@@ -173,9 +183,11 @@ fn a_terminals_last_output_comes_whole() {
     pod.start(spec);
     let mut user = pod.attach("a", true, Some(WINDOW)).expect("attached");
     user.input(Input::Stdin(b"\n".to_vec()));
+
     let (out, _, code) = user.finish();
     // The output consists of the echo of the first line and the container's own output.
     assert_eq!((out.len(), code), (2 + 3_000_000 + 4, 0));
+
     pod.agent.ended("a");
     // The test reads the log by lines, which removes the carriage return of the echo.
     assert_eq!(pod.output("a", 0).len(), 1 + 3_000_000 + 4);
@@ -190,10 +202,12 @@ fn who_is_attached_and_does_not_read_holds_nobody_up() {
     pod.start(spec);
     let mut user = pod.attach("a", true, None).expect("attached");
     user.input(Input::Stdin(b"\n".to_vec()));
+
     // The user does not read. The container must still end, and its log must be complete.
     assert_eq!(pod.agent.ended("a").exit_code, 0);
     let output = pod.output("a", 0);
     assert!(output.len() == 50_000_004 && output.ends_with("xend\n"), "{} bytes", output.len());
+
     let (out, _, code) = user.finish();
     assert!(out.len() < 50_000_000 && code == 0, "{} bytes", out.len());
     pod.stop();
@@ -207,6 +221,7 @@ fn who_is_attached_and_reads_gets_everything() {
     pod.start(spec);
     let mut user = pod.attach("a", true, None).expect("attached");
     user.input(Input::Stdin(b"\n".to_vec()));
+
     let (out, _, code) = user.finish();
     let expected: String = (1..=1_000_000).map(|number| format!("{number}\n")).collect();
     assert!(out == expected.as_bytes() && code == 0, "{} of {} bytes, {code}", out.len(), expected.len());
@@ -221,12 +236,15 @@ fn a_user_who_goes_while_input_waits_leaves_nothing_behind() {
     pod.start(spec);
     let mut user = pod.attach("a", true, None).expect("attached");
     user.input(Input::Stdin(b"one\n".to_vec()));
+
     // More than the pipe can hold, but not enough to block this test.
     for _ in 0..4 {
         user.input(Input::Stdin(vec![b'x'; 60_000]));
     }
+
     std::thread::sleep(Duration::from_millis(100));
     drop(user);
+
     // The container now reads its input, so the pipe has room, but the user has disconnected.
     assert_eq!(pod.exec("a", &["touch", "/go"], false).expect("runs").finish().2, 0);
     until("the first line", || pod.output("a", 0), |output| output == "got one\n");
@@ -242,9 +260,11 @@ fn who_was_attached_to_a_former_run_ends_no_input_of_the_next() {
     let mut spec = pod.spec("a", "read go; head -c 2000000 /dev/zero");
     (spec.stdin, spec.stdin_once) = (true, true);
     pod.start(spec);
+
     let mut user = pod.attach("a", true, None).expect("attached");
     user.input(Input::Stdin(b"\n".to_vec()));
     assert_eq!(pod.agent.ended("a").exit_code, 0);
+
     let mut spec = pod.spec_of("a", 1, &["sh", "-c", "read line; echo over; sleep 1000"]);
     (spec.stdin, spec.stdin_once) = (true, true);
     pod.start(spec);
@@ -260,6 +280,7 @@ fn the_process_outlives_its_users_and_they_are_told_its_end() {
     pod.start(pod.spec("a", "sleep 1000"));
     let mut users: Vec<_> = (0..8).map(|_| pod.attach("a", true, None).expect("attached")).collect();
     assert!(pod.attach("a", false, None).is_err(), "there is an end to how many");
+
     let pid = users[0].pid;
     // This container takes no input. The supervisor must discard what is sent.
     users[0].input(Input::Stdin(vec![b'x'; 60_000]));
@@ -267,6 +288,7 @@ fn the_process_outlives_its_users_and_they_are_told_its_end() {
     drop(users.pop());
     std::thread::sleep(Duration::from_millis(100));
     assert!(alive(pid));
+
     pod.kill("a", 0, libc::SIGTERM, 0);
     for mut user in users {
         assert_eq!(user.finish().2, 137);

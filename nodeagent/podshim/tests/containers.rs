@@ -31,6 +31,7 @@ fn a_container_sees_itself_alone() {
     let (_, output) =
         pod.run("a", "echo $$; hostname; pwd; ps -o comm > /tmp/ps; grep -c . /tmp/ps; cat /proc/1/comm; id -u; umask");
     assert_eq!(output, "1\nthe-pod\n/\n3\nsh\n0\n0022\n");
+
     // The container must see only its own mounts and none of the node's.
     let (_, mounts) = pod.run("b", "cut -d' ' -f2 /proc/mounts | sort | tr '\\n' ' '");
     let expected = "/ /dev /dev/full /dev/mqueue /dev/null /dev/pts /dev/random /dev/shm /dev/tty /dev/urandom /dev/zero \
@@ -51,16 +52,19 @@ fn namespaces_are_shared_as_the_sandbox_says() {
             let output = until("namespaces", || pod.output(name, 0), |output| output.lines().count() == 6);
             outputs.push(output.lines().map(str::to_owned).collect::<Vec<_>>());
         }
+
         pod.stop();
         let same = |at: usize| outputs[0][at] == outputs[1][at];
         let nodes = |at: usize, name: &str| outputs[0][at] == node(name);
         let names = ["net", "ipc", "uts", "pid", "mnt", "cgroup"];
         names.iter().enumerate().map(|(at, name)| (same(at), nodes(at, name))).collect::<Vec<_>>()
     };
+
     let shared = (true, false);
     let own = (false, false);
     let host = (true, true);
     assert_eq!(seen(SandboxSpec::default()), [shared, shared, shared, own, own, own]);
+
     let pids = SandboxSpec { share_pid: true, ..SandboxSpec::default() };
     assert_eq!(seen(pids), [shared, shared, shared, shared, own, own]);
     let hosts = SandboxSpec { host_network: true, host_ipc: true, host_pid: true, ..SandboxSpec::default() };
@@ -71,12 +75,15 @@ fn namespaces_are_shared_as_the_sandbox_says() {
 fn in_a_shared_pid_namespace_nothing_outlives_its_container() {
     let mut pod = Pod::with(SandboxSpec { share_pid: true, ..SandboxSpec::default() });
     pod.start(pod.spec("other", "sleep 1000"));
+
     // The infra container adopts these orphans, but they must end with the container that started them.
     let (ended, _) = pod.run("a", "(sleep 1001 &) ; (setsid sleep 1002 &) ; exit 3");
     assert_eq!(ended.exit_code, 3);
+
     let (_, seen) = pod.run("b", "ps -o args | grep -c 'sleep 100[12]'");
     assert_eq!(seen, "0\n");
     let (_, seen) = pod.run("c", "ps -o args | grep -c 'sleep 1000'; cat /proc/1/comm");
+
     // The output also contains grep, its shell and the other container.
     assert!(seen.ends_with("\nminipod-pause\n") || seen.ends_with("\npause\n"), "{seen}");
     pod.stop();
@@ -91,6 +98,7 @@ fn a_start_that_fails_names_its_step() {
         let refused = pod.try_start(spec).expect_err("refused");
         (refused.step.clone(), refused.object.clone(), refused.errno, refused.fault())
     };
+
     let by = |step: &str, object: &str, errno: i32, fault: Fault| (step.to_owned(), object.to_owned(), errno, fault);
     assert_eq!(
         refused(&|spec| spec.argv = vec!["/bin/nonsense".into()]),
@@ -110,6 +118,7 @@ fn a_start_that_fails_names_its_step() {
         refused(&|spec| spec.cwd = "/etc/passwd".into()),
         by("make the working directory", "/etc/passwd", libc::EEXIST, Fault::Container)
     );
+
     let bind = |source: &str, target: &str| Mount { source: source.into(), target: target.into(), ..Mount::default() };
     assert_eq!(
         refused(&|spec| spec.mounts.push(bind("/nonexistent", "/x"))),
@@ -136,11 +145,14 @@ fn a_start_that_fails_names_its_step() {
         refused(&|spec| spec.seccomp_filter = vec![1, 2, 3]),
         by("load the seccomp filter", "", libc::EINVAL, Fault::Container)
     );
+
     // The start must fail if the kernel has no such profile, and also if it has no AppArmor.
     let (step, object, _, _) = refused(&|spec| spec.apparmor_profile = "minipod-test-none".into());
     assert!(step.contains("AppArmor") || object.contains("attr"), "{step} {object}");
+
     let (step, _, _, fault) = refused(&|spec| spec.name = "../x".into());
     assert_eq!((step.as_str(), fault), ("start container", Fault::Request));
+
     // If a script's interpreter is missing, the kernel reports the same error as for a missing script.
     let script = pod.data.path().join("script");
     fs::write(&script, "#!/bin/sh\r\necho never\r\n").expect("write");
@@ -151,6 +163,7 @@ fn a_start_that_fails_names_its_step() {
         let refused = pod.try_start(spec).expect_err("refused");
         assert!(refused.errno == libc::ENOENT && refused.detail.contains("interpreter"), "{refused:?}");
     }
+
     let mut refused_of = |content: &str, mode: u32, env: &str| {
         fs::write(&script, content).expect("write");
         fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(mode)).expect("mode");
@@ -162,10 +175,12 @@ fn a_start_that_fails_names_its_step() {
     };
     let (errno, detail) = refused_of("echo plain runs\n", 0o755, "A=b");
     assert!(errno == libc::ENOEXEC && detail.contains("as in #!/bin/sh"), "{errno} {detail}");
+
     let (errno, detail) = refused_of("#!/bin/sh\n", 0o644, "A=b");
     assert!(errno == libc::EACCES && detail.contains("its mode is 0644"), "{errno} {detail}");
     let (errno, detail) = refused_of("#!/bin/sh\n", 0o755, &format!("BOARD={}", "x".repeat(3 << 20)));
     assert!(errno == libc::E2BIG && detail.contains("variable BOARD has 3145728 bytes"), "{errno} {detail}");
+
     // None of these failed starts counts as a run, so the same number can be used again.
     let (ended, output) = pod.run("a", "echo fine");
     assert_eq!((ended.exit_code, output.as_str()), (0, "fine\n"));
@@ -177,14 +192,17 @@ fn a_start_is_answered_again_and_not_done_twice() {
     let mut pod = Pod::new();
     let first = pod.start(pod.spec("a", "echo once; sleep 1000"));
     assert_eq!(pod.start(pod.spec("a", "echo twice")), first);
+
     until("its output", || pod.output("a", 0), |output| output == "once\n");
     let later = pod.spec_of("a", 1, &["true"]);
     let refused = pod.try_start(later.clone()).expect_err("the first run lives");
     assert_eq!((refused.fault(), refused.detail.as_str()), (Fault::Request, "another run of it is not over"));
+
     pod.kill("a", 0, libc::SIGTERM, 0);
     assert_eq!(pod.agent.ended("a").exit_code, 137);
     assert_eq!(pod.start(pod.spec("a", "echo twice")), first, "it has run, and does not run again");
     assert_eq!(pod.output("a", 0), "once\n");
+
     let (ended, _) = pod.run_spec(later);
     assert_eq!((ended.attempt, ended.exit_code), (1, 0));
     pod.stop();
@@ -304,6 +322,7 @@ fn a_filter_has_to_allow_only_what_the_program_wants() {
     let step = |code: u16, no: u8, k: u32| [&code.to_ne_bytes()[..], &[0, no], &k.to_ne_bytes()].concat();
     let call = u32::try_from(libc::SYS_close_range).expect("a number");
     let refuse = libc::SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned();
+
     // The steps: load the number of the system call; if it is not `call`, skip the next step; refuse; allow.
     let filter = [step(0x20, 0, 0), step(0x15, 1, call), step(6, 0, refuse), step(6, 0, libc::SECCOMP_RET_ALLOW)];
     for (name, no_new_privs) in [("a", true), ("b", false)] {
@@ -311,6 +330,7 @@ fn a_filter_has_to_allow_only_what_the_program_wants() {
         let (_, output) = pod.run_spec(ContainerSpec { no_new_privs, seccomp_filter: filter.concat(), ..spec });
         assert_eq!(output, "runs\n", "{name}");
     }
+
     pod.stop();
 }
 
@@ -321,12 +341,14 @@ fn what_the_node_does_not_permit_is_a_warning() {
     spec.oom_score_adj = 321;
     let (_, output) = pod.run_spec(spec);
     assert_eq!(output, "321\n");
+
     let mut spec = pod.spec("b", "ulimit -Hn");
     spec.oom_score_adj = -500;
     spec.rlimits = vec![Rlimit { resource: libc::RLIMIT_NOFILE, soft: 1024, hard: 1 << 40 }];
     let started = pod.start(spec);
     let ended = pod.agent.ended("b");
     assert_eq!(ended.exit_code, 0);
+
     // No process may exceed fs.nr_open, so there must be at least this warning. Another one, about the OOM score,
     // depends on the node's rights.
     assert!(started.warnings.iter().any(|warning| warning.contains("NOFILE")), "{:?}", started.warnings);
@@ -484,6 +506,7 @@ fn a_part_that_is_exchanged_for_a_link_meanwhile_shows_nothing_of_the_node() {
     let secret = pod.data.path().join("secret");
     fs::create_dir_all(&volume).expect("make volume");
     fs::create_dir_all(secret.join("deep")).expect("make what must not be seen");
+
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         // Another container of the pod could do this.
@@ -496,6 +519,7 @@ fn a_part_that_is_exchanged_for_a_link_meanwhile_shows_nothing_of_the_node() {
                 |path: &std::path::Path| std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).expect("path");
             let part = text(&part);
             let link = text(&link);
+
             while !done.load(Ordering::Relaxed) {
                 let _ = nix::fcntl::renameat2(
                     nix::fcntl::AT_FDCWD,
@@ -506,6 +530,7 @@ fn a_part_that_is_exchanged_for_a_link_meanwhile_shows_nothing_of_the_node() {
                 );
             }
         });
+
         let mut shown = 0;
         for round in 0..40 {
             let mut spec = pod.spec(&format!("r{round}"), "touch /data/seen");
@@ -518,6 +543,7 @@ fn a_part_that_is_exchanged_for_a_link_meanwhile_shows_nothing_of_the_node() {
                 Err(refused) => assert_eq!(refused.step, "open subPath", "{refused:?}"),
             }
         }
+
         done.store(true, Ordering::Relaxed);
         assert!(shown > 0, "the directory was never there");
     });
@@ -617,16 +643,19 @@ fn out_of_memory_is_told() {
     spec.argv = vec!["dd".into(), "if=/dev/zero".into(), "of=/dev/null".into(), "bs=100M".into(), "count=1".into()];
     let (ended, _) = pod.run_spec(spec);
     assert_eq!((ended.exit_code, ended.signal, ended.oom), (137, 9, true));
+
     let mut spec = pod.spec_of("hungry", 1, &["true"]);
     spec.limits = Some(Limits { memory_limit_bytes: Some(32 << 20), ..Limits::default() });
     let (ended, _) = pod.run_spec(spec);
     assert_eq!((ended.exit_code, ended.oom), (0, false), "the next run begins with a clean record");
+
     // The kernel kills only a child of the container. The test then kills the container itself.
     let mut spec = pod.spec_of("hungry", 2, &["sh", "-c", "tail /dev/zero; echo $?; exec sleep 1000"]);
     spec.limits = Some(Limits { memory_limit_bytes: Some(32 << 20), ..Limits::default() });
     pod.start(spec);
     until("its child's end", || pod.output("hungry", 2), |output| output.ends_with("137\n"));
     pod.kill("hungry", 2, libc::SIGTERM, 0);
+
     let ended = pod.agent.ended("hungry");
     assert_eq!((ended.exit_code, ended.oom), (137, false));
     pod.stop();
@@ -644,9 +673,11 @@ fn limits_hold() {
         cpu_quota_us: Some(50_000),
         ..Limits::default()
     });
+
     let (ended, output) = pod.run_spec(spec);
     assert_ne!(ended.exit_code, 0, "{output}");
     assert!(output.contains("fork"), "{output}");
+
     let mut spec = pod.spec("b", "cat /proc/self/cgroup | grep -c -v ':/$'; ls /sys/fs/cgroup | head -1");
     spec.mounts.push(Mount { kind: MountKind::Cgroup.into(), target: "/sys/fs/cgroup".into(), ..Mount::default() });
     let (_, output) = pod.run_spec(spec);
@@ -678,6 +709,7 @@ fn output_that_flows_on_after_the_end_is_waited_for() {
     );
     pod.start(pod.spec("second", &script));
     until("the second", || pod.output("first", 0), |output| output.contains("held"));
+
     let (_, _, code) = pod.exec("first", &["touch", "/go"], false).expect("runs").finish();
     // The container may see the file and end before `touch` has exited. Its end then kills `touch`.
     assert!([0, 137].contains(&code), "{code}");
@@ -706,6 +738,7 @@ fn an_end_is_known_although_the_supervisor_dies_before_it_is_told() {
     let mut pod = Pod::with(SandboxSpec { share_pid: true, ..SandboxSpec::default() });
     pod.start(pod.spec("first", "echo $$; until [ -e /go ]; do sleep 0.02; done; exit 7"));
     let pid = until("its pid", || pod.output("first", 0), |output| output.ends_with('\n'));
+
     // The second container keeps the output open, so the end of the first is reported later.
     pod.start(pod.spec("second", &format!("exec >/proc/{}/fd/1; echo held; sleep 1000", pid.trim())));
     until("the second", || pod.output("first", 0), |output| output.contains("held"));
@@ -729,11 +762,14 @@ fn run_until_logged(pod: &mut Pod, spec: ContainerSpec, last_line: &str) {
         let before = size();
         until("more output", size, |now| *now != before || !alive(pid));
     }
+
     let ended = pod.agent.ended(&name);
     let reported = SystemTime::now();
     assert_eq!(ended.exit_code, 0);
+
     let log_end = format!(" stdout F {last_line}\n");
     let is_whole = || fs::read(&path).is_ok_and(|log| log.ends_with(log_end.as_bytes()));
+
     // The margin is for the rounding of both clocks.
     let stalled = UNIX_EPOCH + Duration::from_millis(ended.finished_wall_ms - 10) + STALL;
     assert!(reported >= stalled || is_whole(), "the end of {name} is reported before its log is whole");

@@ -65,6 +65,7 @@ fn hooks_prepare_the_root_or_fail_the_start() {
     };
     let (_, output) = pod.run_spec(with_hook(pod.spec("a", "cat /dev/note"), "cat >${ROOT:?}/dev/note", None));
     assert_eq!(output, "state\n");
+
     let refused = pod.try_start(with_hook(pod.spec("b", "true"), "echo no >&2; exit 3", None)).expect_err("it fails");
     assert_eq!(refused.detail, "exit status: 3; its output: \"no\"");
     let refused = pod.try_start(with_hook(pod.spec("c", "true"), "sleep 1000", Some(50))).expect_err("it hangs");

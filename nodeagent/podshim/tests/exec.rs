@@ -38,13 +38,16 @@ fn it_is_inside_and_as_weak_as_the_container() {
     spec.no_new_privs = true;
     spec.cwd = "/home".into();
     pod.start(spec);
+
     let first = until("namespaces", || pod.output("a", 0), |output| output.lines().count() == 6);
     let script = "for n in net ipc uts pid mnt cgroup; do readlink /proc/self/ns/$n; done";
     let (out, _, _) = pod.exec("a", &["sh", "-c", script], false).expect("runs").finish();
     assert_eq!(String::from_utf8_lossy(&out), first);
+
     let script = "pwd; id -u; id -G; grep -E 'CapBnd|NoNewPrivs' /proc/self/status | cut -f2; ls /proc/self/fd | wc -l";
     let (out, _, _) = pod.exec("a", &["sh", "-c", script], false).expect("runs").finish();
     assert_eq!(String::from_utf8_lossy(&out), "/home\n1000\n1000 5\n0000000000000000\n1\n4\n");
+
     // The program must be in the container's cgroups, so that its memory and processes count for the container.
     let cgroup = |pid: &str| {
         let command = ["cat".to_owned(), format!("/proc/{pid}/cgroup")];
@@ -66,6 +69,7 @@ fn a_container_full_of_processes_says_so() {
         Ok(mut process) => assert_eq!(process.finish().2, 0),
         Err(refused) => assert!(refused.detail.contains("as many processes"), "{refused:?}"),
     }
+
     pod.stop();
 }
 
@@ -81,6 +85,7 @@ fn a_container_may_have_moved_its_processes_to_a_group_below() {
     spec.mounts.push(Mount { kind: MountKind::Cgroup.into(), target: "/sys/fs/cgroup".into(), ..Mount::default() });
     pod.start(spec);
     until("its groups", || pod.output("a", 0), |output| output == "ready\n");
+
     let script = "cmp /proc/self/cgroup /proc/1/cgroup && echo beside";
     let (out, err, code) = pod.exec("a", &["sh", "-c", script], false).expect("runs").finish();
     assert_eq!((String::from_utf8_lossy(&out).as_ref(), code), ("beside\n", 0), "{}", String::from_utf8_lossy(&err));
@@ -92,6 +97,7 @@ fn input_flows_through_without_a_deadlock() {
     let pod = pod_with("sleep 1000");
     let mut process = pod.exec("a", &["cat"], true).expect("runs");
     let data: Vec<u8> = (0..8_000_000_u32).map(|number| (number % 251) as u8).collect();
+
     // This is more than all buffers can hold, so one thread writes while another one reads.
     let mut copy = process.agent.try_clone();
     let sent = data.clone();
@@ -101,6 +107,7 @@ fn input_flows_through_without_a_deadlock() {
         }
         copy.send_input(Input::StdinClosed(Empty {}));
     });
+
     let (out, _, code) = process.finish();
     writer.join().expect("writer");
     assert_eq!(code, 0);
@@ -127,6 +134,7 @@ fn a_refusal_names_the_reason() {
         (refused.step.as_str(), refused.errno, refused.fault()),
         ("run the program", libc::ENOENT, Fault::Container)
     );
+
     let refused = pod.exec("nobody", &["true"], false).err().expect("refused");
     assert_eq!((refused.fault(), refused.detail.as_str()), (Fault::Request, "it is not running"));
     pod.kill("a", 0, libc::SIGKILL, 0);
@@ -166,18 +174,21 @@ fn all_that_it_has_started_ends_with_it() {
         let pids = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         pids.filter_map(ProcessInfo::of).filter(|kin| kin.parent == first).count()
     };
+
     // A pipeline, a process in its own session, and an orphan. The shell would run `touch` if it saw one of its
     // programs die.
     let script = "(sleep 1001 &); setsid sleep 1002 & sleep 1003 | sleep 1004 || touch /tmp/after; touch /tmp/after";
     for is_probe in [false, true] {
         let process = if is_probe { pod.probe("a", script) } else { pod.exec("a", &["sh", "-c", script], false) };
         let process = process.expect("runs");
+
         // The shell counts too, and so does the additional parent process of a probe.
         until("all of it", others, |others| *others == 5 + usize::from(is_probe));
         if is_probe {
             let shown = std::fs::read_to_string(format!("/proc/{}/cmdline", process.pid)).expect("command line");
             assert!(shown.trim_end_matches('\0').ends_with("minipod-podshim\0probe"), "containers see it: {shown}");
         }
+
         drop(process);
         until("the end of all", others, |others| *others == 0);
         if is_probe {
@@ -185,10 +196,12 @@ fn all_that_it_has_started_ends_with_it() {
         }
         assert!(!pod.data.path().join("a.0.upper/tmp/after").exists());
     }
+
     // Everything that a probe leaves must also end, except a daemon.
     let before = orphans();
     let script = "sleep 1005 & (setsid sleep 1006 >/dev/null 2>&1 &); sleep 0.3; exit 3";
     assert_eq!(pod.probe("a", script).expect("runs").finish().2, 3);
+
     until("what it has left", others, |others| *others == 1);
     assert_eq!(orphans(), before + 1);
     let (_, _, code) = pod.probe("a", "kill -9 $$").expect("runs").finish();
@@ -201,13 +214,16 @@ fn a_slow_reader_holds_back_its_own_program_only() {
     let mut pod = pod_with("sleep 1000");
     let mut flood = pod.exec("a", &["yes"], false).expect("runs");
     std::thread::sleep(Duration::from_millis(300));
+
     // The client does not read the output of `yes`. Everything else must still work.
     let (out, _, _) = pod.exec("a", &["echo", "quick"], false).expect("runs").finish();
     assert_eq!(out, b"quick\n");
     assert_eq!(pod.run("b", "echo also").1, "also\n");
+
     let rss = std::fs::read_to_string(format!("/proc/{}/statm", pod.shim.id())).expect("statm");
     let pages: u64 = rss.split(' ').nth(1).and_then(|pages| pages.parse().ok()).expect("pages");
     assert!(pages * 4 < 8_192, "the supervisor holds {} kB", pages * 4);
+
     for _ in 0..200 {
         assert!(matches!(flood.next(), Output::Stdout(data) if data.starts_with(b"y\n") || data.starts_with(b"\n")));
     }
@@ -281,14 +297,17 @@ fn a_terminal_is_the_containers_own_and_has_the_size_that_it_is_told() {
     let mut process = pod.exec_on("a", &["sh", "-c", script], true, Some(window)).expect("runs");
     let begin = process.shown("open");
     assert!(begin.contains("/dev/pts/0\r\n33 44\r\nxterm\r\n"), "{begin:?}");
+
     process.input(Input::Resize(Window { rows: 50, columns: 132 }));
     // The signal interrupts the shell's `read`. If `read` started just before the signal, the empty line ends it.
     process.input(Input::Stdin(b"\n".to_vec()));
     process.shown("50 132\r\n");
     process.input(Input::Stdin(b"one\n".to_vec()));
+
     // The terminal echoes the input, and stdout and stderr are the same stream.
     let then = process.shown("got one\r\n");
     assert_eq!(then.matches("one\r\n").count(), 2, "{then:?}");
+
     process.input(Input::Stdin(b"bye\n".to_vec()));
     let (out, err, code) = process.finish();
     let out = String::from_utf8_lossy(&out);
@@ -303,6 +322,7 @@ fn keys_are_signals_on_a_terminal_and_its_end_is_theirs() {
     process.shown("go");
     process.input(Input::Stdin(vec![3]));
     assert_eq!(process.finish().2, 128 + libc::SIGINT);
+
     // When the user disconnects, no process of the session may remain.
     let script = "sleep 1002 & echo go; wait";
     let mut process = pod.exec_on("a", &["sh", "-c", script], false, Some(window)).expect("runs");
@@ -310,9 +330,11 @@ fn keys_are_signals_on_a_terminal_and_its_end_is_theirs() {
     let pid = process.pid;
     drop(process);
     until("the process of a user who is gone", || alive(pid), |alive| !alive);
+
     let (out, _, _) =
         pod.exec("a", &["sh", "-c", "for p in /proc/[0-9]*; do cat $p/cmdline; done"], false).expect("runs").finish();
     assert!(!String::from_utf8_lossy(&out).contains("sleep\x001002"), "{}", String::from_utf8_lossy(&out));
+
     // Even a large output must arrive completely, although the terminal closes when its program ends.
     let script = "stty -opost; head -c 3000000 /dev/zero | tr '\\0' x";
     let (out, _, code) = pod.exec_on("a", &["sh", "-c", script], false, Some(window)).expect("runs").finish();
@@ -325,6 +347,7 @@ fn keys_are_signals_on_a_terminal_and_its_end_is_theirs() {
 fn the_last_words_on_a_terminal_come_every_time() {
     let mut pod = Pod::new();
     pod.start(pod.spec("a", "sleep 1000"));
+
     // The second output is larger than the kernel's buffer for a terminal's reader (4 kB).
     let short = ("echo first; echo last >&2; exit 6", "first\r\nlast\r\n".to_owned());
     let long = ("seq 2000; echo last; exit 6", (1..=2000).map(|n| format!("{n}\r\n")).collect::<String>() + "last\r\n");
@@ -341,6 +364,7 @@ fn the_last_words_on_a_terminal_come_every_time() {
             });
         }
     });
+
     // For a container with a terminal, the log thread reads the output.
     for attempt in 0..20 {
         let mut spec = pod.spec_of("t", attempt, &["sh", "-c", long.0]);
@@ -359,6 +383,7 @@ fn a_container_without_terminals_is_refused_one() {
     let all = (1 << 22) - 1;
     spec.capabilities = Some(Capabilities { bounding: all, permitted: all, effective: all, ..Capabilities::default() });
     pod.start(spec);
+
     let window = Window { rows: 24, columns: 80 };
     let refused = until(
         "the container to have no terminals",
@@ -374,10 +399,12 @@ fn a_full_input_does_not_hide_that_the_user_has_gone() {
     let pod = pod_with("sleep 1000");
     let mut process = pod.exec("a", &["sleep", "1001"], true).expect("runs");
     let pid = process.pid;
+
     // More than the supervisor and the pipe can hold, but not enough to block this test.
     for _ in 0..6 {
         process.input(Input::Stdin(vec![b'x'; 60_000]));
     }
+
     std::thread::sleep(Duration::from_millis(100));
     assert!(alive(pid));
     drop(process);

@@ -62,9 +62,11 @@ fn nothing_starts_after_the_deadline() {
     let spec = SandboxSpec { attempt: 1, hostname: "x".into(), has_deadline: true, ..SandboxSpec::default() };
     let without_file = pod.agent.ask(RequestKind::CreateSandbox(spec.clone()));
     assert!(matches!(without_file, ResponseKind::Refused(refused) if refused.detail.contains("deadline")));
+
     Deadline { term_at_ms: 1 << 40, kill_at_ms: 1 << 40 }.save(pod.dir.path()).expect("saved");
     pod.create_sandbox(spec);
     assert!(pod.agent.state().has_deadline && !pod.run("early", "true").0.by_deadline);
+
     Deadline { term_at_ms: 1, kill_at_ms: 1 << 40 }.save(pod.dir.path()).expect("saved");
     let refused = pod.try_start(pod.spec("late", "true")).expect_err("it is too late");
     assert!(refused.detail.contains("deadline"), "{refused:?}");
@@ -78,11 +80,13 @@ fn a_frozen_pod_ends_at_its_deadline_without_an_agent() {
     let term_at_ms = u64::try_from(std::time::Duration::from(now).as_millis()).expect("a time") + 5_000;
     Deadline { term_at_ms, kill_at_ms: 1 << 40 }.save(pod.dir.path()).expect("saved");
     pod.create_sandbox(SandboxSpec { attempt: 1, hostname: "x".into(), has_deadline: true, ..SandboxSpec::default() });
+
     let started = pod.start(pod.spec("a", "trap 'exit 7' TERM; sleep 1000 & wait"));
     let cgroups = Cgroups::detect().expect("cgroups");
     let processes = || cgroups.pod(&pod.root, &pod.uid).processes();
     until("the shell's child", || processes().len(), |count| *count == 3);
     let of_version_1 = Path::new(V1_FREEZER).join(&pod.root).join(&pod.uid);
+
     if let Cgroups::V2(top) = &cgroups {
         fs::write(top.join(&pod.root).join(&pod.uid).join("cgroup.freeze"), "1").expect("frozen");
     } else {
@@ -90,6 +94,7 @@ fn a_frozen_pod_ends_at_its_deadline_without_an_agent() {
         fs::write(of_version_1.join("cgroup.procs"), started.pid.to_string()).expect("moved");
         fs::write(of_version_1.join("freezer.state"), "FROZEN").expect("frozen");
     }
+
     let ended = pod.agent.ended("a");
     assert_eq!((ended.exit_code, ended.by_deadline), (7, true));
     pod.stop();
@@ -126,10 +131,12 @@ fn nothing_goes_on_without_its_supervisor() {
         pod.shim.kill().expect("kill");
         pod.shim.wait().expect("wait");
         assert_eq!(cleanup::presence(pod.dir.path()).expect("look"), Presence::Dead);
+
         cleanup::clean_up(pod.dir.path(), &pod.root, &pod.uid).expect("clean up");
         for pid in [state.pause_pid, started.pid, exec.pid] {
             until("a process of the dead supervisor's pod", || alive(pid), |alive| !alive);
         }
+
         assert_eq!(cleanup::presence(pod.dir.path()).expect("look"), Presence::Never);
         pod.check_nothing_left();
         cleanup::clean_up(pod.dir.path(), &pod.root, &pod.uid).expect("clean up what is clean");
@@ -234,11 +241,13 @@ fn starts_during_the_sandboxs_birth_and_many_at_once() {
         ..SandboxSpec::default()
     };
     pod.agent.send(RequestKind::CreateSandbox(spec));
+
     let names: BTreeSet<String> = (0..12).map(|number| format!("c{number}")).collect();
     for name in &names {
         let spec = pod.spec(name, "hostname; exit 1");
         pod.agent.send(RequestKind::Start(Box::new(spec)));
     }
+
     let mut ended = BTreeSet::new();
     while ended.len() < names.len() {
         match pod.agent.next().expect("the supervisor is there").kind {
@@ -252,11 +261,13 @@ fn starts_during_the_sandboxs_birth_and_many_at_once() {
             _ => {}
         }
     }
+
     assert_eq!(ended, names);
     assert!(names.iter().all(|name| pod.output(name, 0) == "busy\n"));
     let group = Cgroups::detect().expect("cgroups").pod(&pod.root, &pod.uid).child("c1.0");
     assert!(group.directories().is_empty(), "groups of ended containers are gone");
     assert_eq!(pod.agent.ask(RequestKind::Stop(Empty {})), ResponseKind::Done(Empty {}));
+
     pod.shim.wait().expect("wait");
     pod.check_nothing_left();
 }

@@ -20,6 +20,7 @@ fn a_spare_that_is_called_is_the_pods_supervisor() {
         let line = std::fs::read_to_string(format!("/proc/{}/cmdline", spare.process.id())).expect("command line");
         line.trim_end_matches('\0').split('\0').skip(1).map(str::to_owned).collect::<Vec<String>>()
     };
+
     // The reserved memory for a pod's command line must not be visible.
     assert_eq!(command_line(), ["--spare"]);
     let path = dir.path().to_string_lossy();
@@ -28,13 +29,16 @@ fn a_spare_that_is_called_is_the_pods_supervisor() {
     let words = ["--dir", &*path, "--uid", "pod-called", "--cgroup-root", &root, "--pause", &*pause.to_string_lossy()];
     spare.call(dir.path(), &words);
     assert_eq!(cleanup::presence(dir.path()).expect("look"), Presence::Live);
+
     let mut agent = Agent::connect(dir.path());
     let state = agent.subscribe();
     assert_eq!(state.shim_pid, spare.process.id());
+
     // The supervisor now belongs to the pod. It must not end when the socket at its former stdin closes, and `ps` must
     // show the pod.
     drop(spare.socket);
     assert_eq!(command_line(), words);
+
     agent.state();
     spare.process.kill().expect("kill");
     spare.process.wait().expect("wait");
@@ -67,9 +71,11 @@ fn a_spare_that_died_takes_its_call_with_it() {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(spare.process.id().cast_signed()), nix::sys::signal::SIGSTOP)
         .expect("stop");
     spare.call(dir.path(), &["--dir", "/nowhere"]);
+
     // The message that assigns the pod holds the locked file. When the spare dies without reading it, the lock must
     // become free.
     assert_eq!(cleanup::presence(dir.path()).expect("look"), Presence::Live);
+
     spare.process.kill().expect("kill");
     spare.process.wait().expect("wait");
     until("the lock is free", || cleanup::presence(dir.path()).expect("look"), |seen| *seen == Presence::Dead);
@@ -90,14 +96,17 @@ fn the_first_sandbox_has_the_network_that_was_told_of() {
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pause.cast_signed()), nix::sys::signal::SIGKILL)
             .expect("kill");
         while !matches!(pod.agent.event().kind, Some(EventKind::SandboxEnded(_))) {}
+
         let pause = pod.create_sandbox(SandboxSpec { attempt: 2, hostname: "second".into(), ..spec });
         let again = std::fs::metadata(format!("/proc/{pause}/ns/net")).expect("its network").ino() == told;
         assert_eq!(pod.run("a", "hostname").1, "second\n");
+
         pod.stop();
         (first, again)
     };
     assert_eq!(same(SandboxSpec::default()), (true, false));
     assert_eq!(same(SandboxSpec { share_pid: true, ..SandboxSpec::default() }), (true, false));
+
     let users = Some(IdRange { first: 1 << 20, count: 65_536 });
     assert_eq!(same(SandboxSpec { users, ..SandboxSpec::default() }), (false, false));
 }

@@ -38,6 +38,7 @@ fn root_inside_is_somebody_else_outside() {
     let started = pod.start(pod.spec("a", script));
     let output = until("its words", || pod.output("a", 0), |output| output.ends_with("again\n"));
     let map = format!(" 0 {} {}", RANGE.first, RANGE.count);
+
     // Only the device file belongs to a user of the node.
     assert_eq!(output, format!("0\n{map}\n{map}\n5 6\n0 0 0 65534 \nagain\n"));
     let first = u64::from(RANGE.first);
@@ -47,14 +48,17 @@ fn root_inside_is_somebody_else_outside() {
         assert_eq!(status_line(pid, "Gid:"), [first; 4], "{pid}");
         assert_ne!(fs::read_link(format!("/proc/{pid}/ns/user")).ok(), fs::read_link("/proc/self/ns/user").ok());
     }
+
     // The disk must store the ids that the pod sees.
     let made = pod.data.path().join("a.0.upper/made").metadata().expect("made");
     assert_eq!((made.uid(), made.gid()), (5, 6));
+
     // A further program must be the same root user, also on a terminal, which must belong to it.
     let (out, _, code) =
         pod.exec("a", &["sh", "-c", "id -u; readlink /proc/self/ns/user"], false).expect("runs").finish();
     let users = fs::read_link(format!("/proc/{pause}/ns/user")).expect("a namespace");
     assert_eq!((String::from_utf8_lossy(&out).into_owned(), code), (format!("0\n{}\n", users.display()), 0));
+
     let window = Window { rows: 10, columns: 20 };
     let shell = ["sh", "-c", "stat -c %u:%g $(tty); echo more > $(tty)"];
     let (out, _, code) = pod.exec_on("a", &shell, false, Some(window)).expect("runs").finish();
@@ -76,11 +80,13 @@ fn a_user_and_its_terminal() {
         options: "mode=1777".into(),
         ..Mount::default()
     });
+
     let started = pod.start(spec);
     assert_eq!(status_line(started.pid, "Groups:"), [u64::from(RANGE.first) + 3000]);
     let output = until("its words", || pod.output("a", 0), |output| output.contains("end"));
     let wanted = "uid=1000 gid=2000 groups=3000\n1000:5\n1000 2000\nend\n";
     assert_eq!(output.replace('\r', "").replace("groups=2000,3000", "groups=3000"), wanted);
+
     pod.agent.ended("a");
     let mut beyond = pod.spec("b", "true");
     beyond.user = Some(User { uid: 65_536, gid: 0, groups: vec![] });
@@ -101,6 +107,7 @@ fn rights_end_at_the_pods_namespaces() {
         effective: u64::MAX >> 23,
         ..Capabilities::default()
     };
+
     let mut spec = pod.spec(
         "mighty",
         "cat /proc/sys/net/ipv4/ip_forward /proc/sys/kernel/msgmax; hostname renamed && hostname; ip link set lo up && echo up; \
@@ -109,6 +116,7 @@ fn rights_end_at_the_pods_namespaces() {
          unshare -m true && echo unshared; httpd -p 80 -h /tmp && echo bound",
     );
     spec.capabilities = Some(all);
+
     let (ended, output) = pod.run_spec(spec);
     let wanted = "1\n4242\nrenamed\nup\nmounted\nno device\nmasked\nlocked\nunshared\nbound\n";
     assert_eq!((output.as_str(), ended.exit_code), (wanted, 0), "{}", pod.complaints());
@@ -132,6 +140,7 @@ fn nested_containers_need_an_open_procfs() {
         pod.run_spec(spec).1
     };
     assert_eq!(nested("open", true), "/tmp/p/1\n");
+
     let masked = nested("masked", false).to_lowercase();
     assert!(masked.contains("permission denied") || masked.contains("not permitted"), "{masked}");
     pod.stop();
@@ -149,6 +158,7 @@ fn volumes_show_the_ids_that_the_pod_knows() {
     };
     let disk = place("disk");
     let memory = place("memory");
+
     // On disk, the file belongs to id 1000. The memory volume already belongs to the node's ids of the pod.
     fs::write(disk.join("old"), "x").expect("write");
     std::os::unix::fs::chown(disk.join("old"), Some(1000), Some(1000)).expect("chown");
@@ -159,6 +169,7 @@ fn volumes_show_the_ids_that_the_pod_knows() {
         idmapped,
         ..Mount::default()
     };
+
     let script = "touch /disk/new /memory/new /part/new /mpart/new; \
                   ls -nd /disk/new /disk/old /memory /memory/new /mpart /mpart/new /part /part/new | awk '{print $3 \":\" $4}' | tr '\\n' ' '";
     let mut spec = pod.spec("a", script);
@@ -168,6 +179,7 @@ fn volumes_show_the_ids_that_the_pod_knows() {
         spec.mounts.push(Mount { sub_path: "a/b".into(), ..bind(&memory, "/mpart", false) });
     };
     parts(&mut spec);
+
     let (_, output) = pod.run_spec(spec);
     assert_eq!(output, "0:0 1000:1000 0:7 0:0 0:0 0:0 0:0 0:0 ", "{}", pod.complaints());
     let on_disk = |path: &str| {
@@ -180,10 +192,12 @@ fn volumes_show_the_ids_that_the_pod_knows() {
     for path in ["memory/new", "memory/a", "memory/a/b/new"] {
         assert_eq!(owner(&dir.join(path)), (Some(0), Some(0)), "{path}");
     }
+
     // Another container of the pod must see the same owners.
     let mut other = pod.spec("b", "ls -n /disk/new /disk/old | awk '{print $3 \":\" $4}' | tr '\\n' ' '");
     parts(&mut other);
     assert_eq!(pod.run_spec(other).1, "0:0 1000:1000 ");
+
     // If a file system does not support idmapped mounts, the start must fail, and the error must name file systems that
     // do.
     let mut refused = pod.spec("c", "true");

@@ -21,6 +21,7 @@ impl Agent {
             self.host.node.note(|node| node.devices = counts);
         };
         note_counts();
+
         let report = async {
             while generation.changed().await.is_ok() {
                 note_counts();

@@ -376,6 +376,7 @@ impl Agent {
         if self.sessions.cluster.is_connected_to_other_cluster() {
             return Err(of_other_cluster(&self.host.node.name));
         }
+
         self.host.network.problems.lack().map_or(Ok(()), |lack| Err(lack.message))
     }
 }
@@ -393,6 +394,7 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
     for path in [paths.pods_run(), paths.pods_data(), paths.claims()] {
         std::fs::create_dir_all(&path).map_err(file_error("create", &path))?;
     }
+
     // The directory of a volume claim is writable for everybody, because its containers can have any user id. So only
     // root may enter the parent directory. Otherwise all users of the node could change the claims' data.
     let claims = paths.claims();
@@ -402,6 +404,7 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
         let mount_points = paths.mount_points(has_token);
         make_mount_points(&mount_points, has_token).map_err(file_error("create", &mount_points))?;
     }
+
     Ok(())
 }
 

@@ -30,6 +30,7 @@ impl SessionHandler for Agent {
         self.host.node.refresh_ip(server);
         self.warnings.check_login_again();
         let saved = self.host.network.saved_ranges().map(|ranges| ranges.node.to_string()).unwrap_or_default();
+
         // The request names the cluster that the node's pods came from. A node without pods may join any cluster, so
         // its request names no cluster.
         let own = self.sessions.cluster.own().filter(|_| has_pods(&self.host.paths, &self.pods)).unwrap_or_default();
@@ -51,8 +52,10 @@ impl SessionHandler for Agent {
         if let Some(servers) = &answer.api_servers {
             self.use_servers(server, servers).await;
         }
+
         let ranges = Ranges::parse(&answer.pod_cidr, &answer.cluster_cidr).map_err(|error| error.to_string())?;
         self.host.network.use_ranges(ranges).await?;
+
         // A new node learns only now that it encrypts. It must give up a VPN's address before it gets pods.
         if self.host.node.is_ip_of_other_stage() {
             self.host.node.refresh_ip(Some(server));
@@ -60,6 +63,7 @@ impl SessionHandler for Agent {
         if let Some(stored) = answer.node.as_ref().and_then(Node::network) {
             self.host.network.use_nat(stored.is_behind_nat, stored.seen_address.parse().ok()).await;
         }
+
         Ok(())
     }
 
@@ -122,8 +126,10 @@ impl SessionHandler for Agent {
                 if rules == minipod_proto::v1::NetworkRules::default() {
                     return;
                 }
+
                 let is_first = rules.is_complete;
                 self.host.services.take(rules);
+
                 // Apply the session's first rules at once. That starts the DNS server, which the pods of the snapshot
                 // need.
                 if is_first {
@@ -183,6 +189,7 @@ impl Agent {
             let pods = self.pods.clone();
             spawn_blocking(move || remove_strays(&host, &pods));
         }
+
         let host = self.host.clone();
         let pods = self.pods.clone();
         spawn_blocking(move || add_missing_notes(&host, &pods));
@@ -194,6 +201,7 @@ impl Agent {
         self.host.policies.note_pod(&pod);
         use_run_names(&mut pod);
         let has_projection = pod.spec().ordinary_volumes().any(is_projection);
+
         // A change usually concerns only the pod's status, which this agent has reported itself. Then there is nothing
         // to refresh.
         if self.pods.upsert(pod) && has_projection {

@@ -26,6 +26,7 @@ impl Agent {
         self.addresses.withdraw();
         self.stop_pods(periods.ordinary_ms, |pod| pod.spec().priority.unwrap_or(0) < CRITICAL_PRIORITY).await;
         self.stop_pods(periods.critical_ms, |_| true).await;
+
         let reported = async {
             while !(self.host.outbox.is_empty() && self.sessions.register_again(self).await) {
                 sleep(PAUSE).await;

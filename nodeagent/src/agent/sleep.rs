@@ -28,6 +28,7 @@ impl Agent {
             }
             None => {}
         }
+
         self.host.outbox.wake(request);
     }
 }

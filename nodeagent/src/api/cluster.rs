@@ -82,12 +82,15 @@ impl Membership {
                     "the API server's store is of another cluster than this node's pods: they run on"
                 );
             }
+
             state.other = Some(registration);
             return true;
         }
+
         if state.other.take().is_some() {
             tracing::info!(cluster = registration.cluster, "the API server's store is the one of this node's pods");
         }
+
         // API servers of version 0.1.0 send no cluster id. In that case the node keeps the id that it has.
         if !registration.cluster.is_empty() && state.own.as_ref() != Some(&registration) {
             self.save(&mut state, registration);
@@ -115,6 +118,7 @@ impl Membership {
             self.save(&mut state, other);
             self.accepted.notify_one();
         }
+
         true
     }
 

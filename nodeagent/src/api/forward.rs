@@ -29,6 +29,7 @@ pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) ->
         server.strip_prefix("https://").into_iter().chain(advertised.into_iter().chain(second).map(String::as_str));
     let mut addresses = Vec::new();
     let mut of_url = Vec::new();
+
     for name in Vec::from_iter(names) {
         if let Ok(Ok(found)) = timeout(LOOKUP_TIMEOUT, lookup_host(name)).await {
             addresses.extend(found);
@@ -40,6 +41,7 @@ pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) ->
             break;
         }
     }
+
     match choose(&addresses, has_route, ip::is_own) {
         // With 1:1 NAT, the node's address belongs to a router, which may not send packets back to this machine.
         Some(direct) if IpAddr::V4(*direct.ip()) == node_ip && !ip::is_own(node_ip) => {

@@ -101,10 +101,12 @@ impl Outbox {
             inner.events.pop_front();
             inner.dropped_events += 1;
         }
+
         inner.events.push_back(event);
         if inner.events.len() >= MANY_EVENTS {
             inner.events_due = Some(Instant::now());
         }
+
         inner.events_due.get_or_insert_with(|| Instant::now() + EVENTS_DELAY);
         drop(inner);
         self.changed.notify_one();
@@ -161,6 +163,7 @@ impl Outbox {
         if let Some(request) = inner.wakes.pop_front() {
             return Some(agent_message::Message::WakeRequest(request));
         }
+
         if let Some(entry) =
             inner.statuses.values_mut().filter(|entry| !entry.sent).min_by_key(|entry| entry.report.sequence)
         {
@@ -171,6 +174,7 @@ impl Outbox {
             entry.sent = true;
             return Some(agent_message::Message::PodStatus(entry.report.clone()));
         }
+
         if let Some(node) = inner.node.take() {
             return Some(agent_message::Message::NodeStatus(node));
         }
@@ -181,6 +185,7 @@ impl Outbox {
         if inner.events_due.is_none_or(|at| at > Instant::now()) {
             return None;
         }
+
         let event = inner.events.pop_front();
         if inner.events.is_empty() {
             inner.events_due = None;
@@ -269,11 +274,13 @@ mod tests {
         outbox.report(&uid("a"), report("a", "Running"));
         assert_eq!(drain(&outbox), ["b Pending 2", "a Running 3"]);
         assert_eq!(drain(&outbox), [""; 0]);
+
         outbox.rewind();
         assert_eq!(drain(&outbox), ["b Pending 2", "a Running 3"]);
         let ack = |uid: &str, sequence| PodStatusAck { uid: uid.into(), sequence, error: String::new() };
         assert_eq!(outbox.acknowledge(&ack("a", 1)), None, "an older report's");
         assert!(outbox.acknowledge(&ack("a", 3)).is_some());
+
         outbox.rewind();
         assert_eq!(drain(&outbox), ["b Pending 2"]);
         assert_eq!(outbox.waiting(), 1);
@@ -317,14 +324,17 @@ mod tests {
         let added_at = Instant::now();
         event("Created");
         assert_eq!(drain(&outbox), [""; 0]);
+
         event("Started");
         outbox.report(&uid("a"), report("a", "Running"));
         assert_eq!(drain(&outbox), ["a Running 1"]);
+
         let mut sent = Vec::new();
         while sent.is_empty() {
             outbox.changed().await;
             sent = drain(&outbox);
         }
+
         assert_eq!(sent, ["Created", "Started"]);
         assert!(added_at.elapsed() >= EVENTS_DELAY);
     }

@@ -83,6 +83,7 @@ impl Rotation {
             self.failed = 0;
             self.pauses.reset();
         }
+
         self.failed += 1;
         self.index = (self.index + 1) % self.servers.len();
         if self.failed < self.servers.len() {
@@ -90,6 +91,7 @@ impl Rotation {
             // at the same moment.
             return Backoff::new(RETRY.0, RETRY.0).next_wait();
         }
+
         self.failed = 0;
         self.pauses.next_wait()
     }
@@ -110,6 +112,7 @@ mod tests {
         let mut rotation = rotation(THREE, "node");
         let order: Vec<String> = (0..3).map(|index| rotation.servers[index].clone()).collect();
         let first = RETRY.0;
+
         // The longest wait after each failure: two short ones before the other servers, then the pause, which doubles
         // each time.
         for (step, longest) in
@@ -119,6 +122,7 @@ mod tests {
             let wait = rotation.leave(false);
             assert!(wait >= longest / 2 && wait <= longest, "step {step}: {wait:?} of {longest:?}");
         }
+
         // A long session resets the waits.
         for lived in [true, false, false] {
             assert!(rotation.leave(lived) <= first);
@@ -147,6 +151,7 @@ mod tests {
             rotation.leave(true);
             second[begin][place(rotation.current())] += 1;
         }
+
         assert!(first.iter().all(|nodes| *nodes > 60), "{first:?}");
         for (dead, next) in second.iter().enumerate() {
             let others = (0..3).filter(|other| *other != dead);

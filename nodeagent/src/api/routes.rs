@@ -40,9 +40,11 @@ impl KnownRoutes {
         } else if message.since != table.version {
             return None;
         }
+
         for node in &message.removed {
             table.by_node.remove(node);
         }
+
         table.by_node.extend(message.routes.into_iter().map(|route| (route.node.clone(), route)));
         table.version = message.version;
         Some(table.by_node.values().cloned().collect())
@@ -93,6 +95,7 @@ mod tests {
             let peer = Some(WireGuardPeer { public_key, endpoints, is_relay, is_behind_nat: true });
             Route { node: format!("n{number}"), pod_cidr: format!("10.42.{number}.0/24"), via: via.into(), peer }
         };
+
         let known = KnownRoutes::default();
         let routes = vec![route(1, "10.0.0.1", false), route(2, "10.0.0.2", true), route(3, "2001:db8::3", false)];
         known.apply(Routes { routes, ..Routes::default() });

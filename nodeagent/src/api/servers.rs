@@ -149,6 +149,7 @@ mod tests {
             second_addresses: seconds.map(|(first, second)| (first.to_owned(), second.to_owned())).into(),
             ..ApiServers::default()
         };
+
         for (server, known) in [
             ("https://192.0.2.1:1", "192.0.2.1:1 192.0.2.2:1 192.0.2.3:1"),
             ("https://[2001:db8::1]:1", "[2001:db8::1]:1 [2001:db8::2]:1 192.0.2.3:1"),

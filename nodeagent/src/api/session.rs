@@ -160,6 +160,7 @@ impl Sessions {
             let Err(error) = self.session(handler, &rotation).await;
             handler.connected(false);
             self.tokens.use_session(None);
+
             // The addresses in `known` are TLS ports, so only an agent with credentials can use them.
             if self.dialer.credentials.is_some() {
                 rotation.set_learned(&self.known.urls());
@@ -167,6 +168,7 @@ impl Sessions {
             if error.is_node_removed() {
                 handler.node_removed().await;
             }
+
             let text = format!("{server}: {}", crate::report::chain(&error));
             match error {
                 SessionError::Accepted => continue,
@@ -251,10 +253,12 @@ impl Sessions {
             .map_err(|_| SessionError::Silent(limit.as_millis()))?
             .map_err(call("register node"))?
             .into_inner();
+
         // Such a server has just dropped the node's key from the store. The next registration brings it back.
         if registered.encryption() == EncryptionStage::Unspecified && handler.uses_encryption() && !rotation.is_last() {
             return Err(SessionError::WithoutEncryption);
         }
+
         // An API server of another cluster assigns another pod CIDR. The node keeps its pods, and so it also keeps its
         // pod CIDR.
         if !self.cluster.registered(&registered) {
@@ -277,6 +281,7 @@ impl Sessions {
         let mut silence = super::silence::Silence::new(period, Instant::now());
         let mut sequence = 0;
         self.leases.begin_session();
+
         loop {
             tokio::select! {
                 // Cancel safe: `message` keeps a partly read frame in the stream.
@@ -333,6 +338,7 @@ impl Sessions {
             if let Some(message) = next {
                 return Some((permit, message));
             }
+
             drop(permit);
             if is_other_cluster {
                 self.outbox.added().await;

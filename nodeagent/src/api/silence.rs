@@ -44,10 +44,12 @@ mod tests {
         let verdicts = |silence: &mut Silence, ticks: [u64; 3]| {
             ticks.map(|tick| silence.count_heartbeat(at(tick)).map(|length| length.as_secs()))
         };
+
         let mut silence = Silence::new(Duration::from_secs(5), start);
         assert_eq!(verdicts(&mut silence, [5, 10, 16]), [None, None, Some(16)]);
         silence.end(at(20));
         assert_eq!(verdicts(&mut silence, [80, 85, 90]), [None, None, Some(70)], "the agent stood still for a minute");
+
         silence.end(at(100));
         assert_eq!(verdicts(&mut silence, [105, 110, 115]), [None; 3], "three periods are still in time");
     }

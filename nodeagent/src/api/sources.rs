@@ -145,10 +145,12 @@ impl Sources {
             tracing::error!(?key, "the API server sent an object with an impossible name");
             return;
         };
+
         let mut inner = lock(&self.inner);
         if let Some(received) = &mut inner.received {
             received.insert(key.clone());
         }
+
         inner.objects.insert(key, Arc::new(content));
         // Saved while `inner` is locked, so that the newest version is the one on the disk.
         if let Err(error) = save(&self.dir, &path, bytes) {
@@ -219,6 +221,7 @@ fn claim_content(claim: &PersistentVolumeClaim) -> Content {
     if !claim.may_get_directory() {
         data.insert(CLAIM_HAD_DIRECTORY.to_owned(), Vec::new());
     }
+
     Content { data, binary: BTreeMap::new() }
 }
 
@@ -234,6 +237,7 @@ fn read(path: &std::path::Path) -> io::Result<Option<(Key, Content)>> {
     let (Some(kind), Some(namespace), Some(name)) = (parts.next(), parts.next(), parts.next()) else {
         return Ok(None);
     };
+
     let bytes = std::fs::read(path)?;
     let (reference, content) = match kind {
         "configmap" => (Reference::ConfigMap(name.to_owned()), map_content(&ConfigMap::decode(bytes.as_slice())?)),
@@ -271,15 +275,18 @@ mod tests {
         sources.secret(&secret("ns", "b", "x"));
         sources.secret(&secret("other", "c", "y"));
         sources.secret(&secret("..", "../../x", "evil"));
+
         let mode = sources_dir.join("secret_ns_a").metadata().expect("kept").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let again = Sources::load(sources_dir.clone());
         let known = again.of_pod(&user_in("ns"));
         assert_eq!(known.len(), 2);
         assert_eq!(known[&Reference::Secret("a".into())].file("k").map(Vec::as_slice), Some(&b"2"[..]));
+
         again.begin();
         again.secret(&secret("ns", "b", "z"));
         assert_eq!(again.of_pod(&user_in("ns")).len(), 2, "until the snapshot nothing is dropped");
+
         again.settle();
         assert_eq!((again.of_pod(&user_in("ns")).len(), again.of_pod(&user_in("other")).len()), (1, 0));
         let gone = SourceGone { kind: "Secret".into(), namespace: "ns".into(), name: "b".into() };

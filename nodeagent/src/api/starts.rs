@@ -35,6 +35,7 @@ impl Starts {
             }
         };
         let starts = Self { current, former };
+
         match starts.write(file) {
             Ok(()) => starts,
             Err(error) => {

@@ -149,6 +149,7 @@ impl Tokens {
             let token = answer.unwrap_or_else(|_| Err(no_server())).map_err(failed)?;
             fresh.insert(spec, Arc::new(token));
         }
+
         if !fresh.is_empty() {
             lock(&self.pods).entry(uid.clone()).or_default().extend(fresh);
         }
@@ -164,6 +165,7 @@ impl Tokens {
             audience: spec.audience.clone(),
             expiration_seconds: spec.life_s,
         };
+
         let channel = self.connection().await.ok_or_else(no_server)?;
         let answer = IdentitiesClient::new(channel).pod_token(request).await?.into_inner();
         let arrived_ms = boot_ms();

@@ -69,6 +69,7 @@ impl Job<'_> {
         for (source, dir) in sources.iter().zip(&dirs) {
             prepared.push(self.prepare(&repository, source, dir, &progress, &stop)?);
         }
+
         let (time_ms, captured) = self.capture(prepared, &dirs)?;
         let mut snapshots = Vec::new();
         for (source, captured) in sources.iter().zip(captured) {
@@ -82,6 +83,7 @@ impl Job<'_> {
             let Saved { snapshot, bytes, files, disk_bytes, .. } = saved.map_err(not_saved)?;
             snapshots.push(SavedClaim { snapshot, bytes, files, disk_bytes: Some(disk_bytes) });
         }
+
         report(&output, &Report::Saved { time_ms, snapshots })
     }
 
@@ -155,11 +157,13 @@ pub(super) fn restore(places: &Places, claim: &CopyName, from: &Origin, link: Li
     let disk = places.partial_disk(claim)?;
     let discard = || claims::discard(&partial).and_then(|()| disk.delete()).map_err(failed);
     discard()?;
+
     let into = match claim.disk_bytes {
         Some(size) => disk.provide(size).and_then(|()| disk.create_subvolume(claims::LIVE)),
         None => std::fs::create_dir(&partial).map(|()| partial.clone()).map_err(file_error("create", &partial)),
     };
     let restored = repository.restore_tree(&from.snapshot, &from.source, &into.map_err(failed)?, progress);
+
     if let Err(error) = restored {
         discard()?;
         if error.is_damage() {
@@ -168,6 +172,7 @@ pub(super) fn restore(places: &Places, claim: &CopyName, from: &Origin, link: Li
         let advice = "if the repository is damaged, minictl backup verify shows it";
         return Err(Status::internal(format!("{} ({advice})", crate::report::chain(&error))));
     }
+
     report(&output, &Report::Passed { sent_bytes: 0 })?;
     let next = claim.at(orders.seal().map_err(failed)?);
     let dir = places.directory(&next)?;

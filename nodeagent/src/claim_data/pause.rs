@@ -26,12 +26,14 @@ impl ClaimPause<'_> {
             Err(_) if Instant::now() >= deadline => Err(self.refusal(PauseError::Exceeded)),
             result => result,
         };
+
         let before = self.users(dirs);
         let result = if before.is_empty() {
             timed(Instant::now() + self.limit)?
         } else {
             self.freezer.pause(&before, self.limit, timed).map_err(|error| self.refusal(error))??
         };
+
         if self.users(dirs).iter().any(|uid| !before.contains(uid)) {
             return Err(self.refusal(PauseError::Broken));
         }

@@ -124,8 +124,10 @@ impl Places {
             if !limit.is_zero() && measured.is_dir() {
                 usage = minipod_tree_copy::measure(&measured, limit).map_err(failed)?;
             }
+
             let bytes = if exists { usage.bytes } else { usage.bytes.max(self.standby_disk(copy)?.file_bytes()) };
             let is_used = !self.users(&dir).is_empty();
+
             // A second walk is cheap if the first one has ended in time.
             let quota = if usage.is_complete { Quota::measure(&dir) } else { Quota::of_directory(&dir) };
             let quota = quota.map_err(failed)?;
@@ -138,6 +140,7 @@ impl Places {
                 limit_bytes: quota.map(|quota| quota.limit_bytes),
             });
         }
+
         let why_no_disks = copies.iter().any(|copy| copy.disk_bytes.is_some()).then(disk::lack).flatten();
         let newest_snapshot = super::standby::newest_common(self, copies)?;
         Ok(Inspection { free_bytes: self.free_bytes(), why_no_disks, claims, newest_snapshot })
@@ -167,6 +170,7 @@ impl Places {
             rename_new(&found, &dir).map_err(failed)?;
             return Ok(dir);
         }
+
         Err(Status::not_found(format!("the replaced data of claim {} is gone", present.name)))
     }
 
@@ -187,6 +191,7 @@ impl Places {
             }
             Role::Unused | Role::Replaced | Role::SetAside => {}
         }
+
         let dir = self.directory(copy)?;
         self.check_unused(&dir)?;
         claims::discard(&dir).and_then(|()| claims::discard(&self.former(copy).unwrap_or(dir))).map_err(failed)?;
@@ -196,6 +201,7 @@ impl Places {
                 disk.delete_subvolume(&live_name(copy.epoch)).map_err(failed)?;
             }
         }
+
         let is_obsolete = |epoch: u64| epoch == copy.epoch || present_epoch.is_none_or(|present| epoch < present);
         claims::delete_unlinked_disks(&claims, &copy.uid, is_obsolete).map_err(failed)
     }
@@ -224,10 +230,12 @@ mod tests {
         for (epoch, content) in [(0, "old"), (1, "new")] {
             std::fs::create_dir_all(places.directory(&present.at(epoch)).expect("a name").join(content)).expect("made");
         }
+
         let former = places.retire(&present.at(0)).expect("retired");
         assert_eq!(places.revive(&present, &[0], None).expect("found"), former);
         places.revive(&present, &[0], Some(2)).expect("renamed");
         assert!(places.revive(&present, &[0, 1], Some(3)).is_err(), "the present copy stays");
+
         let revived = places.revive(&present, &[0, 2], Some(3)).expect("renamed again");
         assert!(revived.ends_with("n_c_3.u") && revived.join("old").exists());
     }

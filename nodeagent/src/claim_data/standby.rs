@@ -83,15 +83,18 @@ pub(super) fn snapshot(places: &Places, freezer: &Freezer, claims: &[CopyName], 
     for claim in claims {
         let dir = places.existing(claim)?;
         let disk = disk_of(&dir)?;
+
         // The other node may also have a snapshot whose mark a power cut has taken here.
         highest = numbers(&disk).into_iter().fold(highest, u64::max);
         prune(&disk, recorded).map_err(failed)?;
         BackupSnapshot::sweep(&disk);
+
         // An API server of an earlier release raises a claim's size in this way.
         let size = claim.disk_bytes.unwrap_or_default();
         disk.provide_or_keep(size).and_then(|()| quota::enforce(&disk, &dir, size)).map_err(failed)?;
         sources.push((dir, disk));
     }
+
     let number = next_number(highest, u64::try_from(Time::from(minipod_clock::now()).unix_ms()).unwrap_or(0));
     let dirs: Vec<&Path> = sources.iter().map(|(dir, _)| dir.as_path()).collect();
     let make = || sources.iter().try_for_each(|(dir, disk)| disk.snapshot(dir, &name_of(number), true).map(drop));
@@ -103,6 +106,7 @@ pub(super) fn snapshot(places: &Places, freezer: &Freezer, claims: &[CopyName], 
         let advice = "while the snapshots are made: the node's disk is too slow";
         ClaimPause { places, freezer, limit: MAX_PAUSE, advice }.run(&dirs, |_| make().map_err(failed))?;
     }
+
     for (_, disk) in &sources {
         let mark = mark_of(disk, number);
         std::fs::write(&mark, "").map_err(file_error("create", &mark)).map_err(failed)?;
@@ -126,6 +130,7 @@ pub(super) fn send(places: &Places, claim: &CopyName, number: u64, bases: &[u64]
     if let Some(base) = complete(&disk).into_iter().rfind(|own| *own < number && bases.contains(own)) {
         command.arg("-p").arg(disk.top.join(name_of(base)));
     }
+
     command.arg(disk.top.join(name_of(number))).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut sent_bytes = 0;
     with_child(&mut command, |child| {
@@ -151,11 +156,13 @@ pub(super) fn receive(places: &Places, claim: &CopyName, number: u64, recorded: 
         // A deleted file stays mounted, but whatever it received would be gone after a reboot.
         disk.unmount().map_err(failed)?;
     }
+
     disk.provide_or_keep(size).map_err(failed)?;
     // Before the prune, the disk is still as full as the last round has left it.
     disk.make_room(size);
     prune(&disk, recorded).map_err(failed)?;
     report(&output, &Report::Snapshots(complete(&disk)))?;
+
     let mut command = Command::new("btrfs");
     // With --chroot, no path in another node's stream leads out of the disk.
     command.args(["--quiet", "receive", "--chroot"]).arg(&disk.top).stdin(Stdio::piped()).stdout(Stdio::null());
@@ -163,6 +170,7 @@ pub(super) fn receive(places: &Places, claim: &CopyName, number: u64, recorded: 
         let mut stream = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
         io::copy(&mut io::BufReader::with_capacity(FRAME_BYTES, &mut input), &mut stream).map(drop)
     })?;
+
     let mark = mark_of(&disk, number);
     let received = disk.top.join(name_of(number));
     received.metadata().map_err(file_error("find", &received)).and_then(|_| disk.sync()).map_err(failed)?;
@@ -178,6 +186,7 @@ fn with_child(command: &mut Command, transfer: impl FnOnce(&mut Child) -> io::Re
     if transferred.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::BrokenPipe) {
         let _ = child.kill();
     }
+
     let output = child.wait_with_output().map_err(failed)?;
     if !output.status.success() {
         return Err(failed(disk::failure("btrfs", &output.stderr)));
@@ -198,6 +207,7 @@ pub(super) fn promote(places: &Places, claim: &CopyName, number: u64, next_epoch
     if !complete(&disk).contains(&number) {
         return Err(Status::not_found(format!("the standby copy of claim {} is not on this node", claim.name)));
     }
+
     let dir = places.directory(&claim.at(next_epoch))?;
     let name = live_name(next_epoch);
     let live = disk.snapshot(&disk.top.join(name_of(number)), &name, false).map_err(failed)?;

@@ -21,6 +21,7 @@ pub(super) fn send(places: &Places, claim: &CopyName, link: Link) -> Result<(), 
         check_unused()?;
         let mut count = |totals: &Totals| progress.store(totals.bytes, Ordering::Relaxed);
         let totals = sender.pass(if is_last { Pass::Last } else { Pass::Live }, &mut count).map_err(failed)?;
+
         // A pod that was bound and deleted by force just before the hold may have reached this node only now.
         check_unused()?;
         report(&output, &Report::Passed { sent_bytes: totals.sent_bytes })?;
@@ -28,6 +29,7 @@ pub(super) fn send(places: &Places, claim: &CopyName, link: Link) -> Result<(), 
             break;
         }
     }
+
     Ok(())
 }
 
@@ -40,6 +42,7 @@ pub(super) fn receive(places: &Places, claim: &CopyName, link: Link) -> Result<(
         sealed = places.directory(&claim.at(orders.seal()?)).map_err(io::Error::other)?;
         rename_new(&partial, &sealed).map_err(|error| error.source)
     };
+
     match minipod_tree_copy::receive(&partial, &places.scratch(), input, output.clone(), seal) {
         Ok(()) => report(&output, &Report::Sealed { path: sealed.to_string_lossy().into_owned() }),
         Err(error) if error.is_disk_full() => {

@@ -47,6 +47,7 @@ impl DeviceManager {
                 grants = spawn_blocking(move || grants.save(&file).map(|()| grants)).await??;
             }
         }
+
         let mut edits = Edits::default();
         let mut cdi_names = Vec::new();
         for grant in grants.all {
@@ -57,9 +58,11 @@ impl DeviceManager {
             cdi_names.extend(if named.is_empty() { nvidia::names_in(&grant.response) } else { named });
             edits.add_response(grant.response);
         }
+
         if cdi_names.is_empty() && nvidia::gets_all(spec, container) {
             cdi_names.push(nvidia::cdi_name("all"));
         }
+
         let dirs = self.settings.cdi_dirs.clone();
         let resolved = spawn_blocking(move || cdi::resolve(&dirs, &cdi_names, &mut edits).map(|()| edits));
         resolved.await?.map_err(DeviceError::Cdi)
@@ -75,6 +78,7 @@ impl DeviceManager {
             let available = [reused.clone(), free].concat();
             preferred = plugin.preferred(Choice { available, must_include: reused, size }).await?;
         }
+
         let ids = {
             // The devices may have changed during the call.
             let mut state = self.state();
@@ -83,6 +87,7 @@ impl DeviceManager {
             state.allocations.push(Allocation { holder: holder.clone(), ids: ids.clone() });
             ids
         };
+
         self.save_in_background().await?;
         let response = plugin.allocate(ids.clone()).await?;
         Ok(Grant {

@@ -49,6 +49,7 @@ impl Candidates {
                 taken.extend(ids);
             }
         }
+
         let usable = healthy.filter(|id| !taken.contains(id)).cloned();
         let (mut reused, free): (Vec<_>, _) = usable.partition(|id| own.contains(id) || of_pod.contains(id));
         reused.sort_by_key(|id| !own.contains(id));
@@ -89,6 +90,7 @@ mod tests {
             let (pod, container) = name.split_once('/').unwrap_or(("pod", name));
             Holder { pod: pod.into(), container: container.into(), resource: "r".into() }
         };
+
         // The devices a to d are healthy, and the container wants two.
         for (held, name, preferred, wanted) in [
             ("", "app", "", "ab"),

@@ -44,6 +44,7 @@ impl Edits {
                 ..Mount::default()
             });
         }
+
         for DeviceSpec { container_path, host_path, permissions } in response.devices {
             let container_path = from_root(if container_path.is_empty() { &host_path } else { &container_path });
             self.devices.push(Device { host_path, container_path, permissions, ..Device::default() });
@@ -64,10 +65,12 @@ impl Edits {
                 std::fs::create_dir_all(&source).map_err(file_error("create", &source))?;
             }
         }
+
         for pair in &self.env {
             spec.env.retain(|other| other.split('=').next() != pair.split('=').next());
             spec.env.push(pair.clone());
         }
+
         for mount in &self.mounts {
             let target = Path::new(&mount.target);
             if spec.mounts.iter().all(|other| Path::new(&other.target) != target) {
@@ -77,11 +80,13 @@ impl Edits {
                 spec.mounts.insert(inner.unwrap_or(spec.mounts.len()), mount);
             }
         }
+
         for device in &self.devices {
             for device in files::expand(Device { host_path: on_machine(&device.host_path), ..device.clone() })? {
                 files::add(spec, device);
             }
         }
+
         files::add_other_paths(spec);
         for group in &self.groups {
             let groups = &mut spec.user.get_or_insert_default().groups;
@@ -89,6 +94,7 @@ impl Edits {
                 groups.push(*group);
             }
         }
+
         Ok(())
     }
 
@@ -100,6 +106,7 @@ impl Edits {
         if self.hooks.is_empty() {
             return Ok(());
         }
+
         // The file has no variables, so a pod cannot tell a hook to add devices.
         let config = json!({"ociVersion": OCI_VERSION, "root": {"path": paths.root.to_string_lossy()}});
         let file = paths.dir.join("config.json");

@@ -21,6 +21,7 @@ pub(super) fn expand(device: Device) -> Result<Vec<Device>, FileError> {
     if device.number.is_some() || !top.is_dir() {
         return Ok(vec![device]);
     }
+
     let mut found = Vec::new();
     let mut dirs = vec![(top.to_owned(), PathBuf::from(&device.container_path))];
     while let Some((dir, in_container)) = dirs.pop() {
@@ -40,6 +41,7 @@ pub(super) fn expand(device: Device) -> Result<Vec<Device>, FileError> {
             }
         }
     }
+
     if found.is_empty() {
         return Err(file_error("list the devices in", top)(io::Error::other("the directory has no device file")));
     }
@@ -77,10 +79,12 @@ fn path_in(mount: &Mount, file: &Path, number: DeviceNumber) -> Option<PathBuf> 
     if mount.kind() != MountKind::Bind || mount.devices {
         return None;
     }
+
     let source: PathBuf = Path::new(&mount.source).iter().chain(Path::new(&mount.sub_path)).collect();
     if let Some(found) = number_at(&source) {
         return (found == number).then(|| PathBuf::from(&mount.target));
     }
+
     let rest = file.strip_prefix(source.canonicalize().ok()?).ok()?;
     let is_shown = mount.recursive || source.metadata().ok()?.dev() == file.metadata().ok()?.dev();
     is_shown.then(|| Path::new(&mount.target).join(rest))

@@ -25,6 +25,7 @@ pub(super) async fn replace(mut from: impl AsyncRead + Unpin, mut to: impl Async
         if kind == HEADERS {
             to.write_all(&fixed_frame(flags, stream)).await?;
         }
+
         if kind == HEADERS || kind == CONTINUATION {
             copy(&mut payload, &mut sink()).await?;
         } else {
@@ -44,6 +45,7 @@ fn fixed_frame(flags: u8, stream: [u8; 4]) -> Vec<u8> {
             block.extend(text.bytes());
         }
     }
+
     [&[0, 0, block.len() as u8, HEADERS, flags & END_STREAM | END_HEADERS][..], &stream, &block].concat()
 }
 
@@ -69,6 +71,7 @@ mod tests {
                     _ => wanted.extend(frame),
                 }
             }
+
             for end in [sent.len(), random.usize(..sent.len())] {
                 let mut got = Vec::new();
                 replace(&sent[..end], &mut got).await.expect_err("the end");

@@ -157,6 +157,7 @@ impl DeviceManager {
             // The container has no such file if its plugin has never answered.
             let _ = std::fs::remove_file(self.paths.pod(&Uid(holder.pod)).device_grants().join(holder.container));
         }
+
         // A full disk must not keep a pod from ending. The next allocation saves everything.
         if let Err(error) = self.save() {
             tracing::warn!(error = crate::report::chain(&error), "the release of devices is not saved");

@@ -41,6 +41,7 @@ impl DeviceManager {
     async fn accept_plugins(self: &Arc<Self>) -> io::Result<Infallible> {
         let dir = self.kubelet_dirs.on_machine(Path::new(SOCKET_DIR));
         let socket = dir.join(REGISTRATION_SOCKET);
+
         // Plugins register again when their own socket vanishes, or when the agent's socket is new.
         if socket.exists() {
             for entry in fs::read_dir(&dir)?.flatten().filter(|it| it.file_type().is_ok_and(|kind| kind.is_socket())) {
@@ -48,6 +49,7 @@ impl DeviceManager {
                 let _ = fs::remove_file(entry.path());
             }
         }
+
         let listener = UnixListener::bind(SocketPath::new(&socket)?.path())?;
         loop {
             let (stream, _) = listener.accept().await?;
@@ -72,6 +74,7 @@ impl DeviceManager {
             let mut server = tonic::server::Grpc::new(ProstCodec::<(), RegisterRequest>::default());
             async move { Ok::<_, Infallible>(server.unary(register, request).await) }.boxed()
         });
+
         let (from_plugin, to_plugin) = stream.into_split();
         let (requests, to_server) = tokio::io::simplex(BUFFER_BYTES);
         let connection = TokioIo::new(tokio::io::join(requests, to_plugin));
@@ -88,6 +91,7 @@ impl DeviceManager {
         let socket = self.kubelet_dirs.on_machine(Path::new(SOCKET_DIR)).join(&request.endpoint);
         let plugin = Plugin::connect(&socket, self.settings.call_timeout).await;
         let plugin = Arc::new(plugin.map_err(|error| Status::unavailable(format!("{name}: {error}")))?);
+
         // The name is saved before the node offers devices, so no later agent starts a pod without them.
         self.state().resources.entry(name.clone()).or_default();
         self.save_in_background().await.map_err(|error| Status::internal(chain(&error)))?;
@@ -97,6 +101,7 @@ impl DeviceManager {
             // A call that the former plugin has failed may work now.
             self.note_change();
         }
+
         tracing::info!(resource = name, "a device plugin has registered");
         tokio::spawn(async move {
             tokio::select! {
@@ -151,6 +156,7 @@ fn check(request: &RegisterRequest) -> Result<(), String> {
     if endpoint.contains('/') || ["", ".", "..", REGISTRATION_SOCKET].contains(&endpoint.as_str()) {
         return Err(format!("endpoint {endpoint:?}: want the name of the plugin's socket in {SOCKET_DIR}"));
     }
+
     Ok(())
 }
 

@@ -49,6 +49,7 @@ impl Checkpoint {
                 }
             }
         }
+
         found
     }
 

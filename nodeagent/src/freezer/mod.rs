@@ -86,6 +86,7 @@ impl Freezer {
         for uid in uids {
             pods.entry(uid.clone()).or_insert(PodFreeze { holders: 0, began: begun, settled: begun }).holders += 1;
         }
+
         drop(pods);
         let frozen = Frozen { freezer: self.clone(), hierarchy, uids: uids.to_vec() };
         loop {
@@ -181,6 +182,7 @@ impl Hierarchy {
         if matches!(self.cgroups, Cgroups::V2(_)) {
             return std::fs::write(dir.join("cgroup.freeze"), "1");
         }
+
         std::fs::create_dir_all(&dir)?;
         for pid in self.outsiders(uid) {
             // An error means that the process has ended.
@@ -206,6 +208,7 @@ impl Hierarchy {
         if matches!(self.cgroups, Cgroups::V2(_)) || self.is_lasting() {
             return;
         }
+
         // The processes leave only now, because a move takes milliseconds. They may add children meanwhile.
         let dir = self.pods.join(uid);
         for _ in 0..MOST_ROUNDS_OF_MOVES {
@@ -214,6 +217,7 @@ impl Hierarchy {
                 break;
             }
         }
+
         let _ = std::fs::remove_dir(&dir);
         let _ = std::fs::remove_dir(&self.pods);
     }
@@ -251,6 +255,7 @@ mod tests {
             let file = tempfile::NamedTempFile::new().expect("a file");
             let mut writer = Command::new("sh");
             writer.args(["-c", "while echo; do :; done"]).stdout(file.reopen().expect("opened")).stdin(Stdio::null());
+
             let writer = writer.spawn().expect("a shell");
             for (_, dir) in container.directories() {
                 std::fs::write(dir.join("cgroup.procs"), writer.id().to_string()).expect("joined");
@@ -282,14 +287,17 @@ mod tests {
         let pod = WritingPod::start("holders");
         let WritingPod { freezer, uids, .. } = &pod;
         assert!(pod.writes_within(LONG));
+
         let first = freezer.freeze(uids).expect("frozen");
         let second = freezer.freeze(uids).expect("frozen twice");
         drop(first);
         assert!(!pod.writes_within(SHORT) && second.is_intact() && freezer.has_disturbed("pod"));
+
         drop(second);
         assert!(pod.writes_within(LONG));
         std::mem::forget(freezer.freeze(uids).expect("frozen by an agent that dies"));
         assert!(!pod.writes_within(SHORT));
+
         Freezer::new(&freezer.cgroup_root).thaw_all();
         assert!(pod.writes_within(LONG));
     }

@@ -86,6 +86,7 @@ impl Freezer {
                 drop(turn);
                 is_dismissed
             })?;
+
             let result = work(deadline);
             // The pods thaw here. The guard must stay until then.
             let is_intact = take_frozen().is_some_and(|frozen| frozen.is_intact());
@@ -106,6 +107,7 @@ impl Freezer {
                 paused.extend(uids.iter().cloned());
                 return Ok(PauseTurn { freezer: self, uids });
             }
+
             drop(paused);
             if begun.elapsed() > patience {
                 return Err(PauseError::Busy);
@@ -151,12 +153,14 @@ fn start_guard(
         Cgroups::V1(_) => ("freezer.state", "THAWED"),
         Cgroups::V2(_) => ("cgroup.freeze", "0"),
     };
+
     // For timeout, 0 means no limit.
     let seconds = limit.as_millis().div_ceil(1_000).max(1) as u64;
     let (dismissal, input) = UnixStream::pair()?;
     let mut guard = Command::new(shell);
     guard.args(["-c", GUARD, "freeze-guard", &seconds.to_string(), word]);
     guard.args(uids.iter().map(|uid| hierarchy.pods.join(uid).join(file)));
+
     // Ctrl-Z stops the agent's whole process group.
     guard.process_group(0).stdin(OwnedFd::from(input.try_clone()?)).stdout(Stdio::null()).stderr(Stdio::null());
     match guard.spawn() {

@@ -48,6 +48,7 @@ fn take_back(paths: &Paths) -> io::Result<()> {
     if draft.is_symlink() {
         fs::remove_file(&draft)?;
     }
+
     fs::create_dir_all(&draft)?;
     let is_of_node = |uid: &str| paths.pods_run().join(uid).exists() || paths.pods_data().join(uid).exists();
     for name in entries(&logs).filter(|name| name.rsplit('_').next().is_some_and(is_of_node)) {
@@ -55,6 +56,7 @@ fn take_back(paths: &Paths) -> io::Result<()> {
             tracing::warn!(name, %error, "the earlier logs of a pod stay in their old place");
         }
     }
+
     exchange(&draft, &logs)?;
     fs::remove_file(draft)
 }
@@ -67,22 +69,27 @@ fn move_or_mount(logs: &Path, place: &Path) -> io::Result<()> {
     if is_same(logs, place) {
         return Ok(());
     }
+
     fs::create_dir_all(place)?;
     if entries(place).next().is_some() {
         return Err(io::Error::other("it has the logs of another program; remove them, or use --kubelet-dirs=own"));
     }
+
     if !logs.is_symlink() && !place.is_symlink() && !is_mount_point(place) {
         fs::remove_dir(place)?;
         // A relative link lets the data directory move.
         let relative = logs.parent().and_then(|data_dir| place.strip_prefix(data_dir).ok());
         symlink(relative.unwrap_or(place), place)?;
+
         // One step, because a supervisor may rotate a log at any time.
         if exchange(logs, place).is_ok() {
             return Ok(());
         }
+
         fs::remove_file(place)?;
         fs::create_dir(place)?;
     }
+
     Ok(mount(Some(logs), place, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
 }
 

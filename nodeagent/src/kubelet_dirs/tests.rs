@@ -35,6 +35,7 @@ fn only_the_kubelets_paths_are_in_the_view() {
     for path in ["/", "/var/lib", "/var/lib/kubelet2", "/var/logs", "/var/log/journal/new", "var/log"] {
         assert!(!is_in_view(Path::new(path), exists), "{path}");
     }
+
     let paths = Paths::new(Path::new("/r"), Path::new("/d"));
     assert_eq!(KubeletDirs::choose(View::Own, &paths).kubelet(), Path::new("/d/var/lib/kubelet"));
     assert_eq!(KubeletDirs::choose(View::Machine, &paths).kubelet(), Path::new("/var/lib/kubelet"));
@@ -50,6 +51,7 @@ fn open_logs_of_an_earlier_release_appear_in_var_log_on_any_file_system() {
                 mount(Some("tmpfs"), &below(root, LOG_DIR), Some("tmpfs"), MsFlags::empty(), None::<&str>)
                     .expect("tmpfs");
             }
+
             // An agent has died in the middle of the move.
             std::os::unix::fs::symlink(&place, &place).expect("a link");
             let mut open = create(&paths.logs().join(LOG));
@@ -57,6 +59,7 @@ fn open_logs_of_an_earlier_release_appear_in_var_log_on_any_file_system() {
                 log_place::establish(&paths, &place).expect("established");
                 open.write_all(b"x").expect("written");
             }
+
             assert_eq!(fs::read(place.join(LOG)).expect("the log"), b"xx");
             assert!(log_place::is_same(&paths.logs(), &place) && !place.is_symlink());
             assert_eq!(is_mount_point(&place), is_other_file_system);

@@ -70,6 +70,7 @@ pub async fn open(args: &KubeletPortArgs, host: &PodHost, pages: Arc<Pages>) -> 
         (Some(certificate), Some(key)) => ServingCertificate::of_files(certificate, key)?,
         _ => ServingCertificate::self_signed(&host.node.name, host.node.ip())?,
     };
+
     let listener = TcpListener::bind(address).await.map_err(|error| {
         format!("--kubelet-listen {address}: {error}; want an address of this machine, and a port that is free")
     })?;
@@ -90,6 +91,7 @@ async fn accept(listener: TcpListener, certificate: ServingCertificate, handler:
                 continue;
             }
         };
+
         let served = serve(stream, certificate.acceptor(), Arc::clone(&handler));
         let task = tokio::spawn(async move {
             if let Err(error) = served.await {
@@ -110,12 +112,14 @@ async fn serve(stream: TcpStream, acceptor: TlsAcceptor, handler: Arc<Handler>) 
         let certificates = certificates.clone();
         async move { Ok::<_, Infallible>(handler.answer(request.into_parts().0, certificates).await) }
     });
+
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(HEAD_LIMIT_BYTES);
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
     if let Ok(ended) = timeout(CONNECTION_LIFE, connection.as_mut()).await {
         return ended.map_err(std::io::Error::other);
     }
+
     connection.as_mut().graceful_shutdown();
     timeout(IDLE_TIMEOUT, connection).await?.map_err(std::io::Error::other)
 }

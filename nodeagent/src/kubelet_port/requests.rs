@@ -32,10 +32,12 @@ impl Handler {
         if authorization.is_empty() && certificates.is_empty() {
             return Err(Status::unauthenticated("a login is needed: a client certificate or a token"));
         }
+
         let page = Page::at(head.uri.path()).map_err(Status::not_found)?;
         if !matches!(head.method, Method::GET | Method::HEAD) {
             return Err(Status::unimplemented(format!("method: found {:.20}: want GET", head.method.as_str())));
         }
+
         let review = ReviewPageRequest {
             node: self.node.clone(),
             path: page.path().to_owned(),

@@ -68,6 +68,7 @@ impl Permissions {
                 return Err(Status::unavailable(format!("{need}: {}", status.message())));
             }
         };
+
         self.0.remove(&key);
         if !review.authenticated {
             return Err(Status::unauthenticated(review.reason));
@@ -78,6 +79,7 @@ impl Permissions {
         if self.0.len() < MAX_REMEMBERED {
             self.0.insert(key, now_ms);
         }
+
         Ok(())
     }
 }

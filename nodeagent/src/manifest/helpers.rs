@@ -11,12 +11,14 @@ pub fn use_run_names(pod: &mut Pod) {
     if pod.spec().helpers.is_empty() {
         return;
     }
+
     let metadata = pod.metadata.clone();
     helpers::hide(pod);
     pod.metadata = metadata;
     let spec = pod.spec_mut();
     let renamed: Vec<PodHelper> = spec.helpers.iter().map(with_run_names).collect();
     helpers::add_to_spec(spec, &renamed);
+
     for debug in &mut spec.ephemeral_containers {
         let is_target = |it: &&PodHelper| it.role() == Role::Current && it.name() == debug.target_container_name;
         if let Some(target) = spec.helpers.iter().find(is_target) {
@@ -32,6 +34,7 @@ fn with_run_names(helper: &PodHelper) -> PodHelper {
             selector.container_name.clone_from(&helper.run_name);
         }
     };
+
     let mut renamed = helper.clone();
     let container = renamed.container.get_or_insert_default();
     container.name.clone_from(&helper.run_name);
@@ -43,6 +46,7 @@ fn with_run_names(helper: &PodHelper) -> PodHelper {
     if helper.role() != Role::Current {
         container.ports.iter_mut().for_each(|port| port.host_port = 0);
     }
+
     for volume in &mut renamed.volumes {
         rename_volume(&mut volume.name);
         let projected = volume.projected.iter_mut().flat_map(|projected| &mut projected.sources);
@@ -50,6 +54,7 @@ fn with_run_names(helper: &PodHelper) -> PodHelper {
         let items = volume.downward_api.iter_mut().flat_map(|it| &mut it.items).chain(of_projected);
         items.flat_map(|item| &mut item.resource_field_ref).for_each(rename_container);
     }
+
     renamed
 }
 

@@ -137,6 +137,7 @@ impl Resources {
         if self.memory_limit_bytes != present.memory_limit_bytes {
             put(&mut all.limits, "memory", self.memory_limit_bytes.map(memory));
         }
+
         all
     }
 
@@ -178,12 +179,14 @@ pub fn pod_limit(spec: &PodSpec, name: &str) -> i64 {
     if let Ok(limits) = pod_resources::pod_limits(spec) {
         return limits.get(name);
     }
+
     let mut spec = spec.clone();
     spec.overhead.retain(|resource, _| resource == name);
     let containers = spec.containers.iter_mut().chain(&mut spec.init_containers);
     for stated in containers.filter_map(|container| container.resources.as_mut()).chain(spec.resources.as_deref_mut()) {
         stated.limits.retain(|resource, _| resource == name);
     }
+
     match pod_resources::pod_limits(&spec) {
         Ok(limits) => limits.get(name),
         Err(ResourceError::Overflow { .. }) => i64::MAX,

@@ -32,6 +32,7 @@ pub fn refusal(pod: &Pod, node: Conditions) -> Option<Refusal> {
     if names.is_empty() || spec.priority.unwrap_or(0) >= CRITICAL_PRIORITY {
         return None;
     }
+
     // With only memory pressure, the node still accepts pods that request memory or CPU (all but BestEffort). All pods
     // share the disk and the process ids, so requests do not matter under disk or pid pressure.
     if node == (Conditions { memory: true, ..Conditions::default() }) {
@@ -41,6 +42,7 @@ pub fn refusal(pod: &Pod, node: Conditions) -> Option<Refusal> {
             return None;
         }
     }
+
     let message = format!("The node had condition: [{}]. ", names.join(" "));
     Some(Refusal { reason: EVICTED, message })
 }
@@ -64,6 +66,7 @@ mod tests {
         let mut objects = minipod_proto::manifest::parse(&yaml).unwrap_or_else(|problems| panic!("{problems}"));
         let mut object = objects.remove(0);
         minipod_proto::defaults::apply(&mut object);
+
         let Some(minipod_proto::v1::object::Kind::Pod(mut pod)) = object.kind else { panic!("not a pod") };
         pod.spec_mut().priority = Some(priority);
         pod
@@ -75,6 +78,7 @@ mod tests {
         const DISK: &str = "{key: node.kubernetes.io/disk-pressure, operator: Exists}";
         const ANY: &str = "{operator: Exists}";
         const OTHER_EFFECT: &str = "{key: node.kubernetes.io/memory-pressure, operator: Exists, effect: NoExecute}";
+
         // Each row has the resources under pressure, the pod's quality of service, priority and toleration, and whether
         // the node accepts the pod.
         for (pressures, kind, priority, toleration, is_accepted) in [

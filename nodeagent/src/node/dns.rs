@@ -48,6 +48,7 @@ impl DnsProcess {
         if self.resident.runs_with(&settings)? {
             return Ok(());
         }
+
         let mut command = Resident::command(FLAG);
         command.args(arguments);
         let started = self.resident.start(command, &settings);
@@ -59,6 +60,7 @@ impl DnsProcess {
 fn find_sockets(files: &mut dyn Iterator<Item = OwnedFd>, address: SocketAddr) -> Option<Sockets> {
     let mut udp = None;
     let mut tcp = None;
+
     // `local_addr` works for each sort of socket, and fails for other files.
     for socket in files.map(UdpSocket::from).filter(|socket| socket.local_addr().ok() == Some(address)) {
         if getsockopt(&socket, sockopt::SockType) == Ok(SockType::Datagram) {
@@ -67,6 +69,7 @@ fn find_sockets(files: &mut dyn Iterator<Item = OwnedFd>, address: SocketAddr) -
             tcp = Some(OwnedFd::from(socket).into());
         }
     }
+
     Some(Sockets { udp: udp?, tcp: tcp? })
 }
 
@@ -79,6 +82,7 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     let [address, services, resolv_conf, lock] = arguments else { return Err(format!("only the agent uses {FLAG}")) };
     let address: Ipv4Addr = address.to_string_lossy().parse().map_err(|error| format!("{FLAG}: {error}"))?;
     let address = SocketAddr::from((address, DNS_PORT));
+
     // The server works without its process name, so ignore an error.
     let _ = nix::sys::prctl::set_name(c"minipod-dns");
     let resolv_conf = resolv_conf.clone();

@@ -132,6 +132,7 @@ mod tests {
         assert_eq!(reports.note(report(Stage::On, 1)), ReportUrgency::Later);
         assert_eq!(reports.note(report(Stage::On, 0)), ReportUrgency::Never);
         assert!(!reports.show_latest());
+
         let upgraded = EncryptionReport { awaits_sources: true, ..report(Stage::On, 0) };
         assert_eq!(reports.note(upgraded), ReportUrgency::Now);
         let failed = EncryptionReport { problem: Some("no device".into()), ..report(Stage::On, 0) };

@@ -68,6 +68,7 @@ impl HealthPorts {
                 open.report.send_replace(report);
                 continue;
             }
+
             match listen(port) {
                 Ok(listener) => {
                     let (report, reports) = watch::channel(report);
@@ -83,6 +84,7 @@ impl HealthPorts {
                 }),
             }
         }
+
         refused
     }
 }
@@ -129,6 +131,7 @@ impl HealthReport {
         if !(*wants_connections && self.has_rules) {
             *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
         }
+
         // With the weight 0, a balancer would send no connection that could wake a stopped workload.
         let weight = usize::from(*wants_connections).max(*local_endpoints);
         let headers = response.headers_mut();
@@ -163,10 +166,12 @@ mod tests {
         unshare(CloneFlags::CLONE_NEWNET).expect("this test needs root");
         let lo_up = std::process::Command::new("ip").args(["link", "set", "lo", "up"]).status();
         assert!(lo_up.expect("install iproute2").success());
+
         let mut ports = HealthPorts::default();
         let program = listen(31_000).expect("a free port");
         let refused = ports.follow(wanted(2, true), true);
         assert_eq!((refused[0].service.as_str(), refused[0].port.as_str()), ("shop/web", "TCP/31000"));
+
         drop(program);
         for (endpoints, wants_connections, has_rules, status, weight) in
             [(2, true, true, 200, 2), (0, false, true, 503, 0), (0, true, true, 200, 1), (2, true, false, 503, 2)]
@@ -177,6 +182,7 @@ mod tests {
             let parts = [format!("1.1 {status}"), format!("weight: {weight}"), format!("Endpoints\": {endpoints}")];
             assert!(parts.iter().all(|part| answer.contains(part)), "{answer}");
         }
+
         ports.follow(BTreeMap::new(), true);
         assert!(ask().await.is_err());
     }

@@ -67,6 +67,7 @@ impl NodeSettings {
         if let Some(stated) = self.stated_ip {
             return Ok((stated, Vec::new()));
         }
+
         let mut found = Err(std::io::ErrorKind::NotFound.into());
         for server in self.servers.as_slice() {
             found = addresses_towards(server, ignores_vpn);
@@ -74,6 +75,7 @@ impl NodeSettings {
                 break;
             }
         }
+
         found
     }
 }
@@ -203,6 +205,7 @@ impl LocalNode {
         if lock(&self.last_status).as_ref().is_some_and(|(at_ms, _)| boot_ms() < at_ms + MEASURE_EVERY_MS) {
             return false;
         }
+
         // The agent refreshes its address whenever it connects and registers. But an agent on the API server's machine
         // stays connected when the machine's network changes. So an outdated address is also refreshed here.
         if self.is_ip_of_other_stage() || is_outdated(self.ip(), is_for_others(self.ip()), default_addresses) {
@@ -211,6 +214,7 @@ impl LocalNode {
             let node = Arc::clone(self);
             tokio::task::spawn_blocking(move || node.refresh_ip(None));
         }
+
         self.report_changed_status();
         true
     }

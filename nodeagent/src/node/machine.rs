@@ -159,6 +159,7 @@ fn system_info() -> NodeSystemInfo {
         .lines()
         .find_map(|line| line.strip_prefix("PRETTY_NAME="))
         .map_or_else(|| "Linux".to_owned(), |name| name.trim_matches('"').to_owned());
+
     let machine_id = read("/etc/machine-id");
     let version = concat!("minipod://", env!("CARGO_PKG_VERSION"));
     NodeSystemInfo {

@@ -109,11 +109,13 @@ impl Problems {
         if before == now {
             return;
         }
+
         match error {
             Some(error) if now.is_broken() => tracing::error!(error, "the node is not ready: {}", part.words().1),
             Some(error) => tracing::warn!(error, ?part, "a part of the node has failed; the agent tries again"),
             None => tracing::info!(?part, "a part of the node works again"),
         }
+
         if before.is_broken() || now.is_broken() {
             self.changed.notify_one();
         }
@@ -137,6 +139,7 @@ impl Problems {
                 messages.push(format!("{effect}: {cause}"));
             }
         }
+
         Some(Lack { reason: reason?, message: messages.join("; ") })
     }
 
@@ -162,6 +165,7 @@ mod tests {
             (&[(0, true), (60, false), (65, true), (70, false)], false),
             (&[(0, true), (60, false), (70, false), (71, false)], true),
         ];
+
         for (attempts, is_broken) in cases {
             let mut state = None;
             for &(second, works) in attempts {
@@ -180,6 +184,7 @@ mod tests {
         problems.note(Part::Services, Err("nft:\n\u{1b}no".to_owned()));
         let lack = problems.lack().expect("two problems");
         assert_eq!(lack.reason, "ServiceRulesFailed");
+
         let cut = "x".repeat(MAX_CAUSE_CHARS);
         assert_eq!(lack.message, format!("Services do not work: nft:  no; the names of Services do not work: {cut}"));
         problems.note(Part::Dns, Ok(()));

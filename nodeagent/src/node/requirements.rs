@@ -45,6 +45,7 @@ pub fn check_cgroups(root: &str) -> Result<(), String> {
     if group.directories().is_empty() {
         group.create(&Limits::default()).map_err(|error| chain(&error))?;
     }
+
     // In version 1, containers run without the hierarchies that only show values.
     let needed = group.directories().into_iter().filter(|(name, _)| !["cpuacct", "cpuset"].contains(&name.as_str()));
     for (_, dir) in needed {

@@ -74,6 +74,7 @@ impl Resident {
         let output = child.stdout.take();
         self.children.push(child);
         fs::write(&draft, format!("{pid} {} {settings}", own_program()?))?;
+
         let mut line = String::new();
         if let Some(output) = output {
             BufReader::new(output).read_line(&mut line)?;
@@ -81,6 +82,7 @@ impl Resident {
         if line.trim() != READY {
             return Err(io::Error::other(format!("it has ended: {}", line.trim())));
         }
+
         fs::rename(draft, &self.lock)
     }
 }
@@ -129,6 +131,7 @@ fn kill_holder(lock: &Path) -> io::Result<File> {
         // An error means that the process has ended already.
         let _ = Pidfd::open(holder.pid).and_then(|process| process.signal(libc::SIGKILL));
     }
+
     OpenOptions::new().create(true).truncate(false).write(true).open(lock)?;
     let file = File::open(lock)?;
     for _ in 0..500 {
@@ -137,6 +140,7 @@ fn kill_holder(lock: &Path) -> io::Result<File> {
         }
         std::thread::sleep(Duration::from_millis(10));
     }
+
     // A resident whose process id is not known exits by itself when its lock file is deleted.
     fs::remove_file(lock)?;
     Err(io::Error::other("the former process does not end"))
@@ -152,10 +156,12 @@ pub(super) fn take_sockets<T>(
     if let Some(sockets) = files_of(former.pid).and_then(|mut files| copy(&mut files)) {
         return Ok(sockets);
     }
+
     // The former one has another address, or the machine forbids the copy (Yama's ptrace_scope 3).
     if let Ok(sockets) = bind() {
         return Ok(sockets);
     }
+
     kill_holder(lock)?;
     // The kernel may close the sockets of an ending process after its lock file.
     for _ in 0..100 {
@@ -164,6 +170,7 @@ pub(super) fn take_sockets<T>(
         }
         std::thread::sleep(Duration::from_millis(10));
     }
+
     bind()
 }
 

@@ -60,6 +60,7 @@ async fn look_up(server: &str) -> Vec<SocketAddrV4> {
     let Ok(Ok(found)) = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(name)).await else {
         return Vec::new();
     };
+
     let only_ipv4 = |address| match address {
         SocketAddr::V4(address) => Some(address),
         SocketAddr::V6(_) => None,

@@ -70,6 +70,7 @@ impl Known {
             self.services.remove(&key);
             self.changes.insert(key, None);
         }
+
         for service in message.services {
             if self.services.get(&service.key).is_none_or(|known| **known != service) {
                 let service = Arc::new(service);
@@ -77,12 +78,14 @@ impl Known {
                 self.changes.insert(service.key.clone(), Some(service));
             }
         }
+
         // An API server of version 0.1.1 sends none. Those of a newer server still hold then.
         if let Some(mut reserved) = message.reserved_addresses {
             // The same holds for the allowed sources, which version 0.1.2 does not send.
             reserved.cluster_ip_sources = reserved.cluster_ip_sources.or(self.reserved.cluster_ip_sources.take());
             self.reserved = reserved;
         }
+
         if let Some(zone) = message.zone {
             self.zone = zone;
         }
@@ -159,6 +162,7 @@ impl NodeServices {
         for message in copy {
             services.take(message);
         }
+
         services
     }
 
@@ -231,6 +235,7 @@ impl NodeServices {
                 report(refused);
             }
         };
+
         let resolving = async {
             loop {
                 tokio::time::sleep(REPAIR_EVERY).await;
@@ -239,6 +244,7 @@ impl NodeServices {
                 }
             }
         };
+
         // Without the rules, packets for the external address of a Service would leave in plain text.
         let guarding = async {
             loop {
@@ -272,10 +278,12 @@ impl NodeServices {
             None => return,
         };
         followers.rules.set_zone(&zone);
+
         let outcome = self.follow_with_rules(network, followers, changes.clone(), &reserved);
         let mut refused = followers.rules.refused();
         refused.extend(followers.health_ports.follow(followers.rules.health_ports(), outcome.is_ok()));
         *lock(&self.refused) = refused;
+
         // Rules that fail to load do not get better if pods wait for them.
         lock(&self.known).get_or_insert_default().note_loaded(changes.clone());
         self.network.problems.note(Part::Services, outcome);
@@ -327,10 +335,12 @@ impl NodeServices {
             }
             followers.file.append(&change);
         }
+
         followers.saved_facts = facts;
         if followers.file.is_current() {
             return Ok(());
         }
+
         // These may be newer than `changes`. The next round then appends what the file has already, which does no harm.
         let all: Vec<Arc<ServiceRoute>> =
             lock(&self.known).iter().flat_map(|known| known.services.values().cloned()).collect();
@@ -345,6 +355,7 @@ impl NodeServices {
             Err(error) if !was_behind => tracing::warn!(%error, "the names of Services do not follow changes"),
             _ => {}
         }
+
         followers.dns.ensure(network.ranges().0.gateway())?;
         self.has_dns.store(true, Ordering::Relaxed);
         Ok(())
@@ -365,6 +376,7 @@ mod tests {
             };
             NetworkRules { services: services.iter().map(route).collect(), is_complete: true, ..Default::default() }
         };
+
         let mut known = Known::default();
         known.take(complete(&[("same", "1"), ("changed", "2"), ("gone", "3")]));
         known.changes.clear();
@@ -384,6 +396,7 @@ mod tests {
                 let endpoint = service.endpoints.push_mut(Default::default());
                 (endpoint.ip, endpoint.is_ending) = ("10.0.0.1".into(), is_ending);
             }
+
             known.take(NetworkRules { services: vec![service], ..Default::default() });
             let before = known.is_endpoint("10.0.0.1", false);
             let changes = std::mem::take(&mut known.changes);

@@ -128,6 +128,7 @@ fn conditions(measured: Measured<'_>, previous: Option<&NodeStatus>, now_wall_ms
         },
         ("Ready", status_text(is_ready), ready.0, ready.1),
     ];
+
     let condition = |(kind, status, reason, message): (&str, &str, &str, String)| {
         let before = previous
             .iter()
@@ -194,17 +195,21 @@ mod tests {
         let status = node_status(&machine, "192.0.2.1".parse().expect("ip"), measured, &[], (None, 5_000));
         assert_eq!(status.allocatable["memory"], "1280Mi");
         assert!(machine.memory_bytes() > 0);
+
         let (max_tasks, all) = tasks().expect("counted");
         assert!(0 < all && all <= max_tasks, "{all} of {max_tasks}");
         let info = status.node_info.as_ref().expect("info");
         assert!(!info.boot_id.is_empty() && !info.kernel_version.is_empty() && !info.os_image.is_empty());
+
         let ready = status.conditions.iter().find(|condition| condition.r#type == "Ready").expect("Ready");
         assert_eq!((ready.status.as_str(), ready.last_transition_time), ("True", Some(time(5_000))));
         let later = node_status(&machine, "192.0.2.1".parse().expect("ip"), measured, &[], (Some(&status), 9_000));
         assert!(!differs(&status, &later));
+
         let down = Measured { network_ready: false, ..measured };
         let down = node_status(&machine, "192.0.2.1".parse().expect("ip"), down, &[], (Some(&later), 9_000));
         assert!(differs(&later, &down));
+
         let cut = |why: &str| Reachability::Broken(why.to_owned());
         let no_bridge = cut("set up the pod network: no bridge");
         let broken = Measured { network_ready: false, reach: &no_bridge, ..measured };
@@ -214,6 +219,7 @@ mod tests {
             (condition.status.as_str(), condition.message.as_str()),
             ("False", "set up the pod network: no bridge")
         );
+
         let no_way = cut("no way");
         let to_two = cut("no way to two");
         let cut_off = Measured { reach: &no_way, ..measured };
@@ -221,9 +227,11 @@ mod tests {
         let condition =
             cut_off.conditions.iter().find(|condition| condition.r#type == "NetworkUnavailable").expect("told");
         assert_eq!((condition.status.as_str(), condition.message.as_str()), ("True", "no way"));
+
         let from_more = Measured { reach: &to_two, ..measured };
         let from_more = node_status(&machine, "192.0.2.1".parse().expect("ip"), from_more, &[], (Some(&later), 9_000));
         assert!(differs(&cut_off, &from_more));
+
         for (reach, other_cluster, network, is_ready) in [
             (&Reachability::Unknown, "", "Unknown", "True"),
             (&Reachability::Complete, "", "False", "True"),
@@ -238,6 +246,7 @@ mod tests {
             assert_eq!((condition[0].0, condition[1].0), (network, is_ready), "{reach:?} {other_cluster}");
             assert!(condition[1].1.contains(other_cluster), "{condition:?}");
         }
+
         let lacking = ["no nft", "no nft; no names"].map(|message| {
             let lack = Lack { reason: "PacketRulesFailed", message: message.to_owned() };
             let now = Measured { lack: Some(&lack), ..measured };
@@ -246,6 +255,7 @@ mod tests {
         let ready = lacking[0].conditions.iter().find(|condition| condition.r#type == "Ready").expect("Ready");
         assert_eq!([&ready.status, &ready.reason, &ready.message], ["False", "PacketRulesFailed", "no nft"]);
         assert!(differs(&lacking[0], &lacking[1]));
+
         let short = Measured { short: Conditions { memory: true, ..Conditions::default() }, ..measured };
         let short = node_status(&machine, "192.0.2.1".parse().expect("ip"), short, &[], (Some(&later), 9_000));
         let condition = short.conditions.iter().find(|condition| condition.r#type == "MemoryPressure").expect("told");

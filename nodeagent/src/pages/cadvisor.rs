@@ -70,6 +70,7 @@ pub(super) fn page(pages: &Pages, reader: &mut Reader) -> String {
         let limit_bytes = pages.cgroups.get().and_then(|all| all.root(pages.host.cgroup_root()).memory_limit_bytes());
         rows.push((Identity { id: &root, ..Identity::default() }.labels(), outer_row(usage, limit_bytes)));
     }
+
     let mut traffic: Vec<(SeriesLabels, Interface)> =
         interfaces.of_node().map(|(name, interface)| (of_machine.and(&[("interface", name)]), interface)).collect();
     for pod in pods::measure(&pages.host.states, reader) {
@@ -80,6 +81,7 @@ pub(super) fn page(pages: &Pages, reader: &mut Reader) -> String {
             let infra = Identity { id: &format!("{id}/pause"), image: "minipod-pause", name: &pod.uid.0, ..of_pod };
             traffic.push((infra.labels().and(&[("interface", POD_INTERFACE)]), interface));
         }
+
         for container in pod.containers {
             let identity = Identity {
                 container: &container.name,
@@ -92,6 +94,7 @@ pub(super) fn page(pages: &Pages, reader: &mut Reader) -> String {
             rows.push((identity.labels(), Row { details, ..Row::read(container.cgroup, reader) }));
         }
     }
+
     let mut page = Exposition::with_capacity(rows.len() * BYTES_PER_CGROUP);
     cpu(&mut page, &rows);
     memory(&mut page, &rows);
@@ -108,6 +111,7 @@ fn cpu(page: &mut Exposition, rows: &[(SeriesLabels, Row)]) {
     for (labels, row) in rows {
         total.sample(&labels.and(&[("cpu", "total")]), row.stats.usage.cpu);
     }
+
     page.counter("container_cpu_user_seconds_total", "CPU time outside of the kernel.")
         .each(rows, |row| Some(row.details.as_ref()?.user));
     page.counter("container_cpu_system_seconds_total", "CPU time in the kernel.")
@@ -164,6 +168,7 @@ fn disk_io(page: &mut Exposition, rows: &[(SeriesLabels, Row)]) {
             series.push((labels.and(&[("device", path.as_str())]), io));
         }
     }
+
     page.counter("container_fs_reads_total", "Reads from a disk.").each(&series, |io| Some(io.reads));
     page.counter("container_fs_writes_total", "Writes to a disk.").each(&series, |io| Some(io.writes));
     page.counter("container_fs_reads_bytes_total", "Data from a disk.").each(&series, |io| Some(io.read_bytes));
@@ -190,6 +195,7 @@ fn machine(page: &mut Exposition, pages: &Pages, node: &NodeStats, of_machine: &
         page.gauge("container_fs_limit_bytes", "The size of the pods' disk.").sample(&device, disk.capacity_bytes);
         page.gauge("container_fs_usage_bytes", "The use of the pods' disk.").sample(&device, disk.used_bytes);
     }
+
     let info = &pages.host.node.machine.info;
     let ids =
         labels(&[("boot_id", &info.boot_id), ("machine_id", &info.machine_id), ("system_uuid", &info.system_uuid)]);

@@ -33,6 +33,7 @@ impl CpuRates {
             self.at = Some(now);
             self.counters = counters;
         }
+
         !self.nano_cores.is_empty()
     }
 

@@ -23,6 +23,7 @@ mod tests {
         for seconds in [1, 70, 1_000] {
             durations.observe(Duration::from_secs(seconds), false);
         }
+
         let mut page = Exposition::default();
         add_histogram(&mut page, "a", "A.", &[(SeriesLabels::default(), durations)]);
         let text = page.finish();

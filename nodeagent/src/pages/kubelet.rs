@@ -77,6 +77,7 @@ fn operations(page: &mut Exposition, counts: &Counts) {
     page.counter("kubelet_runtime_operations_errors_total", "Such steps that failed.")
         .each(&runtime, |it| Some(it.failed));
     add_histogram(page, "kubelet_runtime_operations_duration_seconds", "Time that such a step takes.", &runtime);
+
     let worker = series("operation_type", WORKER_OPERATIONS);
     add_histogram(page, "kubelet_pod_worker_duration_seconds", "Time that a step of a pod's worker takes.", &worker);
     let starts = [(SeriesLabels::default(), counts.pod_starts)];
@@ -85,6 +86,7 @@ fn operations(page: &mut Exposition, counts: &Counts) {
     add_histogram(page, "storage_operation_duration_seconds", "Time for all volumes of a pod.", &storage);
     page.counter("storage_operation_errors_total", "Steps for volumes that failed.")
         .each(&storage, |it| Some(it.failed));
+
     // A rate shows the first eviction only if the series was 0 before.
     let mut evictions = page.counter("kubelet_evictions", "Pods that the node has evicted.");
     for signal in Signal::ALL.map(Signal::as_str).into_iter().chain([crate::metrics::DISK_LIMIT_SIGNAL]) {
@@ -98,6 +100,7 @@ fn starts_and_ends(page: &mut Exposition, counts: &Counts) {
     page.counter("kubelet_started_user_namespaced_pods_errors_total", "Such attempts that failed.")
         .only(counts.failed_starts_with_users);
     let mut ends = page.counter("kubelet_terminated_containers_total", "Runs of containers that have ended.");
+
     for ((container_type, exit_code, reason), count) in &counts.container_ends {
         let exit_code = exit_code.to_string();
         let series =
@@ -114,6 +117,7 @@ fn volumes(page: &mut Exposition, states: &[PodState]) {
             *counts.entry((plugin, "actual_state_of_world")).or_default() += u64::from(state.has_volumes());
         }
     }
+
     let mut family = page.gauge("volume_manager_total_volumes", "Volumes that pods want, and that they have.");
     for ((plugin, state), count) in counts {
         family.sample(&labels(&[("plugin_name", plugin), ("state", state)]), count);
@@ -138,6 +142,7 @@ fn claims(page: &mut Exposition, pages: &Pages) {
     for (claim, found) in pages.disks.claims(&pages.host.states, &pages.host.paths) {
         series.push((labels(&[("namespace", &claim.namespace), ("persistentvolumeclaim", &claim.name)]), found));
     }
+
     page.gauge("kubelet_volume_stats_capacity_bytes", "The size of a claim's file system.")
         .each(&series, |it| Some(it.capacity_bytes));
     page.gauge("kubelet_volume_stats_available_bytes", "The free part of a claim's file system.")

@@ -37,6 +37,7 @@ fn with_public_names(on_node: &Pod) -> Pod {
     for debug in &mut spec.ephemeral_containers {
         debug.target_container_name = public_name(own, &debug.target_container_name).to_owned();
     }
+
     helpers::show(&mut pod);
     pod
 }
@@ -56,6 +57,7 @@ mod tests {
             volumes: vec![Volume { name: "cache".into(), ..Volume::default() }],
             ..PodHelper::default()
         };
+
         let mut public = Pod::default();
         helpers::edit(&mut public, |all| all.push(helper));
         let mut on_node = public.clone();

@@ -20,6 +20,7 @@ pub(super) fn page(host: &PodHost) -> String {
                 ("pod", state.pod.name()),
                 ("probe_type", probe.kind),
             ]);
+
             let failed = probe.performed.failed;
             let successful = probe.performed.count - failed;
             for (result, count) in [("successful", successful), ("failed", failed), ("unknown", probe.unknown)] {
@@ -28,6 +29,7 @@ pub(super) fn page(host: &PodHost) -> String {
             durations.push((names, probe.performed));
         }
     }
+
     add_histogram(&mut page, "prober_probe_duration_seconds", "Time that a probe takes.", &durations);
     page.finish()
 }

@@ -23,16 +23,19 @@ pub(super) fn add(page: &mut Exposition, pages: &Pages) {
     if let Some(left) = certificate_life(&pages.login) {
         page.gauge("kubelet_certificate_manager_client_ttl_seconds", "Time until the node's login ends.").only(left);
     }
+
     page.gauge("process_start_time_seconds", "The time of the agent's start, since 1970.")
         .only(Duration::from_millis(pages.started_wall_ms));
     if let Ok(time) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) {
         page.counter("process_cpu_seconds_total", "The agent's CPU time.").only(Duration::from(time));
     }
+
     if let Ok(status) = std::fs::read_to_string("/proc/self/status") {
         let [resident_kib, virtual_kib] = numbers(&status, ["VmRSS:", "VmSize:"]);
         page.gauge("process_resident_memory_bytes", "The agent's memory.").only(resident_kib << 10);
         page.gauge("process_virtual_memory_bytes", "The agent's address space.").only(virtual_kib << 10);
     }
+
     if let (Ok(open), Ok((limit, _))) = (std::fs::read_dir("/proc/self/fd"), getrlimit(Resource::RLIMIT_NOFILE)) {
         page.gauge("process_open_fds", "The agent's open files.").only(open.count() as u64);
         page.gauge("process_max_fds", "The agent's limit of open files.").only(limit);

@@ -18,6 +18,7 @@ pub(super) fn page(node: &NodeStats, pods: &[PodStats]) -> String {
             of_containers.push((labels(&[("container", &container.name)]).and(&names), &container.cgroup));
         }
     }
+
     let of_node = CgroupStats { wall_ms: node.wall_ms, usage: node.usage, ..CgroupStats::default() };
     let mut page = Exposition::default();
     usage(&mut page, "node", &[(SeriesLabels::default(), &of_node)]);

@@ -61,6 +61,7 @@ impl Images {
                 () = self.cluster.changed() => false,
                 () = tokio::time::sleep(UPKEEP_EVERY), if !is_idle => true,
             };
+
             let cluster = self.cluster.clone();
             let round = tokio::task::spawn_blocking(move || {
                 if is_due {
@@ -73,6 +74,7 @@ impl Images {
             if findings.has_renamed {
                 self.node.report_changed_status();
             }
+
             if findings.lacks_blobs
                 && let Err(status) = self.blob_calls.report_loss().await
             {

@@ -56,15 +56,18 @@ fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
         if containers.iter().any(|container| container.name == name) {
             continue;
         }
+
         let (mut last, previous) = runs_of(record, run_name, now_ms);
         let earlier_version = helper.map(|helper| &helper.previous_run_name).filter(|name| !name.is_empty());
         let mut previous = previous.or_else(|| Some(runs_of(record, earlier_version?, now_ms).0));
+
         // The exit codes of sidecars say nothing about a pod that has done its work. A hung container that answers TERM
         // with 0 gives its pod the phase Succeeded too.
         last.has_failed &= can_fail && (!has_succeeded || last.reason == UNHEALTHY);
         previous.iter_mut().for_each(|run| run.has_failed &= can_fail);
         containers.push(GoneContainer { name: name.to_owned(), last: Some(last), previous });
     }
+
     // A deleted pod has the phase Failed too, if a container answers TERM with an exit code. It has no reason.
     let failure = record.terminal.as_ref().filter(|terminal| !terminal.succeeded && !terminal.reason.is_empty());
     let failure = failure.map(|terminal| (terminal.reason.as_str(), terminal.message.as_str()));
@@ -99,6 +102,7 @@ fn failure_without_crash(pod: &Pod, record: &Record) -> Option<(&'static str, &'
     if spec.containers.iter().any(loops) {
         return Some(("CrashLoopBackOff", "A container has exited again and again."));
     }
+
     // The agent also stops the sidecars of a pod that has done its work.
     let workers = spec.init_containers.iter().filter(|init| !init.is_sidecar()).chain(&spec.containers);
     let stopped = workers.filter_map(end_of).filter(|ended| ended.is_stopped);
@@ -108,6 +112,7 @@ fn failure_without_crash(pod: &Pod, record: &Record) -> Option<(&'static str, &'
         let is_moved = pod.condition_true(DISRUPTION_TARGET);
         return (!is_moved).then_some(("Unfinished", "The pod was deleted before it had done the work of its Job."));
     }
+
     let has_failed = unready_seconds(pod, time(started_ms)?)? >= UNREADY_SECONDS;
     has_failed.then_some(("NotReady", "The pod was not ready when it was deleted."))
 }
@@ -189,6 +194,7 @@ mod tests {
         let stopped = || ended(143, true, NOW_MS);
         let crashed = |at_ms| ended(1, false, at_ms);
         let hung = || Ended { is_unhealthy: true, ..ended(0, false, NOW_MS) };
+
         for (last, previous, (succeeded, reason), expected) in [
             (stopped(), None, (false, ""), (false, "exit code 143 (Stopped)")),
             (crashed(1), None, (false, ""), (true, "exit code 1")),
@@ -237,6 +243,7 @@ mod tests {
             pod.spec_mut().containers.push(Container { readiness_probe, ..container("app") });
             pod.spec_mut().init_containers.push(Container { restart_policy: "Always".into(), ..container("side") });
             pod.spec_mut().restart_policy = if has("never") { "Never" } else { "Always" }.into();
+
             let kind = if has("job") { "Job" } else { "ReplicaSet" }.into();
             let meta = pod.meta_mut();
             meta.owner_references.push(OwnerReference { kind, controller: true.into(), ..OwnerReference::default() });
@@ -249,6 +256,7 @@ mod tests {
             };
             pod.status.get_or_insert_default().conditions =
                 vec![condition("ContainersReady", false), condition(DISRUPTION_TARGET, has("drained"))];
+
             let started_wall_ms = if has("long-pull") { 195_000 } else { 100_000 };
             let record = |is_stopped| {
                 let ended = Ended { reason: "Completed".into(), started_wall_ms, ..ended(0, is_stopped, 230_000) };
@@ -272,6 +280,7 @@ mod tests {
             container: Some(container("log")),
             ..PodHelper::default()
         };
+
         let mut pod = Pod::default();
         pod.spec_mut().helpers = vec![version("log-1", "Predecessor", ""), version("log-2", "Current", "log-1")];
         pod.spec_mut().init_containers = vec![container("log-1"), container("log-2")];

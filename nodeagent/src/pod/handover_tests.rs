@@ -56,6 +56,7 @@ fn observed_of(words: &[&str]) -> ObservedContainer {
     } else if has("no-image") {
         observed.image = Image::Failed { reason: "ErrImagePull".into(), message: "no".into(), retry_ms: 10_000 };
     }
+
     (observed.health.ready, observed.health.listens) = (has("ready"), has("listens"));
     observed.helper.get_or_insert_default().changes_user = has("other-user");
     observed
@@ -88,6 +89,7 @@ fn result_of(versions: [&str; 2]) -> String {
     (observed.sandbox, observed.sandbox_attempt) = (SandboxState::Up, 1);
     (observed.network_attempt, observed.etc_attempt) = (1, 1);
     observed.containers.insert("app".into(), Box::new(ObservedContainer { helper: None, ..observed_of(&["runs"]) }));
+
     for (revision, text) in (1..).zip(versions) {
         let words: Vec<&str> = text.split_whitespace().collect();
         pod.spec_mut().helpers.extend(helper_of(revision, &words));
@@ -96,6 +98,7 @@ fn result_of(versions: [&str; 2]) -> String {
             observed.pod_applied.get_or_insert_default().memory_limit_bytes = Some(1);
         }
     }
+
     use_run_names(&mut pod);
     let spec = pod_spec_view(&pod);
     let plan = plan(&spec, &observed, 0);
@@ -105,6 +108,7 @@ fn result_of(versions: [&str; 2]) -> String {
         let text = format!("{:?}", planned.step);
         result.push(text.split(' ').take(1).chain(planned.step.container()).collect::<Vec<_>>().join(" "));
     }
+
     result.extend(plan.view.helpers.iter().filter(|it| it.gone).map(|it| format!("gone {}", it.run_name)));
     result.extend(plan.view.containers.iter().filter(|it| it.name != "app").map(|it| format!("shows {}", it.name)));
     result.extend(plan.view.conditions.iter().find(|it| it.kind == "Ready" && !it.status).map(|_| "unready".into()));

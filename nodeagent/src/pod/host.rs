@@ -155,6 +155,7 @@ impl PodHost {
                 tracing::warn!(%uid, error = crate::report::chain(&error), "a volume keeps its former content");
             }
         }
+
         self.start_inputs.send_replace(());
     }
 }
@@ -213,6 +214,7 @@ pub(super) mod tests {
             stated_ip: Some([127, 0, 0, 1].into()),
             servers: minipod_client::DEFAULT_SERVER.parse().expect("a server"),
         };
+
         let machine = Machine::read(&data_dir, Default::default());
         let node = Arc::new(LocalNode::new("node".to_owned(), machine, settings, inputs));
         let states = Arc::<PodStates>::default();
@@ -230,6 +232,7 @@ pub(super) mod tests {
             node: node.clone(),
             start_inputs: start_inputs.clone(),
         };
+
         let security = Security {
             users: Mutex::new(UserRanges::open(paths.users(), Span::default()).expect("the ranges")),
             seccomp: Profiles::new(data_dir.join("seccomp")),
@@ -237,6 +240,7 @@ pub(super) mod tests {
             apparmor: crate::apparmor::Support::None,
             allowed_sysctls: Vec::new(),
         };
+
         let rules = crate::net::ServiceRules::new("mptest0", "node");
         let dns = crate::node::dns::DnsProcess::new(paths.clone(), PathBuf::new());
         let freezer = Freezer::new("minipod");

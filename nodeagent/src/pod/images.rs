@@ -65,6 +65,7 @@ impl Images {
             if let Some(in_use) = self.pods.images_in_use() {
                 return Ok(in_use);
             }
+
             if began.elapsed() > STATE_PATIENCE {
                 let why = "not all pods of this node have been looked at yet: try again in a minute";
                 return Err(ImageError::Io(FileError {
@@ -102,6 +103,7 @@ impl Images {
                 id: image.id,
             })
             .collect();
+
         let mut removed = Vec::new();
         for id in choose(&candidates) {
             let gone = self.store.remove_unused(&id, checked_at_ms)?;
@@ -111,6 +113,7 @@ impl Images {
             tracing::info!(images = ?removed.iter().map(|(image, _)| &image.names).collect::<Vec<_>>(), "unused images are removed");
             self.node.report_changed_status();
         }
+
         Ok(removed)
     }
 
@@ -131,6 +134,7 @@ impl Images {
         if own.contains(&key(reference)) {
             return Err(ImageError::Needed(reference.to_owned()));
         }
+
         let removed = match self.store.untag(reference)? {
             Some(removed) => (removed, 0),
             None if in_use.contains(&image.id) => return Err(ImageError::InUse(reference.to_owned())),

@@ -42,6 +42,7 @@ pub(super) fn add(host: &PodHost, uid: &Uid, pod: &Pod) -> Result<(), FileError>
     } else if has_reader(host) {
         mirror_pod(host, uid, pod);
     }
+
     Ok(())
 }
 
@@ -87,6 +88,7 @@ fn mirror_pod(host: &PodHost, uid: &Uid, pod: &Pod) {
             errors.extend(host.mounter.mirror(&uid.0, kind, &name, &source, bind_privately).err());
         }
     }
+
     for error in errors {
         let message = format!("backup programs will miss a volume in {KUBELET_DIR}/pods: {}", chain(&error));
         host.outbox.event(pod_event(pod, uid, Severity::Warning, "FailedMount", message));

@@ -54,6 +54,7 @@ impl NamedImages {
         if self.kept.choose(all, has_disk_pressure, &plan).is_empty() {
             return Vec::new();
         }
+
         let present = images.store.list();
         let loaded: Vec<ImageRecord> = present.iter().filter(|image| images.may_be_last_copy(image)).cloned().collect();
         match tokio::runtime::Handle::current().block_on(ask(images, &loaded, &present)) {

@@ -96,6 +96,7 @@ impl Pods {
                 live.desired.send_if_modified(|desired| !std::mem::replace(&mut desired.is_deleted, true));
             }
         }
+
         for pod in pods {
             self.put(&mut inner, pod);
         }
@@ -151,6 +152,7 @@ impl Pods {
             }
             inner.ended.insert(uid.clone());
         }
+
         let next = inner.waiting.iter().find(|(_, pod)| pod.key() == ended.key).map(|(uid, _)| uid.clone());
         if let Some(next) = next
             && let Some(pod) = inner.waiting.remove(&next)
@@ -238,6 +240,7 @@ impl Pods {
             tracing::error!(pod = pod.key(), "the API server sent a pod without a usable uid");
             return;
         };
+
         pod.shrink_to_fit();
         let pod = Arc::new(pod);
         if let Some(live) = inner.live.get_mut(&uid) {
@@ -250,9 +253,11 @@ impl Pods {
             });
             return;
         }
+
         if pod.is_terminating() && inner.ended.contains(&uid) {
             return;
         }
+
         let key = pod.key();
         if inner.live.values().any(|live| live.key == key) {
             inner.waiting.insert(uid, pod);
@@ -321,9 +326,11 @@ mod tests {
             pod.spec_mut().image_pull_secrets.push(minipod_proto::v1::LocalObjectReference { name: name.into() });
             pod
         };
+
         let is_used = |namespace: &str, name: &str| pods.is_referred_to(namespace, &Reference::Secret(name.into()));
         pods.upsert(with_secret("old"));
         assert!(is_used("d", "old") && !is_used("d", "new") && !is_used("other", "old"));
+
         pods.upsert(with_secret("new"));
         assert!(is_used("d", "new") && !is_used("d", "old"));
     }
@@ -380,10 +387,12 @@ mod tests {
             uids(&spawned).len()
         };
         assert_eq!(resend(), 1);
+
         pods.ended(&uid, true);
         assert_eq!(resend(), 1, "it has heard of the end, or will");
         pods.note_end_refused(&uid);
         assert_eq!(resend(), 2, "it has not taken that");
+
         pods.ended(&uid, false);
         assert_eq!(resend(), 3, "nobody has told it");
         pods.ended(&uid, true);
@@ -418,9 +427,11 @@ mod tests {
         let (pods, _) = pods();
         let mut one = pod("a", "1");
         assert!(!pods.upsert(one.clone()), "it has nothing yet that could follow");
+
         one.metadata.get_or_insert_default().resource_version = "2".into();
         one.status_mut().phase = "Running".into();
         assert!(!pods.upsert(one.clone()));
+
         one.metadata.get_or_insert_default().labels = [("app".to_owned(), "x".to_owned())].into();
         assert!(pods.upsert(one.clone()));
         one.spec_mut().active_deadline_seconds = Some(5);
@@ -438,6 +449,7 @@ mod tests {
             shutdown_ms: None,
         };
         pods.adopt(Uid("1".into()), found);
+
         let desired = spawned.lock().expect("lock")[0].1.clone();
         assert!(!desired.borrow().is_from_server);
         pods.snapshot(vec![pod("a", "1")]);

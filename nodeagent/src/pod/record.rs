@@ -210,6 +210,7 @@ impl Record {
         observed.volumes = self.volumes;
         observed.terminal.clone_from(&self.terminal);
         observed.pod_applied = self.pod_applied;
+
         for (name, container) in &self.containers {
             let observed = observed.containers.entry(name.clone()).or_default();
             observed.run.clone_from(&container.run);
@@ -221,6 +222,7 @@ impl Record {
             observed.helper.clone_from(&container.helper);
             observed.backoff = container.backoff;
             observed.backoff_ms = container.backoff_ms;
+
             // The boot clock begins at 0 again after a reboot. If the record has survived a reboot, `retry_ms` can be
             // far in the future. So the container waits at most for its full delay, counted from now.
             observed.retry_ms = container.retry_ms.min(now_ms + container.backoff_ms);
@@ -237,6 +239,7 @@ impl Record {
         self.terminal.clone_from(&observed.terminal);
         self.pod_applied = observed.pod_applied;
         self.has_inherited_limits = true;
+
         for (name, container) in &observed.containers {
             let record = self.containers.entry(name.clone()).or_default();
             record.run.clone_from(&container.run);
@@ -293,6 +296,7 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             grace_ms: None,
         });
     }
+
     for container in statuses(pod) {
         let state = container.state.clone().unwrap_or_default();
         let last = container.last_state.clone().unwrap_or_default();
@@ -323,15 +327,18 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             (None, Some(terminated), _) | (None, None, Some(terminated)) => ended_of(terminated),
             (None, None, None) => continue,
         };
+
         let helper = run_of(pod, container).and_then(|(name, _)| status.helpers.iter().find(|it| it.run_name == name));
         let name = helper.map_or(&container.name, |helper| &helper.run_name);
         let attempt = u32::try_from(helper.and_then(|it| it.attempt).unwrap_or(container.restart_count)).unwrap_or(0);
+
         // The number 1 stands for the lost sandbox. The next sandbox gets a higher number.
         observed.sandbox_attempt = 1;
         let entry: &mut ObservedContainer = observed.containers.entry(name.clone()).or_default();
         if let Some(helper) = helper {
             entry.helper.get_or_insert_default().returns = attempt.saturating_sub(helper.restarts.unsigned_abs());
         }
+
         entry.run =
             Some(Run { attempt, sandbox: 1, started_wall_ms: ended.started_wall_ms, state: RunState::Ended(ended) });
     }
@@ -351,6 +358,7 @@ mod tests {
         let run = Run { attempt: 3, sandbox: 2, started_wall_ms: 7, state: RunState::Running };
         let mut backoff = Backoff::default();
         assert_eq!([backoff.ended(1, 300_000), backoff.ended(1, 300_000)], [0, 10_000]);
+
         let of_x = ObservedContainer {
             run: Some(run),
             started_from: "a:1".into(),
@@ -361,18 +369,22 @@ mod tests {
             ..ObservedContainer::default()
         };
         observed.containers.insert("x".into(), Box::new(of_x));
+
         let mut record = Record { start_wall_ms: 5, ..Record::default() };
         record.note(&observed);
         record.save(dir.path()).expect("save");
         let loaded = Record::load(dir.path());
         assert_eq!(loaded, record);
+
         let mut restored = ObservedPod { dir: true, data: true, ..ObservedPod::default() };
         loaded.restore(&mut restored, 6_000);
         assert_eq!(restored, observed);
         assert_eq!({ restored.container("x").backoff }.ended(1, 300_000), 20_000, "it goes on where it was");
+
         let mut later = ObservedPod::default();
         loaded.restore(&mut later, 100);
         assert_eq!(later.container("x").retry_ms, 10_100, "a clock that began anew");
+
         std::fs::write(dir.path().join(RECORD), b"{ broken").expect("write");
         assert_eq!(Record::load(dir.path()), Record::default());
     }
@@ -419,6 +431,7 @@ mod tests {
             status: Some(PodStatus { container_statuses: vec![status], ..PodStatus::default() }),
             ..Pod::default()
         };
+
         let mut observed = ObservedPod::default();
         adopt_from_api(&pod, &mut observed, (10, 20));
         let run = observed.container("x").run.as_ref().expect("run");

@@ -36,6 +36,7 @@ pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
         };
         pods.adopt(uid, Desired { is_from_server: false, is_deleted, ..Desired::from_server(Arc::new(pod)) });
     }
+
     count
 }
 
@@ -85,6 +86,7 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
         {
             tracing::warn!(error = chain(&error), "the cgroups of a pod that is gone stay");
         }
+
         if !pods.has(&uid)
             && let Err(error) = generated::remove_all(&paths.pod(&uid))
         {
@@ -92,6 +94,7 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
             // The data directory stays too, so that the next start tries again.
             continue;
         }
+
         if !pods.has(&uid)
             && let Err(error) = mirrors::remove(host, &uid)
         {
@@ -100,6 +103,7 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
         }
         remove_if_stray(pods, &uid, &paths.pod(&uid).data);
     }
+
     for (uid, dir) in pod_log_dirs(paths, |uid| !pods.has(uid)) {
         // The pod may have arrived meanwhile.
         if !pods.has(&uid) {
@@ -107,6 +111,7 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
             remove_if_stray(pods, &uid, &dir);
         }
     }
+
     host.kubelet_dirs.prune_log_links(None);
     host.devices.release_strays(|uid| pods.has(uid));
     claims::sweep(paths);
@@ -116,6 +121,7 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
         Ok(freed) => tracing::info!(?freed, "user ids of pods that are gone were freed"),
         Err(error) => tracing::warn!(error = chain(&error), "user ids of pods that are gone stay taken"),
     }
+
     let Some(network) = host.network.now() else { return };
     match network.reconcile(|| live().into_iter().chain([GATEWAY_UID.to_owned()]).collect()) {
         Ok(freed) if freed.is_empty() => {}

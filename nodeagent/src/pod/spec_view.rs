@@ -23,6 +23,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
         helper: spec.helper_run_as(&container.name).map(helper_view),
         ..init_spec_view(container, restart)
     });
+
     let app_view = |app: &Container| spec_view(app, Kind::App, policy(&app.restart_policy).unwrap_or(restart));
     let debug = spec.ephemeral_containers.iter().map(|container| ContainerSpecView {
         name: container.name.clone(),
@@ -60,12 +61,14 @@ pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
     if resize::pending(&pod).is_none() {
         return pod;
     }
+
     let mut granted = Pod::clone(&pod);
     let spec = granted.spec_mut();
     spec.resources = match former {
         Some(former) => former.spec().resources.clone(),
         None => resize::granted_pod_level(&pod).map(Box::new),
     };
+
     let own = spec.init_containers.iter_mut().filter(|container| pod.spec().helper_run_as(&container.name).is_none());
     for container in own.chain(&mut spec.containers) {
         let before = former.and_then(|former| former.spec().container(&container.name));
@@ -74,6 +77,7 @@ pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
             None => container.resources = resize::granted(&pod, &container.name).or(container.resources.take()),
         }
     }
+
     Arc::new(granted)
 }
 
@@ -178,6 +182,7 @@ mod tests {
                 .map(|container| (container.kind, container.restart))
                 .collect::<Vec<_>>()
         };
+
         use RestartPolicy::{Always, Never, OnFailure};
         let app = |restart| (Kind::App, restart);
         assert_eq!(view(""), [(Kind::Init, OnFailure), (Kind::Sidecar, Always), app(Always), app(Never)]);
@@ -205,6 +210,7 @@ mod tests {
             if pending {
                 status.set_condition(resize::PENDING, "True", resize::DEFERRED, "", Time::default());
             }
+
             let spec = PodSpec { containers: vec![one], ..PodSpec::default() };
             Arc::new(Pod { spec: Some(spec), status: Some(status), ..Pod::default() })
         };

@@ -135,6 +135,7 @@ impl Stages {
         if !self.is_open {
             return ended;
         }
+
         let Progress { spec, observed, is_ready, .. } = progress;
         for stage in self.list.iter_mut().filter(|stage| stage.ended_us.is_none()) {
             // The stage stays open while one of its steps runs, because that step may still report the supervisor's
@@ -146,6 +147,7 @@ impl Stages {
                 ended.push(stage.end(at_us, ""));
             }
         }
+
         let started_us = |name: &str| self.find((Kind::Started, name))?.ended_us;
         let apps = spec.containers.iter().filter(|container| container.kind == ContainerKind::App);
         let all_started_us = apps.map(|container| started_us(&container.name)).collect::<Option<Vec<u64>>>();
@@ -156,12 +158,14 @@ impl Stages {
                 self.is_open = false;
             }
         }
+
         // A short job can end before its `StartContainer` step returns. The record stays open until the step has
         // returned.
         let is_starting = observed.in_flight.iter().any(|step| matches!(step, Step::StartContainer { .. }));
         if (spec.deletion.is_some() || observed.terminal.is_some()) && !is_starting {
             self.is_open = false;
         }
+
         if !self.is_open {
             // A job that has succeeded need not have been ready.
             let has_succeeded = observed.terminal.as_ref().is_some_and(|terminal| terminal.succeeded);
@@ -173,6 +177,7 @@ impl Stages {
             }
             self.list.shrink_to_fit();
         }
+
         ended
     }
 
@@ -319,16 +324,20 @@ mod tests {
         assert_eq!(pod.follow(false, 2_000), ["Received  1000-2000"]);
         pod.start("prepare", 10_000, exit(1, 12));
         assert!(pod.follow(false, 13_000).is_empty(), "a failed init container goes on");
+
         // The agent sees the end much later, as after its restart.
         pod.start("prepare", 20_000, exit(0, 25));
         assert_eq!(pod.follow(false, 90_000), ["Init prepare 10000-25000"]);
+
         let step = pod.start("main", 100_000, RunState::Running);
         pod.observed.in_flight.insert(step.clone());
         assert!(pod.follow(false, 102_000).is_empty(), "the step still brings the supervisor's times");
+
         pod.stages.supervisor_worked(&step, &pod.spec, Timing { began_wall_us: 100_500, ended_wall_us: 101_700 });
         pod.observed.in_flight.clear();
         assert_eq!(pod.follow(false, 103_000), ["Started main 100000-101700"]);
         assert_eq!(pod.follow(true, 500_000), ["Ready  101700-500000"]);
+
         let closed = pod.stages.clone();
         pod.stages.step_began(&Step::SpawnShim, &pod.spec, 600_000);
         assert!(pod.follow(true, 700_000).is_empty() && pod.stages == closed && !closed.is_open());

@@ -176,6 +176,7 @@ impl PodStates {
             let attempt = state.runs.get(&name)?.attempt;
             Some((name, attempt)).filter(|run| !seen.contains(run))
         };
+
         let mut state = lock(&self.states).get(uid).cloned()?;
         current(&state.borrow()).filter(|name| name != run_name)?;
         let found = state.wait_for(|state| current(state).is_none() || next(state).is_some()).await.ok()?;
@@ -218,16 +219,20 @@ mod tests {
             images: [image(number).as_str().to_owned()].into(),
             stages: Stages::default(),
         };
+
         assert_eq!(states.images_in_use(), None, "the API server may know of some");
         states.has_snapshot.store(true, Ordering::Relaxed);
         assert_eq!(states.images_in_use(), Some(HashSet::new()));
+
         states.has_snapshot.store(false, Ordering::Relaxed);
         let (_first, receiver) = watch::channel(state(true, 1));
         states.insert(&Uid("first".into()), receiver);
         assert_eq!(states.images_in_use(), Some(HashSet::from([image(1)])));
+
         let (second, receiver) = watch::channel(state(false, 2));
         states.insert(&Uid("second".into()), receiver);
         assert_eq!(states.images_in_use(), None, "nobody has looked at the second yet");
+
         second.send_replace(state(true, 2));
         assert_eq!(states.images_in_use(), Some(HashSet::from([image(1), image(2)])));
     }

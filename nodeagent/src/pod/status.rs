@@ -57,6 +57,7 @@ pub fn pod_status(
             .map(|container| as_users_see_it(container_status(pod, container, facts), pod.spec(), view))
             .collect()
     };
+
     let ips = |ip: &String| (!ip.is_empty()).then(|| ip.clone());
     PodStatus {
         observed_generation: pod.metadata.as_ref().map_or(0, |meta| meta.generation),
@@ -105,6 +106,7 @@ fn as_users_see_it(mut status: ContainerStatus, spec: &PodSpec, view: &PodView) 
     {
         reported.name.clone_from(&stated.name);
     }
+
     status
 }
 
@@ -143,6 +145,7 @@ fn conditions(
                 _ => condition.clone(),
             };
             let status = if condition.status { "True" } else { "False" };
+
             // The agent's previous report takes precedence, because the status from the API server may be older.
             let mut reported = previous.conditions.iter().chain(&stored.conditions);
             let before =
@@ -195,6 +198,7 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts<'_>) ->
         StateView::Waiting { .. } => view.restarts,
         _ => view.restarts.saturating_sub(1),
     };
+
     // Clients expect `resources` in the status of a running container, even if it is empty.
     let none = ResourceRequirements::default();
     let is_running = matches!(view.state, StateView::Running { .. });
@@ -306,6 +310,7 @@ mod tests {
             last_transition_time: Some(time(5_000)),
             ..PodCondition::default()
         };
+
         let gate = |kind: &&str| PodReadinessGate { condition_type: (*kind).into() };
         Pod {
             metadata: Some(ObjectMeta { uid: "u".into(), ..ObjectMeta::default() }),

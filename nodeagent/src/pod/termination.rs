@@ -40,6 +40,7 @@ fn fallback(raw: &str) -> String {
             }
         }
     }
+
     let from = text.ceil_char_boundary(text.len().saturating_sub(MAX_FALLBACK_BYTES));
     text.split_off(from)
 }
@@ -64,10 +65,12 @@ mod tests {
         let log = dir.path().join("log");
         let line = |tag: &str, text: &str| format!("2026-01-01T00:00:00.000000000Z stderr {tag} {text}\n");
         std::fs::write(&log, line("F", "first") + &line("P", "sec") + &line("F", "ond")).expect("write");
+
         let fallback = "FallbackToLogsOnError";
         assert_eq!(message(&own, &log, fallback, 1), "first\nsecond\n");
         assert_eq!(message(&own, &log, fallback, 0), "");
         assert_eq!(message(&own, &log, "File", 1), "");
+
         std::fs::write(&own, "x".repeat(5000)).expect("write");
         assert_eq!(message(&own, &log, fallback, 1).len(), 4096);
     }

@@ -33,6 +33,7 @@ impl Identity {
         Errno::result(unsafe { libc::syscall(libc::SYS_setgroups, self.groups.len(), self.groups.as_ptr()) })?;
         setfsgid(Gid::from_raw(self.gid));
         setfsuid(Uid::from_raw(self.uid));
+
         // These calls do not report errors. They return the previous id, so a second call shows whether the first one
         // worked.
         if setfsuid(Uid::from_raw(self.uid)).as_raw() != self.uid
@@ -40,6 +41,7 @@ impl Identity {
         {
             return Err(Errno::EPERM.into());
         }
+
         let effective = if self.root { self.capabilities } else { 0 };
         set_effective(effective)
     }
@@ -53,6 +55,7 @@ fn set_effective(wanted: u64) -> io::Result<()> {
     let mut header = [CAP_VERSION, 0];
     // The effective, permitted and inheritable capabilities: first the lower 32 bits of each, then the upper ones.
     let mut sets = [[0_u32; 3]; 2];
+
     // SAFETY: version 3 reads a header of two numbers, and writes two arrays of three numbers. The buffers have these
     // sizes. Process 0 is the calling thread.
     Errno::result(unsafe { libc::syscall(libc::SYS_capget, header.as_mut_ptr(), sets.as_mut_ptr()) })?;
@@ -61,6 +64,7 @@ fn set_effective(wanted: u64) -> io::Result<()> {
         let half = (wanted >> shift) as u32 & set[1];
         *set = [half, half, 0];
     }
+
     // SAFETY: as above, and the kernel only reads the buffers. The raw call changes only the calling thread.
     Errno::result(unsafe { libc::syscall(libc::SYS_capset, header.as_mut_ptr(), sets.as_ptr()) })?;
     Ok(())
@@ -79,6 +83,7 @@ mod tests {
         std::fs::write(&secret, "x").expect("write");
         std::fs::set_permissions(&secret, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("mode");
         std::fs::set_permissions(dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o777)).expect("mode");
+
         let file = secret.clone();
         let new_file = dir.path().join("made");
         let other = thread::spawn(move || {
@@ -92,6 +97,7 @@ mod tests {
         let (read, uid, gid) = other.join().expect("thread");
         assert_eq!((read, uid, gid), (Err(io::ErrorKind::PermissionDenied), 1234, 2345));
         assert_eq!(std::fs::read(&secret).expect("this thread is still root"), b"x");
+
         // A root user without the capability to read all files.
         std::os::unix::fs::chown(&secret, Some(99), Some(99)).expect("chown");
         let file = secret.clone();

@@ -46,5 +46,6 @@ pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
             break;
         }
     }
+
     outcome
 }

@@ -99,6 +99,7 @@ mod tests {
             let refused = refusal(&pod, &allowed);
             assert_eq!(refused.is_none(), good, "{name}: {refused:?}");
         }
+
         assert_eq!(refusal(&Pod::default(), &[]), None);
     }
 

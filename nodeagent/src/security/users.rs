@@ -67,6 +67,7 @@ impl FromStr for Span {
         let number = |text: &str| text.parse::<u32>().map_err(|_| format_error());
         let first = number(first)?;
         let last = number(last)?;
+
         // In the kernel the highest number stands for "no id".
         let is_valid = first >= IDS_PER_POD && last < u32::MAX && last.checked_sub(first) >= Some(IDS_PER_POD - 1);
         if is_valid { Ok(Self { first, last }) } else { Err(format_error()) }
@@ -138,6 +139,7 @@ impl UserRanges {
             ranges.owners.insert(first, uid);
             newest = newest.max(Some((entry.metadata().and_then(|meta| meta.modified()).ok(), first)));
         }
+
         let after = newest.and_then(|(_, first)| first.checked_sub(span.first));
         ranges.cursor = after.map_or(0, |offset| offset / IDS_PER_POD + 1);
         Ok(ranges)
@@ -158,11 +160,13 @@ impl UserRanges {
         if let Some(range) = self.get(uid) {
             return Ok(range);
         }
+
         let exhausted = UsersError::Exhausted { span: self.span, pods: self.span.pods() };
         let first = choose(self.span, &self.owners, self.cursor).ok_or(exhausted)?;
         let draft = self.dir.join(format!("{DRAFT}{uid}"));
         let range_file = self.dir.join(first.to_string());
         fs::write(&draft, uid).map_err(file_error("write", &draft))?;
+
         // This fails if the file exists. Only a second agent with the same directory could have created it.
         fs::hard_link(&draft, &range_file).map_err(file_error("create", &range_file))?;
         remove::file(&draft)?;
@@ -212,6 +216,7 @@ mod tests {
         ] {
             assert_eq!(span(text).pods(), pods, "{text}");
         }
+
         for bad in ["", "1", "0-65535", "65536-131070", "65536-4294967295", "131072-65536", "a-b", "65536-131071-"] {
             let error = bad.parse::<Span>().expect_err(bad);
             assert!(error.starts_with("want FIRST-LAST"), "{error}");
@@ -251,27 +256,34 @@ mod tests {
         let a = ranges.hold("a").expect("hold").first;
         let b = ranges.hold("b").expect("hold").first;
         assert_eq!((a, b), (65_536, 131_072));
+
         // Files that can be left: a draft whose hard link is missing, a draft whose hard link exists, an empty file
         // after a power failure, a second range for the same pod, and an unrelated file.
         for (name, text) in [(".draft-c", "c"), (".draft-a", "a"), ("196608", ""), ("999999", "b"), ("notes", "x")] {
             fs::write(dir.path().join(name), text).expect("write");
         }
+
         let mut ranges = open();
         assert_eq!(ranges.hold("a").expect("again").first, a);
         let b = ranges.get("b").expect("one of the two that it had").first;
         assert!(b == 131_072 || b == 999_999);
+
         ranges.release("a").expect("release");
         ranges.release("a").expect("release twice");
+
         // A released range is used again only if no other one is free.
         let c = ranges.hold("c").expect("hold").first;
         assert!(c != a || b == 999_999, "the freed one rests");
+
         let live = HashSet::from(["c".to_owned()]);
         assert_eq!(ranges.reconcile(&live).expect("reconcile"), ["b"]);
         let mut ranges = open();
         assert_eq!((ranges.get("a"), ranges.get("b")), (None, None));
+
         for uid in ["d", "e"] {
             ranges.hold(uid).expect("hold");
         }
+
         let error = ranges.hold("f").expect_err("there are three").to_string();
         assert_eq!(error, "hostUsers: false: all 3 ranges of 65536 ids in --pod-user-ids 65536-262143 are taken");
     }
@@ -305,6 +317,7 @@ mod tests {
                         ranges = UserRanges::open(dir.path().to_owned(), other).expect("open");
                     }
                 }
+
                 let assigned: Vec<IdRange> = expected.values().copied().collect();
                 for (index, one) in assigned.iter().enumerate() {
                     let apart = |other: &IdRange| one.first.abs_diff(other.first) >= IDS_PER_POD;

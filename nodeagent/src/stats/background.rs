@@ -51,6 +51,7 @@ impl<K: Ord + Clone + Send + 'static, V: Clone + Send + 'static> Background<K, V
                 entry.running_since = Some(Instant::now());
             }
         }
+
         let is_awaited = |entry: &Entry<V>| entry.running_since.is_some_and(|at| at.elapsed() < timing.patience);
         let waited = self.0.finished.wait_timeout_while(entries, timing.patience, |all| all.values().any(is_awaited));
         let (entries, _) = waited.unwrap_or_else(PoisonError::into_inner);

@@ -133,12 +133,14 @@ impl Reader {
                 "total_swap",
             ]
         };
+
         let usage_bytes = self.number(cgroup, if self.is_v2 { "memory.current" } else { "memory.usage_in_bytes" })?;
         let [inactive_bytes, rss_bytes, cache_bytes, mapped_bytes, faults, major_faults, mut swap_bytes] =
             self.table(cgroup, "memory.stat", names)?;
         if self.is_v2 {
             swap_bytes = self.number(cgroup, "memory.swap.current").unwrap_or(0);
         }
+
         let working_set_bytes = usage_bytes.saturating_sub(inactive_bytes);
         Some(Memory {
             usage_bytes,
@@ -167,6 +169,7 @@ impl Reader {
         } else {
             self.table(cgroup, "cpuacct.stat", ["user", "system"])?.map(from_ticks)
         };
+
         let events = if self.is_v2 { "memory.events" } else { "memory.oom_control" };
         Some(Details {
             user,

@@ -105,6 +105,7 @@ impl Disks {
                 }
             }
         }
+
         let mut all = BTreeMap::from_iter(jobs.keys().map(|claim| (claim.clone(), None)));
         all.extend(self.claims.get(jobs, FILE_SYSTEMS).into_iter().filter(|(_, found)| found.is_some()));
         all

@@ -65,6 +65,7 @@ impl NodeStats {
             faults,
             major_faults,
         };
+
         let times = CpuTimes::now();
         NodeStats {
             wall_ms: wall_ms(),

@@ -50,6 +50,7 @@ impl OpenFiles {
             // The cgroup was removed. A new one may have its name.
             files.remove(&path);
         }
+
         let file = File::from(openat(root, path.as_str(), OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty()).ok()?);
         let length = file.read_at(buffer, 0).ok()?;
         if files.len() < self.limit {
@@ -96,6 +97,7 @@ mod tests {
         seen.extend(["pod/pids.max", "pod/pids.current", "gone/pids.max"].map(first_byte));
         root.remove().expect("removed");
         assert_eq!(seen, b"1230-");
+
         for (now_ms, count) in [(KEEP_MS - 1, 1), (KEEP_MS, 0)] {
             open.close_unused(now_ms);
             assert_eq!(open.files.lock().expect("the files").len(), count);

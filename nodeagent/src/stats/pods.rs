@@ -92,6 +92,7 @@ fn measure_pod(uid: Uid, state: PodState, reader: &mut Reader) -> Option<PodStat
             cgroup,
         })
     };
+
     let running = state.runs.iter().filter(|(_, run)| run.running);
     let containers = running.filter_map(|(run_name, run)| measure_run(run_name, run)).collect();
     Some(PodStats { uid, pod: state.pod, cgroup, containers })

@@ -42,6 +42,7 @@ fn both_versions_of_cgroups_give_the_same_figures() {
             std::fs::create_dir_all(&dir).expect("a cgroup");
             std::fs::write(dir.join(name), content.replace('|', "\n") + "\n").expect("a file");
         }
+
         let controllers = ["cpu", "cpuacct", "memory", "pids"].map(|name| (name, hierarchy(name)));
         let cgroups = if is_v2 { Cgroups::V2(hierarchy("")) } else { Cgroups::V1(controllers.into()) };
         let mut reader = Reader::open(&cgroups, "root", Arc::default());
@@ -56,6 +57,7 @@ fn both_versions_of_cgroups_give_the_same_figures() {
             major_faults: 3,
         };
         assert_eq!(reader.usage("pod"), Some(Usage { cpu: Duration::from_secs(3), memory }));
+
         let throttling = Throttling { periods: 9, throttled_periods: 4, throttled: Duration::from_millis(5) };
         assert_eq!(reader.throttling("pod"), Some(throttling));
         let io = DeviceIo { major: 8, minor: 16, read_bytes: 1, written_bytes: 2, reads: 3, writes: 4 };
@@ -83,6 +85,7 @@ fn tables_are_read_as_printed_and_a_cut_line_is_refused() {
         let transmit = Traffic { bytes: d, packets: c, errors: b, dropped: a };
         assert_eq!(interface(&line), Some(("eth0", Interface { receive, transmit })), "{line}");
         assert_eq!(interface(&line[..random.usize(..line.len())]), None, "{seed}");
+
         let line = format!("8:1 rbytes={a} wbytes={b} rios={c} wios=7");
         let io = DeviceIo { major: 8, minor: 1, read_bytes: a, written_bytes: b, reads: c, writes: 7 };
         assert_eq!(device_io(&line), Some(io));
@@ -119,6 +122,7 @@ fn a_measurement_that_hangs_holds_up_no_other_and_takes_one_thread() {
     for _ in 0..5 {
         until(&["well"]);
     }
+
     assert_eq!(attempts.load(Ordering::SeqCst), 1);
     assert!(read(Duration::ZERO).is_empty(), "old results are not shown");
     server_returns.wait();

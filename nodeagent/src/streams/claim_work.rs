@@ -29,14 +29,17 @@ pub(super) async fn serve(
     if let Work::ProvideImage(wanted) = &work {
         return super::images::provide(images, tunnel, wanted).await;
     }
+
     let (feed, link) = link::pair(tunnel.sender.clone());
     let progress = feed.progress.clone();
     let (done, outcome) = oneshot::channel();
     let data = data.clone();
+
     // A copy may take hours. The runtime would wait for a thread of its pool when the agent ends.
     let thread = std::thread::Builder::new().name("claim-work".to_owned());
     let started = thread.spawn(move || drop(done.send(data.perform(work, link))));
     started.map_err(|error| Status::unavailable(format!("start a thread: {error}")))?;
+
     // Whichever arm ends, the others are not needed any more. Without the feed, the thread's next read fails.
     tokio::select! {
         outcome = outcome => outcome.unwrap_or_else(|_| Err(Status::internal("the work's thread has ended early"))),
@@ -57,6 +60,7 @@ async fn pass_on(incoming: &mut Streaming<TunnelFrame>, feed: Feed) -> Result<()
             _ => {}
         }
     }
+
     Err(Status::cancelled("the API server has ended the work"))
 }
 

@@ -35,11 +35,13 @@ pub(super) async fn copy(
     if start.path.is_empty() {
         return Err(Status::invalid_argument("path: it is empty"));
     }
+
     let not_running = || Status::failed_precondition(format!("container {:?} is not running", container.name));
     let (root, identity, cwd) = process_of(container).await?.ok_or_else(not_running)?;
     if !start.path.starts_with(b"/") {
         start.path = [b"/", cwd.as_bytes(), b"/", &start.path].concat().into();
     }
+
     let identity = to_node_identity(users, identity)?;
     if start.upload {
         upload(tunnel, (root, identity, users), start).await
@@ -64,11 +66,13 @@ async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Ide
     let Some((pid, run)) = find().await? else { return Ok(None) };
     let path = format!("/proc/{pid}/root");
     let root = open(path.as_str(), OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty());
+
     // Checks that the pid was not reused before `open`. The pod's supervisor process (`shim`) is the parent and reaps
     // the process. So while it still reports the process, no other process can have this pid.
     if find().await?.is_none_or(|(pid_now, _)| pid_now != pid) {
         return Ok(None);
     }
+
     let root = root.map_err(|errno| Status::internal(format!("open the container's root: {}", errno.desc())))?;
     let too_old_message =
         "the pod's supervisor is of a version that does not know cp: delete the pod and create it again";
@@ -161,6 +165,7 @@ async fn download(
             sender.blocking_send(owner_to_container(users, part)).is_ok()
         })
     })?;
+
     loop {
         tokio::select! {
             // Cancel safe: the next part stays in the channel.
@@ -223,6 +228,7 @@ pub(super) async fn receive(
             }
         }
     }
+
     drop(sender);
     let is_taken = outcome.await.map_err(thread_lost_error)??;
     tunnel.send(part(Part::Done(is_taken))).await

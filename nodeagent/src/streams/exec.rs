@@ -16,6 +16,7 @@ pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, star
     if start.command.is_empty() {
         return Err(Status::invalid_argument("no command"));
     }
+
     let start_result =
         container.shim.exec(&container.name, container.attempt, &start.command, exec_streams(start)).await;
     if let Err(error) = &start_result
@@ -28,6 +29,7 @@ pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, star
         tunnel.send(exec_frame(exec_frame::Frame::Stderr(text.into()))).await?;
         return tunnel.send(exec_frame(exec_frame::Frame::ExitCode(code))).await;
     }
+
     forward_streams(tunnel, start_result).await
 }
 
@@ -56,6 +58,7 @@ async fn forward_streams(tunnel: &mut Tunnel, start_result: Result<ExecProcess, 
         Err(error) => return Err(Status::unavailable(crate::report::chain(&error))),
     };
     let inputs = process.inputs();
+
     loop {
         tokio::select! {
             // Cancel safe: output stays in the channel.
@@ -113,6 +116,7 @@ async fn next_input<'a>(
             incoming.message().await.ok().flatten()?;
         },
     };
+
     loop {
         let input = match incoming.message().await.ok().flatten()?.frame {
             Some(Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdin(data)) })) => Input::Stdin(data.into()),

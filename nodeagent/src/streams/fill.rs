@@ -54,6 +54,7 @@ pub(super) async fn upload(
             })
         }
     };
+
     let ending = host.states.ending(uid);
     let (host, name, (report, outcome)) = (Arc::clone(host), name.to_owned(), oneshot::channel());
     tokio::task::spawn_blocking(move || {
@@ -67,9 +68,11 @@ pub(super) async fn upload(
         } else {
             Err(Status::unavailable(format!("the pod has no volumes yet: wait until it shows {AWAITS_UPLOAD}")))
         };
+
         // An error means that nobody waits for the outcome any more.
         let _ = report.send(filled);
     });
+
     let received = tokio::select! {
         // The files are given up if the other arm wins: the thread discards them when its queue closes.
         received = receive(tunnel, sender, outcome) => received,

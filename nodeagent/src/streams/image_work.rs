@@ -71,6 +71,7 @@ async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob
             images.node.name
         )));
     }
+
     let (sender, pieces) = mpsc::channel(QUEUED_FRAMES);
     let cluster = images.cluster.clone();
     let mut awaited_bytes = total_bytes(&blobs);
@@ -86,6 +87,7 @@ async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob
             break;
         }
     }
+
     let is_cut_off = awaited_bytes > 0 && !sender.is_closed();
     drop(sender);
     let stored = storing.await.map_err(|error| Status::internal(error.to_string()))?;

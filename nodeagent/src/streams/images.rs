@@ -41,6 +41,7 @@ pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -
         cluster_images: images.cluster.table(),
         ..LoadOptions::default()
     };
+
     let store = images.store.clone();
     let load = tokio::spawn(async move { store.load_stream(ReceiverStream::new(receiver), options).await });
     let mut complete = false;
@@ -60,10 +61,12 @@ pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -
             _ => {}
         }
     }
+
     if !complete && !sender.is_closed() {
         let cut = std::io::Error::new(std::io::ErrorKind::UnexpectedEof, "the upload was cut off");
         let _ = sender.send(Err(cut)).await;
     }
+
     drop(sender);
     let loaded =
         load.await.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))?;
@@ -139,6 +142,7 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
         true => Default::default(),
         false => secrets::read(&secret).map_err(|why| Status::invalid_argument(format!("secret: {why}")))?,
     };
+
     let progress = Arc::new(Progress::default());
     // Dropping the set aborts its task.
     let mut pulling = JoinSet::new();
@@ -146,6 +150,7 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
     let task_progress = progress.clone();
     let image = request.image;
     pulling.spawn(async move { task_images.puller.pull(&image, &credentials, &task_progress).await });
+
     let mut reported = Fetched::default();
     let mut reported_at = tokio::time::Instant::now();
     let mut ticks = tokio::time::interval(MIN_PROGRESS_INTERVAL);
@@ -186,11 +191,13 @@ pub async fn provide(images: &Images, tunnel: &mut Tunnel, wanted: &WantedImage)
         // A pod starts with a malformed Secret too.
         keys.append(secrets::read(&data).unwrap_or_default());
     }
+
     let provided = async {
         if let Some(version) = images.cluster.find_for(&wanted.reference, &wanted.policy) {
             let fetched = images.fetch(&version, &Progress::default()).await;
             return fetched.map(drop).map_err(|error| Status::failed_precondition(chain(&error)));
         }
+
         let found = find_image(images, &wanted.reference, &wanted.policy, &keys).await;
         if found.map_err(|error| Status::failed_precondition(chain(&error)))?.is_none() {
             let pulled = images.puller.pull(&wanted.reference, &keys, &Progress::default()).await;
@@ -199,6 +206,7 @@ pub async fn provide(images: &Images, tunnel: &mut Tunnel, wanted: &WantedImage)
         }
         Ok(())
     };
+
     // The API server sends nothing more, so the second arm only notices its end.
     tokio::select! {
         provided = Box::pin(provided) => provided,
@@ -246,6 +254,7 @@ pub(super) async fn send_written(
             },
         }
     }
+
     writing.await.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))
 }
 

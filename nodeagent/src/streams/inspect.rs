@@ -57,15 +57,18 @@ fn inspect(host: &PodHost, network: &Network) -> Result<NodeInspection, InspectE
     let paths = &host.paths;
     let cgroup_root = host.cgroup_root();
     let mut found = Found::default();
+
     // Kept logs may outlive their pod, but not their time.
     for dir in host.kept_logs.leftovers(Timers::now()) {
         found.pod(&dir.file_name().unwrap_or_default().to_string_lossy()).log_directory = path_text(&dir);
     }
+
     found.add_directories(paths)?;
     found.add_mounts(paths)?;
     found.add_supervisors(paths)?;
     found.add_cgroups(&Cgroups::detect()?.root(cgroup_root))?;
     found.add_network(network)?;
+
     // The gateway has a cgroup and an address, but is no pod.
     found.0.remove(GATEWAY_UID);
     let status = fs::read_to_string("/proc/self/status").map_err(file_error("read", Path::new("/proc/self/status")))?;
@@ -91,9 +94,11 @@ impl Found {
                 (pod.key, pod.log_directory) = (format!("{namespace}/{name}"), path_text(&path));
             }
         }
+
         for (uid, path) in directories(&paths.pods_data())? {
             self.pod(&uid).data_directory = path_text(&path);
         }
+
         for (uid, path) in directories(&paths.pods_run())? {
             let pod = self.pod(&uid);
             pod.run_directory = path_text(&path);
@@ -101,6 +106,7 @@ impl Found {
                 (pod.key, pod.is_movable) = (spec.key(), node_loss::is_movable(&spec));
             }
         }
+
         Ok(())
     }
 
@@ -137,6 +143,7 @@ impl Found {
                 pod.cgroups.push(Cgroup { name, processes });
             }
         }
+
         Ok(())
     }
 
@@ -147,6 +154,7 @@ impl Found {
             pod.veths = attachment.veths;
             pod.reserved_addresses = attachment.reserved.iter().map(ToString::to_string).collect();
         }
+
         for pod in self.0.values_mut() {
             let pause = pod.cgroups.iter().find(|cgroup| cgroup.name == PAUSE);
             let Some(pause) = pause.and_then(|cgroup| cgroup.processes.first()) else { continue };
@@ -155,6 +163,7 @@ impl Found {
             let addresses = netns.and_then(|netns| network.addresses_in(&netns).ok()).unwrap_or_default();
             pod.addresses = addresses.iter().map(ToString::to_string).collect();
         }
+
         Ok(())
     }
 }

@@ -169,17 +169,21 @@ mod tests {
             (Kind::Program, [64, 32, 8, 8]),
             (Kind::Short, [64, 32, 8, 8]),
         ];
+
         for (kind, places) in kinds {
             let limits = StreamLimits::default();
             let all_it_gets = |party| std::iter::from_fn(|| limits.take(kind, party).ok()).collect::<Vec<_>>();
             let mut held = ["a", "b", "c", "d"].map(all_it_gets);
             assert_eq!(held.each_ref().map(Vec::len), places, "{kind:?}");
+
             let refusal = |party| limits.take(kind, party).expect_err("there is none left").message().to_owned();
             assert!(refusal("a").contains(&format!("serves {} streams already", places[0])), "{}", refusal("a"));
             assert!(refusal("c").contains(&format!("and {} of them for c", places[2])), "{}", refusal("c"));
+
             for (other, _) in kinds.iter().filter(|(other, _)| *other != kind) {
                 assert!(limits.take(*other, "a").is_ok(), "{other:?} beside {kind:?}");
             }
+
             held[3].pop();
             assert!(limits.take(kind, "d").is_ok(), "one was given back");
             drop(held);
@@ -206,6 +210,7 @@ mod tests {
             assert_eq!((Kind::of(Some(&request)), party_of("", Some(&request)).as_str()), (kind, party), "{request:?}");
             assert_eq!(party_of("user ann", Some(&request)), "user ann");
         }
+
         assert_eq!(Kind::of(None), Kind::Short);
     }
 }

@@ -33,6 +33,7 @@ pub(super) async fn send(
     let not_started = || Status::failed_precondition(format!("container {container:?} has not started yet"));
     let run = pod.runs.get(&name).ok_or_else(not_started)?;
     let mut attempt = run.attempt;
+
     if request.previous {
         let of_earlier_version = || {
             let earlier = helper.map(|helper| helper.previous_run_name.clone()).filter(|name| !name.is_empty())?;
@@ -42,12 +43,14 @@ pub(super) async fn send(
         (name, attempt) =
             run.previous.map(|own| (name, own)).or_else(of_earlier_version).ok_or_else(no_previous_run)?;
     }
+
     let path = paths.log_file(&pod.pod, uid, &name, attempt);
     if !request.follow && !exists(&path) {
         return Err(Status::not_found(format!(
             "the log of run {attempt} of container {container:?} is not kept any more"
         )));
     }
+
     let options = options_of(request);
     let later = LogOptions { tail_lines: None, since: options.since.max(Some(SystemTime::now())), ..options.clone() };
     forward(tunnel, read_log(path, options, pods.run_over(uid, &name, attempt))).await?;
@@ -55,6 +58,7 @@ pub(super) async fn send(
     let Some(helper) = helper.filter(|_| goes_on) else { return Ok(()) };
     let ended = pod.runs.iter().filter(|(_, run)| !run.running);
     let mut seen: BTreeSet<(String, u32)> = ended.map(|(name, run)| (name.clone(), run.attempt)).collect();
+
     loop {
         seen.insert((name.clone(), attempt));
         let next = tokio::select! {

@@ -119,10 +119,12 @@ impl Streams {
             Ok(()) => (Code::Ok, String::new()),
             Err(status) => (status.code(), status.message().to_owned()),
         };
+
         let permit = self.limits.take(Kind::Closing, &party);
         let patience = if permit.is_ok() { CLOSE_TIMEOUT } else { SHORT_CLOSE_TIMEOUT };
         let closed = tokio::time::timeout(patience, tunnel.close(TunnelEnd { code: code as i32, message })).await;
         closed.map_err(|_| Status::deadline_exceeded("its user does not read the last frames"))??;
+
         // `Cancelled` means that the user is gone, and the caller logs it. Any other error was already sent to the user
         // in the last frame.
         outcome.or_else(|status| if status.code() == Code::Cancelled { Err(status) } else { Ok(()) })
@@ -234,6 +236,7 @@ impl Streams {
             let unknown = || Status::invalid_argument(format!("the pod has no container {name:?}"));
             return if known { Ok(FoundContainer { uid, pod, name: name.to_owned() }) } else { Err(unknown()) };
         }
+
         let apps: Vec<String> =
             pod.pod.spec.iter().flat_map(|spec| &spec.containers).map(|container| container.name.clone()).collect();
         match apps.as_slice() {

@@ -37,9 +37,11 @@ pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortSta
         }
         _ => Status::unavailable(format!("port {port}: connect in the pod: {error}")),
     };
+
     let pod_ip = pod.pod.status().pod_ip.parse().ok();
     let (reader, writer) = connect(netns, pod_ip, port).await.map_err(refused)?.into_split();
     let Tunnel { sender, incoming } = tunnel;
+
     // Both directions run in one task and do not wait for each other, because a program may answer before it has read
     // everything.
     tokio::try_join!(to_user(reader, sender), to_program(incoming, writer, sender)).map(|_| ())
@@ -50,10 +52,12 @@ pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortSta
 async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
     let failed = |error: ShimError| Status::unavailable(crate::report::chain(&error));
     let before = shim.state().await.map_err(failed)?;
+
     // The pid is 0 while no sandbox runs.
     if before.pause_pid == 0 {
         return Ok(None);
     }
+
     let netns = Netns::of_pid(before.pause_pid);
     // `pause` may have ended just now, and another process may have got its pid. The pod's supervisor (`shim`) is the
     // parent that reaps `pause`. If the supervisor still reports the same process, the pid was not reused.
@@ -61,6 +65,7 @@ async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
     if (after.pause_pid, after.sandbox) != (before.pause_pid, before.sandbox) {
         return Ok(None);
     }
+
     netns.map(Some).map_err(|error| Status::internal(format!("open the pod's network namespace: {error}")))
 }
 
@@ -75,10 +80,12 @@ async fn connect(netns: Netns, pod_ip: Option<Ipv4Addr>, port: u16) -> io::Resul
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => error,
         answer => return answer,
     };
+
     // The program may listen only on IPv6, or only on the pod's address.
     if let Ok(stream) = connect_socket(second, SocketAddr::new(v6, port)).await {
         return Ok(stream);
     }
+
     let Some(pod_ip) = pod_ip else { return Err(refusal) };
     // Users can write a pod's status. Binding fails unless the pod really has the address.
     let bound = third.and_then(|socket| socket.bind((pod_ip, 0).into()).map(|()| socket));

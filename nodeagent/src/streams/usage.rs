@@ -39,6 +39,7 @@ pub(super) async fn send(
             if state.run_name(container, |run| run.running) != name {
                 continue;
             }
+
             let namespace = state.pod.namespace().to_owned();
             let pod = state.pod.name().to_owned();
             let group = cgroups.pod(cgroup_root, &uid.0).child(&format!("{name}.{}", run.attempt));
@@ -50,6 +51,7 @@ pub(super) async fn send(
             ));
         }
     }
+
     tunnel.send(Frame::Usage(blocking(move || measure(containers)).await?)).await
 }
 

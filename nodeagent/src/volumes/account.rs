@@ -39,6 +39,7 @@ pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Resul
     if !mounts_token(pod.spec()) {
         return Ok(());
     }
+
     let is_run_in_memory = statfs(&paths.run).is_ok_and(|found| found.filesystem_type() == TMPFS_MAGIC);
     let dir = if is_run_in_memory { &paths.run } else { &paths.data }.join(NAME);
     let (_, _, users) = inputs;
@@ -48,6 +49,7 @@ pub(super) fn prepare(pod: &Pod, paths: &PodPaths, inputs: Writing<'_>) -> Resul
     } else {
         generated::make_dir(paths, &dir, users)?;
     }
+
     write(pod, &dir, inputs)
 }
 

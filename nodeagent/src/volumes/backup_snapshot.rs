@@ -70,11 +70,13 @@ mod tests {
         let claims = tempfile::tempdir().expect("a directory");
         let disk = Disk::at(claims.path(), "id");
         let live = disk.provide(1 << 20).and_then(|()| disk.create_subvolume("live")).expect("a disk (needs root)");
+
         // Earlier releases have put the time into the name. This one is in the future.
         let left = disk.snapshot(&live, "backup-99999999999999", true).expect("made");
         BackupSnapshot::sweep(&disk);
         let read = BackupSnapshot::make(disk.clone(), &live).expect("made");
         BackupSnapshot::sweep(&disk);
+
         let seen = [left.exists(), read.path().exists()];
         drop(read);
         let rest = disk.subvolumes(PREFIX);

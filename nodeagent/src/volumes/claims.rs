@@ -107,6 +107,7 @@ pub fn create_on_disk(dir: &Path, size: u64, group: Option<u32>, creation_lock: 
     if dir.symlink_metadata().is_ok() {
         return Ok(());
     }
+
     let name = dir.file_name().unwrap_or_default().to_string_lossy();
     let disk = Disk::at(dir.parent().unwrap_or(dir), name.rsplit('_').next().unwrap_or_default());
     disk.provide(size)?;
@@ -130,6 +131,7 @@ pub fn list(claims: &Path) -> Result<ClaimDirectories, FileError> {
                 found.paths.insert(uid.to_owned(), entry.path().to_string_lossy().into_owned());
             }
         }
+
         // The cluster relies on these directories from now on, so a power cut must not undo their creation.
         std::fs::File::open(claims)?.sync_all()?;
         io::Result::Ok(found)
@@ -160,6 +162,7 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
             Err(error) => return Err(file_error("look at", dir)(error)),
         }
     };
+
     if std::fs::read_link(link).is_ok_and(|link_target| link_target == dir) {
         return Ok(());
     }
@@ -167,6 +170,7 @@ pub fn prepare(dir: &Path, link: &Path, group: Option<u32>, creation_lock: &Mute
         change_group_of_tree(&dir.join("."), group, Files::All, &AtomicBool::new(false))
             .map_err(file_error("give to the pod's group", dir))?;
     }
+
     replace_link(link, dir)
 }
 
@@ -202,20 +206,24 @@ pub(super) fn change_group_of_tree(claim_dir: &Path, group: u32, files: Files, s
     let resolve_flags = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_XDEV;
     let top = open(claim_dir, directory, Mode::empty())?;
     let mut pending_dirs = vec![PathBuf::from(".")];
+
     while let Some(path) = pending_dirs.pop() {
         // Skips directories that are gone by now, and mounted file systems, which do not belong to the claim.
         let Ok(dir) = open_within(&top, &path, OpenHow::new().flags(directory).resolve(resolve_flags)) else {
             continue;
         };
+
         for entry in Dir::from_fd(dir.try_clone()?)?.iter() {
             if stop.load(Ordering::Relaxed) {
                 return Err(io::ErrorKind::Interrupted.into());
             }
+
             let entry = entry?;
             let name = entry.file_name();
             if matches!(name.to_bytes(), b"." | b"..") {
                 continue;
             }
+
             let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
             let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_XDEV);
             let Ok(file) = open_within(&dir, name, how) else { continue };
@@ -226,6 +234,7 @@ pub(super) fn change_group_of_tree(claim_dir: &Path, group: u32, files: Files, s
             }
         }
     }
+
     change_group_of_file(&top, group, files).and(outcome)
 }
 
@@ -237,12 +246,14 @@ fn change_group_of_file(file: &OwnedFd, group: u32, files: Files) -> io::Result<
     if files == Files::OfOtherGroups && found.st_gid == group {
         return Ok(kind == SFlag::S_IFDIR);
     }
+
     fchownat(file, c"", None, Some(Gid::from_raw(group)), AtFlags::AT_EMPTY_PATH)?;
     let permissions = match kind {
         SFlag::S_IFDIR => mode & 0o3777 | 0o2070,
         SFlag::S_IFREG => mode & 0o777 | 0o060,
         _ => return Ok(false),
     };
+
     // The descriptor was opened with O_PATH, which fchmod does not accept. The path in procfs works.
     let path = format!("/proc/self/fd/{}", file.as_raw_fd());
     std::fs::set_permissions(path, std::fs::Permissions::from_mode(permissions))?;
@@ -262,6 +273,7 @@ pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveE
     if let Some(pod) = pods_linked_to(paths, |target| target.file_name() == dir.file_name()).pop() {
         return Err(RemoveError::Used(pod));
     }
+
     discard(&dir)?;
     delete_unlinked_disks(&paths.claims(), split_copy_id(uid).0, |_| true)?;
     tracing::info!(claim = format!("{namespace}/{name}"), "the data of a claim that was deleted is removed");
@@ -297,6 +309,7 @@ pub(crate) fn delete_unlinked_disks(
         let linked = Disk::of_directory(&entry.map_err(file_error("list", claims))?.path());
         disks.retain(|disk| Some(disk) != linked.as_ref());
     }
+
     disks.iter().try_for_each(Disk::delete)
 }
 
@@ -354,21 +367,25 @@ mod tests {
         std::fs::write(link.join("file"), "kept").expect("write");
         prepare().expect("prepare again");
         std::fs::create_dir(paths.claims().join(format!("{DRAFT}n_half_made"))).expect("made");
+
         let listed = list(&paths.claims()).expect("listed").paths;
         assert_eq!(listed, [(UID.to_owned(), claim_path.to_string_lossy().into_owned())].into());
         std::fs::remove_file(&link).expect("removed");
         symlink("/where/the/data/was", &link).expect("linked");
         prepare().expect("prepare after the data directory was moved");
+
         let used = remove(&paths, &request("a.b")).expect_err("it is used").to_string();
         assert_eq!(used, "pod pod still uses it");
         remove_tree(&paths.pods_data().join("pod")).expect("the pod goes");
         assert_eq!(std::fs::read(claim_path.join("file")).expect("it has stayed"), b"kept");
+
         remove(&paths, &request("a.b")).expect("removed");
         assert!(!claim_path.exists());
         remove(&paths, &request("a.b")).expect("gone already");
         for name in ["", "..", "../x", "a_b"] {
             assert!(matches!(remove(&paths, &request(name)), Err(RemoveError::Name(_))), "{name:?}");
         }
+
         let longest = file_name(&"n".repeat(63), &"c".repeat(253), UID).expect("a name");
         assert!(DRAFT.len() + longest.len() <= 255, "{longest}");
     }
@@ -402,21 +419,25 @@ mod tests {
             let meta = path.symlink_metadata().expect("there");
             (meta.gid(), format!("{:o}", meta.mode() & 0o7777))
         };
+
         let prepare = |link: &str, group| prepare(&claim_path, &dir.path().join(link), group, &Mutex::default());
         prepare("one", Some(70)).expect("prepare (needs root)");
         assert_eq!(group_and_mode(&claim_path), (70, "2777".to_owned()));
+
         std::fs::create_dir_all(claim_path.join("a/b")).expect("made");
         std::fs::write(claim_path.join("a/b/file"), "").expect("write");
         let only_owner = std::fs::Permissions::from_mode(0o600);
         std::fs::set_permissions(claim_path.join("a/b/file"), only_owner).expect("chmod");
         symlink(&outside, claim_path.join("a/link")).expect("linked");
         symlink(dir.path(), claim_path.join("up")).expect("linked");
+
         let before = group_and_mode(&outside);
         prepare("two", Some(71)).expect("prepare");
         assert_eq!(group_and_mode(&claim_path), (71, "2777".to_owned()));
         assert_eq!(group_and_mode(&claim_path.join("a/b/file")), (71, "660".to_owned()));
         assert_eq!(group_and_mode(&claim_path.join("a/b")).0, 71);
         assert_eq!(group_and_mode(&outside), before);
+
         prepare("three", None).expect("prepare");
         assert_eq!(group_and_mode(&claim_path).0, 71, "who has no group changes none");
         prepare("one", Some(70)).expect("prepare again");

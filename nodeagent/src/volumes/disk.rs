@@ -185,10 +185,12 @@ impl Disk {
     fn grow(&self, claim_bytes: u64) -> io::Result<()> {
         let wanted_bytes = disk_file_bytes(claim_bytes);
         let size = nix::sys::statvfs::statvfs(&self.top)?;
+
         // btrfs rounds its size down to whole sectors.
         if size.blocks() * size.fragment_size() + (1 << 20) >= wanted_bytes && self.file_bytes() >= wanted_bytes {
             return Ok(());
         }
+
         let file = File::options().write(true).open(self.file())?;
         // A failed reservation cuts the file back, which must not undo the growth by another thread.
         file.lock()?;
@@ -313,6 +315,7 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
         let text = format!("it needs {} MiB, and the node has {} MiB free", missing_bytes >> 20, free_bytes >> 20);
         return Err(io::Error::new(io::ErrorKind::StorageFull, text));
     }
+
     let reserved = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, bytes);
     // A failed reservation keeps the blocks that it has got.
     Ok(reserved.inspect_err(|_| drop(file.set_len(present_bytes)))?)

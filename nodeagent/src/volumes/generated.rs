@@ -36,6 +36,7 @@ pub(super) fn make_dir(paths: &PodPaths, dir: &Path, users: Option<IdRange>) -> 
         // A reboot has left only the mount point.
         minipod_fs::remove::tree(dir).map_err(file_error("remove", dir))?;
     }
+
     let place = place_of(paths, dir)?;
     {
         let _guard = MOUNTING.lock().unwrap_or_else(PoisonError::into_inner);
@@ -117,11 +118,13 @@ mod tests {
         for (pod, volume) in [(&one, "a"), (&one, "b"), (&two, "a"), (&two, "b")] {
             std::fs::write(make(pod, volume).join("key"), volume).expect("write");
         }
+
         assert_eq!(mounts_below(dir.path()).expect("mounts").len(), 1);
         remove_pod_data(&one).expect("remove");
         remove_dir(&two, &two.volume("b")).expect("remove");
         assert!(!one.generated.exists() && !two.volume("b").exists());
         assert_eq!(std::fs::read_to_string(make(&two, "a").join("key")).expect("read"), "a");
+
         remove_pod_data(&two).expect("remove");
         assert_eq!(mounts_below(dir.path()).expect("mounts"), Vec::<PathBuf>::new());
     }
@@ -135,12 +138,14 @@ mod tests {
         mount_memory(&volume, "mode=0755").expect("mount (needs root)");
         std::fs::write(volume.join("key"), "old").expect("write");
         assert!(make(&pod, "v").join("key").exists());
+
         // The first reboot leaves a mount point, and the second a link that leads nowhere.
         for _ in 0..2 {
             unmount_below(dir.path()).expect("unmount");
             assert!(!make(&pod, "v").join("key").exists());
             std::fs::write(volume.join("key"), "new").expect("write");
         }
+
         remove_pod_data(&pod).expect("remove");
         assert_eq!(std::fs::read_dir(top_of(&pod)).expect("list").count(), 0, "nothing was written to the disk");
     }

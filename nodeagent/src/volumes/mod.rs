@@ -209,12 +209,14 @@ pub fn prepare_each<'a>(
         if external.contains(&volume.name) {
             continue;
         }
+
         let dir = paths.volume(&volume.name);
         if volume.image.is_some() {
             let missing = || VolumeError::Unsupported(volume.name.clone());
             mount_image(&dir, images.get(&volume.name).ok_or_else(missing)?)?;
             continue;
         }
+
         if let Some(claim) = minipod_proto::claims::of_volume(pod, volume) {
             let missing = || VolumeError::NoClaim { volume: volume.name.clone(), claim: claim.clone() };
             // The claim has arrived after the caller has mounted the external volumes.
@@ -224,20 +226,25 @@ pub fn prepare_each<'a>(
             if let Some(why) = claims::why_held(&claim, facts).filter(|_| dir.symlink_metadata().is_err()) {
                 return Err(VolumeError::HeldClaim { volume: volume.name.clone(), why });
             }
+
             let claim_dir = claims::claim_dir(all_claims, pod, &claim, facts);
             if claims::had_directory(&claim, facts) && !claim_dir.as_deref().is_some_and(Path::is_dir) {
                 return Err(VolumeError::LostClaim { volume: volume.name.clone(), claim });
             }
+
             let claim_dir = claim_dir.ok_or_else(missing)?;
             external::check_mode(pod, &volume.name, false)?;
+
             // A pod that only reads the volume must not change its files' group.
             let group = fs_group(pod).filter(|_| !is_read_only(volume));
             if let Some(size) = claims::disk_bytes(&claim, facts) {
                 claims::create_on_disk(&claim_dir, size, group, writing)?;
             }
+
             claims::prepare(&claim_dir, &dir, group, writing)?;
             continue;
         }
+
         if projection::is_projection(volume) {
             generated::make_dir(paths, &dir, users)?;
             write_files(pod, volume, &dir, (facts, writing, users))?;
@@ -245,6 +252,7 @@ pub fn prepare_each<'a>(
             prepare_empty_dir(volume, &dir, (fs_group(pod), users), || memory_room(pod, facts))?;
         }
     }
+
     Ok(())
 }
 
@@ -264,6 +272,7 @@ pub fn refresh(
             errors.extend(write_files(pod, volume, &dir, (facts, writing, users)).err());
         }
     }
+
     // A missing token is no error here. A restarted agent has no tokens at first, and updates these volumes again when
     // it has fetched them.
     errors.retain(|error| !matches!(error, VolumeError::Projection { source: ProjectionError::NoToken(_), .. }));
@@ -310,6 +319,7 @@ fn write_files(
         // The group can always read the files, even if the manifest's mode forbids it. Kubernetes does the same.
         files.values_mut().for_each(|file| file.mode |= 0o440);
     }
+
     let _guard = writing.lock().unwrap_or_else(PoisonError::into_inner);
     publish::publish(dir, &files, memory_owner(users, group)).map_err(file_error("write the files of", dir))?;
     Ok(())
@@ -343,6 +353,7 @@ fn check_host_path(volume: &str, source: &HostPathVolumeSource) -> Result<(), Vo
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => return Err(file_error("look at", path)(error).into()),
     };
+
     let make_dir = || std::fs::create_dir_all(path).map_err(file_error("create", path));
     let (good, wanted) = match (source.r#type.as_str(), &kind) {
         // Without a type nothing is checked, and a missing path becomes a directory, as with other container runtimes.
@@ -380,12 +391,14 @@ fn prepare_empty_dir(
     if !matches!(source.medium.as_str(), "" | "Memory") {
         return Err(VolumeError::NoMedium { volume: volume.name.clone(), medium: source.medium.clone() });
     }
+
     // Owner and mode are set only once, when the volume is created. Later changes by the pod must stay, even after a
     // reboot.
     if source.medium == "Memory" {
         let stated = source.size_limit.parse::<Quantity>().ok().filter(|limit| limit.sign() > 0);
         let stated = stated.and_then(|limit| u64::try_from(limit.value_ceil()).ok());
         let size = stated.into_iter().chain(room()).min().map(|bytes| format!("size={bytes}"));
+
         // As in Kubernetes, only a volume in memory has the sticky bit. A new `subPath` gets the volume's mode.
         let owner = memory_owner(users, group);
         let mode = open_mode(group) | 0o1000;
@@ -395,9 +408,11 @@ fn prepare_empty_dir(
         std::fs::create_dir_all(dir).map_err(file_error("create", dir))?;
         return Ok(mount_memory(dir, &options.join(","))?);
     }
+
     if dir.symlink_metadata().is_ok() {
         return Ok(());
     }
+
     // No volume's name contains a dot, so `<name>.new` cannot be the path of another volume.
     Ok(make_on_disk(dir, &dir.with_extension("new"), group)?)
 }
@@ -481,15 +496,18 @@ mod tests {
             let spec = pod.spec.as_mut().expect("spec");
             spec.security_context =
                 Some(PodSecurityContext { fs_group: group.map(i64::from), ..PodSecurityContext::default() });
+
             let disk = EmptyDirVolumeSource::default();
             spec.volumes.push(Volume { name: "disk".into(), empty_dir: Some(disk), ..Volume::default() });
             let source = DownwardApiVolumeSource::default();
             spec.volumes.push(Volume { name: "d".into(), downward_api: Some(source), ..Volume::default() });
             prepare_for(&pod, &paths, Some(users)).expect("prepare (needs root)");
+
             let ids = |path: PathBuf| {
                 let meta = path.metadata().unwrap_or_else(|error| panic!("{}: {error}", path.display()));
                 (meta.uid(), meta.gid())
             };
+
             let outside = users.first + group.unwrap_or(0);
             assert_eq!(ids(paths.volume("v")), (users.first, outside));
             assert_eq!(ids(paths.volume("d").join("..data")), (users.first, outside));
@@ -508,12 +526,14 @@ mod tests {
             std::fs::write(paths.volume("v").join("kept"), b"x").expect("write");
             prepare(&pod(medium, limit)).expect("prepare again");
             assert!(paths.volume("v").join("kept").exists(), "a second time changes nothing");
+
             let mode = paths.volume("v").metadata().expect("metadata").permissions().mode();
             assert_eq!(mode & 0o7777, if medium == "Memory" { 0o1777 } else { 0o777 });
             if medium == "Memory" {
                 let too_much = vec![0_u8; 2 << 20];
                 assert!(std::fs::write(paths.volume("v").join("big"), too_much).is_err(), "the limit holds");
             }
+
             remove_pod_data(&paths).expect("remove");
             assert!(!paths.data.exists() && mounts_below(dir.path()).expect("mounts").is_empty());
             remove_pod_data(&paths).expect("remove what is gone");
@@ -542,6 +562,7 @@ mod tests {
         let context = PodSecurityContext { fs_group: Some(4321), ..PodSecurityContext::default() };
         let spec = pod.spec.as_mut().expect("spec");
         spec.security_context = Some(context);
+
         let field = ObjectFieldSelector { field_path: "metadata.name".into(), ..ObjectFieldSelector::default() };
         let item = DownwardApiVolumeFile {
             path: "name".into(),
@@ -552,6 +573,7 @@ mod tests {
         let source = DownwardApiVolumeSource { items: vec![item], ..DownwardApiVolumeSource::default() };
         spec.volumes.push(Volume { name: "d".into(), downward_api: Some(source), ..Volume::default() });
         pod.metadata = Some(ObjectMeta { name: "p".into(), ..ObjectMeta::default() });
+
         for round in 1..=2 {
             prepare_for(&pod, &paths, None).expect("prepare (needs root)");
             let told = |path: &Path| {
@@ -561,10 +583,12 @@ mod tests {
             assert_eq!(told(&paths.volume("v")), (4321, 0o2777));
             assert_eq!(told(&paths.volume("d").join("name")), (4321, 0o440));
             assert_eq!(told(&paths.volume("d").join("..data")), (4321, 0o2755));
+
             let made = paths.volume("v").join("dir");
             std::fs::create_dir_all(&made).expect("make a directory");
             assert_eq!(made.metadata().expect("look").gid(), 4321);
         }
+
         remove_pod_data(&paths).expect("remove");
     }
 
@@ -579,6 +603,7 @@ mod tests {
             let source = HostPathVolumeSource { path: path.to_owned(), r#type: kind.to_owned() };
             check_host_path("h", &source).map_err(|error| error.to_string())
         };
+
         let all = ["dir", "file", "socket", "missing"].map(at);
         let [dir, file, socket, missing] = &all;
         let device = &"/dev/null".to_owned();
@@ -600,11 +625,13 @@ mod tests {
                 assert!(error.contains("type check failed") && error.contains(path.as_str()), "{error}");
             }
         }
+
         check("DirectoryOrCreate", &format!("{missing}/a/b")).expect("made");
         check("FileOrCreate", &format!("{missing}/a/f")).expect("made");
         check("", &format!("{missing}/c")).expect("made");
         assert!(Path::new(&format!("{missing}/a/b")).is_dir() && Path::new(&format!("{missing}/c")).is_dir());
         assert!(Path::new(&format!("{missing}/a/f")).is_file());
+
         check("FileOrCreate", file).expect("there");
         assert_eq!(std::fs::read(file).expect("read"), b"kept");
     }
@@ -626,6 +653,7 @@ mod tests {
                     let meta = volume.metadata().expect("there");
                     (meta.uid(), meta.gid(), format!("{:o}", meta.mode() & 0o7777))
                 };
+
                 prepare_for(&pod, &paths, None).expect("prepare (needs root)");
                 let mode = match (medium, group) {
                     ("Memory", Some(_)) => "3777",
@@ -634,6 +662,7 @@ mod tests {
                     (_, None) => "777",
                 };
                 assert_eq!(told(), (0, group.map_or(0, |group| u32::try_from(group).expect("an id")), mode.to_owned()));
+
                 chown(&volume, Some(70), Some(71)).expect("chown");
                 std::fs::set_permissions(&volume, Permissions::from_mode(0o700)).expect("chmod");
                 prepare_for(&pod, &paths, None).expect("prepare again");
@@ -655,6 +684,7 @@ mod tests {
                 Volume { name: name.into(), config_map: Some(source), ..Volume::default() }
             })
             .into();
+
         let facts = |names: &[&str], value: &str| {
             let data = BTreeMap::from([("key".to_owned(), value.as_bytes().to_vec())]);
             let content = std::sync::Arc::new(crate::api::sources::Content { data, ..Default::default() });
@@ -662,6 +692,7 @@ mod tests {
                 names.iter().map(|name| (Reference::ConfigMap((*name).to_owned()), content.clone())).collect();
             PodFacts { sources, ..PodFacts::default() }
         };
+
         let writing = Mutex::default();
         let images = BTreeMap::new();
         let before = facts(&["goes", "stays"], "old");
@@ -678,9 +709,11 @@ mod tests {
             },
         )
         .expect("prepare (needs root)");
+
         let errors = refresh(&pod, &paths, &facts(&["stays"], "new"), (&writing, None));
         let told: Vec<String> = errors.iter().map(|error| crate::report::chain(error)).collect();
         assert_eq!(told, ["volume \"goes\": configmap \"goes\" not found"]);
+
         let read = |name: &str| std::fs::read_to_string(paths.volume(name).join("key")).expect("read");
         assert_eq!((read("goes").as_str(), read("stays").as_str()), ("old", "new"));
         remove_pod_data(&paths).expect("remove");

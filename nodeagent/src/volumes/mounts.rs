@@ -17,6 +17,7 @@ pub(super) fn mount_image(dir: &Path, lowers: &[PathBuf]) -> Result<(), FileErro
     if is_mount_point(dir)? {
         return Ok(());
     }
+
     // Without an upper directory overlayfs needs two lower directories, but an image may have one layer or none. So
     // empty directories are added to the layers of every image.
     let empty = [".empty", ".empty-too"].map(|name| dir.with_file_name(name));
@@ -24,10 +25,12 @@ pub(super) fn mount_image(dir: &Path, lowers: &[PathBuf]) -> Result<(), FileErro
     for dir in empty {
         std::fs::create_dir_all(dir).map_err(file_error("create", dir))?;
     }
+
     let flags = OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     let open = |path: &Path| open(path, flags, Mode::empty()).map_err(|errno| file_error("open", path)(errno.into()));
     let layers = lowers.iter().chain(empty).map(|layer| open(layer));
     let layers: Vec<OwnedFd> = layers.collect::<Result<_, _>>()?;
+
     // Uses descriptors, because the options of mount(2) are limited to one page and the paths of many layers are
     // longer.
     let names: Vec<String> = layers.iter().map(|layer| format!("/proc/self/fd/{}", layer.as_raw_fd())).collect();
@@ -46,6 +49,7 @@ pub(super) fn mount_memory(dir: &Path, options: &str) -> Result<(), FileError> {
     if is_mount_point(dir)? {
         return Ok(());
     }
+
     let flags = MsFlags::MS_NOSUID | MsFlags::MS_NODEV;
     let mount_tmpfs = |options: &str| mount(Some("tmpfs"), dir, Some("tmpfs"), flags, Some(options));
     let mut mounted = Err(Errno::EINVAL);
@@ -56,6 +60,7 @@ pub(super) fn mount_memory(dir: &Path, options: &str) -> Result<(), FileError> {
         mounted = mount_tmpfs(options);
         LACKS_NOSWAP.store(mounted.is_ok(), Ordering::Relaxed);
     }
+
     mounted.map_err(|errno| file_error("mount tmpfs on", dir)(errno.into()))
 }
 

@@ -49,6 +49,7 @@ pub fn prepare(pod: &Pod, paths: &PodPaths, mounts: &[Mount], writing: &Mutex<()
         };
         made.map_err(file_error("make the mount point", &dir.join(&path)))?;
     }
+
     Ok(())
 }
 
@@ -66,6 +67,7 @@ fn mount_points(mounts: &[Mount]) -> Vec<MountPoint<'_>> {
             points.push(MountPoint { outer, inner, path });
         }
     }
+
     points
 }
 
@@ -91,11 +93,13 @@ fn make_in_empty_dir(volume: &Path, path: &Path, ends_in_dir: bool) -> io::Resul
                 Err(errno) => Err(errno.into()),
             };
         }
+
         let is_new = match mkdirat(&dir, name, mode) {
             Ok(()) => true,
             Err(Errno::EEXIST) => false,
             Err(errno) => return Err(errno.into()),
         };
+
         dir = match openat(&dir, name, directory, Mode::empty()) {
             Ok(next) => next,
             Err(Errno::ELOOP | Errno::ENOTDIR) => return Ok(()),
@@ -106,6 +110,7 @@ fn make_in_empty_dir(volume: &Path, path: &Path, ends_in_dir: bool) -> io::Resul
             fchmod(&dir, mode)?;
         }
     }
+
     Ok(())
 }
 

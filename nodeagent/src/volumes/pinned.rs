@@ -42,6 +42,7 @@ pub fn pin(dir: &Path, data: &Path, path: &Path, ends_in_dir: bool) -> io::Resul
         if is_pinned(&place) {
             continue;
         }
+
         if !place.symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
             remove(&place)?;
             if is_dir {
@@ -50,11 +51,13 @@ pub fn pin(dir: &Path, data: &Path, path: &Path, ends_in_dir: bool) -> io::Resul
                 OpenOptions::new().write(true).create_new(true).mode(STICKY | 0o600).open(&place)?;
             }
         }
+
         if is_dir {
             std::fs::set_permissions(&place, Permissions::from_mode(STICKY | 0o755))?;
         }
         mirror(dir, &source, &place)?;
     }
+
     Ok(())
 }
 
@@ -72,18 +75,22 @@ pub fn mirror(dir: &Path, source: &Path, place: &Path) -> io::Result<()> {
             _ => overwrite(place, source, wanted.filter(Metadata::is_file)),
         };
     }
+
     let Some(wanted) = wanted else { return remove(place) };
     if present.as_ref().is_some_and(|present| present.is_dir() != wanted.is_dir()) {
         remove(place)?;
     }
+
     if wanted.is_dir() {
         std::fs::create_dir_all(place)?;
         copy_owner_and_mode(&wanted, place, 0)?;
         return mirror_entries(dir, source, place);
     }
+
     if present.is_some_and(|present| present.ino() == wanted.ino()) {
         return Ok(());
     }
+
     // A symbolic link would lead out of a directory that a container mounts with `subPath`.
     let draft = dir.join(DRAFT);
     remove(&draft)?;

@@ -76,6 +76,7 @@ pub fn files(pod: &Pod, volume: &Volume, facts: &PodFacts) -> Result<Files, Proj
     if let Some(downward) = &volume.downward_api {
         downward_files(pod, &downward.items, downward.default_mode.unwrap_or(DEFAULT_MODE), facts, &mut out)?;
     }
+
     if let Some(projected) = &volume.projected {
         let mode = projected.default_mode.unwrap_or(DEFAULT_MODE);
         for source in &projected.sources {
@@ -85,16 +86,19 @@ pub fn files(pod: &Pod, volume: &Volume, facts: &PodFacts) -> Result<Files, Proj
             if let Some(secret) = &source.secret {
                 SourceKeys::secret(&secret.name, &secret.items, secret.optional).add(known, mode, &mut out)?;
             }
+
             if let Some(wanted) = &source.service_account_token {
                 let token = facts.tokens.get(&TokenSpec::of(wanted));
                 let token = token.ok_or_else(|| ProjectionError::NoToken(wanted.path.clone()))?;
                 out.insert(wanted.path.clone(), File { bytes: token.text.clone().into(), mode: self::mode(mode) });
             }
+
             if let Some(downward) = &source.downward_api {
                 downward_files(pod, &downward.items, mode, facts, &mut out)?;
             }
         }
     }
+
     // The API server already refuses such paths. This check makes sure that the agent writes no file outside of the
     // volume.
     match out.keys().find(|path| !stays_inside(path)) {
@@ -128,12 +132,14 @@ impl<'a> SourceKeys<'a> {
             let missing = ProjectionError::NotFound { kind: self.kind, name: self.name.to_owned() };
             return if self.optional { Ok(()) } else { Err(missing) };
         };
+
         if self.items.is_empty() {
             for (key, bytes) in content.binary.iter().chain(&content.data) {
                 out.insert(key.clone(), File { bytes: bytes.clone(), mode: mode(default_mode) });
             }
             return Ok(());
         }
+
         for item in self.items {
             match content.file(&item.key) {
                 Some(bytes) => {
@@ -148,6 +154,7 @@ impl<'a> SourceKeys<'a> {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -176,10 +183,12 @@ fn downward_files(
         } else {
             (&item.path, None)
         };
+
         let unknown = || ProjectionError::UnknownField { path: item.path.clone(), field: field.clone() };
         let bytes = value.ok_or_else(unknown)?.into_bytes();
         out.insert(item.path.clone(), File { bytes, mode: mode(item.mode.unwrap_or(default_mode)) });
     }
+
     Ok(())
 }
 
@@ -216,6 +225,7 @@ fn quoted(text: &str) -> String {
             c => out.push_str(&format!("\\U{:08x}", u32::from(c))),
         }
     }
+
     out.push('"');
     out
 }
@@ -297,6 +307,7 @@ mod tests {
                 Ok(&["key 444 s", "m/a 444 1", "n 444 p"]),
             ),
         ];
+
         for (volume, expected) in table {
             let found = shown(volume);
             match expected {

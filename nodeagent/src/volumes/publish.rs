@@ -56,6 +56,7 @@ pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
         show_names(dir, files)?;
         return Ok(false);
     }
+
     let fresh = fresh_dir(dir)?;
     let fresh_name = fresh.file_name().map(std::ffi::OsStr::to_owned).unwrap_or_default();
     let written = write_all(&fresh, files, owner).and_then(|()| {
@@ -68,6 +69,7 @@ pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
         let _ = std::fs::remove_dir_all(&fresh);
         return Err(error);
     }
+
     show_names(dir, files)?;
     // Removes the directory with the old files, and directories that a killed agent has left.
     for entry in std::fs::read_dir(dir)? {
@@ -78,6 +80,7 @@ pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
             std::fs::remove_dir_all(entry.path())?;
         }
     }
+
     Ok(true)
 }
 
@@ -118,6 +121,7 @@ fn write_all(root: &Path, files: &Files, owner: Owner) -> io::Result<()> {
     let own = |path: &Path, mode: u32| {
         chown(path, owner.user, owner.group).and_then(|()| std::fs::set_permissions(path, Permissions::from_mode(mode)))
     };
+
     let dir_mode = if owner.shared { 0o2755 } else { 0o755 };
     own(root, dir_mode)?;
     for (path, file) in files {
@@ -130,11 +134,13 @@ fn write_all(root: &Path, files: &Files, owner: Owner) -> io::Result<()> {
                 _ => own(&parent, dir_mode)?,
             }
         }
+
         // Containers can already see the directory. Only root can read the file until it has its owner and its mode.
         let mut open = std::fs::OpenOptions::new();
         open.write(true).create_new(true).mode(0o600).open(&file_path)?.write_all(&file.bytes)?;
         own(&file_path, file.mode)?;
     }
+
     Ok(())
 }
 
@@ -145,6 +151,7 @@ fn read_all(root: &Path, below: &Path) -> io::Result<Files> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(out),
         entries => entries?,
     };
+
     for entry in entries {
         let entry = entry?;
         let path = below.join(entry.file_name());
@@ -156,6 +163,7 @@ fn read_all(root: &Path, below: &Path) -> io::Result<Files> {
             out.insert(path.to_string_lossy().into_owned(), file);
         }
     }
+
     Ok(out)
 }
 
@@ -177,6 +185,7 @@ fn show_names(dir: &Path, files: &Files) -> io::Result<()> {
             _ => {}
         }
     }
+
     for entry in std::fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
@@ -187,6 +196,7 @@ fn show_names(dir: &Path, files: &Files) -> io::Result<()> {
             pinned::mirror(dir, &dir.join(DATA).join(&name), &entry.path())?;
         }
     }
+
     Ok(())
 }
 
@@ -226,21 +236,25 @@ mod tests {
         let update = |files: &[(&str, &str, u32)]| publish(dir, &some(files), Owner::default()).expect("publish");
         let read = |name: &str| std::fs::read_to_string(dir.join(name)).unwrap_or_else(|_| "none".to_owned());
         update(&[("key", "1", 0o644), ("d/e", "1", 0o644), ("d/sub/f", "1", 0o644), ("d/over", "1", 0o640)]);
+
         let points = [("more", true), ("x/y/file", false), ("key", false), ("d/in", true), ("d/over", false)];
         for (path, is_dir) in points.iter().chain(&points) {
             make_mount_point(dir, Path::new(path), *is_dir).expect(path);
             assert_eq!(dir.join(path).metadata().expect(path).is_dir(), *is_dir, "{path}");
         }
+
         // Open files keep their inodes from being used again.
         let open = points.map(|(path, _)| std::fs::File::open(dir.join(path)).expect(path));
         let shown = || ["key", "d/e", "d/sub/f", "d/over", "d/new"].map(read).join(",");
         assert_eq!(shown(), "1,1,1,1,none");
         assert_eq!(dir.join("d/over").metadata().expect("there").mode() & 0o777, 0o640);
         assert!(!update(&[("key", "1", 0o644), ("d/e", "1", 0o644), ("d/sub/f", "1", 0o644), ("d/over", "1", 0o640)]));
+
         update(&[("key", "2", 0o644), ("d/e", "2", 0o644), ("d/new", "2", 0o644), ("more", "2", 0o644)]);
         assert_eq!(shown(), "2,2,none,,2");
         update(&[]);
         assert_eq!(shown(), ",none,none,,none");
+
         for ((path, _), before) in points.iter().zip(open) {
             assert_eq!(dir.join(path).metadata().expect(path).ino(), before.metadata().expect(path).ino(), "{path}");
         }
@@ -251,17 +265,21 @@ mod tests {
         let temporary = tempfile::tempdir().expect("tempdir");
         let dir = temporary.path();
         assert!(publish(dir, &some(&[("a", "1", 0o644), ("d/e", "2", 0o600)]), Owner::default()).expect("publish"));
+
         let read = |name: &str| std::fs::read_to_string(dir.join(name)).ok();
         assert_eq!((read("a").as_deref(), read("d/e").as_deref()), (Some("1"), Some("2")));
         assert_eq!(std::fs::read_link(dir.join("a")).expect("link"), Path::new("..data/a"));
+
         let old = std::fs::read_link(dir.join(DATA)).expect("link");
         assert!(!publish(dir, &some(&[("a", "1", 0o644), ("d/e", "2", 0o600)]), Owner::default()).expect("again"));
         assert_eq!(std::fs::read_link(dir.join(DATA)).expect("link"), old, "what is the same is left alone");
+
         // Remains of a killed agent.
         std::fs::create_dir(dir.join("..1")).expect("mkdir");
         symlink("nowhere", dir.join(DATA_DRAFT)).expect("symlink");
         assert!(publish(dir, &some(&[("a", "9", 0o400), ("z", "", 0o644)]), Owner::default()).expect("publish"));
         assert_eq!((read("a").as_deref(), read("z").as_deref(), read("d/e")), (Some("9"), Some(""), None));
+
         let names: BTreeSet<String> = std::fs::read_dir(dir)
             .expect("read")
             .map(|entry| entry.expect("entry").file_name().to_string_lossy().into_owned())

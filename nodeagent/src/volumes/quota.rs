@@ -64,10 +64,12 @@ impl Quota {
         let Some((subvolume, limit_bytes)) = noted_size(&disk) else { return Ok(None) };
         let noted = std::fs::read_to_string(disk.top.join(USED)).ok().and_then(|text| text.parse().ok());
         let charged = is_fresh.then(|| QuotaGroup::of(&disk, &subvolume).and_then(|group| group.charged_bytes()));
+
         // Without a note, btrfs may still be counting.
         let charged = charged.and_then(Result::ok).filter(|_| noted.is_some());
         let fresh = charged.map(|bytes| balance(limit_bytes, bytes, measure(&subvolume).bytes).used_bytes);
         let used_bytes = fresh.or(noted).unwrap_or_else(|| measure(&subvolume).bytes);
+
         // An old snapshot can leave less room in the disk than in the quota.
         let free_bytes = disk.free_bytes().map_err(file_error("measure", dir))?;
         Ok(Some(Quota { used_bytes: used_bytes.max(limit_bytes.saturating_sub(free_bytes)), limit_bytes }))
@@ -125,6 +127,7 @@ pub fn enforce(disk: &Disk, subvolume: &Path, size_bytes: u64) -> Result<(), Fil
         if present.as_ref().is_some_and(|(_, bytes)| *bytes >= size_bytes) {
             return Ok(());
         }
+
         btrfs("quota enable", &[&disk.top])?;
         // The waste of existing files is unknown until the next measurement.
         let is_empty = std::fs::read_dir(subvolume)?.next().is_none();
@@ -172,11 +175,13 @@ impl QuotaWatcher {
         while btrfs("quota rescan -s", &[&self.disk.top])?.contains("running") {
             std::thread::sleep(MIN_REST);
         }
+
         let mut files = Usage::default();
         let mut used_bytes = 0;
         let mut last_charged_bytes = 0;
         let mut last_size_bytes = 0;
         let mut walked_at = Instant::now();
+
         while let Some((_, size_bytes)) = noted_size(&self.disk).filter(|(noted, _)| *noted == self.subvolume) {
             self.disk.make_room(size_bytes);
             let charged_bytes = group.charged_bytes()?;
@@ -188,6 +193,7 @@ impl QuotaWatcher {
                 // Until the next walk through so many files has ended, the change counts as waste.
                 self.adjust(&group, balance(size_bytes, charged_bytes, files.bytes))?;
             }
+
             let rested = walked_at.elapsed();
             if (is_urgent && rested >= rest) || (change_bytes > 0 && rested >= MIN_REST.max(rest * 10)) {
                 files = measure(&self.subvolume);
@@ -202,6 +208,7 @@ impl QuotaWatcher {
             }
             std::thread::sleep(TICK);
         }
+
         Ok(())
     }
 

@@ -31,6 +31,7 @@ pub fn remove_tree(dir: &Path) -> Result<(), VolumeError> {
         Ok(found) if found.is_symlink() => return Ok(std::fs::remove_file(dir).map_err(file_error("remove", dir))?),
         _ => {}
     }
+
     match minipod_fs::remove::tree_with_mount_points(dir) {
         Err(error) if error.kind() == io::ErrorKind::ResourceBusy => Err(VolumeError::StillMounted(dir.to_owned())),
         // `NotFound` may be about a single file that something else has removed. So it counts as an error if the
@@ -85,10 +86,12 @@ mod tests {
             super::super::mounts::mount_memory(&volume, "size=4k").expect("mount (needs root)");
         };
         (0..=OTHER_PODS).for_each(add_pod);
+
         let before = bytes_read();
         remove_pod_data(&pod(0)).expect("remove");
         let read = bytes_read() - before;
         assert!(!pod(0).data.exists());
+
         remove_tree(&paths.pods_data()).expect("remove the others");
         assert!(read < 500, "the removal has read {read} bytes");
     }

@@ -32,6 +32,7 @@ fn describe(volume: &Volume, mount: &Mount, names: &[String]) -> String {
         (_, Some(secret)) => format!(" (secret {:?})", secret.secret_name),
         _ => String::new(),
     };
+
     let has = if names.is_empty() { "nothing".to_owned() } else { names.join(", ") };
     format!(
         "subPath {:?}: volume {:?}{source} has no such file, so an empty directory is mounted on {}; the volume has {has}",
@@ -59,9 +60,11 @@ mod tests {
         let pod = Pod { spec: Some(PodSpec { volumes: vec![words, own], ..PodSpec::default() }), ..Pod::default() };
         let volume = paths.volume("words");
         std::fs::create_dir_all(&volume).expect("a volume");
+
         let file = File { bytes: b"word=old".to_vec(), mode: 0o644 };
         let mut files = Files::from([("hello.ini".to_owned(), file.clone()), ("a/b".to_owned(), file.clone())]);
         publish(&volume, &files, Owner::default()).expect("published");
+
         // Starting a container has created this directory for a missing `subPath`.
         std::fs::create_dir_all(volume.join("made/below")).expect("a directory");
         let missing = |name: &str, sub_path: &str| {
@@ -76,10 +79,12 @@ mod tests {
         for bad in ["helo.ini", "a/c", "made", "made/below"] {
             assert!(missing("words", bad).is_some(), "{bad}");
         }
+
         assert_eq!(missing("own", "helo.ini"), None);
         let want = "subPath \"helo.ini\": volume \"words\" (configmap \"greeting\") has no such file, so an empty directory is \
                     mounted on /etc/hello.ini; the volume has a, hello.ini";
         assert_eq!(missing("words", "helo.ini").as_deref(), Some(want));
+
         // A file that was added later is found at the next start.
         files.insert("made".to_owned(), file);
         publish(&volume, &files, Owner::default()).expect("published");

@@ -23,6 +23,7 @@ impl ClockComparison {
             None => !is_off,
         };
         self.contradictions = if is_known { 0 } else { self.contradictions + 1 };
+
         if self.contradictions == ANSWERS_IN_A_ROW {
             self.contradictions = 0;
             let since = warning.as_ref().and_then(|known| known.since).filter(|since| since.seconds <= time.seconds);

@@ -100,6 +100,7 @@ impl WarningFinder {
         let mut watched = Vec::new();
         let mut devices = Vec::new();
         let before_eviction = FreeSpaceLimits::BeforeEviction(self.evictions.clone());
+
         for (path, limits) in [(paths.data().to_owned(), before_eviction), (paths.claims(), FreeSpaceLimits::OfVolume)]
         {
             if let Some(disk) = of_node.remove(&path).filter(|disk| !devices.contains(&disk.device)) {
@@ -109,6 +110,7 @@ impl WarningFinder {
                 watched.push(WatchedFileSystem { claim, path, found: Some(disk.file_system), limits });
             }
         }
+
         let is_own = |disk: MeasuredDisk| disk.is_writable && !devices.contains(&disk.device);
         for (claim, disk) in self.disks.of_claims(states, paths).into_iter().filter(|(_, disk)| disk.is_none_or(is_own))
         {
@@ -117,6 +119,7 @@ impl WarningFinder {
             let path = String::new();
             watched.push(WatchedFileSystem { claim, path, found, limits: FreeSpaceLimits::OfVolume });
         }
+
         watched
     }
 
@@ -128,10 +131,12 @@ impl WarningFinder {
         if *reported == before {
             return;
         }
+
         // The run directory is in memory, so this also works on a full disk.
         if let Err(error) = std::fs::write(self.host.paths.warnings(), reported.encode_to_vec()) {
             tracing::debug!(%error, "the node's warnings are not saved");
         }
+
         let warnings = Some(reported.clone()).filter(|warnings| *warnings != NodeWarnings::default());
         self.host.node.note(|node| node.warnings = warnings);
     }

@@ -74,6 +74,7 @@ fn warning(watched: &WatchedFileSystem, reported: &[FullFileSystem], now: Time) 
     if watched.found.is_none() {
         return before.cloned();
     }
+
     let lacks = [false, true].into_iter().filter_map(|of_inodes| {
         let percent = before.filter(|before| before.lacks_inodes == of_inodes).map(|before| before.below_percent);
         Some((watched.below_percent(of_inodes, percent)?, of_inodes))
@@ -113,6 +114,7 @@ mod tests {
             (110, None),
             (0, Some((1, 8))),
         ];
+
         for (second, (available_bytes, want)) in (0..).zip(rows) {
             let found = FileSystem { available_bytes, capacity_bytes: 1_000, ..FileSystem::default() };
             reported =

@@ -40,8 +40,10 @@ fn arguments(source: Source, volume: &VolumeDescription) -> Vec<String> {
         Source::Disk => (volume.fs_type.as_str(), "defaults", volume.local_path.as_str()),
         Source::Directory => ("none", "bind", volume.local_path.as_str()),
     };
+
     // With `bg`, mount would succeed without a mount, and mount later when the pod may be gone.
     let given = volume.mount_options.iter().flat_map(|options| options.split(',')).filter(|option| *option != "bg");
+
     // All mounts of one disk must agree on this option, so there only the container's mount is read-only.
     let read_only = (volume.read_only && source != Source::Disk).then_some("ro");
     let options: Vec<&str> = [first_option].into_iter().chain(given).chain(read_only).collect();
@@ -55,6 +57,7 @@ pub(crate) async fn mount(source: Source, volume: &VolumeDescription, target: &P
     if is_mounted(target)? {
         return Ok(());
     }
+
     let mut command = Command::new("mount");
     command.args(arguments(source, volume)).arg(target).stdin(lock);
     let problem = match tokio::time::timeout(MOUNT_TIMEOUT, run(command)).await {
@@ -62,6 +65,7 @@ pub(crate) async fn mount(source: Source, volume: &VolumeDescription, target: &P
         Ok(output) => words_of(&output?),
         Err(_) => format!("no answer within {} s", MOUNT_TIMEOUT.as_secs()),
     };
+
     let has_nfs = ["/sbin/mount.nfs", "/usr/sbin/mount.nfs"].iter().any(|path| Path::new(path).exists());
     Err(MountError::Unfit(match source {
         Source::Share if has_nfs => format!("mount failed: {}: {problem}", volume.nfs_share),
@@ -101,10 +105,12 @@ pub(crate) async fn format_if_blank(volume: &VolumeDescription) -> Result<(), Mo
     if run(probe).await?.status.code() != Some(NOTHING_FOUND) {
         return Ok(());
     }
+
     let fs_type = if volume.fs_type.is_empty() { "ext4" } else { &volume.fs_type };
     if !fs_type.chars().all(|letter| letter.is_ascii_alphanumeric()) {
         return Err(MountError::Unfit(format!("spec.local.fsType: found {fs_type:?}: want a name such as ext4")));
     }
+
     let program = format!("mkfs.{fs_type}");
     if volume.read_only || !is_blank(disk.clone()).await? {
         return Err(MountError::Unfit(format!(
@@ -112,6 +118,7 @@ pub(crate) async fn format_if_blank(volume: &VolumeDescription) -> Result<(), Mo
              content is not needed, run {program} on it"
         )));
     }
+
     let mut format = Command::new(&program);
     format.arg(&disk).stdin(Stdio::null());
     match run(format).await? {
@@ -206,6 +213,7 @@ mod tests {
             read_only: true,
             ..VolumeDescription::default()
         };
+
         for (source, expected) in [
             (Source::Share, "-t nfs -o retry=0,noatime,rw,ro -- -a:/x"),
             (Source::Disk, "-t auto -o defaults,noatime,rw -- /dev/x"),

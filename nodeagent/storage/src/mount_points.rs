@@ -37,11 +37,13 @@ pub(crate) fn remove(path: &Path) -> Result<(), MountError> {
     if is_mounted(path)? {
         return Err(MountError::StillMounted(path.to_owned()));
     }
+
     let removed = path.symlink_metadata().and_then(|found| match found.is_dir() {
         true => std::fs::remove_dir(path),
         false if found.is_file() && found.len() > 0 => Err(ErrorKind::DirectoryNotEmpty.into()),
         false => std::fs::remove_file(path),
     });
+
     match removed {
         Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => {
             tracing::warn!(path = %path.display(), "a former mount point has data, and stays");
@@ -65,9 +67,11 @@ mod tests {
         make(&data).and_then(|()| make(&point)).expect("made");
         std::fs::write(data.join("file"), "kept").expect("written");
         mount(Some(&data), &point, None::<&str>, MsFlags::MS_BIND, None::<&str>).expect("mount (needs root)");
+
         let refused = remove(&point);
         umount2(&point, MntFlags::MNT_DETACH).expect("unmounted");
         assert!(matches!(refused, Err(MountError::StillMounted(_))), "{refused:?}");
+
         for path in [&point, &point, &data, &data.join("file")] {
             remove(path).expect("no error");
         }

@@ -98,6 +98,7 @@ impl Records {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(file_error("list", &dir))?,
         };
+
         let mut entries = BTreeMap::new();
         for path in files.iter().map(std::fs::DirEntry::path) {
             if path.extension().is_some_and(|extension| extension == "json") {
@@ -108,6 +109,7 @@ impl Records {
                 std::fs::remove_file(&path).map_err(file_error("remove", &path))?;
             }
         }
+
         Ok(Records { dir, entries: Mutex::new(entries) })
     }
 
@@ -206,11 +208,13 @@ mod tests {
         for record in &both {
             load().expect("loaded").save(record).await.expect("saved");
         }
+
         for record in &both {
             let records = load().expect("loaded");
             assert_eq!(Vec::from_iter(records.in_use()), ["kubernetes.io/csi/d^h"]);
             records.remove(record).await.expect("removed");
         }
+
         assert!(load().expect("loaded").in_use().is_empty());
         std::fs::write(dir.path().join("mounts/damaged.json"), "{").expect("written");
         assert!(load().expect_err("damaged").to_string().contains("damaged.json"));

@@ -41,6 +41,7 @@ fn a_pod_calls_the_api_with_exactly_the_rights_of_its_role() {
         cluster.join();
         let commands = include_str!("../../../docs/guides/service-accounts.md").split("```").nth(1).expect("commands");
         assert!(cluster.ok(commands).contains("Running"));
+
         cluster.run_client("on-host", "hostNetwork: true");
         for pod in ["reader", "on-host"] {
             assert_eq!(
@@ -53,6 +54,7 @@ fn a_pod_calls_the_api_with_exactly_the_rights_of_its_role() {
                 cluster.refused(&format!("minictl exec {pod} -- minictl {command}"), denial);
             }
         }
+
         cluster.ok("minictl delete serviceaccount reader");
         cluster.until("minictl exec reader -- minictl get pods 2>&1 | grep 'ServiceAccount reader was deleted'");
     });
@@ -146,6 +148,7 @@ fn the_account_and_the_mounts_decide_whether_a_container_gets_a_token() {
         let volume = "volumes: [{name: v, emptyDir: {}}]";
         let on = |path: &str| format!("volumeMounts: [{{name: v, mountPath: {path}}}]");
         let confined = "securityContext: {runAsUser: 7, readOnlyRootFilesystem: true}";
+
         for (name, spec, container, has_token) in [
             ("off", "automountServiceAccountToken: false", "", false),
             ("quiet", "serviceAccount: quiet", "", false),
@@ -164,11 +167,13 @@ fn the_account_and_the_mounts_decide_whether_a_container_gets_a_token() {
             let found = cluster.ok(&format!("minictl exec {name} -- sh -c '{look}'"));
             assert_eq!(found, if has_token { "tmpfs" } else { "none" }, "{name}");
             assert_eq!(created.spec().image_pull_secrets.len(), usize::from(spec.contains("quiet")), "{name}");
+
             let original = format!("echo '{}'", manifest(name, spec, container));
             cluster.ok(&format!("{original} | minictl apply -f -; {original} | minictl replace -f -"));
             cluster.until(&format!("minictl get pod {name} -o yaml | minictl replace -f -"));
             assert_eq!(cluster.pod(name).spec, created.spec, "{name}");
         }
+
         let create = |spec: &str| format!("echo '{}' | minictl create -f -", manifest("p", spec, ""));
         cluster.refused(&create("serviceAccountName: nope"), "serviceaccount \"nope\" not found");
         cluster.refused(&create(&VAULT.0.replace("600", "599")), "want 600 to");
@@ -260,6 +265,7 @@ fn only_pods_with_an_account_of_their_own_wait_for_an_old_api_server() {
             pod.spec_mut().service_account_name = account.to_owned();
             node.api.put(pod).await;
         }
+
         node.wait_log("old", "app", "[]").await;
         node.wait_log("new", "app", "[namespace]").await;
         node.wait_event("new", "TokenDelayed").await;

@@ -127,6 +127,7 @@ fn a_plugin_may_fail_hang_or_end_at_each_call() {
                 plugin.start();
                 node.api.wait_for(method, || (plugin.calls(method) > before).then_some(()), String::new).await;
             }
+
             plugin.set_fault("", None);
             plugin.start();
             until_offered(&node, "3/3").await;
@@ -141,9 +142,11 @@ fn a_plugin_may_fail_hang_or_end_at_each_call() {
                 };
                 until_told(&node, &uid, &message).await;
                 assert_eq!(node.log(&uid, "app", 0), "");
+
                 plugin.set_fault(method, None);
                 plugin.start();
                 assert_eq!(shown(&node, &uid, 0).await, "bc: b c", "{uid}");
+
                 node.api.delete(&uid, 0).await;
                 node.wait_finished(&uid).await;
             }
@@ -160,6 +163,7 @@ fn directory_and_mounts(_: &[String]) -> ContainerResponse {
         container_path: target.into(),
         permissions: permissions.into(),
     };
+
     let mount = |host_path, target: &str| Mount { host_path, container_path: target.into(), read_only: true };
     ContainerResponse {
         devices: vec![device("dri", "/dev/dri", "rw"), device("ro", "", "r")],
@@ -243,6 +247,7 @@ fn only_the_plugin_selects_cdi_devices() {
         fs::write(dir.join("nvidia.yaml"), NVIDIA_SPEC.replace("DIR", &dir.to_string_lossy())).expect("a spec");
         fs::write(dir.join("driver"), "driver").expect("a file");
         node.flags.push(format!("--cdi-spec-dirs={}", dir.display()));
+
         let plugin = Plugin::new(&node, false, |ids| ContainerResponse {
             envs: [(GPUS.to_owned(), ids.join(","))].into(),
             ..ContainerResponse::default()
@@ -250,6 +255,7 @@ fn only_the_plugin_selects_cdi_devices() {
         plugin.start();
         node.start(&[]);
         until_offered(&node, "3/3").await;
+
         let script = format!("{SHOW} $(cat /opt/driver 2>/dev/null) $(id -G | grep -ow 44)");
         for (uid, count, is_privileged, wanted) in [
             ("uid-no-gpu", 0, false, ":"),
@@ -265,6 +271,7 @@ fn only_the_plugin_selects_cdi_devices() {
             node.api.put(pod).await;
             assert_eq!(shown(&node, uid, 0).await, wanted);
         }
+
         node.api.put(app("uid-unknown-gpu", 1, SHOW)).await;
         until_told(&node, "uid-unknown-gpu", "CDI device \"nvidia.com/gpu=b\": no spec in").await;
     });

@@ -142,6 +142,7 @@ impl Plugin {
                 std::future::pending().await
             }
         }
+
         match method.as_str() {
             "GetDevicePluginOptions" => unary(request, move |()| self.options.clone()).await,
             "GetPreferredAllocation" => unary(request, prefer_last).await,

@@ -20,6 +20,7 @@ pub fn certificates() -> tempfile::TempDir {
     };
     let issuer = authority("ca");
     authority("other");
+
     for (name, usage) in
         [("server", ExtendedKeyUsagePurpose::ServerAuth), ("client", ExtendedKeyUsagePurpose::ClientAuth)]
     {
@@ -30,6 +31,7 @@ pub fn certificates() -> tempfile::TempDir {
         write(&format!("{name}.pem"), params.signed_by(&key, &issuer).expect("signed").pem());
         write(&format!("{name}-key.pem"), key.serialize_pem());
     }
+
     dir
 }
 

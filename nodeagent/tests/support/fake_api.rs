@@ -261,6 +261,7 @@ impl FakeApi {
             open
         };
         self.send_to_agent(ToAgent::OpenStream(open)).await;
+
         // In an emulated machine, the agent can need seconds to connect while sixty programs start.
         tokio::time::timeout(super::PATIENCE, receiver).await.expect("a tunnel in time").expect("tunnel")
     }
@@ -295,6 +296,7 @@ impl FakeApi {
                         pod.status = Some(PodStatus { conditions, ..status.clone() });
                     }
                 }
+
                 // Like the real API server, remove the object only if somebody has deleted it.
                 let is_deleted =
                     |pod: &Pod| pod.metadata.as_ref().is_some_and(|meta| meta.deletion_timestamp.is_some());
@@ -302,6 +304,7 @@ impl FakeApi {
                     state.pods.remove(&report.uid);
                     state.finished.push(report.uid.clone());
                 }
+
                 state.reports.push(report);
                 Some(ToAgent::PodStatusAck(ack))
             }
@@ -317,6 +320,7 @@ impl FakeApi {
             }
             FromAgent::Hello(_) | FromAgent::LeaseRequest(_) => None,
         };
+
         drop(state);
         self.changed.notify_waiters();
         answer
@@ -358,6 +362,7 @@ impl Nodes for FakeApi {
         for message in first_messages {
             let _ = sender.send(Ok(ServerMessage { message: Some(message) })).await;
         }
+
         let api = self.clone();
         tokio::spawn(async move {
             while let Ok(Some(message)) = incoming.message().await {
@@ -377,6 +382,7 @@ impl Nodes for FakeApi {
         let Some(Frame::Open(id)) = first.frame else {
             return Err(Status::invalid_argument("first frame is not open"));
         };
+
         let (sender, receiver) = mpsc::channel(16);
         let waiting = self.state.lock().expect("lock").tunnels.remove(&id);
         let (_, waiting) = waiting.ok_or_else(|| Status::not_found("nobody waits for this stream"))?;

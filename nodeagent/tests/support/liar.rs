@@ -103,6 +103,7 @@ fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answ
             return std::io::copy(&mut stream, &mut std::io::sink()).map(drop).ok();
         }
     }
+
     let request = String::from_utf8_lossy(&request).into_owned();
     let path_and_query = request.split(' ').nth(1)?;
     let path = path_and_query.split('?').next()?;
@@ -113,12 +114,14 @@ fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answ
         })
     };
     let authorization = header("authorization");
+
     // Some registries follow the `Accept` header strictly. They refuse a request for a layer that accepts only
     // manifests.
     if path.contains("/blobs/") && !header("accept").is_some_and(|types| types.contains("*/*")) {
         let refusal = b"HTTP/1.1 406 Not Acceptable\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
         return stream.write_all(refusal).ok();
     }
+
     let mut form = vec![0; header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0)];
     stream.read_exact(&mut form).ok()?;
     let mut send = |bytes: &[u8]| stream.write_all(bytes).ok();
@@ -129,6 +132,7 @@ fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answ
         let challenge = challenge.replace("HOST", own_host);
         head("401 Unauthorized", &format!("WWW-Authenticate: {challenge}\r\nContent-Length: 0"))
     };
+
     // Prefer an answer for the whole path with its query: a mirror uses the query to choose the registry.
     let mut answer = answers.get(path_and_query).or_else(|| answers.get(path));
     loop {
@@ -145,6 +149,7 @@ fn answer(mut stream: TcpStream, own_host: &str, answers: &BTreeMap<String, Answ
             _ => break,
         };
     }
+
     match answer {
         Some(Answer::Body(kind, body)) => {
             send(ok_head(kind, body.len()).as_bytes())?;

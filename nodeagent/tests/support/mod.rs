@@ -81,6 +81,7 @@ pub fn images() -> &'static [PathBuf; 2] {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
         let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |dir| root.join(dir));
         let archives = ["busybox", "toolbox"].map(|name| target.join("images").join(format!("{name}.oci.tar")));
+
         // Tests run in many processes, and only one of them may make the archives.
         let lock = fs::File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("images.lock")).expect("a lock file");
         lock.lock().expect("the lock");
@@ -145,6 +146,7 @@ impl Node {
     pub async fn on(dir: PathBuf, run: PathBuf, cgroup_root: String) -> Self {
         let log = dir.join("agent.log");
         let (api, _server) = FakeApi::start(POD_CIDR).await;
+
         // By default, a full disk on the test machine must not evict pods or remove images. Tests of these features
         // change the flags.
         let flags = vec![
@@ -332,15 +334,18 @@ impl Node {
                 found.push(format!("process {} {}", pid.display(), String::from_utf8_lossy(&read("cmdline"))));
             }
         }
+
         let mounts = fs::read_to_string("/proc/thread-self/mountinfo").expect("mounts");
         found.extend(mounts.lines().filter(|line| line.contains(uid)).map(|line| format!("mount {line}")));
         let links = run("ip", &["-o", "link"]);
+
         // A link without a pod in its alias can belong to any pod, so it counts.
         let any = " alias minipod:";
         let own = format!(" alias minipod:{uid}");
         let ours = |line: &&str| !line.contains(any) || line.ends_with(&own);
         let veths = links.lines().filter(|line| line.contains("master mptest0")).filter(ours);
         found.extend(veths.map(|line| format!("link {line}")));
+
         let groups = self.cgroups().into_iter().filter(|group| group.to_string_lossy().contains(uid));
         found.extend(groups.map(|group| format!("cgroup {}", group.display())));
         let mut dirs = vec![self.run_dir(), self.data_dir()];
@@ -359,6 +364,7 @@ impl Node {
                 }
             }
         }
+
         found
     }
 
@@ -380,6 +386,7 @@ impl Node {
         let base = Path::new("/sys/fs/cgroup");
         let mut roots = vec![base.to_owned()];
         roots.extend(entries(base).into_iter().filter(|path| path.is_dir()));
+
         // The agent may itself run in a cgroup, so search the whole tree.
         let mut all = Vec::new();
         let mut dirs: Vec<PathBuf> = roots;
@@ -394,6 +401,7 @@ impl Node {
                 }
             }
         }
+
         all.sort();
         all
     }
@@ -406,16 +414,19 @@ impl Drop for Node {
             let lines: Vec<&str> = log.lines().collect();
             eprintln!("the agent's last words:\n{}", lines[lines.len().saturating_sub(80)..].join("\n"));
         }
+
         if let Some(mut agent) = self.agent.take() {
             let _ = agent.kill();
             let _ = agent.wait();
         }
+
         for pod in entries(&self.run_dir().join("pods")) {
             let uid = pod.file_name().unwrap_or_default().to_string_lossy().into_owned();
             if let Err(error) = cleanup::clean_up(&pod, &self.cgroup_root, &uid) {
                 eprintln!("clean up {uid}: {error}");
             }
         }
+
         let mounts = fs::read_to_string("/proc/thread-self/mountinfo").unwrap_or_default();
         let dir = self.dir.to_string_lossy().into_owned();
         for point in
@@ -423,6 +434,7 @@ impl Drop for Node {
         {
             let _ = umount2(point, MntFlags::MNT_DETACH);
         }
+
         for group in self.cgroups().iter().rev() {
             let _ = fs::remove_dir(group);
         }
@@ -450,6 +462,7 @@ pub fn pod(yaml: &str, uid: &str) -> Pod {
     if meta.namespace.is_empty() {
         meta.namespace = "default".to_owned();
     }
+
     pod
 }
 
@@ -476,6 +489,7 @@ pub fn scripts(uid: &str, restart: &str, grace_s: u32, containers: &[(&str, &str
         if !of_list.is_empty() {
             yaml += &format!("  {list}:\n");
         }
+
         for (kind, name, script) in of_list {
             let policy = if kind == "s" { "\n      restartPolicy: Always" } else { "" };
             yaml += &format!(
@@ -485,6 +499,7 @@ pub fn scripts(uid: &str, restart: &str, grace_s: u32, containers: &[(&str, &str
             );
         }
     }
+
     pod(&yaml, uid)
 }
 
@@ -522,6 +537,7 @@ pub fn limits_of(pid: u32) -> (u64, u64) {
             None => mount_of("").join(line("").expect("version 2").trim_start_matches('/')),
         }
     };
+
     let read = |dir: PathBuf, names: [&str; 2]| {
         let text = names.iter().find_map(|name| fs::read_to_string(dir.join(name)).ok());
         let text = text.unwrap_or_else(|| panic!("{names:?} in {}", dir.display()));

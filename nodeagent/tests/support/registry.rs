@@ -78,6 +78,7 @@ impl Registry {
         let dir = tempfile::tempdir().expect("a directory");
         let host = address.to_string();
         let users = dir.path().join("users");
+
         // The bcrypt hash of the password `word`, with the fewest rounds. The password is no secret.
         let line = "user:$2b$04$RB6GR70.lKCxsw0GVH79D.hbnMDo3FMUfeRvVzW.Wi8rfyUZ85sWG\n";
         std::fs::write(&users, line).expect("written");
@@ -88,6 +89,7 @@ impl Registry {
         );
         let file = dir.path().join("config.yml");
         std::fs::write(&file, config).expect("written");
+
         let log = std::fs::File::create(dir.path().join("log")).expect("created");
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(&file).stdin(Stdio::null());
@@ -99,6 +101,7 @@ impl Registry {
             assert!(start.elapsed() < super::PATIENCE, "the registry does not come up: {}", registry.log());
             std::thread::sleep(Duration::from_millis(20));
         }
+
         registry
     }
 

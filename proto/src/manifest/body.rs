@@ -39,15 +39,18 @@ pub fn parse_body(text: &str) -> Result<Body, Problems> {
     if text.len() > MAX_BYTES {
         return Err(tree::too_large(MAX_BYTES).into());
     }
+
     let is_forbidden = |c: char| c.is_control() && !matches!(c, '\t' | '\r' | '\n' | '\u{85}');
     if let Some(index) = text.lines().position(|line| line.contains(is_forbidden)) {
         return Err(tree::at(index + 1, "control characters are not allowed: write them as escapes").into());
     }
+
     let text = spaces::without_marks(text);
     let node = match json::read(&text) {
         Ok(node) => Some(node),
         Err(_) => yaml::read_request(&text)?.into_iter().next(),
     };
+
     let mut body = Body::default();
     if let Some(node) = node {
         find_duplicates(&node, &mut String::new(), &mut body.duplicates);
@@ -100,6 +103,7 @@ mod tests {
         ] {
             assert_eq!(parse_body(text).ok().map(|body| body.json), want, "{text}");
         }
+
         let body = parse_body("a:\n- b: 1\n  b: 2").expect("YAML");
         assert_eq!(body.json, json!({"a": [{"b": 2}]}));
         assert_eq!(body.duplicates, [DuplicateKey { path: "a[0].b".into(), name: "b".into(), line: 3 }]);

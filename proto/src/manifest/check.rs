@@ -157,10 +157,12 @@ impl Checker {
                 self.within(&segment(key), |checker| checker.unknown(message, key));
                 continue;
             };
+
             // A field with the value null counts as absent.
             if value.tree == Tree::Null {
                 continue;
             }
+
             self.within(field.name, |checker| {
                 if let Some(why) = unsupported::refused(message.name, field.name, value) {
                     checker.problem(value.line, format!("known to Kubernetes, not supported by minipod: {why}"));
@@ -171,6 +173,7 @@ impl Checker {
                 json.insert(field.name.to_owned(), converted);
             });
         }
+
         Json::Object(json)
     }
 
@@ -178,6 +181,7 @@ impl Checker {
         if let Some(space) = spaces::name(&key.name) {
             return self.problem(key.line, format!("unknown field, its name has {space}: want plain spaces"));
         }
+
         let mut others = ELSEWHERE.into_iter().filter_map(crate::schema::message);
         let text = if let Some(why) = unsupported::foreign(message.name, &key.name) {
             format!("known to Kubernetes, not supported by minipod: {why}")
@@ -214,6 +218,7 @@ impl Checker {
                     };
                     (key.name.clone(), value)
                 };
+
                 // Manifest templates leave a resource name without an amount if their variable is empty. Such an entry
                 // counts as absent.
                 let is_present =
@@ -289,6 +294,7 @@ impl Checker {
         {
             text.push_str(": put it in quotes");
         }
+
         // Adds a hint if the text would have the right type without its quotes.
         if let Tree::Text(quoted) = &node.tree
             && let Some(plain) = resolve(quoted)
@@ -299,6 +305,7 @@ impl Checker {
         {
             text.push_str(": leave out the quotes");
         }
+
         self.problem(node.line, text);
         Json::Null
     }

@@ -60,6 +60,7 @@ pub(super) fn without_token(node: &Node) -> Option<Node> {
     if tokens.is_empty() {
         return None;
     }
+
     let should_keep = |one: &Node| !tokens.iter().any(|token| token == text(one, "name"));
     let mut node = node.clone();
     let spec = field_mut(&mut node, "spec")?;
@@ -69,6 +70,7 @@ pub(super) fn without_token(node: &Node) -> Option<Node> {
             containers.iter_mut().for_each(|container| retain(container, "volumeMounts", should_keep));
         }
     }
+
     Some(node)
 }
 

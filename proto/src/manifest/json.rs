@@ -32,6 +32,7 @@ pub(super) fn several(text: &str) -> Option<Result<Vec<Node>, Problem>> {
             Err(problem) => return Some(Err(problem)),
         }
     }
+
     reader.peek().is_none().then_some(Ok(all))
 }
 
@@ -71,6 +72,7 @@ impl<'a> Reader<'a> {
         if self.nodes > max_nodes(self.text) {
             return Err(too_many(self.line, max_nodes(self.text)));
         }
+
         let next = self.peek();
         let line = u32::try_from(self.line).unwrap_or(u32::MAX);
         let tree = match next {
@@ -93,15 +95,18 @@ impl<'a> Reader<'a> {
         if self.consume_if(b'}') {
             return Ok(Tree::Map(map));
         }
+
         loop {
             if self.peek() != Some(b'"') {
                 return Err(self.error("a key in double quotes"));
             }
+
             let line = u32::try_from(self.line).unwrap_or(u32::MAX);
             let name = self.string()?;
             if !self.consume_if(b':') {
                 return Err(self.error("':'"));
             }
+
             map.push((Key { line, name }, self.value(depth + 1)?));
             if self.consume_if(b'}') {
                 return Ok(Tree::Map(map));
@@ -118,6 +123,7 @@ impl<'a> Reader<'a> {
         if self.consume_if(b']') {
             return Ok(Tree::List(items));
         }
+
         loop {
             items.push(self.value(depth + 1)?);
             if self.consume_if(b']') {

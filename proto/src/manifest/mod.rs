@@ -121,11 +121,13 @@ fn read_document(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, ob
         let found = check::describe(&node.tree);
         return checker.problem(node.line, format!("found {found}, want an object with apiVersion and kind"));
     };
+
     let api_version = text_field(checker, map, "apiVersion");
     let kind = text_field(checker, map, "kind");
     if let (Some(item_kind), None, None) = (item_kind, &api_version, &kind) {
         return objects.extend(read_manifest_or_export(checker, item_kind, node));
     }
+
     let Some((kind, kind_line)) = kind else {
         return checker.problem(node.line, format!("kind is missing: {WANTED_KIND}"));
     };
@@ -133,6 +135,7 @@ fn read_document(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, ob
     if checker.more_checks.is_some() && group.is_some_and(Kind::is_custom_group) {
         return objects.extend(read_manifest_or_export(checker, Kind::Custom, node));
     }
+
     if let Some(kind) = Kind::from_name(&kind) {
         match api_version {
             Some((found, _)) if kind == Kind::HorizontalPodAutoscaler && found == autoscaler_v1::API_VERSION => {
@@ -151,6 +154,7 @@ fn read_document(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, ob
         }
         return objects.extend(read_manifest_or_export(checker, kind, node));
     }
+
     let listed = kind.strip_suffix("List").filter(|_| !checker.is_nested());
     match listed.map(|listed| (listed.is_empty(), Kind::from_name(listed))) {
         Some((true, _)) => list(checker, map, None, objects),
@@ -219,6 +223,7 @@ fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
     if !checker.problems.is_empty() {
         return None;
     }
+
     let has_empty_class = claim_class::is_stated_empty(kind, &json);
     match Object::from_json(kind, json) {
         Ok(mut object) => {
@@ -259,6 +264,7 @@ pub fn merge_patch(object: &Object, patch_json: &[u8]) -> Result<Object, Problem
     if patch_json.len() > MAX_BYTES {
         return Err(tree::too_large(MAX_BYTES).into());
     }
+
     let Some(kind) = object.kind_of() else { return Err(Problem::new("kind", "the object has no known kind").into()) };
     let text = std::str::from_utf8(patch_json)
         .map_err(|error| Problem::new("", format!("the patch is not UTF-8 at byte {}", error.valid_up_to())))?;
@@ -267,17 +273,20 @@ pub fn merge_patch(object: &Object, patch_json: &[u8]) -> Result<Object, Problem
         let found = check::describe(&patch.tree);
         return Err(Problem::new("", format!("the patch is {found}, want a JSON object")).into());
     };
+
     let mut before = object.clone();
     before.set_type();
     let mut node = Node::from_value(before.to_json(), 0)?;
     let mut checker = Checker::default();
     merge(&mut checker, &mut node, changes);
+
     for (name, expected) in [("apiVersion", kind.api_version()), ("kind", kind.name())] {
         let found = if let Tree::Map(map) = &node.tree { tree::get(map, name) } else { None };
         if found.is_none_or(|found| found.tree != Tree::Text(expected.to_owned())) {
             checker.problem_at(name, 0, format!("cannot be changed by a patch: want {expected}"));
         }
     }
+
     let result = self::object(&mut checker, kind, &node);
     checker.problems.into_result()?;
     result.ok_or_else(|| Problem::new("", "the patch leaves no object").into())
@@ -289,6 +298,7 @@ fn merge(checker: &mut Checker, target: &mut Node, patch: Map) {
     if !matches!(target.tree, Tree::Map(_)) {
         target.tree = Tree::Map(Map::new());
     }
+
     let Tree::Map(map) = &mut target.tree else { return };
     for (key, value) in patch {
         let found_index = map.iter().position(|(known, _)| known.name == key.name);
@@ -298,6 +308,7 @@ fn merge(checker: &mut Checker, target: &mut Node, patch: Map) {
             }
             continue;
         }
+
         let index = found_index.unwrap_or_else(|| {
             map.push((key.clone(), Node { line: 0, tree: Tree::Null }));
             map.len() - 1

@@ -40,10 +40,12 @@ fn integer(text: &str) -> Option<i128> {
         _ if lower.len() > 1 && lower.starts_with('0') => (8, lower.get(1..)?),
         _ => (10, lower.as_str()),
     };
+
     // from_str_radix would accept a second sign.
     if !digits.starts_with(|c: char| c.is_ascii_hexdigit()) {
         return None;
     }
+
     // No field has more than 64 bits. A longer number is read as a float.
     let value = i128::from(u64::from_str_radix(digits, radix).ok()?);
     let value = if negative { -value } else { value };
@@ -72,6 +74,7 @@ mod tests {
             Some(Tree::Number(number)) => format!("#{number}"),
             Some(tree) => format!("{tree:?}"),
         };
+
         for (text, expected) in [
             ("", "null"),
             ("~", "null"),
@@ -98,6 +101,7 @@ mod tests {
         ] {
             assert_eq!(show(text), expected, "{text}");
         }
+
         for text in [
             "100m",
             "1.5Gi",
@@ -118,6 +122,7 @@ mod tests {
         ] {
             assert_eq!(resolve(text), Some(Tree::Text(text.to_owned())), "{text}");
         }
+
         assert_eq!(resolve(&"9".repeat(400)), Some(Tree::Text("9".repeat(400))), "no double holds it");
     }
 }

@@ -43,6 +43,7 @@ fn print_map(out: &mut String, map: serde_json::Map<String, Value>, depth: usize
         if index > 0 {
             indent(out, depth);
         }
+
         out.push_str(&key_text(&key));
         out.push(':');
         match value {
@@ -101,6 +102,7 @@ fn is_plain(text: &str) -> bool {
     let is_safe = |c: char| {
         c.is_ascii_alphanumeric() || matches!(c, '/' | '_' | '.' | '-' | ' ' | ':' | '@' | '+' | '=' | '$' | '(' | ')')
     };
+
     // Some YAML parsers do not read these as text: dates, times, base-60 numbers (`12:30`), exponents and octals.
     let like_a_number = text.starts_with(|c: char| c.is_ascii_digit())
         && text.chars().all(|c| {
@@ -136,6 +138,7 @@ fn print_literal_block(out: &mut String, text: &str, depth: usize) {
         Some(body) => ("|", body),
         None => ("|-", text),
     };
+
     out.push_str(head);
     for line in body.split('\n') {
         out.push('\n');
@@ -168,6 +171,7 @@ fn double_quoted(text: &str) -> String {
             c => out.push(c),
         }
     }
+
     out.push('"');
     out
 }

@@ -46,6 +46,7 @@ fn misplaced_offset(line: &str) -> Option<usize> {
         is_before_text = is_before_text && (c == ' ' || c == '-');
         before = c;
     }
+
     None
 }
 
@@ -99,9 +100,11 @@ mod tests {
         assert_found("a: b\napiVersion:\u{a0}v1\n", 2, "a no-break space (U+00A0) after \"apiVersion:\"");
         assert_found("a:\n\u{a0} b: c\n", 2, "at the beginning of the line");
         assert_found("a:\n  -\u{2003}b\n", 2, "an unusual space (U+2003) after \"-\"");
+
         for plain in ["a: b\u{a0}c", "a: b \u{a0}", "", "a-\u{a0}b: c"] {
             assert_eq!(found(plain), None, "{plain:?}");
         }
+
         assert_eq!(mended("a:\u{a0}b\nc:\u{a0}d\n", 2), "a:\u{a0}b\nc: d\n");
         assert_eq!(without_marks("\u{feff}a\n---\n\u{feff}b\u{feff}"), "a\n---\nb\u{feff}");
     }

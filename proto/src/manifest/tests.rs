@@ -37,6 +37,7 @@ fn syntax_is_told_with_its_place() {
         assert!(!said.contains('\n') && said.contains("not YAML"), "{text:?}: {said}");
         assert!(line == 0 || said.starts_with(&format!("line {line}: ")), "{text:?}: {said}");
     }
+
     let said = refused("{\"a\": 1}\n{\"a\" 1}\n");
     assert!(said.contains("line 2: not JSON"), "what follows an object of JSON is JSON: {said}");
 }
@@ -63,15 +64,18 @@ items:
 - {apiVersion: v1, kind: Secret, metadata: {name: s}, data: {a: aGk=, b: }}
 - {apiVersion: v1, kind: Namespace, metadata: {name: n, labels: *labels}}
 ";
+
     // An anchor is valid only in its own document.
     assert!(refused(text).contains("line 19"), "{}", refused(text));
     let objects = parse(&text.replace(", labels: *labels", "")).unwrap();
     let keys: Vec<String> =
         objects.iter().map(|object| format!("{} {}", object.kind_of().unwrap(), object.key())).collect();
     assert_eq!(keys, ["Pod a", "Secret s", "Namespace n"]);
+
     let spec = objects[0].as_pod().unwrap().spec();
     assert!(spec.host_network);
     assert_eq!(spec.security_context.as_ref().unwrap().run_as_user, Some(16));
+
     let two = &spec.containers[1];
     assert_eq!((two.name.as_str(), two.image.as_str()), ("5", ""));
     assert_eq!(two.resources.as_ref().unwrap().limits["cpu"], "500m");
@@ -79,6 +83,7 @@ items:
     assert_eq!(parse("").unwrap(), []);
     assert_eq!(parse("# nothing\n---\n").unwrap(), []);
     assert_eq!(parse("\u{feff}{apiVersion: v1, kind: PodList, items: [{metadata: {name: a}}]}").unwrap()[0].key(), "a");
+
     let json = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"c"},"data":{"a":"\ud83d\ude00\/"}}"#;
     let Some(object::Kind::ConfigMap(map)) = &parse(json).unwrap()[0].kind else { panic!("a ConfigMap") };
     assert_eq!(map.data["a"], "\u{1f600}/");
@@ -95,6 +100,7 @@ fn what_says_nothing_is_as_good_as_absent() {
         let spec = format!("{{containers: [{{name: a, image: b{container}}}]{spec}}}");
         parse(&format!("{{apiVersion: v1, kind: Pod, metadata: {{name: p{metadata}}}, spec: {spec}}}"))
     };
+
     for (metadata, spec, container) in [
         ("creationTimestamp: null, labels: {}", "", ""),
         ("managedFields: [], selfLink: ''", "resourceClaims: null", ""),
@@ -102,6 +108,7 @@ fn what_says_nothing_is_as_good_as_absent() {
     ] {
         assert_eq!(parsed(metadata, spec, container).unwrap(), plain, "{metadata} {spec} {container}");
     }
+
     for (spec, container) in [
         (
             "securityContext: {seLinuxOptions: {}, windowsOptions: {hostProcess: false}}",
@@ -112,6 +119,7 @@ fn what_says_nothing_is_as_good_as_absent() {
         let objects = parsed("", spec, container).unwrap_or_else(|problems| panic!("{problems}"));
         assert_eq!(crate::unsupported::check(&objects[0]), [], "it is stored too");
     }
+
     for (spec, container, path) in [
         ("resourceClaims: [{name: x}]", "", "spec.resourceClaims"),
         ("volumes: [{name: v, rbd: {}}]", "", "spec.volumes[0].rbd"),
@@ -168,6 +176,7 @@ metadata: {resourceVersion: \"\"}
     let names = |names: &mut dyn Iterator<Item = &String>| names.cloned().collect::<Vec<_>>();
     assert_eq!(names(&mut spec.volumes.iter().map(|volume| &volume.name)), ["data"]);
     assert_eq!(names(&mut spec.containers[0].volume_mounts.iter().map(|mount| &mount.name)), ["data"]);
+
     // Before Kubernetes 1.21 the token was in a Secret.
     let (before, _) = export.split_once("      projected:").unwrap();
     let old = format!(
@@ -178,8 +187,10 @@ metadata: {resourceVersion: \"\"}
         parse(&old).unwrap_or_else(|problems| panic!("{problems}"))[0].as_pod().unwrap().spec().volumes.len(),
         1
     );
+
     let own = parse(&export.replace("kube-api-access-7xk2p", "own")).unwrap_or_else(|problems| panic!("{problems}"));
     assert_eq!(own[0].as_pod().unwrap().spec().volumes.len(), 2, "a token of the author stays");
+
     // Without a uid the manifest comes from its author. So the parser refuses the fields of servers.
     let said = refused(&export.replace("    uid: 1c4b6f6e-0000-4000-8000-000000000000\n", ""));
     for field in ["managedFields", "status.somethingNew"] {
@@ -198,6 +209,7 @@ fn spaces_of_web_pages_are_named() {
     ] {
         assert!(refused(text).contains(says), "{text:?}: {}", refused(text));
     }
+
     let said = refused("apiVersion: v1\nkind: ConfigMap\nmetadata:\n\u{a0}\u{a0}name: a\n");
     assert!(said.starts_with("line 4: [") && said.contains("its name has a no-break space"), "{said}");
     let joined = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n";
@@ -209,6 +221,7 @@ fn limits() {
     assert!(refused(&" ".repeat(MAX_FILE_BYTES + 1)).contains("larger than 64 MiB"));
     let largest = "---\n{apiVersion: v1, kind: Secret, metadata: {name: a}}\n".repeat(MAX_DOCUMENTS);
     assert_eq!(parse(&largest).map(|objects| objects.len()), Ok(100_000));
+
     for (open, inner) in [("[", ""), ("{a: ", ""), ("- ", "x"), ("? ", "x"), ("{\"a\":", ""), ("[", "]")] {
         for count in [MAX_DEPTH + 1, 200_000] {
             let said = refused(&(open.repeat(count) + inner));
@@ -216,11 +229,13 @@ fn limits() {
             assert!(said.contains(expected), "{open:?} {count}: {said}");
         }
     }
+
     let deep = format!("{{\"a\":{}1{}}}", "[".repeat(MAX_DEPTH), "]".repeat(MAX_DEPTH));
     assert!(refused(&deep).contains("nested more than 100 deep"), "{}", refused(&deep));
     for document in ["---\na\n", "{}\n"] {
         assert!(refused(&document.repeat(MAX_DOCUMENTS + 1)).contains("more than 100000 documents"), "{document}");
     }
+
     assert!(refused(&format!("[{}]", "a,".repeat(500_001))).contains("more than 500000 values"));
     // Nine levels with nine aliases each would expand to 387 million values.
     let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
@@ -228,12 +243,14 @@ fn limits() {
         let alias = format!("*a{}", level - 1);
         bomb += &format!("a{level}: &a{level} [{}]\n", [alias.as_str(); 9].join(", "));
     }
+
     let began = Instant::now();
     assert!(refused(&bomb).contains("aliases counted"), "{}", refused(&bomb));
     let mut text_bomb = format!("a: &a {}\nb:\n", "x".repeat(100_000));
     text_bomb += &"- *a\n".repeat(1000);
     assert!(refused(&text_bomb).contains("aliases counted"));
     assert!(refused("a: &a text\nb: {<<: *a}").contains("<< wants a map"));
+
     // A chain of aliases cannot exceed the maximum depth either.
     let mut chain = "a0: &a0 [x]\n".to_owned();
     (1..100).for_each(|level| chain += &format!("a{level}: &a{level} [*a{}]\n", level - 1));
@@ -249,6 +266,7 @@ fn patches() {
         Ok(object) => to_json(&object).split_whitespace().collect::<String>(),
         Err(problems) => format!("error: {problems}"),
     };
+
     let meta = |labels: &str, rest: &str| {
         format!(
             r#"{{"apiVersion":"v1","kind":"Pod","metadata":{{"name":"p"{labels}}},"spec":{{{rest}"containers":[{{"name":"a","image":"b"}}]}}}}"#
@@ -257,6 +275,7 @@ fn patches() {
     assert_eq!(said("{}"), meta(r#","labels":{"a":"b","c":"d"}"#, ""));
     assert_eq!(said(r#"{"metadata":{"labels":{"a":null,"e":"f"}}}"#), meta(r#","labels":{"c":"d","e":"f"}"#, ""));
     assert_eq!(said(r#"{"metadata":{"labels":null}}"#), meta("", ""));
+
     let two = merge_patch(&pod, br#"{"spec":{"containers":[{"name":"z"}],"nodeSelector":{"x":"y"}}}"#).unwrap();
     assert_eq!(two.as_pod().unwrap().spec().containers[0].name, "z");
     for (patch, expected) in [
@@ -277,6 +296,7 @@ fn patches() {
     ] {
         assert_eq!(said(patch), expected, "{patch}");
     }
+
     assert!(merge_patch(&pod, b"\xff").unwrap_err().to_string().contains("not UTF-8 at byte 0"));
 }
 
@@ -362,12 +382,14 @@ fn texts_of_every_kind_come_back() {
         "a\n#b\n",
         "#!/bin/sh\nexit 0\n",
     ];
+
     assert_eq!(value_to_yaml(Json::from("Zürich\u{a0}1")), "\"Zürich\\xa01\"\n", "people read it");
     let data = texts.iter().enumerate().map(|(index, text)| (format!("k{index}"), (*text).to_owned()));
     let map = ConfigMap { data: data.collect(), ..ConfigMap::default() };
     back(&map.into());
     let keys = texts.iter().map(|text| ((*text).to_owned(), "v".to_owned()));
     back(&ConfigMap { data: keys.collect(), ..ConfigMap::default() }.into());
+
     let mut pod = Pod::default();
     let container =
         crate::v1::Container { args: texts.iter().map(|text| (*text).to_owned()).collect(), ..Default::default() };
@@ -458,6 +480,7 @@ fn no_input_makes_it_panic() {
         let _ = parse(&text);
         let _ = merge_patch(&Object::empty(Kind::Pod), text.as_bytes());
     }
+
     // A valid manifest with some bytes removed, inserted or replaced.
     let good = include_str!("../../../deploy/examples/shared-data.yaml").as_bytes();
     for _ in 0..4_000 {

@@ -68,6 +68,7 @@ impl Node {
         if depth > MAX_DEPTH {
             return Err(too_deep(0));
         }
+
         let tree = match value {
             Value::Null => Tree::Null,
             Value::Bool(value) => Tree::Bool(value),
@@ -113,6 +114,7 @@ impl Node {
             let Some(next) = next else { break };
             (node, line) = next;
         }
+
         line
     }
 

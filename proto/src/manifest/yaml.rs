@@ -36,6 +36,7 @@ fn read_with(reader: Reader, text: &str) -> Result<Vec<Node>, Problem> {
             if error.info().contains("recursion limit") {
                 return too_deep(marker.line());
             }
+
             let because = foreign_line(text, marker.line()).or_else(|| odd_space(text, marker.line(), error.info()));
             because.unwrap_or_else(|| {
                 at(marker.line(), format!("not YAML: {} (column {})", error.info(), marker.col() + 1))
@@ -43,6 +44,7 @@ fn read_with(reader: Reader, text: &str) -> Result<Vec<Node>, Problem> {
         })?;
         reader.event(event, span.start.line())?;
     }
+
     Ok(reader.documents)
 }
 
@@ -172,6 +174,7 @@ impl Reader {
         if self.key_is_next() {
             return Err(at(line, "a key must be text, found an alias"));
         }
+
         let Some(anchored) = self.anchors.get(&id) else {
             return Err(at(line, "an alias of something that contains it"));
         };
@@ -180,6 +183,7 @@ impl Reader {
         if self.stack.len() + anchored.height > MAX_DEPTH {
             return Err(too_deep(line));
         }
+
         self.charge(nodes, bytes, line)?;
         let Some(node) = self.anchors.get(&id).map(|anchored| anchored.node.clone()) else { return Ok(()) };
         self.place(node, line)
@@ -227,6 +231,7 @@ impl Reader {
         if !agrees {
             return Err(at(line, "found a value that is not what its tag says".to_owned()));
         }
+
         let number = u32::try_from(line).unwrap_or(u32::MAX);
         if let Some(Open { content: Content::Map { key: key @ None, .. }, .. }) = self.stack.last_mut() {
             *key = Some(match tree {
@@ -243,6 +248,7 @@ impl Reader {
             });
             return Ok(());
         }
+
         self.add(Node { line: number, tree }, anchor)
     }
 
@@ -258,6 +264,7 @@ impl Reader {
             let height = node.height();
             self.anchors.insert(anchor, Anchored { node: node.clone(), nodes, bytes, height });
         }
+
         self.place(node, line)
     }
 
@@ -274,6 +281,7 @@ impl Reader {
                 None => {}
             },
         }
+
         Ok(())
     }
 }

@@ -21,6 +21,7 @@ pub(super) fn claim(walk: &mut Walk, claim: &PersistentVolumeClaim) {
     let problems = &mut walk.problems;
     problems.extend(access_modes(&spec.access_modes));
     let path = "spec.resources[storage]";
+
     match claims::size(claim).map(|text| (text, text.parse::<Quantity>())) {
         None => problems.push(Problem::required(path, "want a size such as 1Gi in resources.requests.storage")),
         Some((text, Err(error))) => problems.push(Problem::invalid(path, text, error)),
@@ -29,6 +30,7 @@ pub(super) fn claim(walk: &mut Walk, claim: &PersistentVolumeClaim) {
         }
         Some(_) => {}
     }
+
     for (path, name) in [
         ("spec.storageClassName", &spec.storage_class_name),
         ("spec.volumeAttributesClassName", &spec.volume_attributes_class_name),
@@ -39,6 +41,7 @@ pub(super) fn claim(walk: &mut Walk, claim: &PersistentVolumeClaim) {
             problems.push(Problem::invalid(path, name, wanted));
         }
     }
+
     if !matches!(spec.volume_mode.as_str(), "" | "Block" | FILESYSTEM) {
         problems.push(Problem::not_supported("spec.volumeMode", &spec.volume_mode, &["Block", FILESYSTEM]));
     }
@@ -55,6 +58,7 @@ pub(super) fn template(walk: &mut Walk, template: &PersistentVolumeClaimTemplate
     if meta != ObjectMeta::default() {
         walk.forbidden("metadata", "only labels and annotations can be set");
     }
+
     let mut inner = Walk::default();
     claim(&mut inner, &PersistentVolumeClaim { spec: template.spec.clone(), ..Default::default() });
     walk.include(inner);
@@ -82,6 +86,7 @@ fn data_source(spec: &PersistentVolumeClaimSpec) -> Option<Problem> {
     });
     let source = spec.data_source_ref.as_ref().or(local.as_ref())?;
     let path = if local.is_some() { "spec.dataSource" } else { "spec.dataSourceRef" };
+
     if source.name.is_empty() {
         Some(Problem::required(format!("{path}.name"), ""))
     } else if source.kind.is_empty() {
@@ -118,6 +123,7 @@ pub(super) fn update(walk: &mut Walk, old: &PersistentVolumeClaim, new: &Persist
         let rule = format!("field can not be less than previous value: want at least {least}, found {now}");
         walk.problems.push(Problem::forbidden("spec.resources.requests.storage", rule));
     }
+
     let before = old.spec.clone().unwrap_or_default();
     // `rest` is the new spec with every permitted change undone.
     let mut rest = new.spec.clone().unwrap_or_default();

@@ -21,6 +21,7 @@ pub fn pod_of_client(pod: &Pod) -> Vec<Problem> {
     if let Some(value) = pod.meta().annotations.get(MIRROR_ANNOTATION).filter(|_| spec.node_name.is_empty()) {
         walk.bad(&mirror_field(), value, "must set spec.nodeName if mirror pod annotation is set");
     }
+
     for (list, containers) in [("initContainers", &spec.init_containers), ("containers", &spec.containers)] {
         for (index, container) in containers.iter().enumerate() {
             for (number, variable) in container.env.iter().enumerate() {
@@ -31,6 +32,7 @@ pub fn pod_of_client(pod: &Pod) -> Vec<Problem> {
             }
         }
     }
+
     walk.problems
 }
 
@@ -87,6 +89,7 @@ mod tests {
             assert!(found.contains(expected) && found.is_empty() == expected.is_empty(), "{divisor}: {found}");
             assert_eq!(validate::create(&pod), []);
         }
+
         let mirror = pod(MIRROR, "limits.cpu", "1");
         assert_eq!(validate::update(&pod("", "limits.cpu", "1"), &mirror).len(), 1);
         assert_eq!(validate::update(&mirror, &mirror), []);

@@ -37,8 +37,10 @@ pub(super) fn all(walk: &mut Walk, spec: &PodSpec) {
     if spec.containers.is_empty() {
         walk.missing("containers", "want at least one container");
     }
+
     walk.each("initContainers", &spec.init_containers, |walk, one| container(walk, one, spec, ContainerKind::Init));
     walk.each("containers", &spec.containers, |walk, one| container(walk, one, spec, ContainerKind::App));
+
     // No two containers of a pod may have the same name, because the name identifies a container in logs, in exec and
     // in the pod's directories.
     walk.unique("initContainers", "name", spec.init_containers.iter().map(|one| one.name.as_str()));
@@ -48,6 +50,7 @@ pub(super) fn all(walk: &mut Walk, spec: &PodSpec) {
             walk.duplicate(&format!("containers[{index}].name"), &one.name);
         }
     }
+
     host_ports(walk, spec);
     for (index, one) in spec.ephemeral_containers.iter().enumerate() {
         walk.within(&format!("ephemeralContainers[{index}]"), |walk| {
@@ -75,6 +78,7 @@ fn ephemeral(walk: &mut Walk, debug: &EphemeralContainer, spec: &PodSpec) {
     for (field, _) in forbidden.iter().filter(|(_, set)| *set) {
         walk.forbidden(field, "cannot be set for an Ephemeral Container");
     }
+
     for (index, mount) in debug.volume_mounts.iter().enumerate() {
         for (field, text) in [("subPath", &mount.sub_path), ("subPathExpr", &mount.sub_path_expr)] {
             if !text.is_empty() {
@@ -82,9 +86,11 @@ fn ephemeral(walk: &mut Walk, debug: &EphemeralContainer, spec: &PodSpec) {
             }
         }
     }
+
     if !debug.target_container_name.is_empty() && spec.container(&debug.target_container_name).is_none() {
         walk.not_found("targetContainerName", &debug.target_container_name, "want the name of a container of the pod");
     }
+
     let mut plain = debug.as_container();
     // Clear the fields that were refused above, so that problems inside them are not reported as well.
     plain.ports.clear();
@@ -104,6 +110,7 @@ fn host_ports(walk: &mut Walk, spec: &PodSpec) {
             if list == "initContainers" && !container.is_sidecar() {
                 continue;
             }
+
             for (number, port) in container.ports.iter().enumerate().filter(|(_, port)| port.host_port > 0) {
                 let protocol = if port.protocol.is_empty() { "TCP" } else { &port.protocol };
                 if !seen.insert((port.host_port, protocol, port.host_ip.as_str())) {
@@ -122,14 +129,17 @@ fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, container_k
     } else if container.image.contains(char::is_whitespace) {
         walk.bad("image", &container.image, "want no white space");
     }
+
     if container.working_dir.contains('\0') {
         walk.bad("workingDir", &container.working_dir, "want no NUL byte");
     }
+
     for (field, texts) in [("command", &container.command), ("args", &container.args)] {
         for (index, text) in texts.iter().enumerate().filter(|(_, text)| text.contains('\0')) {
             walk.bad(&format!("{field}[{index}]"), text, "want no NUL byte");
         }
     }
+
     walk.each("ports", &container.ports, |walk, one| port(walk, one, spec.host_network));
     walk.unique("ports", "name", container.ports.iter().map(|port| port.name.as_str()));
     walk.each("env", &container.env, |walk, one| variable(walk, one, spec));
@@ -139,6 +149,7 @@ fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, container_k
             walk,
             &[("configMapRef", source.config_map_ref.is_some()), ("secretRef", source.secret_ref.is_some())],
         );
+
         let names = [
             ("configMapRef.name", source.config_map_ref.as_ref().map(|map| &map.name)),
             ("secretRef.name", source.secret_ref.as_ref().map(|secret| &secret.name)),
@@ -153,6 +164,7 @@ fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, container_k
     mounts(walk, container, spec);
     walk.word("imagePullPolicy", &container.image_pull_policy, &["Always", "IfNotPresent", "Never"]);
     walk.form_if_set("terminationMessagePath", &container.termination_message_path, absolute);
+
     let policies = ["File", "FallbackToLogsOnError"];
     walk.word("terminationMessagePolicy", &container.termination_message_policy, &policies);
     restarts(walk, container);
@@ -171,6 +183,7 @@ fn port(walk: &mut Walk, port: &ContainerPort, host_network: bool) {
             format!("want the containerPort {} with hostNetwork", port.container_port),
         );
     }
+
     walk.word("protocol", &port.protocol, &["TCP", "UDP", "SCTP"]);
     walk.form_if_set("hostIP", &port.host_ip, ip);
 }
@@ -209,6 +222,7 @@ fn value_source(walk: &mut Walk, source: &EnvVarSource, spec: &PodSpec) {
             ("fileKeyRef", source.file_key_ref.is_some()),
         ],
     );
+
     let keys = [
         ("configMapKeyRef", source.config_map_key_ref.as_ref().map(|map| (&map.name, &map.key))),
         ("secretKeyRef", source.secret_key_ref.as_ref().map(|secret| (&secret.name, &secret.key))),
@@ -219,6 +233,7 @@ fn value_source(walk: &mut Walk, source: &EnvVarSource, spec: &PodSpec) {
             walk.form("key", key, config_key);
         });
     }
+
     walk.given("fileKeyRef", source.file_key_ref.as_ref(), |walk, file| file_ref(walk, file, spec));
     if let Some(field) = &source.field_ref {
         const FIELDS: [&str; 9] = [
@@ -234,6 +249,7 @@ fn value_source(walk: &mut Walk, source: &EnvVarSource, spec: &PodSpec) {
         ];
         walk.within("fieldRef", |walk| field_ref(walk, field, &FIELDS));
     }
+
     walk.given("resourceFieldRef", source.resource_field_ref.as_ref(), |walk, field| resource_ref(walk, field, spec));
 }
 
@@ -270,6 +286,7 @@ pub(super) fn resource_ref(walk: &mut Walk, field: &ResourceFieldSelector, spec:
     if !field.container_name.is_empty() && spec.container(&field.container_name).is_none() {
         walk.bad("containerName", &field.container_name, "want the name of a container of the pod");
     }
+
     let known = field.resource.split_once('.').is_some_and(|(side, name)| {
         let standard = matches!(name, "cpu" | "memory" | "ephemeral-storage") || name.starts_with("hugepages-");
         matches!(side, "limits" | "requests") && standard
@@ -281,6 +298,7 @@ pub(super) fn resource_ref(walk: &mut Walk, field: &ResourceFieldSelector, spec:
             "want limits.NAME or requests.NAME with cpu, memory, ephemeral-storage or hugepages-SIZE",
         );
     }
+
     match field.divisor.parse::<crate::quantity::Quantity>() {
         Ok(divisor) if divisor.sign() < 0 => walk.bad("divisor", &field.divisor, "want 0 (stands for 1) or more"),
         Err(error) if !field.divisor.is_empty() => walk.wrong("divisor", error.to_string()),
@@ -298,6 +316,7 @@ fn mounts(walk: &mut Walk, container: &Container, spec: &PodSpec) {
             let wanted = "want None or HostToContainer with hostUsers: false, such mounts do not reach the node";
             walk.bad("mountPropagation", "Bidirectional", wanted);
         }
+
         if !spec.volumes.iter().any(|volume| volume.name == mount.name) {
             let names: Vec<&str> = spec.volumes.iter().map(|volume| volume.name.as_str()).collect();
             let wanted = match names.as_slice() {
@@ -327,19 +346,23 @@ fn volume_mount(walk: &mut Walk, mount: &VolumeMount) {
         // A relative path begins at the container's root.
         walk.form("mountPath", &mount.mount_path, relative);
     }
+
     if mount.mount_path.contains(':') {
         walk.bad("mountPath", &mount.mount_path, "want no ':'");
     }
+
     walk.form_if_set("subPath", &mount.sub_path, relative);
     walk.form_if_set("subPathExpr", &mount.sub_path_expr, relative);
     if !mount.sub_path.is_empty() && !mount.sub_path_expr.is_empty() {
         walk.bad("subPathExpr", &mount.sub_path_expr, "want either subPath or subPathExpr");
     }
+
     walk.word("mountPropagation", &mount.mount_propagation, &["None", "HostToContainer", "Bidirectional"]);
     walk.word("recursiveReadOnly", &mount.recursive_read_only, &["Disabled", "IfPossible", "Enabled"]);
     if matches!(mount.recursive_read_only.as_str(), "IfPossible" | "Enabled") && !mount.read_only {
         walk.bad("recursiveReadOnly", &mount.recursive_read_only, "want readOnly: true beside it");
     }
+
     let propagates = !matches!(mount.mount_propagation.as_str(), "" | "None");
     if mount.recursive_read_only == "Enabled" && propagates {
         walk.bad("mountPropagation", &mount.mount_propagation, "want None beside recursiveReadOnly: Enabled");
@@ -352,6 +375,7 @@ fn resize_policies(walk: &mut Walk, container: &Container, spec: &PodSpec) {
     if own != "Never" {
         return;
     }
+
     walk.each("resizePolicy", &container.resize_policy, |walk, policy| {
         if policy.restart_policy == "RestartContainer" {
             walk.bad(
@@ -372,6 +396,7 @@ fn restarts(walk: &mut Walk, container: &Container) {
     if rules.len() > MAX_RESTART_RULES {
         walk.wrong("restartPolicyRules", format!("has {} rules, want at most {MAX_RESTART_RULES}", rules.len()));
     }
+
     walk.each("restartPolicyRules", rules, |walk, rule| {
         walk.must_be("action", &rule.action, &["Restart", "RestartAllContainers"]);
         let Some(codes) = &rule.exit_codes else { return walk.missing("exitCodes", "a rule wants its exit codes") };
@@ -391,6 +416,7 @@ fn probes(walk: &mut Walk, container: &Container, (spec, container_kind): (&PodS
         ("readinessProbe", &container.readiness_probe),
         ("startupProbe", &container.startup_probe),
     ];
+
     let is_plain_init = container_kind == ContainerKind::Init && !container.is_sidecar();
     for (field, found) in probes {
         let Some(found) = found else { continue };
@@ -399,6 +425,7 @@ fn probes(walk: &mut Walk, container: &Container, (spec, container_kind): (&PodS
         }
         walk.within(field, |walk| probe(walk, found, field));
     }
+
     if let Some(found) = &container.lifecycle {
         if is_plain_init {
             walk.forbidden("lifecycle", NOT_FOR_INIT);
@@ -417,6 +444,7 @@ fn probe(walk: &mut Walk, probe: &Probe, kind: &str) {
             ("grpc", probe.grpc.is_some()),
         ],
     );
+
     let numbers = [
         ("initialDelaySeconds", probe.initial_delay_seconds),
         ("timeoutSeconds", probe.timeout_seconds),
@@ -430,6 +458,7 @@ fn probe(walk: &mut Walk, probe: &Probe, kind: &str) {
     if kind != "readinessProbe" && probe.success_threshold > 1 {
         walk.bad("successThreshold", probe.success_threshold, "want 1 for liveness and startup");
     }
+
     match probe.termination_grace_period_seconds {
         Some(seconds) if kind == "readinessProbe" => {
             walk.bad("terminationGracePeriodSeconds", seconds, "want none, readiness ends nothing");
@@ -437,6 +466,7 @@ fn probe(walk: &mut Walk, probe: &Probe, kind: &str) {
         Some(seconds) => walk.between("terminationGracePeriodSeconds", seconds, 1, i64::MAX),
         None => {}
     }
+
     actions(walk, probe.exec.as_ref(), probe.http_get.as_ref(), probe.tcp_socket.as_ref());
     if let Some(action) = &probe.grpc {
         walk.between("grpc.port", action.port.into(), 1, 65_535);
@@ -511,6 +541,7 @@ fn is_signal(name: &str) -> bool {
         "ALRM", "TERM", "STKFLT", "CHLD", "CONT", "STOP", "TSTP", "TTIN", "TTOU", "URG", "XCPU", "XFSZ", "VTALRM",
         "PROF", "WINCH", "IO", "POLL", "PWR", "SYS",
     ];
+
     let Some(name) = name.strip_prefix("SIG") else { return false };
     let has_offset = |prefix: &str, max_offset: u32| {
         let offset = name.strip_prefix(prefix).and_then(|digits| digits.parse::<u32>().ok());

@@ -23,11 +23,13 @@ pub(super) fn object(walk: &mut Walk, object: &Object, kind: Kind) {
                 walk.bad("generateName", &meta.generate_name, "want the beginning of a name, as in web-");
             }
         }
+
         match (meta.name.is_empty(), meta.generate_name.is_empty()) {
             (true, true) => walk.missing("name", "want a name or a generateName"),
             (true, false) => {}
             (false, _) => walk.bad_unless("name", &meta.name, kind.check_name(&meta.name)),
         }
+
         match (kind.namespaced(), meta.namespace.is_empty()) {
             // A custom resource may lack a namespace: its CustomResourceDefinition says whether it needs one.
             (true, true) if kind == Kind::Custom => {}
@@ -36,6 +38,7 @@ pub(super) fn object(walk: &mut Walk, object: &Object, kind: Kind) {
             (false, true) => {}
             (false, false) => walk.bad("namespace", &meta.namespace, format!("want none, a {kind} is in no namespace")),
         }
+
         labels(walk, "labels", &meta.labels);
         let mut bytes = 0;
         for (key, value) in &meta.annotations {
@@ -43,9 +46,11 @@ pub(super) fn object(walk: &mut Walk, object: &Object, kind: Kind) {
             // As in Kubernetes, the prefix of an annotation's key may have upper-case letters.
             walk.bad_unless("annotations", key, qualified_name(&key.to_ascii_lowercase()));
         }
+
         if bytes > MAX_ANNOTATION_BYTES {
             walk.wrong("annotations", format!("have {bytes} bytes, want at most {MAX_ANNOTATION_BYTES}"));
         }
+
         walk.each("finalizers", &meta.finalizers, |walk, name| walk.form("", name, qualified_name));
         walk.each("ownerReferences", &meta.owner_references, |walk, owner| {
             let fields =

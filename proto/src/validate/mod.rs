@@ -69,6 +69,7 @@ fn checked(object: &Object) -> Walk {
         walk.missing("kind", "want an object of a known kind");
         return walk;
     };
+
     // The manifest parser reports these problems too, but not all objects come from a manifest.
     walk.problems = unsupported::check(object);
     meta::object(&mut walk, object, kind);
@@ -84,6 +85,7 @@ fn checked(object: &Object) -> Walk {
         Some(object::Kind::Document(document)) => small::document(&mut walk, document, kind),
         Some(object::Kind::Namespace(_)) | None => {}
     }
+
     walk
 }
 

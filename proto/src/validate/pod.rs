@@ -29,6 +29,7 @@ pub(super) fn pod(walk: &mut Walk, pod: &Pod) {
         if let Some(seconds) = spec.active_deadline_seconds {
             walk.between("activeDeadlineSeconds", seconds, 1, i32::MAX.into());
         }
+
         names(walk, spec);
         dns(walk, spec);
         scheduling::pod(walk, spec);
@@ -75,6 +76,7 @@ fn hostname_override(walk: &mut Walk, spec: &PodSpec) {
     if spec.hostname_override.is_empty() {
         return;
     }
+
     walk.form(FIELD, &spec.hostname_override, dns_subdomain);
     if spec.hostname_override.len() > MAX_HOSTNAME_BYTES {
         walk.bad(FIELD, &spec.hostname_override, format!("want at most {MAX_HOSTNAME_BYTES} characters"));
@@ -98,11 +100,13 @@ fn dns_config(walk: &mut Walk, config: &PodDnsConfig) {
         let rule = format!("must not have more than {MAX_NAMESERVERS} nameservers");
         walk.bad("nameservers", config.nameservers.join(","), rule);
     }
+
     walk.each("nameservers", &config.nameservers, |walk, server| walk.form("", server, ip));
     let bytes: usize = config.searches.iter().map(|search| search.len() + 1).sum();
     if config.searches.len() > MAX_SEARCHES || bytes > MAX_SEARCH_BYTES + 1 {
         walk.wrong("searches", format!("want at most {MAX_SEARCHES} with {MAX_SEARCH_BYTES} bytes together"));
     }
+
     walk.each("searches", &config.searches, |walk, search| {
         // A search domain may end with a dot, and each label may have underscores (as SRV records do). `dns_subdomain`
         // allows neither. Earlier releases accepted a hyphen at either end.

@@ -18,10 +18,12 @@ fn is_unchanged(path: &str, old: &Value, new: &Value) -> bool {
     if old == new {
         return true;
     }
+
     let path = path.trim_start_matches(['.', '[']);
     if old.get(path).is_some() || new.get(path).is_some() {
         return old[path] == new[path];
     }
+
     let (step, rest) = path.split_at(path.find(['.', '[']).unwrap_or(path.len()));
     match step.strip_suffix(']').and_then(|index| index.parse::<usize>().ok()) {
         Some(index) => is_unchanged(rest, &old[index], &new[index]),

@@ -49,6 +49,7 @@ fn check_order(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
             walk.forbidden(list, format!("{list} may not be added or removed on resize"));
             continue;
         }
+
         for (index, _) in old.iter().zip(new).enumerate().filter(|(_, (old, new))| old.name != new.name) {
             walk.forbidden(
                 &format!("{list}[{index}].name"),
@@ -76,11 +77,13 @@ fn check_fixed_part(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
     if old.resources != new.resources {
         walk.forbidden("", "only cpu and memory resources are mutable at pod-level");
     }
+
     let pairs = old.init_containers.iter().zip(&new.init_containers).enumerate();
     for (index, _) in pairs.filter(|(_, (old, new))| old != new) {
         let rule = "only cpu and memory resources for init or sidecar containers are mutable";
         walk.forbidden(&format!("initContainers[{index}]"), rule);
     }
+
     new.resources.clone_from(&old.resources);
     new.init_containers.clone_from(&old.init_containers);
     if old != new {
@@ -101,11 +104,13 @@ fn changed_resources(old: &Pod, new: &Pod) -> Vec<Problem> {
             (Some(_), None) => walk.forbidden("resources", "pod-level resources cannot be removed, only changed"),
             (old, new) => walk.within("resources", |walk| check_removal(walk, "pod-level resource", old, new)),
         }
+
         for (list, old, new) in lists(old_spec, new_spec) {
             for (index, (old, new)) in old.iter().zip(new).enumerate().filter(|(_, (old, new))| old != new) {
                 walk.within(&format!("{list}[{index}]"), |walk| container(walk, old, new, list == "initContainers"));
             }
         }
+
         if let (Ok(before), Ok(after)) = (qos_class(old_spec), qos_class(new_spec))
             && before != after
         {
@@ -138,6 +143,7 @@ fn check_request(walk: &mut Walk, pod: &Pod, request: &ResizeRequest) {
     if request.containers.is_empty() && request.resources.is_none() {
         walk.missing("containers", "want the new resources of at least one container, or of the pod");
     }
+
     walk.given("resources", request.resources.as_ref(), check_change);
     let known = || pod.spec().all_containers().map(|one| one.name.as_str()).collect::<Vec<_>>().join(", ");
     walk.unique("containers", "name", request.containers.iter().map(|one| one.name.as_str()));
@@ -257,6 +263,7 @@ spec:
         .expect("good")
         .remove(0);
         crate::defaults::apply(&mut object);
+
         let old = object.as_pod().expect("a pod").clone();
         let mut new = old.clone();
         let resources = ResourceRequirements { requests: [("cpu".into(), "500m".into())].into(), ..Default::default() };
@@ -283,6 +290,7 @@ spec:
             crate::defaults::apply(&mut object);
             object.as_pod().expect("a pod").clone()
         };
+
         let reordered = "spec.containers[0].name: Forbidden: containers may not be renamed or reordered on resize, \
                          spec.containers[1].name: Forbidden: containers may not be renamed or reordered on resize";
         for (from, to, want) in [

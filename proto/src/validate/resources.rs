@@ -32,6 +32,7 @@ pub(super) fn quantities(walk: &mut Walk, field: &str, map: &BTreeMap<String, St
                 "want cpu, memory, ephemeral-storage, hugepages-SIZE or a name such as example.com/gpu",
             );
         }
+
         let amount = match text.parse::<Quantity>() {
             Ok(amount) => amount,
             Err(error) => {
@@ -39,6 +40,7 @@ pub(super) fn quantities(walk: &mut Walk, field: &str, map: &BTreeMap<String, St
                 continue;
             }
         };
+
         if amount.sign() < 0 {
             walk.bad(&path, text, "must be greater than or equal to 0");
         } else if name == CPU && !amount.is_whole_in(1000) {
@@ -55,6 +57,7 @@ fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
     let same = |(name, text): &(&String, &String)| resources.limits.get(*name) == Some(*text);
     let own = resources.requests.iter().filter(|pair| !same(pair)).map(|(name, text)| (name.clone(), text.clone()));
     quantities(walk, "requests", &own.collect());
+
     let parsed = |map: &BTreeMap<String, String>, name: &str| map.get(name)?.parse::<Quantity>().ok();
     for (name, text) in &resources.requests {
         let request = parsed(&resources.requests, name);
@@ -102,6 +105,7 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
     if let Err(error @ crate::resources::ResourceError::Overflow { .. }) = pod_requests(spec) {
         walk.wrong("", error.to_string());
     }
+
     let Some(resources) = &spec.resources else { return };
     walk.within("resources", |walk| {
         requirements(walk, resources);
@@ -110,6 +114,7 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
                 walk.bad(field, name, "want cpu, memory or hugepages-SIZE for the pod as a whole");
             }
         }
+
         let containers = PodSpec { resources: None, overhead: BTreeMap::new(), ..spec.clone() };
         let (Ok(sum), Ok(own)) = (pod_requests(&containers), Resources::from_map(&resources.requests)) else { return };
         for (name, text) in &resources.requests {
@@ -118,6 +123,7 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
                 walk.bad(&format!("requests.{name}"), text, format!("want at least the {amount} of its containers"));
             }
         }
+
         let Ok(limits) = Resources::from_map(&resources.limits) else { return };
         for container in spec.all_containers() {
             let Ok(limit) =
@@ -125,6 +131,7 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
             else {
                 continue;
             };
+
             for (name, text) in &resources.limits {
                 if limit.get(name) > limits.get(name) {
                     walk.bad(

@@ -46,6 +46,7 @@ fn toleration(walk: &mut Walk, toleration: &Toleration) {
         "Exists" if !toleration.value.is_empty() => walk.bad("value", &toleration.value, "want none with Exists"),
         _ => walk.form("value", &toleration.value, label_value),
     }
+
     walk.word("effect", &toleration.effect, &EFFECTS);
     if let Some(seconds) = toleration.toleration_seconds
         && toleration.effect != NO_EXECUTE
@@ -69,6 +70,7 @@ fn affinity(walk: &mut Walk, affinity: &Affinity) {
             }
             walk.each("nodeSelectorTerms", &selector.node_selector_terms, node_term);
         });
+
         let preferred = &nodes.preferred_during_scheduling_ignored_during_execution;
         walk.each("preferredDuringSchedulingIgnoredDuringExecution", preferred, |walk, one| {
             walk.between("weight", one.weight.into(), 1, 100);
@@ -78,6 +80,7 @@ fn affinity(walk: &mut Walk, affinity: &Affinity) {
             }
         });
     });
+
     let pods = affinity.pod_affinity.as_ref().map(|pods| {
         let required = &pods.required_during_scheduling_ignored_during_execution;
         ("podAffinity", required, &pods.preferred_during_scheduling_ignored_during_execution)
@@ -86,6 +89,7 @@ fn affinity(walk: &mut Walk, affinity: &Affinity) {
         let required = &pods.required_during_scheduling_ignored_during_execution;
         ("podAntiAffinity", required, &pods.preferred_during_scheduling_ignored_during_execution)
     });
+
     for (field, required, preferred) in pods.into_iter().chain(against) {
         walk.within(field, |walk| {
             walk.each("requiredDuringSchedulingIgnoredDuringExecution", required, pod_term);
@@ -150,6 +154,7 @@ fn label_keys(walk: &mut Walk, field: &str, keys: &[String], selector: Option<&L
     if !keys.is_empty() && selector.is_none() {
         walk.wrong(field, "want a labelSelector beside it");
     }
+
     walk.each(field, keys, |walk, key| {
         walk.form("", key, qualified_name);
         let used = selector.is_some_and(|selector| {
@@ -171,6 +176,7 @@ fn spread(walk: &mut Walk, constraint: &TopologySpreadConstraint) {
             walk.bad("minDomains", domains, "want it with whenUnsatisfiable: DoNotSchedule only");
         }
     }
+
     walk.word("nodeAffinityPolicy", &constraint.node_affinity_policy, &["Honor", "Ignore"]);
     walk.word("nodeTaintsPolicy", &constraint.node_taints_policy, &["Honor", "Ignore"]);
     label_selector(walk, "labelSelector", constraint.label_selector.as_ref());

@@ -87,9 +87,11 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
             "want false with hostPID, the node's processes are not the pod's to share",
         );
     }
+
     if spec.has_own_users() {
         own_users(walk, spec);
     }
+
     windows::host_processes(walk, spec);
     let Some(context) = &spec.security_context else { return };
     walk.within("securityContext", |walk| pod_context(walk, context, spec));
@@ -104,6 +106,7 @@ fn own_users(walk: &mut Walk, spec: &PodSpec) {
             walk.bad(field, true, "want false with hostUsers: false, the pod's users have no rights there");
         }
     }
+
     walk.each("volumes", &spec.volumes, |walk, volume| {
         if volume.image.is_some() {
             walk.wrong(
@@ -136,6 +139,7 @@ fn pod_context(walk: &mut Walk, context: &PodSecurityContext, spec: &PodSpec) {
         if sysctl.name.len() > MAX_SYSCTL_BYTES || !dotted.split('.').all(part) {
             walk.bad("name", &sysctl.name, "want the name of a kernel parameter such as net.ipv4.tcp_syncookies");
         }
+
         // The node refuses a parameter that belongs to no namespace.
         let ipc = ["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."];
         let own_net = dotted.starts_with("net.");
@@ -162,6 +166,7 @@ pub(super) fn container(walk: &mut Walk, context: Option<&SecurityContext>, spec
         if context.proc_mount == "Unmasked" && !spec.has_own_users() {
             walk.bad("procMount", "Unmasked", "want spec.hostUsers: false beside it, or root could change the node");
         }
+
         // Kubernetes refuses only this spelling, and manifests such as MetalLB's rely on that. The pair does no harm:
         // the container gets the capability, and its programs can gain no further rights.
         let admin = context.capabilities.iter().flat_map(|all| &all.add).any(|name| name == "CAP_SYS_ADMIN");
@@ -172,6 +177,7 @@ pub(super) fn container(walk: &mut Walk, context: Option<&SecurityContext>, spec
                 "want true for a container that is privileged or has CAP_SYS_ADMIN",
             );
         }
+
         for (field, names) in context
             .capabilities
             .iter()

@@ -54,11 +54,13 @@ pub(super) fn secret_type(walk: &mut Walk, secret: &Secret) {
         let text = secret.string_data.get(key).map(|text| text.as_bytes());
         text.or_else(|| secret.data.get(key).map(AsRef::as_ref))
     };
+
     let mut missing = |key: &str| {
         let found: Vec<&str> = secret.data.keys().chain(secret.string_data.keys()).map(String::as_str).collect();
         let found = if found.is_empty() { "none".to_owned() } else { found.join(", ") };
         walk.missing(&format!("data[{key:?}]"), &format!("the type {} needs this key, found {found}", secret.r#type));
     };
+
     match secret.r#type.as_str() {
         "kubernetes.io/tls" => {
             ["tls.crt", "tls.key"].into_iter().filter(|key| value(key).is_none()).for_each(missing);
@@ -137,9 +139,11 @@ pub(super) fn budget(walk: &mut Walk, budget: &PodDisruptionBudget) {
                 walk.bad_unless(field, amount, Amount::read(amount).map(drop));
             }
         }
+
         if let (Some(_), Some(most)) = (&spec.min_available, &spec.max_unavailable) {
             walk.bad("maxUnavailable", most, "want it or minAvailable, not both");
         }
+
         label_selector(walk, "selector", spec.selector.as_ref());
         let policy = &spec.unhealthy_pod_eviction_policy;
         walk.word("unhealthyPodEvictionPolicy", policy, &[IF_HEALTHY_BUDGET, ALWAYS_ALLOW]);
@@ -173,6 +177,7 @@ pub(super) fn event(walk: &mut Walk, event: &Event) {
     if !has_event_time {
         return;
     }
+
     let texts = [
         ("reportingComponent", &event.reporting_component, MAX_MESSAGE_CHARS),
         ("reportingInstance", &event.reporting_instance, MAX_WORD_CHARS),
@@ -180,6 +185,7 @@ pub(super) fn event(walk: &mut Walk, event: &Event) {
         ("reason", &event.reason, MAX_WORD_CHARS),
         ("message", &event.message, MAX_MESSAGE_CHARS),
     ];
+
     for (field, text, max_chars) in texts {
         let length = text.chars().count();
         if length > max_chars {

@@ -39,6 +39,7 @@ fn an_event_is_in_the_namespace_of_its_object() {
     assert_eq!(paths("default", "", ""), "");
     assert_eq!(paths("team", "", ""), "involvedObject.namespace");
     assert_eq!(paths("team", "other", ""), "involvedObject.namespace");
+
     let time = "eventTime: '2030-01-01T00:00:00.000000Z', reportingComponent: a, reportingInstance: b";
     assert_eq!(paths("kube-system", "", &format!("{time}, action: c, reason: d")), "message");
     assert!(paths("kube-system", "", time).starts_with("action"));
@@ -68,6 +69,7 @@ fn new_objects() {
             failed.push(format!("{name}\n{found}\n"));
         }
     }
+
     assert!(failed.is_empty(), "found other problems:\n{}", failed.join("\n"));
 }
 
@@ -94,11 +96,13 @@ fn debug_containers_are_added_and_stay() {
         );
         one(&text, ephemeral)
     };
+
     let first =
         "{name: d, image: x, targetContainerName: a, stdin: true, tty: true, volumeMounts: [{name: v, mountPath: /v}]}";
     let second =
         "{name: e, image: x, securityContext: {capabilities: {add: [SYS_PTRACE]}}, env: [{name: A, value: b}]}";
     let both = format!("{first}, {second}");
+
     for (old, new, expected) in [
         ("", first, "none"),
         (first, first, "none"),
@@ -139,13 +143,16 @@ fn debug_containers_are_added_and_stay() {
     ] {
         assert_eq!(text(update_ephemeral(&pod(old), &pod(new))), expected, "{old} --> {new}");
     }
+
     // Debug containers can be added only by this kind of update, and it can change nothing else.
     assert!(text(create(&pod(first))).contains("added to a running one"));
     assert!(text(update(&pod(""), &pod(first))).starts_with("spec.ephemeralContainers: Forbidden: pod updates"));
+
     let mut other = pod(first);
     let Some(object::Kind::Pod(changed)) = &mut other.kind else { panic!("a pod") };
     changed.spec_mut().containers[0].image = "y".into();
     assert!(text(update_ephemeral(&pod(""), &other)).starts_with("spec.containers[0].image: Forbidden: pod updates"));
+
     // Applying the pod's manifest again keeps the debug containers.
     let mut again = pod("");
     carry_over(&pod(first), &mut again);
@@ -158,6 +165,7 @@ fn what_the_system_set_is_carried_over() {
         "apiVersion: v1\nkind: Pod\nmetadata: {name: p, uid: u, generation: 3}\nspec: {nodeName: node-a, priority: 7, containers: [{name: a, image: x}]}",
         "old",
     );
+
     let mut new =
         one("apiVersion: v1\nkind: Pod\nmetadata: {name: p}\nspec: {containers: [{name: a, image: x}]}", "new");
     carry_over(&old, &mut new);
@@ -176,20 +184,25 @@ fn probes_and_hooks() {
         pod::pod(&mut walk, &pod);
         text(walk.problems)
     };
+
     let port = |port: i32| Some(TcpSocketAction { port: Some(port.into()), ..TcpSocketAction::default() });
     let probe = |probe: Probe| Container { liveness_probe: Some(Box::new(probe)), ..Container::default() };
     assert_eq!(problems(probe(Probe { tcp_socket: port(80), ..Probe::default() })), "none");
+
     let nothing =
         "spec.containers[0].livenessProbe: Required value: want exactly one of exec, httpGet, tcpSocket, grpc";
     assert_eq!(problems(probe(Probe::default())), nothing);
+
     let bad = Probe { tcp_socket: port(0), success_threshold: 2, period_seconds: -1, ..Probe::default() };
     let expected = "spec.containers[0].livenessProbe.periodSeconds: Invalid value: -1: must be between 0 and 2147483647, inclusive\n\
          spec.containers[0].livenessProbe.successThreshold: Invalid value: \"2\": want 1 for liveness and startup\n\
          spec.containers[0].livenessProbe.tcpSocket.port: Invalid value: 0: must be between 1 and 65535, inclusive";
     assert_eq!(problems(probe(bad)), expected);
+
     let by_name = HttpGetAction { port: Some("web".into()), scheme: "ftp".into(), ..HttpGetAction::default() };
     let expected = r#"spec.containers[0].livenessProbe.httpGet.scheme: Unsupported value: "ftp": supported values: "HTTP", "HTTPS""#;
     assert_eq!(problems(probe(Probe { http_get: Some(by_name), ..Probe::default() })), expected);
+
     let handler = LifecycleHandler {
         sleep: Some(SleepAction { seconds: -1 }),
         tcp_socket: port(1),
@@ -209,6 +222,7 @@ fn sizes() {
     map.meta_mut().namespace = "default".into();
     map.data.insert("a".into(), "x".repeat(1 << 20));
     assert_eq!(create(&map.clone().into()), []);
+
     map.data.insert("b".into(), "y".into());
     assert_eq!(text(create(&map.clone().into())), "data: has 1048577 bytes, want at most 1048576");
     map.data.clear();

@@ -19,6 +19,7 @@ pub fn update(old: &Object, new: &Object) -> Vec<Problem> {
         let kind = |object: &Object| object.kind_of().map_or("nothing", crate::Kind::name);
         return vec![Problem::found("kind", kind(new), format!("want {}, the kind does not change", kind(old)))];
     }
+
     let mut walk = checked_update(old, new);
     meta(&mut walk, old, new);
     match (&old.kind, &new.kind) {
@@ -38,6 +39,7 @@ pub fn update(old: &Object, new: &Object) -> Vec<Problem> {
         }
         _ => {}
     }
+
     walk.problems
 }
 
@@ -50,6 +52,7 @@ pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
         walk.wrong("kind", "want Pod, others have no ephemeral containers");
         return walk.problems;
     };
+
     let old = old.spec();
     let new = new.spec();
     walk.within("spec", |walk| {
@@ -64,6 +67,7 @@ pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
                 Some(_) => {}
             }
         }
+
         let rest = PodSpec { ephemeral_containers: old.ephemeral_containers.clone(), ..new.clone() };
         if rest != *old {
             differences(walk, old, &rest);
@@ -86,6 +90,7 @@ pub fn carry_over(old: &Object, new: &mut Object) {
         meta.deletion_grace_period_seconds = before.deletion_grace_period_seconds;
         meta.generation = before.generation;
     }
+
     if let (Some(old), Some(object::Kind::Pod(new))) = (old.as_pod(), &mut new.kind) {
         let old = old.spec();
         let new = new.spec_mut();
@@ -93,12 +98,14 @@ pub fn carry_over(old: &Object, new: &mut Object) {
         new.additions.clone_from(&old.additions);
         default_tolerations::carry_over(old, new);
         token_volume::carry_over(old, new);
+
         // The API server stores a negative grace period as 1.
         if let (Some(1), Some(sent @ ..0)) =
             (old.termination_grace_period_seconds, &mut new.termination_grace_period_seconds)
         {
             *sent = 1;
         }
+
         if new.overhead.is_empty() {
             new.overhead.clone_from(&old.overhead);
         }
@@ -108,6 +115,7 @@ pub fn carry_over(old: &Object, new: &mut Object) {
         if new.ephemeral_containers.is_empty() {
             new.ephemeral_containers.clone_from(&old.ephemeral_containers);
         }
+
         if new.priority_class_name.is_empty() || new.priority_class_name == old.priority_class_name {
             new.priority = new.priority.or(old.priority);
             if new.priority_class_name.is_empty() {
@@ -130,6 +138,7 @@ fn meta(walk: &mut Walk, old: &Object, new: &Object) {
             walk.bad(&format!("metadata.{field}"), new, format!("field is immutable: want {old}"));
         }
     }
+
     if new.creation_timestamp.is_some() && new.creation_timestamp != old.creation_timestamp {
         walk.wrong("metadata.creationTimestamp", "field is immutable");
     }
@@ -144,6 +153,7 @@ fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
         deadline(walk, old, new);
         tolerations(walk, old, new);
         gates(walk, old, new);
+
         // `rest` is the new spec with every permitted change undone. So it must equal the old spec.
         let mut rest = new.clone();
         for (old, new) in [(&old.init_containers, &mut rest.init_containers), (&old.containers, &mut rest.containers)] {
@@ -151,6 +161,7 @@ fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
                 new.image.clone_from(&old.image);
             }
         }
+
         rest.active_deadline_seconds = old.active_deadline_seconds;
         rest.tolerations.clone_from(&old.tolerations);
         rest.additions.clone_from(&old.additions);
@@ -160,6 +171,7 @@ fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
         {
             rest.termination_grace_period_seconds = old.termination_grace_period_seconds;
         }
+
         if !old.scheduling_gates.is_empty() {
             // While a pod has scheduling gates, its node selector and node affinity may become stricter (KEP-3838).
             if old.node_selector.iter().all(|(key, value)| new.node_selector.get(key) == Some(value)) {
@@ -169,6 +181,7 @@ fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
                 rest.affinity.clone_from(&old.affinity);
             }
         }
+
         if rest != *old {
             differences(walk, old, &rest);
         }
@@ -187,6 +200,7 @@ fn narrows(old: &PodSpec, new: &PodSpec) -> bool {
     if without(old) != without(new) {
         return false;
     }
+
     match (required_node_affinity(old), required_node_affinity(new)) {
         (None, _) => true,
         (Some(_), None) => false,
@@ -234,6 +248,7 @@ fn differences(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
         // The specs differ in a way that JSON does not show.
         places.push(String::new());
     }
+
     for place in places {
         let changes = "pod updates may not change fields other than images, activeDeadlineSeconds, tolerations \
              (added), schedulingGates (removed), and cpu and memory by `minictl resize`";
@@ -245,6 +260,7 @@ fn collect(old: &Value, new: &Value, path: &str, places: &mut Vec<String>) {
     if old == new || places.len() >= MAX_DIFFERENCES {
         return;
     }
+
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {
             let more = new.keys().filter(|key| !old.contains_key(*key));
@@ -271,8 +287,10 @@ fn secret(walk: &mut Walk, old: &Secret, new: &Secret) {
     if old.r#type != new.r#type {
         walk.bad("type", &new.r#type, format!("field is immutable: want {}", old.r#type));
     }
+
     let same = old.data == new.data && new.string_data.is_empty();
     immutable(walk, old.immutable, new.immutable, same);
+
     // Version 0.1.0 stored Secrets that lack the keys of their type. Updates that do not change the data of such a
     // Secret, for example of its labels or finalizers, must still succeed.
     if !same {
@@ -295,6 +313,7 @@ fn class(walk: &mut Walk, old: &PriorityClass, new: &PriorityClass) {
     if old.value != new.value {
         walk.bad("value", new.value, format!("field is immutable: want {}", old.value));
     }
+
     if old.preemption_policy != new.preemption_policy {
         walk.bad(
             "preemptionPolicy",

@@ -27,6 +27,7 @@ pub(super) fn ephemeral_claims(walk: &mut Walk, pod: &Pod) {
     if pod.name().is_empty() || pod.spec().volumes.iter().all(|volume| volume.ephemeral.is_none()) {
         return;
     }
+
     walk.each("volumes", &pod.spec().volumes, |walk, volume| {
         let Some(claim) = claims::of_volume(pod, volume) else { return };
         if volume.ephemeral.is_none() {
@@ -50,6 +51,7 @@ pub(super) fn devices(walk: &mut Walk, container: &Container, spec: &PodSpec) {
             }
             Some(_) => {}
         }
+
         let path = &device.device_path;
         walk.form("devicePath", path, if path.starts_with('/') { absolute } else { relative });
         if container.volume_mounts.iter().any(|mount| mount.name == device.name) {
@@ -69,10 +71,12 @@ pub(super) fn devices(walk: &mut Walk, container: &Container, spec: &PodSpec) {
 fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
     walk.form("name", &volume.name, dns_label);
     let kinds = volume.source_types();
+
     // A volume without a type is an emptyDir.
     if kinds.iter().any(|(_, set)| *set) {
         exactly_one(walk, &kinds);
     }
+
     if let Some(source) = &volume.empty_dir {
         // The node reports a medium that it lacks.
         match source.size_limit.parse::<Quantity>() {
@@ -81,11 +85,13 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
             _ => {}
         }
     }
+
     if let Some(source) = &volume.host_path {
         walk.form("hostPath.path", &source.path, absolute);
         let types = ["DirectoryOrCreate", "Directory", "FileOrCreate", "File", "Socket", "CharDevice", "BlockDevice"];
         walk.word("hostPath.type", &source.r#type, &types);
     }
+
     if let Some(source) = &volume.secret {
         walk.form("secret.secretName", &source.secret_name, any_name);
         walk.within("secret", |walk| files(walk, &source.items, source.default_mode));
@@ -94,17 +100,20 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
         walk.form("configMap.name", &source.name, any_name);
         walk.within("configMap", |walk| files(walk, &source.items, source.default_mode));
     }
+
     walk.given("downwardAPI", volume.downward_api.as_ref(), |walk, source| {
         mode(walk, "defaultMode", source.default_mode);
         walk.each("items", &source.items, |walk, item| downward(walk, item, spec));
     });
     walk.given("projected", volume.projected.as_ref(), |walk, source| projected(walk, source, spec));
+
     if let Some(source) = &volume.csi {
         walk.form("csi.driver", &source.driver.to_ascii_lowercase(), dns_subdomain);
         if let Some(secret) = &source.node_publish_secret_ref {
             walk.form("csi.nodePublishSecretRef.name", &secret.name, dns_subdomain);
         }
     }
+
     if let Some(source) = &volume.nfs {
         if source.server.is_empty() {
             walk.missing("nfs.server", "want the name or the address of the server");
@@ -115,18 +124,21 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
             walk.bad("nfs.path", &source.path, "must be an absolute path");
         }
     }
+
     if let Some(source) = &volume.ephemeral {
         walk.within("ephemeral.volumeClaimTemplate", |walk| match &source.volume_claim_template {
             Some(template) => super::claim::template(walk, template),
             None => walk.missing("", "want the spec of a claim"),
         });
     }
+
     if let Some(source) = &volume.image {
         if source.reference.is_empty() {
             walk.missing("image.reference", "want an image");
         }
         walk.word("image.pullPolicy", &source.pull_policy, &["Always", "IfNotPresent", "Never"]);
     }
+
     if let Some(source) = &volume.persistent_volume_claim {
         walk.form("persistentVolumeClaim.claimName", &source.claim_name, dns_subdomain);
     }
@@ -170,6 +182,7 @@ fn downward(walk: &mut Walk, item: &DownwardApiVolumeFile, spec: &PodSpec) {
         &[("fieldRef", item.field_ref.is_some()), ("resourceFieldRef", item.resource_field_ref.is_some())],
     );
     walk.given("fieldRef", item.field_ref.as_ref(), |walk, field| field_ref(walk, field, &FILE_FIELDS));
+
     if let Some(field) = &item.resource_field_ref {
         if field.container_name.is_empty() {
             walk.missing("resourceFieldRef.containerName", "want the name of a container of the pod");
@@ -190,6 +203,7 @@ fn projected(walk: &mut Walk, source: &ProjectedVolumeSource, spec: &PodSpec) {
                 ("serviceAccountToken", one.service_account_token.is_some()),
             ],
         );
+
         if let Some(token) = &one.service_account_token {
             walk.form("serviceAccountToken.path", &token.path, relative);
             if let Some(seconds) = token.expiration_seconds.filter(|seconds| !LIFE_S.contains(seconds)) {
@@ -197,6 +211,7 @@ fn projected(walk: &mut Walk, source: &ProjectedVolumeSource, spec: &PodSpec) {
                 walk.bad("serviceAccountToken.expirationSeconds", seconds, wanted);
             }
         }
+
         if let Some(secret) = &one.secret {
             walk.form("secret.name", &secret.name, any_name);
             walk.within("secret", |walk| projected_keys(walk, &secret.items));
@@ -205,6 +220,7 @@ fn projected(walk: &mut Walk, source: &ProjectedVolumeSource, spec: &PodSpec) {
             walk.form("configMap.name", &map.name, any_name);
             walk.within("configMap", |walk| projected_keys(walk, &map.items));
         }
+
         walk.given("downwardAPI", one.downward_api.as_ref(), |walk, fields| {
             walk.each("items", &fields.items, |walk, item| downward(walk, item, spec));
         });

@@ -29,6 +29,7 @@ pub fn warnings(object: &Object) -> Vec<Problem> {
         }
         _ => {}
     }
+
     walk.problems.extend(object.kind_of().and_then(Kind::idle_warning).map(|warning| Problem::new("", warning)));
     walk.problems
 }
@@ -40,6 +41,7 @@ fn pod(walk: &mut Walk, spec: &PodSpec) {
             container.resources.iter().for_each(|resources| requirements(walk, resources));
         });
     }
+
     walk.each("ephemeralContainers", &spec.ephemeral_containers, |walk, container| variables(walk, &container.env));
     spec.resources.iter().for_each(|resources| requirements(walk, resources));
     amounts(walk, "overhead", &spec.overhead);
@@ -91,6 +93,7 @@ fn bytes(walk: &mut Walk, field: &str, text: &str) {
     if amount.is_whole_in(1) {
         return;
     }
+
     match text.strip_suffix('m') {
         Some(number) => walk.doubtful(
             field,
@@ -112,6 +115,7 @@ mod tests {
                 "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{containers: [{{name: c, {container}}}], {spec}}}}}"
             )
         };
+
         let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: c}, spec: {resources: {requests: {storage: 5m}}}}";
         let limit = |memory: &str| pod(&format!("resources: {{limits: {{memory: {memory}}}}}"), "");
         for (manifest, expected) in [

@@ -18,10 +18,12 @@ pub(super) fn options(walk: &mut Walk, options: Option<&WindowsSecurityContextOp
         if spec.os.as_ref().is_some_and(|os| os.name == "linux") {
             walk.forbidden("", "cannot be set for a linux pod: remove it, or spec.os");
         }
+
         walk.form_if_set("gmsaCredentialSpecName", &options.gmsa_credential_spec_name, dns_subdomain);
         if options.gmsa_credential_spec.len() > MAX_CREDENTIAL_KIB * 1024 {
             walk.wrong("gmsaCredentialSpec", format!("want at most {MAX_CREDENTIAL_KIB} KiB"));
         }
+
         walk.form_if_set("runAsUserName", &options.run_as_user_name, user_name);
         if let Some((own, of_pod)) = options.host_process.zip(host_process_of_pod(spec))
             && own != of_pod
@@ -62,6 +64,7 @@ fn user_name(name: &str) -> Check {
     if !domain.is_none_or(is_domain) {
         return Err("want a NetBIOS name or a DNS name before the backslash");
     }
+
     let is_user = user.len() <= MAX_USER_BYTES
         && user.contains(|c: char| c != '.' && c != ' ')
         && !user.contains(|c: char| "\"/:;|=,+*?<>@[]".contains(c));
@@ -91,6 +94,7 @@ mod tests {
         for name in ["ContainerUser", "NT AUTHORITY\\SYSTEM", "Long-Name.Example.com\\a b", longest.as_str()] {
             assert_eq!(user_name(name), Ok(()), "{name}");
         }
+
         for name in
             ["a\\b\\c", "\\a", "a\\", ".a\\b", "a b is far too long\\c", ". .", "a@b", "a\tb", too_long.as_str()]
         {

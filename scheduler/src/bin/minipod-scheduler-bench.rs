@@ -58,11 +58,13 @@ fn main() -> std::process::ExitCode {
         eprintln!("minipod-scheduler-bench: no such workload: {name}; there are {}", WORKLOADS.join(", "));
         return std::process::ExitCode::FAILURE;
     }
+
     // `memory` needs a fresh process: it would reuse the pages that an earlier measurement has freed, and print 0.
     if flags.workloads.iter().any(|name| name == "memory") && (flags.workloads.len() > 1 || flags.nodes.len() > 1) {
         eprintln!("minipod-scheduler-bench: run `memory` alone, at one size: --workloads memory --nodes 5000");
         return std::process::ExitCode::FAILURE;
     }
+
     for nodes in &flags.nodes {
         for name in WORKLOADS {
             let is_default = flags.workloads.is_empty() && name != "memory";
@@ -75,6 +77,7 @@ fn main() -> std::process::ExitCode {
             }
         }
     }
+
     std::process::ExitCode::SUCCESS
 }
 
@@ -152,6 +155,7 @@ impl Bench {
                 break;
             }
         }
+
         placed as f64 / seconds()
     }
 
@@ -171,12 +175,14 @@ impl Bench {
             pod.spec_mut().node_name = format!("n{}", index % self.nodes);
             core.apply(Event::Pod(PodInfo::new(&pod)?));
         }
+
         let mut ids = Vec::new();
         for index in 0..10_000 {
             let mut pod = pod(&format!("high{index}"), "4", "4Gi");
             pod.spec_mut().priority = Some(10);
             ids.extend(core.upsert_pod(PodInfo::new(&pod)?));
         }
+
         Ok(self.rate(ids.chunks(1), |pods| {
             let pod = pods[0];
             let preemption = if core.decide(pod).is_none() { core.preempt(pod) } else { None };
@@ -229,6 +235,7 @@ impl Bench {
             pod.spec_mut().node_name = format!("n{}", index % self.nodes);
             core.apply(Event::Pod(PodInfo::new(&pod)?));
         }
+
         println!(
             "memory_{}_bytes_per_pod {}",
             self.nodes,
@@ -320,6 +327,7 @@ fn pod_with_rule(index: u32, anti: bool) -> Pod {
     let topology_key = if anti { "kubernetes.io/hostname" } else { "topology.kubernetes.io/zone" }.to_owned();
     let term = PodAffinityTerm { label_selector: selector(index), topology_key, ..Default::default() };
     let mut affinity = Affinity::default();
+
     if anti {
         affinity
             .pod_anti_affinity
@@ -329,6 +337,7 @@ fn pod_with_rule(index: u32, anti: bool) -> Pod {
     } else {
         affinity.pod_affinity.get_or_insert_default().required_during_scheduling_ignored_during_execution.push(term);
     }
+
     pod.spec_mut().affinity = Some(Box::new(affinity));
     pod
 }

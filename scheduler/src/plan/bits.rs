@@ -22,6 +22,7 @@ impl Bits {
             }
             self.words.resize(index + 1, 0);
         }
+
         if let Some(word) = self.words.get_mut(index) {
             let bit = 1 << (id % 64);
             self.len = self.len + usize::from(member) - usize::from(*word & bit != 0);
@@ -81,6 +82,7 @@ mod tests {
         for id in [0, 63, 64, 200, 64] {
             bits.set(id, true);
         }
+
         bits.set(63, false);
         bits.set(62, false);
         bits.set(9999, false);

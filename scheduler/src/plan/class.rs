@@ -135,6 +135,7 @@ impl Classes {
             route: Route::default(),
             pods: 0,
         };
+
         let mut finder = CounterFinder { nodes, topology, fresh: Vec::new() };
         finder.add_affinity_terms(&mut class);
         finder.add_spreads(&mut class);
@@ -142,11 +143,13 @@ impl Classes {
         for (index, counter) in topology.counters.iter().enumerate() {
             link_counter(&mut class, index, counter, &topology.namespaces);
         }
+
         for index in &fresh {
             for other in &mut self.all {
                 link_counter(other, *index, &topology.counters[*index], &topology.namespaces);
             }
         }
+
         let id = self.all.len() as u32;
         self.ids.insert(Arc::clone(needs), id);
         self.all.push(class);
@@ -206,11 +209,13 @@ impl CounterFinder<'_> {
             // the pods that the term matches.
             class.own_terms.push((self.counter(Counted::WithAffinity(term.who.clone()), &term.topology_key), 1));
         }
+
         for term in &needs.anti_affinity {
             let counter = self.counter(Counted::Matching(vec![term.who.clone()]), &term.topology_key);
             class.checks.push(Check { counter, rule: Rule::AntiAffinity });
             class.own_terms.push((self.counter(Counted::WithAntiAffinity(term.who.clone()), &term.topology_key), 1));
         }
+
         for (weight, term) in &needs.preferred {
             let counter = self.counter(Counted::Matching(vec![term.who.clone()]), &term.topology_key);
             class.preferred_affinity.push((counter, *weight));

@@ -280,12 +280,14 @@ impl Core {
             if *old == info {
                 return;
             }
+
             // Agents often report new allocatable amounts. Such a change does not affect the indexes of labels and
             // taints.
             let same_otherwise = old.labels == info.labels
                 && old.taints == info.taints
                 && old.gateway_ports == info.gateway_ports
                 && (old.unschedulable, old.ready) == (info.unschedulable, info.ready);
+
             if same_otherwise {
                 self.nodes.set_allocatable(node, &info.allocatable);
                 self.nodes.info[node as usize] = Some(info);
@@ -295,6 +297,7 @@ impl Core {
                 return;
             }
         }
+
         let node = known.unwrap_or_else(|| self.nodes.add(&info.name));
         self.count_pods_of(node, -1);
         let name = Arc::clone(&info.name);
@@ -311,6 +314,7 @@ impl Core {
                 self.add_to_node(pod, node, false);
             }
         }
+
         self.log.push(node);
     }
 
@@ -322,11 +326,13 @@ impl Core {
                 self.orphans.entry(Arc::clone(name)).or_default().push(pod);
             }
         }
+
         self.topology.place_node(node, None);
         self.statics.place_node(node, None);
         for partition in &mut self.partitions {
             partition.remove(node);
         }
+
         self.update_family_orders(node);
         if let Some(hold) = &mut self.hold {
             hold.nodes.set(node, false);
@@ -365,12 +371,14 @@ impl Core {
             self.remove_pod(&info.uid);
             return None;
         }
+
         let known = self.uids.get(&info.uid).copied();
         let before = known.and_then(|pod| self.pods[pod as usize].as_ref());
         let class = match before.filter(|before| Arc::ptr_eq(&before.info.needs, &info.needs)) {
             Some(before) => before.class,
             None => self.class_for(&info),
         };
+
         // Pods with equal needs share one copy.
         info.needs = Arc::clone(&self.classes.all[class as usize].needs);
         let target = info.node.clone();
@@ -382,6 +390,7 @@ impl Core {
             None => self.add_pod(info, class),
         };
         let Some(name) = target else { return Some(pod) };
+
         match self.nodes.id(&name) {
             Some(node) => {
                 if self.node_of(pod) != Some(node) {
@@ -402,6 +411,7 @@ impl Core {
                 }
             }
         }
+
         Some(pod)
     }
 
@@ -432,6 +442,7 @@ impl Core {
             entry.info = info;
             return;
         }
+
         let place = entry.node;
         let assumed = entry.assumed;
         let promised = entry.promised;
@@ -441,6 +452,7 @@ impl Core {
             entry.info = info;
             entry.class = class;
         }
+
         self.leave_class(old);
         self.join_class(class);
         if let Some(node) = place {
@@ -461,6 +473,7 @@ impl Core {
             }
             self.leave_class(entry.class);
         }
+
         self.free_ids.push(pod);
         self.rebuild_if_mostly_idle();
     }
@@ -508,11 +521,13 @@ impl Core {
     fn count_all(&mut self, counter: usize) {
         let counts = |class: &Class| class.pods > 0 && class.counted_by.contains(&counter);
         let by_class: Vec<bool> = self.classes.all.iter().map(counts).collect();
+
         // Most rules select pods of the same application. When the first pod of an application arrives, no existing pod
         // matches its rules, so there is nothing to count.
         if !by_class.contains(&true) {
             return;
         }
+
         let live_only = matches!(self.topology.counters[counter].counted, Counted::Spread(..));
         for entry in self.pods.iter().flatten() {
             let Some(node) = entry.node else { continue };
@@ -543,6 +558,7 @@ impl Core {
         if std::mem::take(&mut entry.promised) {
             self.promises.remove(&(entry.info.needs.priority, pod));
         }
+
         let slot = entry.slot;
         let list = &mut self.nodes.pods[node as usize];
         list.swap_remove(slot as usize);
@@ -551,6 +567,7 @@ impl Core {
         {
             moved.slot = slot;
         }
+
         self.charge(pod, node, -1);
         self.log.push(node);
     }
@@ -563,6 +580,7 @@ impl Core {
         if entry.info.lasting && !entry.info.terminating {
             self.nodes.charge_lasting(node, &class.requests, sign);
         }
+
         let pods_with_priority = self.priorities.entry(class.needs.priority).or_insert(0);
         if sign > 0 {
             *pods_with_priority += 1;
@@ -572,9 +590,11 @@ impl Core {
                 self.priorities.remove(&class.needs.priority);
             }
         }
+
         if !class.needs.ports.is_empty() {
             self.nodes.take_ports(node, &class.needs.ports, sign > 0);
         }
+
         update_counters(&mut self.topology, class, node, entry.info.terminating, sign);
         self.siblings.count(&entry.info, class, node, &self.topology.keys[ZONE_KEY], sign);
         self.rerank(node);
@@ -601,6 +621,7 @@ impl Core {
                 who.namespace_selector.is_some()
             }
         };
+
         // Labels of namespaces change rarely, so the core simply rebuilds all indexes.
         if changed && self.topology.counters.iter().any(by_label) {
             self.rebuild();
@@ -620,6 +641,7 @@ impl Core {
         let mut fresh = Core::new(self.profile);
         fresh.topology.namespaces = std::mem::take(&mut self.topology.namespaces);
         fresh.siblings.services = std::mem::take(&mut self.siblings.services).without_tallies();
+
         // Placeholders fill the vacant ids, so that every node gets its old id.
         let placeholder: Arc<str> = "".into();
         let mut vacant_nodes = Vec::new();
@@ -633,9 +655,11 @@ impl Core {
                 }
             }
         }
+
         for node in vacant_nodes {
             fresh.nodes.free_id(node);
         }
+
         let entries = (0..).zip(&self.pods).filter_map(|(pod, entry)| Some((pod, entry.as_ref()?)));
         let places: Vec<(PodId, NodeId, bool, bool)> =
             entries.filter_map(|(pod, entry)| Some((pod, entry.node?, entry.assumed, entry.promised))).collect();
@@ -648,6 +672,7 @@ impl Core {
             }
             fresh.pods.push(entry);
         }
+
         fresh.free_ids = std::mem::take(&mut self.free_ids);
         fresh.uids = std::mem::take(&mut self.uids);
         fresh.orphans = std::mem::take(&mut self.orphans);
@@ -656,6 +681,7 @@ impl Core {
             hold.renumber(|resource| fresh.nodes.resource(&known[resource].name));
             fresh.hold = Some(hold);
         }
+
         fresh.walk_limit = self.walk_limit;
         fresh.partitions_version = self.partitions_version + 1;
         fresh.generation = self.generation + 1;
@@ -666,6 +692,7 @@ impl Core {
                 fresh.mark_promised(pod);
             }
         }
+
         *self = fresh;
     }
 
@@ -676,6 +703,7 @@ impl Core {
         if class.route.version == partitions_version {
             return;
         }
+
         let counters = class.checks.iter().map(|check| check.counter);
         let counters = counters
             .chain(class.preferred_affinity.iter().map(|(counter, _)| *counter))
@@ -685,6 +713,7 @@ impl Core {
         keys.retain(|key| !self.topology.keys[*key].fine);
         keys.sort_unstable();
         keys.dedup();
+
         let found = self.partitions.iter().position(|partition| partition.keys == keys);
         let partition = match found {
             Some(partition) => partition,
@@ -721,6 +750,7 @@ fn update_counters(topology: &mut Topology, class: &Class, node: NodeId, termina
             topology.counters[*counter].add(domain, sign);
         }
     }
+
     for (counter, weight) in &class.own_terms {
         let domain = topology.domain(*counter, node);
         topology.counters[*counter].add(domain, sign * weight);

@@ -136,12 +136,14 @@ impl<'a> Search<'a> {
             let key = &topology.keys[counter.key];
             DomainCheck { key: counter.key, domains: &key.of_node, counts: &counter.counts, bounds }
         });
+
         let affinities = class.preferred_affinity.iter().map(|(counter, weight)| (*counter, *weight, false));
         let soft =
             class.soft_spreads.iter().map(|counter| (*counter, soft_weight(topology.counters[*counter].domains), true));
         let preferences = affinities.chain(soft).filter_map(|(counter, weight, soft_spread)| {
             let counter = &topology.counters[counter];
             let key = &topology.keys[counter.key];
+
             // An affinity preference without matching pods changes no score, so it is skipped. A soft spread constraint
             // is never skipped, because nodes without its label get a penalty.
             let idle = !soft_spread && counter.nonzero == 0;
@@ -153,6 +155,7 @@ impl<'a> Search<'a> {
                 soft_spread,
             })
         });
+
         let partition = &core.partitions[class.route.partition];
         Search {
             core,
@@ -205,6 +208,7 @@ impl<'a> Search<'a> {
         if !all_pass {
             return None;
         }
+
         let by_siblings = |crowd: &Crowd<'_>| {
             crowd.node_weight * group.siblings + domain(ZONE_KEY).map_or(0, |zone| crowd.in_zone(zone))
         };
@@ -214,6 +218,7 @@ impl<'a> Search<'a> {
                 preference.add(domain, &mut domain_score);
             }
         }
+
         Some(domain_score)
     }
 
@@ -240,11 +245,13 @@ impl<'a> Search<'a> {
             let Some((top, top_complement)) = group.nodes.last() else { continue };
             let Some(domain_score) = self.score_group(group) else { continue };
             let change = nodes.rank_change(group.shape, class.needs.weight);
+
             // The id counts too: in a cluster of equal nodes, the best nodes of all zones have the same rank.
             let ceiling = (domain_score, top.saturating_add(change), Reverse(!top_complement));
             if best.is_some_and(|best| ceiling < best) {
                 continue;
             }
+
             let bound = nodes.rank_bound(group.shape, &class.requests);
             let mut failed = 0;
             for (rank, complement) in group.nodes.range(..=(bound, u32::MAX)).rev() {
@@ -254,6 +261,7 @@ impl<'a> Search<'a> {
                 if best.is_some_and(|best| candidate < best) {
                     break;
                 }
+
                 if tier.contains(node) && self.passes_node_checks(node) {
                     let exact = self.with_siblings(candidate, node);
                     best = best.max(Some(exact));
@@ -261,6 +269,7 @@ impl<'a> Search<'a> {
                         break;
                     }
                 }
+
                 failed += 1;
                 if failed > self.core.walk_limit {
                     self.has_given_up.set(true);
@@ -268,6 +277,7 @@ impl<'a> Search<'a> {
                 }
             }
         }
+
         best.map(|(_, _, Reverse(node))| node)
     }
 
@@ -281,6 +291,7 @@ impl<'a> Search<'a> {
             .iter()
             .map(|group| Some((self.score_group(group)?, nodes.rank_change(group.shape, class.needs.weight))))
             .collect();
+
         let levels = class.requests.iter().filter_map(|(resource, amount)| {
             nodes.columns.get(*resource).and_then(|column| column.levels.at_least(*amount))
         });
@@ -288,6 +299,7 @@ impl<'a> Search<'a> {
         let node_preferences: Vec<&Preference> =
             self.preferences.iter().filter(|preference| !self.partition.keys.contains(&preference.key)).collect();
         let mut best: Option<Best> = None;
+
         for (index, word) in tier.words().iter().enumerate() {
             let open = rows.iter().fold(*word, |word, row| word & row.word(index));
             for node in (Members { word: open, base: index as u32 * 64 }) {
@@ -302,6 +314,7 @@ impl<'a> Search<'a> {
                 }
             }
         }
+
         best.map(|(_, _, Reverse(node))| node)
     }
 
@@ -312,11 +325,13 @@ impl<'a> Search<'a> {
         if !all_pass || !self.passes_node_checks(node) {
             return None;
         }
+
         let by_siblings = self.crowd.as_ref().map_or(0, |crowd| crowd.on_node(node) + crowd.in_zone_of(node));
         let mut domain_score = (0, Reverse(by_siblings));
         for preference in &self.preferences {
             preference.add_node(node, &mut domain_score);
         }
+
         let nodes = &self.core.nodes;
         let change = nodes.rank_change(nodes.shape[node as usize], self.class.needs.weight);
         Some(Score {
@@ -346,6 +361,7 @@ impl Core {
         let keys = &self.partitions[class.route.partition].keys;
         let order = family.as_ref().and_then(|family| self.family_orders.find(family, class, keys));
         let held_nodes = self.nodes_held_from(pod);
+
         // A held node may be allowed for one pod of a class and forbidden for another. So during a hold, the class's
         // cached `no_fit` is neither used nor set.
         let no_fit = class.no_fit.filter(|_| self.hold.is_none());
@@ -363,6 +379,7 @@ impl Core {
         if let Some(family) = family.filter(|_| wants_order) {
             self.note_scan(family, class_id);
         }
+
         node
     }
 

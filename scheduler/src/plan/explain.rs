@@ -206,12 +206,14 @@ impl Explanation {
         if self.nodes.is_empty() {
             return f.write_str("there are no nodes: minipod-nodeagent makes a machine one");
         }
+
         write!(f, "{}/{} nodes are available", self.available(), self.nodes.len())?;
         let mut separator = ": ";
         if !summary.is_empty() {
             write!(f, "{separator}{summary}")?;
             separator = "; ";
         }
+
         let reasons = self.nodes.iter().filter_map(|node| Some((&node.node, node.reason.as_ref()?)));
         if self.nodes.len() <= MAX_NAMED_NODES {
             for (node, reason) in reasons {
@@ -220,6 +222,7 @@ impl Explanation {
             }
             return Ok(());
         }
+
         let mut kinds: BTreeMap<String, (usize, Option<Shortfall>)> = BTreeMap::new();
         for (_, reason) in reasons {
             let entry = kinds.entry(reason.kind()).or_default();
@@ -233,6 +236,7 @@ impl Explanation {
                 }
             }
         }
+
         let mut kinds: Vec<_> = kinds.into_iter().collect();
         kinds.sort_by(|(left, (left_count, _)), (right, (right_count, _))| {
             right_count.cmp(left_count).then_with(|| left.cmp(right))
@@ -245,6 +249,7 @@ impl Explanation {
             }
             separator = "; ";
         }
+
         Ok(())
     }
 }
@@ -301,6 +306,7 @@ impl Core {
         if let Some(port) = self.nodes.port_conflict(node, &class.needs.ports) {
             return Some(Reason::Port(format!("{}/{}", port.port, port.protocol)));
         }
+
         let short: Vec<Shortfall> = class
             .requests
             .iter()
@@ -313,6 +319,7 @@ impl Core {
         if !short.is_empty() {
             return Some(Reason::Insufficient(short));
         }
+
         self.domain_reason(class, node)
     }
 
@@ -320,6 +327,7 @@ impl Core {
     pub(super) fn domain_reason(&self, class: &Class, node: NodeId) -> Option<Reason> {
         let topology = &self.topology;
         let no_pod_matches = Core::affinity_counters(class).all(|counter| topology.counters[counter].total == 0);
+
         // Spread constraints come before affinity, as in Kubernetes.
         let spread_first = |rule: &Rule| u8::from(!matches!(rule, Rule::Spread(_)));
         let mut checks: Vec<_> = class.checks.iter().collect();
@@ -331,6 +339,7 @@ impl Core {
             let count = counter.count(domain);
             let name = || key.name.clone();
             let value = || key.value(domain).to_owned();
+
             match &check.rule {
                 Rule::AntiAffinity if domain != NO_DOMAIN && count > 0 => {
                     Some(Reason::AntiAffinity { key: name(), domain: value() })
@@ -358,6 +367,7 @@ mod tests {
             let of = |name: &&str| Shortfall { resource: (*name).to_owned(), requested: 2, free: 1 };
             Reason::Insufficient(resources.iter().map(of).collect())
         };
+
         let taint = Reason::Static(StaticReason::Taint("a:NoSchedule".to_owned()));
         for (reasons, start) in [
             (vec![short(&["cpu", "memory"]), short(&["cpu"])], "2 Insufficient cpu, 1 Insufficient memory; n0: cpu"),

@@ -94,11 +94,13 @@ impl Core {
         if scans.len() >= MAX_COUNTED_FAMILIES {
             scans.clear();
         }
+
         let count = scans.entry(family.clone()).or_insert(0);
         *count = count.saturating_add(1);
         if *count < SCANS_FOR_ORDER || orders.len() >= MAX_ORDERS {
             return;
         }
+
         scans.remove(&family);
         let class = &self.classes.all[class_id as usize];
         let partition = Partition::empty(self.partitions[class.route.partition].keys.clone());
@@ -109,6 +111,7 @@ impl Core {
         for node in self.nodes.alive.iter() {
             order.update(node, &indexes);
         }
+
         orders.push(order);
     }
 

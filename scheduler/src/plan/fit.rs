@@ -48,6 +48,7 @@ impl Core {
                 let mut temporary_pod = info.clone();
                 temporary_pod.uid = uid.as_str().into();
                 (temporary_pod.node, temporary_pod.terminal, temporary_pod.terminating) = (None, false, false);
+
                 let Some(pod) = self.upsert_pod(temporary_pod) else { continue };
                 temporary_uids.push(uid);
                 if self.place_temporary_pod(pod, (copy, position), &mut fit) {
@@ -59,6 +60,7 @@ impl Core {
                 }
                 deferred.push((position, pod));
             }
+
             while let Some((position, pod)) = deferred.first().copied() {
                 let before = deferred.len();
                 deferred.retain(|(position, pod)| !self.place_temporary_pod(*pod, (copy, *position), &mut fit));
@@ -72,6 +74,7 @@ impl Core {
         for uid in &temporary_uids {
             self.remove_pod(uid);
         }
+
         fit
     }
 
@@ -98,6 +101,7 @@ fn incomplete_group(pods: &[PodInfo], fit: &Fit) -> Option<String> {
         let count = min_counts.entry((namespace, &group.name)).or_default();
         *count = (*count).max(group.min_count as usize);
     }
+
     let group_of =
         |index: usize| pods.get(index).and_then(|info| Some((info.namespace(), info.group.as_ref()?.name.as_str())));
     min_counts.into_iter().find_map(|(key, min_count)| {

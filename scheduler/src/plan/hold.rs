@@ -72,6 +72,7 @@ impl Core {
                 unavailable.set(node, true);
             }
         }
+
         let mut hold = Hold { priority: i32::MIN, excluded, ..Hold::default() };
         // A gang member's affinity may need another member, which has no node yet. So the rules between pods are only
         // checked for a single pod.
@@ -83,6 +84,7 @@ impl Core {
             let group = entry.info.group.as_ref();
             hold.group = group.map(|group| (entry.info.namespace().to_owned(), group.name.clone()));
             hold.priority = hold.priority.max(class.needs.priority);
+
             let roomiest = self.roomiest(class, checks_pod_rules, &hold.planned, &unavailable);
             let Some(node) = roomiest else { return false };
             hold.nodes.set(node, true);
@@ -94,6 +96,7 @@ impl Core {
                 }
             }
         }
+
         self.hold = Some(hold);
         true
     }
@@ -133,6 +136,7 @@ impl Core {
                 excluded.set(*node, true);
             }
         }
+
         let pods: Vec<PodId> = hold.owners.iter().filter_map(|uid| self.pod_id(uid)).collect();
         // When no other node is left, the search starts again with all nodes.
         if !self.hold_except(&pods, excluded) && !self.hold_for(&pods) {
@@ -154,6 +158,7 @@ impl Core {
             let used = planned.get(&node).and_then(|used| used.iter().find(|(other, _)| *other == resource));
             used.map_or(0, |(_, amount)| *amount)
         };
+
         let requests = &class.requests;
         let nodes = self.statics.all[class.statics].tiers.iter().flat_map(|(_, bits)| bits.iter());
         let fitting = nodes.filter(|node| !excluded.contains(*node)).filter(|node| {

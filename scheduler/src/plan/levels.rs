@@ -45,12 +45,14 @@ impl Levels {
         if node as usize >= self.reached.len() {
             self.reached.resize(node as usize + 1, 0);
         }
+
         let new = self.level(free);
         let Some(reached) = self.reached.get_mut(node as usize) else { return };
         let old = usize::from(*reached);
         if old == new {
             return;
         }
+
         *reached = new as u8;
         for row in self.rows.iter_mut().take(old.max(new)).skip(old.min(new)) {
             row.set(node, new > old);
@@ -76,6 +78,7 @@ mod tests {
             levels.update(node as u32, 100_000);
             levels.update(node as u32, *amount);
         }
+
         for request in [1, 15, 16, 17, 100, 1000, 4000, 4899, 1 << 40] {
             let found = levels.at_least(request);
             for (node, amount) in free.iter().enumerate() {

@@ -354,6 +354,7 @@ impl Needs {
                 self.preferred.push((sign * i64::from(weighted.weight), Term::new(pod, "affinity", one)?));
             }
         }
+
         Ok(())
     }
 

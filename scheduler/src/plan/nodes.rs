@@ -128,6 +128,7 @@ impl Nodes {
         if let Some(index) = self.resource_ids.get(name) {
             return *index;
         }
+
         // The levels cover 16 millicores to 1,000 CPUs, and 16 MiB to 16 TiB. The upper ends are more than machines
         // have.
         let levels = match name {
@@ -135,6 +136,7 @@ impl Nodes {
             MEMORY | EPHEMERAL_STORAGE => Levels::new(24, 20),
             _ => Levels::new(0, 16),
         };
+
         let zeros = vec![0; self.capacity()];
         let [allocatable, free, lasting] = [zeros.clone(), zeros.clone(), zeros];
         self.columns.push(Column { name: name.to_owned(), allocatable, free, lasting, levels });
@@ -150,9 +152,11 @@ impl Nodes {
                 column.free.push(0);
                 column.lasting.push(0);
             }
+
             for free in &mut self.score_free {
                 free.push(0);
             }
+
             self.info.push(None);
             self.shape.push(0);
             self.rank.push(0);
@@ -191,6 +195,7 @@ impl Nodes {
             sizes.resize(self.columns.len(), 0);
             sizes[resource] = *amount;
         }
+
         for (resource, size) in sizes.iter().enumerate() {
             let change = size - self.columns[resource].allocatable[index];
             self.columns[resource].allocatable[index] = *size;
@@ -199,6 +204,7 @@ impl Nodes {
                 free[index] += change;
             }
         }
+
         let shape = Shape::new([sizes[CPU_INDEX], sizes[MEMORY_INDEX]]);
         let next = self.shapes.len() as u32;
         let shape_id = *self.shape_ids.entry(shape).or_insert(next);
@@ -206,6 +212,7 @@ impl Nodes {
             self.shapes.push(shape);
             self.slack.push(0);
         }
+
         self.shape[index] = shape_id;
         self.refresh_slack(id);
         self.refresh_rank(id);
@@ -229,9 +236,11 @@ impl Nodes {
                 *requested = *amount;
             }
         }
+
         for (free, amount) in self.score_free.iter_mut().zip(weight) {
             free[id as usize] -= sign * amount;
         }
+
         let is_overcommitted = |resource: usize| self.columns[resource].free[id as usize] < 0;
         if requested != weight || is_overcommitted(CPU_INDEX) || is_overcommitted(MEMORY_INDEX) {
             self.refresh_slack(id);

@@ -80,6 +80,7 @@ impl Partition {
         if group == next {
             self.groups.push(Group { shape, domains, siblings, nodes: BTreeSet::new() });
         }
+
         let rank = nodes.rank[node as usize];
         self.groups[group as usize].nodes.insert((rank, !node));
         if self.positions.len() <= node as usize {

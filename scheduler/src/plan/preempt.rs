@@ -146,6 +146,7 @@ impl<'a> Trial<'a> {
             let request = other.requests.iter().find(|(index, _)| index == resource).map_or(0, |(_, amount)| *amount);
             *free += sign * request;
         }
+
         if !self.class.needs.ports.is_empty() {
             for port in &other.needs.ports {
                 if sign < 0 {
@@ -155,6 +156,7 @@ impl<'a> Trial<'a> {
                 }
             }
         }
+
         for (change, check) in self.counts.iter_mut().zip(&self.class.checks) {
             let counter = &self.core.topology.counters[check.counter];
             let is_ignored = pod.info.terminating && matches!(counter.counted, Counted::Spread(..));
@@ -222,6 +224,7 @@ impl Core {
         if !self.may_preempt(pod) {
             return None;
         }
+
         let mut cache = std::mem::take(&mut self.trials);
         let class = self.class(class_id);
         let needs = PreemptionNeeds::new(class_id, class);
@@ -231,11 +234,13 @@ impl Core {
             self.trials = cache;
             return None;
         }
+
         // With rules about other pods, a node's cost also depends on other nodes, so the costs must be calculated
         // again.
         if needs.class_with_rules.is_some() || cache.needs.as_ref() != Some(&needs) {
             cache.costs.clear();
         }
+
         cache.costs.resize_with(self.nodes.capacity(), || (0, None));
         let held_nodes = self.nodes_held_from(pod);
         for node in self.statics.all[class.statics].tiers.iter().flat_map(|(_, bits)| bits.iter()) {
@@ -249,6 +254,7 @@ impl Core {
                 *cost = self.victims_on(class, i64::from(class.needs.priority), node).map(|(cost, _)| cost);
             }
         }
+
         let costs = cache.costs.iter().filter_map(|(_, cost)| cost.as_ref());
         let mut best: Option<&Cost> = None;
         for cost in costs.filter(|cost| !held_nodes.is_some_and(|held_nodes| held_nodes.contains(cost.node))) {
@@ -256,6 +262,7 @@ impl Core {
                 best = Some(cost);
             }
         }
+
         let node = best.map(|cost| cost.node);
         let found = node.and_then(|node| self.victims_on(class, i64::from(class.needs.priority), node));
         let mut allowed = self.statics.all[class.statics].tiers.iter().flat_map(|(_, bits)| bits.iter());
@@ -265,6 +272,7 @@ impl Core {
             }
             cache.fit_nowhere.insert(needs.clone(), now);
         }
+
         cache.needs = Some(needs);
         self.trials = cache;
         found.map(|(_, preemption)| preemption)
@@ -310,6 +318,7 @@ impl Core {
             .filter_map(|pod| Some((*pod, self.entry(*pod)?)))
             .filter(|(_, entry)| i64::from(entry.info.needs.priority) < priority)
             .collect();
+
         let mut trial = Trial::new(self, class, node);
         for (_, entry) in &below {
             trial.move_pod(entry, 1);
@@ -325,12 +334,14 @@ impl Core {
         if lower.is_empty() || !trial.fits() {
             return None;
         }
+
         // Higher priorities first, then pods that have run longer.
         lower.sort_by_key(|(pod, entry)| (Reverse(entry.info.needs.priority), entry.info.started_ms, *pod));
         let violating = self.over_budget(&lower);
         let rest = (0..lower.len()).filter(|index| !violating.contains(index));
         let mut victims = Vec::new();
         let mut violations = 0;
+
         for index in violating.iter().copied().chain(rest) {
             let Some((_, entry)) = lower.get(index) else { continue };
             trial.move_pod(entry, -1);
@@ -340,6 +351,7 @@ impl Core {
                 violations += usize::from(violating.contains(&index));
             }
         }
+
         victims.sort_unstable();
         let chosen: Vec<&(PodId, &PodEntry)> = victims.iter().filter_map(|index| lower.get(*index)).collect();
         let highest = i64::from(chosen.first()?.1.info.needs.priority);
@@ -363,6 +375,7 @@ impl Core {
         // `disruptions` maps the index of a budget to the number of its pods that would end.
         let mut disruptions = HashMap::<usize, i64>::new();
         let mut violating = Vec::new();
+
         // Terminating pods are skipped, because `Budget::allowed` already accounts for them.
         for (index, (_, entry)) in pods.iter().enumerate().filter(|(_, (_, entry))| !entry.info.terminating) {
             let needs = &entry.info.needs;
@@ -376,10 +389,12 @@ impl Core {
                     violates |= *disruptions > budget.allowed;
                 }
             }
+
             if violates {
                 violating.push(index);
             }
         }
+
         violating
     }
 }

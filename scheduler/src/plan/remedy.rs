@@ -53,12 +53,14 @@ impl Core {
             all.push(remedy);
             trials.extend(trial);
         }
+
         let trials = self.promising(trials);
         for trial in &trials {
             if let Some(remedy) = all.get_mut(trial.index) {
                 self.find_victims(pod, trial, remedy);
             }
         }
+
         (all, trials.len())
     }
 
@@ -98,6 +100,7 @@ impl Core {
     pub(super) fn find_victims(&self, pod: PodId, trial: &Trial, remedy: &mut Remedy) {
         let Some(entry) = self.entry(pod).filter(|_| self.nodes.alive.contains(trial.node)) else { return };
         let class = self.class(entry.class);
+
         // A priority above all real ones: the user may end any pod, not only those that preemption may end.
         let Some(preemption) = self.victims_below(class, i64::from(i32::MAX) + 1, trial.node) else { return };
         let lower = |pod: &PodId| self.pod(*pod).is_some_and(|info| info.needs.priority < class.needs.priority);
@@ -105,6 +108,7 @@ impl Core {
         if preemption.violations > 0 {
             remedy.text += &format!(" ({} of these ends would violate a disruption budget)", preemption.violations);
         }
+
         remedy.evict = preemption.victims;
     }
 
@@ -241,6 +245,7 @@ fn describe_mismatch(placement: &Placement, node: &NodeInfo) -> String {
     if let Some((key, value)) = spec.node_selector.iter().find(|(key, value)| node.labels.get(*key) != Some(*value)) {
         return format!("nodeSelector wants {key}={value}, {}", found(key));
     }
+
     let terms = scheduling::required_node_affinity(spec).map_or(&[][..], |selector| &selector.node_selector_terms);
     // The term with the fewest mismatches tells the user most.
     let failing = terms.iter().map(|term| {

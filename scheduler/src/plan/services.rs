@@ -61,10 +61,12 @@ impl Services {
         if self.selectors.get(&key) == selector.as_ref() {
             return;
         }
+
         self.version += 1;
         if let Some(old) = self.selectors.remove(&key) {
             self.release(&old);
         }
+
         let Some(selector) = selector else { return };
         let Some(index_key) = selector.index_key() else { return };
         let bucket = self.index.entry(index_key).or_default();
@@ -72,6 +74,7 @@ impl Services {
             Some(selection) => selection.services += 1,
             None => bucket.push(Selection { selector: selector.clone(), services: 1, tally: None }),
         }
+
         self.selectors.insert(key, selector);
     }
 

@@ -70,6 +70,7 @@ impl Siblings {
         for tally in &class.service_tallies {
             self.of_services[*tally].add(node, zones.domain(node), sign);
         }
+
         let Some(owner) = &info.owner else { return };
         let mut entry = match self.of_owners.entry(Arc::clone(owner)) {
             Entry::Occupied(entry) => entry,
@@ -149,6 +150,7 @@ impl Core {
         if self.profile == Profile::Pack || !entry.info.needs.spread.is_empty() {
             return None;
         }
+
         let family = match entry.info.owner.clone() {
             Some(owner) => Family::Owner(owner),
             None => {
@@ -159,6 +161,7 @@ impl Core {
             }
         };
         self.siblings.tallies(&family).next()?;
+
         let class = &mut self.classes.all[class_id as usize];
         if !class.route.wants_zones && self.topology.keys[ZONE_KEY].domain_count() > 0 {
             class.route.wants_zones = true;
@@ -184,6 +187,7 @@ impl Core {
             }
             tallies.extend(selection.tally);
         });
+
         let class = &mut self.classes.all[class_id as usize];
         class.services_version = services.version;
         class.service_family = (!tallies.is_empty()).then(|| Family::Services(tallies.into()));
@@ -200,10 +204,12 @@ impl Core {
             class.service_tallies.push(tally);
             selected_pods += class.pods;
         }
+
         // Saves the pass over all pods when the first pod of a new Service arrives.
         if selected_pods == 1 && self.node_of(pod).is_none() {
             return;
         }
+
         let zones = &self.topology.keys[ZONE_KEY];
         for entry in self.pods.iter().flatten().filter(|entry| !entry.info.terminating) {
             let is_selected = self.classes.all[entry.class as usize].service_tallies.last() == Some(&tally);

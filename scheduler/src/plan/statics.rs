@@ -53,6 +53,7 @@ pub fn judge(placement: &Placement, node: &NodeInfo) -> Result<StaticScore, Stat
     if !scheduling::node_matches(spec, &node.labels, &node.name) {
         return Err(StaticReason::Selector);
     }
+
     let soft = node.taints.iter().filter(|taint| taint.effect == PREFER_NO_SCHEDULE);
     let untolerated = soft.filter(|taint| !scheduling::tolerates(&spec.tolerations, taint)).count();
     let affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
@@ -82,6 +83,7 @@ impl AllowedNodes {
         for (score, bits) in &mut self.tiers {
             bits.set(node, verdict == Some(*score));
         }
+
         let Some(score) = verdict else { return };
         if let Err(index) = self.tiers.binary_search_by(|(other, _)| score.cmp(other)) {
             let mut bits = Bits::default();
@@ -114,11 +116,13 @@ impl Statics {
         if let Some(index) = self.ids.get(&key) {
             return *index;
         }
+
         let (placement, refusals, web_ports) = key.clone();
         let mut allowed = AllowedNodes { placement, refusals, web_ports, tiers: Vec::new() };
         for (node, info) in nodes.iter().enumerate().filter(|(_, info)| info.is_some()) {
             allowed.update_node(node as NodeId, info.as_ref());
         }
+
         self.all.push(allowed);
         self.ids.insert(key, self.all.len() - 1);
         self.all.len() - 1

@@ -60,6 +60,7 @@ impl Key {
         if self.of_node.len() <= node as usize {
             self.of_node.resize(node as usize + 1, NO_DOMAIN);
         }
+
         let domain = match info.and_then(|info| info.labels.get(&self.name)) {
             None => NO_DOMAIN,
             Some(value) => {
@@ -154,10 +155,12 @@ impl Counter {
         if domain == NO_DOMAIN || change == 0 {
             return;
         }
+
         let index = domain as usize;
         if self.counts.len() <= index {
             self.counts.resize(index + 1, 0);
         }
+
         let old = self.counts[index];
         self.counts[index] += change;
         self.nonzero = self.nonzero + usize::from(old == 0) - usize::from(old + change == 0);
@@ -175,11 +178,13 @@ impl Counter {
         if self.included.len() <= index {
             self.included.resize(index + 1, 0);
         }
+
         let before = self.included[index];
         let after = if is_added { before + 1 } else { before.saturating_sub(1) };
         self.included[index] = after;
         self.version += 1;
         let count = self.count(domain);
+
         if before == 0 && after > 0 {
             self.domains += 1;
             self.update_histogram(count, 1);
@@ -220,10 +225,12 @@ impl Topology {
         if let Some(index) = self.key_ids.get(name) {
             return *index;
         }
+
         let mut key = Key { name: name.to_owned(), fine: name == HOSTNAME, ..Key::default() };
         for (node, info) in nodes.iter().enumerate() {
             key.update_node(node as NodeId, info.as_ref());
         }
+
         self.keys.push(key);
         self.key_ids.insert(name.to_owned(), self.keys.len() - 1);
         self.keys.len() - 1
@@ -236,6 +243,7 @@ impl Topology {
         if let Some(index) = self.counter_ids.get(&id) {
             return (*index, false);
         }
+
         let mut counter = Counter::new(id.0.clone(), key);
         if let Counted::Spread(_, inclusion) = &counter.counted {
             let members = self.inclusions.get(*inclusion).map(|(_, bits)| bits.clone()).unwrap_or_default();
@@ -246,6 +254,7 @@ impl Topology {
                 }
             }
         }
+
         self.counters.push(counter);
         self.counter_ids.insert(id, self.counters.len() - 1);
         (self.counters.len() - 1, true)
@@ -257,10 +266,12 @@ impl Topology {
         if let Some(index) = self.inclusion_ids.get(&inclusion) {
             return *index;
         }
+
         let mut bits = Bits::default();
         for (node, info) in nodes.iter().enumerate() {
             bits.set(node as NodeId, info.as_ref().is_some_and(|info| includes(&inclusion, info)));
         }
+
         self.inclusions.push((inclusion.clone(), bits));
         self.inclusion_ids.insert(inclusion, self.inclusions.len() - 1);
         self.inclusions.len() - 1

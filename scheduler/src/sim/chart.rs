@@ -180,6 +180,7 @@ impl Scale {
         if low > high {
             (low, high) = if axis.log { (0.1, 1.0) } else { (0.0, 1.0) };
         }
+
         if axis.log {
             (low, high) = (10f64.powf(low.log10().floor()), 10f64.powf((high.log10() - 1e-9).ceil()));
         } else {
@@ -187,6 +188,7 @@ impl Scale {
             let step = step(high - low);
             high = ((high / step).ceil() * step).max(low + step);
         }
+
         Scale { log: axis.log, low, high, from, to }
     }
 
@@ -236,11 +238,13 @@ pub fn lines(title: &str, about: &str, x: &Axis, y: &Axis, all: &[Series]) -> St
         svg.line((left, at), (right, at), FAINT, "");
         svg.text(left - 8.0, at + 4.0, &number(tick), END);
     }
+
     for tick in across.ticks() {
         let at = across.place(tick);
         svg.line((at, bottom), (at, bottom + 5.0), INK, "");
         svg.text(at, bottom + 20.0, &number(tick), MIDDLE);
     }
+
     svg.line((left, bottom), (right, bottom), INK, "");
     svg.text((left + right) / 2.0, bottom + 42.0, &x.label, MIDDLE);
     svg.text(20.0, (top + bottom) / 2.0, &y.label, Text { upright: true, ..MIDDLE });
@@ -253,11 +257,13 @@ pub fn lines(title: &str, about: &str, x: &Axis, y: &Axis, all: &[Series]) -> St
         for place in places {
             svg.mark(place, at, colour);
         }
+
         let row = top + 8.0 + 22.0 * at as f64;
         svg.path(&[(right + 16.0, row), (right + 46.0, row)], Some((colour, dash)), "none");
         svg.mark((right + 31.0, row), at, colour);
         svg.text(right + 54.0, row + 4.0, name, START);
     }
+
     svg.finish(385.0)
 }
 
@@ -284,6 +290,7 @@ pub fn stacked(title: &str, about: &str, parts: &[(&str, &str)], rows: &[(String
     let left = NAMES;
     let right = WIDTH - 30.0;
     let top = 90.0;
+
     for (at, (name, shares)) in rows.iter().enumerate() {
         let y = top + 28.0 * at as f64;
         svg.text(left - 8.0, y + 15.0, name, END);
@@ -300,6 +307,7 @@ pub fn stacked(title: &str, about: &str, parts: &[(&str, &str)], rows: &[(String
             x += width;
         }
     }
+
     let bottom = top + 28.0 * rows.len() as f64;
     for tick in [0.0, 0.25, 0.5, 0.75, 1.0] {
         svg.text(left + tick * (right - left), bottom + 14.0, &format!("{:.0} %", tick * 100.0), MIDDLE);
@@ -325,6 +333,7 @@ pub fn dots(title: &str, about: &str, x: &Axis, names: &[&str], rows: &[(String,
         svg.line((at, top - 6.0), (at, bottom), FAINT, "");
         svg.text(at, bottom + 16.0, &number(tick), MIDDLE);
     }
+
     for (at, (name, values)) in rows.iter().enumerate() {
         let y = top + 8.0 + 26.0 * at as f64;
         svg.text(left - 12.0, y + 4.0, name, END);
@@ -335,6 +344,7 @@ pub fn dots(title: &str, about: &str, x: &Axis, names: &[&str], rows: &[(String,
             svg.mark((place, y), which, COLOURS[which % COLOURS.len()]);
         }
     }
+
     svg.text((left + right) / 2.0, bottom + 38.0, &x.label, MIDDLE);
     svg.finish(bottom + 54.0)
 }
@@ -350,6 +360,7 @@ pub fn areas(title: &str, about: &str, x: &str, names: [&str; 2], panels: &[Pane
     let wide = 332.0;
     let high = 64.0;
     let gap = 44.0;
+
     for (at, (name, points)) in panels.iter().enumerate() {
         let left = 50.0 + (wide + 28.0) * (at % 2) as f64;
         let top = 112.0 + (high + gap) * (at / 2) as f64;
@@ -363,10 +374,12 @@ pub fn areas(title: &str, about: &str, x: &str, names: [&str; 2], panels: &[Pane
             if let Some((_, first)) = points.first() {
                 outline.push((left, up(of(first))));
             }
+
             outline.extend(points.iter().map(|(time, shares)| (across(*time), up(of(shares)))));
             if let Some((_, end)) = points.last() {
                 outline.push((left + wide, up(of(end))));
             }
+
             outline.push((left + wide, top + high));
             outline
         };
@@ -377,12 +390,14 @@ pub fn areas(title: &str, about: &str, x: &str, names: [&str; 2], panels: &[Pane
                 svg.text(left - 6.0, up(share) + 4.0, label, Text { size: 10, ..END });
             }
         }
+
         let scale = Scale { log: false, low: 0.0, high: last, from: left, to: left + wide };
         for tick in scale.ticks().into_iter().filter(|tick| *tick <= last) {
             svg.line((across(tick), top + high), (across(tick), top + high + 4.0), INK, "");
             svg.text(across(tick), top + high + 15.0, &number(tick), Text { size: 10, ..MIDDLE });
         }
     }
+
     let bottom = 112.0 + (high + gap) * panels.len().div_ceil(2) as f64;
     svg.text(WIDTH / 2.0, bottom - 8.0, x, MIDDLE);
     svg.finish(bottom + 8.0)
@@ -415,6 +430,7 @@ pub fn bars(title: &str, about: &str, panels: &[Bars]) -> String {
             if at == 0 {
                 svg.text(left - 8.0, y + 13.0, name, END);
             }
+
             let room = wide - 56.0;
             svg.rect(left, y, room, 18.0, "#f2f2f2");
             if value.is_finite() {
@@ -426,6 +442,7 @@ pub fn bars(title: &str, about: &str, panels: &[Bars]) -> String {
             }
         }
     }
+
     svg.finish(top + 26.0 * rows as f64 + 16.0)
 }
 

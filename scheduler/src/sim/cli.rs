@@ -227,11 +227,13 @@ pub fn run(sim: Sim) -> Result<(), String> {
         Study::Trace(study) => (study.run()?, study.common),
         Study::All(common) => (all(&common)?, common),
     };
+
     print!("{}", findings.text);
     if let Some(file) = &common.json {
         let text = serde_json::to_string_pretty(&findings.json).map_err(|error| error.to_string())?;
         write(file, &(text + "\n"))?;
     }
+
     if let Some(directory) = &common.plots {
         fs::create_dir_all(directory)
             .map_err(|error| format!("make the directory {}: {error}", directory.display()))?;
@@ -239,6 +241,7 @@ pub fn run(sim: Sim) -> Result<(), String> {
             write(&directory.join(format!("{name}.svg")), chart)?;
         }
     }
+
     Ok(())
 }
 
@@ -318,6 +321,7 @@ fn compare(prefix: &str, workload: &Workload, common: &Common) -> Result<Finding
     if workload.jobs.is_empty() {
         return Err(format!("{}: no job is left that these nodes could run", workload.name));
     }
+
     let main = workload.main_resource();
     let about = format!("{}, offered load {:.2}", workload.name, workload.load()[main]);
     let outcomes = setup.compare(workload, Span::arrivals(workload));
@@ -344,6 +348,7 @@ impl Swf {
         if let Some(load) = self.load {
             workload = workload.at_load(load);
         }
+
         workload.name =
             format!("{} jobs of {}, {} nodes", workload.jobs.len(), name_of(&self.file), workload.nodes.len());
         if left_out > 0 {
@@ -366,6 +371,7 @@ impl Trace {
         if !nodes.has_memory {
             eprintln!("{} does not tell the nodes' memory: it is never short", self.node_list.display());
         }
+
         let text = read_file(&self.pod_list)?;
         let jobs = read::pods(&text).map_err(|error| wrong(&self.pod_list, error))?;
         let (mut workload, left_out) = nodes.workload(jobs);
@@ -374,6 +380,7 @@ impl Trace {
         if left_out > 0 {
             eprintln!("{left_out} pods are left out: they fit on no node");
         }
+
         let mut findings = compare("trace", &workload, &self.common)?;
         let pods: Vec<Amounts> = workload.jobs.iter().map(super::job::Job::unit).collect();
         let packing = study::packing(&pods, &workload.nodes, self.runs, self.common.seed);
@@ -396,11 +403,13 @@ impl Mix {
         let setup = self.common.setup(&names, Options::default().hoard_timeout_us)?;
         let times: Vec<f64> = self.service_decisions.iter().map(|at| *at as f64 / SECOND_US as f64).collect();
         let counts: Vec<usize> = self.scheduler_counts.iter().map(|count| usize::from(*count)).collect();
+
         // The runs by decision time need a scheduler that handles only services. minipod's schedulers handle both
         // services and batch jobs, so only the optimistic strategies take part.
         let mut kinds = setup.clone();
         kinds.options.schedulers = setup.options.schedulers.max(2);
         kinds.strategies.retain(|(name, _)| name.starts_with("opt-"));
+
         let by_time = study::by_decision_time(&kinds, &workload, &times);
         let slow = DecisionTime { job_us: self.slow_decision, service_us: self.slow_decision, ..setup.options.time };
         let slow = Setup { options: Options { time: slow, ..setup.options }, ..setup.clone() };
@@ -448,6 +457,7 @@ impl Packing {
             "{} pods, nodes of 32 CPUs and 128 GiB ({} of them where their number is fixed), mean of {} orders",
             self.pods, self.nodes, self.runs
         );
+
         let parameters = json!({ "seed": self.common.seed, "nodes": self.nodes, "pods": self.pods, "runs": self.runs });
         Ok(Findings {
             text: format!("{about}\n{}", table::packing(&results)),

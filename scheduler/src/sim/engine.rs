@@ -77,6 +77,7 @@ pub fn run(workload: &Workload, strategy: &mut dyn Strategy, span: Span, seed: u
             break;
         }
     }
+
     if let Err(problem) = world.check() {
         panic!("{}: {problem}", strategy.name());
     }

@@ -66,6 +66,7 @@ pub fn two_node(all: &[TwoNode]) -> Vec<Chart> {
             .map(|one| (one.strategy.clone(), 100.0 * one.stuck as f64 / one.runs.max(1) as f64))
             .collect(),
     });
+
     let about = format!(
         "App 1 GiB + LogCollector 0.5 GiB on nodes of 1.25 and 2 GiB: % of {runs} interleavings that end stuck"
     );
@@ -83,6 +84,7 @@ fn series(points: &[Point], metric: impl Fn(&Outcome) -> f64) -> Vec<Series> {
             None => all.push((name.clone(), vec![value])),
         }
     }
+
     all
 }
 
@@ -117,6 +119,7 @@ pub fn packing(prefix: &str, about: &str, all: &[Packing]) -> Vec<Chart> {
         end,
         rows: all.iter().map(|one| (one.filler.to_owned(), of(one))).collect(),
     };
+
     let stranded = |one: &Packing| 100.0 * one.stranded.iter().copied().fold(0.0, f64::max);
     let mut panels = vec![
         panel("first refusal at % load", Some(100.0), &|one| 100.0 * one.load_at_first_refusal),
@@ -126,6 +129,7 @@ pub fn packing(prefix: &str, about: &str, all: &[Packing]) -> Vec<Chart> {
         let extra = |one: &Packing| 100.0 * (one.nodes_over_bound.unwrap_or(1.0) - 1.0);
         panels.insert(0, panel("nodes above bound, %", None, &extra));
     }
+
     let largest = LOADS.iter().enumerate().map(|(at, load)| {
         panel(&format!("at {:.0} % load", load * 100.0), Some(100.0), &move |one: &Packing| {
             one.largest[at].map_or(f64::NAN, |share| 100.0 * share)

@@ -118,6 +118,7 @@ impl Workload {
             let amount = |index: usize| unit.0[index] as f64 * f64::from(job.count) * job.duration_us as f64;
             (0..RESOURCES).for_each(|index| work[index] += amount(index));
         }
+
         let share = |index: usize| match capacity.0[index] {
             ..=0 => 0.0,
             all => work[index] / (all as f64 * time),

@@ -114,6 +114,7 @@ impl Outcome {
             let until = world.complete_us(*job).unwrap_or(now_us);
             (until - world.job(*job).submit_us) as f64 / 1e6
         });
+
         let started = arrived.iter().filter(|job| world.is_complete(**job)).count();
         let services = arrived.iter().filter(|job| world.job(**job).service && world.is_complete(**job)).count();
         let account = world.account();

@@ -92,6 +92,7 @@ impl Filling {
         let info = pod_info(self.pods, &job, 0, "sim", None);
         let uid = std::sync::Arc::clone(&info.uid);
         let id = self.core.upsert_pod(info)?;
+
         match self.core.decide(id) {
             Some(node) => {
                 self.core.assume(id, node);
@@ -181,10 +182,12 @@ pub fn fill(filler: Filler, pods: &[Amounts], nodes: &[Amounts], seed: u64) -> P
         (0..RESOURCES)
             .any(|resource| capacity.0[resource] > 0 && share(offered.0[resource], capacity.0[resource]) > 1.5)
     };
+
     for offer in 0.. {
         if pods.is_empty() || is_oversubscribed(&offered) || offer > 100 * pods.len() {
             break;
         }
+
         let pod = order[offer % order.len()];
         offered += pod;
         let placed = filling.place(pod);
@@ -192,12 +195,14 @@ pub fn fill(filler: Filler, pods: &[Amounts], nodes: &[Amounts], seed: u64) -> P
         if !placed {
             first.get_or_insert(load);
         }
+
         for (limit, slot) in LOADS.iter().zip(&mut largest) {
             if load >= *limit {
                 slot.get_or_insert_with(|| filling.largest());
             }
         }
     }
+
     let load_full = filling.load();
     Packing {
         filler: filler.name(),

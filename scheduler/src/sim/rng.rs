@@ -86,6 +86,7 @@ impl Rng {
             let boost = self.unit().powf(1.0 / alpha);
             return self.gamma(alpha + 1.0, beta) * boost;
         }
+
         let d = alpha - 1.0 / 3.0;
         let c = 1.0 / (9.0 * d).sqrt();
         loop {
@@ -116,6 +117,7 @@ pub fn gamma_cdf(x: f64, alpha: f64, beta: f64) -> f64 {
     if x <= 0.0 {
         return 0.0;
     }
+
     let mut term = 1.0 / alpha;
     let mut sum = 1.0 / alpha;
     for step in 1..10_000 {
@@ -125,6 +127,7 @@ pub fn gamma_cdf(x: f64, alpha: f64, beta: f64) -> f64 {
             break;
         }
     }
+
     (sum * (alpha * x.ln() - x - ln_gamma(alpha)).exp()).min(1.0)
 }
 
@@ -152,6 +155,7 @@ mod tests {
         near(moments(|| rng.exponential(3.0)), (3.0, 9.0));
         near(moments(|| rng.normal()), (0.0, 1.0));
         near(moments(|| rng.between(0.0, 12.0)), (6.0, 12.0));
+
         let pareto = moments(|| rng.pareto(1.5, 1.0, 100.0));
         // The truncated distribution's mean is alpha / (alpha - 1) * (1 - high^(1 - alpha)) / (1 - high^-alpha).
         let want = 3.0 * (1.0 - 0.1) / (1.0 - 0.001);

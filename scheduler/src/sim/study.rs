@@ -72,6 +72,7 @@ pub fn two_node(setup: &Setup, pairs: &[usize], runs: u64, limit_us: u64) -> Vec
                     engine::run(&workload, strategy.as_mut(), Span::drain(limit_us), seed)
                 })
                 .collect();
+
             let mean = |of: &dyn Fn(&Outcome) -> f64, sample: &[&Outcome]| {
                 sample.iter().map(|one| of(one)).sum::<f64>() / sample.len() as f64
             };
@@ -88,6 +89,7 @@ pub fn two_node(setup: &Setup, pairs: &[usize], runs: u64, limit_us: u64) -> Vec
             });
         }
     }
+
     all
 }
 

@@ -104,6 +104,7 @@ pub fn packing(all: &[Packing]) -> String {
         cells.push(shares_text(&one.stranded));
         cells
     };
+
     let largest = LOADS.map(|load| format!("LARGEST%@{:.0}", load * 100.0));
     let mut head = vec!["FILLER", "NODES/BOUND", "FIRST-REFUSAL%", "FULL%"];
     head.extend(largest.iter().map(String::as_str));

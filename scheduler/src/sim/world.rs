@@ -166,6 +166,7 @@ impl World {
             ended: 0,
             complete_us: None,
         });
+
         let width_us = (end_us / stretches.max(1) as u64).max(1);
         let mut world = World {
             progress: progress.collect(),
@@ -189,6 +190,7 @@ impl World {
         for (id, job) in workload.jobs.iter().enumerate() {
             world.push(job.submit_us, WorldEvent::Submitted(id as JobId));
         }
+
         world
     }
 
@@ -217,6 +219,7 @@ impl World {
             self.advance(end_us);
             return None;
         };
+
         self.advance(at_us);
         if let WorldEvent::Ended(job, unit) = event {
             self.end(job, unit);
@@ -321,15 +324,18 @@ impl World {
         let Some(Unit::Open { node: place, since }) = progress.units.get_mut(unit as usize) else {
             return Err(Refused::NotOpen);
         };
+
         let request = all_parts.get(since.len()..since.len() + parts).filter(|request| !request.is_empty());
         let request: Amounts = request.ok_or(Refused::NotOpen)?.iter().copied().sum();
         if !since.is_empty() && *place != node {
             return Err(Refused::Elsewhere);
         }
+
         let free = self.free.get_mut(node as usize).ok_or(Refused::NoRoom)?;
         if !request.fits(free) {
             return Err(Refused::NoRoom);
         }
+
         *place = node;
         since.extend(std::iter::repeat_n(now_us, parts));
         progress.placed += u32::from(since.len() == all_parts.len());
@@ -360,6 +366,7 @@ impl World {
             }
             self.last_progress_us = self.now_us;
         }
+
         self.is_complete(job)
     }
 
@@ -375,12 +382,14 @@ impl World {
         for (part, since) in spec.parts.iter().zip(since.iter()) {
             add(&mut self.account.held, *part, now_us - since);
         }
+
         *slot = Unit::Running { node: *node, since: now_us };
         progress.placed -= 1;
         progress.started += 1;
         if progress.started == spec.count {
             progress.complete_us = Some(now_us);
         }
+
         let amounts = spec.unit();
         let end_us = now_us + spec.duration_us;
         self.held_total -= amounts;
@@ -417,6 +426,7 @@ impl World {
             if since.is_empty() {
                 continue;
             }
+
             any = true;
             progress.placed -= u32::from(since.len() == parts.len());
             let mut amounts = Amounts::default();
@@ -424,10 +434,12 @@ impl World {
                 amounts += *part;
                 add(&mut self.account.wasted, *part, self.now_us - since);
             }
+
             let node = *node;
             self.held_total -= amounts;
             self.return_to(node, amounts);
         }
+
         any
     }
 
@@ -450,6 +462,7 @@ impl World {
                 }
             }
         }
+
         account
     }
 
@@ -470,11 +483,13 @@ impl World {
                 }
             }
         }
+
         for (node, (free, used)) in self.free.iter().zip(&used).enumerate() {
             if free.0.iter().any(|amount| *amount < 0) {
                 return Err(format!("node {node} is overcommitted: free is {:?}, taken {:?}", free.0, used.0));
             }
         }
+
         let all = used.into_iter().sum::<Amounts>();
         let free = self.free.iter().copied().sum::<Amounts>();
         if free != self.free_total || all != self.held_total + self.running_total || all + free != self.capacity {

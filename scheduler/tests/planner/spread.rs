@@ -174,12 +174,14 @@ impl Model {
         let homes = self.homes(&pod);
         let crowdings: Vec<i64> = self.nodes.keys().map(|name| self.crowding(&homes, name)).collect();
         let mut best = None;
+
         for (name, crowding) in self.nodes.keys().zip(crowdings) {
             let node = self.core.node_id(name).unwrap();
             let score = self.core.score(id, node);
             assert!(score.is_none_or(|score| score.crowding == Reverse(crowding)), "{case}: {name}");
             best = best.max(score);
         }
+
         assert_eq!(chosen, best.map(|score| score.first.0), "{case}");
         if let Some(node) = chosen {
             pod.spec_mut().node_name = self.core.node_name(node).to_owned();
@@ -218,6 +220,7 @@ fn every_way_of_searching_finds_the_least_crowded_node() {
         for number in 0..12 {
             model.set_node(&format!("n{number}"), zones, &mut rng);
         }
+
         for step in 0..300 {
             let app = ["web", "db", "cache"][rng.below(3)];
             let node = format!("n{}", rng.below(16));
@@ -245,6 +248,7 @@ fn every_way_of_searching_finds_the_least_crowded_node() {
             steps_with_orders += usize::from(model.core.family_order_count() > 0);
         }
     }
+
     assert!(steps_with_orders > 1000, "the orders of families were hardly tested: {steps_with_orders}");
 }
 
@@ -256,10 +260,12 @@ fn a_large_family_has_an_order_only_while_its_pods_are_placed() {
         core.apply(Event::Node(machine(&name, "4", Some(["x", "y", "z"][number % 3]))));
         core.apply(bound(&pod(&format!("other-{number}"), &format!("{}m", 1 + number / 1000 * 2000), "1Mi"), &name));
     }
+
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     for number in 0..4000 {
         *counts.entry(place(&mut core, &replica(&format!("web-{number}"), "ReplicaSet", "web"))).or_default() += 1;
     }
+
     assert_eq!((counts.len(), core.family_order_count()), (2000, 1));
     assert!(counts.values().all(|count| (1..=3).contains(count)));
     for number in 0..2000 {

@@ -114,9 +114,11 @@ pub fn request(pod: &Pod, resource: &str) -> i64 {
         let text = resources.requests.get(resource).or(resources.limits.get(resource)).cloned();
         text.map_or(0, |text| amount(resource, &text))
     };
+
     if resource == "pods" {
         return 1;
     }
+
     let sidecar = |c: &&minipod_proto::v1::Container| c.restart_policy == "Always";
     let init = &pod.spec().init_containers;
     let running: i64 =
@@ -165,6 +167,7 @@ impl World {
         } else {
             term.namespaces.iter().any(|name| name == namespace)
         };
+
         let by_label = term.namespace_selector.is_some()
             && selector_matches(term.namespace_selector.as_ref(), self.namespaces.get(namespace).unwrap_or(&none));
         let own = &holder.meta().labels;
@@ -209,6 +212,7 @@ impl World {
         if !ready || node.meta().deletion_timestamp.is_some() {
             return Some("not ready");
         }
+
         let cordon =
             Taint { key: "node.kubernetes.io/unschedulable".into(), effect: "NoSchedule".into(), ..Default::default() };
         if node.spec().unschedulable && !tolerated(pod, &cordon) {
@@ -220,14 +224,17 @@ impl World {
         if !selected(pod, node) {
             return Some("selector");
         }
+
         let any = "0.0.0.0";
         let clash = |a: &(String, i32, String), b: &(String, i32, String)| {
             a.0 == b.0 && a.1 == b.1 && (a.2 == b.2 || a.2 == any || b.2 == any)
         };
+
         let used_ports: Vec<_> = self.on(node.name()).flat_map(ports).collect();
         if ports(pod).iter().any(|port| used_ports.iter().any(|other| clash(port, other))) {
             return Some("port");
         }
+
         for resource in ["cpu", "memory", "ephemeral-storage", "pods", "example.com/gpu"] {
             let used: i64 = self.on(node.name()).map(|other| request(other, resource)).sum();
             let wanted = request(pod, resource);
@@ -235,6 +242,7 @@ impl World {
                 return Some("short");
             }
         }
+
         if pod.spec().topology_spread_constraints.iter().any(|c| !self.spread_allows(pod, c, node)) {
             return Some("spread");
         }
@@ -248,6 +256,7 @@ impl World {
             if near.iter().any(|term| !node.meta().labels.contains_key(&term.topology_key)) {
                 return Some("affinity key");
             }
+
             let counted = |key: &str, at: Option<&Node>| {
                 self.bound().any(|(other, place)| {
                     let there = at.is_none_or(|node| Self::same_domain(node, place, key));
@@ -259,6 +268,7 @@ impl World {
                 return Some("affinity");
             }
         }
+
         let meets = |holder: &Pod, terms: &[PodAffinityTerm], other: &Pod, place: &Node| {
             terms.iter().any(|term| {
                 self.term_selects(holder, term, other) && Self::same_domain(node, place, &term.topology_key)
@@ -297,6 +307,7 @@ impl World {
             let domain = node.meta().labels[&constraint.topology_key].clone();
             *counts.entry(domain).or_insert(0) += there.count() as i64;
         }
+
         counts
     }
 
@@ -304,6 +315,7 @@ impl World {
         if constraint.when_unsatisfiable == "ScheduleAnyway" {
             return true;
         }
+
         let Some(domain) = node.meta().labels.get(&constraint.topology_key) else { return false };
         let counts = self.spread_counts(pod, constraint);
         let few = (counts.len() as i64) < i64::from(constraint.min_domains.unwrap_or(1));
@@ -346,11 +358,13 @@ impl World {
                 .cloned()
                 .collect();
             lower.sort_by_key(|(other, _)| (Reverse(priority(other)), start(other)));
+
             let mut rest = self.clone();
             rest.pods.retain(|(other, place)| !(here(place) && priority(other) < priority(pod)));
             if lower.is_empty() || rest.refusal(pod, node).is_some() {
                 continue;
             }
+
             let mut left: Vec<i64> = budgets.iter().map(|(_, _, allowed)| *allowed).collect();
             let violates: Vec<bool> = lower
                 .iter()
@@ -359,6 +373,7 @@ impl World {
                     if other.is_terminating() {
                         return false;
                     }
+
                     for (at, (namespace, selector, _)) in budgets.iter().enumerate() {
                         if namespace == other.namespace() && selector_matches(Some(selector), &other.meta().labels) {
                             left[at] -= 1;
@@ -368,6 +383,7 @@ impl World {
                     any
                 })
                 .collect();
+
             let mut victims = Vec::new();
             for round in [true, false] {
                 for (at, one) in lower.iter().enumerate().filter(|(at, _)| violates[*at] == round) {
@@ -378,9 +394,11 @@ impl World {
                     }
                 }
             }
+
             if victims.is_empty() {
                 continue;
             }
+
             victims.sort_unstable();
             let highest = victims.iter().map(|at| priority(&lower[*at].0)).max()?;
             let sum = victims.iter().map(|at| i64::from(priority(&lower[*at].0)) + (1 << 31)).sum();
@@ -393,6 +411,7 @@ impl World {
                 best = Some((cost, node.name().to_owned(), victims));
             }
         }
+
         best.map(|(cost, node, victims)| (node, victims, cost.0))
     }
 
@@ -405,6 +424,7 @@ impl World {
                     pull += weight;
                 }
             }
+
             let (near, _, preferred) = Self::terms(other);
             for (weight, term) in preferred.iter().cloned().chain(near.into_iter().map(|term| (1, term))) {
                 if self.term_selects(other, &term, pod) && Self::same_domain(node, place, &term.topology_key) {
@@ -412,6 +432,7 @@ impl World {
                 }
             }
         }
+
         pull
     }
 
@@ -435,11 +456,13 @@ impl World {
             if size == 0 {
                 return 0;
             }
+
             // Round the node's size up to seven significant bits, as the core does, so that both get the same score.
             let mut unit = 1;
             while size / unit >= 128 {
                 unit *= 2;
             }
+
             let rounded = (size + unit - 1) / unit * unit;
             let per_unit = i128::from((1i64 << 60) / rounded);
             let clamp = |value: i128| value.clamp(-(1 << 60), 1 << 60) as i64;

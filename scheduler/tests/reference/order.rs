@@ -23,6 +23,7 @@ impl World {
         if self.bind_rest(bindings, &mut path, &mut dead_ends, &mut longest_path) {
             return Ok(());
         }
+
         self.pods.truncate(before);
         let stuck = (0..bindings.len()).filter(|at| !longest_path.contains(at)).map(|at| &bindings[at]);
         let reasons: Vec<String> = stuck
@@ -52,6 +53,7 @@ impl World {
         if path.len() == bindings.len() {
             return true;
         }
+
         let mut set = path.clone();
         set.sort_unstable();
         if dead_ends.len() > 20_000 || dead_ends.contains(&set) {
@@ -60,6 +62,7 @@ impl World {
         if path.len() > longest_path.len() {
             longest_path.clone_from(path);
         }
+
         for (at, (pod, place)) in bindings.iter().enumerate() {
             let admitted =
                 !path.contains(&at) && self.node(place).is_some_and(|node| self.refusal(pod, node).is_none());
@@ -73,6 +76,7 @@ impl World {
                 self.pods.pop();
             }
         }
+
         dead_ends.insert(set);
         false
     }

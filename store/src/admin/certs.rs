@@ -76,6 +76,7 @@ pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> 
             return Err(CertsError::Name { name: name.clone() });
         }
     }
+
     std::fs::create_dir_all(dir).map_err(|source| file_error("make", dir, source))?;
     let mut files = Vec::new();
     let issuer = load_or_create_authority(dir, &mut files)?;
@@ -85,16 +86,19 @@ pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> 
             urls.iter().filter_map(|url| host_and_port(url)).map(|(host, _)| host.to_owned()).collect();
         let mut params = CertificateParams::new(hosts).map_err(failed)?;
         params.distinguished_name = distinguished_name(name);
+
         // Members connect to each other, so each is a server and a client.
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
         set_validity(&mut params, days);
+
         let key = KeyPair::generate().map_err(failed)?;
         let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
         files.push(NewFile { path: dir.join(format!("{name}-key.pem")), text: key.serialize_pem(), mode: 0o600 });
         files.push(NewFile { path: dir.join(format!("{name}.pem")), text: certificate.pem(), mode: 0o644 });
     }
+
     write_all(&files)
 }
 
@@ -113,6 +117,7 @@ fn load_or_create_authority(dir: &Path, files: &mut Vec<NewFile>) -> Result<Issu
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     set_validity(&mut params, AUTHORITY_DAYS);
+
     let key_file = dir.join("ca-key.pem");
     match std::fs::read_to_string(&key_file) {
         Ok(pem) => Ok(Issuer::new(params, KeyPair::from_pem(&pem).map_err(failed)?)),
@@ -168,6 +173,7 @@ fn write_all(files: &[NewFile]) -> Result<(), CertsError> {
         // The caller needs the error of the write, not that of a removal.
         created.into_iter().for_each(|path| drop(std::fs::remove_file(path)));
     }
+
     written
 }
 

@@ -124,10 +124,12 @@ mod tests {
             };
             assert!(digest_matches(&whole), "pieces of {piece}");
             assert!(!digest_matches(&whole[..whole.len() - 1]), "cut off, pieces of {piece}");
+
             let mut changed = whole.clone();
             changed[100] ^= 1;
             assert!(!digest_matches(&changed), "changed, pieces of {piece}");
         }
+
         assert!(!DigestCheck::default().digest_matches(), "nothing is no snapshot");
     }
 }

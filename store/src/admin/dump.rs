@@ -36,6 +36,7 @@ fn line(dumped: &Dumped) -> String {
         let how = if marker.installed { "installed" } else { "written" };
         let _ = write!(line, " snapshot {how} at {} term {}", marker.index, marker.term);
     }
+
     if let (Some(first), Some(last)) = (record.entries.first(), record.entries.last()) {
         let bytes: usize = record.entries.iter().map(|entry| entry.data.len()).sum();
         let changes = record.entries.iter().filter(|entry| entry.get_entry_type() != EntryType::EntryNormal).count();
@@ -48,5 +49,6 @@ fn line(dumped: &Dumped) -> String {
             let _ = write!(line, " configuration changes {changes}");
         }
     }
+
     line
 }

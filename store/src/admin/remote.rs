@@ -192,12 +192,14 @@ fn address_of(endpoint: &str, has_tls: bool) -> Result<String, RemoteError> {
         Some((scheme, rest)) => (scheme, rest),
         None => (if has_tls { "https" } else { "http" }, given),
     };
+
     match (scheme, has_tls) {
         ("http", false) | ("https", true) => {}
         ("http", true) => return Err(wrong("certificates are given, and it says http")),
         ("https", false) => return Err(wrong("it says https, and no certificates are given")),
         _ => return Err(wrong("its scheme is neither http nor https")),
     }
+
     let (host, port) = rest.rsplit_once(':').ok_or_else(|| wrong("it has no port"))?;
     if host.is_empty() || host.contains('/') || !port.parse::<u16>().is_ok_and(|port| port > 0) {
         return Err(wrong("it is no host with a port"));
@@ -230,6 +232,7 @@ impl Remote {
                 Some(tls) => tls.dial(dialled).map_err(wrong)?,
                 None => dialled,
             };
+
             // Connect right away. With a lazy channel the failure would only show in the first call, whose error hides the
             // cause.
             let channel = dialled.connect().await.map_err(|source| RemoteError::Connect {
@@ -408,6 +411,7 @@ mod tests {
         ] {
             assert_eq!(address_of(given, tls).expect("good"), whole, "{given}");
         }
+
         for (given, tls, problem) in [
             ("http://h:1", true, "it says http"),
             ("https://h:1", false, "no certificates"),

@@ -95,12 +95,14 @@ pub fn restore(
     if Wal::begun(&*disk, &wal_dir(data_dir))? {
         return Err(ToolError::NotEmpty { dir: data_dir.to_owned() });
     }
+
     keep_private(data_dir)?;
     let mut machine = StateMachine::new();
     read_saved(saved, &mut machine)?;
     if bump_revision > 0 {
         machine.shared().write().bump(bump_revision.into());
     }
+
     let (hash, revision) = {
         let shared = machine.shared();
         let store = shared.read();
@@ -135,6 +137,7 @@ fn read_saved(file: &Path, machine: &mut StateMachine) -> Result<SavedFormat, To
         machine.restore(&mut Reader::open(&RealDisk, file)?).map_err(refused)?;
         return Ok(SavedFormat::Own);
     }
+
     let bytes = std::fs::read(file).map_err(failed)?;
     let store = bolt::import(&bytes).map_err(|source| ToolError::Saved { file: file.to_owned(), source })?;
     machine.restore(&mut store.snapshot().map(Ok)).map_err(refused)?;

@@ -49,6 +49,7 @@ impl std::fmt::Display for Report {
         for (index, term) in &self.snapshots {
             writeln!(f, "snapshot {index} term {term}")?;
         }
+
         writeln!(f, "last_entry {}\napplied {}\nterm {}", self.last, self.applied, self.term)?;
         write!(f, "revision {}\ncompacted {}\nkeys {}\nhash {}", self.revision, self.compacted, self.keys, self.hash)
     }
@@ -74,6 +75,7 @@ pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
     if !data_dir.is_dir() || !wal_dir(data_dir).is_dir() || !Wal::begun(&*disk, &wal_dir(data_dir))? {
         return Err(ToolError::Empty { dir: data_dir.to_owned() });
     }
+
     // A copy of a data directory may have no lock file. This function does not create one.
     let _lock = data_dir.join("lock").exists().then(|| lock(data_dir)).transpose()?;
     let mut records = 0;
@@ -81,12 +83,14 @@ pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
     let identity = identity.ok_or_else(|| ToolError::Empty { dir: data_dir.to_owned() })?;
     let mut snapshots = Vec::new();
     let dir = snapshot_dir(data_dir);
+
     for name in disk.list(&dir)? {
         if let Some(index_and_term) = parse_name(&name) {
             Reader::open(&*disk, &dir.join(&name))?.verify()?;
             snapshots.push(index_and_term);
         }
     }
+
     let newest = restore_in_memory(&disk, data_dir, identity)?;
     // Recovery at startup uses the older snapshot if the newer snapshot is damaged. So the older snapshot and the log
     // after it must lead to the same state.
@@ -94,6 +98,7 @@ pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
     let older = newest.usable_snapshots.iter().rev().filter(is_on_disk).find(|index| **index < newest.snapshot_index);
     let newer = snapshots.iter().filter(|(index, _)| older.is_some_and(|older| older < index));
     let newer: Vec<PathBuf> = newer.map(|(index, term)| dir.join(file_name(*index, *term))).collect();
+
     if older.is_some() {
         // This removes the files only from the overlay.
         newer.iter().try_for_each(|file| disk.remove(file))?;
@@ -111,6 +116,7 @@ pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
             });
         }
     }
+
     let Restored { snapshot_index: _, usable_snapshots: _, applied, last, term, revision, compacted, keys, hash } =
         newest;
     Ok(Report { identity, records, snapshots, applied, last, term, revision, compacted, keys, hash })
@@ -138,6 +144,7 @@ fn restore_in_memory(disk: &Arc<dyn Disk>, data_dir: &Path, identity: Identity) 
     let snapshot_index = core.applied();
     let usable_snapshots = core.snapshot_starts();
     core.advance(&mut NoCallers)?;
+
     let store = shared.read();
     let (hash, revision) = store.hash(0).unwrap_or((0, store.revision()));
     Ok(Restored {

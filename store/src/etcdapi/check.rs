@@ -96,6 +96,7 @@ impl<'a> Intervals<'a> {
             start = start.min(other_start);
             end = end.max(other_end);
         }
+
         self.0.insert(start, end);
     }
 
@@ -119,6 +120,7 @@ fn changes<'a>(ops: &'a [Op<'a>]) -> Result<Changes<'a>, Refused> {
             _ => {}
         }
     }
+
     for op in ops {
         let Op::Txn(nested) = op else { continue };
         let then = changes(&nested.success)?;
@@ -128,21 +130,25 @@ fn changes<'a>(ops: &'a [Op<'a>]) -> Result<Changes<'a>, Refused> {
                 return Err(Refused::DuplicateKey);
             }
         }
+
         for key in &otherwise.puts {
             if all.deletes.contains(key) || !all.puts.insert(key) && !then.puts.contains(key) {
                 return Err(Refused::DuplicateKey);
             }
         }
+
         for (start, end) in then.deletes.0.into_iter().chain(otherwise.deletes.0) {
             all.deletes.insert(start, end);
         }
     }
+
     for op in ops {
         let Op::Put(put) = op else { continue };
         if all.deletes.contains(put.key) || !all.puts.insert(put.key) {
             return Err(Refused::DuplicateKey);
         }
     }
+
     Ok(all)
 }
 

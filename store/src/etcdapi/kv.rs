@@ -161,6 +161,7 @@ impl<R: Replicator> EtcdApi<R> {
             check::range(&range)?;
             self.replicator.read_index().await.map_err(Refused::from)?;
         }
+
         let result = self.shared.range(&range)?;
         let mut out = Vec::new();
         result.encode(&mut out);
@@ -199,15 +200,18 @@ impl<R: Replicator> EtcdApi<R> {
             check::txn(&txn, self.config.max_txn_ops)?;
             (txn.is_read_only(), txn.is_serializable(), txn.puts())
         };
+
         if !is_read_only {
             if puts {
                 self.check_quota(body.len()).await?;
             }
             return self.changed(Kind::Txn, body).await;
         }
+
         if !serializable {
             self.replicator.read_index().await.map_err(Refused::from)?;
         }
+
         let txn = Txn::decode(body).map_err(malformed)?;
         let mut out = Vec::new();
         let store = self.shared.read();
@@ -233,6 +237,7 @@ impl<R: Replicator> EtcdApi<R> {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         };
+
         // Cancel safe: neither branch changes any state.
         tokio::select! {
             () = swept => Ok(()),

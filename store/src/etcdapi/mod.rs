@@ -167,12 +167,14 @@ impl<R: Replicator> EtcdApi<R> {
         if numbers.is_empty() {
             return true;
         }
+
         match self.replicator.propose(number_command(kind, numbers)).await {
             Ok(_) => {}
             Err(crate::machine::ProposeError::Stopped) => return false,
             // The next tick repeats an expiry or a checkpoint. If both take effect, the second one changes nothing.
             Err(error) => tracing::debug!(?kind, %error, "a proposal for leases has failed"),
         }
+
         true
     }
 
@@ -252,6 +254,7 @@ impl<R: Replicator> EtcdApi<R> {
         if quota == 0 || self.shared.bytes() + more_bytes as u64 <= quota {
             return Ok(());
         }
+
         let member = self.replicator.status().member_id;
         // Alarm kind 1 is NOSPACE. The numbers of the alarm command are: 1 for "raise", the member, and the kind.
         let is_raised = self.shared.read().alarms().any(|alarm| alarm == (member, 1));
@@ -263,6 +266,7 @@ impl<R: Replicator> EtcdApi<R> {
             let raise = number_command(Kind::Alarm, [1, member as i64, 1]);
             self.replicator.propose(raise).await.map_err(Refused::from)?;
         }
+
         Err(Refused::NoSpace.into())
     }
 }

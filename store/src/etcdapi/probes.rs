@@ -103,6 +103,7 @@ impl<R: Replicator> EtcdApi<R> {
             answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             return answer;
         }
+
         let probe = Probe::new(path, query);
         let alarms: Vec<i32> = self.shared.read().alarms().map(|(_, kind)| kind).collect();
         let mut problem = probe.problem(&alarms, self.replicator.status().leader_id != 0).map(str::to_owned);
@@ -110,6 +111,7 @@ impl<R: Replicator> EtcdApi<R> {
             let read = self.replicator.read_index().await;
             problem = read.err().map(|error| format!("RANGE ERROR:{}", Refused::from(error)));
         }
+
         let status = if problem.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         let body = match (path, &problem) {
             ("/health", _) => {

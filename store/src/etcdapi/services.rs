@@ -90,11 +90,13 @@ impl<R: Replicator> LeaseService<R> {
     ) -> Answer<LeaseKeepAliveStream> {
         self.0.admit(request.metadata())?;
         let api = Arc::clone(&self.0);
+
         // Renew one lease at a time, so that the responses come in the order of the requests.
         let answers = request.into_inner().then(move |request| {
             let api = Arc::clone(&api);
             async move { api.renew(request?.id).await }
         });
+
         // If the server stops, end the stream with an error. After the client's last request, end it normally.
         let api = Arc::clone(&self.0);
         let stopping = self.0.stopping();
@@ -117,6 +119,7 @@ impl<R: Replicator> LeaseService<R> {
         let Some(lease) = store.leases.get(id) else {
             return Ok(Response::new(PbLeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() }));
         };
+
         let ttl = clock.remaining_s(id, lease, Instant::now()).unwrap_or(lease.ttl);
         let keys = if keys { lease.keys.iter().map(|key| key.to_vec()).collect() } else { Vec::new() };
         Ok(Response::new(PbLeaseTimeToLiveResponse { header, id, ttl, granted_ttl: lease.ttl, keys }))
@@ -249,12 +252,14 @@ impl<R: Replicator> EtcdApi<R> {
         if !(0..=2).contains(&action) || !(0..=2).contains(&alarm) {
             return Err(Status::invalid_argument(format!("alarm action {action}, alarm {alarm}: both are 0, 1 or 2")));
         }
+
         if action == 0 {
             let store = self.shared.read();
             let all = store.alarms().filter(|(_, kind)| alarm == 0 || *kind == alarm);
             let alarms = all.map(|(member_id, alarm)| PbAlarmMember { member_id, alarm }).collect();
             return Ok(Response::new(PbAlarmResponse { header: Some(self.header(store.revision())), alarms }));
         }
+
         let numbers = [i64::from(action == 1), member_id as i64, i64::from(alarm)];
         let (revision, body) = self.numbers(Kind::Alarm, numbers).await?;
         let mut answer = PbAlarmResponse::decode(body).unwrap_or_default();
@@ -276,6 +281,7 @@ impl<R: Replicator> EtcdApi<R> {
         if status.leader_id == 0 {
             errors.push(Refused::NoLeader.to_string());
         }
+
         Ok(Response::new(PbStatusResponse {
             header: Some(self.header(revision)),
             version: VERSION.to_owned(),
@@ -318,6 +324,7 @@ impl<R: Replicator> EtcdApi<R> {
             let store = self.shared.read();
             (store.hashing(request.into_inner().revision)?, store.compacted(), store.revision())
         };
+
         let (hash, hash_revision) = run_blocking(move || hashing.finish()).await?;
         Ok(Response::new(PbHashKvResponse {
             header: Some(self.header(revision)),
@@ -333,10 +340,12 @@ impl<R: Replicator> EtcdApi<R> {
             let store = self.shared.read();
             (store.exporting(), store.revision())
         };
+
         let pieces = run_blocking(move || exporting.start()).await?;
         let header = self.header(revision);
         let mut hasher = Sha256::new();
         let mut remaining_bytes = pieces.bytes();
+
         // The last piece is the digest of the whole file, as etcd's clients expect.
         let answers = pieces.map(Some).chain([None]).map(move |piece| {
             let blob = match piece {

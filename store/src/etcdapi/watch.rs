@@ -88,10 +88,12 @@ impl<R: Replicator> EtcdApi<R> {
         let api = Arc::clone(self);
         let frames = stream.frames().map(move |frame| Ok(api.encode_frame(frame)));
         let (end, ended) = oneshot::channel();
+
         // The reader task owns the stream and its watches. When the call ends, tonic drops the responses and with them
         // `ended`. The task notices that through `end.closed()`, and ends too.
         let reader = Reader { api: Arc::clone(self), stream, requests: request.into_inner(), end };
         tokio::spawn(reader.run(wants_leader));
+
         // If the `Reader` ends the stream, its error status follows the last frame.
         let last = futures_util::stream::once(ended).filter_map(async |end| end.ok().map(Err));
         Ok(Box::pin(frames.chain(last)))
@@ -117,6 +119,7 @@ impl<R: Replicator> EtcdApi<R> {
                 shared = events;
             }
         }
+
         Reply { head, body: Bytes::new(), shared }
     }
 }
@@ -144,6 +147,7 @@ impl<R: Replicator> Reader<R> {
                 () = self.end.closed() => return,
                 () = &mut stopping => break Refused::Stopped.into(),
             }
+
             // Cancel safe: an unread message stays in the stream, a missed tick is delivered later, and `closed` and
             // `stopping` change nothing.
             tokio::select! {
@@ -170,6 +174,7 @@ impl<R: Replicator> Reader<R> {
                 },
             }
         };
+
         // This fails only if the client is gone.
         let _ = self.end.send(reason);
     }

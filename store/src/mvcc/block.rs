@@ -73,6 +73,7 @@ impl Block {
             put_varint(&mut bytes, version.encoded().len() as u64);
             bytes.extend_from_slice(version.encoded());
         }
+
         let block = Self {
             compressed: lz4_flex::block::compress(&bytes).into(),
             decompressed_len: bytes.len(),
@@ -197,6 +198,7 @@ mod tests {
         ];
         let (block, offsets) = Block::new(&versions);
         assert!(block.bytes() < 1_000 && block.first_dead_from == 2);
+
         let block = Arc::new(block);
         let mut blocks = Decompressor::default();
         let mut next = 0;
@@ -209,6 +211,7 @@ mod tests {
             assert_eq!((stored.at(), stored.is_tombstone()), (version.at, version.is_tombstone));
             assert_eq!(stored.open(&mut blocks), *version);
         }
+
         assert_eq!(Entry::read(blocks.read(&block), next), None);
         assert_eq!(blocks.bytes(), next, "the block was decompressed once");
     }

@@ -62,6 +62,7 @@ fn leaf(id: u64, entries: &[(u32, Vec<u8>, Vec<u8>)]) -> Vec<u8> {
         data.extend_from_slice(key);
         data.extend_from_slice(value);
     }
+
     body.append(&mut data);
     page(id, LEAF, entries.len(), &body)
 }
@@ -71,11 +72,13 @@ fn meta(id: u64, root: u64, pages: u64, txid: u64) -> Vec<u8> {
     for number in [MAGIC, VERSION, PAGE as u32, 0] {
         body.extend(number.to_le_bytes());
     }
+
     // The fields are: the page of the root bucket, that bucket's sequence number, the page of the freelist, the length
     // of the file in pages, and the transaction id.
     for number in [root, 0, 2, pages, txid] {
         body.extend(number.to_le_bytes());
     }
+
     let sum = fnv(&body);
     body.extend(sum.to_le_bytes());
     page(id, META, 0, &body)
@@ -149,6 +152,7 @@ impl Store {
             wire::put_int(&mut value, 3, lease.remaining);
             (0, id.to_be_bytes().to_vec(), value)
         });
+
         let alarms = self.alarms().map(|(member, kind)| {
             let mut key = Vec::new();
             wire::put_int(&mut key, 1, member as i64);
@@ -184,6 +188,7 @@ impl Exporting {
         let (tail, root) = self.tail(&leaves, &mut next_page);
         let mut head = [meta(0, root, next_page, 0), meta(1, root, next_page, 1)].concat();
         head.append(&mut page(2, FREELIST, 0, &[]));
+
         let bytes = next_page * PAGE as u64;
         let head = Some(head);
         let tail = Some(tail);
@@ -199,12 +204,14 @@ impl Exporting {
         while nodes.len() > 1 {
             nodes = branches(&nodes, next_page, &mut tail);
         }
+
         let mut meta = vec![(0, b"consistent_index".to_vec(), self.applied.to_be_bytes().to_vec())];
         if self.compacted > 0 {
             let compacted = revision_key(Revision { main: self.compacted, sub: 0 }, false);
             meta.push((0, b"finishedCompactRev".to_vec(), compacted.clone()));
             meta.push((0, b"scheduledCompactRev".to_vec(), compacted));
         }
+
         let mut buckets = Vec::new();
         for (name, entries) in [
             ("alarm", self.alarms.clone()),
@@ -230,6 +237,7 @@ impl Exporting {
             }
             buckets.push((IS_BUCKET, name.as_bytes().to_vec(), value));
         }
+
         let root = *next_page;
         let mut leaf = leaf(root, &buckets);
         *next_page += (leaf.len() / PAGE) as u64;
@@ -256,6 +264,7 @@ fn plan_leaves(log: &Log, next_page: &mut u64) -> Vec<Leaf> {
             }
         }
     }
+
     *next_page += len.div_ceil(PAGE) as u64;
     leaves
 }
@@ -276,6 +285,7 @@ fn branches(nodes: &[(Vec<u8>, u64)], next_page: &mut u64, out: &mut Vec<u8>) ->
             body.extend(child.to_le_bytes());
             keys.extend_from_slice(key);
         }
+
         let count = chunk.len();
         body.append(&mut keys);
         out.append(&mut page(*next_page, BRANCH, count, &body));
@@ -284,6 +294,7 @@ fn branches(nodes: &[(Vec<u8>, u64)], next_page: &mut u64, out: &mut Vec<u8>) ->
         }
         *next_page += 1;
     }
+
     level
 }
 
@@ -297,6 +308,7 @@ fn bucket(entries: &[(u32, Vec<u8>, Vec<u8>)], next_page: &mut u64, out: &mut Ve
         *next_page += (leaf.len() / PAGE) as u64;
         out.append(&mut leaf);
     }
+
     while nodes.len() > 1 {
         nodes = branches(&nodes, next_page, out);
     }
@@ -314,17 +326,20 @@ impl Export {
         if let Some(head) = self.head.take() {
             return Some(head.into());
         }
+
         let Some(first) = self.leaves.as_slice().first().map(|leaf| leaf.first) else {
             return self.tail.take().map(Bytes::from);
         };
         let mut versions = self.log.from(first.main).skip_while(|version| version.at < first);
         let mut piece = Vec::new();
+
         while piece.len() < PIECE_BYTES
             && let Some(next) = self.leaves.next()
         {
             let entries: Vec<_> = versions.by_ref().take(next.count).map(|version| entry(&version)).collect();
             piece.append(&mut leaf(next.page, &entries));
         }
+
         Some(piece.into())
     }
 }
@@ -396,6 +411,7 @@ impl<'a> File<'a> {
         if !page.is_power_of_two() || !(512..=1 << 20).contains(&page) {
             return invalid(format!("its pages have {page} bytes"));
         }
+
         Ok((Self { bytes, page, pages_left: Cell::new(bytes.len() / page) }, root))
     }
 
@@ -415,6 +431,7 @@ impl<'a> File<'a> {
             Some(left) => self.pages_left.set(left),
             None => return invalid("its pages form a ring"),
         }
+
         let start = usize::try_from(id).ok().and_then(|id| id.checked_mul(self.page));
         match start.and_then(|start| self.bytes.get(start..)) {
             Some(page) if depth < MAX_DEPTH => self.walk_page(page, id, depth, visit),
@@ -442,6 +459,7 @@ impl<'a> File<'a> {
                     ImportError(format!("element {index} of page {id}, at offset {offset}, lies outside the file"))
                 })
             };
+
             if flags & LEAF != 0 {
                 let pos = u32_at(page, element_offset + 4)?;
                 let key = u32_at(page, element_offset + 8)? as usize;
@@ -454,6 +472,7 @@ impl<'a> File<'a> {
                 return invalid(format!("page {id}, at offset {}, is neither leaf nor branch", self.offset(id)));
             }
         }
+
         Ok(())
     }
 
@@ -501,6 +520,7 @@ pub fn import(file: &[u8]) -> Result<Store, ImportError> {
         buckets.push((name, value));
         Ok(())
     })?;
+
     let mut store = Store::default();
     let find = |wanted: &[u8]| buckets.iter().find(|(name, _)| *name == wanted).map(|(_, value)| *value);
     if let Some(bucket) = find(b"meta") {
@@ -513,6 +533,7 @@ pub fn import(file: &[u8]) -> Result<Store, ImportError> {
             Ok(())
         })?;
     }
+
     if let Some(bucket) = find(b"lease") {
         file.bucket(bucket, &mut |_, value| {
             let (id, ttl, remaining) = wire::lease(value).map_err(|error| ImportError(error.to_string()))?;
@@ -520,8 +541,10 @@ pub fn import(file: &[u8]) -> Result<Store, ImportError> {
             Ok(())
         })?;
     }
+
     let Some(bucket) = find(b"key") else { return invalid("it has no bucket \"key\": it is not an etcd's") };
     file.bucket(bucket, &mut |key, value| import_version(&mut store, key, value))?;
+
     // If all versions of the last revisions were compacted, only the compacted revision shows which revision the etcd
     // had reached.
     store.revision = store.revision.max(store.compacted);
@@ -537,6 +560,7 @@ fn import_version(store: &mut Store, key: &[u8], value: &[u8]) -> Result<(), Imp
     if main < 1 || kv.key.is_empty() || store.log.last().is_some_and(|last| last >= at) {
         return invalid(format!("the version at {main}.{sub} has no key or is out of order"));
     }
+
     // etcd's tombstones have no revision in their value.
     let kv = KeyValue { mod_revision: main, ..kv };
     let version = Version::new(at, is_tombstone, &kv, &mut store.scratch);
@@ -556,12 +580,14 @@ mod tests {
             let put = wire::Put { key: key.as_bytes(), value: &value, lease, ..wire::Put::default() };
             store.apply_put(&put, &mut Vec::new()).unwrap();
         };
+
         for id in 1..200 {
             store.leases.insert(id, Lease { ttl: 100 + id, remaining: id % 3, ..Lease::default() });
         }
         for i in 0..3_000 {
             put(&mut store, &format!("key-{}", i % 700), i % 1_000, (i % 5) as i64);
         }
+
         put(&mut store, "large", 100_000, 0);
         let delete = wire::DeleteRange { key: b"key-3", range_end: b"key-4", prev_kv: false };
         store.apply_delete(&delete, &mut Vec::new()).unwrap();
@@ -585,6 +611,7 @@ mod tests {
         for store in [&mut original, &mut copy] {
             while store.sweep(1_000) {}
         }
+
         assert_eq!(copy.hash(0), original.hash(0));
         assert_eq!((copy.compacted(), copy.revision()), (1_000, original.revision()));
         let leases = |store: &Store| {
@@ -602,10 +629,12 @@ mod tests {
         let value = vec![b'v'; 3 * MAX_PIECE_BYTES];
         let put = wire::Put { key: b"large", value: &value, ..wire::Put::default() };
         store.apply_put(&put, &mut Vec::new()).unwrap();
+
         // The part after the leaves grows with the store too.
         for id in 1..30_000 {
             store.leases.insert(id, Lease { ttl: 100, ..Lease::default() });
         }
+
         let pieces: Vec<usize> = store.export().map(|piece| piece.len()).collect();
         assert!(pieces.iter().all(|len| (1..=MAX_PIECE_BYTES).contains(len)), "{pieces:?}");
         assert_eq!(pieces.iter().sum::<usize>() as u64, store.export().bytes());
@@ -618,9 +647,11 @@ mod tests {
         let digest = Sha256::digest(&whole);
         whole.extend_from_slice(&digest);
         assert!(import(&whole).is_ok());
+
         let mut with_flip = whole.clone();
         with_flip[70_000] ^= 1;
         assert!(import(&with_flip).unwrap_err().to_string().contains("digest"));
+
         let bare = &whole[..whole.len() - 32];
         let mut seed = 7u64;
         for _ in 0..300 {
@@ -632,6 +663,7 @@ mod tests {
             damaged.truncate(at);
             let _ = import(&damaged);
         }
+
         assert!(import(b"").is_err() && import(&[0; 9_000]).is_err());
     }
 }

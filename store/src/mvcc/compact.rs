@@ -51,6 +51,7 @@ impl Store {
                 dead.push(at);
             }
         }
+
         dead.sort_unstable();
         self.log.remove(&dead);
         self.has_garbage()
@@ -82,6 +83,7 @@ impl Store {
         if revision > self.revision {
             return Err(Refused::FutureRevision);
         }
+
         // The hash skips dead versions, because each member sweeps them at a different time.
         let queues = [&self.replaced, &self.short_lived];
         Ok(Hashing {
@@ -113,6 +115,7 @@ impl Hashing {
             let entries = std::iter::successors(Entry::read(bytes, 0), |entry| Entry::read(bytes, entry.end));
             self.dead.extend(entries.take_while(|entry| entry.dead_from <= self.compacted).map(|entry| entry.at));
         }
+
         let mut hasher = crc32fast::Hasher::new();
         for version in self.log.from(i64::MIN).take_while(|version| version.at.main <= self.revision) {
             if !self.dead.contains(&version.at) {
@@ -122,6 +125,7 @@ impl Hashing {
                 hasher.update(version.encoded());
             }
         }
+
         (hasher.finalize(), self.revision)
     }
 }

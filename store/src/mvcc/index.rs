@@ -84,6 +84,7 @@ impl Index {
             self.keys.remove(key);
             return;
         }
+
         if let Ok(index) = history.older.binary_search(&position) {
             history.older.remove(index);
             if history.older.capacity() > 2 * history.older.len() + 4 {
@@ -107,6 +108,7 @@ impl Index {
             // BTreeMap panics if a range ends before it begins.
             Keys::Between(key, end) => (key, Bound::Excluded(end.max(key))),
         };
+
         let start = match resume {
             Some(resume) if resume > start => Bound::Excluded(resume),
             _ => Bound::Included(start),

@@ -123,12 +123,14 @@ impl Log {
             });
             self.len -= before - segment.len();
             touched = Some((touched.map_or(index, |(first, _)| first), index));
+
             // Segments are found by their last version. An empty segment has none, so it is removed at once.
             if segment.is_empty() {
                 self.segments.remove(index);
             }
             rest = later;
         }
+
         if let Some((first, last)) = touched {
             self.join(first.saturating_sub(1), (last + 2).min(self.segments.len()));
         }
@@ -156,6 +158,7 @@ impl Log {
                 }
             }
         }
+
         let at = first.min(self.segments.len());
         self.segments.splice(at..at, joined);
     }
@@ -178,6 +181,7 @@ mod tests {
             log.push(version(main, 0));
             log.push(version(main, 1));
         }
+
         let before = log.clone();
         let dead: Vec<Revision> = (0..4_900)
             .flat_map(|main| [Revision { main, sub: 0 }, Revision { main, sub: 1 }])

@@ -196,6 +196,7 @@ impl Store {
         };
         let tombstone_garbage = garbage(at.main + 1, &version);
         self.bytes += version.encoded().len() as u64;
+
         let is_tombstone = version.is_tombstone;
         self.log.push(version.clone());
         let previous = self.index.append(kv.key, version).filter(|previous| !previous.is_tombstone);
@@ -204,6 +205,7 @@ impl Store {
             (true, true) => self.keys = self.keys.saturating_sub(1),
             _ => {}
         }
+
         let old_lease = match previous {
             Some(previous) => {
                 if previous.at.main < at.main {
@@ -215,6 +217,7 @@ impl Store {
             }
             None => 0,
         };
+
         // The tombstone must be queued after the version that it replaces, because the sweep frees versions in the
         // order of the queue. If the sweep freed the tombstone first, the key would exist again.
         if is_tombstone {

@@ -83,9 +83,11 @@ impl Store {
                 *scan.revisions.insert((revision, current))
             }
         };
+
         if revision < self.compacted {
             return Err(Refused::Compacted);
         }
+
         let keys = Keys::of(request.key, request.range_end);
         let max_found = keys_to_collect(request);
         let last_key = scan.last_key.take();
@@ -96,6 +98,7 @@ impl Store {
             if max_keys != usize::MAX && walked + 1 == max_keys {
                 scan.last_key = Some(key.into());
             }
+
             let latest = history.latest();
             if latest.at.main <= revision {
                 scan.add(latest.is_tombstone, max_found, || Stored::Plain(latest.clone()));
@@ -103,6 +106,7 @@ impl Store {
                 scan.add(older.is_tombstone(), max_found, || older.clone());
             }
         }
+
         Ok(true)
     }
 }
@@ -146,6 +150,7 @@ impl Scan {
         let mut versions: Vec<Version> =
             self.found.into_iter().map(|stored| stored.into_version(&mut blocks)).collect();
         versions.retain(|version| within_bounds(version, &request.bounds));
+
         // A sort target without an order means ascending (1). The keys themselves are in ascending order already.
         let order = if request.sort_order == 0 && request.sort_target != 0 { 1 } else { request.sort_order };
         let revision = |version: &Version| version.at.main;
@@ -161,6 +166,7 @@ impl Scan {
             2 => versions.sort_by(|a, b| Ordering::reverse(compare(a, b))),
             _ => {}
         }
+
         let limit = if request.limit > 0 { usize::try_from(request.limit).unwrap_or(usize::MAX) } else { usize::MAX };
         let more = versions.len() > limit;
         versions.truncate(limit);

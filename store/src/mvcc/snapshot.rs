@@ -29,6 +29,7 @@ impl Store {
         first.extend(self.revision.to_be_bytes());
         first.extend(self.compacted.to_be_bytes());
         first.extend(self.leases.last_epoch().to_be_bytes());
+
         let mut head = vec![Bytes::from(first)];
         let leases = self.leases.iter();
         let leases: Vec<_> = leases.map(|(id, lease)| [id, lease.ttl, lease.remaining, lease.epoch as i64]).collect();
@@ -36,6 +37,7 @@ impl Store {
             let numbers = group.iter().flatten().flat_map(|number| number.to_be_bytes());
             head.push(std::iter::once(b'L').chain(numbers).collect());
         }
+
         let alarms = self
             .alarms()
             .flat_map(|(member, kind)| member.to_be_bytes().into_iter().chain(kind.to_be_bytes()).collect::<Vec<u8>>());
@@ -64,6 +66,7 @@ impl Iterator for Versions {
                 self.next = Some(version.at);
                 return Some(chunk.into());
             }
+
             chunk.extend(version.at.main.to_be_bytes());
             chunk.extend(version.at.sub.to_be_bytes());
             chunk.push(u8::from(version.is_tombstone));
@@ -71,9 +74,11 @@ impl Iterator for Versions {
             chunk.extend_from_slice(version.encoded());
             self.next = Some(Revision { main: version.at.main, sub: version.at.sub + 1 });
         }
+
         if chunk.len() > 1 {
             return Some(chunk.into());
         }
+
         self.next = None;
         Some(std::iter::once(b'E').chain((self.log.len() as u64).to_be_bytes()).collect())
     }
@@ -96,6 +101,7 @@ impl Restore {
         if self.ended {
             return Err("there is a chunk after the end".to_owned());
         }
+
         if !self.begun {
             let rest = chunk
                 .strip_prefix(MAGIC)
@@ -108,6 +114,7 @@ impl Restore {
             self.begun = true;
             return rest.end();
         }
+
         let (&kind, rest) = chunk.split_first().ok_or("it is empty")?;
         let mut rest = Reader(rest);
         match kind {
@@ -142,6 +149,7 @@ impl Restore {
             }
             other => return Err(format!("it is of unknown kind {other:#04x}")),
         }
+
         rest.end()
     }
 
@@ -154,6 +162,7 @@ impl Restore {
         if self.store.log.last().is_some_and(|last| last >= at) || at.main > self.store.revision {
             return Err(format!("the version at {at} is out of order"));
         }
+
         let copy = version.clone();
         self.store.append(version, &copy.kv());
         Ok(())

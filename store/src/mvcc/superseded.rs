@@ -49,6 +49,7 @@ impl Superseded {
         if !self.has_dead(compacted) {
             return None;
         }
+
         let Some(first) = self.blocks.front() else {
             let garbage = self.plain.pop_front()?;
             self.plain_bytes -= garbage.len as usize;
@@ -57,6 +58,7 @@ impl Superseded {
             }
             return Some(garbage.at);
         };
+
         let bytes = blocks.read(first);
         let entry = Entry::read(bytes, self.next.0)?;
         match Entry::read(bytes, entry.end) {
@@ -66,6 +68,7 @@ impl Superseded {
                 self.next = (0, self.blocks.front().map_or(0, |block| block.first_dead_from));
             }
         }
+
         Some(entry.at)
     }
 

@@ -83,6 +83,7 @@ impl Store {
                 sub += 1;
             }
         }
+
         if sub > 0 {
             self.revision = main;
         }
@@ -93,6 +94,7 @@ impl Store {
     fn check_txn(&self, txn: &Txn<'_>) -> Result<Vec<bool>, Refused> {
         let mut path = Vec::new();
         self.decide(txn, &mut path);
+
         // Like etcd, this reports a problem with a put before one with a range.
         self.check_ops(txn, &mut path.iter().copied(), &|op| match op {
             Op::Put(put) => self.check_key_exists_if_needed(put).and_then(|()| self.check_lease(put)),
@@ -165,6 +167,7 @@ impl Store {
                 return false;
             }
         }
+
         // If no key exists, the version, the revisions and the lease count as 0. A comparison of the value (target 3)
         // is false then, even with an empty value.
         any || compare.target != 3 && holds_for(compare, &wire::KeyValue::default())
@@ -187,6 +190,7 @@ fn holds_for(compare: &Compare<'_>, kv: &wire::KeyValue<'_>) -> bool {
         4 => number(8, kv.lease),
         _ => Ordering::Equal,
     };
+
     match compare.result {
         0 => ordering.is_eq(),
         1 => ordering.is_gt(),
@@ -251,6 +255,7 @@ impl<'s> Execution<'s> {
         {
             previous.put_field(out, 2, false);
         }
+
         Ok(())
     }
 
@@ -263,12 +268,14 @@ impl<'s> Execution<'s> {
             let at = self.next_position();
             self.writer()?.remove(at, version.key());
         }
+
         wire::put_int(out, 2, to_remove.len() as i64);
         if delete.prev_kv {
             for version in &to_remove {
                 version.put_field(out, 3, false);
             }
         }
+
         Ok(())
     }
 
@@ -286,6 +293,7 @@ impl<'s> Execution<'s> {
                 }
             });
         }
+
         Ok(())
     }
 

@@ -109,6 +109,7 @@ impl Version {
             // Field 1, the event's type, is 1 for DELETE. PUT is the default and needs no field.
             out.extend_from_slice(&[1 << 3, 1]);
         }
+
         self.put_field(out, 2, false);
         if let Some(previous) = previous {
             previous.put_field(out, 3, false);

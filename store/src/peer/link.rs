@@ -57,18 +57,21 @@ impl Sender {
                         if unreachable.remove(url).is_some() {
                             tracing::info!(member = format!("{:x}", self.to), %url, "the member can be reached again");
                         }
+
                         let begun = Instant::now();
                         let ended = self.talk(channel, &mut messages).await;
                         if begun.elapsed() >= ACCEPTED_AFTER {
                             backoff.reset();
                             broken.remove(url);
                         }
+
                         if let Err(status) = ended
                             && broken.get(url) != Some(&reason_of(&status))
                         {
                             self.log_end(url, &status);
                             broken.insert(url, reason_of(&status));
                         }
+
                         if messages.is_closed() {
                             return;
                         }
@@ -82,6 +85,7 @@ impl Sender {
                     }
                 }
             }
+
             // The messages that were queued for a broken link are old. Raft repeats the necessary ones.
             while let Ok(message) = messages.try_recv() {
                 self.report_lost(&message);
@@ -116,6 +120,7 @@ impl Sender {
         let (frames, stream) = mpsc::channel(2);
         let mut request = Request::new(ReceiverStream::new(stream));
         add_identities(request.metadata_mut(), self.identity, self.to);
+
         let mut peer = client(channel.clone());
         let mut call = Box::pin(async move {
             peer.talk(request).await.err().unwrap_or_else(|| Status::unavailable("the other side ended it"))
@@ -131,6 +136,7 @@ impl Sender {
             if frame.messages.is_empty() {
                 continue;
             }
+
             // If the call ends first, the frame is dropped. That is harmless: raft repeats lost messages.
             tokio::select! {
                 status = &mut call => return Err(status),
@@ -154,6 +160,7 @@ impl Sender {
             }
             next = if bytes < FRAME_BYTES { messages.try_recv().ok() } else { None };
         }
+
         frame
     }
 
@@ -188,6 +195,7 @@ async fn send_snapshot(
     let index = metadata.index;
     let term = metadata.term;
     let to = message.to;
+
     // Four pieces of half a MiB are enough to keep the disk busy while the network sends.
     let (pieces, stream) = mpsc::channel(4);
     let reading = tokio::task::spawn_blocking(move || {
@@ -196,6 +204,7 @@ async fn send_snapshot(
         if pieces.blocking_send(first).is_err() {
             return Ok(0);
         }
+
         let mut offset = 0;
         while offset < len {
             let mut data = vec![0; PIECE_BYTES.min(usize::try_from(len - offset).unwrap_or(PIECE_BYTES))];
@@ -203,6 +212,7 @@ async fn send_snapshot(
             if read == 0 {
                 return Err(format!("the snapshot's file ends at {offset} of {len} bytes"));
             }
+
             data.truncate(read);
             offset += read as u64;
             if pieces.blocking_send(Piece { data, message: Vec::new() }).is_err() {
@@ -211,9 +221,11 @@ async fn send_snapshot(
         }
         Ok(len)
     });
+
     let mut request = Request::new(ReceiverStream::new(stream));
     add_identities(request.metadata_mut(), identity, to);
     let answer = client(channel).snapshot(request).await;
+
     // If this member cannot read the file, the receiver gets an incomplete file and refuses it. The read error explains
     // more than the refusal, so it is checked first.
     let bytes = reading.await.map_err(|error| error.to_string())??;

@@ -98,6 +98,7 @@ impl Links {
             .map(|member| (member.id, member.peer_urls))
             .collect();
         links.retain(|id, link| wanted.get(id).is_some_and(|urls| *urls == link.urls));
+
         for (id, urls) in wanted {
             links.entry(id).or_insert_with(|| {
                 let (queue, messages) = mpsc::channel(QUEUE_LEN);
@@ -142,12 +143,14 @@ impl Transport for Links {
             let channel = connect(url, tls.as_ref()).await.map_err(|_| ProposeError::NoLeader)?;
             let mut request = Request::new(proto::ChangeRequest { change: change.to_bytes() });
             add_identities(request.metadata_mut(), identity, leader.id);
+
             let call = client(channel);
             let answer = tokio::time::timeout(CALL_TIMEOUT, async move { { call }.change(request).await });
             let reply = answer.await.map_err(|_| ProposeError::Timeout)?.map_err(lost)?.into_inner();
             if reply.refused.is_empty() {
                 return Ok(());
             }
+
             let refused = Refused::ALL.iter().copied().find(|refused| refused.to_string() == reply.refused);
             Err(refused.map_or(MemberError::Propose(ProposeError::LeaderChanged), MemberError::Refused))
         })
@@ -274,12 +277,14 @@ pub async fn ask_to_join(
 ) -> Result<u64, IntroduceError> {
     let refused = |status: Status| IntroduceError::Call { url: url.to_owned(), status: Box::new(status) };
     let channel = connect(url, tls).await.map_err(|source| IntroduceError::Connect { url: url.to_owned(), source })?;
+
     // The id is a random 64-bit number, so in practice two new members never choose the same id.
     let id = crate::service::random().max(1);
     let member = MemberRecord { id, peer_urls: own_urls.to_vec(), is_learner: true, ..MemberRecord::default() };
     let change = ChangeRecord { kind: crate::records::ChangeKind::Add.into(), member: Some(member) };
     let mut request = Request::new(proto::ChangeRequest { change: change.to_bytes() });
     request.set_timeout(CALL_TIMEOUT);
+
     let from = Identity { cluster_id: introduction.cluster_id, member_id: id };
     add_identities(request.metadata_mut(), from, introduction.member_id);
     let reply = client(channel).change(request).await.map_err(refused)?.into_inner();
@@ -312,6 +317,7 @@ pub async fn ask_to_replace(introduction: &Introduction, tls: Option<&PeerTls>, 
                 continue;
             }
         };
+
         let mut request = Request::new(proto::ReplaceRequest { member_id: lost });
         request.set_timeout(CALL_TIMEOUT);
         add_identities(request.metadata_mut(), from, member.id);
@@ -328,5 +334,6 @@ pub async fn ask_to_replace(introduction: &Introduction, tls: Option<&PeerTls>, 
             Err(status) => last = Replaced::No(format!("{url}: {}", reason_of(&status))),
         }
     }
+
     last
 }

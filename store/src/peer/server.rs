@@ -80,12 +80,14 @@ impl PeerService {
                 Status::invalid_argument(format!("{key} {:?}: it must be a hexadecimal number", text(key)))
             })
         };
+
         check_version(text("minipod-peer-version"))?;
         self.snapshots()?;
         let cluster = number("minipod-cluster")?;
         let from = number("minipod-from")?;
         let to = number("minipod-to")?;
         let identity = self.replica.identity();
+
         if cluster != identity.cluster_id {
             return Err(Status::failed_precondition(format!(
                 "this is a member of cluster {:x}, and the caller belongs to cluster {cluster:x}: check the lists of members; one that was left \
@@ -93,12 +95,14 @@ impl PeerService {
                 identity.cluster_id
             )));
         }
+
         if to != identity.member_id {
             return Err(Status::failed_precondition(format!(
                 "this is member {:x}, and the caller wants member {to:x}: check the peer addresses of both",
                 identity.member_id
             )));
         }
+
         self.refuse_removed(from)?;
         Ok(from)
     }
@@ -162,6 +166,7 @@ impl PeerService {
                 }
             }
         }
+
         Ok(Response::new(TalkEnd {}))
     }
 
@@ -171,6 +176,7 @@ impl PeerService {
         let first = pieces.message().await?.ok_or_else(|| Status::invalid_argument("the stream is empty"))?;
         let message = decode(&first.message, from)?;
         let mut incoming = self.snapshots()?.receive(self.arrivals.fetch_add(1, Ordering::Relaxed)).map_err(failed)?;
+
         // Four pieces of half a MiB are enough to keep the disk busy.
         let (data, mut arriving) = mpsc::channel::<Vec<u8>>(4);
         let (complete_sender, complete_receiver) = tokio::sync::oneshot::channel::<()>();
@@ -181,6 +187,7 @@ impl PeerService {
                     return Err(error);
                 }
             }
+
             // The channel also closes if the stream breaks. Only `complete_sender` says that the file is complete.
             if complete_receiver.blocking_recv().is_err() {
                 incoming.discard();
@@ -188,6 +195,7 @@ impl PeerService {
             }
             incoming.finish().map(Some)
         });
+
         let mut stream_result = Ok(());
         loop {
             match pieces.message().await {
@@ -208,6 +216,7 @@ impl PeerService {
                 }
             }
         }
+
         drop(data);
         let written = writing.await.map_err(|error| Status::internal(error.to_string()))?;
         stream_result?;
@@ -216,6 +225,7 @@ impl PeerService {
         if (meta.index, meta.term) != (announced.index, announced.term) {
             return Err(Status::invalid_argument("the message announces another snapshot than the file contains"));
         }
+
         self.replica.inbox().deliver(message);
         Ok(Response::new(SnapshotTaken {}))
     }
@@ -236,11 +246,13 @@ impl PeerService {
                 }));
             }
         };
+
         if !request.get_ref().as_known_here {
             // Waits until this member has applied all committed changes, so that the reply includes a newly added
             // member.
             self.replica.read_index().await.map_err(|error| Status::unavailable(error.to_string()))?;
         }
+
         let members = self.replica.members().into_iter().map(|member| MemberRecord::from(member).encode_to_vec());
         Ok(Response::new(IntroduceReply {
             cluster_id: self.replica.identity().cluster_id,

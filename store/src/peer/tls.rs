@@ -228,12 +228,14 @@ pub fn check_urls<'a>(urls: impl IntoIterator<Item = &'a String>, has_tls: bool)
             exposed.push(url.as_str());
         }
     }
+
     if !exposed.is_empty() {
         tracing::warn!(
             addresses = exposed.join(","),
             "members speak without TLS: whoever reaches these addresses can read and write everything; `minipod-store certs` makes certificates"
         );
     }
+
     Ok(())
 }
 
@@ -252,6 +254,7 @@ mod tests {
         let some = || Some(PathBuf::from("f"));
         assert!(matches!(TlsFiles::from_flags(None, None, None), Ok(None)));
         assert!(matches!(TlsFiles::from_flags(some(), some(), some()), Ok(Some(_))));
+
         for (cert, key, ca, missing) in [
             (None, some(), some(), "--peer-cert-file is"),
             (some(), None, some(), "--peer-key-file is"),

@@ -190,11 +190,13 @@ impl<M: Machine, W> Core<M, W> {
         if !self.is_leader() {
             self.followed_at = self.ticks;
         }
+
         self.snapshot_pause_ticks = self.snapshot_pause_ticks.saturating_sub(1);
         let limit = self.settings.timeout_ticks;
         for late in self.reads.tick(READ_RETRY_TICKS, limit) {
             out.answer(late, Reply::Lost(ProposeError::Timeout));
         }
+
         let me = self.id();
         for (_, pending) in self.proposals.iter_mut() {
             pending.age_ticks += 1;
@@ -207,6 +209,7 @@ impl<M: Machine, W> Core<M, W> {
                 pending.submitted_to = None;
             }
         }
+
         for late in self.proposals.settle_where(|_, pending| pending.age_ticks >= limit) {
             let nobody = late.submitted_to.is_none() && self.node.raft.leader_id == 0;
             out.answer(late.waiter, Reply::Lost(if nobody { ProposeError::NoLeader } else { ProposeError::Timeout }));
@@ -222,6 +225,7 @@ impl<M: Machine, W> Core<M, W> {
         if self.members.was_removed(message.from) || (self.is_removed() && self.is_leader()) {
             return;
         }
+
         self.heard_at.insert(message.from, self.ticks);
         if message.get_msg_type() == MessageType::MsgSnapshot {
             let metadata = message.get_snapshot().get_metadata();
@@ -230,6 +234,7 @@ impl<M: Machine, W> Core<M, W> {
                 return;
             }
         }
+
         let from = message.from;
         let kind = message.get_msg_type();
         let queued = self.node.raft.msgs.len();

@@ -97,6 +97,7 @@ impl Inbox {
         if waiting.proposals >= MAX_WAITING || waiting.bytes + bytes > MAX_WAITING_BYTES {
             return Err(ProposeError::Busy);
         }
+
         waiting.proposals += 1;
         waiting.bytes += bytes;
         self.push(waiting, input);
@@ -134,6 +135,7 @@ impl Inbox {
             }
             waiting = self.arrived.wait_timeout(waiting, left).unwrap_or_else(PoisonError::into_inner).0;
         }
+
         std::mem::swap(&mut waiting.inputs, inputs);
         (waiting.proposals, waiting.bytes) = (0, 0);
         (waiting.messages, waiting.message_bytes) = (0, 0);

@@ -129,6 +129,7 @@ impl Storage for Log {
         if high > self.last() + 1 {
             return Err(StorageError::Unavailable.into());
         }
+
         let offset = |index: u64| usize::try_from(index - self.start.0 - 1).unwrap_or(usize::MAX);
         let limit = max_size.into().unwrap_or(u64::MAX);
         let mut size = 0;
@@ -140,6 +141,7 @@ impl Storage for Log {
             }
             entries.push(entry.clone());
         }
+
         Ok(entries)
     }
 
@@ -171,6 +173,7 @@ impl Storage for Log {
         if let Some(snapshot) = self.snapshot.as_ref().filter(fits) {
             return Ok(snapshot.clone());
         }
+
         self.snapshot_wanted.set(true);
         Err(StorageError::SnapshotTemporarilyUnavailable.into())
     }
@@ -232,6 +235,7 @@ mod tests {
             ..Snapshot::default()
         };
         assert!(log.snapshot(0, 2).is_err() && log.snapshot_wanted());
+
         log.offer(snapshot(4));
         assert!(log.snapshot(0, 2).is_err(), "it leaves a gap");
         log.offer(snapshot(7));

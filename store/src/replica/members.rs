@@ -144,6 +144,7 @@ pub fn conf_change(change: &ChangeRecord) -> Option<ConfChangeV2> {
         ChangeKind::Remove => ConfChangeType::RemoveNode,
         ChangeKind::Unset | ChangeKind::Update | ChangeKind::Publish => return None,
     };
+
     let mut single = ConfChangeSingle { node_id: member.id, ..ConfChangeSingle::default() };
     single.set_change_type(change_type);
     Some(ConfChangeV2 { changes: vec![single], context: change.to_bytes(), ..ConfChangeV2::default() })
@@ -169,6 +170,7 @@ mod tests {
         let with_learner = Membership::new([member(1, "a", false), member(2, "b", true)], []);
         let mut same_url = member(5, "", false);
         same_url.peer_urls = vec!["http://2".to_owned()];
+
         let table = [
             (&three, change(Add, member(4, "", true)), Ok(())),
             (&three, change(Add, member(4, "", false)), Err(Refused::MemberNotEnoughStarted)),
@@ -200,10 +202,12 @@ mod tests {
             conf_change(&add).map(|change| change.changes[0].change_type),
             Some(ConfChangeType::AddLearnerNode as i32)
         );
+
         members.apply(&add);
         members.apply(&change(ChangeKind::Publish, member(2, "b", false)));
         members.apply(&change(ChangeKind::Promote, member(2, "", false)));
         assert_eq!(members.get(2), Some(&member(2, "b", false)));
+
         let remove = change(ChangeKind::Remove, member(1, "", false));
         assert_eq!(conf_change(&remove).map(|change| change.changes[0].node_id), Some(1));
         members.apply(&remove);

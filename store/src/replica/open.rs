@@ -48,6 +48,7 @@ impl<M: Machine, W> Core<M, W> {
         if !Wal::begun(&**disk, &wal_dir)? {
             begin(disk, data_dir, &settings, boot, &machine)?;
         }
+
         let (mut wal, mut found) = Wal::open(Arc::clone(disk), &wal_dir, settings.wal.clone())?;
         if wal.identity() != identity {
             return Err(ReplicaError::Identity { dir: data_dir.to_owned(), found: wal.identity(), expected: identity });
@@ -56,6 +57,7 @@ impl<M: Machine, W> Core<M, W> {
             tracing::warn!(file = %repair.file.display(), offset = repair.offset,
                 "removed the torn end of the log that a crash had left; nothing acknowledged was in it");
         }
+
         snapshots.remove_temporary()?;
         let meta = restore(&snapshots, &found, &mut machine, data_dir)?;
         let snapshot_bytes = match snapshots.raw(meta.index, meta.term) {
@@ -63,6 +65,7 @@ impl<M: Machine, W> Core<M, W> {
             // A member that joins has no snapshot yet.
             Err(_) => 0,
         };
+
         let mut state = found.state.clone();
         state.epoch += 1;
         state.hard.commit = state.hard.commit.max(meta.index);
@@ -71,11 +74,13 @@ impl<M: Machine, W> Core<M, W> {
         if state.hard.commit > log.last() {
             return Err(ReplicaError::Commit { dir: wal_dir, last: log.last(), commit: state.hard.commit });
         }
+
         // The epoch counts this member's starts, and distinguishes its new proposals from those before the restart. So
         // the epoch must be durable before any proposal uses it.
         wal.append(&state, &[], &[])?;
         snapshots.remove_old(wal.snapshots())?;
         let mut core = Self::with(settings, machine, (wal, snapshots), (state, meta, log))?;
+
         // Entries from before this start also count towards the next snapshot. Otherwise the log of a member that never
         // runs for long would grow without limit.
         (core.snapshot_bytes, core.log_bytes) = (snapshot_bytes, log_bytes);
@@ -97,6 +102,7 @@ impl<M: Machine, W> Core<M, W> {
             // The only voter needs no other vote, so it does not wait for an election timeout.
             node.campaign()?;
         }
+
         #[cfg(feature = "injected-bugs")]
         let forget = settings.injected_bug == Some(super::InjectedBug::DoubleApply);
         #[cfg(not(feature = "injected-bugs"))]
@@ -163,6 +169,7 @@ pub fn begin<M: Machine>(
         (state.hard.term, state.hard.commit) = (1, meta.index);
         markers.push(Marker { index: meta.index, term: 1, installed: true });
     }
+
     // This log is closed again at once, so it must not preallocate its next segment. The thread for that would outlive
     // the log, and write the same file as the thread of the reopened log.
     let options = wal::Options { prepare_ahead: false, ..settings.wal.clone() };
@@ -199,6 +206,7 @@ fn restore<M: Machine>(
         machine.restore(&mut reader).map_err(|source| ReplicaError::Restore { index: meta.index, source })?;
         return Ok(meta);
     }
+
     if found.markers.is_empty() && found.entries.is_empty() {
         return Ok(SnapshotMeta::default());
     }

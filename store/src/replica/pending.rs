@@ -209,15 +209,18 @@ mod tests {
         assert_eq!(reads.begin_round(), None, "nobody reads");
         reads.push("a");
         assert_eq!(reads.begin_round(), Some(1));
+
         reads.push("b");
         assert_eq!(reads.begin_round(), None, "one at a time");
         reads.confirm(1, 10);
         assert_eq!(reads.applied(9), []);
         assert_eq!(reads.applied(10), [("a", 10)]);
         assert_eq!(reads.begin_round(), Some(2), "b goes into the next one");
+
         reads.give_up_round();
         reads.push("c");
         assert_eq!(reads.begin_round(), Some(3));
+
         reads.confirm(1, 10);
         assert_eq!(reads.applied(99), [], "the answer of a round that began before b and c");
         reads.confirm(2, 11);

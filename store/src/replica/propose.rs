@@ -26,6 +26,7 @@ impl<M: Machine, W> Core<M, W> {
         if leader == 0 || self.is_removed() {
             return;
         }
+
         self.submit_proposals(term_and_leader);
         // Raft drops a read until the leader has committed an entry of its term. The repetition would come ticks later.
         let is_too_early = leader == self.id() && !self.node.raft.commit_to_current_term();
@@ -47,10 +48,12 @@ impl<M: Machine, W> Core<M, W> {
         let floor = self.proposals.floor();
         let mut batch = Vec::new();
         let mut bytes = 0;
+
         for (number, pending) in self.proposals.iter_mut() {
             if pending.submitted_to.is_some_and(|before| before == term_and_leader) {
                 continue;
             }
+
             let id = ProposalId { member_id, epoch, number, floor };
             match &pending.proposal {
                 Proposal::Command(command) => {
@@ -74,9 +77,11 @@ impl<M: Machine, W> Core<M, W> {
             }
             (pending.submitted_to, pending.submitted_ticks) = (Some(term_and_leader), 0);
         }
+
         if batch.is_empty() {
             return;
         }
+
         let mut message = Message { from: member_id, entries: batch, ..Message::default() };
         message.set_msg_type(MessageType::MsgPropose);
         if self.node.step(message).is_err() {

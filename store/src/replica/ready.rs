@@ -44,9 +44,11 @@ impl<M: Machine, W> Core<M, W> {
             self.handle_ready(ready, out)?;
             self.submit_to_raft();
         }
+
         if self.ticks - self.written_at >= QUIET_TICKS {
             self.persist_commit()?;
         }
+
         self.answer_reads(out);
         Ok(())
     }
@@ -74,6 +76,7 @@ impl<M: Machine, W> Core<M, W> {
         if !messages.is_empty() {
             out.send(messages);
         }
+
         self.confirm_reads(ready.take_read_states());
         let installed = self.persist(&mut ready)?;
         let persisted_messages = ready.take_persisted_messages();
@@ -83,6 +86,7 @@ impl<M: Machine, W> Core<M, W> {
         if let Some(meta) = installed {
             self.install(&meta, out)?;
         }
+
         // This call tells raft which entries are durable, and must come before any entry is applied. The call needs
         // raft's progress record for the leader, and raft deletes that record when the leader applies its own removal.
         let mut light = self.node.advance_append(ready);
@@ -91,12 +95,14 @@ impl<M: Machine, W> Core<M, W> {
             let hard = self.state.hard.clone();
             self.node.mut_store().set_hard(&hard);
         }
+
         let committed_now = light.take_committed_entries();
         self.persist_commit_of_change(&committed_now)?;
         let messages = light.take_messages();
         if !messages.is_empty() {
             out.send(messages);
         }
+
         self.apply(committed, out)?;
         self.apply(committed_now, out)?;
         self.node.advance_apply();
@@ -123,6 +129,7 @@ impl<M: Machine, W> Core<M, W> {
         if let Some(hard) = ready.hs() {
             self.state.hard.clone_from(hard);
         }
+
         let snapshot = ready.snapshot().clone();
         let mut markers = Vec::new();
         let mut installed = None;
@@ -135,6 +142,7 @@ impl<M: Machine, W> Core<M, W> {
             installed = Some(self.snapshots.verify(index, term)?);
             markers.push(Marker { index, term, installed: true });
         }
+
         let entries = ready.take_entries();
         // A new commit index alone needs no sync: it is written with the next record, and raft can work it out again
         // after a crash.
@@ -142,12 +150,14 @@ impl<M: Machine, W> Core<M, W> {
             self.written_at = self.ticks;
             self.write(&markers, &entries)?;
         }
+
         self.log_bytes += entries.iter().map(content).sum::<u64>();
         let hard = self.state.hard.clone();
         let log = self.node.mut_store();
         if !snapshot.is_empty() {
             log.install(snapshot);
         }
+
         log.append(entries);
         log.set_hard(&hard);
         Ok(installed)
@@ -184,6 +194,7 @@ impl<M: Machine, W> Core<M, W> {
         self.snapshots.remove_old(self.wal.snapshots())?;
         self.node.mut_store().offer(raft_snapshot(meta));
         tracing::info!(index = meta.index, term = meta.term, "took over a snapshot from the leader");
+
         // The snapshot may include proposals for which callers on this member still wait. The snapshot does not contain
         // their results, so these callers get an error.
         let me = self.id();
@@ -192,6 +203,7 @@ impl<M: Machine, W> Core<M, W> {
         for lost in self.proposals.settle_where(|number, _| sessions.was_admitted(me, epoch, number)) {
             out.answer(lost.waiter, Reply::Lost(ProposeError::LeaderChanged));
         }
+
         Ok(())
     }
 
@@ -199,6 +211,7 @@ impl<M: Machine, W> Core<M, W> {
         if entries.is_empty() {
             return Ok(());
         }
+
         let mut answers = Vec::new();
         for entry in &entries {
             if let Some(answer) = self.apply_entry(entry)? {
@@ -206,10 +219,12 @@ impl<M: Machine, W> Core<M, W> {
             }
             self.applied = entry.index;
         }
+
         self.machine.batch_applied();
         for (waiter, reply) in answers {
             out.answer(waiter, reply);
         }
+
         self.answer_reads(out);
         Ok(())
     }
@@ -225,6 +240,7 @@ impl<M: Machine, W> Core<M, W> {
             let _ = self.machine.apply(entry.index, &[]);
             return Ok(None);
         };
+
         let is_own = id.member_id == self.id() && id.epoch == self.state.epoch;
         // `sessions` records each member's applied proposals, so `admit` is false for a duplicate and for a proposal
         // that was given up. A removed member has no such record any more, so all its proposals are skipped.
@@ -232,6 +248,7 @@ impl<M: Machine, W> Core<M, W> {
             let _ = self.machine.apply(entry.index, &[]);
             return Ok(None);
         }
+
         let reply = match payload {
             Payload::Command => Reply::Outcome(self.machine.apply(entry.index, &entry.data)),
             Payload::Change => {
@@ -255,18 +272,21 @@ impl<M: Machine, W> Core<M, W> {
         let Ok(change) = ChangeRecord::decode(bytes.as_slice()) else {
             return Ok(Reply::Change(Err(Refused::Corrupt.into())));
         };
+
         if let Err(refused) = self.members.check(&change) {
             return Ok(Reply::Change(Err(refused.into())));
         }
         if conf_change {
             self.switch_configuration(entry)?;
         }
+
         self.members.apply(&change);
         self.members_changed = true;
         let id = change.member.map(|member| member.id);
         if let Some(id) = id.filter(|id| self.members.was_removed(*id)) {
             self.sessions.forget(id);
         }
+
         Ok(Reply::Change(Ok((self.members.list(), id))))
     }
 
@@ -305,6 +325,7 @@ impl<M: Machine, W> Core<M, W> {
             .filter(|(_, progress)| progress.state == ProgressState::Snapshot)
             .map(|(_, progress)| progress.pending_snapshot)
             .min();
+
         let alone = self.conf.voters == [self.id()] && self.conf.learners.is_empty();
         // A cluster of one has no followers. A follower that lags by more than the size of the state is better served
         // with a snapshot.
@@ -312,6 +333,7 @@ impl<M: Machine, W> Core<M, W> {
         let keep = self.settings.keep_bytes.min(useful_bytes);
         let applied = self.applied;
         let log = self.node.mut_store();
+
         match snapshot_in_transfer {
             // The follower continues with the entries after its snapshot. If these entries exceed the limit, they are
             // freed too, and the follower needs a newer snapshot.

@@ -143,6 +143,7 @@ impl Starter {
             stopping: None,
         };
         runner.publish();
+
         let _ = replica.inner.identity.set(identity);
         std::thread::Builder::new().name("store-replica".to_owned()).spawn(move || {
             let how = runner.run();
@@ -237,6 +238,7 @@ impl Replica {
                 ProposeError::NoLeader
             });
         }
+
         let (waiter, answer) = oneshot::channel();
         self.inner.inbox.ask(make_input(waiter))?;
         answer.await.map_err(|_| ProposeError::Stopped)
@@ -251,6 +253,7 @@ impl Replica {
             if known.as_ref().is_some_and(|member| member.name == name && member.client_urls == client_urls) {
                 return;
             }
+
             if known.is_some() {
                 let member = MemberRecord {
                     id,
@@ -279,11 +282,13 @@ impl Replica {
         if status.leader_id == status.member_id {
             return self.change_here(change).await;
         }
+
         // Only the leader knows whether a learner is ready.
         let leader = self.members().into_iter().find(|member| member.id == status.leader_id);
         let (Some(leader), Some(transport)) = (leader, self.inner.transport.get()) else {
             return Err(ProposeError::NoLeader.into());
         };
+
         transport.change_at_leader(&leader, change).await?;
         // After this linearizable read, this member has applied the change too.
         self.read_index().await?;
@@ -322,6 +327,7 @@ impl Replica {
             hasher.update(url.as_bytes());
             hasher.update([0]);
         }
+
         for number in [
             self.identity().cluster_id,
             self.identity().member_id,
@@ -330,6 +336,7 @@ impl Replica {
         ] {
             hasher.update(number.to_le_bytes());
         }
+
         id_from(&hasher.finalize())
     }
 }
@@ -368,6 +375,7 @@ impl Replicator for Replica {
         if published.is_only_voter_and_current.load(Ordering::Acquire) {
             return Ok(published.applied.load(Ordering::Acquire));
         }
+
         match tokio::time::timeout(self.inner.patience, self.ask(Input::Read)).await {
             Ok(Ok(Reply::Read(index))) => Ok(index),
             Ok(Ok(Reply::Lost(error)) | Err(error)) => Err(error),
@@ -434,6 +442,7 @@ impl Replicator for Replica {
         if target == status.member_id {
             return Ok(());
         }
+
         self.inner.inbox.tell(Input::Transfer(target));
         let deadline = Instant::now() + self.inner.patience;
         while Instant::now() < deadline {
@@ -442,6 +451,7 @@ impl Replicator for Replica {
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+
         Err(ProposeError::Timeout.into())
     }
 }
@@ -501,15 +511,18 @@ impl<M: Machine> Runner<M> {
             let now = Instant::now();
             let transport = Arc::clone(&self.transport);
             let mut out = Out(&*transport);
+
             if now >= next_tick {
                 // Ticks that were missed during a stall are not made up for. Many ticks at once could start an
                 // election, although heartbeats from the leader still wait in the queue.
                 self.core.tick(&mut out);
                 next_tick = now + self.pace.tick;
             }
+
             for input in inputs.drain(..) {
                 self.input(input, &mut out)?;
             }
+
             self.core.advance(&mut out)?;
             self.start_snapshot();
             self.publish();
@@ -521,6 +534,7 @@ impl<M: Machine> Runner<M> {
                     return Ok(Ended::Removed);
                 }
             }
+
             if let Some(deadline) = self.stopping
                 && (now >= deadline || !self.core.is_leader() || self.core.best_successor().is_none())
             {
@@ -557,6 +571,7 @@ impl<M: Machine> Runner<M> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -571,6 +586,7 @@ impl<M: Machine> Runner<M> {
             let begun = Instant::now();
             let pause = |bytes| std::thread::sleep(ROUTINE_PAUSE_PER_KIB.mul_f64(bytes as f64 / 1024.0));
             let done = if job.is_awaited { job.run() } else { job.with_pauses(pause).run() };
+
             match &done {
                 Ok(done) => {
                     timed.snapshot.observe(begun.elapsed());
@@ -597,6 +613,7 @@ impl<M: Machine> Runner<M> {
         published.oldest_snapshot.store(self.core.oldest_snapshot(), Ordering::Release);
         published.wal_bytes.store(self.core.wal_bytes(), Ordering::Relaxed);
         published.disk_bytes.store(self.core.disk_bytes(), Ordering::Relaxed);
+
         let conf = self.core.conf_state();
         published.is_learner.store(!conf.voters.contains(&self.core.id()), Ordering::Release);
         let ready = conf.learners.iter().copied().find(|id| self.core.is_leader() && self.core.learner_is_ready(*id));
@@ -626,6 +643,7 @@ impl<M: Machine> Runner<M> {
                 out.answer(waiter, Reply::Lost(ProposeError::Stopped));
             }
         }
+
         self.core.abandon(&mut out);
     }
 }
@@ -643,5 +661,6 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
         }
         cause = error.source();
     }
+
     text
 }

@@ -78,6 +78,7 @@ impl<M: Machine, W> Core<M, W> {
         let many = self.applied >= self.snapshot_index + self.settings.snapshot_entries
             || self.log_bytes >= SNAPSHOT_LOG_BYTES;
         let due = many && self.log_bytes >= self.snapshot_bytes / 2 && self.applied > self.snapshot_index;
+
         // If the newest snapshot was damaged at startup, the replica has recovered from an older snapshot. It must not
         // write a snapshot with an index between the two. The log would then keep only the entries after the damaged
         // snapshot, and a recovery from the new snapshot would lack entries.
@@ -85,6 +86,7 @@ impl<M: Machine, W> Core<M, W> {
         if self.snapshot_running || self.applied < newest || !(wanted || due) {
             return None;
         }
+
         let term = self.node.store().term_of(self.applied)?;
         self.snapshot_running = true;
         self.log_bytes = 0;
@@ -133,6 +135,7 @@ impl<M: Machine, W> Core<M, W> {
                 return Ok(());
             }
         };
+
         self.snapshot_running = false;
         self.snapshot_bytes = bytes;
         if meta.index <= self.snapshot_index && self.snapshot_index > 1 {
@@ -145,6 +148,7 @@ impl<M: Machine, W> Core<M, W> {
             self.wal.mark_snapshot(Marker { index: meta.index, term: meta.term, installed: false })?;
             self.snapshot_index = meta.index;
         }
+
         self.snapshots.remove_old(self.wal.snapshots())?;
         self.node.mut_store().offer(raft_snapshot(&meta));
         Ok(())

@@ -100,6 +100,7 @@ impl Header {
         bytes[24..32].copy_from_slice(&self.identity.member_id.to_le_bytes());
         bytes[32..40].copy_from_slice(&self.sequence.to_le_bytes());
         bytes[40..48].copy_from_slice(&self.nonce.to_le_bytes());
+
         let crc = crc32fast::hash(&bytes[..HEADER - 4]);
         bytes[HEADER - 4..].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -122,6 +123,7 @@ impl Header {
         if magic != Some(&HEADER_MAGIC[..]) || crc != Some(crc32fast::hash(&bytes[..HEADER - 4])) {
             return Err(HeaderProblem::Damaged);
         }
+
         match (version, cluster, member, sequence, nonce) {
             (Some(VERSION), Some(cluster_id), Some(member_id), Some(sequence), Some(nonce)) => {
                 Ok(Self { identity: Identity { cluster_id, member_id }, sequence, nonce })
@@ -154,6 +156,7 @@ pub fn encode_record(out: &mut Vec<u8>, nonce: u64, offset: u64, state: &State, 
     for number in [state.hard.term, state.hard.vote, state.hard.commit, state.epoch] {
         out.extend_from_slice(&number.to_le_bytes());
     }
+
     out.extend_from_slice(&len_u32(markers.len()).to_le_bytes());
     out.extend_from_slice(&len_u32(entries.len()).to_le_bytes());
     for marker in markers {
@@ -161,6 +164,7 @@ pub fn encode_record(out: &mut Vec<u8>, nonce: u64, offset: u64, state: &State, 
         out.extend_from_slice(&marker.term.to_le_bytes());
         out.push(u8::from(marker.installed));
     }
+
     for entry in entries {
         out.push(u8::try_from(entry.entry_type).unwrap_or(u8::MAX));
         out.extend_from_slice(&entry.term.to_le_bytes());
@@ -170,6 +174,7 @@ pub fn encode_record(out: &mut Vec<u8>, nonce: u64, offset: u64, state: &State, 
         out.extend_from_slice(&entry.context);
         out.extend_from_slice(&entry.data);
     }
+
     let length = len_u32(out.len() - RECORD_HEADER);
     let crc = record_crc(nonce, offset, length, &out[RECORD_HEADER..]);
     out[..4].copy_from_slice(&RECORD_MAGIC);
@@ -201,6 +206,7 @@ pub fn record_at(segment: &[u8], nonce: u64, offset: u64) -> Option<(&[u8], u64)
     if fields.take(4)? != RECORD_MAGIC {
         return None;
     }
+
     let length = fields.u32()?;
     let crc = fields.u32()?;
     let from = start + RECORD_HEADER;
@@ -239,6 +245,7 @@ pub fn decode_record(payload: &[u8]) -> Option<Record> {
         let term = fields.u64()?;
         record.markers.push(Marker { index, term, installed: fields.u8()? != 0 });
     }
+
     for _ in 0..entries {
         let entry_type = i32::from(fields.u8()?);
         let term = fields.u64()?;
@@ -249,6 +256,7 @@ pub fn decode_record(payload: &[u8]) -> Option<Record> {
         let data = fields.take(usize::try_from(data_len).ok()?)?.to_vec();
         record.entries.push(Entry { entry_type, term, index, data, context, ..Entry::default() });
     }
+
     fields.0.is_empty().then_some(record)
 }
 
@@ -301,12 +309,14 @@ mod tests {
         let record = sample();
         let bytes = encoded(&record, 99, 512);
         assert_eq!(bytes.len() as u64, record_len(record.markers.len(), &record.entries));
+
         let mut segment = vec![0; 512];
         segment.extend_from_slice(&bytes);
         let (payload, next) = record_at(&segment, 99, 512).expect("valid at its place");
         assert_eq!(next, segment.len() as u64);
         assert_eq!(decode_record(payload), Some(record));
         assert!(record_at(&segment, 98, 512).is_none(), "another segment's nonce");
+
         let mut moved = vec![0; 528];
         moved.extend_from_slice(&bytes);
         assert!(record_at(&moved, 99, 528).is_none(), "another offset");
@@ -320,6 +330,7 @@ mod tests {
             ..Record::default()
         };
         let bytes = encoded(&record, 5, 0);
+
         // The last bytes are padding, and the four before the payload are unused.
         let meaningful = RECORD_HEADER + 40 + 25 + 1;
         for bit in 0..meaningful * 8 {
@@ -338,11 +349,13 @@ mod tests {
         let good = header.encode();
         assert_eq!(Header::decode(&good), Ok(header));
         assert_eq!(Header::decode(&good[..63]), Err(HeaderProblem::Damaged));
+
         for byte in 0..good.len() {
             let mut damaged = good;
             damaged[byte] ^= 1;
             assert_eq!(Header::decode(&damaged), Err(HeaderProblem::Damaged), "byte {byte}");
         }
+
         let mut newer = good;
         newer[8] = 9;
         let crc = crc32fast::hash(&newer[..60]);

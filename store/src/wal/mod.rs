@@ -242,6 +242,7 @@ impl Wal {
         if self.offset + needed > self.len {
             self.rotate(needed)?;
         }
+
         self.write_record(state, markers, entries)?;
         self.state = state.clone();
         for marker in markers {
@@ -251,6 +252,7 @@ impl Wal {
             }
             self.markers.push(*marker);
         }
+
         let surplus = self.markers.len().saturating_sub(SNAPSHOTS);
         self.markers.drain(..surplus);
         if let Some(entry) = entries.last() {
@@ -267,11 +269,13 @@ impl Wal {
             self.offset += self.buffer.len() as u64;
             return Ok(());
         }
+
         let begun = self.options.sync_seconds.as_ref().map(|_| Instant::now());
         self.file.sync()?;
         if let (Some(seconds), Some(begun)) = (&self.options.sync_seconds, begun) {
             seconds.observe(begun.elapsed());
         }
+
         self.offset += self.buffer.len() as u64;
         // Frees the memory after an unusually large batch.
         if self.buffer.capacity() > 8 << 20 {
@@ -288,6 +292,7 @@ impl Wal {
             Header { identity: self.identity, sequence, nonce: self.options.nonce_seed.wrapping_add(sequence) };
         let markers = std::mem::take(&mut self.markers);
         let len = self.options.segment_len.max(FIRST_RECORD + needed + format::record_len(markers.len(), &[]));
+
         // `take_spare` is called even if the spare segment is too short: it waits for the preallocating thread, which
         // must end before the next such thread writes to the same file.
         let ready = self.take_spare() && len == self.options.segment_len;
@@ -300,9 +305,11 @@ impl Wal {
         } else {
             new_segment(&*self.disk, &self.dir, &header, len)?
         };
+
         self.sealed.push_back(Sealed { sequence: self.header.sequence, last_index: self.last_index });
         (self.file, self.header, self.len, self.offset) = (file, header, len, FIRST_RECORD);
         let state = self.state.clone();
+
         // The original marker of an installed snapshot has already taken effect. If the copy said "installed" too,
         // recovery would drop the entries between the two markers.
         let repeated: Vec<_> = markers.iter().map(|marker| Marker { installed: false, ..*marker }).collect();
@@ -354,6 +361,7 @@ impl Wal {
             self.disk.sync_dir(&self.dir)?;
             self.sealed.pop_front();
         }
+
         Ok(())
     }
 
@@ -367,9 +375,11 @@ impl Wal {
         if !self.options.prepare_ahead {
             return;
         }
+
         let disk = Arc::clone(&self.disk);
         let path = self.dir.join(SPARE);
         let len = self.options.segment_len;
+
         // The thread sends only one result, so a capacity of 1 never blocks it.
         let (sender, receiver) = mpsc::sync_channel(1);
         let made = std::thread::Builder::new().name("wal-spare".to_owned()).spawn(move || {

@@ -64,6 +64,7 @@ impl Replay {
                 self.log.markers.push(marker);
             }
         }
+
         let surplus = self.log.markers.len().saturating_sub(SNAPSHOTS);
         self.log.markers.drain(..surplus);
         for entry in record.entries {
@@ -77,21 +78,25 @@ impl Replay {
             // The log is new, or its older segments were removed.
             (self.log.start, self.has_start) = (entry.index.saturating_sub(1), true);
         }
+
         let next = self.log.start + self.log.entries.len() as u64 + 1;
         if entry.index > next {
             return Err(format!("it appends entry {} to a log that ends with {}", entry.index, next - 1));
         }
+
         if entry.index <= self.installed {
             return Err(format!(
                 "it replaces entry {}, which a snapshot up to {} contains",
                 entry.index, self.installed
             ));
         }
+
         if entry.index <= self.log.start {
             // The segment with the replaced entry was already removed.
             (self.log.start, self.last_index) = (entry.index - 1, entry.index - 1);
             self.log.entries.clear();
         }
+
         // Entries of a new leader replace uncommitted entries of the old one.
         let keep = usize::try_from(entry.index - self.log.start - 1).unwrap_or(usize::MAX);
         self.log.entries.truncate(keep);
@@ -126,6 +131,7 @@ pub(super) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, WalError
             });
         }
     }
+
     Ok(found)
 }
 
@@ -167,12 +173,14 @@ fn scan(path: &Path, bytes: &[u8], last: bool) -> Result<Option<ScannedSegment>,
     };
     let mut scanned =
         ScannedSegment { header, records: Vec::new(), end: FIRST_RECORD, torn: false, len: bytes.len() as u64 };
+
     while let Some((payload, next)) = format::record_at(bytes, header.nonce, scanned.end) {
         let record = format::decode_record(payload)
             .ok_or_else(|| damaged(scanned.end, "a record with a right checksum has a wrong form".to_owned()))?;
         scanned.records.push(record);
         scanned.end = next;
     }
+
     let end = usize::try_from(scanned.end).unwrap_or(usize::MAX);
     scanned.torn = !is_zero_from(bytes, end);
     if scanned.torn {
@@ -182,6 +190,7 @@ fn scan(path: &Path, bytes: &[u8], last: bool) -> Result<Option<ScannedSegment>,
                 format!("a record's checksum is wrong, and a valid record follows at {next}"),
             ));
         }
+
         if !last {
             return Err(damaged(
                 scanned.end,
@@ -189,6 +198,7 @@ fn scan(path: &Path, bytes: &[u8], last: bool) -> Result<Option<ScannedSegment>,
             ));
         }
     }
+
     Ok(Some(scanned))
 }
 
@@ -214,6 +224,7 @@ impl Wal {
         let last = sequences.last().copied();
         let mut unfinished = None;
         let mut bytes = Vec::new();
+
         for sequence in sequences.drain(..) {
             let path = dir.join(segment_name(sequence));
             let file = disk.open(&path)?;
@@ -222,10 +233,12 @@ impl Wal {
                 unfinished = Some(path);
                 break;
             };
+
             check_header(&path, &scanned.header, sequence, current.as_ref().map(|(before, _)| before.header.identity))?;
             if let Some((before, _)) = current.take() {
                 sealed.push_back(Sealed { sequence: before.header.sequence, last_index: replay.last_index });
             }
+
             for record in std::mem::take(&mut scanned.records) {
                 replay.add_record(record).map_err(|what| WalError::Damaged {
                     file: path.clone(),
@@ -235,10 +248,12 @@ impl Wal {
             }
             current = Some((scanned, file));
         }
+
         if let Some(path) = unfinished {
             disk.remove(&path)?;
             disk.sync_dir(dir)?;
         }
+
         let Some((scanned, file)) = current else {
             // A crash interrupted the creation of the first segment, so there never was a log.
             return Err(WalError::Damaged {
@@ -247,12 +262,14 @@ impl Wal {
                 what: "the log was never begun; empty the directory and start again".to_owned(),
             });
         };
+
         let mut log = replay.log;
         if scanned.torn {
             let path = dir.join(segment_name(scanned.header.sequence));
             erase(&*file, scanned.end, scanned.len)?;
             log.repair = Some(Repair { file: path, offset: scanned.end });
         }
+
         let mut wal = Self {
             disk,
             dir: dir.to_owned(),

@@ -67,6 +67,7 @@ impl Batch {
         let mut last = i64::MIN;
         let mut history = store.history(from);
         let mut blocks = Decompressor::default();
+
         while let Some(version) = history.next() {
             let is_full = batch.events.len() >= BATCH_VERSIONS
                 || bytes >= BATCH_BYTES
@@ -75,8 +76,10 @@ impl Batch {
                 batch.through = last;
                 break;
             }
+
             last = version.at.main;
             bytes += version.encoded().len();
+
             // As in etcd, an event has no previous version if the revision before it is compacted, even if that version
             // is still in memory.
             let before = last - 1;
@@ -84,6 +87,7 @@ impl Batch {
             let previous = if has_previous { store.at(version.key(), before, &mut blocks) } else { None };
             batch.events.push(Event { version, previous, encoded: [None, None] });
         }
+
         batch
     }
 }
@@ -221,6 +225,7 @@ impl Hub {
             stream.outbox.push(created(-1, Some("mvcc: watcher range is empty")));
             return;
         }
+
         let id = match create.watch_id {
             0 => {
                 while stream.watches.contains_key(&stream.next_id) {
@@ -237,11 +242,13 @@ impl Hub {
         };
         stream.watches.insert(id, handle);
         stream.outbox.push(created(id, None));
+
         let end = match create.range_end {
             [] => None,
             [0] => Some(None),
             end => Some(Some(Box::from(end))),
         };
+
         let start = if create.start_revision == 0 { revision + 1 } else { create.start_revision };
         let is_lagging = start <= self.position;
         let keys = match end.clone() {
@@ -254,10 +261,12 @@ impl Hub {
                 (Box::from(key), end)
             }
         };
+
         self.with_previous += usize::from(create.prev_kv);
         if is_lagging {
             self.lagging.insert(handle);
         }
+
         let watcher = Watcher {
             stream: stream_handle,
             id,
@@ -324,6 +333,7 @@ impl Hub {
             }
             self.position = store.revision();
         }
+
         if self.watchers.is_empty() {
             // Without watchers, nobody misses an event.
             self.position = store.revision();
@@ -367,11 +377,13 @@ impl Hub {
             {
                 watcher.next = watcher.next.max(batch.compacted);
             }
+
             let Some(watcher) = self.watchers.get(&handle) else { continue };
             let Some(stream) = self.streams.get_mut(&watcher.stream) else { continue };
             if !stream.outbox.has_room() {
                 continue;
             }
+
             if watcher.next < batch.compacted {
                 // As in etcd, this response has no revision.
                 let content = Content::Canceled { compact_revision: batch.compacted };
@@ -384,6 +396,7 @@ impl Hub {
                 ready.push(handle);
             }
         }
+
         self.collect_events(&mut batch, true);
         for handle in ready {
             let sent = self.send(handle, batch.through);
@@ -398,6 +411,7 @@ impl Hub {
                 }
             }
         }
+
         // Drops the collected events that were not sent. Their watchers get them from the log in a later replay.
         for handle in &self.lagging {
             if let Some(watcher) = self.watchers.get_mut(handle) {
@@ -419,6 +433,7 @@ impl Hub {
             let handles: Vec<u64> = exact.chain(ranges).collect();
             let main = event.version.at.main;
             let is_tombstone = event.version.is_tombstone;
+
             for handle in handles {
                 let Some(watcher) = watchers.get_mut(&handle) else { continue };
                 let filtered = if is_tombstone { watcher.no_delete } else { watcher.no_put };
@@ -431,6 +446,7 @@ impl Hub {
                 watcher.pending_events.push((main, event.encoded(watcher.prev_kv)));
             }
         }
+
         with_events
     }
 
@@ -441,10 +457,12 @@ impl Hub {
         if pending_events.is_empty() {
             return true;
         }
+
         let Some(stream) = self.streams.get(&watcher.stream) else { return true };
         if !stream.outbox.has_room() {
             return false;
         }
+
         watcher.was_active = true;
         let mut pieces: Vec<Vec<Bytes>> = vec![Vec::new()];
         let mut bytes = 0;
@@ -458,6 +476,7 @@ impl Hub {
                 piece.push(event);
             }
         }
+
         let last = pieces.len() - 1;
         for (index, events) in pieces.into_iter().enumerate() {
             let content = Content::Events { events, fragment: index < last };

@@ -225,6 +225,7 @@ impl HubThread {
         if let Some(batch) = batch {
             hub.replay(batch);
         }
+
         hub.answer_progress();
         lagged
     }

@@ -124,6 +124,7 @@ impl Outbox {
         let Some(frame) = queue.frames.pop_front() else {
             return if queue.closed { Poll::Ready(None) } else { Poll::Pending };
         };
+
         queue.bytes -= frame.bytes();
         // Wakes the hub only when the outbox is half empty. Otherwise the hub would wake for every frame.
         let wake_hub = queue.stalled && queue.bytes <= self.max_bytes / 2 && queue.frames.len() <= self.max_frames / 2;
@@ -133,6 +134,7 @@ impl Outbox {
         if readable {
             self.room.notify_waiters();
         }
+
         Poll::Ready(Some((frame, wake_hub)))
     }
 

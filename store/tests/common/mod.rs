@@ -158,6 +158,7 @@ impl Etcd {
             .stderr(Stdio::null())
             .spawn()
             .expect("etcd does not start: install Debian's etcd-server (apt-get install etcd-server)");
+
         let address = client.strip_prefix("http://").unwrap().parse().unwrap();
         let client = RawClient::connect(address).await;
         let etcd = Self { client, address, process, _dir: dir };
@@ -167,6 +168,7 @@ impl Etcd {
             assert!(start.elapsed() < PATIENCE, "etcd does not answer: {status}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
+
         etcd
     }
 }

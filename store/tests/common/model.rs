@@ -89,6 +89,7 @@ impl Model {
         if (request.ignore_value || request.ignore_lease) && !self.now().contains_key(&request.key) {
             return Err(());
         }
+
         let mut pending = self.begin();
         pending.put(request);
         self.end(pending);
@@ -124,6 +125,7 @@ impl Model {
                 _ => {}
             }
         }
+
         let mut pending = self.begin();
         let mut found = Vec::new();
         for op in &ops {
@@ -138,6 +140,7 @@ impl Model {
                 PbTxnOpRequest::RequestTxn(_) => {}
             }
         }
+
         self.end(pending);
         Ok((succeeded, found))
     }
@@ -155,6 +158,7 @@ impl Model {
                 None => {}
             }
         }
+
         holds
     }
 
@@ -179,12 +183,14 @@ impl Model {
         if gone.is_empty() {
             return Err(());
         }
+
         let mut pending = self.begin();
         let keys: Vec<Vec<u8>> =
             self.now().values().filter(|kv| gone.contains(&kv.lease)).map(|kv| kv.key.clone()).collect();
         for key in keys {
             pending.delete(&PbDeleteRequest { key, ..Default::default() });
         }
+
         self.end(pending);
         Ok(())
     }
@@ -232,6 +238,7 @@ fn select(keys: &Keys, request: &PbRangeRequest) -> (Vec<PbKeyValue>, bool, i64)
     if request.count_only {
         return (Vec::new(), false, count);
     }
+
     let limit = if request.limit > 0 { request.limit as usize } else { usize::MAX };
     let has_bounds = request.min_mod_revision != 0
         || request.max_mod_revision != 0
@@ -241,11 +248,13 @@ fn select(keys: &Keys, request: &PbRangeRequest) -> (Vec<PbKeyValue>, bool, i64)
         // Without a sort order, etcd applies the limit before it sorts.
         found.truncate(limit.saturating_add(1));
     }
+
     let inside = |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
     found.retain(|kv| {
         inside(kv.mod_revision, request.min_mod_revision, request.max_mod_revision)
             && inside(kv.create_revision, request.min_create_revision, request.max_create_revision)
     });
+
     match request.sort_target {
         0 => {}
         1 => found.sort_by_key(|kv| kv.version),
@@ -253,6 +262,7 @@ fn select(keys: &Keys, request: &PbRangeRequest) -> (Vec<PbKeyValue>, bool, i64)
         3 => found.sort_by_key(|kv| kv.mod_revision),
         _ => found.sort_by(|a, b| a.value.cmp(&b.value)),
     }
+
     if request.sort_order == 2 {
         // The order is descending, but keys with equal values stay in ascending order. So the list is reversed as a
         // whole and then within each group of equal values.
@@ -266,6 +276,7 @@ fn select(keys: &Keys, request: &PbRangeRequest) -> (Vec<PbKeyValue>, bool, i64)
         };
         found.chunk_by_mut(same).for_each(<[PbKeyValue]>::reverse);
     }
+
     let more = found.len() > limit;
     found.truncate(limit);
     if request.keys_only {
@@ -288,6 +299,7 @@ fn holds_for(compare: &PbCompare, kv: &PbKeyValue) -> bool {
         (_, Some(PbTargetUnion::Lease(given))) => number(kv.lease, Some(*given)),
         _ => number(kv.lease, None),
     };
+
     match compare.result {
         0 => ordering.is_eq(),
         1 => ordering.is_gt(),

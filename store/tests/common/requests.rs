@@ -74,6 +74,7 @@ impl Requests {
         if self.rng.one_in(3) {
             request.limit = self.rng.below(14) as i64 - 1;
         }
+
         if self.rng.one_in(3) {
             request.sort_order = self.rng.below(3) as i32;
             request.sort_target = self.rng.below(5) as i32;
@@ -84,6 +85,7 @@ impl Requests {
                     if self.rng.one_in(2) { (b"a".to_vec(), b"b".to_vec()) } else { (b"b".to_vec(), b"c".to_vec()) };
             }
         }
+
         request.keys_only = self.rng.one_in(5);
         request.count_only = self.rng.one_in(8);
         request.serializable = self.rng.one_in(3);
@@ -99,6 +101,7 @@ impl Requests {
                 }
             }
         }
+
         PbRangeRequest { key, range_end, ..request }
     }
 
@@ -110,6 +113,7 @@ impl Requests {
         if self.rng.one_in(5) {
             request.lease = self.lease();
         }
+
         request.prev_kv = self.rng.one_in(3);
         if self.rng.one_in(12) {
             request.ignore_value = true;
@@ -117,12 +121,14 @@ impl Requests {
                 request.value = Vec::new();
             }
         }
+
         if self.rng.one_in(12) {
             request.ignore_lease = true;
             if !self.rng.one_in(5) {
                 request.lease = 0;
             }
         }
+
         request
     }
 
@@ -138,8 +144,10 @@ impl Requests {
             1 => 1 + self.rng.below(3) as i64,
             _ => self.some_revision(),
         };
+
         let lease = self.lease();
         let target = self.rng.below(5) as i32;
+
         // Sometimes the value does not match the target.
         let union = if self.rng.one_in(15) { self.rng.below(6) as i32 } else { target };
         let target_union = match union {
@@ -168,6 +176,7 @@ impl Requests {
         for _ in 0..self.rng.below(3) {
             txn.compare.push(self.compare_op());
         }
+
         let only_reads = self.rng.one_in(5);
         for branch in 0..2 {
             for _ in 0..self.rng.below(5) {
@@ -184,6 +193,7 @@ impl Requests {
                 ops.push(PbTxnRequestOp { request });
             }
         }
+
         if self.rng.one_in(300) {
             let op = PbTxnRequestOp { request: Some(PbTxnOpRequest::RequestRange(self.range())) };
             txn.success = vec![op; 127 + self.rng.below(4) as usize];

@@ -32,6 +32,7 @@ impl History {
     pub fn reached(&self) -> impl Fn(i64) -> Option<u64> + use<> {
         let mut answers = self.reached.clone();
         answers.sort_unstable();
+
         // Only an answer with a higher revision than all answers before it adds information.
         let mut highest = 0;
         answers.retain(|(_, revision)| {
@@ -155,6 +156,7 @@ impl Worker {
         let Some(response) = answer(member.txn(txn)).await else {
             return self.record(key, begun, false, Op::Cas(expected, new, Ok(())));
         };
+
         if response.succeeded() {
             self.record(key, begun, true, Op::Cas(expected, new, Ok(())));
             self.record_put(response.header(), key, new);
@@ -180,6 +182,7 @@ impl Worker {
         let begun = self.now_us();
         let ops = [TxnOp::put(key, new.to_string(), None), TxnOp::put(&*other, second.to_string(), None)];
         let response = answer(member.txn(Txn::new().and_then(ops))).await;
+
         for (key, value) in [(key, new), (&*other, second)] {
             self.record(key, begun, response.is_some(), Op::Put(value));
             if let Some(response) = &response {
@@ -199,6 +202,7 @@ impl Worker {
         if let Some(response) = response {
             self.record_put(response.header(), key, new);
         }
+
         tokio::time::sleep(Duration::from_millis(self.rng.below(30))).await;
         let begun = self.now_us();
         let response = answer(member.lease_revoke(lease.id())).await;

@@ -42,6 +42,7 @@ pub fn member(number: usize) -> File {
     let path = format!("/proc/{}/fd/{}", std::process::id(), std::os::fd::AsRawFd::as_raw_fd(&network));
     run("ip", &["link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &path]);
     run("ip", &["link", "set", &outer, "master", "hub", "up"]);
+
     let address = format!("10.77.0.{}/24", number + 1);
     inside(&network, || {
         run("ip", &["link", "set", "lo", "up"]);

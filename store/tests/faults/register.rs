@@ -72,6 +72,7 @@ pub fn check(mut calls: Vec<Call>) -> Result<(), String> {
     let mut best = begin.clone();
     let mut seen = HashSet::new();
     let mut stack = vec![begin];
+
     while let Some(position) = stack.pop() {
         if position.first == definite.len() {
             return Ok(());
@@ -86,6 +87,7 @@ pub fn check(mut calls: Vec<Call>) -> Result<(), String> {
             push_next(&position, &definite, &maybe, &mut stack);
         }
     }
+
     Err(describe_dead_end(&best, &definite))
 }
 
@@ -102,6 +104,7 @@ fn push_next(position: &Position, definite: &[Call], maybe: &[Call], stack: &mut
         earliest_end = earliest_end.min(definite[index].ended_us);
         ready.push(index);
     }
+
     ready.retain(|index| definite[*index].begun_us <= earliest_end);
     let mut tried = Vec::new();
     for (index, call) in maybe.iter().enumerate().take_while(|(_, call)| call.begun_us <= earliest_end) {
@@ -110,12 +113,14 @@ fn push_next(position: &Position, definite: &[Call], maybe: &[Call], stack: &mut
         if position.maybe.contains(&index) || state == position.state || tried.contains(&&call.op) {
             continue;
         }
+
         tried.push(&call.op);
         let mut next = Position { state, ..position.clone() };
         next.maybe.push(index);
         next.maybe.sort_unstable();
         stack.push(next);
     }
+
     // The call that ends first is tried first.
     ready.sort_by_key(|index| std::cmp::Reverse(definite[*index].ended_us));
     for index in ready {

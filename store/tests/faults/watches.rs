@@ -87,6 +87,7 @@ pub async fn watch(mut members: Vec<Client>, scope: Scope, end: Arc<AtomicI64>, 
         let end = end.load(Ordering::SeqCst);
         (end > 0 && seen_revision >= end) || Instant::now() > until
     };
+
     while !is_done(seen_revision) {
         let (key, options) = scope.options(seen_revision + 1);
         members.rotate_left(1);
@@ -95,6 +96,7 @@ pub async fn watch(mut members: Vec<Client>, scope: Scope, end: Arc<AtomicI64>, 
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
+
         items.push(Item::Resumed(seen_revision + 1));
         // The watcher changes to another member after a while, so that it also resumes without a fault.
         let leave = Instant::now() + Duration::from_secs(4);
@@ -124,6 +126,7 @@ pub async fn watch(mut members: Vec<Client>, scope: Scope, end: Arc<AtomicI64>, 
             }
         }
     }
+
     items
 }
 
@@ -135,6 +138,7 @@ pub fn check_history(history: &[Event]) -> Result<(), String> {
         if event.prev.as_ref() != before.map(|(version, _)| version) {
             return Err(format!("prev-kv: {event:?} follows {before:?}"));
         }
+
         match &event.value {
             Some(value) => {
                 let created = before.map_or(event.revision, |(_, created)| *created);
@@ -149,6 +153,7 @@ pub fn check_history(history: &[Event]) -> Result<(), String> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -180,6 +185,7 @@ pub fn check(items: &[Item], scope: Scope, history: &[Event], end: i64) -> Resul
             }
         }
     }
+
     if seen_revision < end {
         return Err(format!("reliable: told up to {seen_revision} of {end}"));
     }
@@ -206,6 +212,7 @@ fn check_event(
     if event.revision <= seen_revision || *next > 0 && event.revision < due[*next - 1].revision {
         return Err(format!("ordered: {event:?} came after revision {seen_revision}"));
     }
+
     let expected = due.get(*next).ok_or_else(|| format!("reliable: {event:?} is in no history"))?;
     let name = match (&expected.key, expected.revision) == (&event.key, event.revision) {
         true if expected.prev != event.prev => "prev-kv",
@@ -235,6 +242,7 @@ mod tests {
         let only_b = Scope { key: Some("k/b"), ..all };
         let mut other_prev = a2.clone();
         other_prev.prev = None;
+
         let mut other_create = a2.clone();
         other_create.create_revision = 3;
         let table = [

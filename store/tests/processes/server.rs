@@ -87,6 +87,7 @@ impl Server {
                 assert!(!status.success(), "it ended well: {text}");
                 return text;
             }
+
             if Instant::now() > deadline {
                 let _ = child.kill();
                 let _ = child.wait();
@@ -111,6 +112,7 @@ impl Server {
         let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).expect("a pid"));
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("signal");
         let deadline = begun + Duration::from_secs(20);
+
         while child.try_wait().expect("wait").is_none() {
             if Instant::now() > deadline {
                 let _ = child.kill();
@@ -119,6 +121,7 @@ impl Server {
             }
             std::thread::sleep(Duration::from_millis(5));
         }
+
         begun.elapsed()
     }
 
@@ -137,6 +140,7 @@ impl Server {
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
+
         panic!("{} does not answer: {last}; its log: {}", self.name, self.log());
     }
 

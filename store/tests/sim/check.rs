@@ -38,6 +38,7 @@ impl Checker {
         if let Some(wrong) = machine.wrong.first() {
             return Err(format!("member {id}: {wrong}"));
         }
+
         if machine.applied != core.applied() && core.applied() > 1 {
             return Err(format!(
                 "member {id}: the machine is at {}, the replica at {}",
@@ -45,12 +46,14 @@ impl Checker {
                 core.applied()
             ));
         }
+
         if core.raft().state == StateRole::Leader {
             let leader = *self.leaders.entry(core.raft().term).or_insert(id);
             if leader != id {
                 return Err(format!("term {} has two leaders, {leader} and {id}", core.raft().term));
             }
         }
+
         if core.is_only_voter_and_current() && core.applied() < self.highest_acknowledged {
             return Err(format!(
                 "member {id} would read at {} without asking, and {} was acknowledged",
@@ -58,9 +61,11 @@ impl Checker {
                 self.highest_acknowledged
             ));
         }
+
         if core.applied() == 0 {
             return Ok(());
         }
+
         let mut conf = core.conf_state().clone();
         conf.voters.sort_unstable();
         conf.learners.sort_unstable();
@@ -106,6 +111,7 @@ impl Checker {
                 ));
             }
         }
+
         Ok(())
     }
 }

@@ -28,6 +28,7 @@ impl Machine for Chain {
         if index <= self.applied {
             self.wrong.push(format!("index {index} was applied after {}", self.applied));
         }
+
         self.applied = index;
         if let Ok(operation) = command.get(..8).unwrap_or_default().try_into().map(u64::from_le_bytes) {
             self.hash = mix(mix(self.hash, index), operation);
@@ -35,6 +36,7 @@ impl Machine for Chain {
                 self.wrong.push(format!("operation {operation} was applied at {before} and again at {index}"));
             }
         }
+
         Outcome { revision: i64::try_from(index).expect("an index"), result: Ok(Bytes::new()) }
     }
 
@@ -55,6 +57,7 @@ impl Machine for Chain {
         for chunk in chunks {
             bytes.extend_from_slice(&chunk.map_err(|source| RestoreError::Read { chunk: 0, source })?);
         }
+
         let numbers: Vec<u64> =
             bytes.chunks_exact(8).map(|bytes| u64::from_le_bytes(bytes.try_into().expect("eight"))).collect();
         let (head, rest) = numbers.split_at(2);

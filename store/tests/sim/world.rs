@@ -191,6 +191,7 @@ impl World {
             calm: false,
             tally: Tally::default(),
         };
+
         // Some simulations begin with one member, and others join later.
         let first = if world.rng.chance(250) { 1 } else { 3 };
         world.loses_disks = first == 3 && world.rng.chance(500);
@@ -198,6 +199,7 @@ impl World {
         for id in 1..=first {
             world.add_node(id, boot.clone());
         }
+
         world.schedule(500, Event::Operation);
         world.schedule(2_000, Event::InjectFault);
         world.schedule(3_000, Event::Change);
@@ -232,11 +234,13 @@ impl World {
             if self.now >= STORM_MS + CALM_MS {
                 return self.finish();
             }
+
             self.handle(event)?;
             if self.calm && self.now % 1_000 < 50 && self.settled() {
                 return self.finish();
             }
         }
+
         Err("nothing happens any more".to_owned())
     }
 
@@ -291,6 +295,7 @@ impl World {
             let core = self.nodes.get(&id).and_then(|node| node.core.as_ref()).ok_or("a member is down")?;
             self.checker.check_final_state(core)?;
         }
+
         self.tally.acknowledged = self.checker.acknowledged.len() as u64;
         if self.tally.acknowledged < 5 {
             return Err(format!("only {} operations were acknowledged", self.tally.acknowledged));
@@ -307,11 +312,13 @@ impl World {
                 if self.nodes.get(&node).is_none_or(|node| node.incarnation != incarnation || node.core.is_none()) {
                     return Ok(());
                 }
+
                 // Clocks drift, and processes sometimes stall.
                 let mut wait = 70 + self.rng.below(60);
                 if !self.calm && self.rng.chance(10) {
                     wait += self.rng.below(1_500);
                 }
+
                 self.schedule(wait, Event::Tick { node, incarnation });
                 self.with_core(node, |core, out| core.tick(out))
             }
@@ -339,12 +346,14 @@ impl World {
         if std::env::var_os("MINIPOD_SIM_TRACE").is_some() {
             println!("{} m{id} starts", self.now);
         }
+
         let injected_bug = self.injected_bug;
         let nonce = self.rng.next();
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         if node.core.is_some() || node.waiting.is_some() {
             return Ok(());
         }
+
         match empty_directory(node, id, nonce) {
             Ok(Some(record)) if injected_bug != Some(InjectedBug::VoteWithoutData) => {
                 node.incarnation += 1;
@@ -362,12 +371,14 @@ impl World {
             }
             Err(error) => return Err(format!("member {id} does not start: {error}")),
         }
+
         let mut settings = Settings::new(Identity { cluster_id: CLUSTER, member_id: id });
         settings.random_elections = false;
         settings.snapshot_entries = 20;
         settings.keep_bytes = 2_000;
         settings.wal = Options { segment_len: 4_096, nonce_seed: nonce, ..Options::default() };
         settings.injected_bug = injected_bug;
+
         let disk: Arc<dyn Disk> = Arc::new(node.disk.clone());
         match Core::open(&disk, Path::new(DATA_DIR), settings, &node.boot, Chain::default()) {
             Ok(core) => {
@@ -395,6 +406,7 @@ impl World {
         let Some((node, mut waiting)) = node.and_then(|node| node.waiting.take().map(|waiting| (node, waiting))) else {
             return Ok(());
         };
+
         if let Some(other) = waiting.to_ask.pop() {
             let current_id = self.at_address.get(&other).copied().unwrap_or(other);
             let is_cut = is_lost || self.cut.contains(&(id.min(current_id), id.max(current_id)));
@@ -404,6 +416,7 @@ impl World {
             self.schedule(wait, Event::Ask { node: id, incarnation });
             return Ok(());
         }
+
         let to_ask = others(&node.boot, id);
         let listed: Vec<u64> = to_ask.iter().copied().chain([id]).collect();
         match first_start::decide(id, waiting.record.number, &listed, (&waiting.before, &waiting.now)) {
@@ -428,6 +441,7 @@ impl World {
                 self.schedule(wait, Event::Replace);
             }
         }
+
         Ok(())
     }
 
@@ -445,6 +459,7 @@ impl World {
         if core.members().get(lost).is_some() {
             return self.with_core(leader, |core, out| core.replace(lost, waiter, out));
         }
+
         let Some(successor) = self.successor else {
             self.nodes.remove(&lost);
             let address =
@@ -455,6 +470,7 @@ impl World {
             self.next_member += 1;
             return Ok(());
         };
+
         let (kind, mut target) = match core.members().get(successor) {
             None => (ChangeKind::Add, member(successor)),
             Some(known) if known.is_learner && core.learner_is_ready(successor) => (ChangeKind::Promote, known.clone()),
@@ -477,6 +493,7 @@ impl World {
         self.tally.disks_lost += 1;
         self.lost = Some(id);
         let node = self.nodes.get_mut(&id).expect("the node");
+
         if matches!(node.boot, Boot::Members(_)) {
             (node.disk, node.core, node.waiting) = (disk, None, None);
             self.schedule(wait, Event::Start { node: id });
@@ -529,12 +546,14 @@ impl World {
         if done.is_ok() && !defers_work {
             done = core.advance(&mut out).map_err(|error| error.to_string());
         }
+
         if done.is_ok() {
             self.checker.check_replica(core)?;
             if core.applied() > before + 1 && core.machine().operations.is_empty() {
                 self.tally.snapshots_installed += 1;
             }
         }
+
         if trace {
             let raft = core.raft();
             println!(
@@ -547,6 +566,7 @@ impl World {
                 core.applied(),
                 done.as_ref().err().map_or("", String::as_str)
             );
+
             for message in &out.messages {
                 println!(
                     "    to m{}: {:?} term {} index {} commit {} entries {} reject {}",
@@ -560,8 +580,10 @@ impl World {
                 );
             }
         }
+
         let job = core.snapshot_job();
         let incarnation = node.incarnation;
+
         // If the disk has failed, the messages and answers from before the error are still sent, as in a real process.
         for message in out.messages {
             self.send(message);
@@ -569,6 +591,7 @@ impl World {
         for (waiter, reply) in out.answers {
             self.check_answer(id, waiter, reply)?;
         }
+
         match done {
             Ok(()) => {}
             Err(_) if self.nodes.get(&id).is_some_and(|node| node.disk.is_stopped()) => {
@@ -582,6 +605,7 @@ impl World {
             }
             Err(error) => return Err(format!("member {id} stops: {error}")),
         }
+
         if let Some(job) = job {
             let wait = 1 + self.rng.below(300);
             self.schedule(wait, Event::Snapshot { node: id, incarnation, job });
@@ -593,6 +617,7 @@ impl World {
         if message.get_msg_type() == MessageType::MsgSnapshot {
             self.tally.snapshots_installed += 1;
         }
+
         // The sender of a snapshot learns whether it has arrived, so `deliver_snapshot` decides about its loss.
         if message.get_msg_type() != MessageType::MsgSnapshot && self.rng.chance(self.loss_per_mille) {
             return;
@@ -601,6 +626,7 @@ impl World {
             let wait = 1 + self.rng.below(2_000);
             self.schedule(wait, Event::Deliver(message.clone()));
         }
+
         let far = self.rng.chance(30);
         let wait = 1 + self.rng.below(if far { 400 } else { 8 });
         self.schedule(wait, Event::Deliver(message));
@@ -634,6 +660,7 @@ impl World {
             file.read_at(0, &mut bytes).ok()?;
             Some(bytes)
         });
+
         let tag = self.rng.next();
         let arrived = reachable
             && bytes.is_some_and(|bytes| {
@@ -644,6 +671,7 @@ impl World {
                 });
                 received.is_ok()
             });
+
         self.crash_if_stopped(to);
         let wait = 1 + self.rng.below(100);
         self.schedule(wait, Event::SnapshotReport { node: from, to, arrived });
@@ -656,6 +684,7 @@ impl World {
         if self.now < STORM_MS + 8_000 {
             self.schedule(wait, Event::Operation);
         }
+
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
         let id = ids[self.rng.index(ids.len())];
         let waiter = self.next_operation;
@@ -664,6 +693,7 @@ impl World {
             self.reads.insert(waiter, Read { at_least: self.checker.highest_acknowledged });
             return self.with_core(id, |core, _| core.read(waiter));
         }
+
         let mut command = waiter.to_le_bytes().to_vec();
         command.resize(8 + self.rng.index(200), 0);
         self.with_core(id, |core, _| core.propose(Bytes::from(command), waiter))
@@ -697,6 +727,7 @@ impl World {
         if self.calm {
             return Ok(());
         }
+
         let wait = 200 + self.rng.below(2_000);
         self.schedule(wait, Event::InjectFault);
         let ids: Vec<u64> = self.nodes.keys().copied().collect();
@@ -705,6 +736,7 @@ impl World {
             self.lose_disk(id);
             return Ok(());
         }
+
         match self.rng.below(8) {
             0 => {
                 // Divides the members into two random groups that cannot reach each other.
@@ -737,6 +769,7 @@ impl World {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -744,6 +777,7 @@ impl World {
         if self.calm || self.loses_disks {
             return Ok(());
         }
+
         let wait = 1_000 + self.rng.below(4_000);
         self.schedule(wait, Event::Change);
         let leader = self.nodes.iter().find(|(_, node)| node.core.as_ref().is_some_and(Core::is_leader));

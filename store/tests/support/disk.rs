@@ -99,11 +99,13 @@ impl SimDisk {
         state.crash_count += 1;
         state.stopped = false;
         state.fault_at = None;
+
         // Journaling file systems keep the order of changes to names. So only the last changes can be lost.
         let keep = rng.index(state.changes.len() + 1);
         for change in state.changes.drain(..).take(keep) {
             apply(&mut state.durable_names, &change);
         }
+
         state.names = state.durable_names.clone();
         for inode in state.inodes.values_mut() {
             let style = rng.below(4);
@@ -172,6 +174,7 @@ impl SimDisk {
         if state.stopped {
             return Err((stopped(operation, path), false));
         }
+
         state.operations += 1;
         match state.fault_at {
             Some((at, fault)) if at < state.operations => {
@@ -303,9 +306,11 @@ impl DiskFile for SimFile {
             Err((error, true)) => (self.disk.lock(), Some(error), &bytes[..bytes.len() / 2]),
             Err((error, false)) => return Err(error),
         };
+
         if state.crash_count != self.crash_count {
             return Err(stopped("write", &self.path));
         }
+
         let inode = state.inodes.get_mut(&self.inode).expect("its inode");
         put(&mut inode.data, offset, bytes);
         inode.pending.push((offset, bytes.to_vec()));
@@ -330,6 +335,7 @@ impl DiskFile for SimFile {
         if state.ignores_syncs {
             return Ok(());
         }
+
         let inode = state.inodes.get_mut(&self.inode).expect("its inode");
         for (offset, bytes) in std::mem::take(&mut inode.pending) {
             put(&mut inode.durable, offset, &bytes);

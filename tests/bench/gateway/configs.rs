@@ -33,6 +33,7 @@ pub fn minipod(setting: &Setting, routes: usize) -> Vec<u8> {
             key: setting.pair.clone(),
         }),
     ];
+
     for number in 0..routes {
         let name = format!("bench/site-{number}:80");
         let action = Action::Forward(Box::new(Forward { backend: name.clone(), ..Forward::default() }));
@@ -40,6 +41,7 @@ pub fn minipod(setting: &Setting, routes: usize) -> Vec<u8> {
         rows.push(Row::Site(Site { host: host(number), routes: vec![route], ..Site::default() }));
         rows.push(Row::Backend(Backend { name, endpoints: vec![setting.backend], wake: None, ignored: None }));
     }
+
     table::to_file(rows.iter().map(|row| (row.key(), row.to_json())))
 }
 
@@ -49,6 +51,7 @@ pub fn nginx(setting: &Setting, routes: usize) -> String {
     let servers = each(routes, |_, host| {
         format!("server {{ listen {http}; server_name {host}; location / {{ proxy_pass http://backend; }} }}\n")
     });
+
     let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
     let paths = paths.map(|name| format!("{name}_temp_path {directory}/{name};")).concat();
     format!(

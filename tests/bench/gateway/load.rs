@@ -34,6 +34,7 @@ pub fn start_backend() -> io::Result<SocketAddr> {
     }));
     let socket = TcpSocket::new_v4()?;
     socket.bind(([127, 0, 0, 1], 0).into())?;
+
     let listener = socket.listen(4_096)?;
     let address = listener.local_addr()?;
     tokio::spawn(async move {
@@ -91,6 +92,7 @@ impl Load {
                     if began > end && !times.is_empty() {
                         break;
                     }
+
                     let mut stream = match kept.take() {
                         Some(stream) => stream,
                         None => self.connect(address, &tls).await?,
@@ -102,6 +104,7 @@ impl Load {
                 Ok::<_, io::Error>(times)
             });
         }
+
         let times: io::Result<Vec<_>> = timeout(PATIENCE, clients.join_all()).await?.into_iter().collect();
         Ok(times?.concat())
     }
@@ -133,6 +136,7 @@ async fn exchange(stream: &mut impl Stream, request: &str, buffer: &mut [u8], bo
         0 => Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
         bytes => Ok(bytes),
     };
+
     let mut bytes = 0;
     let head_bytes = loop {
         bytes += read(&mut buffer[bytes..]).await?;
@@ -146,6 +150,7 @@ async fn exchange(stream: &mut impl Stream, request: &str, buffer: &mut [u8], bo
     while bytes < head_bytes + body_bytes {
         bytes += read(buffer).await?;
     }
+
     Ok(())
 }
 

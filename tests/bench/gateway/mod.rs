@@ -115,6 +115,7 @@ async fn compare(proxies: &[Proxy], load: Load, rate_key: &str, start: &str) -> 
             rounds.push([rate, times[times.len() * 99 / 100].as_secs_f64() * 1e3, cpu_us]);
         }
     }
+
     for (proxy, rounds) in proxies.iter().zip(rounds) {
         let [rate, p99_ms, cpu_us] = [0, 1, 2].map(|at| median(rounds.iter().map(|round| round[at]).collect()));
         let prefix = proxy.kind.prefix();

@@ -99,6 +99,7 @@ impl Proxy {
             Kind::Haproxy => (configs::haproxy_map(routes).into(), "config", Some(Signal::SIGUSR2)),
             Kind::Traefik => (configs::traefik(&self.setting, routes).into(), "watched/config.toml", None),
         };
+
         let new = self.directory.path().join("new");
         fs::write(&new, contents)?;
         fs::set_permissions(&new, Permissions::from_mode(0o644))?;

@@ -20,6 +20,7 @@ pub async fn moves(divisor: u64) -> Result<(), Failure> {
     files.create(&site.place().await.dir)?;
     let mut own = Vec::new();
     let mut peer = Vec::new();
+
     for _ in 0..TURNS {
         let place = site.place().await;
         let ssh = Ssh::start(&site, &place)?;
@@ -31,6 +32,7 @@ pub async fn moves(divisor: u64) -> Result<(), Failure> {
         own.push(site.move_claim(&place)?);
         site.discard(&place).await?;
     }
+
     speed("move_mb_s", files.megabytes(), &own);
     speed("rsync_mb_s", files.megabytes(), &peer);
     site.stop()
@@ -56,6 +58,7 @@ async fn beside_restic(files: Files, unit: &str, amount: f64) -> Result<(), Fail
         site.add_destination(destination, &place)?;
         site.back_up(destination)?;
     }
+
     files.create(&place.dir)?;
     let mut own = Vec::new();
     let mut peer = Vec::new();
@@ -74,6 +77,7 @@ async fn beside_restic(files: Files, unit: &str, amount: f64) -> Result<(), Fail
         files.prepare(&place.dir)?;
         own.push(site.back_up(destination)?);
     }
+
     speed(&format!("backup_{unit}"), amount, &own);
     speed(&format!("restic_{unit}"), amount, &peer);
     site.stop()

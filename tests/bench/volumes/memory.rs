@@ -69,13 +69,16 @@ fn peaks(
                 std::thread::sleep(SAMPLE_PERIOD);
             }
         });
+
         let took = work(site);
         is_done.store(true, Ordering::Relaxed);
         took
     })?;
+
     for (role, peak_kb) in ["sender", "apiserver", "receiver"].into_iter().zip(peaks_kb) {
         figure(&format!("{prefix}_{role}_peak_mb"), peak_kb as f64 / 1024.0);
     }
+
     figure(&format!("{prefix}_s"), took.as_secs_f64());
     Ok(())
 }

@@ -57,6 +57,7 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
     if let [part] = parts {
         return measure(*part, if flags.quick { 10 } else { 1 }).await.map_err(|error| error.to_string());
     }
+
     let program = std::env::current_exe().map_err(|error| format!("find this program: {error}"))?;
     let mut failed = Vec::new();
     for part in if parts.is_empty() { Part::value_variants() } else { parts } {
@@ -69,6 +70,7 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
         }
         eprintln!("the part {name} took {:.0} s", began.elapsed().as_secs_f64());
     }
+
     if failed.is_empty() { Ok(()) } else { Err(format!("these parts have failed: {}", failed.join(", "))) }
 }
 

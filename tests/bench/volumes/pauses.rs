@@ -22,6 +22,7 @@ pub async fn many_files(divisor: u64) -> Result<(), Failure> {
         pauses_ms.push(pause_ms(&site, files).await?);
         site.discard(&place).await?;
     }
+
     figure("move_pause_ms", percentile(&mut pauses_ms, 50));
     figure("move_pause_max_ms", percentile(&mut pauses_ms, 100));
     site.stop()
@@ -47,6 +48,7 @@ pub async fn freeze(divisor: u64) -> Result<(), Failure> {
     files.create(&place.dir)?;
     files.prepare(&place.dir)?;
     site.add_destination("backups", &place)?;
+
     let mut freezes_ms = Vec::new();
     for _ in 0..BACKUPS {
         let first = site.beats().len().saturating_sub(1);
@@ -55,6 +57,7 @@ pub async fn freeze(divisor: u64) -> Result<(), Failure> {
         let gaps_ms = beats[first..].windows(2).map(|pair| pair[1].uptime_ms - pair[0].uptime_ms);
         freezes_ms.push(gaps_ms.reduce(f64::max).ok_or("the pod has written no beat")?);
     }
+
     figure(&format!("backup_freeze_{}_files_ms", files.count), percentile(&mut freezes_ms, 50));
     site.stop()
 }

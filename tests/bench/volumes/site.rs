@@ -59,6 +59,7 @@ impl Site {
             );
             cluster.create_all(&class).await;
         }
+
         Site { cluster }
     }
 

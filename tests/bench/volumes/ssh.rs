@@ -24,6 +24,7 @@ impl Ssh {
         for key in ["host", "user"] {
             timed(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f"]).arg(dir.join(key)))?;
         }
+
         let address = site.slot().node_ip(place.other);
         fs::write(dir.join("known_hosts"), format!("{address} {}", fs::read_to_string(dir.join("host.pub"))?))?;
         let shown = dir.display();
@@ -31,12 +32,15 @@ impl Ssh {
             "ListenAddress {address}\nHostKey {shown}/host\nAuthorizedKeysFile {shown}/user.pub\n\
              AuthenticationMethods publickey\nPermitRootLogin prohibit-password\nPidFile none\n"
         );
+
         let client = format!(
             "HostName {address}\nIdentityFile {shown}/user\nIdentitiesOnly yes\nIdentityAgent none\n\
              UserKnownHostsFile {shown}/known_hosts\nBatchMode yes\n"
         );
+
         fs::write(dir.join("sshd_config"), server)?;
         fs::write(dir.join("ssh_config"), client)?;
+
         // sshd does not start without this empty directory, which Debian's unit creates.
         fs::create_dir_all("/run/sshd")?;
         let mut sshd = inside(&site.slot().netns_path(place.other));

@@ -61,6 +61,7 @@ pub async fn pgbench() -> Result<(), Failure> {
     let standby = start("standby", STANDBY).await;
     let claim = standby.claim(Engine::Postgres);
     until_new_copy(&site, &claim).await;
+
     let mut plain_tps = 0.0;
     let mut standby_tps = 0.0;
     let mut ages_s = Vec::new();
@@ -73,6 +74,7 @@ pub async fn pgbench() -> Result<(), Failure> {
         until_new_copy(&site, &claim).await;
         plain_tps += plain.pgbench(&site.cluster, CLIENTS, TURN_SECONDS).await? / f64::from(TURNS);
     }
+
     figure("standby_age_p99_s", percentile(&mut ages_s, 99));
     figure("standby_pgbench_tps", standby_tps);
     figure("plain_pgbench_tps", plain_tps);
@@ -121,6 +123,7 @@ pub async fn failover() -> Result<(), Failure> {
         site.cluster.cut_link(NODES[place.node], false);
         site.cluster.until_heard(NODES[place.node]).await;
     }
+
     figure("failover_ms", longest_ms);
     site.stop()
 }

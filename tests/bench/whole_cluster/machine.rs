@@ -43,6 +43,7 @@ pub async fn run(arguments: &[String]) -> Result<String, String> {
         },
         Err(error) => Err(format!("create the cgroups, which needs root: {error}")),
     };
+
     let deadline = Instant::now() + END_TIMEOUT;
     while let Err(error) = cgroups.iter().try_for_each(|dir| remove_cgroup(dir)) {
         if Instant::now() > deadline {
@@ -50,6 +51,7 @@ pub async fn run(arguments: &[String]) -> Result<String, String> {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
+
     outcome
 }
 
@@ -83,6 +85,7 @@ async fn output_of(arguments: &[String], cgroups: &[PathBuf]) -> io::Result<Stri
     let mut command = Command::new("setpriv");
     command.args(UNSHARE.split(' ')).args(["sh", "-euc", JOIN_CGROUPS, include_str!("machine.sh")]);
     command.arg(std::env::current_exe()?).args(arguments);
+
     // Other variables could name a proxy, a collector of traces, or a socket of the real machine.
     let is_needed = |name: &str| name == "PATH" || name.starts_with("MINIPOD_");
     command.env_clear().envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_needed)));
@@ -92,6 +95,7 @@ async fn output_of(arguments: &[String], cgroups: &[PathBuf]) -> io::Result<Stri
     if let Some(mut stdout) = child.stdout.take() {
         stdout.read_to_string(&mut output).await?;
     }
+
     let status = child.wait().await?;
     if status.success() { Ok(output) } else { Err(io::Error::other(status.to_string())) }
 }
@@ -110,6 +114,7 @@ fn create_cgroups(created: &mut Vec<PathBuf>) -> io::Result<()> {
         let dir = parent.join(format!("whole-cluster-{}", std::process::id()));
         fs::create_dir(&dir)?;
         created.push(dir.clone());
+
         // A new cpuset of version 1 takes no process until it has processors and memory.
         if dir.join("cgroup.clone_children").exists() && dir.join("cpuset.cpus").exists() {
             for file in ["cpuset.cpus", "cpuset.mems"] {
@@ -118,6 +123,7 @@ fn create_cgroups(created: &mut Vec<PathBuf>) -> io::Result<()> {
             fs::write(dir.join("cgroup.clone_children"), "1")?;
         }
     }
+
     Ok(())
 }
 
@@ -133,10 +139,12 @@ fn remove_cgroup(dir: &Path) -> io::Result<()> {
     if !dir.exists() {
         return Ok(());
     }
+
     // runc freezes a container for a moment. With version 1, a frozen process ends only when it thaws.
     if dir.join("freezer.state").exists() {
         fs::write(dir.join("freezer.state"), "THAWED")?;
     }
+
     let children = fs::read_dir(dir)?.flatten().map(|entry| entry.path()).filter(|path| path.is_dir());
     // One busy child must not keep the others frozen.
     let results: Vec<_> = children.map(|child| remove_cgroup(&child)).collect();

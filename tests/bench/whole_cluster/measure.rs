@@ -102,6 +102,7 @@ async fn start_pod(rest: &Rest, name: &str) -> Result<Duration, String> {
         (201, _) => {}
         other => return Err(format!("create the pod {name}: {other:?}")),
     }
+
     let mut unread = Vec::new();
     let mut last = Vec::new();
     while let Ok(Some(Ok(frame))) = tokio::time::timeout(wait::PATIENCE, events.frame()).await {
@@ -113,6 +114,7 @@ async fn start_pod(rest: &Rest, name: &str) -> Result<Duration, String> {
             }
         }
     }
+
     Err(format!("the pod {name} does not become ready; its last event: {}", String::from_utf8_lossy(&last)))
 }
 

@@ -65,6 +65,7 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
             }
         }
     }
+
     for (key, mut values) in samples {
         figure(&key, percentile(&mut values, 50));
     }
@@ -76,6 +77,7 @@ pub async fn run_side(side: Side, load: &Load) -> Result<(), String> {
     if !machine::is_private() {
         return Err("a side runs only in its private machine: use whole-cluster".to_owned());
     }
+
     match side {
         Side::Minipod => {
             let cluster = one_node().await;

@@ -131,6 +131,7 @@ impl Node for Driver {
             if staging_path.is_empty() {
                 return bind(&state("data-inline"), target_path);
             }
+
             self.require(is_mounted(staging_path)?, handle, "published without being staged")?;
             bind(Path::new(staging_path), target_path)
         };

@@ -106,6 +106,7 @@ impl Board {
                 return Err(format!("{seen} of {pods} pods {}-N were seen, and none for {patience:?}", self.prefix));
             }
         }
+
         Ok(())
     }
 
@@ -141,6 +142,7 @@ impl Board {
                 *count += 1;
             }
         }
+
         seconds
     }
 }
@@ -169,6 +171,7 @@ mod tests {
         board.seen(&named("pod-2"), 3);
         assert_eq!((board.count(), board.moved(), board.node(0), board.node(1)), (1, 0, Some(3), None));
         assert!(board.all_seen(Duration::from_millis(1)).await.is_err());
+
         board.seen(&named("pod-0"), 4);
         board.seen(&named("pod-1"), 0);
         assert_eq!((board.count(), board.moved(), board.node(1)), (2, 1, Some(0)));

@@ -96,6 +96,7 @@ async fn watch_all(client: &Client, revision: i64, pods: usize) -> Result<usize,
             Ok::<usize, String>(pods)
         });
     }
+
     let mut events = 0;
     while let Some(watched) = watches.join_next().await {
         events += watched.map_err(|error| error.to_string())??;
@@ -124,6 +125,7 @@ async fn bind(client: &Client, items: Vec<Item>) -> Result<(), String> {
         {
             done.map_err(|error| error.to_string())??;
         }
+
         let request = BindBatchRequest { items: batch.to_vec(), mode: Mode::Each.into(), scheduler: NOBODY.to_owned() };
         let client = client.clone();
         calls.spawn(async move {
@@ -134,6 +136,7 @@ async fn bind(client: &Client, items: Vec<Item>) -> Result<(), String> {
             }
         });
     }
+
     while let Some(done) = calls.join_next().await {
         done.map_err(|error| error.to_string())??;
     }

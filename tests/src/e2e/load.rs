@@ -68,6 +68,7 @@ pub async fn join(server: &Target, workload: &Workload, boards: &[Arc<Board>]) -
             nodes.push(joined.map_err(|error| error.to_string())??);
         }
     }
+
     while let Some(joined) = joining.join_next().await {
         nodes.push(joined.map_err(|error| error.to_string())??);
     }
@@ -91,12 +92,14 @@ pub async fn create(
     let mut creators = JoinSet::new();
     let streams = (STREAMS / together).max(1);
     let workers = CONNECTIONS * streams;
+
     for connection in 0..CONNECTIONS {
         let channel = server.channel(like_client)?;
         for stream in 0..streams {
             let channel = channel.clone();
             let board = Arc::clone(board);
             let first = (connection * streams + stream) * together;
+
             // Each task has its own copies, whose names it can change.
             let mut templates: Vec<Object> = colours.iter().cycle().take(together.max(COLOURS)).cloned().collect();
             creators.spawn(async move {
@@ -113,6 +116,7 @@ pub async fn create(
             });
         }
     }
+
     while let Some(done) = creators.join_next().await {
         done.map_err(|error| error.to_string())??;
     }
@@ -149,6 +153,7 @@ async fn create_many(
     let bytes = request.encode_to_vec();
     request.objects.into_iter().zip(templates).for_each(|(object, place)| *place = object);
     pods.clone().for_each(|index| board.created(index));
+
     let answer =
         wire::unary::<CreateManyResponse>(channel.clone(), "/minipod.v1.Objects/CreateMany", bytes.into()).await?;
     match answer.results.iter().find(|result| result.code != 0) {
@@ -185,6 +190,7 @@ pub async fn churn(client: Client, server: Target) -> Result<(), String> {
     for round in 0_usize.. {
         let node = format!("churn-{round}");
         let waiting = format!("churn-{round}");
+
         // This node is too small for the measured pods, so none of them is bound to it and lost with it.
         let shape = hollow::Shape { name: &node, allocatable: &[("cpu", "50m"), ("pods", "1")], labels: &[] };
         let joined = HollowNode::join_as(channel.clone(), shape, Arc::new(|_| {})).await;
@@ -192,11 +198,13 @@ pub async fn churn(client: Client, server: Target) -> Result<(), String> {
         let created = client.create(pod(&Shape::TooLarge.manifest(&waiting, round, "default-scheduler"))).await;
         created.map_err(|error| format!("create {waiting}: {error}"))?;
         tokio::time::sleep(CHURN).await;
+
         let deleted = client.delete::<Pod>("default", &waiting, &now).await;
         deleted.map_err(|error| format!("delete {waiting}: {error}"))?;
         drop(joined);
         let deleted = client.delete::<minipod_proto::v1::Node>("", &node, &now).await;
         deleted.map_err(|error| format!("delete {node}: {error}"))?;
     }
+
     Ok(())
 }

@@ -84,5 +84,6 @@ fn figures(name: &str, board: &Board, before: &[(&str, f64)], after: &[(&str, f6
     for ((process, after), (_, before)) in after.iter().zip(before) {
         figures.push((format!("{name}_{process}_cpu_us_per_pod"), (after - before) * 1e6 / pods));
     }
+
     figures
 }

@@ -99,6 +99,7 @@ async fn ask(client: Client, nodes: usize, done: Arc<AtomicBool>) -> Result<Vec<
             Err(error) => return Err(format!("explain: {error}")),
         }
     }
+
     Ok(durations_ms)
 }
 
@@ -110,6 +111,7 @@ async fn evictions(client: &Client, divisor: usize) -> Result<Vec<f64>, String> 
     let bound: Vec<Pod> = bound.take(5_000 / divisor).collect();
     let names: Vec<String> = bound.iter().map(|pod| pod.name().to_owned()).take((EVICTED / divisor).max(10)).collect();
     let mut writers = JoinSet::new();
+
     for some in bound.chunks(bound.len().div_ceil(WRITERS).max(1)) {
         let some = some.to_vec();
         let client = client.clone();
@@ -123,9 +125,11 @@ async fn evictions(client: &Client, divisor: usize) -> Result<Vec<f64>, String> 
             Ok::<(), String>(())
         });
     }
+
     while let Some(written) = writers.join_next().await {
         written.map_err(|error| error.to_string())??;
     }
+
     let mut durations_ms = Vec::new();
     for name in names {
         let start = Instant::now();
@@ -135,6 +139,7 @@ async fn evictions(client: &Client, divisor: usize) -> Result<Vec<f64>, String> 
             .map_err(|error| format!("evict {name}: {error}"))?;
         durations_ms.push(start.elapsed().as_secs_f64() * 1e3);
     }
+
     durations_ms.sort_by(f64::total_cmp);
     Ok(durations_ms)
 }

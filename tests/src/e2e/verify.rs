@@ -25,6 +25,7 @@ pub async fn check(client: &Client, boards: &[&Board]) -> Result<(), String> {
         if board.moved() > 0 {
             return Err(format!("{} pods came to a second node", board.moved()));
         }
+
         for index in 0..board.pods() {
             let name = board.name(index);
             let seen = board.node(index).map(node_name);
@@ -34,6 +35,7 @@ pub async fn check(client: &Client, boards: &[&Board]) -> Result<(), String> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -50,6 +52,7 @@ pub fn overcommit(pods: &[Pod], nodes: &[Node]) -> Result<(), String> {
         let sum = used.entry(node).or_default();
         *sum = sum.checked_add(&requests).map_err(|error| format!("{node}: {error}"))?;
     }
+
     for node in nodes {
         let Some(used) = used.get(node.name()) else { continue };
         let allocatable = resources::node_allocatable(node).map_err(|error| format!("{}: {error}", node.name()))?;
@@ -58,6 +61,7 @@ pub fn overcommit(pods: &[Pod], nodes: &[Node]) -> Result<(), String> {
             return Err(format!("node {} is overcommitted: {short:?}", node.name()));
         }
     }
+
     Ok(())
 }
 
@@ -75,6 +79,7 @@ mod tests {
             pod.spec_mut().node_name = "n".to_owned();
             pod
         };
+
         let allocatable = [("cpu", "6"), ("memory", "8Gi"), ("pods", "110")];
         let allocatable = allocatable.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let node = Node {
@@ -84,6 +89,7 @@ mod tests {
         };
         let nodes = [node];
         assert_eq!(overcommit(&[bound(0), bound(1)], &nodes), Ok(()));
+
         let found = overcommit(&[bound(0), bound(1), bound(2)], &nodes).expect_err("9 CPUs on a node of 6");
         assert!(found.contains("node n") && found.contains("cpu"), "{found}");
     }

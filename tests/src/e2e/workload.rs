@@ -112,11 +112,13 @@ impl Shape {
             Shape::TooLarge => "9",
             _ => "100m",
         };
+
         let priority = match self {
             Shape::Low => "\n  priorityClassName: low",
             Shape::High => "\n  priorityClassName: high",
             _ => "",
         };
+
         let label = match self {
             Shape::Affinity | Shape::Spread => "blue".to_owned(),
             Shape::AntiAffinity => format!("green-{}", index % 4),

@@ -57,6 +57,7 @@ impl Plane {
             plane.flag("service-account-key-file", "certs/cluster/ca.pem"),
             plane.flag("service-account-signing-key-file", "certs/cluster/ca-key.pem"),
         ];
+
         // kube-apiserver refuses to advertise a loopback address, so it gets a dummy address. The endpoint reconciler
         // is off, so nobody uses that address.
         let fixed = "--bind-address=127.0.0.1 --advertise-address=192.0.2.1 --endpoint-reconciler-type=none \

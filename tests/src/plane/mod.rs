@@ -74,6 +74,7 @@ impl Plane {
             Store::Etcd => vec![format!("--store=etcd://{}", plane.start_etcd()?), plane.flag("data-dir", "apiserver")],
             Store::Embedded => vec!["--store=embedded".to_owned(), plane.flag("data-dir", "store")],
         };
+
         let port_file = plane.dir.join("port");
         let (mut arguments, server) = plane.configure_port(port)?;
         arguments.extend(store);
@@ -82,6 +83,7 @@ impl Plane {
         plane.spawn("apiserver", &bin_dir().join("minipod-apiserver"), &arguments)?;
         plane.apiserver_arguments = arguments;
         plane.wait("apiserver", || port_file.exists().then_some(()))?;
+
         let metrics = format!("--metrics-listen={}", plane.metrics);
         plane.spawn("scheduler", &bin_dir().join("minipod-scheduler"), &[server, metrics])?;
         Ok(plane)
@@ -111,6 +113,7 @@ impl Plane {
             self.user = self.admin.clone();
             return Ok((vec![format!("--listen={address}")], format!("--server=http://{address}")));
         }
+
         let logins = Logins::create(&self.dir.join("certs"), &Default::default(), vec![format!("https://{address}")]);
         let logins = logins.map_err(|error| error.to_string())?;
         let mut flags = vec!["--listen=off".to_owned(), format!("--secure-listen={address}")];
@@ -237,6 +240,7 @@ impl Plane {
         let errors = output.try_clone().map_err(|error| format!("open {}: {error}", log.display()))?;
         let mut command = Command::new(program);
         command.args(arguments).env("RUST_LOG", "warn").stdin(Stdio::null()).stdout(output).stderr(errors);
+
         let child = command.spawn().map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => format!("{} is missing: cargo xtask setup, or build it", program.display()),
             _ => format!("start {}: {error}", program.display()),

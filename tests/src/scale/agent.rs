@@ -195,6 +195,7 @@ impl Agent {
             routes_version: Some(self.routes_version.clone()),
         };
         send(&sender, Message::Hello(hello));
+
         let outgoing = UnboundedReceiverStream::new(receiver);
         let open = wire::streams::<PartialServerMessage>(channel.clone(), "/minipod.v1.Nodes/Session", outgoing);
         let mut incoming = timeout(limit, open).await??;
@@ -203,6 +204,7 @@ impl Agent {
                 self.report(slot, &sender);
             }
         }
+
         let every = Duration::from_millis(u64::try_from(registered.heartbeat_interval_ms)?.max(100));
         let mut heartbeats = super::heartbeats::every(every);
         let mut sequence = 0;
@@ -235,6 +237,7 @@ impl Agent {
             self.totals.faults.fetch_add(missing.count(), Relaxed);
             listed.into_iter().for_each(|pod| self.take_pod(pod, sender));
         }
+
         if let Some(pod) = message.upsert.and_then(|pod| pod.metadata) {
             self.take_pod(pod, sender);
         }
@@ -257,6 +260,7 @@ impl Agent {
         if !ack.error.is_empty() && self.totals.faults.fetch_add(1, Relaxed) == 0 {
             eprintln!("    the API server refuses a report: {}", ack.error);
         }
+
         self.pods[slot].unacknowledged = None;
         match self.pods[slot].restarts {
             None => {

@@ -78,6 +78,7 @@ impl Cluster {
         let mut agents = JoinSet::new();
         let mut restarts = Vec::new();
         let start = Instant::now();
+
         for (index, login) in logins.into_iter().enumerate() {
             sleep_until(start + JOINING.mul_f64(index as f64 / nodes as f64)).await;
             reach("sessions", &totals.sessions, index.saturating_sub(MAX_JOINING)).await?;
@@ -86,6 +87,7 @@ impl Cluster {
             agents.spawn(agent.run(servers.clone(), receiver));
             restarts.push(sender);
         }
+
         reach("sessions", &totals.sessions, nodes).await?;
         Ok(Cluster { plane, totals, board, restarts, _agents: agents })
     }
@@ -131,6 +133,7 @@ impl Cluster {
         let rate = self.restarts.len();
         let pods = self.board.pods();
         let events = rate * STREAM_S;
+
         // Each report is about another pod, so that the API server cannot merge two of them.
         let nodes = (0..events).filter_map(|event| self.board.node(event * pods / events));
         let senders: Vec<_> = nodes.map(|node| self.restarts[node].clone()).collect();
@@ -146,12 +149,14 @@ impl Cluster {
                 let _ = sender.send(count);
             }
         });
+
         let mut delays_ms = Vec::with_capacity(events);
         while delays_ms.len() < events {
             let stuck = |_| format!("the watcher got {} of {events} changes", delays_ms.len());
             let count = timeout(PATIENCE, watcher.next_restart_count()).await.map_err(stuck)??;
             delays_ms.push(due(count).elapsed().as_secs_f64() * 1000.0);
         }
+
         delays_ms.sort_by(f64::total_cmp);
         Ok(vec![
             ("watch_events_s", events as f64 / start.elapsed().as_secs_f64()),
@@ -198,6 +203,7 @@ async fn reach(what: &str, count: &AtomicUsize, wanted: usize) -> Result<(), Str
         if now >= wanted {
             return Ok(());
         }
+
         if now != last {
             (last, since) = (now, Instant::now());
         } else if since.elapsed() > PATIENCE {

@@ -61,6 +61,7 @@ pub fn node(index: usize) -> Node {
         declared_features: vec![minipod_proto::node_loss::DEADLINES.to_owned()],
         ..NodeStatus::default()
     };
+
     for (kind, value, reason, message) in [
         ("MemoryPressure", "False", "NodeHasSufficientMemory", "20480 MiB of memory available"),
         ("DiskPressure", "False", "NodeHasNoDiskPressure", "70 % of the disk free"),
@@ -70,6 +71,7 @@ pub fn node(index: usize) -> Node {
     ] {
         status.set_condition(kind, value, reason, message, now());
     }
+
     let labels =
         map(&[("kubernetes.io/hostname", &name), ("kubernetes.io/os", "linux"), ("kubernetes.io/arch", "amd64")]);
     let metadata = Some(ObjectMeta { name, labels, ..ObjectMeta::default() });
@@ -89,6 +91,7 @@ pub fn pod_status(uid: &str, (node, slot): (usize, usize), restarts: Option<i32>
     let host_ips = vec![HostIp { ip: address(node) }];
     let mut status = PodStatus { host_ip: address(node), host_ips, ..PodStatus::default() };
     let mut container = ContainerStatus::default();
+
     if let Some(restarts) = restarts {
         let running = Some(ContainerStateRunning { started_at: Some(now()) });
         container.state = Some(ContainerState { running, ..ContainerState::default() });
@@ -97,6 +100,7 @@ pub fn pod_status(uid: &str, (node, slot): (usize, usize), restarts: Option<i32>
         status.pod_ip = format!("10.{}.{}.{}", node / 256, node % 256, slot + 2);
         status.pod_ips = vec![PodIp { ip: status.pod_ip.clone() }];
     }
+
     let container = [shared_container.as_slice(), &container.encode_to_vec()].concat();
     [shared_status.as_slice(), &status.encode_to_vec(), &WithContainer { container }.encode_to_vec()].concat()
 }
@@ -128,6 +132,7 @@ fn shared_container(runs: bool) -> ContainerStatus {
         resources: Some(ResourceRequirements { limits: map(&RESOURCES), requests: map(&RESOURCES) }),
         ..ContainerStatus::default()
     };
+
     if runs {
         container.image_id = format!("{IMAGE}@sha256:{:064x}", 1);
         container.stop_signal = "SIGTERM".to_owned();
@@ -137,5 +142,6 @@ fn shared_container(runs: bool) -> ContainerStatus {
         let waiting = Some(ContainerStateWaiting { reason: "ContainerCreating".to_owned(), message: String::new() });
         container.state = Some(ContainerState { waiting, ..ContainerState::default() });
     }
+
     container
 }

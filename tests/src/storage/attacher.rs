@@ -33,6 +33,7 @@ async fn handle(client: &Client, state: &Path, attachment: &Object) -> Result<()
         let patch = format!(r#"{{"metadata": {{"resourceVersion": {version}, "finalizers": [{list}]}}}}"#);
         client.patch_object(Kind::VolumeAttachment, "", name, &patch).await
     };
+
     if attachment.meta().deletion_timestamp.is_some() {
         if fs::read_to_string(state.join(format!("staged-{handle}"))).is_ok_and(|staged| staged == node) {
             violate("detached while it is staged")?;
@@ -53,5 +54,6 @@ async fn handle(client: &Client, state: &Path, attachment: &Object) -> Result<()
     } else if json["status"]["attached"] != true {
         fs::write(state.join(format!("reached-before-attach-{handle}")), "")?;
     }
+
     Ok(())
 }

@@ -135,6 +135,7 @@ impl TestDriver {
         })
         .await;
         assert_eq!(self.read("violations"), "");
+
         for entry in fs::read_dir(&self.state).expect("listed").flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             assert!(!name.starts_with("staged-"), "{name}");

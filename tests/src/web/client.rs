@@ -45,6 +45,7 @@ impl Client {
             None => BufReader::new(TcpStream::connect_timeout(&(self.node, 80).into(), self.patience)?),
         };
         stream.get_ref().set_read_timeout(Some(self.patience))?;
+
         let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{}\r\n", self.headers);
         stream.get_mut().write_all(request.as_bytes())?;
         let mut head = String::new();
@@ -53,6 +54,7 @@ impl Client {
                 return Err(io::Error::other(format!("the connection has ended after {head:?}")));
             }
         }
+
         head.make_ascii_lowercase();
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
         let mut body = vec![0; length.ok_or_else(|| io::Error::other(format!("no length in {head:?}")))?];

@@ -74,6 +74,7 @@ spec:
 "
         )
     };
+
     let kinds = [
         ("GatewayClass", "gatewayclasses", "Cluster"),
         ("Gateway", "gateways", "Namespaced"),

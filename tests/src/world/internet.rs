@@ -127,6 +127,7 @@ impl Internet<'_> {
                 }}
             }}'"
         ));
+
         for site in Site::ALL {
             if let Some((inwards, outwards)) = site.translations() {
                 self.create_router(site, &inwards, outwards);
@@ -139,6 +140,7 @@ impl Internet<'_> {
         let name = self.router_name(site);
         let made = std::process::Command::new("ip").args(["netns", "add", &name]).status();
         assert!(made.expect("ip starts").success(), "ip netns add {name}");
+
         self.lay_line(site, &name);
         let machine = site.private_address();
         self.router(site).run(&format!(
@@ -166,6 +168,7 @@ impl Internet<'_> {
             ip address add 2001:db8:{number}::1/64 dev line{number}
             ip link set line{number} up"
         ));
+
         let end = Netns::named(netns);
         end.run("echo 0 >/proc/sys/net/ipv6/conf/wan/accept_dad; ip link set wan up");
         if site != Site::Six {
@@ -174,6 +177,7 @@ impl Internet<'_> {
                 site.public_address()
             ));
         }
+
         if site.translations().is_none() {
             end.run(&format!(
                 "ip address add 2001:db8:{number}::10/64 dev wan; ip route add default via 2001:db8:{number}::1"
@@ -190,6 +194,7 @@ impl Internet<'_> {
         if site.translations().is_none() {
             return self.lay_line(site, &name);
         }
+
         self.router(site).run(&format!(
             "ip link add lan type veth peer name wan netns {name}
             ip address add 192.168.{number}.1/24 dev lan

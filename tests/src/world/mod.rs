@@ -89,9 +89,11 @@ impl World {
             local.power_off(site.name()).expect("switched off");
             fs::remove_dir_all(local.names().node_data_dir(site as usize)).expect("the node's data");
         }
+
         fs::remove_dir_all(local.names().data().join("store")).expect("the store");
         let world = World { cluster: Cluster { local }, members: Vec::new(), runtime, failures: Vec::new() };
         world.internet().create();
+
         // The runtime's only worker makes the connections of the cluster's client.
         let hub = world.internet().machine(Site::Hub);
         world.block_on(world.runtime.spawn(async move { hub.enter() })).expect("the worker is at the hub");
@@ -131,6 +133,7 @@ impl World {
             self.restart(site.name());
             self.members.push(site);
         }
+
         for &site in sites {
             let name = site.name();
             until(&format!("node {name} to be ready"), || {
@@ -142,6 +145,7 @@ impl World {
             }
             self.start_server(&pod_of(site), site, false);
         }
+
         for &site in sites {
             self.pod(&pod_of(site));
         }
@@ -264,6 +268,7 @@ impl World {
             Vec::from_iter(self.members.iter().filter(|other| site.needs_relay_to(**other)).map(|other| other.name()));
         relayed.sort_unstable();
         wanted.sort_unstable();
+
         let works = node.is_ready() && paths.iter().all(|path| path.state() == State::Works);
         if works && node.encryption_stage() == EncryptionStage::On && relayed == wanted {
             return Ok(());
@@ -278,6 +283,7 @@ impl World {
         for (name, daemon) in self.cluster.local.daemons() {
             eprintln!("--- the log of {name}\n{}", daemon.tail());
         }
+
         for &site in &self.members {
             let script = format!("{SHOW_NETWORK}; nft list tables; wg show {DEVICE}");
             let shown = self.internet().machine(site).try_run(&script).unwrap_or_else(|said| said);

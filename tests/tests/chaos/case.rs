@@ -35,6 +35,7 @@ pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> R
     let journal = Arc::new(Journal::new());
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
+
     // The cluster outlives a panic of the test, so that its logs can be saved.
     let mut cluster = None;
     let test = async {
@@ -43,6 +44,7 @@ pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> R
             body(run).await;
             return run.assert_daemons_run();
         }
+
         // The check of watches needs two writes.
         run.until_writes().await;
         run.settle().await;
@@ -67,6 +69,7 @@ pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> R
             Some(panic.downcast_ref::<String>().cloned().or(text).unwrap_or_default())
         }
     };
+
     runtime.shutdown_background();
     let Some(cause) = cause else { return Ok(()) };
     let logs = cluster.as_mut().map(|run| save_logs(run, &format!("{name}-{seed}"))).unwrap_or_default();

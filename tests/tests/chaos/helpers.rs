@@ -52,6 +52,7 @@ pub fn converged(sidecar: &Sidecar, pods: &[Pod], processes: &[Process]) -> Resu
         Phase::RolledBack => status.find(status.stable_revision).map(|stable| &stable.template),
         _ => None,
     };
+
     let state = format!("the release is {:?}: {} {:?}", status.phase, status.message, status.problems);
     let is_selected = |pod: &&Pod| pod.meta().labels.get(RESIDENT).is_some_and(|value| value == "true");
     for pod in pods.iter().filter(is_selected).filter(|pod| !pod.is_terminal()) {
@@ -61,6 +62,7 @@ pub fn converged(sidecar: &Sidecar, pods: &[Pod], processes: &[Process]) -> Resu
             return Err(format!("H: the pod {} runs the helpers {versions:?}, and {state}", pod.name()));
         }
     }
+
     Ok(())
 }
 
@@ -103,6 +105,7 @@ mod tests {
         stable.template.container.args = vec!["version-1".to_owned()];
         sidecar.spec.template.container.args = vec!["version-2".to_owned()];
         (sidecar.status.stable_revision, sidecar.status.revisions) = (1, vec![stable]);
+
         for (phase, versions, is_good) in [
             (Phase::Complete, &[2][..], true),
             (Phase::RolledBack, &[1], true),

@@ -81,12 +81,14 @@ pub async fn check(run: &mut Run) -> Vec<Pod> {
         wait::until("a read at each API server", || counter::read_at(&run.load, server)).await;
         wait::until("a watch at each API server", || counter::rewatch_at(&run.load, server)).await;
     }
+
     let pods = until_clean(run).await;
     let mut broken = lock(&run.load.promises).broken_by(&pods);
     broken.extend(untouched(run, &pods));
     broken.extend(in_order(run, &pods));
     broken.extend(single(run));
     assert!(broken.is_empty(), "{}", broken.join("\n"));
+
     run.journal.note(format_args!("converged after {converged_s:.1} s; all invariants hold for {} pods", pods.len()));
     pods
 }
@@ -105,6 +107,7 @@ async fn until_clean(run: &mut Run) -> Vec<Pod> {
         if broken.is_empty() {
             return pods;
         }
+
         assert!(Instant::now() < deadline, "{}", broken.join("\n"));
         tokio::time::sleep(PAUSE * 3).await;
     }
@@ -129,13 +132,16 @@ async fn convergence(run: &Run) -> Result<Vec<Pod>, String> {
     if let Some(node) = nodes.iter().find(|node| !node.is_ready() || !node.spec().taints.is_empty()) {
         return Err(format!("{} is not ready: {:?} {:?}", node.name(), node.spec().taints, node.status().conditions));
     }
+
     let pods = run.client().list::<Pod>(&Query::all()).await.map_err(|error| error.to_string())?.items;
     let processes = processes(run);
+
     // A gang is incomplete if a request of the load has failed.
     let members = |gang| pods.iter().filter(|pod| pods::gang_of(pod) == Some(gang)).count();
     for pod in &pods {
         let waits_for_gang =
             pod.node_name().is_none() && pods::gang_of(pod).is_some_and(|gang| members(gang) < GANG_SIZE);
+
         // After a fault the status may still be the old one, so the kernel must agree.
         let has_app = OwnContainers::of(pod, &processes).has_app();
         if pod.is_terminating() || !(pod.is_terminal() || waits_for_gang || (pod.condition_true("Ready") && has_app)) {
@@ -145,6 +151,7 @@ async fn convergence(run: &Run) -> Result<Vec<Pod>, String> {
             return Err(format!("the pod {name} on {node:?} (deleted: {ends}, app: {has_app}): {:#?}", pod.status()));
         }
     }
+
     helpers::converged(&releases::read(run.client()).await?, &pods, &processes)?;
     if !lock(&run.load.counter).is_watched() {
         return Err("a watcher has not seen the last write".to_owned());
@@ -163,6 +170,7 @@ async fn orphans(run: &Run, pods: &[Pod]) -> Vec<String> {
     let remains = kernel::remains_of(&names_gone_pod, &[&run.slot().run(), &run.slot().data()]);
     let mut broken: Vec<String> =
         remains.iter().map(|what| format!("O: a pod that is gone has left: {what}")).collect();
+
     for (index, node) in run.nodes.iter().enumerate() {
         let running = pods.iter().filter(|pod| pod.node_name() == Some(node) && !pod.is_terminal()).count();
         let links = crate::network::pod_links(run.slot(), index);
@@ -172,6 +180,7 @@ async fn orphans(run: &Run, pods: &[Pod]) -> Vec<String> {
             broken.push(format!("O: {node} has {links} links for {running} pods and {gateways} gateways"));
         }
     }
+
     broken
 }
 
@@ -185,12 +194,14 @@ fn bounded(run: &mut Run) -> Vec<String> {
             broken.push(format!("B: {name} has used {peak_kb} kB of memory, and has {files} open files"));
         }
     }
+
     // du fails if a file disappears meanwhile, but it still prints the sum.
     let du = std::process::Command::new("du").arg("-sk").arg(run.slot().data()).output().expect("du starts");
     let disk_kb = String::from_utf8_lossy(&du.stdout).split_whitespace().next().and_then(|kb| kb.parse::<u64>().ok());
     if disk_kb.is_none_or(|kb| kb > MAX_DISK_KB + run.reserved_kb) {
         broken.push(format!("B: the cluster's files have {disk_kb:?} kB"));
     }
+
     broken
 }
 
@@ -210,6 +221,7 @@ fn untouched(run: &Run, pods: &[Pod]) -> Vec<String> {
             }
             continue;
         };
+
         let now = OwnContainers::of(pod, &processes);
         if !now.is_unchanged_since(old_containers) {
             broken.push(format!("A: the pod {name} had {old_containers:?}, and has {now:?}"));
@@ -218,6 +230,7 @@ fn untouched(run: &Run, pods: &[Pod]) -> Vec<String> {
             broken.push(format!("I: the init containers of {name} ran again: {:?}", run.marks(pod)));
         }
     }
+
     broken
 }
 
@@ -228,6 +241,7 @@ fn in_order(run: &Run, pods: &[Pod]) -> Vec<String> {
         let must_start_once = !run.baseline.pods.is_empty() && is_new(pod) && !run.baseline.may_change(pod);
         !pods::is_in_order(&run.marks(pod)) || (must_start_once && init_marks(run, pod) != ONE_START)
     };
+
     let running = pods.iter().filter(|pod| pod.condition_true("Ready") && pods::has_marks(pod));
     running
         .filter(is_wrong)

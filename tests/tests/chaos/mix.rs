@@ -19,12 +19,14 @@ const LONG_MS: u64 = 30_000;
 fn plan(rng: &mut Rng, nodes: &[String], servers: &[String], schedulers: &[String]) -> Vec<(Strike, Duration)> {
     let mut daemons: Vec<&String> = nodes.iter().chain(servers).chain(schedulers.first()).collect();
     rng.shuffle(&mut daemons);
+
     // Each daemon gets one strike at most.
     let count = rng.usize(1..=3);
     let mut strikes: Vec<Strike> = daemons.iter().take(count).map(|&name| strike_at(rng, name)).collect();
     if rng.u32(0..15) == 0 {
         strikes = daemons.into_iter().map(|name| Strike::Kill(name.clone())).collect();
     }
+
     let last = strikes.len() - 1;
     let mut pause_ms = |index| match (index == last, rng.u32(0..4)) {
         (false, _) => rng.u64(0..1_000),
@@ -42,12 +44,14 @@ fn strike_at(rng: &mut Rng, daemon: &str) -> Strike {
         choices.extend([Strike::Kill(name()), Strike::Cut(name()), Strike::CutOneWay(name(), way)]);
         choices.extend([Strike::Lose(name(), way), Strike::Delay(name()), Strike::HalfOpen(name())]);
     }
+
     if daemon.starts_with("apiserver") {
         choices.extend([Strike::CutFromStore(name()), Strike::SlowSyncs(name()), Strike::FailSyncs(name())]);
     } else if daemon.starts_with("node") {
         choices.push(Strike::PowerOff(name()));
         choices.extend([Part::Supervisor, Part::Pause, Part::Sidecar].map(|part| Strike::KillInKeeper(name(), part)));
     }
+
     rng.choice(choices).expect("a strike")
 }
 
@@ -106,6 +110,7 @@ fn a_seed_decides_the_rounds_of_the_mix() {
     };
     assert_eq!(rounds(1), rounds(1));
     assert_ne!(rounds(1), rounds(2));
+
     let kinds: std::collections::HashSet<_> =
         rounds(1).iter().map(|(strike, _)| std::mem::discriminant(strike)).collect();
     assert_eq!(kinds.len(), 12, "every kind of strike comes");

@@ -111,6 +111,7 @@ impl SlowLink {
             at_switch(slot, &format!("ip tuntap add {tap} mode tap"));
             at_switch(slot, &format!("ip link set {tap} master {bridge} up"));
         }
+
         let _ = std::fs::remove_dir_all(&socket);
         let hub = format!("vde_switch --hub --tap near{machine} --sock {}", socket.display());
         let hub = Helper::start(&mut inside(&netns, &hub), "vde-switch");

@@ -186,6 +186,7 @@ fn evidence_of_pods_is_judged() {
     ] {
         assert_eq!(is_in_order(&marks.split(' ').map(str::to_owned).collect::<Vec<_>>()), want, "{marks}");
     }
+
     assert_eq!(overlapping("a\na\nb\nb\nc\n"), None);
     assert_eq!(overlapping("a\nb\na\nb\n"), Some("a"));
 }

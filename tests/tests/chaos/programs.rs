@@ -31,6 +31,7 @@ pub fn with_failpoints() -> PathBuf {
         // The link may exist from an earlier run. If it is missing, the start of the cluster says so.
         let _ = std::os::unix::fs::symlink(program, dir.join(name));
     }
+
     dir
 }
 
@@ -38,6 +39,7 @@ pub fn with_failpoints() -> PathBuf {
 pub fn first_supervisor() -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("first-supervisor");
     std::fs::create_dir_all(&dir).expect("created");
+
     // Tests in other processes may build it at the same time.
     let lock = std::fs::File::create(dir.join("lock")).expect("created");
     lock.lock().expect("locked");
@@ -45,12 +47,14 @@ pub fn first_supervisor() -> PathBuf {
     if !program.exists() {
         let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/0.1.0/supervisor.tar.gz");
         output(Command::new("tar").args(["xzf", archive]).current_dir(&dir));
+
         // The archive has only one crate of the workspace.
         let workspace = std::fs::read_to_string(dir.join("Cargo.toml")).expect("the workspace");
         let (_, rest) = workspace.split_once("[workspace.package]").expect("the shared fields");
         let workspace =
             format!("[workspace]\nresolver = \"3\"\nmembers = [\"nodeagent/podshim\"]\n[workspace.package]{rest}");
         std::fs::write(dir.join("Cargo.toml"), workspace).expect("written");
+
         let mut build = cargo(&dir);
         let report =
             output(build.args(["--target-dir=target", "--message-format=json"]).env("RUSTC_WORKSPACE_WRAPPER", ""));
@@ -58,5 +62,6 @@ pub fn first_supervisor() -> PathBuf {
         let built = messages.filter_map(|message| message["executable"].as_str().map(PathBuf::from)).next_back();
         std::fs::rename(built.expect("cargo names the program"), &program).expect("moved");
     }
+
     program
 }

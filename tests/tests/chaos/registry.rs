@@ -78,6 +78,7 @@ impl Proxy {
         while client.read_line(&mut request).await? > "\r\n".len() {}
         let mut real = TcpStream::connect(&self.real).await?;
         real.write_all(format!("{}\r\nConnection: close\r\n\r\n", request.trim_end()).as_bytes()).await?;
+
         let mut answer = Vec::new();
         real.read_to_end(&mut answer).await?;
         let asks = |repository: &&str| request.starts_with(&format!("GET /v2/{repository}/blobs/"));
@@ -85,6 +86,7 @@ impl Proxy {
         let Some(fault) = [HANGS, TRUNCATES, LIES].into_iter().find(asks).filter(|_| is_spoiled) else {
             return client.write_all(&answer).await;
         };
+
         self.spoiled.fetch_add(1, Ordering::Relaxed);
         if fault == LIES {
             let middle = answer.len() / 2;
@@ -93,6 +95,7 @@ impl Proxy {
             // An agent continues a broken download. With so few bytes each time, it never gets the whole blob.
             answer.truncate(MIN_LAYER_BYTES / 10);
         }
+
         client.write_all(&answer).await?;
         if fault == HANGS {
             let _ = self.is_mended.wait_for(|is_mended| *is_mended).await;

@@ -101,6 +101,7 @@ impl Run {
             flags: vec!["--max-restart-backoff-ms=2000".to_owned()],
             ..NodeOptions::default()
         };
+
         let steps_dir = tempfile::tempdir().expect("a directory");
         let options = Options {
             apiservers: setup.servers,
@@ -123,6 +124,7 @@ impl Run {
         let schedulers = named("scheduler");
         let loaded = cluster.minictl(&["image", "load", &cluster::image("busybox").to_string_lossy()]);
         assert!(loaded.status.success(), "{}", text(&loaded.stderr));
+
         let mut rng = Rng::with_seed(seed);
         let load = if setup.has_load {
             Load::start(cluster.client(), Arc::clone(&journal), setup.slowness, !setup.is_for_claims, &mut rng).await
@@ -186,12 +188,14 @@ impl Run {
                 surplus.extend(keeper);
                 missing.push(pods::keeper(node));
             }
+
             if let Some(own) = movers.iter().find(|pod| pod.node_name() == Some(node) && !pod.is_terminal()) {
                 surplus.retain(|pod| pod.uid() != own.uid());
             } else {
                 missing.push(pods::mover(&format!("mover-{}", self.next_number()), node, &self.beats_dir()));
             }
         }
+
         for pod in surplus {
             self.delete(pod.name(), None).await;
             self.cluster.until_gone(pod.name()).await;
@@ -199,6 +203,7 @@ impl Run {
         if !missing.is_empty() {
             self.apply(&missing.iter().map(Template::manifest).collect::<Vec<_>>()).await;
         }
+
         !missing.is_empty()
     }
 

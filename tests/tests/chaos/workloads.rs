@@ -27,6 +27,7 @@ fn workload(kind: &str, pod: &Template, fields: &str, round: u32) -> String {
     } else {
         ("apps", format!("selector: {{matchLabels: {{app: {name}}}}}"))
     };
+
     let spec: String =
         manifest.lines().skip_while(|line| *line != "spec:").map(|line| format!("    {line}\n")).collect();
     format!(
@@ -43,6 +44,7 @@ fn manifests(run: &Run, round: u32) -> String {
     };
     let job =
         beating(&format!("job-parts-{round}"), "for i in $(seq 15)", &format!("part-{round}-$JOB_COMPLETION_INDEX"));
+
     // With this policy an index gets its next pod only when the last one has ended.
     let indexed =
         format!("completionMode: Indexed\n  completions: {PARTS}\n  parallelism: 2\n  podReplacementPolicy: Failed");
@@ -131,6 +133,7 @@ fn mix_with_workloads() {
             delete(run, "job", &job).await;
             run.settle().await;
         }
+
         delete(run, "deployment", "web").await;
         delete(run, "statefulset", "db").await;
     });

@@ -153,6 +153,7 @@ fn restic_checks_and_restores(shop: &Shop, backup: &str) {
     let files = target.join("claims/web");
     let numbers: String = (1..=200_000).map(|number| format!("{number}\n")).collect();
     assert!(fs::read_to_string(files.join("numbers")).expect("the file") == numbers, "the content differs");
+
     let metadata = fs::metadata(files.join("numbers")).expect("the file");
     assert_eq!((metadata.uid(), metadata.gid(), metadata.mode() & 0o7777), (12, 34, 0o640));
     assert_eq!(fs::read_link(files.join("link")).expect("a link"), Path::new("note"));

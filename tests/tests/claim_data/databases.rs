@@ -96,6 +96,7 @@ async fn move_loses_nothing(cluster: &Cluster, databases: &Databases) {
         assert_eq!((new.uid(), new.volume_name(), new.node()), (old.uid(), old.volume_name(), Some(to)));
         let volume = admin.until_says(&format!("get pv {} -o yaml", new.own_volume_name()), &[to]).await;
         assert!(!volume.contains(&from), "{volume}");
+
         let replaced = |claim: &PersistentVolumeClaim| {
             claim.data().spares.into_iter().find(|spare| spare.role == Role::Replaced && !spare.path.is_empty())
         };

@@ -65,6 +65,7 @@ async fn a_move_tries_each_node_for_an_image() {
     admin.ok("cordon node-c");
     let web = Keeper::deployment(&cluster, &admin, "web").await;
     admin.ok("uncordon node-c");
+
     let others = [other_node(&node_of(&cluster, "web").await), "node-c"];
     for node in others {
         admin.ok(&format!("image rm minipod.local/busybox --node {node}"));
@@ -72,6 +73,7 @@ async fn a_move_tries_each_node_for_an_image() {
     for node in others {
         admin.refused("volume move web", &format!("node {node} lacks image"));
     }
+
     admin.ok(&format!("image load {} --node node-c", image("busybox").display()));
     admin.ok("volume move web");
     assert_eq!(web.running(&cluster).await.node_name(), Some("node-c"));

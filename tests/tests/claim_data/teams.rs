@@ -134,9 +134,11 @@ async fn restores_leave_two_copies_and_name_a_missing_image(cluster: &Cluster, r
     })
     .await;
     bank.apply(&restores(4, of_shop, "fromNamespace: shop, claims: [{name: copy, from: web}]"));
+
     let all_done = ["Succeeded"; 4].join(" ");
     bank.until_says("get volumerestores -o 'jsonpath={.items[*].status.phase}'", &[&all_done]).await;
     assert_has(&bank.ok("get volumerestores -o jsonpath={.items}"), &["lacks image minipod.local/absent"]);
+
     let claims = cluster.local.names().node_data_dir(0).join("claims");
     let names = fs::read_dir(claims).expect("listed").flatten().map(|entry| entry.file_name());
     assert_eq!(names.filter(|name| name.to_string_lossy().contains("bank_copy_")).count(), 3);

@@ -118,6 +118,7 @@ impl User {
                 shown += &format!("--- {}\n{}\n", path.display(), last.join("\n"));
             }
         }
+
         shown
     }
 }

@@ -95,6 +95,7 @@ async fn a_newer_standby_copy_wins(cluster: &mut Cluster) {
     cluster.local.power_off("doomed").expect("switched off");
     admin.refused("backup restore latest --cluster", "node doomed is silent");
     admin.ok("delete node doomed");
+
     let said = admin.ok("backup restore latest --cluster");
     let row = said.lines().find(|line| line.starts_with("default "));
     assert!(row.is_some_and(|row| row.contains("standby copy") && !row.ends_with('-')), "{said}");
@@ -134,6 +135,7 @@ async fn join(cluster: &mut Cluster, store: &Path) {
         launch.set_flag("kubeconfig", login.to_str());
         cluster.local.restart(daemon).expect("started again");
     }
+
     cluster.until_heard("new").await;
 }
 

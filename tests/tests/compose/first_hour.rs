@@ -70,6 +70,7 @@ async fn the_commands_of_the_first_hour_work() {
         } else if command.starts_with("minictl wait node/a") {
             cluster.local.power_off("a").expect("switched off");
         }
+
         if let Some(cause) = promise.strip_prefix("fails: ") {
             let failure = shell.run(&script).expect_err(command);
             assert!(failure.contains(cause), "{failure}");

@@ -60,9 +60,11 @@ fn start_backends(world: &World) {
         fastrand::fill(&mut content);
         fs::write(world.shared_dir().join(name), content).expect("written");
     }
+
     for site in WITH_IPV4 {
         world.start_server(&machine_of(site), site, true);
     }
+
     world.minictl("gateway set host-network-backends=default");
     for ((name, port), backend) in SERVICES.into_iter().zip([pod_of(Site::Rented), machine_of(Site::Cloud)]) {
         let path =
@@ -172,6 +174,7 @@ fn a_policy_knows_relayed_senders(world: &mut World) {
         pod_of(Site::Home)
     ));
     world.start_server("guarded", Site::Mobile, false);
+
     let guarded = url(world, "guarded");
     let call = |site| fetch(world, &world.pod(&pod_of(site)).1, &guarded, PAGE.0, 2);
     until("an answer for the allowed pod", || call(Site::Home));
@@ -179,6 +182,7 @@ fn a_policy_knows_relayed_senders(world: &mut World) {
     for site in strangers {
         assert!(call(site).is_err_and(|error| error.contains("which is empty")), "the policy must keep {site:?} out");
     }
+
     world.minictl("delete networkpolicy guard");
     for site in strangers {
         until("an answer without the policy", || call(site));
@@ -192,6 +196,7 @@ fn relayed_clients_wake_apps(world: &mut World) {
     let apps = [("frozen", Depth::Freeze, 30_090), ("stopped", Depth::Stop, 30_091)]
         .map(|(name, depth, port)| Sleeper { of_pod: format!("nodeName: {node},"), ..Sleeper::new(name, depth, port) });
     apps.iter().for_each(|app| world.create(&app.manifest()));
+
     for (app, client) in apps.iter().zip([Site::Home, Site::Six]) {
         world.block_on(app.until_asleep(&world.cluster));
         let answer = world.minictl(&format!("exec {} -- timeout 60 wget -qO- http://{}/", pod_of(client), app.name));
@@ -231,8 +236,10 @@ fn commands_name_relayed_paths(world: &mut World) {
     until_line(world, "why node/home", &["mobile", "through the relay"]);
     until_line(world, "check", &["rented", "cloud", "at most"]);
     until_line(world, "check", &["home", "mobile", "through the relay"]);
+
     let rented = world.node(Site::Rented).expect("the node");
     let paths = &rented.network().expect("its network").paths;
+
     // WireGuard takes 60 bytes of an IPv4 packet.
     let fits = |mtu| (NARROW_BYTES - 160..=NARROW_BYTES - 60).contains(&mtu);
     assert!(matches!(&paths[..], [path] if path.node == "cloud" && fits(path.mtu)), "{paths:?}");
@@ -250,6 +257,7 @@ fn commands_name_a_broken_path(world: &mut World) {
         let pings = others.map(|&site| format!("! busybox ping -q -w 5 {} & ", world.pod(&pod_of(site)).0));
         let unanswered = pod.run(&(pings.collect::<String>() + "wait"));
         assert_eq!(unanswered.matches(" 100% packet loss").count(), world.members.len() - 1, "{unanswered}");
+
         until_line(world, "get nodes -o wide", &["mobile ", " broken"]);
         until_line(world, "why node/mobile", &["no working path", "hub"]);
         until_line(world, "network status", &["no working path", "mobile", "hub"]);

@@ -66,6 +66,7 @@ impl Talkers {
                   env: [{{name: NODE, valueFrom: {{fieldRef: {{fieldPath: spec.nodeName}}}}}}, {variables}]}}]}}}}}}}}",
             dir.display()
         ));
+
         let running = Arc::new(());
         let is_wanted = Arc::downgrade(&running);
         let router = world.internet().router(Site::Home);

@@ -91,6 +91,7 @@ async fn start_servers(cluster: &Cluster, node_b: &Netns) -> Vec<Way> {
     for way in &ways {
         wait::blocking("a first connection", || way.connect(Duration::from_secs(1)).map_err(|error| error.to_string()));
     }
+
     ways
 }
 

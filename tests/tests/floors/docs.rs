@@ -73,6 +73,7 @@ fn faults(files: &Files) -> Vec<String> {
             faults.push(format!("{path}: add this page to {INDEX}"));
         }
     }
+
     faults
 }
 
@@ -84,6 +85,7 @@ impl Link {
         if !relative.is_empty() {
             parts.pop();
         }
+
         for part in relative.split('/').filter(|part| !["", "."].contains(part)) {
             if part == ".." && parts.last().is_some_and(|last| *last != "..") {
                 parts.pop();
@@ -91,6 +93,7 @@ impl Link {
                 parts.push(part);
             }
         }
+
         Link { path: parts.join("/"), anchor: anchor.map(str::to_owned) }
     }
 

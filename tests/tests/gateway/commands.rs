@@ -84,10 +84,12 @@ async fn the_commands_of_the_page_work_and_why_finds_each_break() {
         for question in [why.as_str(), "minictl why ingress/shop"] {
             until_printed(&shell, question, &format!("The first wrong step is: {step}\n")).await;
         }
+
         // A policy does not end the connections that the gateway has kept. The tests of policies make new ones.
         if step != "policy" {
             until_printed(&shell, &format!("[ $({status}) != 200 ] && echo fails"), "fails").await;
         }
+
         shell.output_of(&repair);
         until_printed(&shell, &why, HEALTHY).await;
         until_printed(&shell, &status, "200").await;

@@ -79,14 +79,17 @@ fn keeps_data(machine: &Machine, network: &Network) {
     let first = up(machine, network, command);
     first.run(&format!("minictl apply -f {manifest}; minictl create secret generic kept --from-literal=a=b"));
     first.run("minictl wait pod/helloworld --for=condition=Ready --timeout=1m; minictl down");
+
     // Another cluster must leave the data alone.
     machine.run("minictl up --name other --node=one --isolated; minictl down other");
     let refusal = machine.try_run("minictl up --name dev").expect_err("other nodes");
     assert!(refusal.contains("--apiservers=3 --node=only"), "{refusal}");
+
     let second = up(machine, network, command);
     assert_eq!(second.run("minictl get secret kept -o jsonpath={.data.a}").trim(), "Yg==");
     second.run("until minictl exec helloworld -c main -- true; do sleep 0.2; done");
     assert_eq!(machine.run("minictl down dev --delete-data >&2; ls /var/lib/minipod-local"), "");
+
     // This one still runs when minipod is removed.
     up(machine, network, "minictl up --keep-data --node=only").run(&format!("minictl apply -f {manifest}"));
 }

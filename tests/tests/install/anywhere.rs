@@ -70,10 +70,12 @@ fn api_servers_join_over_ipv6() {
         ));
         machine
     });
+
     // The machine `two` keeps its IPv4 address, which `one` cannot reach.
     one.run("ip -4 address flush dev eth0");
     let said = one.run("minictl init --no-node");
     assert!(said.contains("runs at https://[fd00:1::1]:6443") && said.contains("is encrypted"), "{said}");
+
     two.run(&format!("minictl join '{}'", one.run("minictl token create --for=apiserver").trim()));
     one.run("minictl store member list | grep -c ' yes  *https://.fd00:1::[12].:7660' | grep -x 2");
     two.until("minictl token create | grep -F '@[fd00:1::2]:6443,[fd00:1::1]:6443,10.0.0.2:6443'");

@@ -84,15 +84,18 @@ fn look_around(page: &Page, one: &Machine) {
         let variable = line.split('=').next().expect("a name");
         assert!(help.contains(&format!("{variable}=")), "the API server has no variable {variable}");
     }
+
     page.run(one, "minipod-scheduler --help");
     page.run(one, "minipod-nodeagent --help");
     assert!(page.run(one, "journalctl -u minipod-nodeagent").contains("the agent is up"));
     assert!(page.run(one, "journalctl -u minipod-apiserver").contains("session"));
+
     one.run(&page.take("describe node").replace("NAME", "two"));
     one.run(&page.take("minictl why POD").replace("POD", "web"));
     let rotate = "minictl secrets rotate-key";
     let check = "minictl gateway check";
     assert!(page::UPGRADE.contains(rotate) && page::UPGRADE.contains(check));
+
     one.run(rotate);
     let said = one.try_run(check).expect_err("the cluster has no sites");
     assert!(said.contains("found no Ingress"), "{said}");
@@ -153,9 +156,11 @@ fn remove_a_node(page: &Page, one: &Machine, two: &Machine) {
     one.run("minictl wait pod/last --for=condition=Ready --timeout=2m");
     let said = page.run_with(one, "node remove", &[("NAME", "two")]);
     assert!(said.contains("node/two drained") && said.contains("node/two deleted"), "{said}");
+
     two.run("mkdir -p /var/lib/minipod/claims/shop_db_1");
     let refusal = two.try_run("minictl uninstall").expect_err("nobody can answer");
     assert!(refusal.contains("add --yes") && refusal.contains("volume claims is lost: shop/db"), "{refusal}");
+
     page.run(two, "minictl uninstall --yes");
     two.until_clean();
 }

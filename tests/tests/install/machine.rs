@@ -161,6 +161,7 @@ impl<'a> Machine<'a> {
     pub fn try_run(&self, script: &str) -> Result<String, String> {
         let parent = self.power.as_ref().ok_or("the machine is off")?.id();
         let init = fs::read_to_string(format!("/proc/{parent}/task/{parent}/children")).unwrap_or_default();
+
         // Scripts remove files and reboot. The first line makes sure that they never do so on the host, whose files the
         // machine still sees early in its boot.
         let guarded = format!("[ -e /etc/test-machine ] || exit 99\nset -eo pipefail; cd /root\n{script}");
@@ -168,6 +169,7 @@ impl<'a> Machine<'a> {
         enter.args(["--target", init.trim(), "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup"]);
         enter.args(["timeout", "170", "bash", "-c", &guarded]).stdin(Stdio::null()).env_clear();
         enter.env("PATH", "/root/cargo/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin").env("HOME", "/root");
+
         let output = enter.output().expect("nsenter");
         let out = text(&output.stdout);
         let errors = text(&output.stderr);
@@ -201,6 +203,7 @@ impl<'a> Machine<'a> {
             let _ = power.kill();
             let _ = power.wait();
         }
+
         let start = Instant::now();
         for (_, dir) in self.cgroups() {
             // The kernel needs a moment to end the processes.

@@ -36,6 +36,7 @@ fn the_commands_of_the_installation_work() {
             scope.spawn(move || pack(page, &dir, version));
         }
     });
+
     let network = Network::new(downloads.path());
     std::thread::scope(|scope| {
         for story in [cluster::run, servers::run, alone::with_the_package] {
@@ -44,6 +45,7 @@ fn the_commands_of_the_installation_work() {
             scope.spawn(move || story(page, network));
         }
     });
+
     // That restore needs claims and a backup. `claim_data::whole_cluster` runs it after the loss of a node.
     assert_eq!(page.left(), [CARGO_INSTALL, "minictl backup restore latest --cluster"]);
 }

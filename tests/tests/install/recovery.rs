@@ -80,6 +80,7 @@ fn back_up(one: &Machine, two: &mut Machine) -> [String; 2] {
 END"
         ));
     }
+
     let write = "for pod in dead alive erased; do minictl exec $pod -- sh -c 'echo NOTE >/data/note'; done";
     one.run("minictl wait pod/dead pod/alive pod/erased --for=condition=Ready --timeout=2m");
     one.run(&write.replace("NOTE", "first"));
@@ -87,6 +88,7 @@ END"
         "minictl backup destination nas --directory one:/mnt/old; minictl backup password --cluster >password.txt
          minictl backup create nightly --cluster --schedule '0 3 1 1 *' --keep 1",
     );
+
     let complete = run_schedule(one, "Succeeded", "lastBackup");
     one.run(&write.replace("NOTE", "second"));
     switch_off(two, "poweroff");

@@ -59,6 +59,7 @@ fn outlive_failures(a: &mut Machine, b: &mut Machine, c: &mut Machine) {
     switch_off(a, "poweroff");
     b.until("minictl label --overwrite namespace default survives=yes");
     b.until("minictl get events | grep 'APIServerGone.*the API server at 10.0.0.4:6443'");
+
     // After a power failure of all machines, no member may wait for another one before it starts.
     switch_off(b, "poweroff");
     switch_off(c, "poweroff");
@@ -103,6 +104,7 @@ fn leave(page: &Page, a: &Machine, b: &Machine, c: &Machine) {
         let refusal = c.try_run(command).expect_err("a alone would be no majority");
         assert!(refusal.contains("without the API server c the cluster stops"), "{refusal}");
     }
+
     b.run("systemctl start minipod-apiserver");
     b.until("minictl get namespace default");
     c.until(&page.take("apt-get purge"));

@@ -60,6 +60,7 @@ impl Server {
             "TEXT" => ("POST", "text/plain"),
             plain => (plain, JSON),
         };
+
         // A body that is no YAML goes as it is.
         let body = parse_value(&fill(body))
             .map_or_else(|_| body.to_owned(), |json| if json.is_null() { String::new() } else { json.to_string() });
@@ -70,10 +71,12 @@ impl Server {
         for (name, field) in [("$RV", "resourceVersion"), ("$CONTINUE", "continue")] {
             self.1.extend(body["metadata"][field].as_str().map(|value| (name, value.to_owned())));
         }
+
         // minipod has its own words for errors. A plain-text 404 of Kubernetes has no reason.
         if code >= 400 {
             body = json!({"reason": body["reason"].as_str().filter(|_| code != 404), "conflicts": body["details"]["causes"].as_array().filter(|_| code == 409)});
         }
+
         simplify(&mut body);
         json!({"code": code, "body": body})
     }
@@ -98,6 +101,7 @@ fn simplify(json: &mut Json) {
                 };
                 *value = value.as_array().into_iter().flatten().map(owner).collect();
             }
+
             let is_owned_field = name.get(1..2) == Some(":");
             simplify(value);
             let is_empty = value.is_null() || *value == json!([]) || (*value == json!({}) && !is_owned_field);
@@ -136,6 +140,7 @@ async fn minipod_answers_as_kubernetes_does() {
     let mut servers =
         [&minipod, &kubernetes].map(|plane| Server(Rest::to(plane.admin()).expect("a login"), HashMap::new()));
     servers[0].0.until_ready().await;
+
     let text = std::fs::read_to_string(repository().join("tests/tests/kubectl/requests.txt")).expect("the requests");
     let lines: Vec<&str> = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
     let listed = |lines: &[&str], sign: &str| -> Vec<String> {
@@ -147,6 +152,7 @@ async fn minipod_answers_as_kubernetes_does() {
     let everywhere = listed(&lines, "* ");
     let mut occurred = BTreeSet::new();
     let mut wrong = Vec::new();
+
     for step in lines.chunk_by(|_, next| next.starts_with([' ', '='])).filter(|step| !step[0].starts_with('*')) {
         if step[0] == "MARK" {
             servers
@@ -154,6 +160,7 @@ async fn minipod_answers_as_kubernetes_does() {
                 .for_each(|Server(_, variables)| drop(variables.insert("$MARK", variables["$RV"].clone())));
             continue;
         }
+
         let body = step.iter().filter_map(|line| line.strip_prefix("  ")).collect::<Vec<_>>().join("\n");
         let ([ours, theirs], mut found) = (&mut servers, Vec::new());
         let (ours, theirs) = tokio::join!(ours.ask(step[0], &body), theirs.ask(step[0], &body));
@@ -163,6 +170,7 @@ async fn minipod_answers_as_kubernetes_does() {
                 wrong.push(format!("{}: no difference at {path}", step[0]));
             }
         }
+
         for (path, values) in found {
             match everywhere.iter().find(|part| path.contains(*part)) {
                 Some(part) => drop(occurred.insert(part)),
@@ -170,6 +178,7 @@ async fn minipod_answers_as_kubernetes_does() {
             }
         }
     }
+
     wrong.extend(
         everywhere.iter().filter(|part| !occurred.contains(part)).map(|part| format!("no difference at {part}")),
     );
@@ -196,6 +205,7 @@ async fn the_facts_of_the_schema_are_those_of_kubernetes() {
     let (_, version) = server.send("GET", "/version", JSON, String::new()).await.expect("its version");
     let version: Json = serde_json::from_slice(&version).expect("a version");
     let is_older = version["minor"].as_str().and_then(|minor| minor.parse::<u32>().ok()).expect("a number") < MINOR;
+
     // An older server lacks the newer fields, so only its own lines can be compared.
     let (different, wanted): (Vec<_>, _) = match is_older {
         true => (real.difference(&ours).copied().collect(), CHANGED_SINCE_1_33),

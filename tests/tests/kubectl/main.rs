@@ -100,6 +100,7 @@ impl Shell {
                 wrong.push(format!("{}\n  succeeded: {has_succeeded}, output: {output:.1500}", step.join("\n")));
             }
         }
+
         // A story leaves the process id of each program that it starts in the background.
         self.run("cat *.pid | xargs kill");
         assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));

@@ -100,6 +100,7 @@ impl Scene<'_> {
         if name == "*" {
             name = plain(&self.all(kind).await[0]["metadata"]["name"]);
         }
+
         // `IMAGE(x)` and `OWNER(KIND NAME)` stand for longer texts.
         let mut fields = words[3].to_owned();
         while let Some((before, (argument, after))) =
@@ -117,6 +118,7 @@ impl Scene<'_> {
                 format!("{}{owner}{after}", before.strip_suffix("OWNER").expect(step))
             };
         }
+
         let fields = parse_value(&format!("{{{fields}}}")).expect(step);
         let path = format!("{}/{name}", self.path(kind));
         let (code, _) = match words[0] {
@@ -137,6 +139,7 @@ impl Scene<'_> {
         let image = plain(&pod["spec"]["containers"][0]["image"]);
         let meta = &pod["metadata"];
         let is_odd = plain(&meta["labels"]["batch.kubernetes.io/job-completion-index"]).ends_with(['1', '3', '5']);
+
         // An image such as `good_exit0` has one meaning for even indexes, and one for odd ones.
         let image = image.split_once('_').map_or(image.as_str(), |(even, odd)| if is_odd { odd } else { even });
         let code = image.strip_prefix("exit").map(|code| code.parse::<i32>().expect("an exit code"));
@@ -152,6 +155,7 @@ impl Scene<'_> {
             "conditions": [{"type": "Ready", "status": if is_ready { "True" } else { "False" }, "lastTransitionTime": now}],
             "containerStatuses": [{"name": "c", "image": image, "imageID": "i", "ready": is_ready, "restartCount": 0, "state": state}],
         });
+
         // The pod may be gone.
         let path = format!("{}/{}/status", self.path(Kind::Pod), plain(&meta["name"]));
         self.send("PATCH", &path, &json!({"metadata": {"uid": meta["uid"]}, "status": status})).await;
@@ -168,6 +172,7 @@ impl Scene<'_> {
                 *lines.entry(describe(*kind, object)).or_default() += 1;
             }
         }
+
         lines.iter().map(|(line, count)| format!("    {count} {line}\n")).collect()
     }
 
@@ -195,6 +200,7 @@ fn describe(kind: Kind, object: &Json) -> String {
     let mut words = vec![format!("{kind} {}", if is_generated { "*" } else { &name })];
     words.extend(list(&meta["ownerReferences"]).iter().map(|owner| format!("of={}", plain(&owner["kind"]))));
     words.extend(meta.get("deletionTimestamp").map(|_| "deleted".to_owned()));
+
     let mut add = |name: &str, value: &Json| {
         let mut value = value.clone();
         value.sort_all_objects();
@@ -207,6 +213,7 @@ fn describe(kind: Kind, object: &Json) -> String {
         let name = pointer.rsplit(['/', '1']).find(|part| *part != "0").unwrap_or_default();
         add(name, object.pointer(pointer).unwrap_or(&Json::Null));
     }
+
     let addresses =
         |list_name: &str| list(&object["subsets"]).iter().map(|it| list(&it[list_name]).len()).sum::<usize>();
     ["addresses", "notReadyAddresses"].into_iter().for_each(|name| add(name, &addresses(name).into()));
@@ -215,12 +222,14 @@ fn describe(kind: Kind, object: &Json) -> String {
     endpoints.sort_by_key(Json::to_string);
     add("endpoints", &endpoints.into());
     add("updating", &json!(u8::from(status["currentRevision"] != status["updateRevision"])));
+
     let fields: BTreeMap<_, _> = status.as_object().into_iter().flatten().collect();
     for (name, value) in fields {
         if (kind != Kind::Pod || name == "phase") && !VARYING.split(' ').any(|varying| varying == name) {
             add(&format!(".{name}"), value);
         }
     }
+
     let conditions = list(&status["conditions"]).iter().filter(|it| kind != Kind::Pod || it["type"] == "Ready");
     let conditions: BTreeMap<_, _> =
         conditions.map(|it| (plain(&it["type"]), [&it["status"], &it["reason"]])).collect();
@@ -251,6 +260,7 @@ async fn play(plane: &Plane, at_once: usize, expected: &[&str], rest_time: Durat
             201
         );
     }
+
     let one = async |scenario: &'static str| {
         let mut lines = scenario.lines().filter(|line| !line.starts_with('#'));
         let title = lines.next().expect("a title");
@@ -258,11 +268,13 @@ async fn play(plane: &Plane, at_once: usize, expected: &[&str], rest_time: Durat
         let scene =
             Scene { rest: &rest, name, kinds: kinds.split(' ').map(|kind| Kind::parse(kind).expect(kind)).collect() };
         assert_eq!(scene.send("POST", "/api/v1/namespaces", &base(Kind::Namespace, name)).await.0, 201, "{name}");
+
         let mut known = expected
             .iter()
             .find(|known| known.lines().next() == Some(title))
             .into_iter()
             .flat_map(|it| it.split("  > ").skip(1));
+
         let mut played = format!("{title}\n");
         for line in lines {
             let (step, more) = line.strip_prefix("slowly ").map_or((line, 0), |step| (step, 12));

@@ -23,6 +23,7 @@ fn the_rehearsal_is_apart(shell: &Shell) {
     for (from, to) in [("default", "default"), ("trial", "trial")] {
         shell.output_of(&format!("until {}; do sleep 0.2; done", ask.replace("FROM", from).replace("TO", to)));
     }
+
     shell.run(&ask.replace("FROM", "trial").replace("TO", "default")).expect_err("the original is out of reach");
     assert_eq!(shell.output_of("minictl get service shop -n trial -o jsonpath={.spec.type}").trim(), "ClusterIP");
     assert_eq!(shell.output_of("minictl get cronjob backup -n trial -o jsonpath={.spec.suspend}").trim(), "true");

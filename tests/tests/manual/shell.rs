@@ -23,6 +23,7 @@ impl Shell {
         ] {
             symlink(original, home.path().join(name)).expect("a link");
         }
+
         Shell { home, server: cluster.local.server().to_owned() }
     }
 

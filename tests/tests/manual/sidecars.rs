@@ -22,12 +22,14 @@ async fn the_commands_of_the_page_on_sidecars_work() {
     shell.save("logs.yaml", block("yaml"));
     let mut first_app = None;
     let mut promises = 0;
+
     for line in block("sh").lines() {
         let printed = shell.output_of(line);
         let pod = cluster.pod("shop").await.expect("the pod");
         let containers = || kernel::containers(pod.uid());
         let app = || containers().get("app").map(|app| (app.pid, app.start_ticks));
         first_app = first_app.or_else(app);
+
         let Some((_, promise)) = line.split_once(" # ") else { continue };
         match promise {
             "no restart" => {
@@ -44,9 +46,11 @@ async fn the_commands_of_the_page_on_sidecars_work() {
             }
             _ => panic!("the test does not check the comment of {line:?}"),
         }
+
         assert_eq!(app(), first_app, "{line}");
         promises += 1;
     }
+
     assert_eq!(promises, 4);
     cluster.local.stop().expect("taken down");
 }

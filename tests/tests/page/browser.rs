@@ -51,6 +51,7 @@ impl Browser {
         let messages = process.stdout.take().expect("piped");
         let pipe = DevToolsPipe { calls, messages: BufReader::new(messages), last_id: 0, complaints: Vec::new() };
         let browser = Browser { process, pipe: Mutex::new(pipe), _profile: profile };
+
         // After the first answer, the browser's network exists.
         browser.call(None, "Browser.getVersion", json!({})).await.expect("Chromium answers");
         browser
@@ -63,11 +64,13 @@ impl Browser {
         if let Some(session) = session {
             call["sessionId"] = session.into();
         }
+
         pipe.calls.write_all(format!("{call}\0").as_bytes()).await.expect("Chromium reads");
         loop {
             let mut bytes = Vec::new();
             let read = tokio::time::timeout(PATIENCE, pipe.messages.read_until(0, &mut bytes)).await;
             assert!(matches!(read, Ok(Ok(1..))), "Chromium has not answered {method}: {read:?}");
+
             let message: Value = serde_json::from_slice(&bytes[..bytes.len() - 1]).expect("JSON");
             if message["id"] == pipe.last_id {
                 return message.get("result").cloned().ok_or_else(|| format!("{method}: {message}"));

@@ -103,6 +103,7 @@ async fn save_all_looks(tab: &BrowserTab<'_>, name: &str) {
     tab.prefer("dark").await;
     save(tab, &format!("{name}-dark")).await;
     assert_ne!(tab.run(colour).await, light, "{name} has no dark colours");
+
     tab.prefer("light").await;
     tab.resize(PHONE).await;
     save(tab, &format!("{name}-narrow")).await;
@@ -172,6 +173,7 @@ async fn follow_by_keyboard(tab: &BrowserTab<'_>, start: &str) {
             return tab.press("Enter").await;
         }
     }
+
     panic!("the Tab key reaches no link to {start}");
 }
 
@@ -212,6 +214,7 @@ async fn looking_wakes_no_app(cluster: &Cluster, page: &ServedPage, tab: &Browse
     let pods = cluster.client().list::<Pod>(&Query::namespace("default").with_labels("app=notes")).await;
     tab.go(&page.url(&format!("/pod?namespace=default&name={}", pods.expect("listed").items[0].name()))).await;
     tab.until_text("#why", &["its processes are frozen"]).await;
+
     for app in ["notes", "wiki"] {
         let condition = format!("get deployment/{app} -o jsonpath={{.status.conditions[?(@.type==\"Sleeping\")]}}");
         cluster.until_said(&["why", &format!("deployment/{app}")], "sleeping since").await;
@@ -361,6 +364,7 @@ async fn make_pods_ready(client: &Client) {
         if count == 0 { Ok(()) } else { Err(format!("{count} have none")) }
     })
     .await;
+
     for pods in client.list::<Pod>(&Query::all()).await.expect("listed").items.chunks(100) {
         let writes = pods.iter().cloned().map(|mut pod| {
             pod.meta_mut().resource_version.clear();

@@ -44,6 +44,7 @@ volumes: [{{name: secret, secret: {{secretName: {name}}}}}]"
         let guard = json!({"minipod.dev/release": "Guarded"});
         let template = json!({"metadata": {"labels": labels}, "spec": pod_spec});
         let mut stored = Json::Null;
+
         for (kind, field, content) in [
             (Kind::ConfigMap, "data", json!({"GREETING": "hello"})),
             (Kind::Secret, "stringData", json!({"word": "first"})),
@@ -61,6 +62,7 @@ volumes: [{{name: secret, secret: {{secretName: {name}}}}}]"
             let object = manifest::parse(&json.to_string()).expect("a manifest").remove(0);
             stored = client.create_object(object, false).await.expect(name).to_json();
         }
+
         let node_port = stored["spec"]["ports"][0]["nodePort"].as_u64().and_then(|port| port.try_into().ok());
         App { name, client, pod_spec, node_port: node_port.expect("a node port") }
     }

@@ -37,6 +37,7 @@ impl BadRelease {
         for (name, cause) in kinds {
             apps.push((App::create(cluster, name, BUSYBOX).await, *cause));
         }
+
         let mut all = Vec::new();
         for (app, cause) in apps {
             app.until_phase(ReleasePhase::Released).await;
@@ -44,6 +45,7 @@ impl BadRelease {
             let visitor = Visitor::start(super::address_of(cluster, &app), ANSWER);
             all.push(BadRelease { app, cause, first_pods, visitor });
         }
+
         all
     }
 
@@ -80,6 +82,7 @@ impl BadRelease {
             }
             other => panic!("{other} is no kind of bad release"),
         }
+
         self.app.patch(Kind::Deployment, &json!({"spec": spec})).await;
     }
 
@@ -89,9 +92,11 @@ impl BadRelease {
         let status = cluster.minictl(&["rollout", "status", &app.argument(), "--timeout=170s"]);
         let said = text(&status.stderr);
         assert!(!status.status.success() && said.contains("is not rolled out: "), "{}: {said}", app.name);
+
         let verdict = app.until_phase(ReleasePhase::RolledBack).await;
         assert!(verdict.cause.contains(cause), "{}: {}", app.name, verdict.cause);
         assert_eq!(names(&app.until_three_pods().await), names(&first_pods));
+
         // A pod without a readiness probe gets connections as soon as it runs.
         if app.name != "no-probe" {
             visitor.assert_only_got(ANSWER, app.name);

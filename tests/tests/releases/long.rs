@@ -57,6 +57,7 @@ async fn kill_at_each_step(cluster: &mut Cluster, app: &App, has_ended: impl Fn(
             if last.as_ref() == Some(&step) { Err(json.to_string()) } else { Ok(step) }
         })
         .await;
+
         cluster.local.restart("apiserver").expect("started again");
         if has_ended(&step.0) {
             app.deployment().await;

@@ -73,6 +73,7 @@ fn follow_the_page(shell: &Shell) {
         assert!(printed.contains(promise), "{line}: {printed}");
         promises += usize::from(!promise.is_empty());
     }
+
     assert_eq!(promises, 4);
 }
 
@@ -119,10 +120,12 @@ async fn old_pods_keep_the_old_image(cluster: &Cluster, app: &App) {
     let mut tar = Command::new("tar");
     tar.arg("-cf").arg(&without_programs).args(["-C", env!("CARGO_MANIFEST_DIR"), "Cargo.toml"]);
     assert!(tar.status().expect("tar starts").success());
+
     output_of(cluster, &["image", "load", &without_programs.to_string_lossy(), "--name=minipod.local/app:1"]);
     output_of(cluster, &["rollout", "restart", &app.argument()]);
     assert_eq!(app.until_phase(ReleasePhase::RolledBack).await.stable, released.set);
     assert_eq!(names(&app.until_three_pods().await), names(&before));
+
     // The successor runs only if it gets the first image.
     cluster.delete(before[0].name()).await;
     app.until_three_pods().await;

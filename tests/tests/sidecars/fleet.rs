@@ -27,6 +27,7 @@ async fn add_workloads(team: &Team) {
         let spec = format!("spec: {{{fields}, selector: {{matchLabels: {{app: {name}}}}}, template: {template}}}");
         team.add(kind, name, &spec).await;
     }
+
     let app = format!("{{{APP}, command: [sh, -c, 'until [ -e /tmp/done ]; do sleep 0.5; done']}}");
     let template = format!("{{spec: {{restartPolicy: Never, containers: [{app}]}}}}");
     team.add(Kind::Job, "batch", &format!("spec: {{completions: 2, parallelism: 2, template: {template}}}")).await;
@@ -77,6 +78,7 @@ async fn release_with_crashes(cluster: &mut Cluster, team: &Team, sidecar: &Side
         sidecar.until("the step's end", |it| it.step_done_at.is_some() || it.phase != Phase::Progressing).await;
         assert_eq!(Processes::of(&pods).count(version), UPDATED[step], "after step {step}");
     }
+
     sidecar.release("rollout: {pauseSeconds: 0}").await;
 }
 

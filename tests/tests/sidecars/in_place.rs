@@ -33,6 +33,7 @@ async fn logs_go_on(cluster: &Cluster, handover: &str) {
     let mut followed = team.client.logs(request).await.expect("a log");
     let mut seen = String::new();
     read_until(&mut followed, &mut seen, "start v1\n").await;
+
     let logs = |flags: &[&str]| {
         let output = cluster.minictl(&[&["logs", "-n", &team.namespace, "a", "-c", "helper"], flags].concat());
         text(&output.stdout) + &text(&output.stderr)
@@ -43,6 +44,7 @@ async fn logs_go_on(cluster: &Cluster, handover: &str) {
         assert_eq!(logs(&[]), format!("start {new}\n"), "{handover}");
         assert_eq!(logs(&["--previous"]), format!("start {old}\nend {old}\n"), "{handover}");
     }
+
     assert_eq!(seen, "start v1\nend v1\nstart v2\nend v2\nstart v3\n", "{handover}");
 }
 
@@ -54,6 +56,7 @@ async fn files_and_the_token_follow_the_revision(cluster: &Cluster) {
     team.until_ready().await;
     assert_eq!(team.exec("a", "app", SHOW).await, "+token");
     assert_eq!(team.exec("a", "helper", &format!("echo written >/etc/tool.conf; {SHOW}")).await, "one");
+
     sidecar.release("files: {/etc/tool.conf: two}, serviceAccountToken: true").await;
     assert_eq!(team.exec("a", "helper", SHOW).await, "two+token");
     sidecar.release("serviceAccountToken: false").await;

@@ -50,6 +50,7 @@ pub async fn a_frozen_pod_stays_thawed_for_a_slow_helper(cluster: &Cluster) {
     team.add_deployment(1, "", &script(SERVER)).await;
     team.patch(Kind::Deployment, "web", "metadata: {annotations: {minipod.dev/sleep-after: 1s}}").await;
     team.until_pods("frozen", |pod| pod.condition_true(POD_CONDITION)).await;
+
     let slow = script("sleep 3; httpd -f -p 8000");
     sidecar
         .release(&format!("container: {{{slow}, readinessProbe: {{tcpSocket: {{port: 8000}}, periodSeconds: 1}}}}"))
@@ -63,6 +64,7 @@ pub async fn a_client_waits_for_the_app_behind_the_proxy(cluster: &Cluster, visi
     team.add(Kind::Service, "web", SERVICE).await;
     let slow = script(&format!("sleep 2; {SERVER}"));
     team.add_deployment(1, "", &format!("{slow}, ports: [{{containerPort: 8080}}]")).await;
+
     let annotations = "minipod.dev/sleep-after: 1s, minipod.dev/sleep-depth: Stop";
     team.patch(Kind::Deployment, "web", &format!("metadata: {{annotations: {{{annotations}}}}}")).await;
     team.until_pods("gone", |_| false).await;

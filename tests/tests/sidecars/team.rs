@@ -186,6 +186,7 @@ impl Team {
         };
         let mut exec = self.client.exec(start).await.expect(script);
         let mut output = Vec::new();
+
         loop {
             match exec.next().await.expect(script) {
                 ExecOutput::Stdout(data) => output.extend_from_slice(&data),

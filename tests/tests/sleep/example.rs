@@ -13,18 +13,21 @@ async fn the_commands_of_the_page_on_sleep_work() {
     let block = PAGE.split("```").nth(1).expect("a block").trim_start_matches("sh\n");
     let mut promises = 0;
     let mut previous = "";
+
     for line in block.lines() {
         let mut printed = shell.output_of(line);
         // A busy machine may take so long between the request and `why` that the app sleeps again.
         if line.contains("woken by") && printed.contains("nobody has used it") {
             printed = shell.output_of(&format!("{previous}\n{line}"));
         }
+
         previous = line;
         if let Some((_, promise)) = line.split_once(" # ") {
             assert!(printed.contains(promise), "{line}: {printed}");
             promises += 1;
         }
     }
+
     assert_eq!(promises, 3);
     cluster.local.stop().expect("taken down");
 }

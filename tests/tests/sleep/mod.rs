@@ -38,6 +38,7 @@ async fn cluster_with_clients() -> (Cluster, Shell) {
     shell.output_of(&format!("minictl image load {}", image("nginx").display()));
     let nodes = minipod_tests::web::free_address(&cluster, 0);
     cluster.create_all(&POLICY.replace("NODES", &nodes.to_string())).await;
+
     for name in ["friend", "stranger"] {
         let manifest = format!(
             "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {{name: {name}}}}}, spec: {{nodeName: b,
@@ -45,6 +46,7 @@ async fn cluster_with_clients() -> (Cluster, Shell) {
         );
         cluster.create(pod(&manifest)).await;
     }
+
     shell.output_of("minictl wait pod/friend pod/stranger --for=condition=Ready --timeout=1m");
     (cluster, shell)
 }

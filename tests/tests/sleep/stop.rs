@@ -101,10 +101,12 @@ async fn a_workload_that_cannot_wake(cluster: &Cluster, shell: &Shell) {
     stuck.until_asleep(cluster).await;
     shell.output_of("minictl label node a has-");
     until_obstacle(cluster, &stuck, Some(Obstacle::Node), 0).await;
+
     let began = Instant::now();
     let refusal = get(stuck.address(cluster, 0)).await.expect_err("no pod fits");
     assert_eq!(refusal.kind(), ErrorKind::ConnectionRefused);
     assert!(began.elapsed() >= Duration::from_secs(2));
+
     stuck.until(cluster, State::WakeFailed).await;
     for object in ["deployment/stuck", "service/stuck"] {
         let said = shell.output_of(&format!("minictl why {object}"));
@@ -151,6 +153,7 @@ async fn a_workload_whose_room_is_taken(cluster: &Cluster, shell: &Shell) {
     let large = Sleeper { of_pod, of_container, ..Sleeper::new("large", Depth::Stop, 30_086) };
     cluster.create_all(&large.manifest()).await;
     large.until_asleep(cluster).await;
+
     let rival = format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: rival}}, spec: {{nodeName: a, containers: [{{{requests} name: c,
           image: minipod.local/busybox, imagePullPolicy: Never, command: [sleep, infinity]}}]}}}}"
@@ -182,11 +185,13 @@ async fn a_drain_takes_the_data_along(cluster: &Cluster, shell: &Shell) {
         of_container: "volumeMounts: [{name: v, mountPath: /v}],".to_owned(),
         ..Sleeper::new("keeper", Depth::Stop, 30_084)
     };
+
     shell.output_of("minictl delete pod friend stranger --grace-period=1 && minictl cordon a");
     cluster.create_all(&format!("{claim}\n---\n{}", keeper.manifest())).await;
     keeper.until_asleep(cluster).await;
     shell.output_of("minictl uncordon a");
     a_user_with_few_rights(cluster, shell, &keeper).await;
+
     let said = shell.output_of("minictl drain b");
     assert!(said.contains(r#"claim "default/data" moved to a"#), "{said}");
     assert!(get(keeper.address(cluster, 0)).await.expect("an answer").starts_with("keeper-"));
@@ -199,15 +204,18 @@ async fn a_user_with_few_rights(cluster: &Cluster, shell: &Shell, keeper: &Sleep
         {apiGroups: ['', apps], resources: [nodes, deployments], resourceNames: [b, web], verbs: [patch]}]}";
     cluster.create_all(role).await;
     shell.output_of("minictl create clusterrolebinding few --clusterrole=few --user=bob");
+
     let as_bob = "env -u MINIPOD_SERVER minictl --kubeconfig admin.conf --as bob";
     let annotate = format!("{as_bob} annotate deployment web --overwrite --dry-run minipod.dev/sleep-after");
     wait::until("the role counts", || async { shell.run(&format!("{annotate}=1h")) }).await;
     let refused = shell.run(&format!("{annotate}=soon")).expect_err("the server checks the value");
     assert!(refused.contains("want a duration"), "{refused}");
+
     // Otherwise the claim would leave the cordoned node by itself.
     shell.output_of("minictl cordon a");
     let said = shell.output_of(&format!("{as_bob} drain b 2>&1"));
     assert!(said.contains("keeper sleeps on") && said.contains("node/b drained"), "{said}");
+
     keeper.is(cluster, State::Stopped).await.expect("the drain has not woken it");
     shell.output_of("minictl uncordon b && minictl uncordon a");
 }

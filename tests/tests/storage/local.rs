@@ -52,6 +52,7 @@ async fn pods_use_the_directories_and_disks_of_a_node_and_the_data_stays() {
         shell(&cluster, name, "chmod 600 /data/file").await;
         cluster.create(with_group(pod_with_claim("second", "a", name))).await;
         assert_eq!(shell(&cluster, "second", "stat -c %a /data/file").await, "600", "{name} is in use");
+
         cluster.delete_completely("second").await;
         cluster.delete_completely(name).await;
         cluster.create(pod_with_claim(name, "a", name)).await;

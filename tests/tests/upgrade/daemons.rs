@@ -62,6 +62,7 @@ impl Daemons {
             let command_line = line.split_terminator('\0').map(str::to_owned).collect();
             daemons.old.insert(name, OldDaemon { pid: pid.to_owned(), command_line });
         }
+
         daemons
     }
 
@@ -91,10 +92,12 @@ impl Daemons {
             Some(process) => process.terminate(),
             None => terminate(&self.old[name].pid),
         }
+
         line[0] = bin_dir().join(Path::new(&line[0]).file_name().expect("a program")).to_string_lossy().into_owned();
         if let Some(index) = NODES.iter().position(|node| *node == name) {
             line.splice(..0, ["nsenter".to_owned(), format!("--net=/run/netns/mp{}n{index}", self.number)]);
         }
+
         let process = Process::start(Path::new(&line[0]), &line[1..], self.data().join(format!("{name}.log")));
         self.upgraded.insert(name.to_owned(), process);
     }

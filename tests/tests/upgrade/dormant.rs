@@ -47,6 +47,7 @@ pub fn wake(user: &OldUser) {
         run(&["annotate", kind, name, "reviewed=yes", "--overwrite"]);
         until(&format!("{name} has its effect"), || if shown().contains(effect) { Ok(()) } else { Err(shown()) });
     }
+
     let report = run(&["check", "-o", "json"]);
     assert!(OBJECTS.iter().all(|(_, name, _)| !report.contains(name)), "{report}");
 }

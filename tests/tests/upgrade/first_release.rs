@@ -111,6 +111,7 @@ impl OldCluster {
         cluster.old(&["config", "set-context", "old", "--server", servers]);
         cluster.old(&["config", "use-context", "old"]);
         cluster.old(&["image", "load", &image("busybox").to_string_lossy()]);
+
         let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: one}\ndata: {colour: blue}\n";
         planted::apply(&format!("{map}---\n{}", planted::secret("one")), |apply| cluster.old(apply));
         cluster
@@ -134,11 +135,13 @@ impl OldCluster {
             line.retain(|word| !word.starts_with("--server="));
             line.push(format!("--join={}", token.trim()));
         }
+
         if line.iter().any(|word| word.starts_with("--store=etcd")) {
             // Without this flag, the servers would share the machine's default data directory, which a test must not
             // touch. So they share a directory of the test instead.
             line.push(format!("--data-dir={}", self.daemons.data().join("shared").display()));
         }
+
         self.daemons.replace(name, line.clone());
         if let Some(address) = line.iter().find_map(|word| word.strip_prefix("--listen=")) {
             self.old(&["--server", &format!("http://{address}"), "get", "secrets"]);
@@ -162,6 +165,7 @@ impl OldCluster {
             assert!(planted::is_in(&state) && state.contains("blue"), "{name} after {after}: {state}");
             self.pods.insert(name, state);
         }
+
         for (name, state) in &self.pods {
             assert_eq!(self.state_of(name), *state, "{name} after {after}");
         }
@@ -180,11 +184,13 @@ impl OldCluster {
         self.join(NODES[0]);
         let data = self.daemons.data();
         assert!(stores.iter().all(|dir| !planted::search(&data.join(dir)).is_empty()));
+
         self.current_minictl(&ROTATE).expect("the rotation");
         self.check("the rotation");
         for place in stores.iter().chain(&SERVERS.map(|server| format!("{server}.log"))) {
             assert_eq!(planted::search(&data.join(place)), NOWHERE);
         }
+
         self.join(NODES[1]);
         let scheduler = self.daemons.scheduler();
         self.upgrade(&scheduler, None);

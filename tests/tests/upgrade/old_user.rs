@@ -93,6 +93,7 @@ impl OldUser {
              [{{name: main, image: minipod.local/busybox, imagePullPolicy: Never, command: [sleep, '3600']}}]}}}}}}}}"
         );
         planted::apply(&manifest, |apply| self.run(apply));
+
         let ready = ["get", "daemonset", name, "-n", "probes", "-o", "jsonpath={.status.numberReady}"];
         until("a pod on each node", || match self.try_once(&ready)? {
             count if count.trim() == NODES.len().to_string() => Ok(()),

@@ -45,6 +45,7 @@ fn create_workloads(user: &OldUser, evidence: &Path) {
     for manifest in [&planted::secret("one"), &example("shop.yaml"), CUSTOM_RESOURCES, &objects] {
         planted::apply(manifest, |apply| user.run(apply));
     }
+
     // The example's backup must not begin during the test, whatever the time of day.
     user.run(&["patch", "cronjob", "backup", "-p", r#"{"spec":{"suspend":true}}"#]);
     for workload in WORKLOADS {
@@ -107,6 +108,7 @@ fn a_rolling_upgrade_rolls_no_workload_and_loses_no_request() {
                 }
                 refused
             });
+
             upgrade_all(user, &mut daemons, evidence.path());
             drop(running);
             reader.join().expect("the reader")

@@ -36,11 +36,13 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     };
     let map = run::read(&built.join(MAP))?;
     setup::install(setup::CODE_ORDER)?;
+
     let work = run::target().join(CLUSTER);
     let _ = fs::remove_dir_all(&work);
     prepare(&built, &work)?;
     run::step("run a small cluster in callgrind");
     let used = use_cluster(&work);
+
     // callgrind writes a profile when its program ends.
     used.and(run::command(minictl(&work).args(["down", CLUSTER])))?;
     let profiles: Result<Vec<String>, String> = PROFILED.iter().map(|part| run::read(&work.join(part))).collect();
@@ -72,6 +74,7 @@ fn prepare(built: &Path, work: &Path) -> Result<(), String> {
         let executable = fs::Permissions::from_mode(0o755);
         fs::set_permissions(&file, executable).map_err(|e| format!("make {} executable: {e}", file.display()))?;
     }
+
     Ok(())
 }
 
@@ -82,11 +85,13 @@ fn use_cluster(work: &Path) -> Result<(), String> {
     let said = run::output(up.arg("--images").arg(images::dir()))?;
     let server = said.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER="));
     let server = server.ok_or_else(|| format!("`minictl up` has named no server: {said}"))?;
+
     // The target gets no message, because the cluster has no problem.
     let add_target = format!("alarms add quiet {server} --format=alertmanager --no-test");
     for words in [&add_target, "apply -f deploy/examples/shop.yaml", "rollout status deployment/shop", "problems"] {
         run::command(minictl(work).env("MINIPOD_SERVER", server).args(words.split(' ')))?;
     }
+
     std::thread::sleep(REST);
     Ok(())
 }

@@ -43,6 +43,7 @@ pub fn make(map: &str, have_run: &BTreeSet<&str>) -> Result<String, String> {
             entries.push_str(&wrapped(format!("*.{name}-*("), &patterns));
         }
     }
+
     if entries.is_empty() {
         return Err("the linker's map has no function of the profiles: are both of the same program?".into());
     }
@@ -67,6 +68,7 @@ fn sections_by_crate<'a>(map: &'a str, have_run: &BTreeSet<&str>) -> BTreeMap<&'
             section.has_run |= have_run.contains(last);
         }
     }
+
     crates
 }
 
@@ -82,6 +84,7 @@ fn add_patterns<'a>(sections: Vec<&Section<'a>>, length: usize, patterns: &mut V
     for section in sections {
         groups.entry(section.name.get(..length).unwrap_or(section.name)).or_default().push(section);
     }
+
     for (start, group) in groups.into_iter().filter(|(_, group)| group.iter().any(|section| section.has_run)) {
         let unused_bytes: u64 = group.iter().filter(|section| !section.has_run).map(|section| section.bytes).sum();
         let is_whole_name = start.len() < length || start.ends_with(HASH);

@@ -17,6 +17,7 @@ pub fn build_images() -> Result<(), String> {
     if context.exists() {
         fs::remove_dir_all(&context).map_err(|e| format!("remove {}: {e}", context.display()))?;
     }
+
     let etcd = run::find("etcd").ok_or("etcd is not installed: run `cargo xtask setup`")?;
     with_libraries(&etcd, Path::new("usr/bin/etcd"), &context.join("etcd"))?;
     let registry = run::find("docker-registry").ok_or("docker-registry is not installed: run `cargo xtask setup`")?;
@@ -25,10 +26,12 @@ pub fn build_images() -> Result<(), String> {
     fs::write(&config, super::registry::CONFIG).map_err(|e| format!("write {}: {e}", config.display()))?;
     strip(&binary("minipod-apiserver"), &context.join("apiserver/minipod-apiserver"))?;
     strip(&binary("minipod-scheduler"), &context.join("scheduler/minipod-scheduler"))?;
+
     let node = context.join("node");
     for name in ["minipod-nodeagent", "minipod-podshim", "minipod-pause"] {
         strip(&binary(name), &node.join("usr/bin").join(name))?;
     }
+
     let nft = run::find("nft").ok_or("nft is not installed: run `cargo xtask setup`")?;
     with_libraries(&nft, Path::new("usr/sbin/nft"), &node)?;
     let dockerfile = run::root().join("deploy/Dockerfile");
@@ -37,6 +40,7 @@ pub fn build_images() -> Result<(), String> {
         build.args(["build", "--quiet", "--target", target, "--tag", &image_name(target)]);
         run::output(build.arg("--file").arg(&dockerfile).arg(&context))?;
     }
+
     Ok(())
 }
 

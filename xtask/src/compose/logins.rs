@@ -33,10 +33,12 @@ pub fn make_certificates(servers: &[&str]) -> Result<(), String> {
     if dir().join("etcd.pem").is_file() {
         return Ok(());
     }
+
     // An interrupted run may have left some of the files, and `minipod-store certs` overwrites no file.
     if dir().exists() {
         fs::remove_dir_all(dir()).map_err(|e| format!("remove {}: {e}", dir().display()))?;
     }
+
     forget_tokens()?;
     let members: Vec<String> =
         servers.iter().chain(&["etcd"]).map(|name| format!("{name}=https://{name}:7660")).collect();

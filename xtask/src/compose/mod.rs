@@ -126,6 +126,7 @@ impl Cluster {
         build_images()?;
         logins::make_certificates(&SERVERS)?;
         run::step(&format!("start the cluster, store: {:?}", self.store));
+
         // Compose creates the volumes with the first container.
         run::command(self.compose().args(["up", "--no-start", "registry"]))?;
         fill_volume("certs", &logins::dir())?;
@@ -137,6 +138,7 @@ impl Cluster {
         for image in ["busybox", "toolbox"] {
             wait("the registry to take an image", || registry::push(&self.registry_port, image))?;
         }
+
         wait("all nodes to be ready", || {
             let nodes = self.minictl(&["get", "nodes"])?;
             let ready = nodes.lines().filter(|line| line.split_whitespace().nth(1) == Some("Ready")).count();
@@ -186,12 +188,14 @@ fn down() -> Result<(), String> {
 fn test(store: Store) -> Result<(), String> {
     let cluster = Cluster::on_free_ports(store)?;
     let outcome = cluster.up().and_then(|()| cluster.check());
+
     // Losing a node takes half a minute, so the test does it only with the embedded store.
     let outcome = outcome.and_then(|()| if store == Store::Embedded { cluster.lose_node() } else { Ok(()) });
     if outcome.is_err() {
         // The containers' last log lines help to find the cause.
         let _ = run::command(cluster.compose().args(["logs", "--tail", "40"]));
     }
+
     let down = down();
     outcome.and(down)
 }
@@ -266,6 +270,7 @@ impl Cluster {
         for (name, port) in others.iter().zip(&self.ports[1..]) {
             Self::reach(name, port)?;
         }
+
         let now = processes(node)?;
         for pattern in ["httpd -f", "main: started", SUPERVISOR] {
             let old = find(before, pattern)?;
@@ -274,6 +279,7 @@ impl Cluster {
                 return Err(format!("{pattern:?} was {} and is {}: it was restarted", old.pid, new.pid));
             }
         }
+
         run::output(Command::new("docker").args(["start", &container]))?;
         Self::reach(victim, &self.ports[0])
     }
@@ -376,6 +382,7 @@ fn compose(stores: &[&str]) -> Command {
     for file in ["compose.yaml"].iter().chain(stores) {
         command.arg("--file").arg(run::root().join("deploy").join(file));
     }
+
     command.args(["--project-name", PROJECT]).env("MINIPOD_CERTS", logins::dir());
     command
 }
@@ -416,6 +423,7 @@ fn remove_cgroups(root: &Path) -> Result<(), String> {
             }
         }
     }
+
     Ok(())
 }
 

@@ -22,6 +22,7 @@ pub fn fill_volumes() -> Result<(), String> {
     let made = dir.join("made");
     let own = dir.join("own");
     let trusted = dir.join("trusted");
+
     // Keeps the certificate of an earlier run, because a running registry does not read a new one.
     if !trusted.join("minipod.local/ca.crt").is_file() {
         if dir.exists() {
@@ -34,6 +35,7 @@ pub fn fill_volumes() -> Result<(), String> {
         }
         copy(&made.join("ca.pem"), &trusted.join("minipod.local/ca.crt"))?;
     }
+
     fill_volume("registry", &own)?;
     fill_volume("registry-ca", &trusted)
 }

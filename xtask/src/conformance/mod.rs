@@ -29,12 +29,14 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     if std::env::var_os(INSIDE).is_some() {
         return run_inside(&options);
     }
+
     setup::install(setup::BASE)?;
     setup::install(setup::QUEUE)?;
     if options.bin_dir.is_none() {
         dist::build(Platform::Native, dist::Profile::Release, &[])?;
         dist::install_programs(dist::Profile::Release, &installation())?;
     }
+
     let own = std::env::current_exe().map_err(|e| format!("find xtask: {e}"))?;
     let mut unshare = isolation::command(&own);
     unshare.arg("conformance").args(arguments);

@@ -37,6 +37,7 @@ impl Options {
             };
             let value = || value.filter(|text| !text.is_empty()).ok_or(format!("conformance {name}: want a value"));
             let directory = || path::absolute(value()?).map_err(|e| format!("conformance {name}: {e}"));
+
             match name {
                 "--programs" => programs = Some(directory()?),
                 "--bin-dir" => options.bin_dir = Some(directory()?),
@@ -53,6 +54,7 @@ impl Options {
                 _ => return Err(format!("conformance {name}: {USAGE}")),
             }
         }
+
         Ok(Options { programs: programs.ok_or(format!("conformance: {USAGE}"))?, ..options })
     }
 

@@ -63,6 +63,7 @@ impl Registry {
         let (origin, rest) = image_name(&index).ok_or_else(|| {
             format!("{}: index.json has no name such as registry.k8s.io/pause:3.10.1", archive.display())
         })?;
+
         let mut skopeo = Command::new("skopeo");
         skopeo.args(["copy", "--dest-tls-verify=false"]).env("NO_PROXY", HOST);
         skopeo.arg(format!("oci-archive:{}", archive.display())).arg(format!("docker://{HOST}:{PORT}/{rest}"));

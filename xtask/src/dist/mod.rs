@@ -67,6 +67,7 @@ fn parse(arguments: &[&str]) -> Result<Request, String> {
             }
         }
     }
+
     Ok(request)
 }
 
@@ -86,6 +87,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     if request.programs.is_none() {
         build(platform, Profile::Release, &[])?;
     }
+
     images::build_small(platform)?;
     let to = request.to.unwrap_or_else(|| run::target().join("dist"));
     let to = std::path::absolute(&to).map_err(|e| format!("--to {}: {e}", to.display()))?;
@@ -94,6 +96,7 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     let is_quick = request.programs.is_some();
     let programs = request.programs.unwrap_or_else(|| platform.programs_dir(Profile::Release));
     let release = Release { platform, programs, version, to, work, is_quick };
+
     // An earlier run may have left the directory.
     let _ = fs::remove_dir_all(&release.work);
     let packed = release.pack();
@@ -164,6 +167,7 @@ impl Release {
         tree::programs(self.platform, &self.programs, &prefix, (!self.is_quick).then_some(&symbols))?;
         tree::examples(self.platform, &prefix)?;
         tree::manuals(self.platform, &prefix)?;
+
         let sbom = sbom::cyclone_dx(self.platform, &self.version)?;
         tree::documents(self.platform, &prefix, &sbom)?;
         let bytes = tree::bytes(&prefix)?;
@@ -171,12 +175,14 @@ impl Release {
             let place = "MAX_INSTALLED_BYTES in xtask/src/dist/mod.rs";
             return Err(format!("an installation would have {bytes} bytes, and {place} allows {MAX_INSTALLED_BYTES}"));
         }
+
         self.debian_package(&prefix, &name, bytes)?;
         tree::for_archive(&prefix)?;
         self.archive(&prefix)?;
         if !self.is_quick {
             self.archive(&symbols)?;
         }
+
         images::write(&self.to.join(format!("{name}.cdx.json")), &sbom)?;
         images::copy(&run::root().join("deploy/package/install.sh"), &self.to.join("install.sh"))?;
         let sums = run::output(Command::new("sha256sum").args(self.files()?).current_dir(&self.to))?;
@@ -215,12 +221,14 @@ impl Release {
         for script in ["postinst", "prerm", "postrm"] {
             images::copy(&scripts.join(script), &root.join("DEBIAN").join(script))?;
         }
+
         run::output(Command::new("cp").args(["--archive", "--link"]).arg(prefix).arg(root.join("usr")))?;
         tree::units(&root.join("usr"), "/usr/bin")?;
         let control = run::read(&scripts.join("control"))?.replace("@VERSION@", &self.version);
         let control =
             control.replace("@ARCHITECTURE@", self.platform.arch()).replace("@KIB@", &(bytes >> 10).to_string());
         images::write(&root.join("DEBIAN/control"), &control)?;
+
         // The modes must not depend on the umask of this process.
         run::output(Command::new("chmod").args(["-R", "u+w,go-w,a+rX"]).arg(&root))?;
         let file = format!("{name}.deb");

@@ -42,6 +42,7 @@ fn of_crate(line: &str, lock: &str) -> Option<String> {
     let (_, entry) = lock.split_once(&format!("\nname = \"{name}\"\nversion = \"{version}\"\n"))?;
     let checksum = entry.split("\n\n").next()?.split_once("checksum = \"")?.1.split('"').next()?;
     let mut more = format!(r#", "hashes": [{{"alg": "SHA-256", "content": "{checksum}"}}]"#);
+
     // Old crates write a slash for OR in their licence, as in `MIT/Apache-2.0`.
     let licence = rest.split('|').next()?.replace(" / ", "/").replace('/', " OR ");
     if !licence.is_empty() {

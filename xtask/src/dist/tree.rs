@@ -32,11 +32,13 @@ pub fn programs(platform: Platform, built: &Path, prefix: &Path, symbols: Option
             // gdb then finds the file beside the program.
             strip.arg("--add-gnu-debuglink").arg(file);
         }
+
         run::output(strip.arg("--strip-all").arg(built.join(name)).arg(bin.join(name)))?;
         if run::output(Command::new("readelf").arg("--dynamic").arg(bin.join(name)))?.contains("NEEDED") {
             return Err(format!("{name} is not static: unset RUSTFLAGS, which hides those of .cargo/config.toml"));
         }
     }
+
     LINKS.iter().try_for_each(|name| images::link("minipod", &bin.join(name)))
 }
 
@@ -61,6 +63,7 @@ pub fn manuals(platform: Platform, prefix: &Path) -> Result<(), String> {
         images::make_dir(file.parent().unwrap_or(prefix))?;
         images::write(&file, &run::output(platform.command(&program).args(["completion", shell]))?)?;
     }
+
     Ok(())
 }
 
@@ -69,6 +72,7 @@ pub fn documents(platform: Platform, prefix: &Path, sbom: &str) -> Result<(), St
     let dir = prefix.join("share/doc/minipod");
     images::copy(&run::root().join("LICENSE"), &dir.join("copyright"))?;
     images::copy(&run::root().join("CHANGELOG.md"), &dir.join("CHANGELOG.md"))?;
+
     // Error messages name pages of the manual.
     let mut folders = vec![PathBuf::from("docs")];
     while let Some(folder) = folders.pop() {
@@ -77,12 +81,14 @@ pub fn documents(platform: Platform, prefix: &Path, sbom: &str) -> Result<(), St
         copy_into(pages, &dir.join(&folder))?;
         folders.extend(inner.iter().filter_map(|entry| entry.file_name()).map(|name| folder.join(name)));
     }
+
     for package in platform::PACKAGES {
         images::copy(
             &platform.file("/usr/share/doc").join(package).join("copyright"),
             &dir.join(format!("copyright.{package}")),
         )?;
     }
+
     images::write(&dir.join("sbom.cdx.json"), sbom)
 }
 
@@ -108,8 +114,10 @@ pub fn for_archive(prefix: &Path) -> Result<(), String> {
     std::fs::rename(zsh.join("vendor-completions"), zsh.join("site-functions"))
         .map_err(|e| format!("rename in {}: {e}", zsh.display()))?;
     images::copy(&run::root().join("deploy/package/postinst"), &prefix.join("share/minipod/restart-services"))?;
+
     let list = prefix.join("share/minipod/files");
     images::write(&list, "")?;
+
     // The list names each directory after its content, which is the order for removal. It leaves out directories such
     // as `bin` and `share/man`, because they belong to the system.
     let mut find = Command::new("find");

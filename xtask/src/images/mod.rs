@@ -59,6 +59,7 @@ pub fn build_small(platform: Platform) -> Result<(), String> {
     if platform == Platform::Native && archives.iter().all(|a| newer(a, &[&busybox, &nc, &this])) {
         return Ok(());
     }
+
     run::step("build the images minipod.local/busybox and minipod.local/toolbox");
     let work = platform.images_dir().join(format!("work-{}", std::process::id()));
     let built = build_in(platform, &work, &nc, &archives);
@@ -71,6 +72,7 @@ fn build_in(platform: Platform, work: &Path, nc: &Path, archives: &[PathBuf; 2])
     busybox_rootfs(platform, &base)?;
     let tools = work.join("toolbox");
     copy_with_libraries(platform, nc, &tools, "bin/nc")?;
+
     // An installation has these images, and its size has a limit.
     let base = Layer::pack(&base, &work.join("busybox.tar"))?.compressed()?;
     let tools = Layer::pack(&tools, &work.join("toolbox.tar"))?.compressed()?;
@@ -112,6 +114,7 @@ fn busybox_rootfs(platform: Platform, root: &Path) -> Result<(), String> {
     for dir in ["bin", "dev", "etc", "proc", "root", "run", "sys", "tmp", "usr", "var"] {
         make_dir(&root.join(dir))?;
     }
+
     fs::set_permissions(root.join("tmp"), fs::Permissions::from_mode(0o1777))
         .map_err(|e| format!("chmod /tmp: {e}"))?;
     copy(busybox, &root.join("bin/busybox"))?;
@@ -121,6 +124,7 @@ fn busybox_rootfs(platform: Platform, root: &Path) -> Result<(), String> {
     for (place, target) in [("sbin", "bin"), ("usr/bin", "../bin"), ("usr/sbin", "../bin")] {
         link(target, &root.join(place))?;
     }
+
     write(&root.join("etc/passwd"), "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n")?;
     write(&root.join("etc/group"), "root:x:0:\nnogroup:x:65534:\n")?;
     write(&root.join("etc/nsswitch.conf"), "hosts: files dns\n")
@@ -166,6 +170,7 @@ impl Layer {
             "--mtime=@0",
             "--format=pax",
         ]);
+
         // By default, pax headers contain the times at which files were last read and changed. Leave them out, so that
         // each run gives the same bytes.
         pack.arg("--pax-option=exthdr.name=%d/PaxHeaders/%f,delete=atime,delete=ctime");
@@ -202,6 +207,7 @@ fn archive(
     for layer in layers {
         copy(&layer.file, &blobs.join(&layer.digest))?;
     }
+
     let diff_ids: Vec<String> = layers.iter().map(|l| format!("\"sha256:{}\"", l.diff_id)).collect();
     let config = format!(
         r#"{{"architecture":"{}","os":"linux","config":{{"Env":["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],{process}}},"rootfs":{{"type":"layers","diff_ids":[{}]}}}}"#,

@@ -24,6 +24,7 @@ pub fn build() -> Result<(), String> {
     if to.is_file() && fs::read_to_string(&stamp).is_ok_and(|made_by| made_by == RECIPE) {
         return Ok(());
     }
+
     run::step("build the image minipod.local/nginx");
     let work = dir().join(format!("work-nginx-{}", std::process::id()));
     let built = build_in(&work, &to);
@@ -35,14 +36,17 @@ fn build_in(work: &Path, to: &Path) -> Result<(), String> {
     let unpacked = work.join("unpacked");
     let base = work.join("busybox");
     let root = work.join("nginx");
+
     // An installation of the package would start a web server on this machine.
     setup::unpack(&["nginx"], &work.join("packages"), &unpacked)?;
     let nginx = unpacked.join("usr/sbin/nginx");
+
     // The image gets this machine's libraries. If one is missing, this command fails and names it.
     run::output(Command::new(&nginx).arg("-v"))?;
     copy_with_libraries(Native, &nginx, &root, "bin/nginx")?;
     DIRECTORIES.iter().try_for_each(|place| make_dir(&root.join(place)))?;
     busybox_rootfs(Native, &base)?;
+
     let base = Layer::pack(&base, &work.join("busybox.tar"))?;
     let top = Layer::pack(&root, &work.join("nginx.tar"))?;
     archive(Native, "minipod.local/nginx:latest", &[&base, &top], PROCESS, &work.join("nginx-layout"), to)

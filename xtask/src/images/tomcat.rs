@@ -67,6 +67,7 @@ pub fn build() -> Result<(), String> {
     if archives.iter().all(|file| file.is_file()) && fs::read_to_string(&stamp).is_ok_and(|made_by| made_by == recipe) {
         return Ok(());
     }
+
     run::step("build the images minipod.local/tomcat and minipod.local/sample");
     let work = dir().join(format!("work-tomcat-{}", std::process::id()));
     let built = tomcat(&work, &archives[0]).and_then(|()| sample(&work, &archives[1]));
@@ -85,11 +86,13 @@ fn tomcat(work: &Path, to: &Path) -> Result<(), String> {
     for place in LEFT_OUT {
         remove(&root.join(place))?;
     }
+
     // Debian's package scripts would do this during installation: copy the configuration and create Tomcat's writable
     // directories.
     for file in run::entries(&root.join("usr/share/tomcat10/etc"))? {
         copy(&file, &root.join("etc/tomcat10").join(file.file_name().unwrap_or_default()))?;
     }
+
     write(&root.join("etc/tomcat10/server.xml"), SERVER_XML)?;
     write(&root.join("etc/passwd"), PASSWD)?;
     write(&root.join("etc/group"), GROUP)?;
@@ -99,6 +102,7 @@ fn tomcat(work: &Path, to: &Path) -> Result<(), String> {
         fs::set_permissions(&place, fs::Permissions::from_mode(0o1777))
             .map_err(|e| format!("chmod {}: {e}", place.display()))?;
     }
+
     let layer = Layer::pack(&root, &work.join("tomcat.tar"))?;
     archive(Native, "minipod.local/tomcat:latest", &[&layer], PROCESS, &work.join("tomcat-layout"), to)
 }
@@ -115,9 +119,11 @@ fn java_rootfs(root: &Path) -> Result<(), String> {
             copy(library, &root.join(library.strip_prefix("/").unwrap_or(library)))?;
         }
     }
+
     for file in LEFT_OUT_OF_JAVA {
         remove(&home.join(file))?;
     }
+
     make_dir(&root.join("usr/bin"))?;
     let inside = home.strip_prefix(root.join("usr")).unwrap_or(home);
     link(&format!("../{}/bin/java", inside.display()), &root.join("usr/bin/java"))
@@ -130,16 +136,19 @@ fn sample(work: &Path, to: &Path) -> Result<(), String> {
     let root = work.join("sample");
     make_dir(&content.join("WEB-INF"))?;
     make_dir(&root)?;
+
     let files = [("WEB-INF/web.xml", WEB_XML), ("hello.txt", PAGE)];
     for (name, text) in files {
         write(&content.join(name), text)?;
     }
+
     let names = files.map(|(name, _)| name);
     // 1980 is the oldest time that zip can store. With a fixed time, the same files always give the same bytes.
     run::output(Command::new("touch").args(["--date=1980-01-01T00:00:00Z"]).args(names).current_dir(&content))?;
     let mut zip = Command::new("zip");
     zip.args(["-q", "-X"]).arg(root.join("sample.war")).args(names).env("TZ", "UTC").current_dir(&content);
     run::output(&mut zip)?;
+
     let base = Layer::pack(&base, &work.join("busybox.tar"))?;
     let war = Layer::pack(&root, &work.join("sample.tar"))?;
     archive(Native, "minipod.local/sample:latest", &[&base, &war], SHELL, &work.join("sample-layout"), to)

@@ -57,8 +57,10 @@ impl Platform {
         if self == Self::Native {
             return Ok(());
         }
+
         setup::install(setup::CROSS_ARM64)?;
         run::step("fetch Debian's packages for arm64");
+
         // The cross compiler's own copy of glibc gets no security updates, so the programs link that of libc6-dev.
         let mut names = [&PACKAGES[..], &["libc6-dev"]].concat();
         let library = compiler::install()?;

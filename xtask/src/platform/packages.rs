@@ -41,6 +41,7 @@ impl Foreign {
         ] {
             apt.args(["-o", &option]);
         }
+
         apt
     }
 
@@ -57,6 +58,7 @@ impl Foreign {
         if root.is_dir() && run::read(&stamp).is_ok_and(|unpacked| unpacked == wanted) {
             return Ok(());
         }
+
         // An interrupted run must not leave the stamp of an earlier one.
         let _ = std::fs::remove_file(&stamp);
         for dir in [into, root] {
@@ -64,6 +66,7 @@ impl Foreign {
             let _ = std::fs::remove_dir_all(dir);
             images::make_dir(dir)?;
         }
+
         run::output(self.apt("apt-get").args(["-qq", "download"]).args(packages).current_dir(into))?;
         setup::extract(into, root)?;
         images::write(&stamp, &wanted)

@@ -184,6 +184,7 @@ mod tests {
         );
         assert_eq!(chosen("tests/tests/sleep/stop.rs"), "tests; tests; floors sleep");
         assert_eq!(chosen("tests/operator/operator.rs"), "tests/operator; tests tests/operator; floors operator");
+
         // With a page's whole path here, this file would count as a reader of the page.
         let page = |name: &str| chosen(&format!("docs/{name}.md"));
         assert_eq!(page("guides/upgrade"), "tests; tests; floors install");
@@ -192,6 +193,7 @@ mod tests {
         assert!(page("reference/kubernetes-differences").contains("libs/kube-schema proto; "));
         assert!(chosen("tests/testdata/logins.md").ends_with("; floors logins"));
         assert!(chosen("tests/testdata/kubeconfigs.sh").contains(" logins"));
+
         for setting in ["Cargo.toml", "Cargo.lock"] {
             assert_eq!(Concerns::of(&[setting.to_owned()], &crates).crates.len(), crates.len());
         }
@@ -210,9 +212,11 @@ mod tests {
                 vec![target.name]
             });
         }
+
         // Only a change of their own files chooses chaos tests, and the test of NFS needs `vm-test`.
         let named = CLUSTER_TESTS.iter().flat_map(|(_, parts)| parts.split(' ')).chain([FLOORS, "chaos", "nfs"]);
         assert_eq!(named.map(str::to_owned).collect::<BTreeSet<_>>(), existing);
+
         for (path, _) in CLUSTER_TESTS {
             assert!(run::root().join(path).exists(), "{path}");
         }

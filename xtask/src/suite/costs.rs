@@ -114,9 +114,11 @@ mod tests {
         costs.set("a b::now_quick", quick);
         costs.set("a b::slow on etcd", slow);
         assert_eq!(costs.text(), format!("{HEADER}40.0 10.0 a b::slow on etcd\n"));
+
         let read = Costs::parse(&costs.text()).expect("valid");
         assert_eq!(read.of("a b::slow on etcd", Step::Unit).cores(), 0.25);
         assert_eq!(read.of("new", Step::Chaos), Cost::usual_in(Step::Chaos));
+
         for wrong in ["1 name", "1 NaN name", "-1 1 name", "<<<<<<< HEAD"] {
             assert!(Costs::parse(wrong).is_err_and(|error| error.contains("want WALL CPU NAME")), "{wrong}");
         }

@@ -216,6 +216,7 @@ pub fn lints(packages: &[&str], costs: &Costs) -> [Job; 3] {
     let mut clippy = cargo("clippy", "--workspace", &["--quiet", "--all-targets", "--keep-going"]);
     clippy.args((packages.is_empty() || packages.contains(&fuzz::PACKAGE)).then_some(fuzz::FOR_LINTS));
     clippy.args(["--", "-D", "warnings"]);
+
     // rustdoc finds broken links. Private items are included, because public docs link to them.
     let mut doc = cargo("doc", "--workspace", &["--quiet", "--keep-going", "--no-deps", "--document-private-items"]);
     doc.env("RUSTDOCFLAGS", "-D warnings -A rustdoc::private-intra-doc-links");
@@ -247,6 +248,7 @@ pub fn of_test(program: &Program, test: &str, costs: &Costs) -> Vec<Job> {
     if step == Step::Clusters && begins_with_one_of(test, ALSO_ON_ETCD) {
         jobs.push(job(Step::ClustersOnEtcd, " on etcd", Some("etcd")));
     }
+
     jobs
 }
 

@@ -21,6 +21,7 @@ pub fn check(crates: &[Crate]) -> Result<(), String> {
         let advice = advice_for(&run::read(&file)?, compiled.contains(&file));
         problems.extend(advice.map(|advice| format!("no job runs the tests of {}: {advice}", file.display())));
     }
+
     if problems.is_empty() { Ok(()) } else { Err(problems.join("\n")) }
 }
 

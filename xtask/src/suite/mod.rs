@@ -55,6 +55,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     let request = request::parse(arguments)?;
     images::make_dir(&dir())?;
     let _lock = lock(&dir().join("lock"))?;
+
     // This process was cargo before, so it has the CPU time of xtask's own build.
     let start = Instant::now();
     let cpu_before = process::own_cpu_seconds();
@@ -65,6 +66,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
         // After a failed build or an interruption, nobody must take the last run's table for this one's.
         let _ = std::fs::remove_file(&table);
     }
+
     setup::install(setup::BASE)?;
     setup::install(setup::QUEUE)?;
     let mut costs = Costs::load()?;
@@ -78,6 +80,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
         // Within the queue, this build would take all cores from the other jobs.
         upgrade::earlier_programs()?;
     }
+
     run::print(&turn);
     let build = so_far();
     let (outcomes, unsteady) = run_jobs(&jobs, &request)?;
@@ -87,6 +90,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
         update(&mut costs, &report, &planned);
         costs.save()?;
     }
+
     run::print(&format!("\n{turn}==> the times of all jobs are in {}\n{}\n", table.display(), report.summary()));
     let failed = report.failed();
     if failed.is_empty() { Ok(()) } else { Err(format!("these jobs have failed:\n  {}", failed.join("\n  "))) }
@@ -148,6 +152,7 @@ fn run_jobs<'a>(jobs: &[&'a Job], request: &Request<'_>) -> Result<(Vec<Outcome<
             run::print(&end.output());
         }
     };
+
     let capacity = Capacity { cores, max_jobs: request.max_jobs.unwrap_or(usize::MAX) };
     let busy_threads = if request.has_load { cores } else { 0 };
     let _sweeper = Sweeper::start()?;
@@ -166,6 +171,7 @@ fn repeat<'a>(outcomes: &mut [Outcome<'a>], logs: &Path) -> Result<Vec<&'a str>,
     if failed.len() > MAX_REPEATED || !failed.iter().all(|end| may_repeat(end)) {
         return Ok(Vec::new());
     }
+
     let logs = logs.join("repeated");
     let mut unsteady = Vec::new();
     images::make_dir(&logs)?;
@@ -176,6 +182,7 @@ fn repeat<'a>(outcomes: &mut [Outcome<'a>], logs: &Path) -> Result<Vec<&'a str>,
             unsteady.push(first.job.name.as_str());
         }
     }
+
     Ok(unsteady)
 }
 

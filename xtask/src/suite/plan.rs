@@ -19,6 +19,7 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
     if steps.iter().all(|step| step.only_reads()) {
         return Ok(all);
     }
+
     let crates = workspace::crates()?;
     lost::check(&crates)?;
     let built = beside(|| download(steps), programs::build_everything)?;
@@ -29,6 +30,7 @@ pub fn all(steps: &[Step], costs: &Costs) -> Result<Vec<Job>, String> {
         let active = active_tests(target, &program)?;
         all.extend(active.iter().flat_map(|test| jobs::of_test(&program, test, costs)));
     }
+
     Ok(all)
 }
 
@@ -60,6 +62,7 @@ pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, 
         let place = if is_exact { "as its whole name, with its modules" } else { "in its name" };
         return Err(format!("no test has {name:?} {place}, and no step has that name"));
     }
+
     let mut jobs = Vec::new();
     let mut advice = String::new();
     for (_, program) in build_matching(&tests, matches)? {
@@ -69,9 +72,11 @@ pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, 
         }
         jobs.extend(active.iter().flat_map(|test| jobs::of_test(&program, test, costs).into_iter().take(1)));
     }
+
     if jobs.is_empty() {
         return Err(format!("test {}: this chooses no test that runs here{advice}", [names, flags].concat().join(" ")));
     }
+
     eprint!("{advice}{}", if advice.is_empty() { "" } else { "\n" });
     Ok(jobs)
 }
@@ -86,6 +91,7 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
     if files.is_empty() {
         return Ok(Vec::new());
     }
+
     lost::check(&crates)?;
     let concerns = Concerns::of(&readers::with_readers(files), &crates);
     let packages: Vec<&str> = concerns.crates.iter().map(|member| member.package.as_str()).collect();
@@ -94,12 +100,14 @@ pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
     if !packages.is_empty() {
         jobs.extend(jobs::lints(&packages, costs).into_iter().filter(|job| job.step != Step::Rustdoc));
     }
+
     for (target, program) in build_matching(&tests_in_sources(&crates), |target, test| concerns.includes(target, test))?
     {
         for test in active_tests(&target, &program)?.iter().filter(|test| concerns.includes(&target, test)) {
             jobs.extend(jobs::of_test(&program, test, costs).into_iter().take(1));
         }
     }
+
     // These would take most of an hour.
     jobs.retain(|job| !matches!(job.step, Step::MoreChaos | Step::Long));
     Ok(jobs)
@@ -120,6 +128,7 @@ fn build_matching(
     for (target, test) in tests.iter().filter(|(target, test)| matches(target, test)) {
         chosen.entry((*target).clone()).or_default().extend(test.split("::").next().map(str::to_owned));
     }
+
     let browsers = ["gateway::browser::", "page::"].map(|module| (module, setup::BROWSER));
     let others = [("compose::first_hour::", setup::FIRST_HOUR), ("alertmanager::", setup::ALERTMANAGER)];
     for (module, needs) in browsers.into_iter().chain(others) {
@@ -127,6 +136,7 @@ fn build_matching(
             setup::install(needs)?;
         }
     }
+
     let needs_images = chosen.keys().any(|target| {
         target.kind == TargetKind::Test && matches!(target.dir.split('/').next(), Some("tests" | "nodeagent"))
     });
@@ -142,6 +152,7 @@ fn download(steps: &[Step]) -> Result<(), String> {
     if steps.contains(&Step::Compose) || steps.contains(&Step::ComposeOnEtcd) {
         compose::install()?;
     }
+
     if steps.contains(&Step::Long) {
         setup::install(setup::BROWSER)?;
         setup::install(setup::FIRST_HOUR)?;

@@ -59,12 +59,14 @@ impl Process {
             Priority::High => &["nice", "-n", "-15"],
         });
         tini.arg(command.get_program()).args(command.get_args());
+
         for (name, value) in command.get_envs() {
             match value {
                 Some(value) => tini.env(name, value),
                 None => tini.env_remove(name),
             };
         }
+
         tini.env(sweeper::VARIABLE, std::process::id().to_string());
         tini.current_dir(command.get_current_dir().map_or_else(run::root, Path::to_owned));
         let files = File::create(log).and_then(|file| Ok((file.try_clone()?, file)));
@@ -93,6 +95,7 @@ impl Process {
             }
             return None;
         }
+
         let problem = match self.tini.wait() {
             _ if self.is_stopped => Some(format!("it hangs: no end after {} s", time_limit.as_secs())),
             Ok(status) => (!status.success()).then(|| status.to_string()),

@@ -56,6 +56,7 @@ pub fn run<'a>(
             running.push(Running { job, process: Process::start(&job.command, job.priority(), &log)?, log });
             continue;
         }
+
         std::thread::sleep(POLL_PAUSE);
         running.retain_mut(|Running { job, process, log }| {
             let Some(end) = process.poll(job.time_limit()) else { return true };
@@ -65,6 +66,7 @@ pub fn run<'a>(
             false
         });
     }
+
     Ok(outcomes)
 }
 
@@ -163,6 +165,7 @@ mod tests {
                 ..Job::script(Step::Unit, script)
             })
             .collect();
+
         let logs = super::super::test_logs("queue");
         let one_by_one = Capacity { max_jobs: 1, ..TWO_CORES };
         let outcomes = run(&jobs.iter().rev().collect::<Vec<_>>(), one_by_one, &logs, |_| {}).expect("started");

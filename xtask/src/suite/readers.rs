@@ -26,9 +26,11 @@ fn readers_of_data(files: &[String]) -> Vec<String> {
         // The name of a top folder is too common a word.
         patterns.extend(file.match_indices('/').skip(1).map(|(slash, _)| format!("-e/{}\"", &file[..slash])));
     }
+
     if patterns.is_empty() {
         return Vec::new();
     }
+
     let arguments = ["--files-with-matches", "--fixed-strings"].into_iter().chain(patterns.iter().map(String::as_str));
     search_sources(&Vec::from_iter(arguments)).split_terminator('\0').map(str::to_owned).collect()
 }
@@ -80,6 +82,7 @@ mod tests {
             let found = with_readers(vec![file.to_owned()]);
             assert!(found.iter().any(|source| source.starts_with(reader)), "{file}: {found:?}");
         }
+
         assert_eq!(with_readers(vec!["store/src/lib.rs".to_owned()]), ["store/src/lib.rs"]);
     }
 }

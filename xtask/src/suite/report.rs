@@ -97,11 +97,13 @@ impl Report<'_> {
             sum.cpu_seconds += end.cost.cpu_seconds;
             *count += 1;
         }
+
         lines.extend(["==> the sums of the steps, whose jobs overlap".to_owned(), row(self.build, "the build")]);
         lines.extend(steps.iter().map(|(step, (sum, count))| row(*sum, &format!("{} ({count})", step.name()))));
         lines.extend([row(self.total, "the whole run"), "==> the dearest jobs".to_owned()]);
         lines.extend(self.dearest_first().iter().take(DEAREST).map(|end| row(end.cost, &end.job.name)));
         lines.extend(self.unsteady.iter().map(|name| format!("UNSTEADY, passed only when repeated: {name}")));
+
         let failed = self.failed().len();
         lines.push(format!("{} passed, {failed} failed", self.outcomes.len() - failed));
         lines.join("\n")
@@ -140,12 +142,14 @@ mod tests {
             problem: (number == 0).then(|| "exit status: 101".to_owned()),
             log: "/no/log".into(),
         });
+
         let build = Cost::default();
         let total = Cost::default();
         let report = Report { build, total, outcomes: outcomes.collect(), unsteady: Vec::new() };
         let summary = report.summary();
         assert!(summary.starts_with("==> FAILED job-0 (exit status: 101), see /no/log\n"), "{summary}");
         assert!(summary.contains("  240.0 s wall    66.0 s CPU  unit (12)\n"), "{summary}");
+
         let dearest: Vec<&str> = summary.split_once("dearest jobs\n").expect("the list").1.lines().collect();
         assert_eq!((dearest[0], dearest[10]), ("   20.0 s wall    11.0 s CPU  job-11", "11 passed, 1 failed"));
         assert_eq!(report.table().lines().nth(12), Some("0.00\t20.00\tFAILED\tunit\tjob-0"));

@@ -58,6 +58,7 @@ pub fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
     let takes_value = |argument: &str| WITH_VALUE.iter().any(|flag| argument.starts_with(flag));
     let parts = |&argument: &&'a str| argument.splitn(if takes_value(argument) { 2 } else { 1 }, '=');
     let mut rest = arguments.iter().flat_map(parts).peekable();
+
     while let Some(argument) = rest.next() {
         match argument {
             "--all" => scopes.push(Scope::Steps(STEPS.map(|(_, step)| step).into())),
@@ -75,10 +76,12 @@ pub fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
             _ => words.push(argument),
         }
     }
+
     let steps: Vec<Step> = words.iter().filter_map(|word| steps::named(word)).collect();
     if let Some(flag) = flags.first().filter(|_| !steps.is_empty() || !scopes.is_empty()) {
         return Err(format!("test {flag}: this flag chooses among the tests of a NAME; want NAME... {flag}"));
     }
+
     if !steps.is_empty() {
         if let Some(other) = words.iter().find(|word| steps::named(word).is_none()) {
             return Err(format!("there is no step {other:?}; there are {}", STEPS.map(|(name, _)| name).join(", ")));
@@ -87,12 +90,14 @@ pub fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
     } else if !words.is_empty() || !flags.is_empty() {
         scopes.push(Scope::Named { names: words, flags });
     }
+
     if scopes.len() > 1 {
         return Err(format!("test {}: {WANTED}", arguments.join(" ")));
     }
     if request.has_load && request.saves_costs {
         return Err("test --save-costs --beside-load: the load would falsify the costs; want one of them".to_owned());
     }
+
     Ok(Request { scope: scopes.pop().unwrap_or_default(), ..request })
 }
 
@@ -121,6 +126,7 @@ mod tests {
             scope("recovery:: --nocapture --skip empty"),
             Ok(Scope::Named { names: vec!["recovery::"], flags: vec!["--skip", "empty"] })
         );
+
         for (wrong, part) in [
             ("unit lint", "no step \"lint\""),
             ("--al", "no such flag"),

@@ -39,6 +39,7 @@ fn search(file: &Path, owns_folder: bool, prefix: &str, found: &mut TargetConten
     found.tests.extend(tests.iter().map(|test| format!("{prefix}{test}")));
     let beside = file.parent().unwrap_or(file);
     let folder = if owns_folder { beside.to_owned() } else { file.with_extension("") };
+
     for (module, path) in modules {
         let prefix = format!("{prefix}{module}::");
         let place = folder.join(module.replace("::", "/"));
@@ -67,11 +68,13 @@ impl Outline {
         let mut path = None;
         let mut is_test = false;
         let mut has_macro_of_tests = false;
+
         for line in source.lines() {
             let code = line.trim_start();
             let indentation = line.len() - code.len();
             let code = code.split(" //").next().unwrap_or(code).trim_end();
             is_test |= marks_test(code);
+
             // Before rustfmt has run, a function may be on the line of its attribute.
             let code = code.strip_prefix("#[").and_then(|rest| Some(rest.split_once("] ")?.1)).unwrap_or(code);
             let within = |name: &str| open.iter().map(|(module, _)| format!("{module}::")).collect::<String>() + name;
@@ -95,6 +98,7 @@ impl Outline {
                 outline.tests.extend(words(code).map(within));
             }
         }
+
         outline
     }
 }

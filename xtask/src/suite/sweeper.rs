@@ -47,6 +47,7 @@ pub fn sweep(id: &str) {
     if !names.is_empty() {
         run::step(&format!("ended the processes that jobs had left: {}", names.join(" ")));
     }
+
     for cluster in run::entries(Path::new(CLUSTERS)).unwrap_or_default() {
         let mut down = Command::new(run::bin_dir().join("minictl"));
         down.arg("down").args(cluster.file_name());
@@ -63,12 +64,14 @@ fn end_processes(id: &str, grace: Duration) -> Vec<String> {
     let name = |pid| Some(run::read(format!("/proc/{pid}/comm").as_ref()).ok()?.trim_end().escape_debug().to_string());
     let names = found.iter().filter_map(name).collect();
     signal("TERM", &found);
+
     // A stopped process takes no signal but KILL until it goes on.
     signal("CONT", &found);
     let start = Instant::now();
     while !processes_of(id).is_empty() && start.elapsed() < grace {
         std::thread::sleep(Duration::from_millis(50));
     }
+
     signal("KILL", &processes_of(id));
     names
 }
@@ -105,6 +108,7 @@ mod tests {
             child.stdout.take().expect("a pipe").read_exact(&mut [0]).expect("ready");
             child
         };
+
         let id = format!("test-{}", std::process::id());
         let mut ours = start(&id);
         let mut other = start(&format!("{id}0"));

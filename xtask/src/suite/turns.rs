@@ -17,6 +17,7 @@ pub fn plain(jobs: &[Job], third: usize) -> Vec<&Job> {
     let with = |frequency| jobs.iter().filter(move |job| job.step.frequency() == frequency);
     let mut in_turns: Vec<&Job> = with(Frequency::InTurns).collect();
     in_turns.sort_by(|a, b| b.cost.cpu_seconds.total_cmp(&a.cost.cpu_seconds).then_with(|| a.name.cmp(&b.name)));
+
     // Each job goes to the third that is the cheapest so far, so that all three take about the same time.
     let mut thirds: [(f64, Vec<&Job>); THIRDS] = Default::default();
     for job in in_turns {
@@ -25,6 +26,7 @@ pub fn plain(jobs: &[Job], third: usize) -> Vec<&Job> {
             members.push(job);
         }
     }
+
     with(Frequency::Always).chain(std::mem::take(&mut thirds[third - 1].1)).collect()
 }
 

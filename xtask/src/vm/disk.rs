@@ -40,6 +40,7 @@ impl Kernel {
         if let Some(kernel) = Self::in_dir(platform, &place)? {
             return Ok(kernel);
         }
+
         run::step("fetch a kernel for the machine");
         // A rename at the end completes the directory in one step, so an interrupted run leaves no partial kernel.
         let work = place.with_extension(std::process::id().to_string());
@@ -61,6 +62,7 @@ impl Kernel {
             let name = setup::dependency(foreign.apt("apt-cache"), "linux-image-arm64", ("linux-image-", "-arm64"))?;
             foreign.unpack(&[&name], &into, &root)?;
         }
+
         // Write the list of module dependencies, `modules.dep`, as Debian's package scripts would during installation.
         for version in run::entries(&root.join("lib/modules"))? {
             let version = version.file_name().unwrap_or_default().to_owned();
@@ -103,6 +105,7 @@ fn load_order(modules_dep: &str, names: &[&str]) -> Vec<String> {
             }
         }
     }
+
     order
 }
 
@@ -116,6 +119,7 @@ pub fn initramfs(kernel: &Kernel, work: &Path) -> Result<PathBuf, String> {
     for dir in ["bin", "proc", "dev", "root"] {
         archive.put(dir, 0o040_755, b"");
     }
+
     archive.put("bin/busybox", 0o100_755, &read(&kernel.platform.program("busybox")?)?);
     archive.put("init", 0o100_755, include_bytes!("init.sh"));
     let mut names = Vec::new();
@@ -124,6 +128,7 @@ pub fn initramfs(kernel: &Kernel, work: &Path) -> Result<PathBuf, String> {
         archive.put(&name, 0o100_644, &read(&kernel.modules.join(module))?);
         names.push(name);
     }
+
     archive.put("modules", 0o100_644, names.join("\n").as_bytes());
     let path = work.join("initramfs");
     fs::write(&path, archive.finish()).map_err(|e| format!("write {}: {e}", path.display()))?;
@@ -186,6 +191,7 @@ pub fn root(kernel: &Kernel, files: &[PathBuf], script: &str, journal: bool, wor
     for dir in ["bin", "sbin", "dev", "proc", "sys", "run", "tmp", "root", "etc", "var"] {
         make_dir(&root.join(dir))?;
     }
+
     fs::set_permissions(root.join("tmp"), fs::Permissions::from_mode(0o1777))
         .map_err(|e| format!("chmod /tmp: {e}"))?;
     programs(&root)?;
@@ -193,6 +199,7 @@ pub fn root(kernel: &Kernel, files: &[PathBuf], script: &str, journal: bool, wor
         let place = copy_into(&root, file)?;
         run::output(Command::new("strip").arg("--strip-debug").arg(place))?;
     }
+
     copy_test_data(&root)?;
     modules(kernel, &root)?;
     write(&root.join("sbin/vm-init"), &format!("{}{script}", include_str!("vm-init.sh")))?;
@@ -233,6 +240,7 @@ fn programs(root: &Path) -> Result<(), String> {
             link("busybox", &root.join("bin").join(applet))?;
         }
     }
+
     // The kernel runs `/sbin/modprobe` to load a module.
     link("../bin/busybox", &root.join("sbin/modprobe"))?;
     for name in PROGRAMS {
@@ -244,6 +252,7 @@ fn programs(root: &Path) -> Result<(), String> {
         let place = root.join("bin").join(name);
         fs::copy(&path, &place).map_err(|e| format!("copy {} to {}: {e}", path.display(), place.display()))?;
     }
+
     // The agent compiles its AppArmor profile for these features.
     copy_into(root, "/etc/apparmor.d/abi/3.0".as_ref())?;
     write(&root.join("etc/passwd"), "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n")?;
@@ -259,6 +268,7 @@ fn copy_test_data(root: &Path) -> Result<(), String> {
     for dir in ["deploy/examples", "nodeagent/testdata"] {
         copy_tree(root, &run::root().join(dir))?;
     }
+
     copy_tree(root, Path::new(XTABLES))?;
     // This directory is cargo's `CARGO_TARGET_TMPDIR`.
     let tests = run::bin_dir().with_file_name("tmp");
@@ -278,6 +288,7 @@ pub fn modules(kernel: &Kernel, root: &Path) -> Result<(), String> {
             copy(&from, &to)?;
         }
     }
+
     let mut lists = run::entries(&kernel.modules)?.into_iter().filter(|entry| entry.is_file());
     lists.try_for_each(|list| copy(&list, &place.join(list.file_name().unwrap_or_default())))
 }

@@ -129,6 +129,7 @@ fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
             }
         }
     });
+
     let silence_limit = if machine.time == Time::Counted { SILENCE_LIMIT * COUNTED_SLOWNESS } else { SILENCE_LIMIT };
     let end = follow(&lines, machine.time_limit, silence_limit);
     if end.is_err() {
@@ -138,6 +139,7 @@ fn boot(machine: &Machine, cut_after: Duration) -> Result<End, String> {
         // Nobody reads the channel during this sleep. Its capacity is enough for the few lines that the machine prints.
         std::thread::sleep(cut_after);
     }
+
     drop((running, lines));
     let _ = reader.join();
     end
@@ -184,6 +186,7 @@ fn print_state(input: &mut ChildStdin, lines: &mpsc::Receiver<String>) {
         if input.write_all(request.as_bytes()).is_err() {
             return;
         }
+
         let end = Instant::now() + ANSWER_TIME;
         while let Some(time_left) = end.checked_duration_since(Instant::now())
             && let Ok(line) = lines.recv_timeout(time_left)
@@ -207,6 +210,7 @@ fn command(machine: &Machine) -> Command {
     };
     qemu.args(["-m", &MEMORY_MB.to_string()]);
     qemu.arg("-kernel").arg(machine.kernel).arg("-initrd").arg(machine.initramfs);
+
     // When qemu is killed, a qcow2 image loses data that the machine has written but not flushed, because the tables
     // that locate the data are still in qemu's memory. So the image acts like a real disk with a write cache. A machine
     // with a raw image has no power cuts, so `cache=unsafe` can skip its flushes.
@@ -218,6 +222,7 @@ fn command(machine: &Machine) -> Command {
     if let Guest::Arm64 { second_disk: Some(image), .. } = machine.guest {
         qemu.arg("-drive").arg(format!("file={},if=virtio,format=raw,readonly=on", image.display()));
     }
+
     // `nokaslr` and `mitigations=off` save time. A machine that only runs our tests needs no such protection.
     let common = "quiet loglevel=4 panic=-1 nokaslr mitigations=off cgroup_no_v1=all sysrq_always_enabled";
     qemu.arg("-append").arg(format!("{kernel_arguments} {common}"));
@@ -260,6 +265,7 @@ mod tests {
         };
         let frozen = error(SILENCE_LIMIT, Duration::from_millis(10));
         assert!(frozen.contains("is frozen") && frozen.ends_with("running 5 tests"), "{frozen}");
+
         let slow = error(Duration::from_millis(10), SILENCE_LIMIT);
         assert!(slow.contains("did not end"), "{slow}");
         assert!(include_str!("vm-init.sh").contains(HEARTBEAT));

@@ -132,6 +132,7 @@ pub fn test(filters: &[&str]) -> Result<(), String> {
         [] => return suites(ALL, &[], FULL),
         _ => {}
     }
+
     suites(&[ALL, FEATURES].concat(), filters, FULL)
 }
 
@@ -172,6 +173,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     setup::install(setup::MACHINE)?;
     let built = programs::build_everything()?;
     images::build_base()?;
+
     // Programs without a matching test are left out. If no test matches at all, the run must fail: a success would be
     // misleading.
     let mut chosen = Vec::new();
@@ -188,9 +190,11 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
             return Err(format!("{} {}: {arguments:?} chooses no test", suite.dir, suite.program));
         }
     }
+
     if chosen.is_empty() {
         return Err(format!("no test of the node's suites has {} in its name", filters.join(" or ")));
     }
+
     let mut script = format!("status=0\nexport MINIPOD_CHAOS_SEED={chaos_seed}\n");
     for (suite, program, arguments) in &chosen {
         let name = format!("{} {}", suite.dir, suite.program);
@@ -204,6 +208,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
             arguments.join(" ")
         );
     }
+
     script.push_str("end $status\n");
     let work = Work::new()?;
     let mut files: Vec<PathBuf> = chosen.iter().map(|(_, program, _)| program.clone()).collect();
@@ -216,6 +221,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     if chosen.iter().any(|(suite, ..)| suite.program == NFS.program) {
         nfs::add(&disk::tree(&work.0))?;
     }
+
     let kernel = disk::Kernel::fetched(Platform::Native)?;
     let initramfs = disk::initramfs(&kernel, &work.0)?;
     let image = disk::root(&kernel, &files, &script, has_power_cuts, &work.0)?;

@@ -25,5 +25,6 @@ pub fn add(root: &Path) -> Result<(), String> {
         }
         fs::copy(&program, root.join("sbin").join(name)).map_err(|e| format!("copy {}: {e}", program.display()))?;
     }
+
     SETTINGS.iter().try_for_each(|file| copy_into(root, Path::new(file)).map(drop))
 }

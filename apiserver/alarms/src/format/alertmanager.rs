@@ -64,13 +64,16 @@ fn alert(message: &AlarmMessage, alarm: &Alarm) -> Alert {
         ("object", object),
         ("severity", severity),
     ]);
+
     let log = message.logs.get(&alarm.id).map(|lines| lines.join("\n")).unwrap_or_default();
     let annotations =
         pairs([("summary", text::subject(alarm)), ("description", cause), ("command", command), ("log", log)]);
+
     // Prometheus hashes the sorted names and values, each followed by the byte 255.
     let words = labels.iter().flat_map(|(name, value)| [*name, value.as_str()]);
     let fingerprint = format!("{:016x}", fnv(words.flat_map(|word| word.bytes().chain([255]))));
     let since = since.unwrap_or_default();
+
     // Alertmanager accepts no end before the start, which a jump of the clock could give.
     let end = ended_at.map(|end| if end.seconds < since.seconds { since } else { end });
     Alert {
@@ -108,6 +111,7 @@ pub(super) fn body(message: &AlarmMessage) -> String {
         group_key: format!("{{}}:{{{}}}", group_labels.iter().map(quoted).collect::<Vec<_>>().join(", ")),
         truncated_alerts: 0,
     };
+
     // Strings and maps of strings always serialize.
     serde_json::to_string(&notification).unwrap_or_default()
 }

@@ -130,6 +130,7 @@ impl AlarmMessage {
             true => title,
             false => format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(title)),
         };
+
         let mut begun = self.alarms.iter().filter(|alarm| !alarm.announced && alarm.ended_at.is_none()).peekable();
         let (priority, tag) = match begun.peek() {
             None => ("low", "white_check_mark"),
@@ -158,5 +159,6 @@ fn slack_escape(text: &str) -> String {
             _ => escaped.push(letter),
         }
     }
+
     escaped
 }

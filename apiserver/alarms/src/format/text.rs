@@ -59,6 +59,7 @@ pub(super) fn news_in_order(message: &AlarmMessage) -> Vec<&Alarm> {
         *rank += 1;
         ranked.push((*rank > 1, alarm));
     }
+
     ranked.sort_by_key(|(is_later, _)| *is_later);
     ranked.into_iter().map(|(_, alarm)| alarm).collect()
 }
@@ -73,6 +74,7 @@ fn paragraph(alarm: &Alarm) -> String {
         let command = log_line::escape(&alarm.command);
         return format!("{severity}{again} {subject}, since {since}\n{cause}\n$ {command}");
     };
+
     // A clock that has jumped can put the end before the beginning.
     let length = age::human(end.seconds.saturating_sub(since.seconds).max(0));
     match alarm.announced {
@@ -92,6 +94,7 @@ pub(super) fn body(message: &AlarmMessage, limit_bytes: usize, escape: fn(&str) 
         room = left;
         paragraphs.push(text);
     }
+
     // Logs get only the room that the alarms leave. The mark keeps a line of a log from passing for an alarm.
     for (text, alarm) in paragraphs.iter_mut().zip(&news) {
         let lines = message.logs.get(&alarm.id).into_iter().flatten();
@@ -101,6 +104,7 @@ pub(super) fn body(message: &AlarmMessage, limit_bytes: usize, escape: fn(&str) 
             text.push_str(&log);
         }
     }
+
     let left_out = &news[paragraphs.len()..];
     let left_out_ends = || left_out.iter().filter(|alarm| alarm.ended_at.is_some());
     let ended = left_out_ends().count();

@@ -7,13 +7,16 @@ fn a_receiver_that_was_away_hears_of_everything_in_one_message() {
     let mut world = World::new(3);
     let [a, b, c] = ["a", "b", "c"].map(|name| problem("NodeLost", name));
     assert_eq!(world.have(&[a], 20), ["+a"]);
+
     world.refusal = refusal(0);
     world.have(&[b], 200);
     world.have(&[c], 200);
     assert_eq!(world.target.status.failure, "it is away");
+
     let writes = world.writes;
     world.run(3_600);
     assert_eq!(world.writes, writes, "the same failure needs no write");
+
     let pauses: Vec<u64> = world.attempts[1..].windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert_eq!(pauses[..7], [10, 20, 40, 80, 160, 300, 300]);
     world.restart(world.sender());
@@ -40,9 +43,11 @@ fn a_target_without_its_secret_fails_before_it_is_needed() {
     world.secret = Err("the Secret is missing");
     world.run(5);
     assert_eq!(world.target.status.failure, "the Secret is missing");
+
     world.secret = Ok(1);
     world.run(15);
     assert_eq!(world.target.status.failing_since, None);
+
     world.secret = Err("the Secret is missing");
     assert_eq!(world.have(&[problem("NodeLost", "a")], 100), SILENCE);
     world.secret = Ok(2);

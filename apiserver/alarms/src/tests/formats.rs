@@ -41,10 +41,12 @@ fn a_text_has_the_cluster_the_cause_and_the_command() {
     world.have(&[], 100);
     world.refusal = None;
     world.run(400);
+
     let shown = world.received.iter().map(|(_, message)| {
         let [title, priority] = ["x-title", "x-priority"].map(|name| header(message, name));
         format!("{title} [{priority}]\n{}\n", message.request().body.expect("a body"))
     });
+
     let wanted = "\
 home: NodeLost node/a [high]
 CRITICAL NodeLost node/a, since 2027-01-15T08:00:00Z
@@ -111,12 +113,14 @@ fn no_text_exceeds_the_limit_of_its_receiver() {
         let count = random.usize(1..80);
         let mut problems: Vec<_> = (0..count).map(|n| crash(&name(n), &letter.repeat(random.usize(..700)))).collect();
         problems.push(problem("NodeLost", "lost"));
+
         let cluster = letter.repeat(63);
         let log = (letter.repeat(random.usize(1..900)) + "\n").repeat(20);
         let message = |format| first_message(format, &cluster, &problems, log.as_bytes());
         let slack = json_of(&message(AlarmFormat::Slack))["text"].as_str().expect("a text").to_owned();
         let ntfy = message(AlarmFormat::Ntfy).request();
         assert!(ntfy.headers.iter().all(|(_, value)| value.is_ascii() && !value.contains(char::is_control)));
+
         for (text, limit) in [(slack, 2_000), (ntfy.body.expect("a body"), 4_095)] {
             assert!(text.len() <= limit && text.contains("the cause of lost"), "{} bytes: {text}", text.len());
         }
@@ -136,11 +140,13 @@ fn a_webhook_is_resolved_only_when_no_alarm_of_its_group_is_open() {
     world.run(100);
     world.clock_shift = -86_400;
     world.have(&[], 200);
+
     let bodies: Vec<Json> = world.received.iter().map(|(_, message)| json_of(message)).collect();
     let brief = bodies.iter().map(|body| {
         let alerts = body["alerts"].as_array().expect("alerts").iter().map(|alert| &alert["status"]);
         json!([body["groupKey"] == r#"{}:{cluster="home"}"#, body["status"], Vec::from_iter(alerts)])
     });
+
     let wanted = json!([
         [true, "firing", ["firing", "firing"]],
         [true, "firing", ["firing", "resolved"]],
@@ -149,6 +155,7 @@ fn a_webhook_is_resolved_only_when_no_alarm_of_its_group_is_open() {
         [true, "resolved", ["resolved"]],
     ]);
     assert_eq!(Json::from_iter(brief), wanted);
+
     let first = &bodies[0]["alerts"][0];
     let last = &bodies[4]["alerts"][0];
     assert!(first["fingerprint"] == last["fingerprint"] && last["endsAt"] == first["startsAt"], "{last}");

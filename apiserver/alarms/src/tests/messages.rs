@@ -12,10 +12,12 @@ fn a_problem_gives_one_message_at_its_beginning_and_one_at_its_end() {
         world.has_summaries = has_summaries;
         assert_eq!(world.run(600), SILENCE);
         assert_eq!(world.writes, usize::from(has_summaries), "only the choice of the sender");
+
         let a = problem("NodeLost", "a");
         let b = problem("PodCrashing", "b");
         assert_eq!(world.have(std::slice::from_ref(&a), 5), SILENCE);
         assert_eq!(world.have(&[a, b], 6), ["+a +b"], "problems that begin together share a message");
+
         let writes = world.writes;
         world.problems[0].cause = "another cause".to_owned();
         world.clock_shift = -365 * 86_400;
@@ -23,6 +25,7 @@ fn a_problem_gives_one_message_at_its_beginning_and_one_at_its_end() {
         assert_eq!(world.writes, writes, "open problems need no write");
         assert_eq!(world.have(&[], 69), SILENCE);
         assert_eq!(world.run(2), ["-a -b"]);
+
         let writes = world.writes;
         assert_eq!(world.run(3_600), SILENCE);
         assert_eq!((world.writes, world.target.status.alarms.len()), (writes, 0));
@@ -79,13 +82,16 @@ fn nothing_ends_while_the_list_may_lack_it() {
     let mut world = World::new(1);
     let a = problem("PodCrashing", "a");
     assert_eq!(world.have(std::slice::from_ref(&a), 20), ["+a"]);
+
     world.have(&[], 50);
     world.is_certain = false;
     assert_eq!(world.have(&[problem("NodeLost", "b")], 600), ["+b"], "a beginning is true in any list");
+
     world.is_certain = true;
     assert_eq!(world.run(50), SILENCE, "the wait for the end begins again");
     world.undecided = vec![a.id];
     assert_eq!(world.run(600), SILENCE);
+
     world.undecided.clear();
     assert_eq!(world.run(80), ["-a"]);
 }

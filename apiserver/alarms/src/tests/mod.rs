@@ -178,6 +178,7 @@ impl World {
         let is_certain = self.is_certain;
         self.findings = Findings::new(&self.target, FoundList { problems, undecided, is_certain, in_namespace });
         self.lists += 1;
+
         let before = self.received.len();
         for _ in 0..seconds {
             self.seconds += 1;
@@ -185,6 +186,7 @@ impl World {
                 self.tick(index);
             }
         }
+
         self.received[before..].iter().map(|(_, message)| news(message)).collect()
     }
 
@@ -199,13 +201,16 @@ impl World {
                 server.cached.clone_from(&self.target);
                 server.summary_at = if self.is_full { server.summary_at } else { self.seconds };
             }
+
             if now.running < server.wakes_at && server.woken_by.0 == server.cached && server.woken_by.1 == self.lists {
                 return;
             }
+
             let age = |id: &str| {
                 let server = self.servers.iter().find(|server| server.id == id && self.has_summaries)?;
                 Some(Duration::from_secs(self.seconds - server.summary_at))
             };
+
             let Server { id, cached, .. } = &self.servers[index];
             let sender_summary = age(&cached.status.sender);
             let own_summary = age(id);
@@ -220,6 +225,7 @@ impl World {
                 sender_summary,
                 own_summary,
             });
+
             server.wakes_at = Duration::ZERO;
             let has_crashed = match step {
                 CourierStep::Wait(time) => {
@@ -256,6 +262,7 @@ impl World {
                 return self.restart(index);
             }
         }
+
         panic!("the courier does not come to rest");
     }
 }

@@ -25,6 +25,7 @@ fn history(seed: u64) {
             7 => world.clock_shift = random.i64(-100_000_000..100_000_000),
             _ => world.servers[index].is_frozen = index > 0 && !world.servers[index].is_frozen,
         }
+
         if random.bool() && !world.problems.is_empty() {
             ended_at.insert(world.problems.remove(random.usize(..world.problems.len())).name, world.seconds);
         } else {

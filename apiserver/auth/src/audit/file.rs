@@ -34,6 +34,7 @@ impl RotatingFile {
         for number in (1..last).rev() {
             fs::rename(self.backup(number), self.backup(number + 1))?;
         }
+
         // Somebody else may have moved the file away.
         minipod_fs::ignore_absence(fs::rename(&self.path, self.backup(1)))?;
         self.file = append_to(&self.path)?;

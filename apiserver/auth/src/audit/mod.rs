@@ -67,6 +67,7 @@ impl AuditLog {
             }
             None => Policy::everything(),
         };
+
         let out: Box<dyn Write + Send> = if path.as_os_str() == "-" {
             Box::new(std::io::stdout())
         } else {

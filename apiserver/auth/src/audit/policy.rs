@@ -90,9 +90,11 @@ impl Policy {
                 "apiVersion and kind: found {api_version:?} and {kind:?}: want audit.k8s.io/v1 and Policy"
             ));
         }
+
         if rules.is_empty() {
             return Err("rules: missing: want at least one, such as {level: Metadata}".to_owned());
         }
+
         for (index, rule) in rules.iter().enumerate() {
             if rule.level.is_none() {
                 return Err(format!("rules[{index}].level: missing: want None, Metadata, Request or RequestResponse"));
@@ -101,6 +103,7 @@ impl Policy {
                 return Err(format!("rules[{index}]: want either nonResourceURLs, or resources and namespaces"));
             }
         }
+
         Ok(policy)
     }
 

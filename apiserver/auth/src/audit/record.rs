@@ -97,16 +97,19 @@ impl AuditLog {
         if entries.is_empty() {
             return None;
         }
+
         let wants = |level| entries.iter().any(|entry| entry.level >= level && entry.target.may_show_content());
         let facts = AuditDetails {
             wants_sent: wants(Level::Request),
             wants_answered: wants(Level::RequestResponse),
             ..AuditDetails::default()
         };
+
         let mut common = common_fields(head, &user, admission.impersonated.as_deref(), refusal);
         if let Some(mode) = admission.impersonation_mode {
             common["authenticationMetadata"] = json!({"impersonationConstraint": mode.verb()});
         }
+
         let record = Box::new(Record {
             log: Arc::clone(self),
             common,
@@ -161,6 +164,7 @@ fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal
     if peer.is_some_and(|peer| matches!(peer.login, Login::Root)) {
         fields["annotations"]["minipod.dev/port"] = "plain".into();
     }
+
     fields
 }
 
@@ -176,6 +180,7 @@ impl Record {
             self.status = status_of(status.code(), status.message());
             return answer;
         }
+
         self.status = status_of(Code::Ok, "");
         if self.is_long {
             self.write(Stage::ResponseStarted);
@@ -199,6 +204,7 @@ impl Record {
         event["level"] = json!(entry.level);
         event["stage"] = json!(stage);
         event["stageTimestamp"] = json!(now());
+
         // Prefer the name in the answer: with `generateName`, the request has none.
         let name = answer.map(|object| &object.meta().name).or(result.map(|result| &result.name));
         let facts = self.facts.lock();
@@ -206,6 +212,7 @@ impl Record {
         if stage == Stage::RequestReceived {
             return event;
         }
+
         event["responseStatus"] =
             result.map_or_else(|| self.status.clone(), |one| status_of(one.code.into(), &one.message));
         if entry.level >= Level::Request
@@ -213,6 +220,7 @@ impl Record {
         {
             event["requestObject"] = sent;
         }
+
         if entry.level == Level::RequestResponse
             && let Some(answer) = answer.and_then(targets::shown).or_else(|| facts.answered.clone())
         {
@@ -233,6 +241,7 @@ impl Record {
             ("namespace", &right.namespace),
             ("name", name),
         ];
+
         event["verb"] = right.verb.into();
         event["objectRef"] =
             fields.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key, truncate(text))).collect();
@@ -242,6 +251,7 @@ impl Record {
         for (key, value) in &facts.annotations {
             event["annotations"][key] = value.as_str().into();
         }
+
         // Only `CreateMany` has several objects. In the other calls, a refused object with `generateName` has no name
         // by which its violation could be found.
         let is_about_target = |one: &&Violation| {
@@ -271,6 +281,7 @@ fn status_of(code: Code, message: &str) -> Json {
     if code == Code::PermissionDenied {
         status["message"] = truncate(message).into();
     }
+
     status
 }
 
@@ -305,6 +316,7 @@ impl http_body::Body for AuditedBody {
                 self.record = None;
             }
         }
+
         Poll::Ready(next)
     }
 

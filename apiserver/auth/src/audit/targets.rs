@@ -48,6 +48,7 @@ pub fn of_message(call: &str, message: &[u8], right: &Right) -> Option<Vec<Targe
         let right = Right { name: object.meta().name.clone(), ..of_object(right.verb, right.subresource, &object) };
         Target { right: Some(right), is_dry_run, object: Some(object), patch: None }
     };
+
     let target_by_name = |is_dry_run| Target { right: Some(right.clone()), is_dry_run, ..Target::default() };
     Some(match call {
         "Create" => {

@@ -64,6 +64,7 @@ fn name(args: &OidcArgs, claims: &Json) -> Result<String, String> {
     if claim == "email" && claims.get("email_verified").is_some_and(|verified| verified.as_bool() != Some(true)) {
         return Err(claim_error(claims, "email_verified", "true"));
     }
+
     let name = match args.oidc_username_prefix.as_deref().unwrap_or_default() {
         "" if claim != "email" => format!("{}#{name}", args.oidc_issuer.as_deref().unwrap_or_default()),
         "-" => name.to_owned(),
@@ -72,6 +73,7 @@ fn name(args: &OidcArgs, claims: &Json) -> Result<String, String> {
     if name.starts_with(RESERVED) {
         return Err(claim_error(claims, claim, "a name that does not begin with system:"));
     }
+
     Ok(name)
 }
 

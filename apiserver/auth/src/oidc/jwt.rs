@@ -36,6 +36,7 @@ impl Jwt<'_> {
         if self.head.get("crit").is_some() || self.head.get("kid").is_some_and(|id| *id != key.id) {
             return false;
         }
+
         let signed = self.signed.as_bytes();
         let signature = &self.signature;
         match (self.head["alg"].as_str(), &key.numbers) {

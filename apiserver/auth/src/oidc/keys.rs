@@ -64,11 +64,13 @@ impl Keys {
         if self.has_signed(token) {
             return Ok(());
         }
+
         let error = {
             let mut last_fetch = self.last_fetch.lock().await;
             self.refresh(&mut last_fetch, MIN_FETCH_INTERVAL).await;
             last_fetch.error.clone()
         };
+
         match error {
             _ if self.has_signed(token) => Ok(()),
             Some(error) => Err(Status::unavailable(format!("fetch the keys of {}: {error}", self.issuer))),
@@ -116,6 +118,7 @@ impl Keys {
                 return Err(format!("{url}: the answer has more than {LIMIT_BYTES} bytes"));
             }
         }
+
         serde_json::from_slice(&body).map_err(|error| format!("{url}: the answer is no JSON: {error}"))
     }
 }

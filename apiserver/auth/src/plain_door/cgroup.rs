@@ -69,6 +69,7 @@ pub(super) fn is_outside_by_id(id: u64) -> io::Result<bool> {
     if lock(&OUTSIDE).contains(&id) {
         return Ok(true);
     }
+
     let mounts = fs::read(mountinfo::OF_PROCESS)?;
     let found = cgroup2_mounts(&mounts).iter().any(|top| has_cgroup_outside_of_pods(top, id));
     if found {
@@ -78,6 +79,7 @@ pub(super) fn is_outside_by_id(id: u64) -> io::Result<bool> {
         }
         known.insert(id);
     }
+
     Ok(found)
 }
 
@@ -94,6 +96,7 @@ fn has_cgroup_outside_of_pods(top: &Path, id: u64) -> bool {
     if fs::metadata(top).is_ok_and(|top| top.ino() == id) {
         return true;
     }
+
     let mut folders = vec![top.to_owned()];
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
@@ -107,6 +110,7 @@ fn has_cgroup_outside_of_pods(top: &Path, id: u64) -> bool {
             folders.push(entry.path());
         }
     }
+
     false
 }
 
@@ -119,6 +123,7 @@ pub(super) fn is_outside_by_process(inode: u32) -> io::Result<bool> {
         if !entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit) {
             continue;
         }
+
         if let Some(cgroups) = cgroups_of_holder(&entry.path(), &socket)? {
             if is_in_pod(&cgroups) {
                 return Ok(false);
@@ -126,6 +131,7 @@ pub(super) fn is_outside_by_process(inode: u32) -> io::Result<bool> {
             found = true;
         }
     }
+
     Ok(found)
 }
 
@@ -141,6 +147,7 @@ fn cgroups_of_holder(process: &Path, socket: &OsStr) -> io::Result<Option<String
     let Ok(files) = fs::read_dir(process.join("fd")) else { return Ok(None) };
     let is_socket = |file: &PathBuf| fs::read_link(file).is_ok_and(|target| target == socket);
     let Some(file) = files.flatten().map(|file| file.path()).find(is_socket) else { return Ok(None) };
+
     // The process may end, and a new process may get its PID. An open file in /proc stays tied to its process, and
     // cannot be read after that process has ended. So open the file first, and then check again that the PID has the
     // socket.
@@ -148,6 +155,7 @@ fn cgroups_of_holder(process: &Path, socket: &OsStr) -> io::Result<Option<String
     if !is_socket(&file) {
         return Ok(None);
     }
+
     let mut text = String::new();
     cgroup.read_to_string(&mut text)?;
     Ok(Some(text))

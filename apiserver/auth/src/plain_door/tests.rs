@@ -44,6 +44,7 @@ fn only_an_open_socket_of_root_outside_of_pods_is_admitted() {
         let case = format!("{client} {socket:?} {is_outside:?}");
         assert_eq!(decide(client, socket, |_| is_outside), wanted, "{case}");
     }
+
     let text = Refused(Reason::User(1000)).to_string();
     assert!(text.contains("only processes of root outside of pods, and this client runs as user 1000; use "), "{text}");
 }

@@ -27,6 +27,7 @@ impl Labels {
             let path = PATHS.into_iter().find(|path| head.uri.path() == *path).unwrap_or_default();
             return Labels { verb: known.unwrap_or("OTHER"), target: ["///", path].concat(), ..Labels::default() };
         };
+
         let is_apply = || head.headers.get(CONTENT_TYPE).is_some_and(|it| it == "application/apply-patch+yaml");
         let verb = match call.verb {
             _ if matches!(call.subresource, "attach" | "exec" | "log" | "portforward" | "proxy") => "CONNECT",
@@ -44,6 +45,7 @@ impl Labels {
             false => "namespace",
             true => "cluster",
         };
+
         let version = call.api_version.rsplit('/').next().unwrap_or_default();
         // The server of an APIService may have any number of subresources, such as one for each metric.
         let resource = call.resource.split('/').next().unwrap_or_default();

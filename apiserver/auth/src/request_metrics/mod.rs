@@ -89,10 +89,12 @@ impl RequestMetrics {
         if let Some(Peer { login: Login::Certificate(certificate), .. }) = head.extensions.get() {
             self.certificates.observe(certificate.not_after.duration_since(minipod_clock::now()).unwrap_or_default());
         }
+
         let labels = match is_grpc(&head.headers) {
             true => Labels::of_grpc(head.uri.path()),
             false => Some(Labels::of_http(head, call)),
         };
+
         let gauge = |it: &Labels| if matches!(it.verb, "GET" | "LIST") { &self.reading } else { &self.mutating };
         let in_flight = labels.as_ref().filter(|it| !it.is_long).map(|it| Open::new(Arc::clone(gauge(it))));
         Observation { metrics: self, labels, begun, webhook_time: Duration::ZERO, _in_flight: in_flight }
@@ -103,12 +105,14 @@ impl RequestMetrics {
         if let Some(series) = self.known.read().unwrap_or_else(PoisonError::into_inner).series.get(&key) {
             return Arc::clone(series);
         }
+
         let mut known = self.known.write().unwrap_or_else(PoisonError::into_inner);
         if known.may_name(&key.0, code) {
             known.targets.insert(key.0.target.clone());
         } else {
             key.0.target = String::new();
         }
+
         Arc::clone(known.series.entry(key).or_insert_with_key(|(labels, code)| {
             let code = code.to_string();
             let pairs = labels.pairs(&[("code", &code), dry_run(labels)]);
@@ -124,6 +128,7 @@ impl RequestMetrics {
             "The time until the answer begins, without watches and streams.",
             DURATIONS_S,
         );
+
         let own = self.registry.histogram_with_bounds(
             "apiserver_request_sli_duration_seconds",
             &labels.pairs(&[]),

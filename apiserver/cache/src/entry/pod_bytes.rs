@@ -78,6 +78,7 @@ pub(super) fn labels(mut object: &[u8]) -> Result<BTreeMap<String, String>, Deco
             }
         }
     }
+
     Ok(labels)
 }
 
@@ -103,6 +104,7 @@ fn copy_selected(
         }
         path.pop();
     }
+
     Ok(())
 }
 
@@ -201,9 +203,11 @@ mod tests {
             if rng.one_in(10) {
                 bytes.truncate(rng.roll(bytes.len() as u64) as usize);
             }
+
             let selected = decode(&bytes, for_head);
             let labels = labels(&bytes);
             assert!(split(&bytes).is_none_or(|(before, _)| bytes.starts_with(before)), "round {round}");
+
             if let Ok(whole) = Pod::decode(bytes.as_slice()) {
                 let head = |pod: &Pod| (pod.metadata.clone(), pod.status().phase.clone());
                 assert_eq!(selected.as_ref().map(head), Ok(head(&whole)), "round {round}");
@@ -211,6 +215,7 @@ mod tests {
                 valid += 1;
             }
         }
+
         assert!((1_000..4_900).contains(&valid), "{valid} valid pods");
     }
 

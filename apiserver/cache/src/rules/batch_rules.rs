@@ -75,6 +75,7 @@ impl BatchRules {
         };
         let mut all_conditions: Vec<Conditions> =
             batch_pods.iter().map(|batch_pod| builder.add_own_rules(batch_pod)).collect();
+
         // The anti-affinity of bound pods also applies to the pods of the batch, so add counters for those terms.
         // `add_own_rules` has already added the counters for the batch's own rules.
         let concerns =
@@ -86,6 +87,7 @@ impl BatchRules {
         for (batch_pod, conditions) in batch_pods.iter().zip(&mut all_conditions) {
             builder.link_matching_counters(batch_pod, conditions);
         }
+
         builder.build(nodes, all_conditions)
     }
 
@@ -98,6 +100,7 @@ impl BatchRules {
         let affinities = conditions.checks.iter().filter(|(_, rule)| matches!(rule, Rule::Affinity));
         let no_pod_matches =
             affinities.into_iter().all(|(id, _)| self.counters.get(*id).is_none_or(|counter| counter.total() == 0));
+
         // Pods that want to be near each other could never start unless the first of them may go to an empty domain.
         let is_first = conditions.matches_own_affinity && no_pod_matches;
         let node_index = self.positions.get(node).copied();
@@ -111,12 +114,14 @@ impl BatchRules {
                     Bounds::skew(spread, domains, emptiest)
                 }
             };
+
             let count = node_index.and_then(|node_index| counter.of(node_index));
             if !bounds.admit(count) {
                 let domain = node_index.and_then(|node_index| self.domain(node_index, &counter.key));
                 return Err(refusal_message(counter, rule, domain.zip(count), bounds.most));
             }
         }
+
         Ok(())
     }
 
@@ -145,6 +150,7 @@ fn refusal_message(counter: &Counts, rule: &Rule, found: Option<(&str, i64)>, mo
     let Some((domain, count)) = found else {
         return format!("it has no label {key}, which a rule of the pod needs");
     };
+
     let selected_pods = || match &counter.counted {
         Counted::Matching(all) => {
             let texts = all.iter().filter_map(|who| who.labels.as_ref()).map(LabelSelector::to_string);
@@ -155,6 +161,7 @@ fn refusal_message(counter: &Counts, rule: &Rule, found: Option<(&str, i64)>, mo
             who.labels.as_ref().map_or_else(String::new, LabelSelector::to_string)
         }
     };
+
     match rule {
         Rule::Affinity => format!("the pod's affinity wants {} in {key}={domain}", selected_pods()),
         Rule::AntiAffinity { own: true } => {
@@ -205,16 +212,19 @@ impl BatchRulesBuilder<'_> {
             let id = self.counter(Counted::Spread(spread.who.clone(), Box::new(inclusion)), &spread.topology_key);
             conditions.checks.push((id, Rule::Spread(spread.clone())));
         }
+
         for term in &rules.affinity {
             // As in Kubernetes, a pod counts for one term only if it matches all terms.
             let id = self.counter(Counted::Matching(all.clone()), &term.topology_key);
             conditions.checks.push((id, Rule::Affinity));
         }
+
         for term in &rules.anti_affinity {
             let id = self.counter(Counted::Matching(vec![term.who.clone()]), &term.topology_key);
             conditions.checks.push((id, Rule::AntiAffinity { own: true }));
             conditions.counted_by.push(self.repelling_counter(term));
         }
+
         conditions.counted_by.sort_unstable();
         conditions.counted_by.dedup();
         conditions

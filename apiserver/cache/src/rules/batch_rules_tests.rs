@@ -55,6 +55,7 @@ fn outcome(nodes: &[Node], bound: &[(Pod, &str)], proposed: &[(Pod, &str)]) -> V
             entry(pod)
         })
         .collect();
+
     let all_rules: Vec<_> = proposed.iter().map(|(pod, _)| PodRules::of(pod).expect("rules")).collect();
     let batch_pods: Vec<BatchPod> = proposed
         .iter()
@@ -63,6 +64,7 @@ fn outcome(nodes: &[Node], bound: &[(Pod, &str)], proposed: &[(Pod, &str)]) -> V
         .collect();
     let mut batch_rules = batch_rules(nodes, &bound, &|_| Labels::new(), &batch_pods);
     let mut outcomes = Vec::new();
+
     for (position, (_, node)) in proposed.iter().enumerate() {
         let admitted = batch_rules.admits(position, node);
         if admitted.is_ok() {
@@ -70,6 +72,7 @@ fn outcome(nodes: &[Node], bound: &[(Pod, &str)], proposed: &[(Pod, &str)]) -> V
         }
         outcomes.push(admitted);
     }
+
     outcomes
 }
 
@@ -97,6 +100,7 @@ fn rules_hold_among_the_bound_and_within_a_batch() {
         node("b1", &[("zone", "b"), ("host", "b1")]),
         node("bare", &[]),
     ];
+
     let web = |name: &str| pod(name, "web");
     let db = |name: &str| pod(name, "db");
     type Placed = Vec<(Pod, &'static str)>;
@@ -227,6 +231,7 @@ fn random_term(test_rng: &mut TestRng) -> PodAffinityTerm {
     if test_rng.one_in(6) {
         term.mismatch_label_keys = vec!["v".into()];
     }
+
     term
 }
 
@@ -250,6 +255,7 @@ fn random_pod(test_rng: &mut TestRng, name: &str) -> Pod {
     if test_rng.one_in(3) {
         pod.spec_mut().node_selector.insert("disk".into(), "ssd".into());
     }
+
     let required_during_scheduling_ignored_during_execution: Vec<_> =
         (0..test_rng.roll(3)).map(|_| random_term(test_rng)).collect();
     let near = PodAffinity { required_during_scheduling_ignored_during_execution, ..PodAffinity::default() };
@@ -262,6 +268,7 @@ fn random_pod(test_rng: &mut TestRng, name: &str) -> Pod {
     if test_rng.one_in(2) {
         pod.spec_mut().topology_spread_constraints = (0..test_rng.roll(3)).map(|_| random_spread(test_rng)).collect();
     }
+
     pod
 }
 
@@ -272,12 +279,14 @@ fn random_node(test_rng: &mut TestRng, at: u64) -> Node {
             node.meta_mut().labels.insert(key.into(), format!("{}", test_rng.roll(values)));
         }
     }
+
     if test_rng.one_in(2) {
         node.meta_mut().labels.insert("disk".into(), "ssd".into());
     }
     if test_rng.one_in(4) {
         node.spec_mut().taints = vec![Taint { key: "t".into(), effect: "NoSchedule".into(), ..Taint::default() }];
     }
+
     node
 }
 
@@ -292,6 +301,7 @@ fn batch_rules_say_what_the_reference_says() {
         let team = labels(&[("team", "x")]);
         let mut world = reference::World { namespaces: [("e".to_owned(), team.clone())].into(), ..Default::default() };
         world.nodes.clone_from(&nodes);
+
         let mut bound = Vec::new();
         for n in 0..test_rng.roll(10) {
             let mut pod = random_pod(&mut test_rng, &format!("old{n}"));
@@ -303,6 +313,7 @@ fn batch_rules_say_what_the_reference_says() {
             bound.push(entry(pod.clone()));
             world.pods.push((pod, Some(place)));
         }
+
         let pods: Vec<Pod> = (0..4).map(|n| random_pod(&mut test_rng, &format!("new{n}"))).collect();
         let all_rules: Vec<_> = pods.iter().map(|pod| PodRules::of(pod).expect("rules")).collect();
         let batch_pods: Vec<BatchPod> = pods
@@ -310,6 +321,7 @@ fn batch_rules_say_what_the_reference_says() {
             .zip(&all_rules)
             .map(|(pod, pod_rules)| BatchPod { pod, pod_rules: pod_rules.as_deref() })
             .collect();
+
         let labels_of = |namespace: &str| if namespace == "e" { team.clone() } else { Labels::new() };
         let mut batch_rules = batch_rules(&nodes, &bound, &labels_of, &batch_pods);
         for (position, pod) in pods.iter().enumerate() {
@@ -331,11 +343,13 @@ fn batch_rules_say_what_the_reference_says() {
                     }
                 }
             }
+
             if let Some(node) = admitting {
                 batch_rules.place(position, node);
                 world.pods.push((pod.clone(), Some(node.to_owned())));
             }
         }
     }
+
     assert!(refusals > 1_000 && grants > 1_000, "{refusals} refusals and {grants} grants prove little");
 }

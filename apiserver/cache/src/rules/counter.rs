@@ -183,6 +183,7 @@ impl Counter {
         if self.counted.selects_namespaces() && self.namespaces_revision != namespaces_revision {
             self.revision = -1;
         }
+
         self.namespaces_revision = namespaces_revision;
         match changes_since(self.revision).as_ref() {
             ChangesSince::Changes(changes, revision) => {
@@ -252,10 +253,12 @@ impl Counter {
         if self.domains.len() <= id {
             self.domains.resize(id + 1, DomainCount::default());
         }
+
         let domain = &mut self.domains[id];
         if domain.nodes > 0 {
             update_histogram(&mut self.histogram, domain.pods, false);
         }
+
         domain.pods += pods;
         domain.nodes = domain.nodes.saturating_add_signed(nodes);
         if domain.nodes > 0 {
@@ -271,6 +274,7 @@ impl Counter {
             let found = usize::try_from(domain).ok().and_then(|id| self.domains.get(id)).copied().unwrap_or_default();
             (domain, found)
         };
+
         let is_spread = matches!(self.counted, Counted::Spread(..));
         let is_included = |(id, domain): (&usize, &u32)| {
             let count = self.by_node.get(*id).copied().unwrap_or(EMPTY);
@@ -348,12 +352,14 @@ impl Counts {
         if self.is_included.get(node) != Some(&true) {
             return;
         }
+
         let Some(domain) = self.domains.get(node).and_then(|domain| self.by_domain.get_mut(domain)) else { return };
         self.total += 1;
         if domain.nodes > 0 && matches!(self.counted, Counted::Spread(..)) {
             update_histogram(&mut self.histogram, domain.pods, false);
             update_histogram(&mut self.histogram, domain.pods + 1, true);
         }
+
         domain.pods += 1;
     }
 }

@@ -136,16 +136,19 @@ impl CounterQuery<'_> {
             }
             return Counter::without_nodes(counted.clone(), key, topology).counts(&self.nodes, topology);
         }
+
         let cache_key = (counted.clone(), key.to_owned());
         if !counters.contains_key(&cache_key) {
             self.counter_cache.evict_if_full();
         }
+
         let CounterCache { topology, counters, use_clock, .. } = &mut *self.counter_cache;
         *use_clock += 1;
         let (counter, last_use) =
             counters.entry(cache_key).or_insert_with(|| (Counter::new(counted.clone(), key, topology), *use_clock));
         *last_use = *use_clock;
         counter.follow_nodes(topology);
+
         let changes = |revision| self.pod_changes.since(revision, self.cluster_view.pods);
         counter.follow_pods(changes, self.cluster_view.labels_of, self.cluster_view.namespaces_at, topology);
         counter.counts(&self.nodes, topology)
@@ -179,6 +182,7 @@ impl CounterQuery<'_> {
     fn count_anti_affinity(&mut self, pod: Option<(&str, &Pod)>, delta: i64) {
         let Some((node, pod)) = pod else { return };
         let CounterCache { topology, anti_affinity, .. } = &mut *self.counter_cache;
+
         // Equal terms of a pod count once. Errors can be ignored, because a pod with an invalid term is never bound.
         let terms: BTreeSet<Term> = Rules::anti_affinity_of(pod).unwrap_or_default().into_iter().collect();
         let node = topology.id(node);

@@ -18,6 +18,7 @@ fn pod(test_rng: &mut TestRng, name: &str) -> Arc<CachedObject> {
     let mut pod = Pod::default();
     let meta = pod.meta_mut();
     (meta.name, meta.namespace) = (name.into(), format!("ns{}", test_rng.roll(2)));
+
     // Each pod gets a new uid, because the rules of an existing pod never change.
     meta.uid = test_rng.roll(u64::MAX).to_string();
     meta.labels.insert("app".into(), format!("a{}", test_rng.roll(2)));
@@ -31,6 +32,7 @@ fn pod(test_rng: &mut TestRng, name: &str) -> Arc<CachedObject> {
     if test_rng.one_in(4) {
         pod.status_mut().phase = "Succeeded".into();
     }
+
     if test_rng.one_in(2) {
         let match_labels = [("app".to_owned(), format!("a{}", test_rng.roll(2)))].into();
         let term = PodAffinityTerm {
@@ -38,6 +40,7 @@ fn pod(test_rng: &mut TestRng, name: &str) -> Arc<CachedObject> {
             label_selector: Some(Message { match_labels, ..Message::default() }),
             ..PodAffinityTerm::default()
         };
+
         // The same term twice must count as one.
         let required_during_scheduling_ignored_during_execution = vec![term.clone(), term];
         pod.spec_mut().affinity = Some(Box::new(Affinity {
@@ -48,6 +51,7 @@ fn pod(test_rng: &mut TestRng, name: &str) -> Arc<CachedObject> {
             ..Affinity::default()
         }));
     }
+
     entry(ObjectKind::Pod, pod.into())
 }
 
@@ -121,6 +125,7 @@ fn counters_that_follow_are_those_counted_anew() {
             tolerating: Some(minipod_proto::rules::Placement::new(minipod_proto::v1::PodSpec::default())),
             keys: vec!["zone".into()],
         };
+
         let everywhere = Inclusion { selected: None, tolerating: None, keys: vec![] };
         let asked = [
             Counted::Matching(vec![who("app=a0", None)]),
@@ -130,11 +135,13 @@ fn counters_that_follow_are_those_counted_anew() {
             Counted::Repelling(who("app=a0", None)),
             Counted::Repelling(Who { namespaces: ["ns1".to_owned()].into(), ..who("app=a1", None) }),
         ];
+
         let mut kept = CounterCache::default();
         let mut pods = Kept::default();
         let mut nodes = Kept::default();
         let mut teams = [false, true];
         let mut relabelled = 0;
+
         for now in 1..60 {
             pods.step(&mut test_rng, 8, pod);
             nodes.step(&mut test_rng, 4, node);
@@ -142,10 +149,12 @@ fn counters_that_follow_are_those_counted_anew() {
                 teams[test_rng.roll(2) as usize] ^= true;
                 relabelled = now;
             }
+
             let labels_of = |namespace: &str| {
                 let team = if namespace == "ns0" { teams[0] } else { teams[1] };
                 Labels::from([("team".to_owned(), if team { "x" } else { "y" }.to_owned())])
             };
+
             let of_pods = |since| pods.changes_since(since, now);
             let of_nodes = |since| nodes.changes_since(since, now);
             let cluster_view =
@@ -155,6 +164,7 @@ fn counters_that_follow_are_those_counted_anew() {
             let mut found = kept.query(&NODES, cluster_view());
             let held = |query: &CounterQuery| query.anti_affinity_terms().cloned().collect::<BTreeSet<Term>>();
             assert_eq!(held(&found), held(&want), "seed {seed}, step {now}");
+
             for counted in &asked {
                 // Sometimes skip a counter. It then misses changes, and must count all pods again.
                 if test_rng.one_in(5) {
@@ -168,6 +178,7 @@ fn counters_that_follow_are_those_counted_anew() {
             }
         }
     }
+
     assert!(told > 1_000 && zones == 3, "{told} pods in up to {zones} zones prove little");
 }
 
@@ -211,5 +222,6 @@ fn nodes_that_come_and_go_leave_nothing_behind() {
         });
         most = most.max(counter_cache.topology.count());
     }
+
     assert!(most < 70_000, "{most} nodes are remembered");
 }

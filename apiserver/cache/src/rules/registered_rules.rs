@@ -118,6 +118,7 @@ impl RegisteredRules {
                 by_namespace.entry(namespace.clone()).or_default().push(index);
             }
         }
+
         // An invalid selector, which no server writes, matches everything. That costs time and breaks no rule.
         let parsed = all
             .iter()
@@ -196,11 +197,13 @@ impl RegisteredRules {
                 keep
             });
         }
+
         all.extend(additions.iter().cloned());
         let next = RegisteredRules::new(all);
         if next.len() <= LIMIT {
             return (next, dropped);
         }
+
         let coarse = next.all.into_iter().map(|announcement| Announcement { labels: String::new(), ..announcement });
         let coarse = RegisteredRules::new(coarse.collect());
         if coarse.len() <= LIMIT { (coarse, dropped) } else { (RegisteredRules::everything(), dropped) }

@@ -39,6 +39,7 @@ fn a_pod_gets_the_conflict_keys_of_the_announcements_that_match_it() {
         RegisteredRules::decode(&RegisteredRules::new(all.to_vec()).encode()).expect("it comes back");
     let conflict_keys =
         |indexes: &[usize]| indexes.iter().fold(0, |conflict_keys, index| conflict_keys | all[*index].conflict_key());
+
     for (namespace, pod, want) in [
         ("a", labels(&[("x", "1")]), &[0][..]),
         ("b", labels(&[("x", "1")]), &[]),
@@ -51,6 +52,7 @@ fn a_pod_gets_the_conflict_keys_of_the_announcements_that_match_it() {
     ] {
         assert_eq!(registered_rules.conflict_keys_of(namespace, &pod), conflict_keys(want), "{namespace} {pod:?}");
     }
+
     for (asked, want) in [
         (one(&["a"], "x=1"), Some(&[0][..])),
         (one(&["b"], "x=1"), None),
@@ -65,6 +67,7 @@ fn a_pod_gets_the_conflict_keys_of_the_announcements_that_match_it() {
     ] {
         assert_eq!(registered_rules.covering(&asked), want.map(conflict_keys), "{asked:?}");
     }
+
     // A pod that matches a rule also matches every announcement that covers the rule. So both bindings share at least
     // one conflict key.
     let both = registered_rules.conflict_keys_of("c", &labels(&[("q", "1")]))

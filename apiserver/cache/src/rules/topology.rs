@@ -49,6 +49,7 @@ impl LabelDomains {
             let next = u32::try_from(self.numbers.len()).unwrap_or(NO_DOMAIN);
             *self.numbers.entry(value.clone()).or_insert(next)
         });
+
         if self.by_node.len() <= id {
             self.by_node.resize(id + 1, NO_DOMAIN);
         }
@@ -108,6 +109,7 @@ impl Topology {
         for (key, domains) in &mut self.by_label {
             domains.set(id, new, key);
         }
+
         self.changed.push(id);
     }
 

@@ -20,6 +20,7 @@ pub(super) async fn change(acme: &Acme, host: &str, value: &str, change: Change)
         Some(alias) => format!("{alias}."),
         None => format!("_acme-challenge.{}.", host.trim_start_matches("*.")),
     };
+
     match &dns.provider {
         Provider::Nameserver(address, key) => {
             let sent = tokio::time::timeout(REQUEST_TIMEOUT, update::send(address, key, &name, value, change)).await;
@@ -35,8 +36,10 @@ pub(super) async fn change(acme: &Acme, host: &str, value: &str, change: Change)
             if let Some(login) = login {
                 request = request.basic_auth(&login.user, Some(&login.password));
             }
+
             let body = json!({"fqdn": name, "value": value}).to_string();
             let answer = request.header("content-type", "application/json").body(body).send().await;
+
             // The answer's body could show a provider's token.
             match answer.map_err(|error| unreachable("acme-dns-url", error))?.status() {
                 status if status.is_success() => Ok(()),

@@ -84,6 +84,7 @@ impl Client {
             let session = Session { transport, directory, account: Some(account), nonce: None };
             Attempt { session, host, settings, proof: &mut proof }.run(record, journal).await
         };
+
         let limit = ATTEMPT_TIMEOUT + dns_wait(settings);
         let late = || Failure::passing(format!("the CA has not finished within {} s", limit.as_secs()));
         let outcome = tokio::time::timeout(limit, attempt).await.unwrap_or_else(|_| Err(late()));
@@ -91,6 +92,7 @@ impl Client {
             // A record that stays proves nothing for another order, so a failure must not cost the certificate.
             let _ = dns::change(settings, host, &proof, Change::Remove).await;
         }
+
         outcome
     }
 
@@ -130,6 +132,7 @@ impl Client {
         let wish = NewAccount { terms_of_service_agreed: true, contact: &contact, external_account_binding: binding };
         let answer = session.post(&directory.new_account, Some(&json!(wish))).await?;
         let account = answer.location()?;
+
         // A CA ignores the contact in a request for an account that exists.
         if answer.json::<Account>()?.contact.unwrap_or_default() != contact {
             session.account = Some(&account);
@@ -157,6 +160,7 @@ impl Attempt<'_> {
             Some(order) => (order.clone(), self.session.post(&order.url, None).await?),
             None => self.create(record, journal).await?,
         };
+
         let mut has_answered = false;
         let mut has_requested = false;
         let mut pause = POLL_PAUSES.0;
@@ -177,10 +181,12 @@ impl Attempt<'_> {
                 }
                 _ => {}
             }
+
             let demanded_pause = answer.demanded_pause();
             if demanded_pause > POLL_PAUSES.1 {
                 return Err(Failure { demanded_pause, ..Failure::passing("the CA needs more time for the order") });
             }
+
             sleep(Duration::from_secs(pause.max(demanded_pause).unsigned_abs())).await;
             pause = (pause * 2).min(POLL_PAUSES.1);
             answer = self.session.post(&order.url, None).await?;
@@ -191,18 +197,22 @@ impl Attempt<'_> {
         let directory = self.session.directory;
         let profile = self.settings.profile.as_deref();
         let offered: Vec<_> = directory.meta.iter().flat_map(|meta| &meta.profiles).flat_map(|it| it.keys()).collect();
+
         // A CA without profiles would ignore the field.
         if let Some(profile) = profile.filter(|profile| !offered.iter().any(|name| name == profile)) {
             return Err(Failure::lasting(format!("acme-profile is {profile}, but the CA offers {offered:?}")));
         }
+
         let is_renewal = directory.renewal_info.is_some() && record.validity_from(&self.settings.directory).is_some();
         let replaces = record.pair.id().filter(|_| is_renewal);
         let mut wish = NewOrder { identifiers: json!([{"type": "dns", "value": self.host}]), profile, replaces };
         let mut answer = self.session.post(&directory.new_order, Some(&json!(wish))).await;
+
         // A CA refuses to replace a certificate twice, or for another account.
         if answer.as_ref().is_err_and(|failure| !failure.keeps_order) && wish.replaces.take().is_some() {
             answer = self.session.post(&directory.new_order, Some(&json!(wish))).await;
         }
+
         let answer = answer?;
         let order = Order { url: answer.location()?, key: rcgen::KeyPair::generate()?.serialize_pem(), proof: None };
         journal.store(&order, None).await?;
@@ -226,10 +236,12 @@ impl Attempt<'_> {
         if authorization.status != Status::Pending {
             return Ok(());
         }
+
         let name = self.settings.method_for(self.host).name();
         let Some(offer) = authorization.challenges.into_iter().find(|offer| offer.r#type == name) else {
             return Err(Failure::lasting(format!("the CA does not offer the challenge {name}; change acme-challenge")));
         };
+
         self.publish(offer.token, order, journal).await?;
         if offer.status == Status::Pending {
             self.session.post(&offer.url, Some(&json!({}))).await?;
@@ -244,6 +256,7 @@ impl Attempt<'_> {
         if !is_plain || !(1..=256).contains(&token.len()) {
             return Err(Failure::lasting(format!("the CA's token is invalid: {token}")));
         }
+
         let host = self.host.to_owned();
         let answer = format!("{token}.{}", self.session.transport.thumbprint());
         let challenge = match self.settings.method_for(&host) {

@@ -106,10 +106,12 @@ impl Transport {
         let Some(parsed) = Url::parse(url).ok().filter(is_own) else {
             return Err(Failure::lasting(format!("the CA names a URL outside of the server of its directory: {url}")));
         };
+
         let mut request = self.http.request(method, parsed);
         if let Some(body) = body {
             request = request.header(CONTENT_TYPE, "application/jose+json").body(body);
         }
+
         let mut response = request.send().await.map_err(no_answer)?;
         let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(no_answer)? {
@@ -118,6 +120,7 @@ impl Transport {
             }
             body.extend_from_slice(&chunk);
         }
+
         Ok(Answer { status: response.status(), headers: response.headers().clone(), body })
     }
 }

@@ -44,6 +44,7 @@ pub(super) async fn send(address: &str, key: &TsigKey, name: &str, value: &str, 
     if change == Change::Remove {
         (record.dns_class, record.ttl) = (DNSClass::NONE, 0);
     }
+
     update.add_update(record);
     match exchange(address, key, update).await?.metadata.response_code {
         ResponseCode::NoError => Ok(()),
@@ -62,6 +63,7 @@ async fn zone_of(address: &str, key: &TsigKey, mut name: Name) -> Outcome<Name> 
         }
         name = name.base_name();
     }
+
     Err("it has no zone with this name".into())
 }
 

@@ -32,6 +32,7 @@ impl World {
             record: Record::default(),
         };
         assert_eq!(world.situation().decide(None), Step::Issue);
+
         world.store(world.situation().issue(host, None).expect("issued"));
         world
     }
@@ -162,6 +163,7 @@ fn the_cluster_replaces_its_own_certificate_for_a_reason() {
         ("no longer private", |world| world.settings = settings(&[]), true),
         ("damaged", |world| world.record.validity = None, true),
     ];
+
     for (name, change, is_replaced) in cases {
         let mut world = World::new("a.lan", &[("private-domains", "lan")]);
         change(&mut world);
@@ -188,6 +190,7 @@ fn no_hour_has_five_failures_even_if_each_attempt_crashes() {
             let Step::Wait(time) = world.step() else { panic!("no pause after {times:?}") };
             world.now = time;
         }
+
         assert!(times.windows(5).all(|five| five[4] - five[0] > 3_600), "{times:?}");
         assert_eq!((times[1] - times[0], times[11] - times[10]), (30, 8 * 3_600));
         assert_eq!((&world.record.pair, &world.record.challenge, world.record.order()), (&first, &None, None));
@@ -221,6 +224,7 @@ fn new_settings_end_our_pause_but_not_that_of_the_ca() {
     world.settings = settings(&email);
     world.fail(Failure { demanded_pause: DAY, ..Failure::passing("too many orders") });
     assert_eq!(world.step(), Step::Wait(NOW + DAY));
+
     world.settings = settings(&[DIRECTORY]);
     assert_eq!(world.step(), Step::Wait(NOW + DAY));
     world.settings = settings(&[("acme-directory", "https://other.example")]);
@@ -234,9 +238,11 @@ fn nothing_is_ordered_without_the_port_or_with_a_bad_setting() {
     world.has_http = false;
     assert!(matches!(world.step(), Step::Wait(_)) && world.record.challenge.is_none());
     assert!(world.problem().contains("http-01 needs port 80"), "{}", world.problem());
+
     world.settings = settings(&[DIRECTORY, ("acme-challenge", "tls-alpn-01"), ("private-domains", "example org")]);
     assert!(matches!(world.step(), Step::Wait(_)));
     assert!(world.problem().contains("invalid value"), "{}", world.problem());
+
     world.settings = settings(&[DIRECTORY, ("acme-challenge", "tls-alpn-01")]);
     assert_eq!((world.step(), world.problem()), (Step::Order, ""));
 }
@@ -246,15 +252,18 @@ fn a_certificate_of_a_ca_serves_until_there_is_a_better_one() {
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
     world.succeed(NOW);
     assert_eq!(world.step(), Step::Wait(NOW + 59 * DAY));
+
     world.settings = settings(&[DIRECTORY, ("acme-email", "ops@example.org")]);
     assert_eq!(world.step(), Step::Wait(NOW + 59 * DAY));
     world.settings = settings(&[("acme-directory", "https://other.example")]);
     assert_eq!(world.step(), Step::Order);
+
     world.settings = settings(&[("private-domains", "example.org")]);
     assert_eq!(world.step(), Step::Issue);
     world.settings = settings(&[]);
     world.now += 89 * DAY;
     assert_eq!(world.step(), Step::Wait(i64::MAX), "the clock may be ahead");
+
     world.request();
     assert_eq!(world.step(), Step::Issue);
     world.settings = settings(&[DIRECTORY]);
@@ -284,6 +293,7 @@ fn a_certificate_without_a_route_stays_for_a_week() {
     assert_eq!(retire(&unused, at(NOW + KEPT)), Step::Delete);
     assert!(matches!(retire(&unused, at(NOW).after(0, (NOW + 900 * DAY) * 1_000)), Step::Wait(_)));
     assert!(matches!(retire(&unused, at(NOW - DAY)), Step::Store(_)));
+
     world.store(*unused);
     assert_eq!((world.step(), world.record), (Step::Wait(NOW + 59 * DAY), used));
 }
@@ -343,6 +353,7 @@ fn the_renewal_follows_the_advice_of_the_ca() {
         let waited = World::with_life(9 * DAY).until_order(&answer) - NOW;
         assert!(due.contains(&waited), "{name}: {waited}");
     }
+
     // Advice holds while the CA is away, and new advice replaces it.
     for (later, due) in [(Err(Failure::passing("away")), 3 * DAY..=4 * DAY), (window(-2, -1), DAY..=DAY)] {
         let mut world = World::with_life(9 * DAY);

@@ -35,6 +35,7 @@ pub async fn save(run: &Run, job: ClaimsJob<'_>) -> Attempt<Vec<ClaimCopy>> {
     let _step = run.shelf.step(namespace, "a move, a restore or another backup uses a claim");
     let _turn = cluster.turns.take(reading_turns(job.claims)).await;
     let _step = run.shelf.step(namespace, "a node reads claims");
+
     // The claims may have moved while earlier groups were saved. If one is gone, the next attempt leaves it out.
     let present = job.claims.iter().map(|seen| cluster.claim(namespace, seen.name()));
     let claims = present.collect::<Attempt<Vec<Claim>>>().map_err(|gone| Setback::Retry(gone.message().to_owned()))?;
@@ -47,6 +48,7 @@ pub async fn save(run: &Run, job: ClaimsJob<'_>) -> Attempt<Vec<ClaimCopy>> {
         password: job.into.password.clone(),
         max_pause_ms: u64::from(run.plan.spec.max_pause_seconds.unwrap_or(DEFAULT_MAX_PAUSE_SECONDS)) * 1_000,
     };
+
     // A node knows the use of a claim's disk without a walk.
     let measure_ms = if copies.iter().all(|copy| copy.disk_bytes.is_some()) { 0 } else { MEASURE_MS };
     let nodes = [node];
@@ -62,6 +64,7 @@ pub async fn save(run: &Run, job: ClaimsJob<'_>) -> Attempt<Vec<ClaimCopy>> {
         until_report(run, &mut agent).await
     });
     let Some(Report::Saved { time_ms, snapshots }) = report.await? else { return Err(wrong_answer(node)) };
+
     // A directory that the claim has left lacks the writes on the new node.
     cluster.registry().catch_up().await?;
     let has_stayed =
@@ -69,6 +72,7 @@ pub async fn save(run: &Run, job: ClaimsJob<'_>) -> Attempt<Vec<ClaimCopy>> {
     if snapshots.len() != copies.len() || !claims.iter().all(has_stayed) {
         return Err(Setback::Wait("it has moved during its backup".to_owned()));
     }
+
     let saved = sources.into_iter().zip(snapshots).map(|(source, saved)| ClaimCopy {
         name: source.claim.name,
         uid: source.claim.uid,
@@ -110,5 +114,6 @@ async fn until_report(run: &Run, agent: &mut Agent) -> Attempt<Option<Report>> {
             return Err(Setback::Retry(format!("its node has read nothing for {} hours", STALLED.as_secs() / 3_600)));
         }
     }
+
     Err(Setback::Retry("the plan is deleted".to_owned()))
 }

@@ -46,6 +46,7 @@ async fn run_in(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
         command: hook.command.clone(),
         ..ExecStart::default()
     };
+
     let pods = PodStreams::new(Arc::clone(&run.cluster.chain), Arc::clone(&run.cluster.tunnels));
     let outputs = Outputs { stdout: true, stderr: true, tty: false };
     let mut frames = pods.open_exec(&author, start, outputs, futures_util::stream::pending()).await?;
@@ -64,5 +65,6 @@ async fn run_in(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
             _ => {}
         }
     }
+
     Err(Setback::Wait("the connection has ended before the program".to_owned()))
 }

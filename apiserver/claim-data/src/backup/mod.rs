@@ -95,6 +95,7 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
         ended = protect::attempt(run.shelf.clone(), run.clone(), plan.clone()) => ended,
         never = progress => never,
     };
+
     let kind = plan.kind();
     let meta = &plan.metadata;
     let Some(outcome) = outcome else {
@@ -102,10 +103,12 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
         tokio::time::sleep(REST_PAUSE).await;
         return Ok(());
     };
+
     at_step("finished", &meta.name).await;
     for (reason, sentence) in outcome.warnings {
         cluster.warn(kind, meta, reason, sentence);
     }
+
     if !outcome.failures.is_empty() {
         cluster.warn(kind, meta, "BackupFailed", status.message.clone());
     } else if outcome.manifest.is_some_and(|manifest| !manifest.missing.is_empty()) {
@@ -113,5 +116,6 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
     } else {
         cluster.normal(kind, meta, "BackupCompleted", status.message.clone());
     }
+
     cluster.write_status(kind, meta, &status).await
 }

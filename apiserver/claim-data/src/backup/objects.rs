@@ -45,6 +45,7 @@ fn objects(run: &Run, author: &User, manifest: &mut Manifest) -> Vec<u8> {
     let own = (Kind::Namespace, Vec::from_iter(cache.get(Kind::Namespace, &namespace)));
     let mut lines = Vec::new();
     let mut denied = BTreeSet::new();
+
     for (kind, entries) in
         [own].into_iter().chain(cache.in_namespace(&namespace)).filter(|(kind, _)| *kind != Kind::Event)
     {
@@ -56,12 +57,14 @@ fn objects(run: &Run, author: &User, manifest: &mut Manifest) -> Vec<u8> {
             if manifest.is_partial && !(kind == Kind::PersistentVolumeClaim && is_chosen) {
                 continue;
             }
+
             let api = run.cluster.chain.extensions.resource_of(kind, &entry.key);
             if run.cluster.chain.access.check(author, &[right_to_read(api.group(), api.plural(), &namespace)]).is_err()
             {
                 denied.insert(api.plural().to_owned());
                 continue;
             }
+
             let saved = SavedObject {
                 group: api.group().to_owned(),
                 resource: api.plural().to_owned(),
@@ -72,6 +75,7 @@ fn objects(run: &Run, author: &User, manifest: &mut Manifest) -> Vec<u8> {
             manifest.objects += 1;
         }
     }
+
     manifest.lacks_kinds = !denied.is_empty();
     let author = &author.name;
     manifest

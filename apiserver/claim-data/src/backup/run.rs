@@ -93,6 +93,7 @@ impl Run {
         });
         let mut words: Vec<String> = steps.collect();
         let mut status = written.clone();
+
         if status.phase == Phase::Copying {
             status.unfinished = crate::decide::plan::unfinished(&written).to_owned();
             words.insert(0, format!("backup {} is being made", status.unfinished));
@@ -102,6 +103,7 @@ impl Run {
         } else {
             status.phase = Phase::Waiting;
         }
+
         status.message = words.join("; ");
         if status != *written && self.cluster.write_status(self.plan.kind(), &self.plan.metadata, &status).await.is_ok()
         {
@@ -130,6 +132,7 @@ impl Origin for Run {
         } else {
             rights.push(objects::right_to_read("", Kind::PersistentVolumeClaim.plural(), namespace));
         }
+
         let allowed = self.cluster.chain.access.check(&self.author()?, &rights);
         allowed.map_err(|status| Setback::Fail(format!("the plan's author lacks a right: {}", status.message())))?;
         Destination::check_use(&self.cluster, self.shelf.name(), own)

@@ -34,6 +34,7 @@ pub async fn save(run: &Run, into: &LockedRepository, manifest: Manifest) -> Att
         (STORE_FILE.to_owned(), Box::new(Reader::new(store_pieces))),
         (KEYS_FILE.to_owned(), Box::new(Reader::new(key_pieces))),
     ];
+
     // If this fails, a file lacks the mark of its end, and the backup does not complete.
     let feed = async move {
         let unreadable = |why: String| Setback::Wait(format!("read the store: {why}"));
@@ -45,6 +46,7 @@ pub async fn save(run: &Run, into: &LockedRepository, manifest: Manifest) -> Att
                 let _ = store.send(Bytes::copy_from_slice(piece.blob())).await;
             }
         }
+
         let _ = store.send(Bytes::new()).await;
         // The keys are read after the content, so that they include a key that was made meanwhile.
         let _ = keys.send(cluster_keys::backup(&cluster.keeper.export()?).into()).await;

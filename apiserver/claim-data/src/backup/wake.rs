@@ -69,6 +69,7 @@ async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> 
         } else if lacking < fewest {
             (fewest, since) = (lacking, Instant::now());
         }
+
         if let Some(obstacle) = lasting_obstacle(&workload) {
             return Err(Setback::Retry(obstacle));
         } else if since.elapsed().as_secs() >= u64::from(MAX_WAKE_TIMEOUT_S) {
@@ -76,6 +77,7 @@ async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> 
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
+
     Ok(())
 }
 

@@ -96,6 +96,7 @@ impl Request {
                 let why = "is no directory of a node, so minipod neither moves nor restores its data";
                 return Err(Setback::Fail(format!("persistentvolumeclaim {name:?} {why}")));
             }
+
             if is_ephemeral(&claim) {
                 return Err(Setback::Fail(format!(
                     "persistentvolumeclaim {name:?} is ephemeral: it ends with its pod"
@@ -115,12 +116,14 @@ impl Request {
             }
             Request::Move(_) => Group::moving(cluster.cache(), &first),
         };
+
         if group.claims.len() > MAX_CLAIMS {
             let count = group.claims.len();
             return Err(Setback::Fail(format!(
                 "{count} claims would have to change at once: want at most {MAX_CLAIMS}"
             )));
         }
+
         status.change(|progress| {
             progress.claims = group.names();
             if progress.from_node.is_empty() {
@@ -135,6 +138,7 @@ pub async fn begin(cluster: &Cluster, request: &Request, status: &Status, group:
     if let Some(deleted) = group.claims.iter().find(|claim| claim.meta().deletion_timestamp.is_some()) {
         return Err(Setback::Fail(format!("persistentvolumeclaim {:?} is being deleted", deleted.name())));
     }
+
     let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
     let group = if request.is_promotion() { group } else { future_pods::add_to(cluster, &group).await };
     let images = wanted_by(cluster.cache(), &group.pods);
@@ -148,12 +152,14 @@ pub async fn begin(cluster: &Cluster, request: &Request, status: &Status, group:
         let why = "has no data yet: it gets its node with its first pod";
         return Err(Setback::Fail(format!("persistentvolumeclaim {:?} {why}", spec.claim)));
     };
+
     // Another move has taken the claim along with a second claim of its pod.
     let has_left = spec.node.is_empty() && node != status.get().from_node;
     if has_left || (node == spec.node && !spec.promote) {
         status.change(|progress| node.clone_into(&mut progress.to_node));
         return Ok(Begun::Done(format!("the data is on node {node} already")));
     }
+
     if spec.promote { beginning.promote(spec).await } else { beginning.move_away(spec).await }
 }
 
@@ -199,19 +205,23 @@ impl Beginning<'_> {
         if status.has_cause(data_kinds::DRAIN) && !is_drained(cluster.cache(), &from) {
             return Ok(Begun::Needless);
         }
+
         let way_out = "promote its standby copy, or restore a backup";
         if let Some(lost) = self.group.claims.iter().find(|claim| claim.is_lost() || state.is_none()) {
             return Err(Setback::Fail(format!("persistentvolumeclaim {:?} is Lost: {way_out}", lost.name())));
         }
+
         cluster.check_node(&from).map_err(|it| Setback::Wait(format!("{}: wait for it, {way_out}", it.message())))?;
         if state.is_some_and(|node| !node.declares(features::CLAIM_WORK)) {
             return Err(Setback::Fail(format!("no node fits: the agent of node {from} is too old to send data")));
         }
+
         let place = Some(status.place(cluster).await);
         let found = cluster.inspect(&from, &self.copies(), MEASURE_MS).await?;
         if let Some((claim, _)) = self.group.claims.iter().zip(&found.claims).find(|(_, found)| !found.exists) {
             return Err(Setback::Retry(format!("node {from} has no directory for claim {}", claim.name())));
         }
+
         let data_bytes: Vec<u64> = found.claims.iter().map(|it| it.bytes).collect();
         let target = self.choose(self.rank(&spec.node, &from, &[])?, &data_bytes, WithoutImage::Refuse).await?.name;
         self.announce(&target, data_bytes.iter().sum()).await?;
@@ -232,12 +242,14 @@ impl Beginning<'_> {
             };
             return Err(Setback::Fail(format!("persistentvolumeclaim {:?} has {why}: restore a backup", spec.claim)));
         };
+
         if !spec.node.is_empty() && spec.node != copy.node {
             return Err(Setback::Fail(format!("spec.node: the standby copy is on node {}", copy.node)));
         }
         if let Some(why) = Group::moving(cluster.cache(), &self.first).host_path_obstacle(&copy.node) {
             return Err(Setback::Fail(why));
         }
+
         let ended = self.fence()?;
         let survivors = if ended.is_none() { self.claims_with_data().await? } else { Vec::new() };
         if survivors.len() == self.group.claims.len() {
@@ -248,27 +260,33 @@ impl Beginning<'_> {
                 format!("minictl volume move {} takes it to the standby's node, and loses nothing", spec.claim);
             return Err(Setback::Fail(format!("node {from} works and has the data: {advice}")));
         }
+
         if !cluster.cache().has(Kind::Node, &copy.node) {
             return Err(Setback::Fail(format!("node {}, which had the copy, is deleted: restore a backup", copy.node)));
         }
+
         if !survivors.is_empty() {
             // These claims leave good data behind, because their pods also have a claim that is lost.
             let group = &Group { claims: survivors, pods: Vec::new() };
             let verification = Verification { cluster, group, target: &copy.node, has_turn: true };
             cluster.while_heard(&[&from, &copy.node], verification.run()).await?;
         }
+
         // A node may be away without being marked as silent. After the hold, that would use up an attempt.
         let found = cluster.inspect(&copy.node, &self.copies(), 0).await?;
         let copies = idle::copies_to_promote(cluster, &self.group.claims).await?;
+
         // A store that comes from a backup names a snapshot that the node has replaced since.
         let newer = found.newest_snapshot.filter(|newest| recorded.iter().all(|copy| copy.snapshot < *newest));
         let recorded_ms = copies.iter().map(|copy| copy.time_ms()).min().unwrap_or_default();
         let since = Time::from_unix_ms(recorded_ms.max(self.time_of_snapshot_ms(newer)));
         status.change(|progress| progress.data_time = Some(since));
+
         let message = format!(
             "the standby copy on node {} is now the claim's data: writes on node {from} since {since} are missing",
             copy.node
         );
+
         let source = Source::Standby(copies.iter().map(|copy| newer.unwrap_or(copy.snapshot)).collect());
         let change = self.change(copy.node, source, (PROMOTED, message));
         Ok(Begun::Change(Box::new(Change { ended, former: Role::SetAside, ..change })))
@@ -293,6 +311,7 @@ impl Beginning<'_> {
         if self.group.claims.iter().filter_map(Claim::node).any(|other| other != node) {
             return Err(Setback::Fail("the claims are on several nodes: restore those of each node apart".to_owned()));
         }
+
         let state = self.cluster.node_state(node);
         match proof(state.node.as_ref(), state.has_lease_ended, &self.group) {
             Proof::FromAgent => Ok(None),

@@ -79,6 +79,7 @@ impl Beginning<'_> {
                 Err(setback) => return tried.into_iter().min_by_key(|node| node.missing_images.len()).ok_or(setback),
             };
             self.status.set(Phase::Waiting, format!("node {name} is getting the images of the pods"));
+
             let node = ChosenNode { missing_images: supply.missing_on(&name).await?, name };
             let Some(why) = node.missing_images.first() else { return Ok(node) };
             ranking.nodes.retain(|other| *other != node.name);

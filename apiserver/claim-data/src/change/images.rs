@@ -73,6 +73,7 @@ impl ImageSupply<'_> {
         if image.policy == NEVER {
             return Ok(Some("imagePullPolicy is Never: load it with minictl image load".to_owned()));
         }
+
         let mut first_refusal = None;
         let mut logins = image.secrets.clone();
         logins.push(Default::default());
@@ -82,6 +83,7 @@ impl ImageSupply<'_> {
             let Some(refusal) = self.refusal(node, Request::ImagePull(pull)).await? else { return Ok(None) };
             first_refusal.get_or_insert(refusal.message().to_owned());
         }
+
         Ok(first_refusal)
     }
 

@@ -71,14 +71,17 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
         }
     };
     let stored = status.get();
+
     // The writer of the status never ends by itself.
     let outcome = tokio::select! {
         outcome = Box::pin(attempts(cluster, &request, &status)) => outcome,
         () = status.keep_written(cluster, stored) => return Ok(()),
     };
+
     if let (Request::Restore(spec), Some(parts)) = (&request, status.suspect_parts.get()) {
         care::after_damage(cluster, spec, &status.meta.namespace, parts.clone());
     }
+
     match outcome {
         Ok(Some(message)) => {
             // A second run of the job could repeat a restore, so a lost warning must not keep it from finishing.
@@ -109,6 +112,7 @@ async fn attempts(cluster: &Cluster, request: &Request, status: &Status) -> Resu
         let name = request_turn(&sort, &status.meta.namespace, request.first_claim());
         first_in_line = Some(status.turn(cluster, vec![name], &format!("an earlier {sort}")).await);
     }
+
     let begun = Instant::now();
     let mut failures = 0;
     loop {
@@ -118,11 +122,13 @@ async fn attempts(cluster: &Cluster, request: &Request, status: &Status) -> Resu
         };
         tracing::info!(name = status.meta.name, reason = setback.message(), "an attempt to change claims has failed");
         failures += u32::from(matches!(setback, Setback::Retry(_)) || status.get().phase == Phase::Switching);
+
         // The transaction may have succeeded although its answer was lost. The next attempt finds that out.
         let is_certain = cluster.registry().catch_up().await.is_ok() && !is_committed(cluster, request, status);
         if is_certain && (failures >= ATTEMPTS || matches!(setback, Setback::Fail(_))) {
             return Err(setback.message().to_owned());
         }
+
         status.set(Phase::Waiting, setback.message().to_owned());
         tokio::time::sleep(if request.is_promotion() { RETRY_PAUSE } else { pause_after(begun) }).await;
     }
@@ -152,10 +158,12 @@ async fn attempt(
         } else {
             status.turn(cluster, changing_turns(&wanted.claims), "another move or restore").await
         };
+
         let group = request.group(cluster, status)?;
         if uids(&group.claims) != uids(&wanted.claims) {
             return Err(Setback::Wait("the pods of the claim have changed".to_owned()));
         }
+
         switch::release(cluster, &group, request.is_promotion()).await?;
         let mut change = match Box::pin(begin::begin(cluster, request, status, group.clone())).await? {
             Begun::Change(change) => change,
@@ -170,10 +178,12 @@ async fn attempt(
             // If this fails too, the next attempt or the upkeep ends the hold.
             let _ = switch::release(cluster, &group, request.is_promotion()).await;
         }
+
         stopped = Some(switched?);
         at_step("committed", request.first_claim()).await;
         upkeep::remove_pushed_out(cluster, &group.claims).await;
     }
+
     *first_in_line = None;
     let first = cluster.claim(&status.meta.namespace, request.first_claim())?;
     Ok(Some(until_started(cluster, &first, stopped, status).await))
@@ -191,12 +201,14 @@ async fn until_started(cluster: &Cluster, first: &Claim, stopped: Option<switch:
     if stopped.as_ref().is_some_and(|stopped| stopped.lacks_images) {
         return done;
     }
+
     let begun = Instant::now();
     while begun.elapsed() < START_TIMEOUT {
         let pods: Vec<Pod> = Group::around(cluster.cache(), first, |_| true).real_pods().cloned().collect();
         if let Some(pod) = pods.iter().find(|pod| lacks_image(pod)) {
             return format!("{done}, but pod {} cannot get an image: ask minictl why", pod.name());
         }
+
         let is_running = |pod: &Pod| pod.phase() == minipod_proto::Phase::Running;
         // A controller needs a moment for the successor of a pod. A user may also have scaled it down meanwhile.
         let is_complete =
@@ -212,6 +224,7 @@ async fn until_started(cluster: &Cluster, first: &Claim, stopped: Option<switch:
         }
         tokio::time::sleep(POLL.max(begun.elapsed() / 20)).await;
     }
+
     format!("{done}, but a pod of claim {} does not run yet: ask minictl why", first.name())
 }
 

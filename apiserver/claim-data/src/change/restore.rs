@@ -33,11 +33,13 @@ impl Beginning<'_> {
             let advice = "restore into a new claim, or say overwrite to replace its data";
             return Err(Setback::Fail(format!("persistentvolumeclaim {:?} exists: {advice}", used.name())));
         }
+
         let namespace = source_namespace(spec, &status.meta.namespace);
         let is_own = namespace == status.meta.namespace;
         if !is_own {
             self.check_rights(spec).map_err(|setback| setback.about("spec.fromNamespace"))?;
         }
+
         let ended = self.fence()?;
         let place = Some(status.place(cluster).await);
         let destination = Destination::open(cluster, &spec.destination).await?;
@@ -52,6 +54,7 @@ impl Beginning<'_> {
         if !spec.overwrite {
             self.check_standby_is_older(&saved).await?;
         }
+
         // The restores of two claims of one pod must choose the same node.
         let of_pods = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
         let names = of_pods.map(|claim| request_turn("choice", &status.meta.namespace, claim)).collect();
@@ -60,6 +63,7 @@ impl Beginning<'_> {
         self.check_no_pod_is_stranded(spec, &target, &missing_images)?;
         self.announce(&target, saved.iter().map(|copy| copy.bytes).sum()).await?;
         drop(choosing);
+
         let since = Time::from_unix_ms(saved.iter().map(|it| it.time_ms).min().unwrap_or_default());
         status.change(|progress| progress.data_time = Some(since));
         let event = ("Restored", format!("node {target} has the data of backup {}, as of {since}", backup.name));
@@ -74,6 +78,7 @@ impl Beginning<'_> {
             Ok(())
         };
         cluster.change_claims(&self.group.claims, &[], note_backup).await?;
+
         let former = self.role_after_restore(ended.is_some());
         let source = Source::from_backup(cluster, &self.group, &target, destination, namespace, &saved).await?;
         let change = self.change(target, source, event);
@@ -87,16 +92,19 @@ impl Beginning<'_> {
         if !spec.node.is_empty() && spec.node != target {
             return Err(refusal(format!("spec.node is {}", spec.node)));
         }
+
         if let Some(other) = self.node_of_siblings().filter(|other| *other != target) {
             return Err(refusal(format!(
                 "the pods have other claims on node {other}: first move them all to {target}"
             )));
         }
+
         let ended = self.fence()?;
         self.rank(&target, "", &[])
             .map_err(|setback| setback.about(&format!("the replaced data is on node {target}")))?;
         let _place = self.status.place(cluster).await;
         cluster.while_heard(&[&target], revive(cluster, &self.group, &target, None)).await?;
+
         let missing_images = self.image_supply(WithoutImage::GoOn).missing_on(&target).await?;
         self.check_no_pod_is_stranded(spec, &target, &missing_images)?;
         upkeep::remove_surplus(cluster, &self.group.claims, None).await?;
@@ -138,6 +146,7 @@ impl Beginning<'_> {
         let siblings = self.node_of_siblings();
         let wanted = if spec.node.is_empty() { siblings.as_deref().unwrap_or_default() } else { &spec.node };
         let ranking = self.rank(wanted, "", &[self.node(), saved.first().map_or("", |copy| &copy.node)])?;
+
         // A backup of an earlier release has only the lengths of the files, and they may need far less room.
         let most_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(copy.bytes)).collect();
         let least_bytes: Vec<u64> = saved.iter().map(|copy| copy.disk_bytes.unwrap_or(0)).collect();
@@ -158,6 +167,7 @@ impl Beginning<'_> {
             if !self.cluster.cache().has(Kind::Node, &copy.node) {
                 continue;
             }
+
             // After a restore of the whole cluster, the record is old, and a new machine may have that node's name.
             let found = self.cluster.inspect(&copy.node, &[CopyName::of(claim)], 0).await.ok();
             let newest_ms = self.time_of_snapshot_ms(found.as_ref().and_then(|found| found.newest_snapshot));
@@ -165,6 +175,7 @@ impl Beginning<'_> {
             if is_gone || copy.time_ms().max(newest_ms) <= saved_ms {
                 continue;
             }
+
             let name = claim.name();
             self.status.change(|progress| progress.newer_standby = Some(name.to_owned()));
             return Err(Setback::Fail(format!(
@@ -173,6 +184,7 @@ impl Beginning<'_> {
                 copy.node
             )));
         }
+
         Ok(())
     }
 

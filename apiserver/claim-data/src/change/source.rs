@@ -89,6 +89,7 @@ impl Source {
                 pipes.push(None);
                 continue;
             }
+
             let from = claim.node().unwrap_or_default();
             let mut receiver =
                 Agent::start(&cluster.tunnels, target, &Work::Receive { claim: CopyName::of(claim) }).await?;
@@ -96,6 +97,7 @@ impl Source {
             sender.connect(&mut receiver);
             pipes.push(Some(Pipe { sender, receiver }));
         }
+
         let disks =
             Group { claims: group.claims.iter().filter(|it| has_standby(it)).cloned().collect(), pods: Vec::new() };
         Ok(Source::Node(Box::new(FromNode { pipes, disks, disk_progress: Arc::default() })))
@@ -122,6 +124,7 @@ impl Source {
             agent.serve(minipod_backup::read_only(destination.files(namespace)));
             restores.push(agent);
         }
+
         Ok(Source::Backup(FromBackup { restores, destination: Some(Box::new(destination)) }))
     }
 
@@ -174,6 +177,7 @@ impl Source {
             }
             Source::Backup(_) | Source::Standby(_) | Source::Replaced => {}
         }
+
         Ok(())
     }
 
@@ -189,12 +193,14 @@ impl Source {
             let work = Work::Promote { claim: CopyName::of(claim), snapshot, next_epoch: epoch };
             sealed_path(Agent::ask(&cluster.tunnels, target, &work).await?, target)
         };
+
         let mut paths = Vec::new();
         match self {
             Source::Node(from) => {
                 if !from.disks.claims.is_empty() && !Bug::LastCopySkipped.is_planted() {
                     standby::round(cluster, &from.disks, target, &from.disk_progress).await?;
                 }
+
                 for (claim, pipe) in group.claims.iter().zip(&mut from.pipes) {
                     paths.push(match pipe {
                         Some(pipe) => pipe.complete(epoch).await?,
@@ -218,6 +224,7 @@ impl Source {
             }
             Source::Replaced => paths = revive(cluster, group, target, Some(epoch)).await?,
         }
+
         Ok(paths)
     }
 }

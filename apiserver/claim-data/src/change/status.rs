@@ -99,9 +99,11 @@ impl Status {
             if written.phase != Phase::Copying && self.get() == written {
                 self.changed.notified().await;
             }
+
             tokio::time::sleep(WRITE_EVERY).await;
             let counters = lock(&self.counters).clone();
             let counted: u64 = counters.iter().map(|counter| counter.load(Ordering::Relaxed)).sum();
+
             // Each later pass counts from zero again.
             self.change(|progress| {
                 progress.done_bytes = progress.done_bytes.max(counted);
@@ -110,6 +112,7 @@ impl Status {
             if self.get() == written {
                 continue;
             }
+
             // Thousands of new requests of one team must not fill the store's queue.
             let _turn = cluster.turns.take(vec![format!("status in {}", self.meta.namespace)]).await;
             let present = self.get();

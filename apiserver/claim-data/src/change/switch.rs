@@ -60,6 +60,7 @@ pub async fn release(cluster: &Cluster, group: &Group, has_turn: bool) -> Attemp
     if !group.claims.iter().any(is_held) {
         return Ok(());
     }
+
     let _turn = if has_turn { None } else { Some(cluster.turns.take(uids(&group.claims)).await) };
     let release = |_, claim: &mut Claim| {
         if claim.data().hold.is_some() {
@@ -94,21 +95,25 @@ impl Switch<'_> {
         if !matches!(self.change.source, Source::Standby(_)) {
             at_step("copying", &subject).await;
         }
+
         let (_turn, reading) = self.copy_until_pods_may_end().await?.unzip();
         at_step("copied", &subject).await;
         let since = Instant::now();
         let hold = self.hold().await?;
         at_step("held", &subject).await;
+
         let pods = self.end_pods().await?;
         let _reading = self.until_pods_have_ended(reading).await?;
         if Bug::OldCopyDeletedEarly.is_planted() {
             self.delete_old_copies().await?;
         }
+
         at_step("stopped", &subject).await;
         let Change { group, target, source, .. } = &mut *self.change;
         let paths = source.complete(cluster, group, target, hold.epoch).await?;
         at_step("sealed", &subject).await;
         self.commit(&hold, &paths).await?;
+
         let Change { event: (_, done), missing_images, .. } = &*self.change;
         let message = [std::slice::from_ref(done), missing_images].concat().join("; ");
         Ok(Stopped { pods, since, message, lacks_images: !missing_images.is_empty() })
@@ -129,6 +134,7 @@ impl Switch<'_> {
         if matches!(self.change.source, Source::Standby(_)) {
             return self.refusal_of_budgets().await?.map_or(Ok(None), |refusal| Err(Setback::Wait(refusal)));
         }
+
         let begun = Instant::now();
         loop {
             self.copy().await?;
@@ -154,6 +160,7 @@ impl Switch<'_> {
         if is_move {
             Box::pin(self.verify_standby_copies()).await?;
         }
+
         self.change.source.catch_up(cluster, &self.change.target).await?;
         if is_move {
             // During a long copy the node may have collected an image, or the pods may have got another one.
@@ -164,6 +171,7 @@ impl Switch<'_> {
                 return Err(Setback::Retry(why));
             }
         }
+
         drop(place);
         Ok(())
     }
@@ -190,6 +198,7 @@ impl Switch<'_> {
     async fn turns_if_pods_may_end(&self) -> Attempt<Option<(Turn, Turn)>> {
         let cluster = self.cluster;
         let claims = &self.change.group.claims;
+
         // A promotion may have come first.
         cluster.check_same_copies(claims).await?;
         let mut refusal = self.refusal_of_budgets().await?;
@@ -201,6 +210,7 @@ impl Switch<'_> {
                 return Ok(Some((turn, reading)));
             }
         }
+
         self.status.set(Phase::Waiting, refusal.unwrap_or_else(|| "a backup of the claim is running".to_owned()));
         Ok(None)
     }
@@ -209,12 +219,14 @@ impl Switch<'_> {
         if self.change.ended.is_some() {
             return Ok(None);
         }
+
         for pod in self.present().bound_pods() {
             match self.evict(pod, true).await {
                 Err(refusal @ (ApiError::Budget { .. } | ApiError::Denied(_))) => return Ok(Some(refusal.to_string())),
                 other => other?,
             }
         }
+
         Ok(None)
     }
 
@@ -235,6 +247,7 @@ impl Switch<'_> {
         if status.has_cause(data_kinds::DRAIN) && !is_drained(cluster.cache(), from) {
             return Err(Setback::Wait(format!("node {from} is no longer cordoned")));
         }
+
         let present = group.claims.iter().map(|claim| cluster.claim(claim.namespace(), claim.name()));
         let used = present.map(|claim| Ok(claim?.data().last_epoch)).collect::<Attempt<Vec<u64>>>()?;
         let hold = Hold {
@@ -243,12 +256,14 @@ impl Switch<'_> {
             node: change.target.clone(),
             epoch: used.into_iter().max().unwrap_or(0) + 1,
         };
+
         // After a restore of the store, the node may have this epoch already. A failed attempt would delete that copy.
         let next: Vec<CopyName> = group.claims.iter().map(|claim| CopyName::of(claim).at(hold.epoch)).collect();
         let inspection = Agent::inspect(&cluster.tunnels, &hold.node, &next, 0).await?;
         if inspection.claims.iter().any(|found| found.exists) {
             return Err(Setback::Wait(format!("node {} has a newer copy that is not recorded yet", hold.node)));
         }
+
         let now = cluster.registry().now();
         let set = |_, claim: &mut Claim| {
             let data = claim.data();
@@ -262,6 +277,7 @@ impl Switch<'_> {
             Ok(())
         };
         cluster.change_claims(&group.claims, self.guards(), set).await?;
+
         // The cache has the hold now, and so every pod that was bound before it.
         let moving = uids(&group.claims);
         let around = |claim: &Claim| uids(&Group::around(cluster.cache(), claim, Claim::is_directory).claims);
@@ -269,6 +285,7 @@ impl Switch<'_> {
         if is_move && group.claims.iter().flat_map(around).any(|uid| !moving.contains(&uid)) {
             return Err(Setback::Wait("the pods of the claim have changed".to_owned()));
         }
+
         status.set(Phase::Switching, format!("the pods end, and node {} gets the rest of the data", change.target));
         Ok(hold)
     }
@@ -287,6 +304,7 @@ impl Switch<'_> {
             }
             return Ok(count);
         }
+
         for pod in present.bound_pods() {
             // A budget that allows each pod alone, but not all of them, would stop every attempt here.
             self.evict(pod, false).await.map_err(|error| match error {
@@ -294,6 +312,7 @@ impl Switch<'_> {
                 other => other.into(),
             })?;
         }
+
         Ok(count)
     }
 
@@ -305,6 +324,7 @@ impl Switch<'_> {
             if pod.is_none() && !self.is_used().await? {
                 break;
             }
+
             if begun.elapsed() > BACKUPS_WAIT {
                 reading = None;
                 let pod = pod.as_deref().unwrap_or("a deleted pod");
@@ -312,6 +332,7 @@ impl Switch<'_> {
             }
             tokio::time::sleep((begun.elapsed() / 20).clamp(POLL, MAX_POLL)).await;
         }
+
         Ok(reading.or_else(|| self.cluster.turns.try_take(reading_turns(&self.change.group.claims))))
     }
 
@@ -341,12 +362,14 @@ impl Switch<'_> {
             if claim.data().hold.as_ref() != Some(hold) {
                 return Err(Setback::Wait("another API server has ended the hold".to_owned()));
             }
+
             let path = paths.get(position).filter(|path| claims::is_path_for(path, &copy_id(claim.uid(), hold.epoch)));
             let path = path.ok_or_else(|| wrong_answer(&hold.node))?;
             let takes_standby = change.source.takes_standby(claim);
             if change.source.is_restore() {
                 record::note_restore(claim, hold);
             }
+
             record::commit(claim, &record::Commit { hold, path, former: change.former, takes_standby, now });
             // This server may lose the store or end right after the transaction, and a queued event would end with it.
             if loses_writes {
@@ -355,12 +378,14 @@ impl Switch<'_> {
             Ok(())
         };
         cluster.change_claims(&change.group.claims, self.guards(), commit).await?;
+
         for claim in change.group.claims.iter().filter(|_| !loses_writes) {
             cluster.normal(Kind::PersistentVolumeClaim, claim.meta(), reason, message.clone());
             for missing in &change.missing_images {
                 cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "ImageMissing", missing.clone());
             }
         }
+
         Ok(())
     }
 }

@@ -105,6 +105,7 @@ pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<Due> {
     let mut add = |action, kind, key: String, uid: &str, due_ms| {
         all.push((Job { action, kind, key, uid: uid.to_owned() }, due_ms));
     };
+
     let mut running = BTreeSet::new();
     let mut finished = BTreeMap::<String, Vec<_>>::new();
     for kind in [Kind::VolumeMove, Kind::VolumeRestore] {
@@ -117,6 +118,7 @@ pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<Due> {
                 running.insert(metadata.uid);
                 continue;
             }
+
             if status.phase == Phase::Failed && metadata.labels.contains_key(data_kinds::CAUSE) {
                 let due_ms = after(status.finished_at, AUTOMATIC_RETRY_SECONDS, now_ms);
                 add(Action::Expire, kind, object.key(), &metadata.uid, due_ms);
@@ -127,12 +129,14 @@ pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<Due> {
             }
         }
     }
+
     for mut requests in finished.into_values() {
         requests.sort_by_key(|(order, ..)| Reverse(*order));
         for (newer, (_, due_ms, kind, object)) in requests.into_iter().enumerate() {
             add(Action::Expire, kind, object.key(), &object.meta().uid, if newer < MAX_FINISHED { due_ms } else { 0 });
         }
     }
+
     for kind in data_kinds::PLAN_KINDS {
         for object in view.list(kind, "") {
             for (action, due_ms) in
@@ -142,11 +146,13 @@ pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<Due> {
             }
         }
     }
+
     for object in view.list(Kind::BackupDestination, "") {
         if let Some(due_ms) = BackupDestination::read(&object).and_then(|read| care_at_ms(&read, now_ms)) {
             add(Action::Care, Kind::BackupDestination, object.key(), &object.meta().uid, due_ms);
         }
     }
+
     for claim in view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|object| object.as_claim()) {
         if claim.data().standby_idle {
             let action = if may_be_idle(view, claim, now_ms) { Action::CheckIdle } else { Action::EndIdle };
@@ -156,6 +162,7 @@ pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<Due> {
             add(action, Kind::PersistentVolumeClaim, claim.key(), claim.uid(), due_ms);
         }
     }
+
     all
 }
 
@@ -197,11 +204,13 @@ fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, t
     if claim.meta().deletion_timestamp.is_some() || (data.policy.is_none() && data.spares.is_empty()) {
         return Vec::new();
     }
+
     let has_directory = matches!(claim.directory(), Directory::At(_));
     let is_whole = has_directory && !claim.is_lost() && claim.node().is_some_and(|node| is_heard(view, node));
     let tidy_ms = data.spares.iter().filter_map(|spare| tidy_at_ms(view, spare, is_whole, timers)).min();
     let mut jobs = Vec::from_iter(tidy_ms.map(|due_ms| (Action::Tidy, due_ms)));
     jobs.extend((!data.untold_losses.is_empty()).then_some((Action::TellLosses, 0)));
+
     if is_whole {
         jobs.extend(renew_at_ms(claim, &data, timers.now_ms).map(|due_ms| (Action::RenewStandby, due_ms)));
         if data.policy.is_some_and(|policy| policy.move_on_drain) && is_drained(view, claim.node().unwrap_or_default())
@@ -211,6 +220,7 @@ fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, t
     } else if data.fails_over() && data.standby.is_some() {
         jobs.push((Action::FailOver, 0));
     }
+
     jobs
 }
 

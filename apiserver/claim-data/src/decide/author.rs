@@ -21,5 +21,6 @@ pub fn author_of(view: &dyn ClusterView, meta: &ObjectMeta) -> Attempt<User> {
             return Err(Setback::Fail(format!("the author {name} is deleted: change the spec to become its author")));
         }
     }
+
     Ok(User { name, groups, uid, ..User::default() })
 }

@@ -67,6 +67,7 @@ impl BackupContent {
         for name in spec.claims.iter().filter(|name| claims.iter().all(|claim| claim.name() != *name)) {
             content.absent.insert(name.clone(), format!("claim {namespace}/{name} not found"));
         }
+
         let mut taken = BTreeSet::new();
         for claim in claims.iter().filter(|claim| is_wanted(spec, claim)) {
             if let Some(reason) = why_no_data(view, claim) {
@@ -83,12 +84,14 @@ impl BackupContent {
                         && !spec.excludes(namespace, other.name())
                 });
                 taken.extend(group.names());
+
                 // A node makes a claim's directory when the first pod starts. Until it reports that, it may have one.
                 let has_started = group.real_pods().any(|pod| pod.phase() != Phase::Pending);
                 group.claims.retain(|claim| has_started || claim.directory() != Directory::NotMade);
                 content.groups.extend((!group.claims.is_empty()).then_some(group));
             }
         }
+
         content
     }
 

@@ -24,10 +24,12 @@ pub fn record_size(claim: &mut Claim, disk_bytes: u64, failure: Option<&ResizeFa
     let capacity = claim.capacity();
     let status = claim.status.get_or_insert_default();
     status.capacity.extend(capacity.map(|size| (STORAGE.to_owned(), size)));
+
     // The message has a node's free space, and so would change with each attempt.
     if failure.map(|failure| &failure.request) == status.allocated_resources.get(STORAGE) {
         return;
     }
+
     status.conditions.retain(|condition| condition.r#type != RESIZE_ERROR);
     status.allocated_resources.clear();
     status.allocated_resource_statuses.clear();

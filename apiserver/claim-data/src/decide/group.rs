@@ -27,6 +27,7 @@ impl Group {
         let mut members = BTreeMap::from([(first.name().to_owned(), first.clone())]);
         let mut pods = Vec::new();
         let mut open = vec![first.name().to_owned()];
+
         while let Some(next) = open.pop() {
             let found = rest.take(&next);
             for name in found.iter().flat_map(claims::of_pod) {
@@ -39,6 +40,7 @@ impl Group {
             }
             pods.extend(found);
         }
+
         Group { claims: members.into_values().collect(), pods }
     }
 
@@ -55,6 +57,7 @@ impl Group {
                 group.claims.push(claim.clone());
             }
         }
+
         group.claims.sort_by(|left, right| left.name().cmp(right.name()));
         group
     }

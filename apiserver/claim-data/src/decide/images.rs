@@ -31,6 +31,7 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
             }
         }
     }
+
     all
 }
 

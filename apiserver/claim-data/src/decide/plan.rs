@@ -52,14 +52,17 @@ pub(super) fn jobs(view: &dyn ClusterView, plan: &BackupPlan, timers: Timers) ->
             false => vec![(Action::Backup, after(status.finished_at, SINGLE_PAUSE_SECONDS, now_ms))],
         };
     }
+
     let next = next_time(plan, Time::from_unix_ms(now_ms));
     let is_too_far = status.due_at.zip(next).is_some_and(|(due, next)| due.unix_ms() > next.unix_ms());
     if !is_seen || is_too_far || corrected_due(plan, now_ms).is_some() || has_claims_back(view, plan) {
         return vec![(Action::Schedule, 0)];
     }
+
     let Some((due, overdue)) = status.due_at.zip(plan.overdue_at()) else { return Vec::new() };
     let failed_at = status.finished_at.filter(|_| status.phase == Phase::Failed);
     let pause_seconds = (30_i64 << status.failures.min(10)).min(MAX_PAUSE_SECONDS);
+
     // The pause after one claim's failures must not delay the next backup of the others.
     let regular_ms = failed_at.and_then(|time| next_time(plan, time)).map_or(i64::MAX, |time| time.unix_ms());
     let retry_ms = after(failed_at, pause_seconds, now_ms).min(regular_ms);
@@ -96,10 +99,12 @@ pub fn scheduled(view: &dyn ClusterView, plan: &BackupPlan, now: Time) -> PlanSt
         status.too_slow.clear();
         status.too_slow_at = None;
     }
+
     if has_claims_back(view, plan) {
         status.awaits_claims = false;
         status.restored_from.clear();
     }
+
     if plan.spec.suspend {
         status.due_at = None;
         status.phase = Phase::Waiting;
@@ -107,6 +112,7 @@ pub fn scheduled(view: &dyn ClusterView, plan: &BackupPlan, now: Time) -> PlanSt
     } else if let Some(due) = status.due_at.filter(|_| status.failures == 0 && status.phase != Phase::Copying) {
         status.message = format!("the next backup is due at {due}");
     }
+
     status
 }
 
@@ -130,6 +136,7 @@ pub fn begun(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanStatus {
         Some(next) => (began.seconds..next.seconds).contains(&now.seconds),
         None => !plan.status.phase.is_finished(),
     });
+
     // An attempt adds nothing to the backup from which the cluster comes, to a damaged one, or to an earlier release's.
     let is_closed = name == status.restored_from || stored.is_some_and(|old| is_damaged(old) || old.sequence == 0);
     if is_current && (!is_closed || stored.is_some_and(is_complete)) {
@@ -146,6 +153,7 @@ pub fn begun(plan: &BackupPlan, all: &[Manifest], now: Time) -> PlanStatus {
             status.too_slow_at = None;
         }
     }
+
     status.message = format!("backup {} is being made", status.unfinished);
     status
 }
@@ -185,6 +193,7 @@ pub fn ended(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> PlanStat
     status.observed_generation = plan.metadata.generation;
     status.too_slow.extend(outcome.too_slow.iter().cloned());
     status.too_slow_at = status.too_slow_at.or((!status.too_slow.is_empty()).then_some(now));
+
     let left_out = outcome.manifest.iter().flat_map(|manifest| &manifest.left_out);
     let warnings = outcome.warnings.iter().map(|(_, sentence)| sentence).chain(left_out);
     status.warnings = warnings.take(MAX_WARNINGS).cloned().collect();
@@ -206,8 +215,10 @@ pub fn ended(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> PlanStat
             [only] => format!("lacks {only}"),
             [first, others @ ..] => format!("lacks {first} and {} more", others.len()),
         };
+
         status.phase = Phase::Succeeded;
         status.message = format!("backup {} {state}; claims: {claims}, data: {}", manifest.name, mebibytes(bytes));
+
         // A late attempt may end after the schedule's next time, at which the other claims need their next backup.
         let began = status.unfinished_at.filter(|began| status.failures > 0 && began.seconds < now.seconds);
         status.due_at = next_time(plan, began.unwrap_or(now));
@@ -219,6 +230,7 @@ pub fn ended(plan: &BackupPlan, outcome: &AttemptOutcome, now: Time) -> PlanStat
         status.unfinished.clear();
         status.unfinished_at = None;
     }
+
     status
 }
 

@@ -37,6 +37,7 @@ pub fn proof(node: Option<&Node>, has_lease_ended: bool, group: &Group) -> Proof
     if !node_loss::is_marked_silent(node) {
         return Proof::FromAgent;
     }
+
     // The record also knows of a pod without a lease that a user has deleted by force since.
     let is_leased =
         group.claims.iter().map(|claim| claim.data()).all(|it| it.fails_over() && it.no_failover.is_empty());
@@ -54,6 +55,7 @@ pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &Group) -> Op
             "pod {pod} runs without a lease, because it has a claim that does not fail over, or is older"
         ));
     }
+
     // A stopped workload needs no lease. But with its claims on two nodes it could never wake.
     group.pods.iter().find_map(|pod| {
         let staying = claims::of_pod(pod).into_iter().find(|name| {
@@ -92,16 +94,19 @@ pub fn check_loss(
 ) -> Result<(), String> {
     let silent_since = node.and_then(node_loss::unreachable).and_then(|taint| taint.time_added);
     let mut noticed_ms = silent_since.unwrap_or(now).unix_ms();
+
     // If both times lie in the future, they are from the same wrong clock, and their difference is right.
     if copy.time_ms() <= now.unix_ms() {
         noticed_ms = noticed_ms.min(now.unix_ms());
     }
+
     if copy.time_ms() > noticed_ms + MAX_SKEW_MS {
         let time = Time::from_unix_ms(copy.time_ms());
         return Err(format!(
             "no automatic failover: the copy's age is unknown, because a wrong clock has dated it {time}"
         ));
     }
+
     let last_heard_ms = noticed_ms - silent_since.map_or(0, |_| i64::try_from(grace.as_millis()).unwrap_or(0));
     let age_seconds = (last_heard_ms - copy.time_ms()) / 1_000;
     if age_seconds > i64::from(policy.max_loss_seconds) {
@@ -110,5 +115,6 @@ pub fn check_loss(
             policy.max_loss_seconds
         ));
     }
+
     Ok(())
 }

@@ -169,6 +169,7 @@ pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
                 ..spare(node, data.epoch, former, seconds, now)
             });
         }
+
         if let Some(standby) = data.standby.take().filter(|_| !takes_standby) {
             data.add_spare(spare(&standby.node, data.epoch, Role::Standby, Some(KEEP_SECONDS), now));
         }
@@ -176,6 +177,7 @@ pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
             surplus.keep_for(0, now);
             data.add_spare(surplus);
         }
+
         data.epoch = hold.epoch;
         data.changed_by.clone_from(&hold.by);
         data.hold = None;

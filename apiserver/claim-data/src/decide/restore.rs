@@ -16,18 +16,22 @@ pub fn saved_copy(all: &[Manifest], backup: &Manifest, source: &str, into: &Copy
     let Some(found) = backup.claims.iter().find(|copy| copy.name == source) else {
         return Err(Setback::Fail(format!("backup {name} has no data of a claim {source:?}: {}", advice(all, source))));
     };
+
     if let Some(damage) = &found.damage {
         let advice = advice(all, source);
         return Err(Setback::Fail(format!("claim {source} is damaged in backup {name}: {damage}; {advice}")));
     }
+
     // An earlier release has recorded only the lengths of the files, which say nothing about holes and hard links.
     let Some((size_bytes, needed_bytes)) = into.disk_bytes.zip(found.disk_bytes) else { return Ok(found.clone()) };
+
     // A fast writer gets beyond the size of its claim. Its backup must still go back into that claim.
     let room_bytes = if found.name == into.name { ceiling(size_bytes) } else { size_bytes };
     if found.uid != into.uid && needed_bytes > room_bytes {
         let needed = mebibytes(needed_bytes);
         return Err(Setback::Fail(format!("claim {} is too small for {needed} of data: raise its size", into.name)));
     }
+
     Ok(found.clone())
 }
 

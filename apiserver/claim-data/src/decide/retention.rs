@@ -21,15 +21,19 @@ pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &B
     if plan.spec.schedule.is_empty() {
         return Vec::new();
     }
+
     let plan_name = format!("{}/{}", plan.kind(), plan.metadata.name);
     let own: Vec<&Manifest> = all.iter().rev().filter(|backup| plan_of(backup) == plan_name).collect();
+
     // A part of a cluster's backup stays with that backup, which the caller pins.
     let wholes = own.iter().copied().filter(|backup| backup.namespace == plan.metadata.namespace);
+
     // A damaged backup does not displace a good one.
     // The schedule does not delete it early either, because its files may be away only for a while.
     let mut kept = choose(&plan.spec, wholes.clone());
     kept.extend(choose(&plan.spec, wholes.clone().filter(|backup| backup.damage.is_none())));
     kept.extend(wholes.filter(|backup| is_complete(backup)).take(1).map(name_of));
+
     for claim in claims {
         let copies = copies_of(all, claim.name());
         let newest_checked = copies.iter().position(|(_, copy)| copy.sequence > 0 && copy.damage.is_none());
@@ -41,10 +45,12 @@ pub fn expired(plan: &BackupPlan, all: &[Manifest], claims: &[Claim], pinned: &B
             kept.extend(choose(&plan.spec, good.map(|(backup, _)| *backup)));
         }
     }
+
     for (namespace, claim) in plan.status.unknown_claims.iter().filter_map(|key| key.split_once('/')) {
         let mut copies = copies_of(all, claim).into_iter().filter(|(backup, _)| backup.namespace == namespace);
         kept.extend(copies.find(|(_, copy)| copy.damage.is_none()).map(|(backup, _)| name_of(backup)));
     }
+
     let names = own.into_iter().map(name_of);
     names.filter(|name| !kept.contains(name) && !pinned.contains(*name)).map(str::to_owned).collect()
 }
@@ -56,6 +62,7 @@ fn choose<'a>(spec: &PlanSpec, newest_first: impl Iterator<Item = &'a Manifest>)
     let timetable = super::plan::timetable(spec);
     let mut rules = by_age.map(|count| (count.unwrap_or(0) as usize, BTreeSet::new()));
     let mut kept = BTreeSet::new();
+
     for (position, backup) in (0..).zip(newest_first) {
         let mut is_kept = position < newest;
         let (day, month) = timetable::local_day(&timetable, Time::from_unix_ms(backup.time_ms));
@@ -65,6 +72,7 @@ fn choose<'a>(spec: &PlanSpec, newest_first: impl Iterator<Item = &'a Manifest>)
         }
         kept.extend(is_kept.then(|| name_of(backup)));
     }
+
     kept
 }
 

@@ -81,6 +81,7 @@ impl Search<'_> {
         for claim in self.view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|it| it.as_claim()) {
             *counts.entry(claim.node().unwrap_or_default().to_owned()).or_default() += 1;
         }
+
         let others = Others::read(self);
         let wanted_images = wanted_by(self.view, &self.group.pods);
         let mut lacking = BTreeMap::new();
@@ -90,6 +91,7 @@ impl Search<'_> {
             if name == self.except || !(self.wanted.is_empty() || self.wanted == name) {
                 continue;
             }
+
             let absent = wanted_images.iter().filter(|image| !images::is_on(node, &image.reference));
             lacking.insert(name.to_owned(), absent.count());
             match self.check(node, &others) {
@@ -97,9 +99,11 @@ impl Search<'_> {
                 Err(why) => ranking.refusals.push(format!("node {name}: {why}")),
             }
         }
+
         if !self.wanted.is_empty() && self.view.get(Kind::Node, self.wanted).is_none() {
             ranking.refusals.push(format!("node {:?} does not exist", self.wanted));
         }
+
         let preference = |name: &str| self.preferred.iter().position(|it| *it == name).unwrap_or(usize::MAX);
         let mut avoided = backup_nodes(self.view, &self.group.claims);
         avoided.retain(|node, _| !self.is_tied_to(node));
@@ -126,6 +130,7 @@ impl Search<'_> {
         } else if !node.declares(features::CLAIM_WORK) {
             return Err("its agent is too old, and needs an upgrade".to_owned());
         }
+
         // Without a pod, data may stay where it is, as in a restore in place.
         let is_home = self.group.claims.iter().any(|claim| claim.node() == Some(node.name()));
         if self.group.pods.is_empty()
@@ -134,6 +139,7 @@ impl Search<'_> {
         {
             return Err(format!("the claim has no pod that tolerates its taint {}:{}", taint.key, taint.effect));
         }
+
         let mut room = (self.ledger_of)(node.name()).map(|ledger| Ledger::clone(&ledger));
         let is_there = |pod: &Pod| if is_template(pod) { is_home } else { pod.node_name() == Some(node.name()) };
         for pod in self.group.pods.iter().filter(|pod| !is_there(pod)) {
@@ -142,6 +148,7 @@ impl Search<'_> {
             let room = room.as_mut().filter(|_| !pod.is_terminating() && !is_scaled_down);
             self.check_pod(pod, node, others, room).map_err(|why| format!("pod {} {why}", pod.name()))?;
         }
+
         Ok(())
     }
 
@@ -150,14 +157,17 @@ impl Search<'_> {
         if !scheduling::node_matches(spec, &node.meta().labels, node.name()) {
             return Err("has a nodeSelector or a node affinity that excludes it".to_owned());
         }
+
         if let Some(taint) = scheduling::untolerated(&node.spec().taints, &spec.tolerations) {
             let refusal = Some(&pod.status().message).filter(|refusal| is_template(pod) && !refusal.is_empty());
             let cause = refusal.map(|refusal| format!(", because it cannot be created: {refusal}")).unwrap_or_default();
             return Err(format!("does not tolerate its taint {}:{}{cause}", taint.key, taint.effect));
         }
+
         if let Some(named) = node_of_template(self.view, pod).filter(|named| named != node.name()) {
             return Err(format!("has a template with nodeName: {named}"));
         }
+
         let key = |name| format!("{}/{name}", pod.namespace());
         let own: Vec<SharedObject> = claims::of_pod(pod)
             .into_iter()
@@ -167,6 +177,7 @@ impl Search<'_> {
         if !volumes.is_empty() {
             others.inventory.fit(&volumes, &Host::of(node), &[]).map_err(|why| format!("has a volume: {why}"))?;
         }
+
         others.check_rules(self.view, pod, node)?;
         if let Some(room) = room {
             let charge = ledger::charge(pod).map_err(|error| error.to_string())?;
@@ -175,6 +186,7 @@ impl Search<'_> {
             }
             room.take(&charge);
         }
+
         Ok(())
     }
 }
@@ -213,11 +225,13 @@ impl Others {
             let labels = namespace.map(|it| it.meta().labels.clone()).unwrap_or_default();
             term.who.has_labels(&selected.meta().labels) && term.who.has_namespace(selected.namespace(), &labels)
         };
+
         let is_near = |term: &Term, other: &Pod| {
             let domain = node.meta().labels.get(&term.topology_key);
             let other_node = view.get(Kind::Node, other.node_name().unwrap_or_default());
             domain.is_some() && other_node.is_some_and(|it| it.meta().labels.get(&term.topology_key) == domain)
         };
+
         let rules = Rules::of(pod).unwrap_or_default();
         let others = || self.pods.iter().filter_map(|object| object.as_pod());
         for other in others() {
@@ -228,12 +242,14 @@ impl Others {
                 return Err(format!("must not run beside pod {}, because of an anti-affinity", other.key()));
             }
         }
+
         for term in &rules.affinity {
             let mut selected = others().filter(|other| selects(term, other)).peekable();
             if selected.peek().is_some() && !selected.any(|other| is_near(term, other)) {
                 return Err("has an affinity to pods that are elsewhere".to_owned());
             }
         }
+
         Ok(())
     }
 }
@@ -265,16 +281,19 @@ pub fn check_disk(copies: &[CopyName], data_bytes: &[u64], node: &Inspection) ->
     if let Some(why) = &node.why_no_disks {
         return Err(why.clone());
     }
+
     let missing = copies.iter().zip(data_bytes).zip(&node.claims).map(|((copy, bytes), present)| {
         let usable_bytes = if present.exists { 0 } else { present.bytes };
         copy.disk_bytes.map_or(*bytes, disk_file_bytes).saturating_sub(usable_bytes)
     });
     let missing_bytes = missing.fold(0, u64::saturating_add);
+
     // The data may grow during the copy, and the file system needs room for itself.
     let needed_bytes = missing_bytes.saturating_add(missing_bytes / 10);
     if node.free_bytes < needed_bytes {
         let [free, needed] = [node.free_bytes, needed_bytes].map(mebibytes);
         return Err(format!("its disk has {free} free, and the data needs {needed}"));
     }
+
     Ok(())
 }

@@ -69,6 +69,7 @@ pub fn attempt(
         if must_rest(&*shelf, &*origin, &mut plan).await {
             return (PlanStatus { phase: Phase::Waiting, message: RESTING.to_owned(), ..plan.status }, None);
         }
+
         let outcome = match begin(&*shelf, &*origin, &mut plan).await {
             Ok(all) => {
                 let making = Making { shelf: Arc::clone(&shelf), origin, plan: plan.clone(), was_interrupted };
@@ -104,6 +105,7 @@ async fn save(making: Arc<Making>, all: &[Manifest]) -> AttemptOutcome {
     if let Err(setback) = expiry::apply(&making).await {
         outcome.warnings.push(("BackupCleanupFailed", format!("old backups are not deleted: {}", setback.message())));
     }
+
     outcome
 }
 
@@ -117,10 +119,12 @@ async fn must_rest(shelf: &dyn Shelf, origin: &dyn Origin, plan: &mut BackupPlan
     let is_single = plan.spec.schedule.is_empty();
     let of_cluster = shelf.view().list(Kind::ClusterBackupPlan, "");
     let is_restored = of_cluster.iter().filter_map(|object| BackupPlan::read(object)).any(|any| suggests_restore(&any));
+
     // A user who asks for a backup now gets one.
     if !is_restored || (is_single && plan.status.unfinished.is_empty()) {
         return false;
     }
+
     let mut probes = Vec::new();
     for claim in claims_of(shelf.view(), &plan.metadata.namespace) {
         let had_data = awaits_data(&claim) || matches!(claim.directory(), Directory::At(_) | Directory::Made);
@@ -128,6 +132,7 @@ async fn must_rest(shelf: &dyn Shelf, origin: &dyn Origin, plan: &mut BackupPlan
             probes.push(async move { !awaits_data(&claim) && origin.has_data(&claim).await });
         }
     }
+
     let found: Vec<bool> = stream::iter(probes).buffer_unordered(CONCURRENT_PROBES).collect().await;
     let lacks_some = found.contains(&false);
     let lacks_all = lacks_some && !found.contains(&true);
@@ -135,6 +140,7 @@ async fn must_rest(shelf: &dyn Shelf, origin: &dyn Origin, plan: &mut BackupPlan
         plan.status.awaits_claims = true;
         plan.status.restored_from = plan.status.unfinished.clone();
     }
+
     plan.status.awaits_claims &= lacks_some;
     lacks_all || (is_single && plan.status.awaits_claims)
 }

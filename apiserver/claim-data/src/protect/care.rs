@@ -63,6 +63,7 @@ pub async fn care(shelf: &dyn Shelf, destination: &BackupDestination) -> CareRec
         Ok(namespaces) => namespaces,
         Err(setback) => return CareRecord { cared_at: Some(began), problem: setback.message().to_owned(), ..record },
     };
+
     let mut due = None;
     if destination.spec.verify == Some(true) {
         // The care makes up for days on which it did not run.
@@ -72,11 +73,13 @@ pub async fn care(shelf: &dyn Shelf, destination: &BackupDestination) -> CareRec
         record.verified_at = Some(began);
         due = Some(count);
     }
+
     for gone in record.damage.keys() {
         if !gone.is_empty() && !namespaces.contains(gone) {
             shelf.note_damage(gone, None).await;
         }
     }
+
     report::note_vanished(shelf, &namespaces).await;
     let unread = std::mem::take(&mut record.unread_parts);
     record.used_bytes = 0;
@@ -89,6 +92,7 @@ pub async fn care(shelf: &dyn Shelf, destination: &BackupDestination) -> CareRec
         }
         record.unread_parts.extend(owed.map(|count| (namespace, count)));
     }
+
     CareRecord { cared_at: Some(shelf.now()), ..record }
 }
 
@@ -101,10 +105,12 @@ async fn care_for(shelf: &dyn Shelf, namespace: &str, end: u8, owed: &mut Option
         true => locked.used_bytes().await,
         false => sweep(&locked).await.map(|pruned| pruned.used_bytes),
     };
+
     match owed.map(|count| parts_before(end, count)) {
         Some(parts) => locked.call(move |repository| repository.verify(&parts).map(drop)).await?,
         None => locked.call(Repository::mend).await?,
     }
+
     *owed = None;
     report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.and(pruned)
 }

@@ -20,10 +20,12 @@ pub(super) async fn apply(making: &Making) -> Attempt<()> {
     if plan.spec.schedule.is_empty() {
         return Ok(());
     }
+
     let mut pinned = BTreeSet::from([making.name().to_owned(), plan.status.restored_from.clone()]);
     if !plan.metadata.namespace.is_empty() {
         return expire(making, &plan.metadata.namespace, pinned, UNLIMITED).await;
     }
+
     // The whole goes before its parts, so that no listed backup lacks a part.
     let namespaces = making.shelf.namespaces().await?;
     let mut outcome = expire(making, "", pinned.clone(), UNLIMITED).await;
@@ -32,6 +34,7 @@ pub(super) async fn apply(making: &Making) -> Attempt<()> {
         let expired = expire(making, &namespace, pinned.clone(), PATIENCE).await;
         outcome = outcome.and(expired.map_err(|setback| setback.about(&format!("namespace {namespace}"))));
     }
+
     outcome
 }
 
@@ -44,11 +47,13 @@ async fn expire(making: &Making, namespace: &str, mut pinned: BTreeSet<String>, 
         let source = source_namespace(&spec, &metadata.namespace);
         pinned.extend((source == namespace && !status.phase.is_finished()).then_some(spec.backup));
     }
+
     let claims = if namespace.is_empty() { Vec::new() } else { claims_of(shelf.view(), namespace) };
     let names = expired(&making.plan, &all, &claims, &pinned);
     if names.is_empty() {
         return Ok(());
     }
+
     forget(shelf, &locked, namespace, names).await?;
     locked.call(Repository::prune).await.map(drop)
 }
@@ -72,5 +77,6 @@ pub async fn delete(shelf: &dyn Shelf, namespace: &str, backup: &Manifest) -> At
         // The backup is deleted all the same. The daily care prunes again, and reports a failure.
         let _ = locked.call(Repository::prune).await;
     }
+
     Ok(())
 }

@@ -72,6 +72,7 @@ impl Hooks {
                     continue;
                 }
             };
+
             for (stand_in, setback) in unwoken {
                 let concerned = self.pending_of(&stand_in);
                 let setback = setback.about(&path);
@@ -80,6 +81,7 @@ impl Hooks {
                 }
                 failed.extend(concerned.into_iter().map(|name| (name.to_owned(), setback.clone())));
             }
+
             for pod in pods {
                 let concerned = self.pending_of(&pod);
                 if concerned.iter().any(|name| failed.contains_key(*name)) {
@@ -92,6 +94,7 @@ impl Hooks {
                 failed.extend(concerned.into_iter().map(|name| (name.to_owned(), setback.clone())));
             }
         }
+
         Ok(failed)
     }
 
@@ -118,6 +121,7 @@ impl Hooks {
         if self.making.was_interrupted {
             self.settled.clear();
         }
+
         let mut failures = Vec::new();
         let making = Arc::clone(&self.making);
         for (index, hook) in making.plan.spec.after_hooks.iter().enumerate() {
@@ -132,6 +136,7 @@ impl Hooks {
                 Err(setback) => failures.push(setback.about(&path)),
             }
         }
+
         failures.iter().map(|setback| setback.message().to_owned()).collect()
     }
 
@@ -144,6 +149,7 @@ impl Hooks {
         if !self.is_here(hook) {
             return Ok(HookPods::default());
         }
+
         let selector = LabelSelector::from_message(&hook.selector).map_err(|error| Setback::Fail(error.to_string()))?;
         let needs_hook = |pod: &Pod| uses_any(pod, &self.pending) || !uses_any(pod, &self.settled);
         let SleepingPods { has_stopped, unwoken } =
@@ -156,6 +162,7 @@ impl Hooks {
         if has_stopped || pods.iter().any(is_running) {
             pods.retain(is_running);
         }
+
         pods.retain(needs_hook);
         Ok(HookPods { pods, unwoken })
     }

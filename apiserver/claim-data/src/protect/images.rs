@@ -86,6 +86,7 @@ pub(super) async fn save(
             locked.call(move |repository| repository.save_blobs(&digests, &refuse)).await?
         }
     };
+
     let mut lacking = LackingImages::new();
     let mut failures = Vec::new();
     for image in &images {
@@ -101,6 +102,7 @@ pub(super) async fn save(
             lacking.insert(key, sentence);
         }
     }
+
     Ok(SavedImages { blobs, lacking, failures })
 }
 

@@ -49,6 +49,7 @@ impl Part<'_> {
         let all = locked.call(|repository| repository.mend().and_then(|()| repository.backups())).await?;
         let mut content = BackupContent::of(shelf.view(), &plan.spec, self.namespace);
         let earlier = self.making.earlier(&all);
+
         if let Some(earlier) = earlier {
             // An attempt that could not open the repository has told these claims of a failure.
             self.results.extend(earlier.claims.iter().map(|copy| (copy.name.clone(), String::new())));
@@ -60,6 +61,7 @@ impl Part<'_> {
             self.copies.clone_from(&earlier.claims);
             content.leave_missing(earlier);
         }
+
         let settled = self.leave_pending(&mut content);
         if earlier.is_none() || !content.groups.is_empty() {
             check_limit(&locked)
@@ -76,10 +78,12 @@ impl Part<'_> {
                 });
                 locked = shelf.lock(self.namespace, patience).await?;
             }
+
             for group in &content.groups {
                 self.save_group(&locked, group, &all).await;
             }
         }
+
         let finished = self.finish(&locked, content).await;
         // This removes the snapshots that no manifest names. The daily care does that too, and reports a failure.
         let _ = locked.call(|repository| repository.forget(&[])).await;
@@ -143,6 +147,7 @@ impl Part<'_> {
         if let Some(stored) = &self.outcome.manifest {
             content.leave_missing(stored);
         }
+
         let claims: Vec<Claim> = content.groups.into_iter().flat_map(|group| group.claims).collect();
         for claim in claims {
             shelf.note_claim(&claim, claim.data().backup, setback.message().to_owned()).await;
@@ -156,6 +161,7 @@ impl Part<'_> {
         for (name, problem) in self.results.iter().filter(|(_, problem)| !problem.is_empty()) {
             lacks.insert(name.clone(), format!("claim {}/{name} is not saved: {problem}", self.namespace));
         }
+
         // The remains of a namespace that is being deleted must not pass for its newest whole backup.
         let namespace = self.making.shelf.view().get(Kind::Namespace, self.namespace);
         let is_going = namespace.is_none_or(|object| object.meta().deletion_timestamp.is_some());
@@ -174,6 +180,7 @@ impl Part<'_> {
         if is_known || is_empty {
             return Ok(());
         }
+
         let expected = manifest.missing.clone();
         let written = match earlier {
             Some(old) => {
@@ -187,6 +194,7 @@ impl Part<'_> {
             self.results.insert(name.clone(), problem.to_owned());
             self.outcome.failures.push(Setback::Retry(format!("claim {name}: {problem}")));
         }
+
         self.outcome.manifest = Some(written);
         Ok(())
     }

@@ -45,6 +45,7 @@ pub(super) async fn refresh(
             shelf.note_claim(&claim, backup, problem).await;
         }
     }
+
     Ok(())
 }
 
@@ -82,6 +83,7 @@ fn protection(
     if is_elsewhere && !result.is_some_and(String::is_empty) {
         return (record.backup, problem);
     }
+
     let mut copies = copies_of(all, claim.name());
     copies.retain(|(_, copy)| copy.uid == claim.uid());
     let about_here = format!("{DAMAGED} in destination {destination}:");
@@ -89,6 +91,7 @@ fn protection(
         let newest = copies.first().and_then(|(backup, copy)| Some((&backup.name, copy.damage.as_ref()?)));
         problem = newest.map(|(name, damage)| format!("{about_here} {name}: {damage}")).unwrap_or_default();
     }
+
     let last = copies.iter().find(|(_, copy)| copy.damage.is_none()).map(|(backup, copy)| LastBackup {
         name: backup.name.clone(),
         destination: destination.to_owned(),
@@ -106,11 +109,13 @@ pub async fn summaries(shelf: &dyn Shelf, namespace: &str) -> Attempt<Vec<Backup
     if !namespace.is_empty() {
         return Ok(all);
     }
+
     let namespaces: BTreeSet<String> = all.iter().flat_map(|whole| whole.namespaces.clone()).collect();
     let mut lists = Vec::new();
     for namespace in &namespaces {
         lists.push(async move { (namespace, shelf.backups(namespace).await) });
     }
+
     let mut lists = stream::iter(lists).buffered(CONCURRENT_LISTS);
     while let Some((namespace, parts)) = lists.next().await {
         let parts = match parts {
@@ -122,6 +127,7 @@ pub async fn summaries(shelf: &dyn Shelf, namespace: &str) -> Attempt<Vec<Backup
             add_part(whole, namespace, parts.iter().find(|part| part.name == whole.name));
         }
     }
+
     Ok(all)
 }
 

@@ -15,6 +15,7 @@ fn unknown_backups<'a>(plan: &BackupPlan, all: &'a [Manifest]) -> Vec<&'a Manife
         true => (&status.last_backup, status.last_backup_at),
         false => (&status.unfinished, status.unfinished_at),
     };
+
     let id = plan_id(plan);
     let own = all.iter().filter(|backup| backup.plan == id);
     if all.iter().any(|backup| backup.name == *last) {
@@ -31,6 +32,7 @@ pub(super) async fn claims(shelf: &dyn Shelf, plan: &BackupPlan, all: &[Manifest
     for backup in &newer {
         namespaces.extend(backup.namespaces.iter().chain([&backup.namespace]).map(String::as_str));
     }
+
     namespaces.remove("");
     let mut found = BTreeSet::new();
     for namespace in namespaces {
@@ -50,5 +52,6 @@ pub(super) async fn claims(shelf: &dyn Shelf, plan: &BackupPlan, all: &[Manifest
             found.extend(keys.filter(|key| is_newer || noted.contains(key)));
         }
     }
+
     Ok(found.into_iter().filter(|key| shelf.view().get(Kind::PersistentVolumeClaim, key).is_none()).collect())
 }

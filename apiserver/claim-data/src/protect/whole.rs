@@ -39,6 +39,7 @@ pub(super) async fn save(making: &Arc<Making>, earlier: Option<Manifest>) -> Att
         whole.start(namespace);
         whole.next_part(&mut making.shelf.timer(HEAD_START)).await;
     }
+
     whole.wait(STORE_AFTER).await;
     let mut rest = whole.patience.saturating_sub(STORE_AFTER);
     while !whole.running.is_empty() && !rest.is_zero() {
@@ -51,6 +52,7 @@ pub(super) async fn save(making: &Arc<Making>, earlier: Option<Manifest>) -> Att
         whole.wait(rest.min(RETRY_EVERY)).await;
         rest = rest.saturating_sub(RETRY_EVERY);
     }
+
     // A namespace that is still being saved goes on, so that a large claim gets its backup in the end.
     whole.running.detach_all();
     let failures = match whole.save_store().await {
@@ -58,6 +60,7 @@ pub(super) async fn save(making: &Arc<Making>, earlier: Option<Manifest>) -> Att
         Err(setback) => vec![setback.about("the cluster's store")],
     };
     let mut outcome = AttemptOutcome { manifest: whole.stored, failures, ..AttemptOutcome::default() };
+
     for (namespace, part) in whole.parts {
         let subject = format!("namespace {namespace}");
         outcome.failures.extend(part.failures.into_iter().map(|setback| setback.about(&subject)));
@@ -65,6 +68,7 @@ pub(super) async fn save(making: &Arc<Making>, earlier: Option<Manifest>) -> Att
         outcome.too_slow.extend(part.too_slow);
         outcome.warnings.extend(part.warnings);
     }
+
     outcome
 }
 
@@ -115,6 +119,7 @@ impl Whole<'_> {
         if outcome.too_slow.is_empty() && outcome.failures.iter().any(|setback| matches!(setback, Setback::Wait(_))) {
             self.to_retry.push(namespace.clone());
         }
+
         self.parts.insert(namespace, outcome);
         true
     }
@@ -130,10 +135,12 @@ impl Whole<'_> {
                     whole.missing.extend(stored.missing.iter().filter(|key| key.starts_with(&prefix)).cloned());
                     continue;
                 }
+
                 // A namespace that is gone before the store is saved does not belong into the backup.
                 if self.stored.is_none() && self.making.shelf.view().get(Kind::Namespace, namespace).is_none() {
                     continue;
                 }
+
                 whole.is_partial = true;
                 whole.missing.push(prefix);
                 let reason =
@@ -141,6 +148,7 @@ impl Whole<'_> {
                 whole.left_out.push(format!("namespace {namespace}: {reason}"));
                 continue;
             };
+
             whole.is_partial |= !outcome.failures.is_empty() && !part.missing.is_empty();
             whole.namespaces.push(namespace.clone());
             whole.missing.extend(part.missing.iter().map(|claim| format!("{namespace}/{claim}")));
@@ -148,6 +156,7 @@ impl Whole<'_> {
             whole.total_claims += part.claims.len() as u64;
             whole.total_bytes += part.claims.iter().map(|copy| copy.bytes).sum::<u64>();
         }
+
         whole.missing.extend(lacking_images.keys().cloned());
         whole.left_out.extend(lacking_images.values().cloned());
         whole.reasons = lacking_images;
@@ -162,12 +171,14 @@ impl Whole<'_> {
         {
             return Ok(());
         }
+
         let locked = self.making.shelf.lock("", UNLIMITED).await?;
         locked.call(Repository::mend).await?;
         let written = match self.stored {
             Some(_) => locked.call(move |repository| repository.amend(&new)).await,
             None => self.making.origin.finish(&locked, new).await,
         };
+
         locked.make_room().await;
         self.stored = Some(written?);
         Ok(())
@@ -181,6 +192,7 @@ impl Whole<'_> {
         if stored.is_none() || lacking.is_empty() {
             return Ok(Vec::new());
         }
+
         let locked = shelf.lock("", UNLIMITED).await?;
         let saved = images::save(shelf.view(), &self.making.origin, &locked).await?;
         if saved.lacking != lacking {
@@ -192,6 +204,7 @@ impl Whole<'_> {
             // This deletes the hidden manifest, which says that all images are missing. Any later deletion does so too.
             let _ = locked.call(|repository| repository.forget(&[])).await;
         }
+
         Ok(saved.failures)
     }
 }

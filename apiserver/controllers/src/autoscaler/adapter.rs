@@ -40,6 +40,7 @@ pub(super) fn propose(
     if *kind == MetricSourceType::Object && samples.len() > 1 {
         return Err(format!("the adapter returns {} values for the object: want one", samples.len()));
     }
+
     let target = source.target;
     let is_average = match kind {
         MetricSourceType::Pods => true,
@@ -100,8 +101,10 @@ fn of_each_pod(samples: &[Sample], aim_milli: f64, situation: &Situation) -> Res
     if measured.is_empty() {
         return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
     }
+
     let sum_milli: f64 = measured.iter().sum();
     let mean_milli = (sum_milli / measured.len() as f64).trunc();
+
     // Pods without a value dampen the change. On the way up they count as idle. On the way down the running ones count
     // as exactly on target.
     let goes_up = mean_milli > aim_milli;

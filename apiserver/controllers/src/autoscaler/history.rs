@@ -43,11 +43,13 @@ impl ScalingHistory {
         let within = |list: &[(Time, i64)], seconds: i64| -> Vec<(Time, i64)> {
             list.iter().filter(|(time, _)| (0..seconds).contains(&(now.seconds - time.seconds))).copied().collect()
         };
+
         // Without recent wishes, another API server may have run this autoscaler until now. So the current number of
         // replicas counts as a wish.
         if within(&self.wishes, 4 * PERIOD_S).is_empty() {
             self.wishes.push((now, present));
         }
+
         (self.wishes, self.changes) = (within(&self.wishes, MEMORY_S), within(&self.changes, MEMORY_S));
         let up_window_s = behavior.and_then(|behavior| behavior.scale_up.stabilization_window_seconds).unwrap_or(0);
         let down_window_s =
@@ -57,6 +59,7 @@ impl ScalingHistory {
         let ceiling = wishes(down_window_s).fold(wish, i64::max);
         let steady = present.max(floor).min(ceiling);
         self.wishes.push((now, wish));
+
         let Some(behavior) = behavior else { return Smoothed { steady, allowed: steady.min((2 * present).max(4)) } };
         let (rules, sign) = if steady > present { (&behavior.scale_up, 1) } else { (&behavior.scale_down, -1) };
         let step = |policy: &HPAScalingPolicy| {

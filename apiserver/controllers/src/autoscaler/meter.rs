@@ -73,6 +73,7 @@ impl Meter {
                 Some(counter) => reading.add_counter(counter),
                 None => reading.add_sample(used.cpu_micros as f64 / 1e3),
             }
+
             figures.push(Figure {
                 pod: &one.pod,
                 container: &one.container,
@@ -80,6 +81,7 @@ impl Meter {
                 memory_bytes: used.memory_bytes as f64,
             });
         }
+
         figures
     }
 }

@@ -91,5 +91,6 @@ pub(super) fn status(spec: &MetricSpec, current: Option<MetricValueStatus>) -> M
             }
         }
     }
+
     status
 }

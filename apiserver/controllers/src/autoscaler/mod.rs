@@ -72,6 +72,7 @@ fn scale_of(scaler: &Autoscaler, inputs: &AutoscalerInputs, view: &dyn ClusterVi
     if let Some(custom) = &inputs.custom_scale {
         return custom.clone();
     }
+
     let target = Reference::from(&scaler.spec().scale_target_ref);
     let kind = Kind::from_name(&target.kind).filter(|kind| kind.has_scale());
     let Some(owner) = kind.and_then(|kind| view.get(kind, &scaler.key_of(&target.name))).and_then(StoredDocument::of)
@@ -94,6 +95,7 @@ pub fn needs(key: &str, inputs: &AutoscalerInputs, view: &dyn ClusterView) -> Au
     else {
         return needs;
     };
+
     for metric in &scaler.spec().metrics {
         match metric::source(metric) {
             MetricSource::Resource(_) => needs.measured_pods = Some(selector.to_string()),
@@ -101,6 +103,7 @@ pub fn needs(key: &str, inputs: &AutoscalerInputs, view: &dyn ClusterView) -> Au
             MetricSource::Adapter(source) => needs.queries.extend(adapter::query(&source, &selector)),
         }
     }
+
     needs
 }
 
@@ -130,6 +133,7 @@ pub fn plan(
         Ok(scale) => decision.scale(&scale, history),
         Err(why) => decision.fail("AbleToScale", "FailedGetScale", why),
     }
+
     let Decision { mut plan, status, conditions, .. } = decision;
     scaler.set_status(with_conditions(&status, conditions), &mut plan);
     plan
@@ -161,10 +165,12 @@ impl<'a> Decision<'a> {
         let spec = self.scaler.spec();
         let now = self.context.now;
         let present = scale.replicas;
+
         // Kubernetes lists this condition first.
         if self.conditions.get("AbleToScale").is_null() {
             self.conditions.set("AbleToScale", "True", "", "");
         }
+
         let wish = self.wish(scale, history);
         let smoothed = match &wish {
             Some(wish) => history.smooth(spec.behavior.as_ref(), present, wish.replicas, now),
@@ -184,6 +190,7 @@ impl<'a> Decision<'a> {
         if wanted == present {
             return;
         }
+
         let cause = match wish {
             Some(wish) if wanted > present && wish.replicas >= wanted => {
                 format!("{} above target", metric::title(wish.metric))
@@ -192,6 +199,7 @@ impl<'a> Decision<'a> {
             _ if present > spec.max_replicas => "Current number of replicas above Spec.MaxReplicas".to_owned(),
             _ => "All metrics below target".to_owned(),
         };
+
         history.changes.push((now, present));
         self.status.last_scale_time = Some(now);
         self.plan.events.push(("SuccessfulRescale", format!("New size: {wanted}; reason: {cause}")));
@@ -226,6 +234,7 @@ impl<'a> Decision<'a> {
             self.conditions.set("ScalingActive", "False", "TargetSleeping", "the workload sleeps");
             return None;
         }
+
         let selector = match &scale.selector {
             Ok(selector) => selector,
             Err(why) => {
@@ -241,10 +250,12 @@ impl<'a> Decision<'a> {
             pods: pods::pods(&complete).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)).collect(),
             tolerated: tolerated_ratios(scaler.spec().behavior.as_ref().filter(|_| is_enforced(scaler.meta()))),
         };
+
         // The work of a pod's start is no load, so the readings begin when the pod is ready.
         let is_ready = |name: &str| {
             view.get(Kind::Pod, &scaler.key_of(name)).is_some_and(|pod| pod.as_pod().is_some_and(pods::is_ready))
         };
+
         let inputs = self.inputs;
         let figures = history.meter.read(inputs.usage.iter().filter(|usage| is_ready(&usage.pod)), self.context.now);
         self.highest(scale.replicas, |metric| match metric::source(metric) {
@@ -257,6 +268,7 @@ impl<'a> Decision<'a> {
     fn highest(&mut self, present: i64, propose: impl Fn(&MetricSpec) -> Result<Proposal, String>) -> Option<Wish<'a>> {
         let mut wishes = Vec::new();
         let mut problem = None;
+
         // kubectl finds the entry of a metric by its position, so a metric that has failed has one too.
         let mut entries = Vec::new();
         for metric in &self.scaler.spec().metrics {
@@ -277,9 +289,11 @@ impl<'a> Decision<'a> {
             }
             entries.push(metric::status(metric, measured));
         }
+
         if !wishes.is_empty() {
             self.status.current_metrics = entries;
         }
+
         // A metric without a value might need all present pods. So the other metrics may not scale down.
         let highest = wishes.into_iter().max_by_key(|wish| wish.replicas);
         let highest = highest.filter(|wish| problem.is_none() || wish.replicas >= present);
@@ -287,6 +301,7 @@ impl<'a> Decision<'a> {
             Some((reason, message)) => self.conditions.set("ScalingActive", "False", reason, &message),
             None => self.conditions.set("ScalingActive", "True", "ValidMetricFound", "the replicas follow the metrics"),
         }
+
         highest
     }
 }

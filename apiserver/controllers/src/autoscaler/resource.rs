@@ -25,12 +25,14 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
     if ![CPU, MEMORY].contains(&resource) {
         return Err("minipod measures only the resources cpu and memory".to_owned());
     }
+
     let amount =
         |quantity: Quantity| if resource == CPU { quantity.milli_value_ceil() } else { quantity.value_ceil() } as f64;
     let mut used = 0.0;
     let mut aim = 0.0;
     let mut requested = 0.0;
     let mut measured = 0;
+
     // The targets of the pods that do not count as measured: pods that are not ready, and ready pods without
     // measurements.
     let mut unready = Vec::new();
@@ -41,6 +43,7 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
             Some(name) => name == container,
             None => pod.spec().helpers.iter().all(|helper| helper.name() != container),
         };
+
         let sidecars = pod.spec().init_containers.iter().filter(|init| init.is_sidecar());
         let meant = pod.spec().containers.iter().chain(sidecars).filter(|container| is_meant(&container.name));
         let requests =
@@ -54,8 +57,10 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
             }
             None => target.average_value().parse().map(amount).unwrap_or_default(),
         };
+
         let figures = usage.iter().filter(|figure| figure.pod == pod.name() && is_meant(figure.container));
         let figures = figures.map(|figure| if resource == CPU { figure.cpu_milli } else { Some(figure.memory_bytes) });
+
         // A pod counts as measured only if all its measured containers have a figure.
         match figures.reduce(|a, b| Some(a? + b?)).flatten() {
             _ if !pods::is_ready(pod) => unready.push(own_aim),
@@ -66,15 +71,18 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
             }
         }
     }
+
     if aim <= 0.0 {
         let delay = if resource == CPU { format!("; an average takes {PERIOD_S} s") } else { String::new() };
         return Err(format!("{NO_FIGURES} of its {resource}{delay}"));
     }
+
     let current = MetricValueStatus {
         average_value: Some(resources::amount_text(resource, (used / measured as f64) as i64)),
         average_utilization: target.average_utilization.map(|_| i64::from((used * 100.0 / requested) as i32)),
         ..MetricValueStatus::default()
     };
+
     // Unmeasured pods dampen the change. For scaling up, they count as idle. For scaling down, ready pods count as
     // exactly on target, and pods that are not ready are ignored.
     let goes_up = used > aim;

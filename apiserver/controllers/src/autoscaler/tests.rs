@@ -12,6 +12,7 @@ fn replicas(fields: &str, loads: &[u64]) -> String {
          kind: HorizontalPodAutoscaler\nmetadata: {{name: h}}\n\
          spec: {{scaleTargetRef: {{kind: ReplicaSet, name: a}}, maxReplicas: 9, {fields}}}"
     ));
+
     let mut history = ScalingHistory::default();
     let mut seen = Vec::new();
     let mut counter = CpuCounter::default();
@@ -28,6 +29,7 @@ fn replicas(fields: &str, loads: &[u64]) -> String {
             };
             names.split(' ').map(of_pod).collect()
         };
+
         // New pods get their first reading at the beginning of the period.
         history.meter.read(usage(&counter).iter(), cluster.context().now);
         counter.clock_micros += 15_000_000;
@@ -36,6 +38,7 @@ fn replicas(fields: &str, loads: &[u64]) -> String {
         let plan = plan("default/h", &inputs, &mut history, &cluster.pass(PERIOD_S).context());
         seen.push(cluster.perform(plan).column("ReplicaSet", "/spec/replicas"));
     }
+
     seen.join(" ")
 }
 
@@ -78,6 +81,7 @@ fn with_adapter(metrics: &str, behavior: &str, ready: usize) -> Cluster {
     for pod in cluster.pending().iter().take(ready) {
         cluster.set_phase(pod, "Ready");
     }
+
     cluster
 }
 
@@ -91,6 +95,7 @@ fn decide(cluster: &mut Cluster, values: &[i64]) -> String {
         let samples = (query.metric == "a").then(|| pods.split(' ').zip(values).map(sample).collect());
         inputs.answers.insert(query, samples.ok_or_else(|| "down".to_owned()));
     }
+
     let plan = plan("default/h", &inputs, &mut ScalingHistory::default(), &cluster.context());
     let replicas = cluster.perform(plan).column("ReplicaSet", "/spec/replicas");
     let reason = |index| cluster.column("HorizontalPodAutoscaler", &format!("/status/conditions/{index}/reason"));

@@ -39,6 +39,7 @@ impl Counting {
                 self.selector
             ));
         }
+
         let given = wanted.meta();
         let kept = stored.meta();
         let loses_owner = match (given.controller(), kept.controller()) {
@@ -47,6 +48,7 @@ impl Counting {
             (Some(_), None) => !is_selected,
             (None, _) => false,
         };
+
         let loses_label =
             |name: &&str| given.labels.get(*name).is_some_and(|text| kept.labels.get(*name) != Some(text));
         let loses_index = given.annotations.get(INDEX).is_some_and(|text| kept.annotations.get(INDEX) != Some(text));

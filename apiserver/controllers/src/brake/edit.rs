@@ -30,10 +30,12 @@ impl Edit {
         if is_same_but_for_zeros(old, new) {
             return;
         }
+
         let is_map = |value: &Json| value.is_object() || value.is_null();
         if !is_map(old) || !is_map(new) {
             return self.0.push((path.to_vec(), new.clone()));
         }
+
         let added = keys(new).filter(|key| old.get(key).is_none());
         for key in keys(old).chain(added) {
             self.collect(&[path, std::slice::from_ref(key)].concat(), &old[key], &new[key]);

@@ -171,6 +171,7 @@ impl Brake {
         if plan.writes.is_empty() && !self.is_suspect {
             self.creations.clear();
         }
+
         let mut of_updates = Vec::new();
         if !self.updates.is_empty() {
             plan.writes.retain(|write| {
@@ -179,6 +180,7 @@ impl Brake {
                 false
             });
         }
+
         let of_creations = self.hold_creations(plan, subject, context);
         self.refusal = of_creations.as_ref().map(|hold| hold.message.clone());
         for hold in of_creations.into_iter().chain(of_updates) {
@@ -203,6 +205,7 @@ impl Brake {
                         self.needs_dry_run = false;
                         self.has_warned = false;
                     }
+
                     self.is_suspect |= is_altered;
                     self.needs_dry_run |= !is_counted;
                     if let Some(fingerprint) = self.planned.take() {
@@ -257,6 +260,7 @@ impl Brake {
         let kind = target(first).0;
         let fingerprint = creation_fingerprint(first, subject);
         self.planned = Some(fingerprint);
+
         let until = self.creations.get(&fingerprint)?.pause_end(FREE_CREATIONS)?;
         let mut allowed = context.is_past(until);
         plan.writes.retain(|write| !matches!(write, PlannedWrite::Create(_)) || std::mem::take(&mut allowed));
@@ -266,6 +270,7 @@ impl Brake {
             plan.wake_at(context.now.plus_seconds(1));
             return None;
         }
+
         let message = format!(
             "the controller creates {} again and again without progress, so it pauses ever longer between its \
              attempts: look for a mutating webhook or policy that changes them, or a program that deletes them",
@@ -291,10 +296,12 @@ fn creation_fingerprint(new: &Object, subject: &Object) -> u64 {
     let mut hasher = DefaultHasher::new();
     (new.kind_of(), &subject.meta().uid, subject.meta().generation).hash(&mut hasher);
     let mut status = subject.to_json()["status"].take();
+
     // A condition may report the pause itself.
     if let Some(fields) = status.as_object_mut() {
         fields.shift_remove("conditions");
     }
+
     edit::hash_without_times(&status, &mut hasher);
     match new.kind_of() {
         // A status counts neither endpoints nor claims.
@@ -302,5 +309,6 @@ fn creation_fingerprint(new: &Object, subject: &Object) -> u64 {
         Some(Kind::PersistentVolumeClaim) => new.meta().name.hash(&mut hasher),
         _ => {}
     }
+
     hasher.finish()
 }

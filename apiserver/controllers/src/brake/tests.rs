@@ -18,11 +18,13 @@ fn cluster(workload: &str, fields: &str, hooked: Kind, change: fn(&mut Json)) ->
             *object = Object::from_json(hooked, json).expect("an object");
         }
     };
+
     let service = "kind: Service\nmetadata: {name: s}\nspec: {selector: {app: a}, ports: [{port: 80}]}";
     let spec = match workload {
         "CronJob" => format!("schedule: '* * * * *', {fields} jobTemplate: {{spec: {{{TEMPLATE}}}}}"),
         _ => format!("{fields} {TEMPLATE}"),
     };
+
     let node = "kind: Node\nmetadata: {name: n}";
     let workload = format!("kind: {workload}\nmetadata: {{name: a}}\nspec: {{{spec}}}");
     Cluster::with_webhook(&[node, service, &workload].join("\n---\n"), Some(Box::new(webhook)))
@@ -152,6 +154,7 @@ fn a_new_change_passes_while_another_is_held_back() {
     for _ in 0..20 {
         cluster.pass(30);
     }
+
     assert!(cluster.warnings.iter().any(|it| it.contains("undoes each change")), "{:?}", cluster.warnings);
     let pod = cluster.names("Pod");
     for (phase, ready) in [("Ready", "true"), ("Running", "false")].into_iter().cycle().take(30) {

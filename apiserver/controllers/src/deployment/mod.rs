@@ -187,6 +187,7 @@ fn find_new(
     let wanted = without_hash(template);
     let candidates = || (0..sets.len()).filter(|index| sources.are_in(sets[*index].meta()));
     let mut equal = candidates().filter(|index| without_hash(sets[*index].template()) == wanted);
+
     // Revisions with sources share their template. The one that runs stays, also when the guard is removed.
     let has_sources =
         |set: &StoredReplicaSet| [COPIES, PINNED_IMAGES].iter().any(|name| set.meta().annotations.contains_key(*name));
@@ -194,6 +195,7 @@ fn find_new(
     if let Some(index) = if sets.iter().any(has_sources) { equal.max_by_key(rank) } else { equal.next() } {
         return NewSet::Equal(index);
     }
+
     // A ReplicaSet of another owner may already have the name.
     let mut attempt = 0_u64;
     loop {
@@ -229,6 +231,7 @@ fn without_hash(template: &Json) -> Json {
             meta.swap_remove("labels");
         }
     }
+
     template
 }
 
@@ -291,6 +294,7 @@ fn create(
     let mut labels = template::labels(&template);
     let mut hashed = labels.clone();
     hashed.insert(HASH.to_owned(), hash.to_owned());
+
     // If the user's selector asks for another value of the label, the Deployment would not select its own ReplicaSet.
     // Then only their owners tell the pods of two ReplicaSets apart.
     if deployment.selector().is_some_and(|selector| selector.matches(&hashed)) {
@@ -298,6 +302,7 @@ fn create(
         selector.match_labels.insert(HASH.to_owned(), hash.to_owned());
         labels = hashed;
     }
+
     let mut meta = ObjectMeta { name: set_name(deployment, hash), labels, ..deployment.child_metadata() };
     note_revision(&mut meta.annotations, deployment, revision);
     note_size(&mut meta.annotations, limits);
@@ -306,6 +311,7 @@ fn create(
     if let Some(pins) = twin.and_then(|twin| twin.meta().annotations.get(PINNED_IMAGES)) {
         meta.annotations.insert(PINNED_IMAGES.to_owned(), pins.clone());
     }
+
     note_pins(&mut meta, &template, release.is_some(), *view);
     let message = format!("created replica set {} with {replicas} replicas", meta.name);
     plan.events.push(scaling_event(&meta.name, 0, replicas, message));
@@ -336,6 +342,7 @@ fn update(
     if replicas != before || replicas > 0 {
         note_size(&mut meta.annotations, limits);
     }
+
     revision.into_iter().for_each(|revision| note_revision(&mut meta.annotations, deployment, revision));
     note_settings(&mut meta.annotations, deployment);
     release::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
@@ -346,6 +353,7 @@ fn update(
     if revision.is_some() || replicas > 0 {
         note_pins(&mut meta, set.template(), release.is_some(), *view);
     }
+
     let min_ready_s =
         if revision.is_some() { deployment.spec().min_ready_seconds } else { set.spec().min_ready_seconds };
     if replicas == before && meta == *set.meta() && min_ready_s == set.spec().min_ready_seconds {
@@ -355,6 +363,7 @@ fn update(
         let message = format!("scaled replica set {} from {before} to {replicas}", set.name());
         plan.events.push(scaling_event(set.name(), before, replicas, message));
     }
+
     let mut next = ReplicaSet::clone(&set.typed);
     (next.spec.replicas, next.spec.min_ready_seconds) = (replicas, min_ready_s);
     plan.writes.push(PlannedWrite::Update(next.to_document(meta).into()));

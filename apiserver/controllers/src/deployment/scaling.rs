@@ -18,6 +18,7 @@ impl Limits {
         let replicas = spec.replicas;
         let Some(rolling) = &spec.strategy.rolling_update else { return Limits { replicas, surge: 0, unavailable: 0 } };
         let surge = rolling.max_surge().rounded_up(replicas);
+
         // If `maxSurge` and `maxUnavailable` were both rounded to 0, a rolling update could not begin.
         let least = i64::from(surge == 0);
         Limits {
@@ -71,11 +72,13 @@ pub(super) fn room(sizes: &[Size], present: i64, limits: &Limits) -> i64 {
 pub(super) fn roll(sizes: &mut [Size], new: usize, limits: &Limits) {
     let present = sizes[new].replicas;
     sizes[new].replicas = present.min(limits.replicas) + room(sizes, present, limits);
+
     // Unavailable pods of the new ReplicaSet may never become available, so they do not allow the deletion of old pods.
     let mut spare = total(sizes) - limits.min_available() - (present - sizes[new].available);
     if sizes[new].replicas != present || spare <= 0 {
         return;
     }
+
     let mut spare_available = sizes.iter().map(|size| size.available).sum::<i64>() - limits.min_available();
     for (_, size) in sizes.iter_mut().enumerate().filter(|(index, _)| *index != new) {
         let unavailable = (size.replicas - size.available).min(spare);
@@ -107,6 +110,7 @@ pub(super) fn rescale(sizes: &mut [Size], new: Option<usize>, limits: &Limits, r
         let only = active.first().copied().or(new).or(sizes.len().checked_sub(1));
         return only.into_iter().for_each(|only| sizes[only].replicas = limits.replicas);
     }
+
     let is_full = |new: &usize| sizes[*new].replicas == limits.replicas && sizes[*new].available == limits.replicas;
     if let Some(new) = new.filter(is_full) {
         return active.into_iter().filter(|index| *index != new).for_each(|old| sizes[old].replicas = 0);
@@ -114,14 +118,17 @@ pub(super) fn rescale(sizes: &mut [Size], new: Option<usize>, limits: &Limits, r
     if recreates {
         return;
     }
+
     let before = total(sizes);
     let allowed = if limits.replicas == 0 { 0 } else { limits.max() };
     let mut left = allowed - before;
+
     // The largest ReplicaSet comes first. Among those of equal size, the newest grows first and the oldest shrinks
     // first.
     if left > 0 {
         active.reverse();
     }
+
     active.sort_by_key(|index| Reverse(sizes[*index].replicas));
     for index in &active {
         let size = &mut sizes[*index];
@@ -135,5 +142,6 @@ pub(super) fn rescale(sizes: &mut [Size], new: Option<usize>, limits: &Limits, r
         };
         (size.replicas, left) = (size.replicas + change, left - change);
     }
+
     sizes[active[0]].replicas = (sizes[active[0]].replicas + left).max(0);
 }

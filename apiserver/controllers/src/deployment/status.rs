@@ -172,6 +172,7 @@ fn note_progress(
     } else if conditions.touched_at(PROGRESSING).is_some_and(|time| context.is_ahead(time)) {
         conditions.renew(PROGRESSING, "True", UPDATED, &format!("{set} makes progress"));
     }
+
     // The stored time is rounded down to whole seconds, so add one second.
     let due = conditions.touched_at(PROGRESSING).unwrap_or(context.now).plus_seconds(deadline_s + 1);
     if !is_judged && context.has_come(due, plan) {

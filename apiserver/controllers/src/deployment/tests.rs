@@ -26,6 +26,7 @@ fn an_update_keeps_its_bounds_at_every_step() {
                 let Some(next) = waiting.first() else { break };
                 cluster.set_phase(next, "Ready");
             }
+
             let images = cluster.column("Pod", "/spec/containers/0/image");
             assert_eq!(images, vec!["new"; replicas].join(" "), "{rolling}");
         }

@@ -18,12 +18,14 @@ pub(super) fn add(mut endpoint: Endpoint, service: &StoredService, view: &dyn Cl
     {
         return endpoint;
     }
+
     let own_node = endpoint.node_name.as_ref().filter(|_| *distribution == TrafficDistribution::PreferSameNode);
     if endpoint.zone.is_some() || own_node.is_some() {
         let for_zones = endpoint.zone.iter().map(|name| ForZone { name: name.clone(), ..ForZone::default() }).collect();
         let for_nodes = own_node.into_iter().map(|name| ForNode { name: name.clone(), ..ForNode::default() }).collect();
         endpoint.hints = Some(EndpointHints { for_zones, for_nodes, ..EndpointHints::default() });
     }
+
     endpoint
 }
 
@@ -39,6 +41,7 @@ mod tests {
              kind: Service\nmetadata: {name: s}\n\
              spec: {selector: {app: a}, ports: [{port: 80}], trafficDistribution: PreferSameNode}",
         );
+
         // Each change, and then the endpoint's zone and the hints for a zone and for a node.
         for (object, patch, want) in [
             ("Service s", "{}", ["", "", ""]),

@@ -37,6 +37,7 @@ pub(super) fn write(
     if stored.is_some_and(|stored| stored.meta().labels == labels && is_same_but_for_zeros(stored.json(), &content)) {
         return;
     }
+
     let namespace = service.meta().namespace.clone();
     let name = service.name().to_owned();
     let meta = stored.map_or(ObjectMeta { namespace, name, ..ObjectMeta::default() }, |stored| stored.meta().clone());
@@ -83,6 +84,7 @@ pub(super) fn read(stored: &StoredDocument) -> Option<Groups> {
     if stored.meta().labels.get("endpointslice.kubernetes.io/skip-mirror").is_some_and(|skips| skips == "true") {
         return None;
     }
+
     let mut groups = Groups::new();
     for subset in stored.object.content::<Endpoints>()?.subsets.clone() {
         let group = group_for(&mut groups, subset.ports.into_iter().map(slice_port).collect());
@@ -98,5 +100,6 @@ pub(super) fn read(stored: &StoredDocument) -> Option<Groups> {
             }));
         }
     }
+
     Some(groups)
 }

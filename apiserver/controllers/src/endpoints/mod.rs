@@ -59,11 +59,13 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
         }
         return plan;
     };
+
     let service = StoredDocument::of(service).filter(|service| !service.is_terminating());
     let service =
         service.and_then(|stored| StoredService::read_leniently(stored, "the field counts as empty", &mut plan));
     let Some(service) = service else { return plan };
     status::write(&service, context, &mut plan);
+
     let has_endpoints = service.spec().r#type != ServiceType::ExternalName;
     match service.typed.parsed().pod_selector() {
         Some(selector) => {
@@ -72,6 +74,7 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
             let ignored = ignored::common_to(&sleepers, &service.typed, context.view);
             let stopping = Stopping::among(sleepers);
             let selected = context.view.select(Kind::Pod, &service.meta().namespace, &selector);
+
             // Services have only IPv4. A pod in the network of a node with IPv6 only has no such address.
             let has_address = |pod: &Pod| !pod.status().pod_ip.is_empty() && !pod.status().pod_ip.contains(':');
             for (_, pod) in pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && has_address(pod)) {
@@ -79,6 +82,7 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
                 let endpoint = hints::add(endpoint(&service, pod, &stopping), &service, context.view);
                 group_for(&mut groups, ports).endpoints.push(endpoint);
             }
+
             legacy::write(&service, stored.as_ref(), &groups, &mut plan);
             let wake_timeout_s = stopping.iter().map(|workload| workload.settings.wake_timeout_s).max();
             let is_asleep =
@@ -98,6 +102,7 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
             }
         }
     }
+
     plan
 }
 

@@ -86,6 +86,7 @@ pub(super) fn write(
             let kept = slice.endpoints.iter().filter_map(|one| homeless.remove(&identity(one))).collect();
             wanted.push(Slice { endpoints: kept, ..slice });
         }
+
         let mut homeless = homeless.into_values().peekable();
         for Slice { endpoints, .. } in &mut wanted[first..] {
             endpoints.extend(homeless.by_ref().take(ENDPOINTS_PER_SLICE.saturating_sub(endpoints.len())));
@@ -95,13 +96,16 @@ pub(super) fn write(
             wanted.push(Slice { stored: None, ports: ports.clone(), endpoints });
         }
     }
+
     unused.extend(wanted.extract_if(.., |slice| slice.endpoints.is_empty()));
     let mut unused: Vec<StoredDocument> = unused.into_iter().filter_map(|slice| slice.stored).collect();
+
     // An empty slice shows clients that the Service has no endpoints. Without any slice, the controller might just be
     // late.
     if owner.kind == Kind::Service && wanted.is_empty() {
         wanted.push(Slice::default());
     }
+
     let mut labels = labels(service);
     labels.extend([(SERVICE_NAME.into(), service.name().into()), (MANAGED_BY.into(), manager(owner).into())]);
     let waits = MetadataChange::Annotate(WAKE_TIMEOUT, wake_timeout_s.map(|seconds| format!("{seconds}s")));
@@ -114,11 +118,13 @@ pub(super) fn write(
             MetadataChange::Annotate(OF_SLICE, ignored.clone()).apply(&mut meta);
             document(Kind::EndpointSlice, meta, content)
         };
+
         let has_meta = |meta: &ObjectMeta| {
             meta.labels == labels
                 && wake_timeout_of(meta) == wake_timeout_s
                 && meta.annotations.get(OF_SLICE) == ignored.as_ref()
         };
+
         match stored.or_else(|| unused.pop()) {
             Some(slice) if has_meta(slice.meta()) && is_same_but_for_zeros(slice.json(), &content) => {}
             Some(slice) => {
@@ -131,6 +137,7 @@ pub(super) fn write(
             }
         }
     }
+
     unused.iter().for_each(|slice| plan.delete(&slice.object));
 }
 

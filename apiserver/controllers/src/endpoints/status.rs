@@ -85,6 +85,7 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
             ingress.clear();
             plan.wake_at(end);
         }
+
         listed = (!ingress.is_empty()).then(|| hash(&ingress));
         status["loadBalancer"] = json!({"ingress": ingress});
     }
@@ -143,6 +144,7 @@ fn judge<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Node]) -> Ou
             is_balancer &= place != Place::Nodes;
         }
     }
+
     let mut of_balancer = Vec::new();
     for node in nodes {
         let Some(address) = public_address(node) else { continue };
@@ -166,10 +168,12 @@ fn judge<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Node]) -> Ou
                 _ => {}
             }
         }
+
         if is_balancer && answers && outcome.addresses.len() < LISTED_NODES {
             outcome.addresses.push(address);
         }
     }
+
     if outcome.addresses.is_empty() {
         outcome.lost.extend(of_balancer);
     } else {
@@ -186,14 +190,17 @@ fn conditions(service: &StoredService, outcome: &Outcome, context: &PlanContext,
         conditions.remove(CONFLICT);
         return conditions.into_json();
     }
+
     let mut message = format!("the Service does not get {}", all[..all.len().min(NAMED)].join("; "));
     if all.len() > NAMED {
         message += "; and more";
     }
+
     let reason = if outcome.lost.is_empty() { "PortTakenOnSomeNodes" } else { "PortTaken" };
     if conditions.message(CONFLICT) != message {
         plan.warning = Some((CONFLICT, message.clone()));
     }
+
     conditions.set(CONFLICT, "True", reason, &message);
     conditions.into_json()
 }

@@ -65,6 +65,7 @@ fn the_younger_service_waits_until_the_port_is_free() {
         let lost = format!("the Service does not get TCP/80 at {place}: service default/shop has asked for it first");
         assert_eq!(status(&cluster, "blog"), format!("PortTaken {lost}"));
         assert_eq!([status(&cluster, "shop"), status(&cluster, "udp")], [listed; 2]);
+
         let plan = crate::plan(&ControllerTask::Control(Kind::Service, "default/blog".into()), &cluster.context());
         assert!(plan.warning.is_none(), "an event is not repeated");
         assert_eq!(status(cluster.delete("Service shop"), "blog"), listed);
@@ -76,6 +77,7 @@ fn only_nodes_that_answer_are_listed() {
     let mut cluster = cluster();
     create(&mut cluster, Kind::Service, &format!("{{metadata: {{name: web}}, spec: {{{BALANCER}}}}}"));
     assert_eq!(status(&cluster, "web"), "", "the nodes have had no time to object");
+
     cluster.pass(1);
     let some = "PortTakenOnSomeNodes the Service does not get TCP/80 at node";
     for (node, request, address, want) in [
@@ -124,10 +126,12 @@ fn the_status_of_another_controller_stays() {
 fn the_own_list_follows_the_nodes() {
     let mut cluster = cluster();
     add(&mut cluster, "web", BALANCER);
+
     // The state that version 0.1.1 has left when a node was removed during the upgrade.
     let old = "{metadata: {annotations: {minipod.dev/listed-nodes: null}}, \
         status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ipMode: VIP}, {ip: 192.0.2.3, ipMode: VIP}]}}}";
     assert_eq!(status(cluster.patch("Service web", old), "web"), "192.0.2.1 192.0.2.2");
+
     let moved = cluster.context().view.list(Kind::Node, "").into_iter().map(|node| {
         let mut node = node.as_node().expect("a node").clone();
         node.status_mut().addresses[0].address.push('0');

@@ -22,12 +22,14 @@ fn a_service_with_a_wrong_field_keeps_its_route_and_gets_a_warning() {
             "clusterIP": "10.43.0.9", "externalIPs": [odd, "192.0.2.1"], "type": odd, "publishNotReadyAddresses": odd,
             "ports": [{"port": 80, "targetPort": odd, "nodePort": odd}, odd],
         });
+
         let meta = ObjectMeta { namespace: "a".into(), name: "s".into(), ..ObjectMeta::default() };
         let service = document(Kind::Service, meta, json!({"spec": spec, "status": odd}));
         let view = Objects([((Kind::Service, service.key()), SharedObject::from(service))].into());
         let route = network::route("a/s", &[], &view).expect("a route");
         assert_eq!((route.cluster_ip.as_str(), route.ports[0].port), ("10.43.0.9", 80));
         assert_eq!(route.external_ips, ["192.0.2.1"]);
+
         let plan = super::plan(
             "a/s",
             &PlanContext { view: &view, now: Time::default(), steady_since_ms: 0, last_refusal: None },
@@ -46,6 +48,7 @@ fn a_mirrored_slice_keeps_the_fields_of_its_endpoints() {
         Cluster::with(&format!("{service}\n---\nkind: Endpoints\nmetadata: {{name: s}}\nsubsets: [{subset}]"));
     let slice = &cluster.all("EndpointSlice")[0];
     assert_eq!(slice["ports"], ports);
+
     let endpoint = json!({"addresses": ["192.0.2.1"], "conditions": {"ready": false}, "targetRef": target});
     assert_eq!(slice["endpoints"], json!([endpoint]));
 }
@@ -56,9 +59,11 @@ fn a_named_port_of_a_helper_leads_to_the_version_that_serves() {
         let container = json!({"name": "h", "ports": [{"name": "proxy", "containerPort": port, "protocol": "TCP"}]});
         serde_json::from_value(json!({"runName": role, "role": role, "container": container})).expect("a version")
     };
+
     let mut pod = Pod::default();
     helpers::edit(&mut pod, |list| *list = vec![version("Predecessor", 8000), version("Current", 8001)]);
     assert_eq!(NamedPort::all_of(pod.spec()).len(), 2, "a policy lets both pass");
+
     let port = ServicePort { port: 80, target_port: Some(IntOrString::String("proxy".into())), ..Default::default() };
     for (ready, wanted) in [("Predecessor", 8000), ("Predecessor Current", 8001), ("Current", 8001), ("", 8001)] {
         let report = |name: &str| PodHelperStatus { run_name: name.into(), ready: true, ..PodHelperStatus::default() };

@@ -39,11 +39,13 @@ pub(crate) fn after(
             if has_moved || old.and_then(outside) != new.and_then(outside) {
                 keys = with_places(view);
             }
+
             let [old, new] =
                 [old, new].map(|node: Option<&Node>| node.map_or(&[][..], |node| &node.status().refused_ports));
             if has_moved || old != new {
                 keys.extend(old.iter().chain(new).map(|refused| refused.service.clone()));
             }
+
             let [old_zone, new_zone] = [before, after].map(|node| node.and_then(|node| node.meta().labels.get(ZONE)));
             if old_zone != new_zone {
                 // A node that comes or goes seldom has endpoints, and only hints are worth that work.
@@ -55,6 +57,7 @@ pub(crate) fn after(
         }
         _ => {}
     }
+
     keys.into_iter().map(|key| ControllerTask::Control(Kind::Service, key)).collect()
 }
 

@@ -109,9 +109,11 @@ impl<'a> Tally<'a> {
             is_settled: tracked.is_empty(),
             ..Tally::default()
         };
+
         let has_succeeded = conditions.is_true(SUCCESS.0);
         let has_failed = conditions.is_true(FAILURE.0);
         let index_of = |pod: &Pod| annotation(pod, INDEX).filter(|index| *index < spec.index_count());
+
         // The count of failures orders the pods of an index even if the clock has jumped between them.
         let order = |object: &Object, pod: &Pod| (annotation(pod, INDEX_FAILURES), creation_order(object, context));
         let mut newest = BTreeMap::new();
@@ -119,6 +121,7 @@ impl<'a> Tally<'a> {
             let known = newest.entry(index_of(pod)).or_default();
             *known = order(object, pod).max(*known);
         }
+
         for (object, pod) in pods::pods(owned).filter(|(pod, _)| is_tracked(pod)) {
             let index = index_of(pod);
             let is_listed = tally.failed.listed.contains(pod.uid());
@@ -147,6 +150,7 @@ impl<'a> Tally<'a> {
                 plan.change(object, MetadataChange::RemoveFinalizer(TRACKING));
             }
         }
+
         tally.failed_indexes.retain(|index| !tally.completed_indexes.contains(index));
         tally
     }
@@ -160,6 +164,7 @@ impl<'a> Tally<'a> {
         if action == PodFailureAction::FailJob {
             self.fatal.get_or_insert(message);
         }
+
         if let Some((index, limit)) = index.zip(job.spec().backoff_limit_per_index) {
             let failures = annotation(pod, INDEX_FAILURES).unwrap_or(0) + i64::from(action != PodFailureAction::Ignore);
             self.index_failures.entry(index).and_modify(|known| *known = failures.max(*known)).or_insert(failures);
@@ -167,6 +172,7 @@ impl<'a> Tally<'a> {
                 self.failed_indexes.insert(index);
             }
         }
+
         action == PodFailureAction::Ignore
     }
 

@@ -11,6 +11,7 @@ pub fn parse(text: &str, end: i64) -> BTreeSet<i64> {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
         Some((first.parse::<i64>().ok()?, last.parse::<i64>().ok()?.min(end.min(LIMIT) - 1)))
     };
+
     // The parts of a valid set ascend. Skipping overlaps keeps the work linear for any text.
     let mut set = BTreeSet::new();
     for (first, last) in text.split(',').filter_map(range) {

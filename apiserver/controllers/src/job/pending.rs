@@ -44,16 +44,19 @@ pub(super) fn adjust(
         surplus.iter().for_each(|pod| plan.change(pod, MetadataChange::RemoveFinalizer(TRACKING)));
         return plan.delete_pods(surplus, "the job needs fewer pods");
     }
+
     let room = count_to_usize(wanted - active - if waits_for_stop(job) { tally.terminating } else { 0 }).min(BURST);
     if room == 0 {
         return;
     }
+
     let Some(mut model) = pods::from_template(job, job.template(), plan) else { return };
     model.meta_mut().finalizers.push(TRACKING.to_owned());
     let has_limit_per_index = spec.backoff_limit_per_index.is_some();
     if !has_limit_per_index && pauses(failures_in_a_row(owned, context), context, plan) {
         return;
     }
+
     let is_free = |name: &String| context.view.get(Kind::Pod, &job.key_of(name)).is_none();
     // The names are derived from the Job's state. So if two controllers briefly run together, both try to create the
     // same pod, and no duplicate arises.
@@ -63,6 +66,7 @@ pub(super) fn adjust(
         let end = move |serial: i64| format!("{index}{}", hash_for_name(&format!("{serial} {index}{seed}"), 5));
         (first..i64::MAX).map(move |serial| name_with_suffix(job.name(), &end(serial), 63)).filter(is_free)
     };
+
     let mut new = Vec::new();
     if !spec.is_indexed() {
         new.extend(names(None, tally.successes()).take(room).map(|name| named(&model, name)));
@@ -75,6 +79,7 @@ pub(super) fn adjust(
         let is_open = |index: &i64| {
             [&busy, &tally.completed_indexes, &tally.failed_indexes].iter().all(|set| !set.contains(index))
         };
+
         for index in (0..spec.index_count()).filter(is_open).take(room) {
             let failures = tally.index_failures.get(&index).copied().unwrap_or(0);
             if !pauses(last_ends.get(&Some(index)).map(|pod| (failures, ended(pod, context))), context, plan) {
@@ -83,6 +88,7 @@ pub(super) fn adjust(
             }
         }
     }
+
     plan.create_pods(new.into_iter().map(Object::from), "the job has work left");
 }
 
@@ -159,5 +165,6 @@ fn with_index(mut pod: Pod, job: &StoredJob, index: i64, failures: Option<i64>) 
             container.env.push(variable.clone());
         }
     }
+
     pod
 }

@@ -27,6 +27,7 @@ fn each_pod_counts_once_whichever_writes_get_lost() {
                 runs += 1;
                 cluster.set_phase(pod, if runs == 3 { "Failed" } else { "Succeeded" }).delete(&format!("Pod {pod}"));
             }
+
             let status =
                 ["succeeded", "failed", "conditions/1/type"].map(|it| cluster.column("Job", &format!("/status/{it}")));
             assert_eq!(
@@ -120,6 +121,7 @@ fn a_suspended_job_loses_its_start_and_resumes_with_its_new_template() {
     cluster.patch("Job a", "spec: {suspend: true}").pass(200);
     assert_eq!(cluster.column("Job", "/status/conditions/0/reason"), "JobSuspended");
     assert!(cluster.all("Job")[0]["status"]["startTime"].is_null());
+
     let containers = "containers: [{name: a, image: a, resources: {requests: {cpu: 200m}}}]";
     cluster.patch("Job a", &format!("spec: {{suspend: false, template: {{spec: {{{containers}}}}}}}")).pass(99);
     assert_eq!(cluster.column("Pod", "/spec/containers/0/resources/requests/cpu"), "200m");

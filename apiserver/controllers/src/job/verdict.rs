@@ -65,6 +65,7 @@ pub(super) fn decide(
     let completions = spec.completions;
     let failed_indexes = count(&tally.failed_indexes);
     let fails = |reason, message| Some((FAILURE.0, reason, message));
+
     if let Some(message) = &tally.fatal {
         fails("PodFailurePolicy", message.clone())
     } else if failed > limit {

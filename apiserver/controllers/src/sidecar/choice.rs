@@ -82,6 +82,7 @@ impl Chooser<'_> {
         if due.is_empty() {
             return choice;
         }
+
         let is_release = wanted.is_some_and(|wanted| wanted.number != sidecar.status.stable_revision);
         let labels = rollout.first.as_ref().filter(|_| is_release).and_then(|it| LabelSelector::from_message(it).ok());
         let is_first = |member: &Member| labels.as_ref().is_some_and(|it| it.matches(&member.pod.meta().labels));
@@ -95,6 +96,7 @@ impl Chooser<'_> {
             let urgency = (!member.is_unready(), tried_at, !member.is_running(), !is_first(member));
             (urgency, !member.is_on_trial(), !is_failing(member), changed_at, created_at)
         });
+
         let limit = rollout.max_unavailable.as_ref().and_then(|limit| Amount::read(limit).ok());
         let seats = members.iter().filter_map(|it| Some((it.serving_workload()?, self.seat(it, is_release))));
         let mut pace = Pace::new(context.view, limit, seats);
@@ -102,6 +104,7 @@ impl Chooser<'_> {
         let recovering = members.iter().filter(|member| goes_back_with_gap && self.recovers(member));
         let recovering: HashSet<&str> = recovering.filter_map(Member::serving_workload).collect();
         let mut awaits_first = false;
+
         for member in due {
             if let Some(stable) = self.revision_to_recover_with(member).filter(|_| is_release) {
                 if member.current.is_some_and(|current| current.revision != stable.number) {
@@ -109,10 +112,12 @@ impl Chooser<'_> {
                 }
                 continue;
             }
+
             let counts = !member.is_unready();
             if counts && (count == 0 || (awaits_first && !is_first(member))) {
                 continue;
             }
+
             let pod = member.pod;
             let workload = member.serving_workload();
             let is_paced = can_make_unready(member, wanted) && (workload.is_some() || pace.has_budget(pod));
@@ -127,6 +132,7 @@ impl Chooser<'_> {
                 _ => Ok(()),
             };
             choice.has_waiting |= turn.is_err();
+
             match turn {
                 Ok(()) => {
                     count -= usize::from(counts);
@@ -139,6 +145,7 @@ impl Chooser<'_> {
                 }
             }
         }
+
         choice
     }
 

@@ -195,6 +195,7 @@ impl<'a> Member<'a> {
         let source = sidecar.source();
         let Some(revision) = revision else { return (target, HelperChange::Remove { source }) };
         let mut version = versions::of(sidecar, revision, self.joins_later());
+
         // A gap is better than a rollback that waits for room.
         let goes_back = self.current.is_some_and(|current| current.revision > revision.number);
         version.overlaps &= !(goes_back && self.obstacle().is_some_and(|obstacle| obstacle.reason == Reason::NoRoom));
@@ -202,6 +203,7 @@ impl<'a> Member<'a> {
         if predecessor.is_some_and(|old| is_wanted_version(self.pod, old, &version)) {
             return (target, HelperChange::GoBack { source, on_trial });
         }
+
         // A rollback waits for the pods that the release has harmed.
         let replaces_unready = self.is_unready() && (!goes_back || self.current.is_some_and(|it| it.replaces_unready));
         (target, HelperChange::Install(Box::new(PodHelper { replaces_unready, on_trial, ..version })))
@@ -216,6 +218,7 @@ fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, 
     if let Err(obstacle) = versions::check_names(pod, wanted) {
         return State::Blocked(obstacle);
     }
+
     let created_ms = |time: Option<Time>| time.map(|time| time.unix_ms());
     let is_younger = created_ms(pod.meta().creation_timestamp) >= created_ms(sidecar.metadata.creation_timestamp);
     let is_meant = current.is_some() || sidecar.spec.attach == Attach::Running || is_younger;
@@ -237,9 +240,11 @@ pub(super) fn node_obstacle(pod: &Pod, view: &dyn ClusterView) -> Option<Obstacl
     let Some(node) = object.as_ref().and_then(|object| object.as_node()).filter(|node| node.is_ready()) else {
         return Some(Reason::NodeNotReady.because(format!("node {name} is not ready")));
     };
+
     if node_loss::has_stale_status(pod) {
         return Some(Reason::NodeNotReady.because(format!("node {name} is back, and has not reported the pod yet")));
     }
+
     let knows_helpers = node.declares(features::HELPERS);
     (!knows_helpers).then(|| Reason::NodeTooOld.because(format!("the agent of node {name} needs an upgrade")))
 }

@@ -74,6 +74,7 @@ pub fn plan(
     let owner = context.view.get(kind, key).and_then(StoredDocument::of).filter(|owner| !owner.is_terminating());
     let mut out = SidecarPlan::default();
     let mut selection = None;
+
     if let Some(owner) = owner {
         // The helpers of an object that this build cannot read stay as they are.
         let Some(mut sidecar) = owner.object.as_document().and_then(Sidecar::read) else { return out };
@@ -84,6 +85,7 @@ pub fn plan(
     } else {
         *memory = ReleaseMemory::default();
     }
+
     for object in context.view.pods_with_helper(namespace, &source) {
         let Some(pod) = live_pod(&object) else { continue };
         let is_selected = selection.as_ref().is_some_and(|selection| selection.has(pod, context.view));
@@ -97,6 +99,7 @@ pub fn plan(
             out.changes.push((ObjectRef::of(&object), HelperChange::Remove { source: source.clone() }));
         }
     }
+
     out
 }
 
@@ -123,6 +126,7 @@ fn plan_release(
     let is_at_rest = !is_unproved
         && matches!(sidecar.status.phase, Phase::Complete | Phase::RolledBack)
         && sidecar.status.observed_generation == sidecar.metadata.generation;
+
     let mut known = std::mem::take(&mut memory.sightings);
     for member in members.iter_mut().filter(|member| !is_at_rest || member.is_on_trial()) {
         if let Some((evidence, seen)) = observer.of_member(member, known.remove(member.pod.uid())) {
@@ -130,6 +134,7 @@ fn plan_release(
             member.evidence = Some(evidence);
         }
     }
+
     let survey = memory.templates.survey(&sidecar, &members, context);
     let chooser = Chooser { sidecar: &sidecar, members: &members, context, busy };
     let Release { mut status, mut plan, trials, choice, .. } = Release::decide(&chooser, &observer, &ended, &survey);
@@ -139,6 +144,7 @@ fn plan_release(
     } else if is_unproved {
         plan.wake_at(context.now.plus_seconds(RECHECK_TEMPLATES_S));
     }
+
     let before = &sidecar.status;
     if status.phase != before.phase || before.message.is_empty() {
         let message = status.message.clone();
@@ -150,6 +156,7 @@ fn plan_release(
             Phase::RollingBack | Phase::Failed => plan.warning = Some(("ReleaseFailed", message)),
         }
     }
+
     if status != *before {
         plan.writes.push(PlannedWrite::Status(owner.edited_copy(|json| json["status"] = serde_json::json!(status))));
     }
@@ -165,6 +172,7 @@ fn ended_pods<'a>(sidecar: &Sidecar, selected: &'a [SharedObject], evicted: &'a 
         helper.is_some_and(|it| Some(it.revision) == judged && it.source_uid == sidecar.metadata.uid)
     };
     evicted.retain(|object| object.as_pod().is_some_and(counts));
+
     let mut uids = HashSet::new();
     let pods = selected.iter().chain(evicted.iter()).filter_map(|object| object.as_pod());
     pods.filter(|pod| counts(pod) && uids.insert(pod.uid().to_owned())).collect()

@@ -68,6 +68,7 @@ pub(super) fn failing_jobs(sidecar: &Sidecar, selected: &[SharedObject], view: &
             && pod.spec().helper_from(&source, Role::Current).is_none_or(is_earlier)
     });
     ended.sort_by_key(|pod| pod.meta().creation_timestamp.map(|time| time.unix_ms()));
+
     let last: HashMap<String, Phase> =
         ended.into_iter().filter_map(|pod| Some((top_workload(pod.meta(), view)?.uid, pod.phase()))).collect();
     last.into_iter().filter(|(_, phase)| *phase == Phase::Failed).map(|(uid, _)| uid).collect()
@@ -143,14 +144,17 @@ impl Observer<'_> {
             was_crashing: has_crashed_before(pod, current.since.unwrap_or(now)),
         });
         (seen.since, seen.stage) = (if seen.stage == stage { earlier(seen.since, now) } else { now }, stage);
+
         let workload = member.workload.as_ref().map_or(pod.uid(), |owner| &owner.uid).to_owned();
         let mut before =
             if self.failing_jobs.contains(&workload) { Before::Sick } else { before(pod, current, seen.was_crashing) };
+
         // A workload stops only while all its pods are ready.
         let wake = if before == Before::New { self.wake_of(member) } else { None };
         if wake == Some(sleep::State::WakeFailed) || (before == Before::New && current.on_trial) {
             before = Before::Well;
         }
+
         let is_judged = wake.is_some() || current.revision != self.sidecar.status.stable_revision;
         let state = if pod.node_name().is_none() {
             State::AppDown { since: seen.since, what: self.lack_of_room(pod, current).filter(|_| is_judged)? }
@@ -176,6 +180,7 @@ impl Observer<'_> {
         } else {
             Finding::PodFailed
         };
+
         let workload =
             top_workload(pod.meta(), self.context.view).map_or_else(|| pod.uid().to_owned(), |owner| owner.uid);
         let before = if self.failing_jobs.contains(&workload) { Before::Sick } else { before(pod, version, false) };
@@ -208,6 +213,7 @@ impl Observer<'_> {
             let ports = container.iter().flat_map(|it| &it.ports).map(|port| port.host_port).filter(|port| *port > 0);
             (ports.collect::<Vec<_>>(), container.and_then(|it| it.resources.clone()).unwrap_or_default())
         };
+
         let refusal = pod.condition("PodScheduled").filter(|it| it.reason == "Unschedulable")?;
         let proved = status.find(status.stable_revision).filter(|stable| stable.released);
         (needs(status.find(version.revision)) != needs(proved))
@@ -221,6 +227,7 @@ impl Observer<'_> {
         if before == Before::New && (1..=EXITS_OF_A_START).contains(&restarts) {
             return breakage(report);
         }
+
         let harm = match report.watch.as_ref().filter(|watch| !watch.harm.is_empty()) {
             Some(watch) => Some(watch.harm.as_str()),
             None => (restarts > 0 && self.is_near(current, self.context.now)).then_some("the app has restarted"),
@@ -237,6 +244,7 @@ impl Observer<'_> {
             earlier(stored.unwrap_or(seen.since), seen.since)
         };
         let Some(report) = member.report() else { return State::Changing { since: since(None) } };
+
         // The node ends its watch at the first harm, even if that does not count.
         let watch = report.watch.as_ref().filter(|watch| watch.harm.is_empty());
         let probes = match watch {
@@ -245,11 +253,14 @@ impl Observer<'_> {
             Some(watch) if watch.failing.is_empty() => Probes::Running,
             Some(_) => Probes::Failing,
         };
+
         // The pods of short Jobs do not live through a watch.
         let is_short = self.has_success && matches!(pod.spec().restart_policy.as_str(), "Never" | "OnFailure");
+
         // A pod that gets a proved revision after its release is watched too, so that its budget holds.
         let is_latest = self.sidecar.status.revisions.last().is_some_and(|last| last.number == current.revision);
         let is_late = current.on_trial && is_latest && !current.previous_run_name.is_empty();
+
         // Its probes must have passed again before a pod that has gone back gets the next revision.
         let recovers = current.on_trial && !is_latest && history::unproved(&self.sidecar.status).is_some();
         match seen.stage {

@@ -73,10 +73,12 @@ impl<'a> Release<'a> {
             trials: Vec::new(),
             choice: Choice::default(),
         };
+
         // A client may have overwritten the status. The next write of the spec mends it.
         if sidecar.status.find(sidecar.status.revision).is_some() && !release.pin_image() {
             release.status.phase = release.next_phase(observer, survey);
         }
+
         // After a new failure or a new image the members are out of date, and the next plan follows at once.
         if release.status.revisions == sidecar.status.revisions {
             release.end_trials();
@@ -90,11 +92,13 @@ impl<'a> Release<'a> {
         if !is_stable || !(survey.is_open || survey.failure.is_some()) {
             self.prove_first_revision();
         }
+
         if history::failure(status).is_some() {
             let phase = self.after_failure();
             let goes_on = phase == Phase::RollingBack && self.status.stable_revision == status.stable_revision;
             return if goes_on { self.change_all(Phase::RollingBack, Phase::RolledBack) } else { phase };
         }
+
         let (evidence, refusal): (Vec<&Evidence>, _) = if is_stable {
             // A first revision stays in the pods that were made with it, unless it keeps an app from waking.
             let waking = self.updated().filter(|member| observer.wake_of(member).is_some());
@@ -102,6 +106,7 @@ impl<'a> Release<'a> {
         } else {
             (self.updated().flat_map(|member| &member.evidence).chain(self.ended).collect(), self.find_refusal())
         };
+
         let has_candidates = self.members.iter().any(|it| matches!(it.state, State::Outdated) && it.is_running());
         let verdict = match refusal.or_else(|| survey.failure.clone()) {
             Some(cause) => Verdict::Failed(cause),
@@ -110,6 +115,7 @@ impl<'a> Release<'a> {
         if let Verdict::Wait(judge::Wait { until: Some(until), .. }) = verdict {
             self.plan.wake_at(until);
         }
+
         match verdict {
             Verdict::Failed(cause) => {
                 self.edit_revision(status.revision, |it| (it.failure, it.released) = (cause, false));
@@ -164,6 +170,7 @@ impl<'a> Release<'a> {
         let Some(first) = status.find(status.stable_revision).filter(|it| !it.released && it.failure.is_empty()) else {
             return;
         };
+
         let is_newest = first.number == status.revision;
         let proved_at = |member: &Member| {
             let current = member.current.filter(|it| it.revision == first.number && it.source_uid == metadata.uid)?;
@@ -176,6 +183,7 @@ impl<'a> Release<'a> {
             let since = ready.last_transition_time.into_iter().chain(current.since).max_by_key(Time::unix_ms)?;
             Some(if self.chooser.context.is_ahead(since) { self.now } else { since.plus_seconds(seconds) })
         };
+
         let of_job = (is_newest && self.has_success()).then_some(self.now);
         let earliest = self.members.iter().filter_map(proved_at).chain(of_job).min_by_key(Time::unix_ms);
         if earliest.is_some_and(|time| self.chooser.context.has_come(time, &mut self.plan)) {
@@ -204,6 +212,7 @@ impl<'a> Release<'a> {
         if self.status.phase == done && self.status.observed_generation == self.sidecar.metadata.generation {
             return done;
         }
+
         let keeps_another = |member: &Member| {
             matches!(member.state, State::SetBack(_))
                 && member.current.is_some_and(|it| it.revision > self.status.stable_revision)
@@ -214,6 +223,7 @@ impl<'a> Release<'a> {
         if let Some(until) = wait.and_then(|wait| wait.until) {
             self.plan.wake_at(until);
         }
+
         if has_rest || wait.is_some() { going } else { done }
     }
 
@@ -247,21 +257,25 @@ impl<'a> Release<'a> {
         let unreachable = self.members.iter().filter(|member| !member.is_reachable && member.is_running());
         let all = reached + left + unreachable.clone().count();
         let away = unreachable.filter(|member| matches!(member.state, State::Updated) && was_well(member)).count();
+
         // Updated pods on unreachable nodes count for the step, so the controller updates no others in their place.
         // But at least one updated pod must be reachable, to show that the revision works.
         let size_of = |step: usize| {
             let step = &steps[step - 1];
             step.of(reached + left).min(step.of(all).saturating_sub(away).max(1))
         };
+
         let needs_witness = lacks_proof && self.trying().all(|member| member.report().is_some());
         let missing = size_of(step).saturating_sub(reached).max(needs_witness.into());
         self.choose_pods(if is_last { usize::MAX } else { missing }, is_changing);
         let is_filled = if is_last { !self.members.iter().any(Member::must_change) } else { reached >= size_of(step) };
         let is_filled = is_filled || (*verdict == Verdict::Proved && self.is_held_only_by_budgets());
+
         // The watch begins again when its pods are gone. The pods of short Jobs have to share one.
         if !self.trying().any(works) && !self.has_success() {
             self.status.step_done_at = None;
         }
+
         // A revision must not get on only because the nodes of its pods are silent.
         if lacks_proof && self.members.iter().any(|it| it.could_try() && !(it.is_trying() && it.report().is_some())) {
             self.plan.wake_at(self.now.plus_seconds(RECHECK_S));
@@ -270,6 +284,7 @@ impl<'a> Release<'a> {
         if !is_filled || is_changing || !(lacks_proof || self.watch_step()) || matches!(verdict, Verdict::Wait(_)) {
             return Phase::Progressing;
         }
+
         if is_last {
             // Without proof, new pods get the revision from now on, and the release is judged when they have tried it.
             if !lacks_proof || self.status.stable_revision == 0 {
@@ -278,6 +293,7 @@ impl<'a> Release<'a> {
             }
             return if self.members.iter().any(Member::must_change) { Phase::Progressing } else { Phase::Complete };
         }
+
         self.status.step = (step + 1..steps.len()).find(|next| size_of(*next) > reached).unwrap_or(steps.len());
         self.status.step_started_at = Some(self.now.into());
         self.status.step_done_at = None;
@@ -301,6 +317,7 @@ impl<'a> Release<'a> {
             // JSON has only whole seconds.
             self.status.watch_until = Some(Time::from_unix(end.seconds, 0));
         }
+
         is_over
     }
 
@@ -308,12 +325,14 @@ impl<'a> Release<'a> {
     fn choose_pods(&mut self, count: usize, is_changing: bool) {
         let wanted = history::wanted(self.sidecar);
         let awaits_proof = !self.trying().any(works) && self.members.iter().any(|it| it.is_running() && it.could_try());
+
         // One pod goes ahead and finds the image for all others.
         let needs_image = wanted.is_some_and(|it| it.image.is_none())
             && self.members.iter().any(|it| it.may_change(self.now) && it.is_running() && !it.is_unready());
         let is_looking = is_changing && self.trying().any(was_well);
         let allowed = if needs_image { count.min(usize::from(!is_looking)) } else { count };
         self.choice = self.chooser.choose(allowed, count == usize::MAX && !awaits_proof);
+
         // Each namespace has its own rules. If one refuses the revision, the release ends before its first pod.
         let begins = !self.choice.changes.is_empty() && self.trying().next().is_none();
         if begins && self.sidecar.metadata.namespace.is_empty() {

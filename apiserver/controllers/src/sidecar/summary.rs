@@ -32,6 +32,7 @@ pub(super) fn fill(
     let count = |counts: &dyn Fn(&Member) -> bool| members.iter().filter(|member| counts(member)).count();
     let is_temporary = |member: &Member| Some(obstacle(member, choice)?.reason.is_temporary());
     let waits = |member: &Member| is_temporary(member) == Some(true);
+
     // After the rollback of a first revision no pod is meant to have a helper.
     let has_helper = history::wanted(sidecar).is_some();
     let newest = (&sidecar.metadata.uid, status.revision);
@@ -67,6 +68,7 @@ fn problems(members: &[Member], choice: &Choice, has_helper: bool) -> Vec<PodPro
             _ if has_helper && matches!(member.state, State::LeftOut) => ("LeftOut".to_owned(), LEFT_OUT),
             _ => continue,
         };
+
         let count = counts.entry(reason.clone()).or_default();
         *count += 1;
         if *count <= MAX_PROBLEMS {
@@ -74,6 +76,7 @@ fn problems(members: &[Member], choice: &Choice, has_helper: bool) -> Vec<PodPro
             ranked.push((*count, PodProblem { pod: member.pod.key(), reason, message }));
         }
     }
+
     ranked.sort_by_key(|(rank, _)| *rank);
     ranked.into_iter().map(|(_, problem)| problem).take(MAX_PROBLEMS).collect()
 }
@@ -102,12 +105,14 @@ fn message(status: &Status, sidecar: &Sidecar) -> String {
         Phase::RolledBack => failed(&format!("the pods are back at revision {stable_revision}")),
         Phase::Failed => failed("autoRollback is off"),
     };
+
     let left_out = (status.left_out_pods, "are older and left out");
     for (count, what) in [(status.waiting_pods, "wait"), (status.skipped_pods, "are skipped"), left_out] {
         if count > 0 {
             message += &format!("; {count} of {} selected pods {what}", status.selected_pods);
         }
     }
+
     message
 }
 
@@ -119,6 +124,7 @@ fn conditions(status: &Status, now: Time) -> Vec<Condition> {
         phase => (phase == Phase::Complete, format!("{phase:?}")),
     };
     let mut conditions = vec![condition(status, "Ready", is_true, reason, now)];
+
     // With this condition, tools that use kstatus see a failure. Helm 4 and Flux do.
     if history::failure(status).is_some() {
         conditions.push(condition(status, "Stalled", true, "ReleaseFailed".to_owned(), now));

@@ -76,15 +76,18 @@ impl Tried {
         let Some(revision) = history::unproved(&sidecar.status) else {
             return survey;
         };
+
         let generation = (sidecar.metadata.uid.clone(), sidecar.metadata.generation);
         if self.generation != generation {
             known.clear();
             self.generation = generation;
         }
+
         let (left_out, reached): (Vec<&Member>, Vec<&Member>) =
             members.iter().partition(|member| matches!(member.state, State::LeftOut));
         let with_old_pods = workloads(&left_out);
         let with_reached_pods = workloads(&reached);
+
         // A workload that wakes meanwhile goes on waiting. Otherwise its starting pod would get the revision.
         let waits = |uid: &&str| matches!(known.get(*uid), Some((_, Outcome::Waits { .. })));
         let woken: HashSet<&str> = with_reached_pods.iter().copied().filter(waits).collect();
@@ -110,6 +113,7 @@ impl Tried {
                         survey.is_open |= is_first;
                         return survey.due.push(TemplateTrial { with, without, needs_quota, subject });
                     };
+
                     let why = format!("the helper could not start in {}: {missing}", subject.name);
                     let deadline = since.plus_seconds(sidecar.spec.rollout.deadline_seconds);
                     if context.is_past(deadline) { Outcome::Failed(why) } else { Outcome::Waits { why, since } }
@@ -118,6 +122,7 @@ impl Tried {
             };
             self.outcomes.insert(subject.uid.clone(), (subject, outcome));
         };
+
         for kind in templates::KINDS {
             for workload in view.list(kind, &sidecar.metadata.namespace) {
                 let uid = workload.meta().uid.as_str();
@@ -128,6 +133,7 @@ impl Tried {
                 }
             }
         }
+
         let mut bare: Vec<&Pod> =
             left_out.iter().filter(|member| member.workload.is_none()).map(|member| member.pod).collect();
         bare.dedup_by_key(|pod| pod.namespace().to_owned());
@@ -136,6 +142,7 @@ impl Tried {
             let subject = TrialSubject { uid: pod.uid().to_owned(), resource_version: String::new(), name };
             visit(subject, &|| false, &|| Some(pod.clone()));
         }
+
         self.sum_up(&mut survey, !reached.is_empty());
         survey
     }
@@ -161,6 +168,7 @@ impl Tried {
                 Outcome::Failed(why) => failures.push(why),
             }
         }
+
         let misfit =
             losses.into_iter().min().filter(|_| !fits_somewhere).map(|why| format!("no pod can get it; {why}"));
         survey.failure = failures.into_iter().min().cloned().or(misfit);
@@ -198,6 +206,7 @@ impl Fitter<'_> {
         let others = self.others.entry(pod.namespace().to_owned());
         let others = others.or_insert_with_key(|namespace| Injectors::of(view, namespace).without(&sidecar.source()));
         others.add_helpers(&mut pod, view);
+
         let with = |revision| versions::new_pod_with(&pod, versions::of(sidecar, revision, false));
         let stable = sidecar.status.find(sidecar.status.stable_revision).filter(|stable| stable.released);
         let before = stable.and_then(|stable| with(stable).ok());
@@ -205,6 +214,7 @@ impl Fitter<'_> {
             why: format!("{name} would be skipped: {}", obstacle.message),
             had_helper: before.is_some(),
         })?;
+
         let before = before.unwrap_or(pod);
         if let (Ok(old), Ok(new)) = (pod_requests(before.spec()), pod_requests(after.spec()))
             && !new.fits(&old)
@@ -215,6 +225,7 @@ impl Fitter<'_> {
                 return Err(Outcome::Failed(format!("{name} would request more with it than any node has")));
             }
         }
+
         Ok((after, before))
     }
 }

@@ -30,9 +30,11 @@ pub(super) fn refusal(
             "it cannot sleep, because pods with hostNetwork have no address whose use the node can see".into(),
         );
     }
+
     if depth == Depth::Freeze {
         return None;
     }
+
     let services = services_of(workload, view);
     let mut ports = all().flat_map(|pod| pod.spec().all_containers()).flat_map(|container| &container.ports);
     let of_pod = ports.find_map(|port| match port.protocol.as_str() {
@@ -63,6 +65,7 @@ fn of_added_labels(workload: &StoredDocument, next: &Pod, present: &[&Pod], view
     if added.is_empty() {
         return None;
     }
+
     let namespace = &workload.meta().namespace;
     let service = view.list_typed::<Service>(namespace).into_iter().find(|service| {
         service.spec.selector.keys().any(|key| added.contains(&key.as_str()))

@@ -49,6 +49,7 @@ pub(crate) fn next_status(
     let facts = Facts { workload, settings, rollout, pods, stored: stored.as_ref(), hold, cannot_wake, context };
     let (state, message) = facts.next(plan);
     let same = stored.as_ref().filter(|stored| stored.state == state);
+
     if same.is_none_or(|stored| stored.message != message) {
         match state {
             State::Refused => plan.warning = Some(("SleepRefused", message.clone())),
@@ -58,6 +59,7 @@ pub(crate) fn next_status(
             _ => {}
         }
     }
+
     let has_come_up = was_down && !state.is_down();
     SleepStatus {
         sleeping: Some(Sleeping { state, since: same.map_or(context.now, |stored| stored.since), message }),
@@ -97,6 +99,7 @@ impl Facts<'_> {
     fn next(&self, plan: &mut ControllerPlan) -> (State, String) {
         let state = self.stored.map(|stored| stored.state);
         let has_settled = !matches!(state, None | Some(State::RollingOut | State::Refused));
+
         // The pods matter only for the next stop, and a wake must be quick.
         let present = if state.is_some_and(State::is_down) { &[][..] } else { &self.pods[..] };
         if let Some(reason) = refusal(self.workload, self.settings.depth, present, self.context.view) {
@@ -106,9 +109,11 @@ impl Facts<'_> {
                 self.context.is_ahead(created) || self.context.has_come(created.plus_seconds(MANIFEST_S), plan);
             return if is_final { (State::Refused, reason) } else { (State::RollingOut, ROLLING_OUT.to_owned()) };
         }
+
         if self.rollout.replicas == 0 {
             return (State::Awake, "it has 0 replicas, so no connection wakes it".to_owned());
         }
+
         match self.stored.filter(|_| has_settled && !self.rollout.is_outdated) {
             Some(stored) if self.settings.depth == Depth::Stop => self.next_with_stop(stored, plan),
             Some(stored) if self.is_unused() && (self.hold.is_none() || stored.state == State::Frozen) => {

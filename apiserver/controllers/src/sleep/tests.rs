@@ -211,12 +211,15 @@ fn a_stopped_workload_looks_complete_and_wakes_with_all_its_replicas() {
         let mut cluster = stopped(kind, "", &[]);
         cluster.patch(&format!("{kind} a"), "spec: {replicas: 3}").pass(3_600);
         assert_eq!((state(&cluster), cluster.names("Pod").as_str()), ("Stopped", ""));
+
         for field in ["replicas", "readyReplicas", "availableReplicas", "updatedReplicas"] {
             assert_eq!(cluster.column(kind, &format!("/status/{field}")), "3", "{kind} {field}");
         }
+
         wake(&mut cluster);
         assert_eq!(state(&cluster), "Waking");
         assert_eq!(decide_wake(&request("192.0.2.8"), "n", cluster.context().view), Wake::Nothing);
+
         cluster.set_phase("", "Ready").set_phase("", "Ready").set_phase("", "Ready");
         assert_eq!(condition(&cluster).expect("a condition").message, "woken by 192.0.2.7 through the node n");
         assert_eq!((state(&cluster), pod_names(&cluster).len()), ("Woken", 3));
@@ -315,6 +318,7 @@ fn a_workload_that_a_client_could_not_wake_stays_awake() {
             assert_eq!((state(&cluster), cluster.warnings.len()), ("Stopped", 0));
             continue;
         }
+
         assert_eq!((state(&cluster), pod_names(&cluster).len()), ("Refused", 2), "{cause}");
         assert!(matches!(&cluster.warnings[..], [only] if only.contains(cause)), "{cause}: {:?}", cluster.warnings);
         assert_eq!(cluster.column("EndpointSlice", OF_SLICES), "");
@@ -339,6 +343,7 @@ fn policies_judge_a_connection_by_the_labels_of_the_template() {
         "{podSelector: {matchLabels: {app: a}}, ingress: [{ports: [{port: 8080}], from: [{podSelector: {matchLabels: \
          {may: in}}}, {ipBlock: {cidr: 192.0.2.0/24}}]}]}",
     );
+
     let egress = policy("out", "{podSelector: {matchLabels: {role: jailed}}, policyTypes: [Egress]}");
     let mut cluster = stopped("Deployment", "", &[&ingress, &egress]);
     for (name, labels) in [("friend", "may: in"), ("stranger", ""), ("jailed", "may: in, role: jailed")] {
@@ -350,6 +355,7 @@ fn policies_judge_a_connection_by_the_labels_of_the_template() {
             ..ControllerPlan::default()
         });
     }
+
     let of_pod = |name: &str| WakeRequest { pod: format!("default/{name}"), ..request("10.42.0.9") };
     for (request, node, want) in [
         (of_pod("friend"), "n", "woken by the pod friend"),
@@ -377,6 +383,7 @@ fn the_autoscaler_of_a_sleeping_workload_rests() {
     let mut cluster = stopped("Deployment", "", &[scaler]);
     let inputs = autoscaler::AutoscalerInputs::default();
     assert_eq!(autoscaler::needs("default/h", &inputs, cluster.context().view).measured_pods, None);
+
     let plan = autoscaler::plan("default/h", &inputs, &mut Default::default(), &cluster.context());
     assert_eq!(plan.warning, None);
     cluster.perform(plan);
@@ -401,6 +408,7 @@ fn no_replica_set_has_settings_that_an_undo_could_bring_back() {
     cluster.patch("Deployment a", "spec: {template: {spec: {containers: [{name: c, image: new}]}}}");
     cluster.set_phase("", "Ready").set_phase("", "Ready");
     let pods = pod_names(&cluster);
+
     for name in ["sleep-after", "wake-timeout", "sleep-ignore-ports"] {
         let set = |value: &str| format!("metadata: {{annotations: {{minipod.dev/{name}: {value}}}}}");
         let copies = format!("/metadata/annotations/minipod.dev~1{name}");
@@ -409,6 +417,7 @@ fn no_replica_set_has_settings_that_an_undo_could_bring_back() {
         // Earlier releases have left such copies.
         assert_eq!(cluster.patch(&old, &set("'5'")).column("ReplicaSet", &copies), "");
     }
+
     assert_eq!(pod_names(&cluster), pods);
 }
 

@@ -23,6 +23,7 @@ pub(crate) fn after(
     let gateway_of = |node: Option<&Object>| address_of_gateway(node?.as_node()?);
     let neighbours = || sleepers_in(&object.meta().namespace, view).iter().map(task_of).collect();
     let mut tasks = Vec::new();
+
     match kind {
         Kind::Deployment | Kind::StatefulSet => {
             // With the same spec, both states have the same Services and ReplicaSets. The view lacks the former state.
@@ -59,6 +60,7 @@ pub(crate) fn after(
         Kind::Custom if object.key().starts_with(GROUP) => tasks = neighbours(),
         _ => {}
     }
+
     tasks
 }
 

@@ -96,6 +96,7 @@ fn the_ports_of_helpers_count_while_a_workload_is_stopped() {
         assert!(wake(cluster.delete("NetworkPolicy p")).column("Pod", OF_PODS).contains("[9000]"));
         assert!(!cluster.delete("Sidecar proxy").column("Pod", OF_PODS).contains("9000"));
     }
+
     let mut cluster = stopped("Deployment", "", &[]);
     assert!(message(create(cluster.pass(5), &SIDECAR.replace("TCP", "UDP"))).contains("the UDP port 9000"));
     assert_eq!(state(cluster.set_phase("", "Ready").delete("Sidecar proxy")), "Awake");
@@ -121,6 +122,7 @@ fn a_workload_stays_awake_if_clients_depend_on_additions_to_its_pods() {
         (&[SERVICE, &by_label.replace("name: s", "name: t")], "the Service t selects its pods by a label"),
         (&[SERVICE, &policy("role: main", "8080")], "the NetworkPolicy default/p selects its pods by a label"),
     ];
+
     for (others, want) in cases {
         let mut cluster = running(&[&[&*workload("StatefulSet", "Stop", "")], others].concat());
         rest(cluster.pass(5).patch("Pod a-0", additions), Depth::Stop).pass(3);

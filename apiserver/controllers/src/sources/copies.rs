@@ -57,6 +57,7 @@ impl<'a> CopiesOfSet<'a> {
             };
             copies.push((source, name, state));
         }
+
         let owner = set.meta().controller().filter(|_| !copies.is_empty());
         let deployment = owner.and_then(|owner| view.get(Kind::Deployment, &set.key_of(&owner.name)));
         let is_guarded = deployment.is_none_or(|deployment| releases::is_guarded(deployment.meta()));
@@ -81,6 +82,7 @@ impl<'a> CopiesOfSet<'a> {
                 name.clone_from(copy);
             }
         }
+
         pins::pin(pod.spec_mut(), self.set.meta());
         Some(pod)
     }
@@ -90,6 +92,7 @@ impl<'a> CopiesOfSet<'a> {
         if self.set.is_terminating() {
             return;
         }
+
         let owner =
             || OwnerReference { controller: None, block_owner_deletion: None, ..reference_to(&self.set.object) };
         for (source, name, state) in &self.copies {
@@ -130,6 +133,7 @@ impl<'a> CopiesOfSet<'a> {
                 harmed.extend(followers.into_iter().map(|pod| (&pod.meta().name, pod)));
             }
         }
+
         plan.delete_pods(harmed.into_values(), "it follows a ConfigMap or a Secret of a later revision");
     }
 }

@@ -36,6 +36,7 @@ impl SourceIndex {
         if self.tasks.is_empty() || !matches!(kind, Kind::ConfigMap | Kind::Secret | Kind::ClusterImage) {
             return Vec::new();
         }
+
         // A Deployment compares its sources with their copies.
         let sources = before.into_iter().chain(after).filter_map(source_of_copy);
         let keys = sources.map(|source| format!("{}/{}", object.meta().namespace, source.name)).chain([object.key()]);
@@ -48,6 +49,7 @@ impl SourceIndex {
                 self.tasks.remove(&input);
             }
         }
+
         for input in &inputs {
             self.tasks.entry(input.clone()).or_default().insert(task.clone());
         }
@@ -76,5 +78,6 @@ fn inputs_of(kind: Kind, object: &Object) -> Vec<ObjectKey> {
             }
         }
     }
+
     inputs
 }

@@ -24,6 +24,7 @@ pub(super) fn references_in(spec: &mut PodSpec) -> Vec<SourceReference<'_>> {
             all.extend($secret.as_mut().map(|secret| (Kind::Secret, &mut secret.$name, secret.optional)));
         };
     }
+
     for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
         for source in &mut container.env_from {
             add!(source.config_map_ref, source.secret_ref, name);
@@ -32,12 +33,14 @@ pub(super) fn references_in(spec: &mut PodSpec) -> Vec<SourceReference<'_>> {
             add!(source.config_map_key_ref, source.secret_key_ref, name);
         }
     }
+
     for volume in &mut spec.volumes {
         add!(volume.config_map, volume.secret, secret_name);
         for source in volume.projected.iter_mut().flat_map(|projected| &mut projected.sources) {
             add!(source.config_map, source.secret, name);
         }
     }
+
     all
 }
 
@@ -50,6 +53,7 @@ pub(super) fn sources_of(deployment: &ObjectMeta, spec: &mut PodSpec) -> BTreeMa
             *sources.entry(SourceName { kind, name: name.clone() }).or_default() |= optional != Some(true);
         }
     }
+
     let root_ca = SourceName { kind: Kind::ConfigMap, name: ROOT_CA_CONFIG_MAP.to_owned() };
     for ignored in release_sources::ignored(deployment).flatten().chain([root_ca]) {
         sources.remove(&ignored);

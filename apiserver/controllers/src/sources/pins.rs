@@ -33,6 +33,7 @@ pub(crate) fn note_pins(set: &mut ObjectMeta, template: &Json, is_guarded: bool,
         .into_iter()
         .filter_map(|image| Some(format!("{image}={}", id_for(image, stored.get(image).copied(), view)?)))
         .collect();
+
     set.annotations.remove(PINNED_IMAGES);
     if !pins.is_empty() {
         set.annotations.insert(PINNED_IMAGES.to_owned(), pins.join(","));
@@ -44,8 +45,10 @@ fn id_for(image: &str, pinned: Option<&str>, view: &dyn ClusterView) -> Option<S
     if let Some(kept) = loaded.status.versions.iter().find(|version| Some(version.id.as_str()) == pinned) {
         return Some(kept.id.clone());
     }
+
     let current = loaded.named_by(image);
     let first = current.first()?;
+
     // An id stands for the other architectures only if they were loaded together. An older agent would ask a registry
     // for the id.
     let is_understood = current.iter().all(|version| version.load == first.load)

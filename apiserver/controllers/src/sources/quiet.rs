@@ -30,6 +30,7 @@ impl WantedSources {
         if self.versions.0.is_empty() || (is_first && !self.versions.0.values().any(String::is_empty)) {
             return false;
         }
+
         let mut status = deployment.status_json().clone();
         let mut conditions = Conditions::of(&status, context.now, Some("lastUpdateTime"));
         let versions = self.versions.to_string();
@@ -38,11 +39,13 @@ impl WantedSources {
         if conditions.message(CONDITION) == versions && !has_new_generation {
             return false;
         }
+
         let condition = conditions.get(CONDITION);
         let since = owner::time(&condition["lastTransitionTime"]).filter(|_| condition["status"] == "False");
         if since.is_some_and(|since| context.is_ahead(since) || context.is_past(since.plus_seconds(LONGEST_WAIT_S))) {
             return false;
         }
+
         // The times of a condition have whole seconds, so the message has the end of the pause.
         let start = format!("{versions} generation={generation} untilMs=");
         let stored_ms = conditions.message(CONDITION).strip_prefix(&start).and_then(|end| end.parse::<i64>().ok());
@@ -52,11 +55,13 @@ impl WantedSources {
         if until_ms > now_ms + LONG_PAUSE_MS || context.has_come(Time::from_unix_ms(until_ms), plan) {
             return false;
         }
+
         conditions.set(CONDITION, "False", "AwaitsFurtherChanges", &format!("{start}{until_ms}"));
         // kubectl and helm would take the failure of the earlier release for the result of its repair.
         if conditions.reason("Progressing") == "ProgressDeadlineExceeded" {
             conditions.renew("Progressing", "True", "ReplicaSetUpdated", "a new release is about to begin");
         }
+
         status["conditions"] = conditions.into_json();
         deployment.set_status(status, plan);
         true

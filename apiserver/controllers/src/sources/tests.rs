@@ -96,6 +96,7 @@ fn pods_name_plain_copies_in_every_place_but_for_pull_secrets() {
     let cluster = running(&[MAP, SECRET], GUARD, pod);
     let pod = cluster.column("Pod", "/spec");
     let template = cluster.column("ReplicaSet", "/spec/template");
+
     for kind in ["ConfigMap", "Secret"] {
         let [copy] = &copies(&cluster, kind)[..] else { panic!("{}", cluster.names(kind)) };
         let name = text(&copy["metadata"]["name"]);
@@ -103,6 +104,7 @@ fn pods_name_plain_copies_in_every_place_but_for_pull_secrets() {
         assert!(copy["immutable"] == true && copy["metadata"]["labels"].is_null(), "{copy}");
         assert!(copy["metadata"]["annotations"]["c"].is_null() && copy["type"] != "example.com/password", "{copy}");
     }
+
     assert_eq!(cluster.column("Pod", "/spec/imagePullSecrets/0/name"), "s");
     assert_eq!(cluster.column("Secret", "/data/k"), "b25l b25l");
 }
@@ -290,6 +292,7 @@ fn a_change_of_a_source_releases_no_loaded_image() {
     for versions in [format!("{{{first}, current: true}}"), format!("{{{first}}}, {{{second}, current: true}}")] {
         succeed(cluster.patch(&format!("ClusterImage {name}"), &format!("status: {{versions: [{versions}]}}")));
     }
+
     succeed(succeed(cluster.patch("ConfigMap m", "data: {k: two}")));
     assert_eq!(content_of_pod(&cluster), "two");
     assert_eq!(cluster.column("Pod", "/spec/containers/0/image"), "app:1@sha256:1");

@@ -34,6 +34,7 @@ impl WantedSources {
         let Some(mut pod) = wanted.is_guarded.then(|| templates::pod_of(&deployment.object)).flatten() else {
             return wanted;
         };
+
         let earlier: Vec<SourceTable> = sets.map(SourceTable::copies_of).collect();
         for (source, is_needed) in sources_of(deployment.meta(), pod.spec_mut()) {
             let key = deployment.key_of(&source.name);
@@ -55,6 +56,7 @@ impl WantedSources {
             wanted.versions.0.extend(version.map(|version| (source.clone(), version)));
             wanted.copies.0.extend(suffix.map(|suffix| (source, suffix)));
         }
+
         wanted
     }
 

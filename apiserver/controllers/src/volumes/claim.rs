@@ -41,6 +41,7 @@ fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> O
     } else if let Some(volume) = take_or_order(&mut next, index, view) {
         return Some(reserve(&volume, claim));
     }
+
     (next != *claim).then(|| BindingStep::Put(next.into()))
 }
 
@@ -56,6 +57,7 @@ fn take_or_order(claim: &mut Claim, index: &StorageIndex, view: &dyn ClusterView
         }
         _ => None,
     };
+
     let annotations = &mut claim.meta_mut().annotations;
     match class.external_provisioner() {
         Some(provisioner) if node.is_some() || !class.waits_for_pod() => {
@@ -65,6 +67,7 @@ fn take_or_order(claim: &mut Claim, index: &StorageIndex, view: &dyn ClusterView
         _ if class.waits_for_pod() => drop(annotations.remove(claims::SELECTED_NODE)),
         _ => {}
     }
+
     free
 }
 
@@ -82,6 +85,7 @@ fn follow_volume(claim: &Claim, view: &dyn ClusterView) -> Option<BindingStep> {
         Some(volume) if volume.is_bound_to(claim) => {
             next.meta_mut().annotations.insert(BIND_COMPLETED.to_owned(), "yes".to_owned());
             let status = next.status.get_or_insert_default();
+
             // A storage driver writes the capacity of a bound claim, when the volume has grown.
             if status.phase != claims::BOUND {
                 claims::BOUND.clone_into(&mut status.phase);
@@ -94,6 +98,7 @@ fn follow_volume(claim: &Claim, view: &dyn ClusterView) -> Option<BindingStep> {
         Some(volume) if volume.refusal(claim).is_none() => return Some(reserve(&volume, claim)),
         _ => set_unbound(&mut next, if was_bound { claims::LOST } else { claims::PENDING }),
     }
+
     (next != *claim).then(|| BindingStep::Put(next.into()))
 }
 

@@ -22,14 +22,17 @@ pub(super) fn next_step(claim: &Claim, view: &dyn ClusterView) -> Option<Binding
     (volume.spec.csi, volume.spec.host_path, volume.spec.nfs) = (None, None, None);
     volume.spec.local = Some(LocalVolumeSource { path: path.to_string(), ..LocalVolumeSource::default() });
     volume.spec.node_affinity = Some(affinity_to(claim.node()?));
+
     let Some(stored) = stored else { return Some(BindingStep::Create(to_object(&volume))) };
     if !stored.is_bound_to(claim) {
         return None;
     }
+
     // Each move changes the path together with the node.
     if volume.size() != stored.size() || volume.spec.sources() != stored.spec.sources() {
         return Some(BindingStep::Put(to_object(&volume)));
     }
+
     let mut next = claim.clone();
     next.spec.get_or_insert_default().volume_name = stored.meta.name;
     (next != *claim).then(|| BindingStep::Put(next.into()))
@@ -74,6 +77,7 @@ fn new_volume(claim: &Claim, view: &dyn ClusterView) -> Option<Volume> {
     volume.spec.access_modes.clone_from(&claim.spec.as_ref()?.access_modes);
     volume.spec.claim_ref = Some(reference_to(claim));
     volume.spec.persistent_volume_reclaim_policy = first_policy(claim, view);
+
     let class = if claim.data().policy.is_some() { claim.class() } else { claims::CLASS };
     class.clone_into(&mut volume.spec.storage_class_name);
     volume.spec.volume_mode = Some(claims::FILESYSTEM.to_owned());

@@ -24,6 +24,7 @@ pub fn plan(pod: &Pod, view: &dyn ClusterView) -> Vec<EphemeralStep> {
     if pod.is_terminating() || pod.is_terminal() {
         return Vec::new();
     }
+
     let steps = pod.spec().volumes.iter().filter_map(|volume| {
         let template = volume.ephemeral.as_ref()?.volume_claim_template.as_ref()?;
         let name = claims::of_volume(pod, volume)?;

@@ -51,6 +51,7 @@ pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn ClusterVi
     if claim.is_directory() || claim.meta().deletion_timestamp.is_some() {
         return None;
     }
+
     let inventory = deciding_storage(claim, index, view);
     let warning = |reason, message| Notice::warning(Kind::PersistentVolumeClaim, claim.meta(), reason, message);
     match inventory.wait_of(claim) {
@@ -71,11 +72,13 @@ pub(super) fn deciding_storage(claim: &Claim, index: &StorageIndex, view: &dyn C
         inventory.set_volume(claim.volume_name(), get_stored_volume(view, claim.volume_name()));
         return inventory;
     }
+
     let class = view.get(Kind::StorageClass, claim.class());
     inventory.set(Kind::StorageClass, claim.class(), class.as_ref().and_then(|class| class.as_document()));
     for volume in reserved_volumes(claim, index, view).into_iter().chain(best_free(claim, index, view, |_| true)) {
         inventory.set_volume(&volume.meta.name.clone(), Some(volume));
     }
+
     // The message names the first volume of the class that is not bound, and says why it does not fit.
     if matches!(inventory.wait_of(claim), Some(Wait::NoVolume(_))) {
         let unbound = index.keys(StorageQuery::UnboundVolumes, claim.class());
@@ -84,5 +87,6 @@ pub(super) fn deciding_storage(claim: &Claim, index: &StorageIndex, view: &dyn C
             inventory.set_volume(&volume.meta.name.clone(), Some(volume));
         }
     }
+
     inventory
 }

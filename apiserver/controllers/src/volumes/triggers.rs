@@ -39,6 +39,7 @@ pub fn binding_tasks_after(
                     classes.insert(class);
                 }
             }
+
             tasks.extend(classes.iter().flat_map(|class| claims(StorageQuery::WaitingClaims, class)));
             tasks.extend(claims(StorageQuery::ClaimsOfVolume, &key));
             tasks.insert((Kind::PersistentVolume, key));
@@ -47,6 +48,7 @@ pub fn binding_tasks_after(
         Some(Kind::Node) if after.is_none() => tasks.extend(claims(StorageQuery::WaitingOnNode, &key)),
         _ => {}
     }
+
     tasks
 }
 

@@ -48,6 +48,7 @@ pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> O
             return Some(BindingStep::Remove(to_object(&next)));
         }
     }
+
     let is_provisioned = volume.meta.annotations.contains_key(PROVISIONED_BY);
     match holder {
         _ if volume.is_dormant() => {}
@@ -63,6 +64,7 @@ pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> O
         }
         Holder::Gone | Holder::Elsewhere => release(&mut next, now),
     }
+
     (next != *volume).then(|| BindingStep::Put(to_object(&next)))
 }
 

@@ -70,6 +70,7 @@ impl Subject {
                 .and_then(|set| ReconciledObject::<StatefulSet>::read(set, unused));
             return set.map(|set| stateful_set::first_pods(&set, MAX_PODS, context)).unwrap_or_default();
         }
+
         let sets =
             ReconciledObject::<ReplicaSet>::read_all(self.workload.children(context.view, Kind::ReplicaSet), unused);
         let of_set = |set: &ReconciledObject<ReplicaSet>| {
@@ -114,6 +115,7 @@ impl Subject {
         if stored.map(|it| (it.cause, it.message.clone())) == finding {
             return plan;
         }
+
         let found = finding.map(|(cause, message)| CannotWake { cause, since: now, message });
         let effect = if self.state.is_down() { "it cannot wake" } else { "it stays awake, because it could not wake" };
         plan.warning = found.as_ref().map(|it| (CannotWake::CONDITION, format!("{effect}: {}", it.message)));

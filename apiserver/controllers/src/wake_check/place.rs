@@ -62,6 +62,7 @@ impl Search<'_> {
         let get = |name: &str| self.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", self.pod.namespace()));
         let stored: Vec<SharedObject> = claims::of_pod(self.pod).into_iter().filter_map(get).collect();
         let claims: Vec<&Claim> = stored.iter().filter_map(|it| it.as_claim()).collect();
+
         // A move or a restore is changing the place of the data.
         if claims.iter().any(|claim| claim.data().hold.is_some()) {
             return None;
@@ -69,11 +70,13 @@ impl Search<'_> {
         if let Some(message) = claims.iter().copied().find_map(why_unusable) {
             return Some((Obstacle::Claim, message));
         }
+
         let of_claims = claims.iter().filter_map(|it| Some((it.node()?, format!("the claim {} is on", it.name()))));
         let mut ties = of_claims.chain(self.pod.node_name().map(|node| (node, "its template names".to_owned())));
         let Some((home, tie)) = ties.next() else {
             return self.among(&self.view.list(Kind::Node, ""), &claims, "no node can take its pod");
         };
+
         let tie = format!("{tie} the node {home}");
         if let Some((other, second)) = ties.find(|(node, _)| *node != home) {
             return Some((Obstacle::Claim, format!("{tie}, but {second} the node {other}")));
@@ -91,6 +94,7 @@ impl Search<'_> {
             .filter(|claim| !claim.is_directory())
             .filter_map(|claim| self.view.get(Kind::PersistentVolume, claim.volume_name()));
         let volumes: Vec<Volume> = stored.filter_map(|it| Volume::read(it.as_document()?)).collect();
+
         // The scheduler knows no images. A stopped workload may still have luck, but a running one must not rely on it.
         for node in nodes.iter().take_while(|_| !self.is_down).filter_map(|it| it.as_node()) {
             if let Some(lack @ Misfit::Image(_)) = self.missing_image(node).and_then(|_| self.misfit(node, &volumes)) {
@@ -100,10 +104,12 @@ impl Search<'_> {
                 ));
             }
         }
+
         let mut closest = None;
         for node in nodes.iter().filter_map(|it| it.as_node()) {
             closest = closest.max(Some((self.misfit(node, &volumes)?, node.name())));
         }
+
         let Some((misfit, node)) = closest else { return Some((Obstacle::Node, "the cluster has no node".to_owned())) };
         let cause = if matches!(misfit, Misfit::Image(_)) { Obstacle::Image } else { Obstacle::Node };
         Some((cause, format!("{lead}: {node} {}", misfit.in_words())))
@@ -113,6 +119,7 @@ impl Search<'_> {
         let spec = self.pod.spec();
         let name = node.name();
         let labels = &node.meta().labels;
+
         // A pod that names its node passes no scheduler.
         let is_scheduled = self.pod.node_name().is_none();
         let taint = scheduling::untolerated(&node.spec().taints, &spec.tolerations).filter(|_| is_scheduled);
@@ -139,6 +146,7 @@ impl Search<'_> {
             let mut there = pods::pods(self.present).filter(|(_, pod)| pod.node_name() == Some(node.name()));
             there.any(|(_, pod)| pods::is_ready(pod) && images::of_spec(pod.spec()).any(|(used, _)| used == image))
         };
+
         // The list has no digests of loaded images.
         let would_be_listed =
             |image: &str| node.status().images.len() < MAX_LISTED_IMAGES && !image.contains("sha256:");

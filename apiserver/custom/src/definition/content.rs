@@ -52,12 +52,14 @@ impl Walk {
             self.rule_texts(at.field(RULES).index(index), rule, schema);
             self.expressions(at.field(RULES).index(index), rule, schema, place);
         }
+
         let inner = Place { is_root: false, ..place };
         for (name, field) in fields(schema) {
             let is_metadata = name == "metadata" && (place.is_root || schema[EMBEDDED] == true);
             let place = Place { is_in_metadata: place.is_in_metadata || is_metadata, ..inner };
             self.schema(at.field("properties").key(name), field, place);
         }
+
         for (keyword, limit) in [("items", "maxItems"), ("additionalProperties", "maxProperties")] {
             if schema[keyword].is_object() {
                 let count = place.count.zip(schema[limit].as_u64()).map(|(outer, own)| outer.saturating_mul(own));
@@ -66,6 +68,7 @@ impl Walk {
                 self.schema(at.field(keyword), &schema[keyword], Place { has_old_value, is_in_map, count, ..inner });
             }
         }
+
         if self.problems.len() == before && !place.is_in_map && !schema["default"].is_null() {
             self.default(at.field("default"), schema, place);
         }
@@ -98,6 +101,7 @@ impl Walk {
             let why = "message must be specified if rule contains line breaks";
             self.problems.push(Problem::required(at.field("message"), why));
         }
+
         let reasons = REASONS.map(Reason::cause);
         if let Some(reason) = rule["reason"].as_str().filter(|reason| !reasons.contains(reason)) {
             self.problems.push(Problem::not_supported(at.field("reason"), reason, &reasons));
@@ -115,11 +119,13 @@ impl Walk {
         if text(&rule["rule"]).trim().is_empty() {
             return self.problems.push(Problem::required(at.field("rule"), "rule is not specified"));
         }
+
         for (name, wanted) in [("rule", "bool"), ("messageExpression", "string")] {
             let source = text(&rule[name]);
             if source.is_empty() {
                 continue;
             }
+
             let checked =
                 self.compiled.rule(source).and_then(|compiled| Ok((compiled.check(&declarations)?, compiled)));
             let (result, expression) = match checked {
@@ -129,10 +135,12 @@ impl Walk {
                     continue;
                 }
             };
+
             if let Some(found) = result.filter(|found| *found != wanted) {
                 let why = format!("must evaluate to a {wanted}, but its type is {found}");
                 self.problems.push(Problem::invalid(at.field(name), source, why));
             }
+
             if expression.least_cost(known, if name == "rule" { place.count } else { Some(1) }) > COST_LIMIT {
                 let why = format!(
                     "estimated {name} cost exceeds budget: set maxItems or maxProperties for the lists and maps that \
@@ -140,6 +148,7 @@ impl Walk {
                 );
                 self.problems.push(Problem::forbidden(at.field(name), why));
             }
+
             if name == "rule" {
                 self.use_of_old_value(at, rule, &expression, place);
             }

@@ -74,6 +74,7 @@ fn outer_problems(definition: &Json) -> Vec<Problem> {
     if !Kind::is_custom_group(group) || names::dns_subdomain(group).is_err() {
         problems.push(Problem::invalid("spec.group", group, "want a domain of your own, such as example.com"));
     }
+
     problems.extend(approval_problem(group, text(&definition["metadata"]["annotations"][APPROVAL])));
     if !matches!(text(&spec["scope"]), "Cluster" | "Namespaced") {
         problems.push(Problem::not_supported("spec.scope", &spec["scope"], &["Cluster", "Namespaced"]));
@@ -82,6 +83,7 @@ fn outer_problems(definition: &Json) -> Vec<Problem> {
         let rule = "cannot set to true: set x-kubernetes-preserve-unknown-fields in the schema";
         problems.push(Problem::invalid("spec.preserveUnknownFields", true, rule));
     }
+
     problems.extend(version_list_problems(elements(&spec["versions"]), &definition["status"]["storedVersions"]));
     problems.extend(conversion_problems(&spec["conversion"]));
     problems
@@ -99,11 +101,13 @@ fn name_problems(names: &Json) -> Vec<Problem> {
             problems.push(Problem::invalid(at.field(field), name, rule));
         }
     }
+
     for field in ["shortNames", "categories"] {
         for (index, name) in elements(&names[field]).iter().enumerate().filter(|(_, name)| !is_word(text(name))) {
             problems.push(Problem::invalid(at.field(field).index(index), name, WANT_WORD));
         }
     }
+
     if names["kind"] == names["listKind"] {
         problems.push(Problem::invalid(at.field("listKind"), &names["kind"], "kind and listKind may not be the same"));
     }
@@ -132,6 +136,7 @@ fn version_list_problems(versions: &[Json], stored_versions: &Json) -> Vec<Probl
             problems.push(Problem::invalid(path, name, WANT_WORD));
         }
     }
+
     let stored: Vec<&Json> = versions.iter().filter(|it| it["storage"] == true).map(|it| &it["name"]).collect();
     if stored.len() != 1 {
         let rule = "must have exactly one version marked as storage version";
@@ -141,6 +146,7 @@ fn version_list_problems(versions: &[Json], stored_versions: &Json) -> Vec<Probl
         let rule = "missing from spec.versions: write all objects again, and then remove it from this list first";
         problems.push(Problem::invalid(format!("status.storedVersions[{index}]"), name, rule));
     }
+
     problems
 }
 
@@ -159,5 +165,6 @@ fn conversion_problems(conversion: &Json) -> Vec<Problem> {
         }
         other => return vec![Problem::not_supported("spec.conversion.strategy", other, &["None", "Webhook"])],
     }
+
     trail.problems
 }

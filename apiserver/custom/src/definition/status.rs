@@ -36,12 +36,14 @@ pub fn set_status(definition: &mut Json) {
     if !definition["status"].is_object() {
         definition["status"] = json!({});
     }
+
     let mut stored = elements(&definition["status"]["storedVersions"]).to_vec();
     let present = elements(&definition["spec"]["versions"]).iter().find(|version| version["storage"] == true);
     stored.extend(present.map(|version| version["name"].clone()).filter(|name| !stored.contains(name)));
     if !waits_for_names(definition) {
         accept_names(&Json::Null, definition, &[]);
     }
+
     definition["status"]["storedVersions"] = stored.into();
 }
 
@@ -63,11 +65,13 @@ pub fn accept_names(old: &Json, definition: &mut Json, taken: &[&Json]) {
             accepted[field] = held[field].clone();
         }
     }
+
     definition["status"]["acceptedNames"] = accepted;
     match &conflict {
         Some((reason, message)) => set_condition(definition, NAMES_ACCEPTED, false, reason, message),
         None => set_condition(definition, NAMES_ACCEPTED, true, "NoConflicts", "no conflicts found"),
     }
+
     if conflict.is_none() || was_served {
         set_condition(definition, ESTABLISHED, true, "InitialNamesAccepted", "the initial names have been accepted");
     } else {
@@ -90,6 +94,7 @@ fn set_condition(definition: &mut Json, kind: &str, is_true: bool, reason: &str,
         "type": kind, "status": if is_true { "True" } else { "False" },
         "lastTransitionTime": definition["metadata"]["creationTimestamp"], "reason": reason, "message": message,
     });
+
     let mut conditions = elements(&definition["status"]["conditions"]).to_vec();
     match conditions.iter_mut().find(|one| one["type"] == kind) {
         Some(present) => *present = condition,

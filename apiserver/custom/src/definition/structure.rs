@@ -68,6 +68,7 @@ fn each_condition(at: Path, schema: &Json, mut visit: impl FnMut(Path, &Json)) {
             }
         }
     }
+
     if schema["not"].is_object() {
         visit(at.field("not"), &schema["not"]);
     }
@@ -107,6 +108,7 @@ impl Walk {
         if has(root, "type") {
             self.need_type(at, root, "object", "at the root");
         }
+
         self.forbid(at, root, "additionalProperties", "must not be used at the root");
         self.forbid(at, root, "nullable", "nullable cannot be true at the root");
         for keyword in NOT_WITH_STATUS.into_iter().filter(|_| has_status) {
@@ -115,6 +117,7 @@ impl Walk {
         if root[EMBEDDED] != true {
             self.resource(at, root);
         }
+
         let properties = at.field("properties");
         for name in ["apiVersion", "kind", "metadata"] {
             let schema = &root["properties"][name];
@@ -123,6 +126,7 @@ impl Walk {
                 self.0.push(Problem::forbidden(properties.key(name).field("default"), why));
             }
         }
+
         let metadata = &root["properties"]["metadata"];
         let is_free = |keyword| matches!(keyword, "type" | "properties" | "default" | "example" | "externalDocs");
         if !keywords::all_of(metadata).all(is_free)
@@ -131,6 +135,7 @@ impl Walk {
             let why = "must not specify anything other than name and generateName";
             self.0.push(Problem::forbidden(properties.key("metadata"), why));
         }
+
         each_condition(at, root, |at, condition| self.declared_fields(at, condition, root));
     }
 
@@ -162,6 +167,7 @@ impl Walk {
         if !schema.is_object() && !schema.is_null() {
             self.0.push(Problem::invalid(at, schema, "want a schema"));
         }
+
         for (name, value) in schema.as_object().into_iter().flatten() {
             if !keywords::is_known(name) {
                 self.0.push(Problem::new(at.field(name), "unknown field"));
@@ -169,12 +175,14 @@ impl Walk {
                 self.0.push(Problem::invalid(at.field(name), value, format_args!("want {wanted}")));
             }
         }
+
         if self.0.len() > before {
             return false;
         }
         for keyword in UNSUPPORTED {
             self.forbid(at, schema, keyword, &format!("{keyword} is not supported"));
         }
+
         self.forbid(at, schema, "uniqueItems", "uniqueItems cannot be set to true: use x-kubernetes-list-type: set");
         if schema[PRESERVE] == false {
             self.0.push(Problem::invalid(at.field(PRESERVE), false, "must be true or undefined"));
@@ -183,6 +191,7 @@ impl Walk {
             let rule = format!("must be a valid regular expression, but isn't: {why}");
             self.0.push(Problem::invalid(at.field("pattern"), &schema["pattern"], rule));
         }
+
         each_condition(at, schema, |at, condition| self.condition(at, condition));
         true
     }
@@ -194,6 +203,7 @@ impl Walk {
         for keyword in STRUCTURAL {
             self.forbid(at, schema, keyword, "must be empty to be structural: move it out of the condition");
         }
+
         let properties = at.field("properties");
         for (name, field) in fields(schema) {
             if name == "metadata" {
@@ -201,6 +211,7 @@ impl Walk {
             }
             self.condition(properties.key(name), field);
         }
+
         if schema["items"].is_object() {
             self.condition(at.field("items"), &schema["items"]);
         }
@@ -210,21 +221,25 @@ impl Walk {
         if !self.keywords(at, schema) {
             return;
         }
+
         self.one_of(at, schema, "type", &TYPES);
         self.one_of(at, schema, MAP_TYPE, &["atomic", "granular"]);
         self.one_of(at, schema, LIST_TYPE, &["atomic", "set", "map"]);
         if !["type", INT_OR_STRING, PRESERVE, EMBEDDED].iter().any(|keyword| has(schema, keyword)) {
             self.0.push(Problem::required(at.field("type"), format!("must not be empty: want {}", TYPES.join(", "))));
         }
+
         for (keyword, wanted) in [(EMBEDDED, "object"), (MAP_TYPE, "object"), (LIST_TYPE, "array")] {
             if has(schema, keyword) {
                 self.need_type(at, schema, wanted, &format!("if {keyword} is specified"));
             }
         }
+
         if has(schema, INT_OR_STRING) {
             self.forbid(at, schema, PRESERVE, "must be false if x-kubernetes-int-or-string is true");
             self.forbid(at, schema, EMBEDDED, "must be false if x-kubernetes-int-or-string is true");
         }
+
         if has(schema, EMBEDDED) {
             self.resource(at, schema);
             self.forbid(
@@ -239,6 +254,7 @@ impl Walk {
         } else if has(schema, "properties") && schema["additionalProperties"] != true {
             self.forbid(at, schema, "additionalProperties", "additionalProperties and properties are mutual exclusive");
         }
+
         self.list(at, schema);
         for (name, field) in fields(schema) {
             self.field(at.field("properties").key(name), field);
@@ -261,6 +277,7 @@ impl Walk {
         if matches!(list_type, "set" | "map") {
             self.forbid(at_items, items, "nullable", &format!("cannot be nullable when {LIST_TYPE} is {list_type}"));
         }
+
         let loose_keyword = match (list_type, text(&items["type"])) {
             ("map", _) => return self.map_keys(at, schema),
             ("set", "object") if items[MAP_TYPE] != "atomic" => MAP_TYPE,
@@ -280,6 +297,7 @@ impl Walk {
         if keys.is_empty() {
             self.0.push(Problem::required(at.field(MAP_KEYS), "name the fields that identify an element"));
         }
+
         let mut seen = HashSet::new();
         for key in keys {
             let at_key = properties.key(text(key));
@@ -287,6 +305,7 @@ impl Walk {
                 self.0.push(Problem::invalid(at.field(MAP_KEYS), key, "entries must all be names of item properties"));
                 continue;
             };
+
             if !seen.insert(key) {
                 self.0.push(Problem::invalid(at.field(MAP_KEYS), key, "must not contain duplicate entries"));
             }

@@ -21,10 +21,12 @@ pub fn problems(at: Path, version: &Json) -> Vec<Problem> {
     if schema.is_null() {
         return vec![Problem::required(at_schema, "schemas are required")];
     }
+
     let mut problems = structure::problems(at_schema, schema, version["subresources"]["status"].is_object());
     if problems.is_empty() {
         problems = content::problems(at_schema, schema);
     }
+
     if let Some(warning) = version["deprecationWarning"].as_str() {
         let is_line = (1..=MAX_WARNING_BYTES).contains(&warning.len()) && !warning.contains(char::is_control);
         if version["deprecated"] != true || !is_line {
@@ -32,10 +34,12 @@ pub fn problems(at: Path, version: &Json) -> Vec<Problem> {
             problems.push(Problem::invalid(at.field("deprecationWarning"), warning, why));
         }
     }
+
     check_scale(&mut problems, at.field("subresources.scale"), &version["subresources"]["scale"]);
     for (index, column) in elements(&version["additionalPrinterColumns"]).iter().enumerate() {
         check_column(&mut problems, at.field("additionalPrinterColumns").index(index), column);
     }
+
     check_selectable(&mut problems, at.field("selectableFields"), elements(&version["selectableFields"]), schema);
     problems
 }
@@ -46,6 +50,7 @@ fn check_scale(problems: &mut Vec<Problem>, at: Path, scale: &Json) {
         ("statusReplicasPath", &[".status"]),
         ("labelSelectorPath", &[".spec", ".status"]),
     ];
+
     for (name, parents) in parents {
         let path = text(&scale[name]);
         let is_below = |parent: &&str| path.strip_prefix(parent).is_some_and(|rest| rest.starts_with('.'));
@@ -73,6 +78,7 @@ fn check_selectable(problems: &mut Vec<Problem>, at: Path, fields: &[Json], sche
         let details = format!("{}: must have at most {MAX_SELECTABLE_FIELDS} items", fields.len());
         problems.push(Problem::with_reason(at, Reason::TooMany, details));
     }
+
     let mut seen = HashSet::new();
     for (index, field) in fields.iter().enumerate() {
         let path = text(&field["jsonPath"]);

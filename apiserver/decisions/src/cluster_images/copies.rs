@@ -109,6 +109,7 @@ pub fn settle(status: &mut ClusterImageStatus, states: &KeeperStates, now: Time)
             (None, Some(_)) => continue,
             (None, None) => ("True", "Kept", String::new()),
         };
+
         let old = status.conditions.iter().find(|condition| condition.r#type == kind && condition.status == value);
         let condition = Condition {
             r#type: kind.to_owned(),
@@ -149,6 +150,7 @@ fn lack(version: &ImageVersion, states: &KeeperStates) -> String {
         Some(KeeperState::Lost) => format!("node {node} is lost"),
         Some(_) => format!("node {node} has a copy"),
     });
+
     let advice = match count(&version.nodes, states, KeeperState::is_alive) {
         0 => "load the image again, or restore a backup",
         _ => "the next copy needs another ready node with room",

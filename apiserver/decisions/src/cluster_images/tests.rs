@@ -67,9 +67,11 @@ fn copies_follow_the_nodes() {
         let states = states(nodes);
         let case = format!("{nodes} {keepers}");
         assert_eq!(next_keepers(&kept_by(keepers), &states), names(next), "{case}");
+
         let mut status = ClusterImageStatus { versions: vec![kept_by(keepers)], conditions: Vec::new() };
         settle(&mut status, &states, Time::default());
         assert_eq!(status.versions, [kept_by(staying)], "{case}");
+
         let values: Vec<&str> = status.conditions.iter().map(|condition| condition.status.as_str()).collect();
         assert_eq!(values.join(" "), conditions, "{case}");
         let settled = status.clone();
@@ -163,6 +165,7 @@ fn a_rebuilt_image_is_found_by_its_newest_manifests() {
         add_load(&mut image.status, &version);
         assert_eq!(image, once, "the same archive changes nothing");
     }
+
     let found = [index(8), index(9), index(39), digest("f")].map(|manifest| image.named_by(&manifest).len());
     assert_eq!((found, image.status.versions[0].load), ([0, 1, 1, 1], 1));
 }
@@ -188,10 +191,12 @@ fn an_older_version_stays_while_an_object_names_its_load() {
         pod.status_mut().phase = phase.into();
         Object::from(pod)
     };
+
     let revision = |text: &str| Document {
         content: format!("{{\"data\":{text:?}}}"),
         ..Document::empty(Kind::ControllerRevision)
     };
+
     let image = loaded("a:amd+b:arm c:amd+d:arm e:amd+f:arm");
     for (object, wanted) in [
         (pod("web:1", "", "Running"), "a1 b1 c2 d2"),
@@ -210,6 +215,7 @@ fn an_older_version_stays_while_an_object_names_its_load() {
 fn an_older_version_goes_ten_minutes_after_its_last_user() {
     let mut timers = ImageTimers::default();
     let images = [loaded("a b c")];
+
     // The second, the versions that objects name, and the loads that go.
     for (second, named, due) in [
         (0, "b", &[][..]),

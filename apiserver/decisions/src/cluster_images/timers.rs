@@ -68,6 +68,7 @@ impl ImageTimers {
                 self.unneeded_since.insert(key, first_seen);
             }
         }
+
         let due = self.unneeded_since.iter().filter(|(_, since)| now >= **since + OLD_VERSION_GRACE);
         due.map(|(key, _)| key.clone()).collect()
     }

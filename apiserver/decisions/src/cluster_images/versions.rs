@@ -19,6 +19,7 @@ pub fn add_load(status: &mut ClusterImageStatus, loaded: &[ImageVersion]) {
     for old in status.versions.iter_mut().filter(|old| is_change && loaded.iter().any(|new| replaces(new, old))) {
         old.current = false;
     }
+
     for new in loaded {
         let mut new = ImageVersion { load, current: true, ..new.clone() };
         match status.versions.iter_mut().find(|old| old.id == new.id) {
@@ -30,6 +31,7 @@ pub fn add_load(status: &mut ClusterImageStatus, loaded: &[ImageVersion]) {
             None => status.versions.push(new),
         }
     }
+
     status.versions.sort_by_key(|version| version.load);
 }
 
@@ -75,6 +77,7 @@ pub fn digests_in(object: &Object) -> Vec<String> {
         let statuses = pod.status().container_statuses.iter().chain(&pod.status().init_container_statuses);
         texts.extend(statuses.map(|status| status.image_id.as_str()));
     }
+
     let candidates = texts.into_iter().chain(keys.iter().map(String::as_str)).flat_map(|text| {
         text.match_indices("sha256:").filter_map(move |(start, _)| text.get(start..start + DIGEST_BYTES))
     });

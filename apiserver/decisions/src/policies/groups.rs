@@ -106,6 +106,7 @@ impl Group {
                 changed.insert(*member, true);
             }
         }
+
         let old = if new.is_empty() { self.by_pod.remove(key) } else { self.by_pod.insert(key.to_owned(), new) };
         for member in old.into_iter().flatten() {
             let count = self.counts.entry(member).or_insert(1);
@@ -130,12 +131,14 @@ impl Group {
             for pod in namespaces.iter().flat_map(|namespace| view.select(Kind::Pod, namespace, &peer.pods)) {
                 found.insert(pod.key(), self.members_of(&pod));
             }
+
             if namespaces.iter().any(|it| it == gateway::NAMESPACE) && peer.pods.matches(&gateway::labels()) {
                 for pod in view.list(Kind::Node, "").iter().filter_map(|node| gateway::as_pod(node)) {
                     found.insert(pod.key(), self.members_of(&pod));
                 }
             }
         }
+
         for (key, members) in found {
             self.set(&key, members, changed);
         }
@@ -165,6 +168,7 @@ impl Groups {
             group.users += 1;
             return *id;
         }
+
         self.last_id += 1;
         let id = self.last_id;
         self.ids.insert(query.clone(), id);
@@ -184,10 +188,12 @@ impl Groups {
         if group.users > 0 {
             return;
         }
+
         let scope = group.query.scope();
         if self.by_scope.get_mut(scope).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
             self.by_scope.remove(scope);
         }
+
         self.ids.remove(&group.query);
         self.by_id.remove(&id);
         self.changed.remove(&id);
@@ -209,6 +215,7 @@ impl Groups {
         if ids.peek().is_none() {
             return;
         }
+
         let address = pod.and_then(|pod| pod.as_pod()).and_then(address_of);
         let home = view.get(Kind::Namespace, namespace);
         let home_labels = home.as_ref().map(|home| &home.meta().labels);

@@ -44,6 +44,7 @@ impl IgnoredClients {
             }
             new.push((name, id));
         }
+
         let key = (kind, key.to_owned());
         let old = if new.is_empty() { self.of_workloads.remove(&key) } else { self.of_workloads.insert(key, new) };
         for (name, id) in old.into_iter().flatten() {

@@ -21,6 +21,7 @@ pub fn resolved(set: &PolicySet, pods: &[&Pod]) -> Vec<PodPolicy> {
     for pod in pods.iter().filter(|pod| address_of(pod).is_some()) {
         by_namespace.entry(pod.namespace()).or_default().push(pod);
     }
+
     let mut all = Vec::new();
     for (namespace, pods) in by_namespace {
         for policy in set.in_namespace(namespace) {
@@ -29,6 +30,7 @@ pub fn resolved(set: &PolicySet, pods: &[&Pod]) -> Vec<PodPolicy> {
             if own.is_empty() {
                 continue;
             }
+
             let message = &policy.message;
             let mut room = MAX_ADDRESSES;
             let ingress = message.ingress.iter().flat_map(|rule| permits(set, rule, &own_ports(rule, &own), &mut room));
@@ -45,6 +47,7 @@ pub fn resolved(set: &PolicySet, pods: &[&Pod]) -> Vec<PodPolicy> {
             });
         }
     }
+
     all
 }
 
@@ -67,11 +70,13 @@ fn permits(set: &PolicySet, rule: &Rule, named_ports: &BTreeSet<u64>, room: &mut
     if !members.is_empty() {
         peers.push((members.iter().map(|member| Member::unpack(*member).address.to_string()).collect(), &[]));
     }
+
     let targets = targets(rule, named_ports);
     let peer_count: usize = peers.iter().map(|(addresses, except)| addresses.len() + except.len()).sum();
     let Some(left) = room.checked_sub(peer_count * targets.len() + peers.len() * named_ports.len()) else {
         return Vec::new();
     };
+
     *room = left;
     let mut permits = Vec::new();
     for (addresses, except) in peers {
@@ -79,6 +84,7 @@ fn permits(set: &PolicySet, rule: &Rule, named_ports: &BTreeSet<u64>, room: &mut
             permits.push(Permit { peers: addresses.clone(), except: except.to_vec(), ..target.clone() });
         }
     }
+
     permits
 }
 
@@ -87,12 +93,14 @@ fn targets(rule: &Rule, named_ports: &BTreeSet<u64>) -> Vec<Permit> {
     if rule.ports.is_empty() {
         return vec![Permit::default()];
     }
+
     let range = |protocol: &str, first_port, last_port| Permit {
         protocol: protocol.to_owned(),
         first_port,
         last_port,
         ..Permit::default()
     };
+
     let numbered = rule.ports.iter().filter(|port| port.name.is_empty());
     let mut targets: Vec<Permit> = numbered.map(|port| range(&port.protocol, port.first, port.last)).collect();
     for (protocol, number) in PROTOCOLS {
@@ -103,5 +111,6 @@ fn targets(rule: &Rule, named_ports: &BTreeSet<u64>) -> Vec<Permit> {
         targets
             .extend(by_port.into_iter().map(|(port, receivers)| Permit { receivers, ..range(protocol, port, port) }));
     }
+
     targets
 }

@@ -30,6 +30,7 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
     if policy.faults.iter().any(|fault| ["", "spec"].contains(&fault.path.as_str())) {
         return message;
     }
+
     let spec = &policy.value.spec;
     let namespace = &stored.meta().namespace;
     message.isolates_ingress = isolates(policy, &NetworkPolicyType::Ingress);
@@ -37,6 +38,7 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
     if !is_readable(policy, "spec.podSelector") || LabelSelector::from_message(&spec.pod_selector).is_err() {
         return message;
     }
+
     message.pod_selector = Some(spec.pod_selector.clone());
     for (index, given) in spec.ingress.iter().enumerate().filter(|_| message.isolates_ingress) {
         let place = RulePlace { policy, namespace, path: format!("spec.ingress[{index}]"), peers_field: "from" };
@@ -46,6 +48,7 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
         }
         message.ingress.push(rule);
     }
+
     for (index, given) in spec.egress.iter().enumerate().filter(|_| message.isolates_egress) {
         let place = RulePlace { policy, namespace, path: format!("spec.egress[{index}]"), peers_field: "to" };
         let Some((mut rule, peers)) = place.rule(&given.to, &given.ports) else { continue };
@@ -54,11 +57,13 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
             let receivers = if rule.blocks.is_empty() { peers.clone() } else { vec![Peer::all()] };
             rule.port_group = group(Query::new(receivers, &rule.ports));
         }
+
         if !peers.is_empty() {
             rule.peer_group = group(Query::new(peers, &[]));
         }
         message.egress.push(rule);
     }
+
     message
 }
 
@@ -94,10 +99,12 @@ impl RulePlace<'_> {
         if self.policy.faults.iter().any(|fault| fault.is_within(&self.path) && !fault.path.starts_with(&peers_path)) {
             return None;
         }
+
         let mut rule = Rule { ports: ports.iter().map(port).collect::<Option<_>>()?, ..Rule::default() };
         if peers.is_empty() {
             rule.blocks.push(Block { cidr: "0.0.0.0/0".to_owned(), except: Vec::new() });
         }
+
         let mut selecting = Vec::new();
         for (index, given) in peers.iter().enumerate() {
             match &given.ip_block {
@@ -107,6 +114,7 @@ impl RulePlace<'_> {
                 Some(block) => rule.blocks.push(Block { cidr: block.cidr.clone(), except: block.except.clone() }),
             }
         }
+
         Some((rule, selecting))
     }
 }

@@ -29,6 +29,7 @@ impl Cluster {
             let object = Object::from_json(kind, json).expect("an object");
             self.objects.0.insert((kind, key.to_owned()), SharedObject::from(object));
         }
+
         self.resolver.refresh(kind, key, &self.objects);
         let changes = self.resolver.take_changes();
         self.node.apply(changes.clone());
@@ -114,14 +115,17 @@ fn a_change_of_a_pod_sends_only_that_pod() {
     assert!(cluster.egress("a/twin", &rules()[0].0).groups.is_empty(), "equal rules share a group");
     assert_eq!(cluster.egress("a/twin", &rules()[0].0), PolicyChanges::default());
     assert_eq!(cluster.pod("b/new", "web", 6, "Running"), PolicyChanges::default());
+
     let address = Ipv4Addr::new(10, 0, 0, 7);
     let only = |added, removed| PolicyChanges {
         groups: vec![minipod_proto::v1::policy_changes::Group { id: 1, added, removed }],
         ..PolicyChanges::default()
     };
+
     let member = || vec![Member::at(address).pack()];
     assert_eq!(cluster.pod("a/new", "web", 7, "Running"), only(member(), Vec::new()));
     assert_eq!(cluster.pod("a/new", "db", 7, "Running"), only(Vec::new(), member()));
+
     cluster.pod("a/new", "web", 7, "Running");
     let ended = PolicyChanges { freed_addresses: vec![address.to_bits()], ..only(Vec::new(), member()) };
     assert_eq!(cluster.pod("a/new", "web", 7, "Failed"), ended);
@@ -135,6 +139,7 @@ fn any_changes_lead_to_what_a_new_server_finds() {
         seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (seed >> 33) as usize % limit
     };
+
     let mut steps_with_members = 0;
     for step in 0..2_000 {
         let namespace = ["a", "b"][below(2)];
@@ -152,6 +157,7 @@ fn any_changes_lead_to_what_a_new_server_finds() {
             }
             _ => drop(cluster.pod(&key, ["web", "db"][below(2)], below(8) as u8, ["Running", "Failed"][below(5) / 4])),
         }
+
         let mut resolver = Resolver::default();
         resolver.refresh_all(&cluster.objects);
         let mut fresh = PolicySet::default();
@@ -159,6 +165,7 @@ fn any_changes_lead_to_what_a_new_server_finds() {
         assert_eq!(peers(&cluster.node), peers(&fresh), "step {step}");
         steps_with_members += usize::from(peers(&fresh).iter().any(|members| !members.is_empty()));
     }
+
     assert!(steps_with_members > 1_000, "{steps_with_members}");
 }
 
@@ -227,6 +234,7 @@ fn an_unreadable_part_allows_nothing() {
         let allowing: Vec<_> = policy.ingress.iter().filter(|it| !it.blocks.is_empty() || it.peer_group != 0).collect();
         assert_eq!((allowing.len(), allowing[0].ports[0].first), (1, 53), "{odd}");
     }
+
     let policy = read(json!({"podSelector": 1, "policyTypes": "Egress", "ingress": [{}]}));
     assert!(policy.isolates_ingress && policy.isolates_egress && policy.ingress.is_empty());
     assert_eq!(policy.pod_selector, Some(minipod_proto::v1::LabelSelector::default()));
@@ -243,6 +251,7 @@ fn the_gateway_of_a_node_is_a_pod_of_kube_system() {
             .0
             .insert((Kind::Node, "n".to_owned()), SharedObject::from(minipod_proto::v1::Object::from(node)));
         cluster.resolver.refresh(Kind::Node, "n", &cluster.objects);
+
         let changes = cluster.resolver.take_changes();
         cluster.node.apply(changes.clone());
         changes

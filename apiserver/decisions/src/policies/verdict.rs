@@ -89,6 +89,7 @@ impl NamespacePolicies {
             let selector = policy.pod_selector.as_ref().and_then(|it| LabelSelector::from_message(it).ok());
             policies.push((policy, selector.unwrap_or_default()));
         }
+
         NamespacePolicies { policies, groups }
     }
 

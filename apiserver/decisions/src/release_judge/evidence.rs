@@ -109,6 +109,7 @@ impl Evidence<'_> {
             let end = since.plus_seconds(seconds);
             (now.unix_ms() < end.unix_ms()).then_some(Finding::Open(Some(end)))
         };
+
         let probes_s = || seconds_to_fail(self.pod.spec().all_containers());
         let pause_s = rules.watch_s().min(MAX_PAUSE_OF_POD_S);
         match &self.state {

@@ -93,6 +93,7 @@ impl<'a> Pace<'a> {
             }
             self.budgets_of(pod).for_each(|budget| budget.standing = budget.standing.without(pod));
         }
+
         if let Some(workload) = workload {
             self.workloads.entry(workload).or_default().taken += 1;
         }

@@ -25,6 +25,7 @@ fn evidence<'a>(pod: &'a Pod, word: &str) -> Evidence<'a> {
         "new" => Before::New,
         _ => Before::Well,
     };
+
     let state = match state {
         "unready" => State::Unready { since, why: String::new() },
         "down" => State::AppDown { since, what: String::new() },

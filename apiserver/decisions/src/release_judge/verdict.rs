@@ -96,6 +96,7 @@ fn fault<'a>(all: &[Judged<'a>], has_candidates: bool, rules: &Rules) -> Option<
         *harmed += usize::from(matches!(finding, Finding::Harmed(_)));
         *changed += 1;
     }
+
     let is_common =
         |workload: &str| replicas.get(workload).is_some_and(|(harmed, changed)| harmed * HARMED_ONE_IN >= *changed);
     let works_nowhere = !has_candidates

@@ -23,6 +23,7 @@ pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
     {
         return;
     }
+
     let is_first = status.revisions.is_empty();
     let is_good = |it: &Revision| it.released || (it.number == status.stable_revision && it.failure.is_empty());
     let same = status.revisions.iter().rfind(|revision| is_good(revision) && revision.template == spec.template);
@@ -41,19 +42,23 @@ pub fn record_spec(sidecar: &mut Sidecar, old: Option<&Spec>, now: Time) {
             template: spec.template.clone(),
         };
         status.revision = revision.number;
+
         // No pod is there to change.
         if is_first && spec.attach == Attach::NewPods {
             status.stable_revision = revision.number;
         }
+
         status.revisions.push(revision);
         trim(status);
     }
+
     status.phase = Phase::Progressing;
     status.step = 1;
     status.step_started_at = Some(now.into());
     status.step_done_at = None;
     status.watch_until = None;
     status.updated_pods = 0;
+
     // A client that waits for `Ready` must not see the condition of the last release.
     status.conditions.clear();
     status.message.clear();

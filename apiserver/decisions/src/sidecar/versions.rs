@@ -125,14 +125,17 @@ impl HelperChange {
             }
             HelperChange::DropGone { source } => list.retain(|it| !gone(old, source).any(|gone| gone == it)),
         }
+
         for version in &mut list {
             if old.spec().helper_run_as(&version.run_name).is_none_or(|before| before.role != version.role) {
                 version.since = Some(now);
             }
         }
+
         if old.node_name().is_none() {
             list.retain(|version| version.role() == Role::Current);
         }
+
         let mut new = old.clone();
         if list != old.spec().helpers {
             helpers::edit(&mut new, |helpers| *helpers = list);
@@ -171,6 +174,7 @@ pub fn of(sidecar: &Sidecar, revision: &Revision, joined_later: bool) -> PodHelp
         let rules = steps::rules(sidecar);
         (helper.watch_seconds, helper.deadline_seconds) = (rules.watch_s(), rules.deadline_s);
     }
+
     helper.set_role(Role::Current);
     helper
 }
@@ -189,10 +193,12 @@ pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), Obstacle> {
         Some(owner) => Err(Reason::NameConflict.because(format!("the {what} {name:?} comes from {}", owner.source))),
         None => Err(Reason::NameConflict.because(format!("the pod has a {what} {name:?} of its own"))),
     };
+
     let name = version.name();
     if spec.container(name).is_some() || spec.ephemeral_container(name).is_some() {
         check_owner("container", name, spec.helper(name))?;
     }
+
     let has = |volumes: &[Volume], name: &str| volumes.iter().any(|volume| volume.name == name);
     // The pod may still go back to the predecessor of another helper.
     for other in spec.helpers.iter().filter(|other| other.role() == Role::Predecessor) {
@@ -202,10 +208,12 @@ pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), Obstacle> {
             check_owner("volume", &volume.name, Some(other))?;
         }
     }
+
     let owner_of = |name: &str| spec.current_helpers().find(|helper| has(&helper.volumes, name));
     for volume in version.volumes.iter().filter(|volume| has(&spec.volumes, &volume.name)) {
         check_owner("volume", &volume.name, owner_of(&volume.name))?;
     }
+
     // The volume of another helper does not count, because it may go at any time.
     let is_there = |name: &str| has(&version.volumes, name) || (has(&spec.volumes, name) && owner_of(name).is_none());
     match version.container.iter().flat_map(used_volumes).find(|name| !is_there(name)) {
@@ -225,6 +233,7 @@ pub fn new_pod_with(pod: &Pod, version: PodHelper) -> Result<Pod, Obstacle> {
         list.retain(|other| other.source != version.source);
         list.push(version);
     });
+
     let mut new = Object::from(new);
     defaults::apply(&mut new);
     let mut problems = validate::create(&new);
@@ -237,15 +246,18 @@ pub fn new_pod_with(pod: &Pod, version: PodHelper) -> Result<Pod, Obstacle> {
             return Err(Reason::Invalid.because(texts.join("; ")));
         }
     }
+
     Ok(Pod::try_from(new).unwrap_or_default())
 }
 
 fn install(list: &mut Vec<PodHelper>, mut version: PodHelper, pod: &Pod) {
     let current = pod.spec().helper_from(&version.source, Role::Current);
     let is_ready = |version: &&PodHelper| pod.status().of_helper(version).is_some_and(|status| status.ready);
+
     // If the last change has not got far, the version before it still does the work.
     let serving = pod.spec().helper_from(&version.source, Role::Predecessor).filter(is_ready);
     let predecessor = current.filter(is_ready).or(serving).or(current);
+
     // A store that is restored from a snapshot repeats generations, but not times.
     let seed = format!("{} {} {:?}", pod.meta().uid, pod.meta().generation, version.since);
     let suffix = hash_for_name(&seed, SUFFIX_CHARS);
@@ -261,12 +273,14 @@ fn install(list: &mut Vec<PodHelper>, mut version: PodHelper, pod: &Pod) {
         });
         version.volume_run_names.insert(volume.name.clone(), run_name);
     }
+
     if let Some(old) = predecessor {
         // A limit of the whole pod does not grow, so a second version would take the app's memory.
         let is_capped = pod.spec().resources.as_ref().is_some_and(|of_pod| of_pod.limits.contains_key(MEMORY));
         version.overlaps &= !is_capped && host_ports(old).eq(host_ports(&version));
         inherit(&mut version, old, pod);
     }
+
     for old in list.iter_mut().filter(|old| old.source == version.source) {
         let is_predecessor = predecessor.is_some_and(|predecessor| predecessor.run_name == old.run_name);
         old.set_role(if is_predecessor { Role::Predecessor } else { Role::Leaving });

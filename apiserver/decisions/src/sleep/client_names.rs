@@ -26,6 +26,7 @@ fn find(address: Ipv4Addr, namespace: &str, view: &dyn ClusterView) -> Option<(S
     if let Some((_, pod)) = pods::pods(&neighbours).find(|(_, pod)| policies::address_of(pod) == Some(address)) {
         return Some((format!("the pod {}", pod.name()), false));
     }
+
     view.list(Kind::Node, "").iter().filter_map(|it| it.as_node()).find_map(|node| {
         if policies::address_of_gateway(node) == Some(address) {
             return Some((format!("the gateway of {}", node.name()), true));

@@ -29,6 +29,7 @@ pub(super) fn is_ignored(
             .get(Kind::Pod, &request.pod)
             .is_some_and(|pod| pod.meta().namespace == *namespace && labels.matches(&pod.meta().labels)),
     };
+
     // The gateway knocks only for a visitor that counts.
     (!request.is_gateway && ignored.clients.iter().filter_map(|it| Client::parse(it)).any(is_client))
         || service_ports(&ignored, workload, service, view).into_iter().any(|port| u32::from(port) == request.port)

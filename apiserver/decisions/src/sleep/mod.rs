@@ -85,6 +85,7 @@ impl Order {
         if state == State::Refused {
             return Order::default();
         }
+
         let ports = services::target_ports(workload, view);
         // With `Stop` the controller keeps a hold, and the node hurries only the start of a pod that has the time.
         let may_rest =

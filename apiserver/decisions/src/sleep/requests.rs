@@ -36,6 +36,7 @@ pub fn kept_awake(workload: &Object, by: &str, seconds: u32, now: Time) -> Optio
     if Hold::of(workload.status_json()).is_some_and(covers_new) {
         return waking;
     }
+
     Some(with_conditions(&workload, now, |conditions| set_hold(conditions, Some(&new))))
 }
 

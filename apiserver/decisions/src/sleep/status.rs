@@ -30,6 +30,7 @@ impl SleepStatus {
             }
             None => conditions.remove(CONDITION),
         }
+
         set_hold(conditions, self.hold.as_ref());
         set_cannot_wake(conditions, self.cannot_wake.as_ref());
         if !self.state().is_some_and(State::is_stopping) {

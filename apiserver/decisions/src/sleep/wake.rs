@@ -56,17 +56,20 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
     if ignoring > 0 && asleep.is_empty() {
         return Wake::Ignored;
     }
+
     asleep.retain(|it| it.state.is_stopping());
     let Ok(bridge) = request.bridge_address.parse() else { return Wake::Nothing };
     let Some(client) = client_of(request, node, bridge, view).filter(|_| !asleep.is_empty()) else {
         return Wake::Nothing;
     };
+
     let ports = &service.spec.ports;
     let Some(port) = ports.iter().find(|port| port.port == i64::from(request.port)) else { return Wake::Nothing };
     let of_receiver = NamespacePolicies::read(view, &service.meta().namespace);
     let is_allowed = |pod: &Pod| {
         // A webhook may add a port with this name. With the number 0, only the rules for all ports match.
         let port = pods::port_behind(port, pod).and_then(|target| u16::try_from(target.port()).ok()).unwrap_or(0);
+
         // The pod has no address yet. That of the bridge lies in the same range.
         let to = End::of_pod(view, pod, bridge);
         let passes = |from: &End| {
@@ -76,6 +79,7 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
         };
         client.ends.is_empty() || client.ends.iter().any(passes)
     };
+
     let mut allowed = Vec::new();
     let mut denied = Vec::new();
     for Stopping { workload, .. } in &asleep {
@@ -84,9 +88,11 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
         let keys = if pods.iter().any(is_allowed) { &mut allowed } else { &mut denied };
         keys.extend(pods.first().map(|_| (workload.kind, workload.object.key())));
     }
+
     if !allowed.is_empty() {
         return Wake::Workloads { keys: allowed, message: format!("{WOKEN_BY}{}", client.name) };
     }
+
     let target = format!("the port {} of the Service {}", request.port, service.name());
     let message = format!("a NetworkPolicy keeps {} from {target}, so its connection has woken nothing", client.name);
     if denied.is_empty() { Wake::Nothing } else { Wake::Denied { keys: denied, message } }
@@ -100,6 +106,7 @@ pub fn denies_gateways(service: &TypedObject<Service>, view: &dyn ClusterView) -
     let ports = &service.spec.ports;
     let mut is_denied = false;
     let nodes = view.list(Kind::Node, "");
+
     for gateway in nodes.iter().filter_map(|it| address_of_gateway(it.as_node()?)).take(MAX_GATEWAYS) {
         for port in ports.iter().filter_map(|it| u16::try_from(it.port).ok()) {
             match decide_for_gateway(gateway, &key, port, view) {
@@ -109,6 +116,7 @@ pub fn denies_gateways(service: &TypedObject<Service>, view: &dyn ClusterView) -
             }
         }
     }
+
     is_denied
 }
 
@@ -138,8 +146,10 @@ fn client_of(request: &WakeRequest, node: &str, bridge: Ipv4Addr, view: &dyn Clu
         let ends = [address, bridge].map(|address| End::in_namespace(view, "", address));
         return Some(Client { ends: ends.into(), name: format!("{address} through the node {node}") });
     }
+
     let stored = view.get(Kind::Pod, &request.pod)?;
     let pod = stored.as_pod().filter(|pod| pod.node_name() == Some(node))?;
+
     // The readers of a workload must not learn the pods of other namespaces.
     let is_neighbour = request.service.split('/').next() == Some(pod.namespace());
     let name = if is_neighbour { format!("the pod {}", pod.name()) } else { address.to_string() };

@@ -41,6 +41,7 @@ impl Timetable {
         if schedule.len() > SCHEDULE_BYTES || !schedule.is_ascii() {
             return Err(wrong(&format!("at most {SCHEDULE_BYTES} ASCII characters")));
         }
+
         let rule = match Schedule::parse(schedule) {
             Ok(schedule) => Rule::Standard(schedule),
             Err(why) => {

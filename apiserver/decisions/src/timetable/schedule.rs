@@ -64,6 +64,7 @@ impl Field {
             values.bits |= more.bits;
             values.is_open |= more.is_open;
         }
+
         Ok(values)
     }
 
@@ -72,6 +73,7 @@ impl Field {
             Some((span, step)) => (span, Some(step.parse::<usize>().ok().filter(|step| *step > 0)?)),
             None => (text, None),
         };
+
         let is_star = matches!(span, "*" | "?");
         let selected = match span.split_once('-') {
             _ if is_star => self.range.clone(),
@@ -79,6 +81,7 @@ impl Field {
             None if step.is_some() => self.value(span)?..=*self.range.end(),
             None => self.value(span)?..=self.value(span)?,
         };
+
         let step = step.unwrap_or(1);
         let bits = selected.step_by(step).fold(0, |bits, value| bits | (1_u64 << value));
         (bits != 0).then_some(Values { bits, is_open: is_star && step == 1 })
@@ -122,6 +125,7 @@ impl Calendar {
                 }
             }
         }
+
         times
     }
 
@@ -189,6 +193,7 @@ impl Schedule {
                 None => Err("@every needs a duration of 1m or more, such as 1h30m".to_owned()),
             };
         }
+
         let fields = match text {
             "@yearly" | "@annually" => "0 0 1 1 *",
             "@monthly" => "0 0 1 * *",
@@ -202,6 +207,7 @@ impl Schedule {
         let [minutes, hours, days, months, weekdays] = fields[..] else {
             return Err("or @hourly, @daily, @weekly, @monthly, @yearly, @every 1h30m".to_owned());
         };
+
         Ok(Schedule(Rule::Calendar(Calendar {
             minutes: MINUTE.parse(minutes)?,
             hours: HOUR.parse(hours)?,
@@ -236,6 +242,7 @@ mod tests {
         const LOOKED_AT_MINUTES: i64 = 1_500;
         let zones =
             ["Europe/Berlin", "America/Havana", "Australia/Lord_Howe"].map(|it| TimeZone::get(it).expect("tzdata"));
+
         // The noons before 2026-03-08, 03-29, 04-05, 10-04, 10-25 and 11-01.
         let noons_s = [1_772_884_800, 1_774_699_200, 1_775_304_000, 1_791_028_800, 1_792_843_200, 1_793_448_000];
         let mut found = 0;
@@ -250,6 +257,7 @@ mod tests {
                 assert!(text.contains('x'), "seed {seed}: {text}");
                 continue;
             };
+
             let zone = &zones[roll(zones.len())];
             let now_s = noons_s[roll(noons_s.len())] + 60 * roll(1_200) as i64;
             let is_due = |time_s: &i64| {
@@ -266,6 +274,7 @@ mod tests {
             assert_eq!(near, (last_s, next_s), "seed {seed}: {text}");
             found += usize::from(next_s.is_some());
         }
+
         assert!(found > 200, "{found}");
     }
 }

@@ -30,12 +30,14 @@ pub fn needed_among(view: &dyn ClusterView, node: &str, references: Vec<String>)
         scheduling::node_matches(pod.spec(), &labels, node)
             && node_of(view, pod).is_none_or(|only| only == node || has_standby_on(view, pod, node))
     };
+
     // A real pod replaces no stand-in here: after the next stop, its successor may get another node.
     let stopped = sleepers(view, "").into_iter().filter(|workload| templates::may_stop(workload));
     let of_stopped = stopped.flat_map(|workload| {
         let pods = templates::pods_of(&workload).into_iter().filter(may_run_here).collect();
         complete(pods, view).into_iter().flat_map(|pod| images::keys_of_spec(pod.spec()))
     });
+
     let of_releases = sidecars::KINDS.into_iter().flat_map(|kind| view.list(kind, "")).filter_map(|object| {
         let status = Sidecar::read(object.as_document()?)?.status;
         let stable = status.find(status.stable_revision).filter(|stable| stable.number != status.revision)?;

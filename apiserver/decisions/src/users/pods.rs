@@ -47,11 +47,13 @@ pub(super) fn complete(mut pods: Vec<Pod>, view: &dyn ClusterView) -> Vec<Pod> {
                 }
             }
         }
+
         let injectors = Injectors::of(view, neighbours[0].namespace());
         for pod in neighbours {
             injectors.add_helpers(pod, view);
         }
     }
+
     pods
 }
 
@@ -66,6 +68,7 @@ fn below_partition(stand_in: &Pod, view: &dyn ClusterView) -> Option<Vec<Pod>> {
     let template = &revision.data["spec"]["template"];
     let mut former = StatefulSet::clone(&set);
     former.spec.template = json!({"metadata": template["metadata"], "spec": template["spec"]});
+
     let mut pods = templates::pods_of(&former.to_document(set.meta().clone()).into());
     pods.truncate(count_to_usize(partition));
     Some(pods)

@@ -51,6 +51,7 @@ pub(super) async fn collect(
     if let Some(long) = cursors.values().find(|cursor| cursor.len() > CURSOR_BYTES) {
         return Err(ApiError::Invalid(format!("cursors: one has {} bytes, want at most {CURSOR_BYTES}", long.len())));
     }
+
     let deadline = Instant::now() + TIMEOUT;
     let mut questions = Vec::new();
     for node in nodes {
@@ -68,6 +69,7 @@ pub(super) async fn collect(
             (node.name, answer)
         });
     }
+
     let mut answers = stream::iter(questions).buffer_unordered(NODES_AT_ONCE);
     let mut newest = Newest::default();
     let mut problems = BTreeMap::new();
@@ -80,6 +82,7 @@ pub(super) async fn collect(
             Err(problem) => drop(problems.insert(node, problem)),
         }
     }
+
     for (node, count) in newest.left_out {
         problems.insert(node, format!("{count} of its older requests do not fit into the answer"));
     }
@@ -98,6 +101,7 @@ async fn ask(tunnels: &Tunnels, node: &str, question: &Question) -> Result<Acces
             return Err(Status::resource_exhausted(format!("its answer has more than {NODE_BYTES} bytes")));
         }
     }
+
     match serde_json::from_slice::<AccessLog>(&json) {
         Ok(log) if log.cursor.len() <= CURSOR_BYTES => Ok(log),
         _ => Err(Status::internal("its answer is not an access log")),
@@ -123,6 +127,7 @@ impl Newest {
             let json = serde_json::to_vec(&Access { node: node.to_owned(), ..entry }).unwrap_or_default();
             self.bytes += json.len();
             self.entries.insert(key, json.into());
+
             while self.bytes > max_bytes
                 && let Some(((_, owner, _), oldest)) = self.entries.pop_first()
             {

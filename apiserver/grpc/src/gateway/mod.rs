@@ -52,12 +52,14 @@ impl GatewayApi {
         if kind.is_empty() {
             return Ok(None);
         }
+
         let unknown = || ApiError::Invalid(format!("kind: {kind:?}, want Gateway, HTTPRoute, GRPCRoute or TLSRoute"));
         let kind = ApiKind::parse(kind).filter(|kind| kind.has_explanation()).ok_or_else(unknown)?;
         let source = Source::new(kind, namespace, name);
         if !self.chain.registry.cache.has(Kind::Custom, &source.stored_key()) {
             return Err(Status::not_found(format!("{} {name:?} not found", kind.name().to_lowercase())));
         }
+
         Ok(Some(source))
     }
 }
@@ -76,10 +78,12 @@ impl GatewayApi {
         if name.is_empty() == url.is_empty() {
             return Err(ApiError::Invalid("name, url: want exactly one of them".into()).into());
         }
+
         let table = self.table().await?;
         let source = self.api_object(&kind, &namespace, &name)?;
         let ingress = if name.is_empty() || source.is_some() { None } else { Some(self.ingress(&namespace, &name)?) };
         let chain = Arc::clone(&self.chain);
+
         // In a large cluster, the explanation reads thousands of objects.
         let answer = tokio::task::spawn_blocking(move || {
             let may_read = |kind: Kind, key: &str| {
@@ -95,6 +99,7 @@ impl GatewayApi {
                 };
                 chain.access.check(&user, &[right]).is_ok()
             };
+
             let view = &*chain.registry.cache;
             let facts = ExplanationFacts { view, table: &table, now: minipod_clock::now().into(), may_read: &may_read };
             let steps = match (source, ingress) {
@@ -130,6 +135,7 @@ impl GatewayApi {
         if let Some(problem) = problem {
             return Err(ApiError::Precondition(format!("the gateway has no log: {problem}")).into());
         }
+
         let nodes = access_log::nodes(cache, &table);
         drop(table);
         Ok(Response::new(access_log::collect(&self.tunnels, nodes, &source, cursors).await?))

@@ -145,10 +145,12 @@ fn sticky(reader: &mut Reader) -> Option<Sticky> {
         let is_path = text.starts_with('/') && text::is_header_value(text) && !text.contains([';', ' ']);
         checked(text, is_path, "a path in ASCII without a semicolon")
     };
+
     let same_site = |text: &str| {
         let known = ["None", "Lax", "Strict"].into_iter().find(|known| known.eq_ignore_ascii_case(text));
         known.map(str::to_owned).ok_or_else(|| "None, Lax or Strict".to_owned())
     };
+
     let expires = reader.option("session-cookie-expires", number);
     let sticky = Sticky {
         name: reader.option("session-cookie-name", token).unwrap_or_else(|| COOKIE.to_owned()),
@@ -173,6 +175,7 @@ pub(super) fn canary(reader: &mut Reader) -> Option<Canary> {
         total,
         ..Canary::default()
     };
+
     // An Ingress with an invalid value stays a canary, without requests. Otherwise it could take all requests.
     let mut is_canary = false;
     reader.essential("canary", |text| {

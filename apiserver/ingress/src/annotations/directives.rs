@@ -74,5 +74,6 @@ fn word(first: char, text: &mut Peekable<Chars<'_>>) -> String {
         }
         next = text.next_if(|next| is_quoted || !matches!(next, ' ' | '\t' | '\r' | '\n' | ';' | '{'));
     }
+
     word
 }

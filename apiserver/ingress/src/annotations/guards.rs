@@ -96,6 +96,7 @@ fn basic(reader: &mut Reader, namespace: &str) -> Option<BasicOptions> {
         (false, true) => reader.refuse_incomplete("auth-secret", "auth-type"),
         _ => {}
     }
+
     let secret = |text: &str| {
         text::own_key(text, namespace).ok_or_else(|| "the name of a Secret in the Ingress's namespace".to_owned())
     };
@@ -104,10 +105,12 @@ fn basic(reader: &mut Reader, namespace: &str) -> Option<BasicOptions> {
         "auth-map" => Ok(SecretType::Map),
         _ => Err("auth-file or auth-map".to_owned()),
     };
+
     let realm = |text: &str| {
         let is_valid = text::is_header_value(text) && !text.contains(['"', '\\']);
         checked(text, is_valid, "a text in ASCII without quotes and backslashes")
     };
+
     reader.guard("auth-type", |text| checked(text, text == "basic", "basic"));
     let secret_type = reader.guard("auth-secret-type", secret_type).unwrap_or(SecretType::File);
     let realm = reader.option("auth-realm", realm).unwrap_or_else(|| REALM.to_owned());
@@ -121,6 +124,7 @@ fn external(reader: &mut Reader, namespace: &str) -> Option<ExternalOptions> {
             reader.refuse_incomplete(name, "auth-url");
         }
     }
+
     let sign_in = reader.guard("auth-signin", location);
     let names = |list: &str| text::items(list).map(headers::name).collect::<Parsed<Vec<_>>>();
     let response_headers = reader.guard("auth-response-headers", names).unwrap_or_default();
@@ -142,6 +146,7 @@ fn external(reader: &mut Reader, namespace: &str) -> Option<ExternalOptions> {
     let request_headers = redirect.into_iter().chain(snippet.headers.request).collect();
     let header_map = reader.essential("auth-proxy-set-headers", |name| headers::config_map(name, namespace));
     let (server, question) = reader.guard("auth-url", auth_url)?;
+
     // A gateway that lacks a variable also lacks this field, so it refuses the route.
     let method = method.or_else(|| later::has_variable(&question.path).then(|| "GET".to_owned()));
     let question = ExternalAuth { sign_in, response_headers, sign_in_parameter, method, request_headers, ..question };
@@ -163,6 +168,7 @@ fn auth_url(url: &str) -> Parsed<(AuthServer, ExternalAuth)> {
         _ if text::is_authority(authority) => named_server(&authority.to_ascii_lowercase(), default_port),
         _ => None,
     };
+
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     let question = ExternalAuth { protocol, host: authority.to_owned(), path, ..ExternalAuth::default() };
     Ok((server.ok_or_else(wanted)?, question))

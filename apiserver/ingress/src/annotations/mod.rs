@@ -88,12 +88,14 @@ impl Options {
         let mut forward = actions::forward(&mut reader);
         let of_host = reader.snippet("server-snippet", |text| snippets::read(text, Place::Server));
         let mut own = reader.snippet("configuration-snippet", |text| snippets::read(text, Place::Location));
+
         for limits in [&own.limits, &of_host.limits] {
             forward.max_body_bytes = forward.max_body_bytes.or(limits.max_body_bytes);
             forward.connect_timeout_ms = forward.connect_timeout_ms.or(limits.connect_timeout_ms);
             forward.read_timeout_ms = forward.read_timeout_ms.or(limits.read_timeout_ms);
             forward.send_timeout_ms = forward.send_timeout_ms.or(limits.send_timeout_ms);
         }
+
         own.headers.answer.extend(reader.option(later::RESPONSE_HEADERS, headers::lines).into_iter().flatten());
         let mut guards = guards::read(&mut reader, namespace);
         match &mut guards.external {
@@ -106,6 +108,7 @@ impl Options {
             // The app believes these headers, so no client may send them.
             None => own.headers.request.extend(own.login_headers.into_iter().map(|it| HeaderEdit::Remove(it.0))),
         }
+
         let has_passthrough = reader.peek("ssl-passthrough").is_some_and(|it| !matches!(it, "" | "off"));
         let mut options = Options {
             is_refused: false,
@@ -129,11 +132,13 @@ impl Options {
             forward,
             canary: actions::canary(&mut reader),
         };
+
         let mut found = reader.finish();
         let server = options.guards.external.as_ref().map(|external| &external.server);
         if is_stored && matches!(server, Some(AuthServer::Service(it)) if it.names()[0] != namespace) {
             found.notes.push(awaits_write("the auth-url of another namespace", true));
         }
+
         options.is_refused = found.notes.iter().any(|note| note.is_fatal);
         options.closes_hosts = found.closes_hosts || (options.is_refused && options.passes_tls);
         options.redirects_all_hosts |= found.is_https_only;

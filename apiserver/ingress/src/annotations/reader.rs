@@ -49,6 +49,7 @@ impl<'a> Reader<'a> {
             }
             reader.found.notes.extend(note);
         }
+
         reader
     }
 
@@ -119,6 +120,7 @@ impl<'a> Reader<'a> {
             let is_repeated = !self.is_stored && own_value.is_some_and(|own| own.trim() == value);
             let shown = quoted(&name);
             let advice = unknown::advice(&name);
+
             match if is_repeated { Effect::Needless } else { unknown::effect(&name, value) } {
                 Effect::Usual => {}
                 Effect::HttpsOnly => self.found.is_https_only = true,
@@ -141,6 +143,7 @@ impl<'a> Reader<'a> {
                 }
             }
         }
+
         self.found
     }
 }

@@ -79,6 +79,7 @@ pub(super) struct Snippet {
 pub(super) fn read(text: &str, place: Place) -> Parsed<Snippet> {
     let mut snippet = Snippet::default();
     let mut all = directives::parse(text)?;
+
     // nginx hides headers before it adds any. It tries rewrites, then exact locations, then patterns, then prefixes.
     all.sort_by_cached_key(|directive| match directive.words()[..] {
         ["proxy_hide_header" | "auth_request_set", ..] => (0, 0),
@@ -88,12 +89,14 @@ pub(super) fn read(text: &str, place: Place) -> Parsed<Snippet> {
         ["location", path] => (5, usize::MAX - path.len()),
         _ => (1, 0),
     });
+
     for directive in &all {
         snippet.add(directive, place).map_err(|wanted| directive.problem(&format!("write {wanted}")))?;
         if snippet.rules.len() > RULES {
             return Err(directive.problem(&format!("write at most {RULES} locations and rewrites")));
         }
     }
+
     Ok(snippet)
 }
 
@@ -151,6 +154,7 @@ impl Snippet {
             ["return", ..] => return Err("permanent-redirect or temporal-redirect instead".to_owned()),
             _ => return Err("only directives for headers, and in a server-snippet also plain locations".to_owned()),
         }
+
         headers::check_count(self.headers.request.len() + self.headers.answer.len() + self.login_headers.len())
     }
 
@@ -166,6 +170,7 @@ impl Snippet {
             _ if is_unchanged => {}
             _ => self.headers.request.push(headers::set(&name, value)?),
         }
+
         Ok(())
     }
 }
@@ -216,6 +221,7 @@ fn reply(block: &[Directive]) -> Parsed<Option<Reply>> {
             _ => return Err("an Ingress for this path. A location may only deny all clients, or redirect".to_owned()),
         }
     }
+
     Ok(returned.or(is_denied.then_some(Reply::Deny(403))))
 }
 

@@ -150,6 +150,7 @@ pub(super) fn effect(annotation: &str, value: &str) -> Effect {
     let lists = |names: &[&str]| text::items(&value).any(|item| names.contains(&item));
     let name = annotation.split_once('/').unwrap_or_default().1;
     let is_foreign = !annotation.starts_with(PREFIX);
+
     match annotation.strip_prefix(TRAEFIK).unwrap_or(annotation) {
         "router.entrypoints" | "konghq.com/protocols" if lists(&["web", "http", "grpc"]) => Effect::Usual,
         "router.entrypoints" | "konghq.com/protocols" if lists(&["websecure", "https", "grpcs"]) => Effect::HttpsOnly,

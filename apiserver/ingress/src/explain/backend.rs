@@ -43,6 +43,7 @@ pub(super) fn check_all(
         canary = forward.canary.as_ref().filter(|canary| (facts.may_read)(Kind::Ingress, &canary.source));
         backends.extend(canary.map(|canary| (&canary.source, &canary.backend)));
     }
+
     for (source, backend) in backends {
         if !checked.insert(backend.clone()) {
             continue;
@@ -71,6 +72,7 @@ fn check(
     if is_fatal(Stage::Service) {
         return;
     }
+
     let is_at_home = source.split_once('/').is_some_and(|(own, _)| own == namespace);
     if !is_at_home && !(facts.may_read)(Kind::Service, service) {
         return steps.warning("service", format!("you may not read the Service {service}"));
@@ -78,6 +80,7 @@ fn check(
     if facts.view.get(Kind::Service, service).is_none() {
         return steps.wrong("service", format!("there is no Service {service}"));
     }
+
     steps.passes("service", format!("the Service {service} has the port {port}"));
     let advice = format!("minictl why service/{name} -n {namespace}");
     let endpoints = match facts.row(&format!("{BACKEND_PREFIX}{backend}")) {
@@ -98,6 +101,7 @@ fn check(
         let verdict = if is_fatal(Stage::Endpoints) { Verdict::Warning } else { Verdict::Wrong };
         return steps.add("endpoints", verdict, format!("without a ready pod, the gateway answers 503. See: {advice}"));
     }
+
     steps.passes("endpoints", format!("{} ready: {}", endpoints.len(), listed(&endpoints)));
     steps.notes(notes, Stage::Endpoints, Verdict::Warning);
     policy(facts, namespace, &endpoints, gateways, steps);
@@ -142,6 +146,7 @@ fn policy(
     if gateways.is_empty() {
         return;
     }
+
     let senders: Vec<End> =
         gateways.iter().take(MAX_GATEWAYS).map(|address| End::of_gateway(facts.view, *address)).collect();
     let of_receivers = NamespacePolicies::read(facts.view, namespace);
@@ -151,6 +156,7 @@ fn policy(
         pods.iter().filter_map(|pod| pod.as_pod()).filter_map(|pod| Some((address_of(pod)?, pod))).collect();
     let mut kept_out = Refusals::default();
     let mut kept_in = Refusals::default();
+
     for endpoint in endpoints.iter().take(MAX_ENDPOINTS) {
         let SocketAddr::V4(place) = endpoint else { continue };
         let pod = by_address.get(place.ip());
@@ -158,6 +164,7 @@ fn policy(
             Some(pod) => End::of_pod(facts.view, pod, *place.ip()),
             None => End::in_namespace(facts.view, "", *place.ip()),
         };
+
         for from in &senders {
             let connection = Connection { from, to: &to, port: place.port() };
             kept_in.add(of_senders.keep_in(connection), *endpoint);
@@ -166,9 +173,11 @@ fn policy(
             }
         }
     }
+
     if kept_in.endpoints.is_empty() && kept_out.endpoints.is_empty() {
         return steps.passes("policy", "no NetworkPolicy keeps the gateway from these endpoints");
     }
+
     let to = format!("to: [{{{}}}]", in_namespace(namespace));
     kept_in.tell(facts, &format!("does not let the gateway leave {NAMESPACE} for"), "spec.egress", &to, steps);
     kept_out.tell(facts, "keeps the gateway from", "spec.ingress", &from_gateway(), steps);

@@ -36,6 +36,7 @@ pub(super) fn check(
         Some(_) => "the certificate from the cluster".to_owned(),
         None => "the certificate".to_owned(),
     };
+
     let (verdict, text) = match leaf {
         Some(leaf) => judge(&leaf, host, facts.now, is_of_cluster),
         None if default_leaf(facts).is_some_and(|leaf| judge(&leaf, host, facts.now, true).0 == Verdict::Passes) => {
@@ -53,6 +54,7 @@ pub(super) fn check(
         if verdict == Verdict::Wrong { worst } else { verdict },
         format!("{host}: {subject} {text}"),
     );
+
     if let Some(secret) = facts.view.get(Kind::Secret, &of_cluster).filter(|_| is_of_cluster && !site.host.is_empty()) {
         let annotations = &secret.meta().annotations;
         // The state of a good certificate would only repeat the step.
@@ -61,6 +63,7 @@ pub(super) fn check(
             steps.warning("certificate", text.as_str());
         }
     }
+
     steps.notes(notes, Stage::Certificate, worst);
 }
 

@@ -68,13 +68,16 @@ pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Step
     if gateways.is_empty() {
         return steps.wrong("route", "the route names no Gateway in spec.parentRefs");
     }
+
     let callers = nodes::callers(facts);
     let mut checked_backends = BTreeSet::new();
+
     // Each listener and each host has the same rules, so only the first shows them.
     let mut has_shown_rules = false;
     for gateway in &gateways {
         let start = format!("{SITE_PREFIX}{}/", gateway.key());
         let has_route = |site: Site| site.routes.iter().any(|route| route.source == key);
+
         // A route learns nothing about another team's Gateway that does not take it. Its own notes say why.
         let text = gateway.to_string();
         let is_closed = facts.table.notes.contains_key(&text)
@@ -83,6 +86,7 @@ pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Step
         if is_closed || check_gateway(facts, gateway, steps).is_none() {
             continue;
         }
+
         for port in facts.ports(&format!("{}:", gateway.key())) {
             for listener in &port.listeners {
                 let sites: Vec<Site> = facts.sites_below(&format!("{SITE_PREFIX}{}/", listener.name)).collect();
@@ -93,6 +97,7 @@ pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Step
                     steps.add("listener", verdict, format!("{}. Routes: {count}", listener_text(&port, listener)));
                     continue;
                 }
+
                 let own: Vec<(&Site, &Route)> = routes.filter(|(_, route)| route.source == key).collect();
                 let Some((first, _)) = own.first() else { continue };
                 let hosts: BTreeSet<&str> = own.iter().map(|(site, _)| route::host_text(&site.host)).collect();
@@ -108,6 +113,7 @@ pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Step
             }
         }
     }
+
     for stage in STAGES {
         steps.notes(&facts.all_notes(&key), stage, Verdict::Wrong);
     }
@@ -123,10 +129,12 @@ fn check_gateway(facts: &ExplanationFacts, source: &Source, steps: &mut Steps) -
         steps.wrong("address", format!("there is no Gateway {key}{or}"));
         return None;
     };
+
     if !facts.table.notes.contains_key(&text) {
         steps.wrong("address", format!("the Gateway {key} {}", class_problem(facts, &gateway)));
         return None;
     }
+
     let addresses: Vec<String> = gateway.status.addresses().map(str::to_owned).collect();
     match gateway.status.conditions.iter().find(|condition| condition.r#type == PROGRAMMED) {
         Some(programmed) if programmed.status == "True" => {
@@ -144,6 +152,7 @@ fn check_gateway(facts: &ExplanationFacts, source: &Source, steps: &mut Steps) -
         Some(programmed) if may_read => steps.wrong("address", format!("the Gateway {key}: {}", programmed.message)),
         _ => steps.wrong("address", format!("the Gateway {key} does not work yet")),
     }
+
     if may_read {
         steps.notes(&facts.all_notes(&text), Stage::Listener, Verdict::Wrong);
     }
@@ -159,6 +168,7 @@ fn class_problem(facts: &ExplanationFacts, gateway: &ApiObject) -> String {
     let Some(class) = facts.api_object(&Source::new(ApiKind::GatewayClass, "", name)) else {
         return format!("has the class {name}, and there is no such GatewayClass. minipod's class is {CLASS}");
     };
+
     let refusal = class.status.conditions.iter().find(|condition| condition.status == "False");
     match (class.controller().unwrap_or_default(), refusal) {
         (CONTROLLER, Some(refusal)) => format!("has the class {name}, which is not accepted: {}", refusal.message),
@@ -221,6 +231,7 @@ pub(super) fn own_url(
         let gateway = if is_address { facts.api_object(&gateway_of(port)) } else { None };
         gateway.is_some_and(|gateway| gateway.status.addresses().any(|address| address == url.host))
     };
+
     // The longest host of a listener or of a route that stands for the URL's.
     let fit = |port: &Port| {
         let listener = port.listener(&url.host).filter(|_| !is_address)?;
@@ -230,12 +241,14 @@ pub(super) fn own_url(
     let rated = ports.iter().filter_map(|port| Some((if has_address(port) { usize::MAX } else { fit(port)? }, port)));
     let mut found: Vec<(usize, &Port)> = rated.filter(|(_, port)| is_visible(facts, port, url)).collect();
     let best = found.iter().map(|(fit, _)| *fit).max();
+
     // A route for all hosts says less about a URL than a route that wants its host in vain.
     match best {
         None | Some(0) if has_default => return None,
         None | Some(0) if unserved_routes(facts, url, steps) => return Some(Vec::new()),
         _ => {}
     }
+
     found.retain(|(fit, _)| Some(*fit) == best);
     let gateways: BTreeSet<Source> = found.iter().map(|(_, port)| gateway_of(port)).collect();
     let mut addresses = Vec::new();
@@ -253,6 +266,7 @@ pub(super) fn own_url(
             }
         }
     }
+
     (!gateways.is_empty()).then_some(addresses)
 }
 
@@ -272,6 +286,7 @@ fn unserved_routes(facts: &ExplanationFacts, url: &RequestUrl, steps: &mut Steps
             }
         }
     }
+
     found > 0
 }
 
@@ -288,10 +303,12 @@ fn through_port(facts: &ExplanationFacts, port: &Port, url: &RequestUrl, shared:
     if matches!(listener.mode, Mode::Https | Mode::Terminate) {
         certificate::check_listener(facts, listener, shared, &url.host, steps);
     }
+
     let path = match path::normalise_with_hidden_dots(&url.path) {
         Ok(path) => path,
         Err(bad) => return steps.wrong("route", format!("the gateway answers 400: {}", bad.text())),
     };
+
     let mut others = Vec::new();
     let request = Request::get(&path);
     for (position, site) in sites_for(facts, listener, url).enumerate() {
@@ -318,6 +335,7 @@ fn through_port(facts: &ExplanationFacts, port: &Port, url: &RequestUrl, shared:
             Ok(Choice::None) | Err(_) => others.extend(site.routes),
         }
     }
+
     steps.wrong("route", format!("no route of {} fits GET {path} without headers and query", url.host));
     others.retain(|route| (facts.may_read)(Kind::Custom, &route.source));
     if others.is_empty() {

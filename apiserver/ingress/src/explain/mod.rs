@@ -77,6 +77,7 @@ impl RequestUrl {
         if text.len() > URL_BYTES {
             return Err(InvalidUrl::TooLong(text.len()));
         }
+
         let uri = text.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
         let url = uri.and_then(|uri| {
             let host = matching::host_name(uri.host()?).into_owned();
@@ -96,6 +97,7 @@ pub fn url(facts: &ExplanationFacts, url: &RequestUrl) -> RouteExplanation {
         gateways::shared_url(facts, url, site, gateway, &mut steps);
         return RouteExplanation { steps: steps.list, addresses: Vec::new() };
     }
+
     let has_ingress = site.as_ref().is_some_and(|site| !site.host.is_empty() && !site.routes.is_empty())
         || route::unserved_claims(facts, &url.host, &BTreeSet::new(), Verdict::Wrong, &mut Steps::default());
     let has_default = site.as_ref().is_some_and(|site| !site.routes.is_empty());
@@ -139,8 +141,10 @@ fn url_of_ingress(facts: &ExplanationFacts, url: &RequestUrl, site: Option<Site>
                 nodes::check_port(facts, HTTPS_PORT, &notes, &mut steps);
                 check_tls(facts, site, host, &notes, Verdict::Wrong, &mut steps);
             }
+
             let notes = facts.notes(&route.source, &site.host);
             route::check(site, route, &notes, &mut steps);
+
             // The request fails only because of the notes of its own route. Others may be about another path.
             let worst = if route.action == Action::Refuse { Verdict::Wrong } else { Verdict::Warning };
             steps.notes(&notes, Stage::Route, worst);
@@ -171,6 +175,7 @@ fn choose<'a>(site: &'a Site, url: &RequestUrl) -> Result<&'a Route, String> {
     if let Some(route) = site.passthrough.as_deref().filter(|_| url.is_https) {
         return Ok(route);
     }
+
     let refusal = |bad: path::BadPath| format!("the gateway answers 400: {}", bad.text());
     let path = path::normalise_with_hidden_dots(&url.path).map_err(refusal)?;
     let matcher = Matcher::new(&site.routes).map_err(|_| "the gateway cannot read a pattern of this host")?;
@@ -178,6 +183,7 @@ fn choose<'a>(site: &'a Site, url: &RequestUrl) -> Result<&'a Route, String> {
     if matches!(choice, Choice::Route(index) if !matcher.may_keep(index, &Request::get(&path), &url.path)) {
         path::normalise(&url.path).map_err(refusal)?;
     }
+
     match choice {
         Choice::Route(index) => Ok(&site.routes[index]),
         Choice::None => Err(format!("the gateway answers 404: no route of {} fits the path {path}", url.host)),
@@ -195,10 +201,12 @@ pub fn ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> Vec<Step> 
         steps.wrong("route", route::unknown_ingress(facts, ingress));
         return steps.list;
     };
+
     let all_notes: Vec<&Note> = all_notes.iter().collect();
     let gateways = nodes::check(facts, &[HTTP_PORT, HTTPS_PORT], &all_notes, &mut steps);
     let mut checked_backends = BTreeSet::new();
     let mut followed = 0;
+
     // A default backend may have a route in the site without a host.
     let without_host = Some("").filter(|_| !ingress.hosts.contains(""));
     for host in ingress.hosts.iter().map(String::as_str).chain(without_host) {
@@ -208,27 +216,32 @@ pub fn ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> Vec<Step> 
         if routes.is_empty() && ingress.hosts.contains(host) && !notes.iter().any(|note| note.is_fatal) {
             steps.wrong("route", format!("the Ingress has no route for {}", route::host_text(host)));
         }
+
         if !routes.is_empty() && !host.is_empty() {
             let needs_https = routes.iter().any(|route| route.needs_https);
             let worst = if needs_https { Verdict::Wrong } else { Verdict::Warning };
             check_tls(facts, &site, host, &notes, worst, &mut steps);
         }
+
         steps.notes(&notes, Stage::Route, Verdict::Wrong);
         for route in routes {
             if followed == MAX_ROUTES {
                 steps.warning("route", format!("these are the first {MAX_ROUTES} paths. Ask for the others by URL"));
                 return steps.list;
             }
+
             followed += 1;
             if !(facts.may_read)(Kind::Ingress, &route.source) {
                 steps.warning("route", "the Ingress is a canary of an Ingress that you may not read");
                 continue;
             }
+
             route::check(&site, route, &notes, &mut steps);
             route::guards(route, &notes, Verdict::Wrong, &mut steps);
             backend::check_all(facts, route, host, &gateways, &mut checked_backends, &mut steps);
         }
     }
+
     // Some notes belong to no route, because they are the reason why a route is missing.
     for stage in [Stage::Certificate, Stage::Route, Stage::Guard, Stage::Service, Stage::Endpoints] {
         steps.notes(&all_notes, stage, Verdict::Wrong);

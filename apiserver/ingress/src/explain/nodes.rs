@@ -22,6 +22,7 @@ pub(super) fn check(facts: &ExplanationFacts, ports: &[u16], notes: &[&Note], st
         steps.warning("address", "no node runs a gateway, because the cluster has no route");
         return Vec::new();
     }
+
     let chosen = chosen(facts);
     let mut running = Vec::new();
     let mut troubled: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -38,6 +39,7 @@ pub(super) fn check(facts: &ExplanationFacts, ports: &[u16], notes: &[&Note], st
             Err(problem) => problems.entry(problem).or_default().push(node.name()),
         }
     }
+
     if !running.is_empty() {
         steps.passes("address", format!("a gateway runs on {}", listed(&running)));
     } else if !chosen.is_empty() {
@@ -47,18 +49,21 @@ pub(super) fn check(facts: &ExplanationFacts, ports: &[u16], notes: &[&Note], st
     } else {
         steps.wrong("address", "the cluster has no node");
     }
+
     for (problem, nodes) in problems.into_iter().take(MAX_PROBLEMS) {
         steps.warning("address", format!("no gateway on {}: {problem}", listed(nodes)));
     }
     for (problem, nodes) in troubled.into_iter().take(MAX_PROBLEMS) {
         steps.warning("address", format!("the gateway on {} has a problem: {problem}", listed(nodes)));
     }
+
     if !running.is_empty() {
         check_moving_address(facts, &chosen, steps);
         for port in ports {
             check_port(facts, *port, notes, steps);
         }
     }
+
     steps.notes(notes, Stage::Listener, Verdict::Warning);
     callers(facts)
 }
@@ -84,6 +89,7 @@ pub(super) fn check_port(facts: &ExplanationFacts, port: u16, notes: &[&Note], s
         steps.notes(notes, Stage::Listener, Verdict::Warning);
         return;
     }
+
     let chosen = chosen(facts);
     let mut listening = 0;
     let mut problems: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -95,10 +101,12 @@ pub(super) fn check_port(facts: &ExplanationFacts, port: u16, notes: &[&Note], s
             Err(_) => {}
         }
     }
+
     if listening > 0 {
         let subject = if listening == 1 { "1 gateway listens".into() } else { format!("{listening} gateways listen") };
         steps.passes("listener", format!("{subject} at port {port}"));
     }
+
     let verdict = if listening > 0 { Verdict::Warning } else { Verdict::Wrong };
     for (problem, nodes) in problems.into_iter().take(MAX_PROBLEMS) {
         steps.add("listener", verdict, format!("no gateway listens at port {port} of {}: {problem}", listed(nodes)));

@@ -44,6 +44,7 @@ pub(super) fn match_text(route: &Route) -> String {
         parts.extend(conditions.headers.iter().map(|header| test("header", header)));
         parts.extend(conditions.query.iter().map(|parameter| test("parameter", parameter)));
     }
+
     parts.join(" and ")
 }
 
@@ -110,6 +111,7 @@ pub(super) fn check(site: &Site, route: &Route, notes: &[&Note], steps: &mut Ste
         Some(source) => format!("{} {}", source.kind.name(), source.key()),
         None => format!("Ingress {}", route.source),
     };
+
     // The note with the reason comes later, and must be the first wrong step.
     let has_reason =
         route.action == Action::Refuse && notes.iter().any(|note| note.is_fatal && note.stage >= Stage::Route);
@@ -118,6 +120,7 @@ pub(super) fn check(site: &Site, route: &Route, notes: &[&Note], steps: &mut Ste
         true => Verdict::Wrong,
         false => Verdict::Passes,
     };
+
     let is_tls = source.is_some_and(|source| source.kind == ApiKind::TlsRoute);
     let tests = if is_tls { String::new() } else { format!(" with {}", match_text(route)) };
     steps.add("route", verdict, format!("{}{tests} ({owner}) {}", host_text(&site.host), action_text(&route.action)));
@@ -141,11 +144,13 @@ pub(super) fn guards(route: &Route, notes: &[&Note], worst: Verdict, steps: &mut
     if let Some(addresses) = addresses {
         steps.passes("guard", format!("the route is internal, and answers only at {}", listed(addresses)));
     }
+
     if *is_any_enough && !allowed.is_empty() {
         steps.passes("guard", format!("clients in {} need no login", ranges(allowed)));
     } else if !allowed.is_empty() {
         steps.passes("guard", format!("clients outside of {} get 403", ranges(allowed)));
     }
+
     if !denied.is_empty() {
         steps.passes("guard", format!("clients in {} get 403", ranges(denied)));
     }
@@ -161,6 +166,7 @@ pub(super) fn guards(route: &Route, notes: &[&Note], worst: Verdict, steps: &mut
     if let Some(external) = external {
         steps.passes("guard", format!("{} must accept each request first", external.backend));
     }
+
     steps.notes(notes, Stage::Guard, worst);
     if route.action == Action::Refuse {
         steps.notes(notes, Stage::Service, worst);
@@ -216,6 +222,7 @@ pub(super) fn unserved_claims(
         if found == MAX_CLAIMS || served.contains(&*key) || !(facts.may_read)(Kind::Ingress, &key) {
             continue;
         }
+
         let reason = if facts.table.notes.contains_key(&key) {
             let fatal = facts.notes(&key, named).into_iter().find(|note| note.is_fatal && note.stage >= Stage::Route);
             fatal.map(|note| format!("Ingress {key}: {}", note.message))
@@ -227,5 +234,6 @@ pub(super) fn unserved_claims(
             found += 1;
         }
     }
+
     found > 0
 }

@@ -35,6 +35,7 @@ impl IngressSummary {
         if classes_in(view).serves(self.class.as_deref()) {
             return None;
         }
+
         let problem = match &self.class {
             None => "has no class, and the gateway's class is not the only default".to_owned(),
             Some(class) => match view.get_typed::<IngressClass>(class) {
@@ -42,6 +43,7 @@ impl IngressSummary {
                 None => format!("has the class {class}, and there is no such IngressClass"),
             },
         };
+
         let is_named = self.class.as_deref() == Some(CLASS);
         let advice = if is_named { String::new() } else { format!(". The gateway's ingressClassName is {CLASS}") };
         Some(format!("Ingress {} {problem}{advice}", self.key))

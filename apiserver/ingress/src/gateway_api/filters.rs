@@ -42,14 +42,17 @@ impl Filters {
         if rule.retry.is_some() || rule.session_persistence.is_some() {
             return Err("the gateway has neither retry nor sessionPersistence: remove the field".to_owned().into());
         }
+
         let mut filters = Filters { prefix, ..Filters::default() };
         let limits = [&rule.timeouts.request, &rule.timeouts.backend_request];
         let limits: Vec<u64> = limits.into_iter().flatten().map(|text| milliseconds(text)).collect::<Result<_, _>>()?;
+
         // 0 means no limit.
         filters.forward.answer_timeout_ms = limits.iter().copied().filter(|limit| *limit > 0).min();
         if !limits.is_empty() {
             filters.forward.read_timeout_ms = Some(filters.forward.answer_timeout_ms.unwrap_or(u64::MAX));
         }
+
         rule.filters.iter().try_for_each(|filter| filters.add(filter))?;
         Ok(filters)
     }
@@ -96,6 +99,7 @@ impl Filters {
             "ExtensionRef" => return Err(Unusable::Extension),
             other => return Err(format!("the gateway has no filter {}: remove it", quoted(other)).into()),
         }
+
         Ok(())
     }
 
@@ -146,6 +150,7 @@ fn edits(modifier: &HeaderModifier) -> Result<Vec<HeaderEdit>, String> {
         }
         Ok((name(&header.name)?, header.value.clone()))
     };
+
     let removed = modifier.remove.iter().map(|header| name(header).map(HeaderEdit::Remove));
     let set = modifier.set.iter().map(|header| pair(header).map(|(name, value)| HeaderEdit::Set(name, value)));
     let added = modifier.add.iter().map(|header| match pair(header)? {

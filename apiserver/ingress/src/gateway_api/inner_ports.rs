@@ -81,6 +81,7 @@ impl InnerPorts {
             next.given.insert(key, inner);
             next.last = inner;
         }
+
         next
     }
 }

@@ -86,6 +86,7 @@ impl Gateway {
                 listener.resolve_certificates(work, source, spec, is_shared);
             }
         }
+
         let ports: BTreeSet<u16> = listeners.iter().filter(|it| it.refusal.is_none()).map(|it| it.port).collect();
         let address = wanted_address(spec);
         let used_ports = work.ports.entry(&source.namespace).or_default();
@@ -104,6 +105,7 @@ impl Gateway {
         if problem.is_none() {
             *used_ports += ports.len();
         }
+
         let ignored_ranges = if is_shared { ignored_ranges(work, source) } else { None };
         let notes = work.notes(source);
         notes
@@ -114,11 +116,13 @@ impl Gateway {
             notes.extend(listener.refusal.iter().map(|problem| problem.note(Stage::Listener, &subject)));
             notes.extend(listener.unresolved.iter().map(|problem| problem.note(Stage::Listener, &subject)));
         }
+
         let mut accepted = Condition::of(ACCEPTED, problem);
         if accepted.is_true && listeners.iter().any(|listener| listener.refusal.is_some()) {
             accepted.reason = "ListenersNotValid";
             "some listeners are not valid: see their conditions".clone_into(&mut accepted.message);
         }
+
         Gateway {
             source: source.clone(),
             uid: object.uid.clone(),
@@ -183,6 +187,7 @@ impl Listener {
             Some(Mode::Terminate | Mode::Passthrough) => &[ApiKind::TlsRoute],
             None => &[],
         };
+
         let named = &spec.allowed_routes.kinds;
         let find =
             |group: &str, name: &str| possible.iter().copied().find(|kind| group == GROUP && kind.name() == name);
@@ -193,6 +198,7 @@ impl Listener {
             let protocol = quoted(&spec.protocol);
             Problem::new("InvalidRouteKinds", format!("the gateway serves no routes of the kind {kind} for {protocol}"))
         });
+
         let namespaces = Namespaces::read(&spec.allowed_routes.namespaces);
         let name = format!("{}/{}", gateway.key(), spec.name);
         let row = rows::Listener { name, host: spec.hostname.clone(), ..rows::Listener::default() };
@@ -204,6 +210,7 @@ impl Listener {
             );
             return Listener { refusal: Some(Problem::new("UnsupportedProtocol", message)), ..listener };
         };
+
         let refusal = unsupported_value(gateway_spec, spec, mode).or(namespaces.as_ref().err().cloned());
         listener.row.mode = mode;
         Listener {
@@ -241,12 +248,14 @@ impl Listener {
                 Err(new) => problem = problem.or(Some(new)),
             }
         }
+
         let gets_one_from_cluster = is_shared && self.port == HTTPS_PORT;
         if spec.tls.certificate_refs.is_empty() && !gets_one_from_cluster {
             let message = "name a Secret in tls.certificateRefs. Only the port 443 of a Gateway in the setting \
                            shared-gateways gets certificates from the cluster";
             problem = Some(Problem::new(INVALID_CERTIFICATE, message.to_owned()));
         }
+
         self.lacks_certificate = self.row.certificates.is_empty() && !gets_one_from_cluster;
         self.unresolved = problem.or(self.unresolved.take());
     }

@@ -61,6 +61,7 @@ impl Match {
                 (sort, path, (length, usize::from(method.is_some())))
             }
         };
+
         let counts = Reverse((conditions.headers.len(), conditions.query.len()));
         let conditions = (conditions != Conditions::default()).then(|| Box::new(conditions));
         Ok(Match { rank: Rank { sort, lengths: Reverse(lengths), counts }, path, conditions })
@@ -115,6 +116,7 @@ fn values(specs: &[ValueSpec], spelling: fn(&str) -> String) -> Result<Vec<(Stri
             tests.push((name, test));
         }
     }
+
     Ok(tests)
 }
 
@@ -123,6 +125,7 @@ fn http_path(spec: Option<&ValueSpec>) -> Result<(Sort, PathMatch, usize), Strin
     if path_type == PATTERN {
         return Ok((Sort::Pattern, PathMatch::Pattern(whole(written)), written.len()));
     }
+
     let encoded = text::percent_encoded(written, b"");
     let path = normalise(&encoded).map_err(|bad| format!("found {}: {}", quoted(written), bad.text()))?;
     match path_type {

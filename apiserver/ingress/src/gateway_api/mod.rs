@@ -89,6 +89,7 @@ pub fn decide<'a>(
             outcome.classes.insert(object.source.name.clone(), Condition::of(status::ACCEPTED, problem));
         }
     }
+
     for object in inputs.objects {
         if let Spec::Gateway(spec) = &object.spec
             && outcome.classes.get(&spec.gateway_class_name).is_some_and(|class| class.is_true)
@@ -97,6 +98,7 @@ pub fn decide<'a>(
             outcome.gateways.insert(object.source.clone(), Gateway::check(&mut work, object, spec, is_shared));
         }
     }
+
     let mut sites = parents::Sites::default();
     for object in inputs.objects {
         if let Spec::Route(route) = &object.spec {
@@ -106,6 +108,7 @@ pub fn decide<'a>(
             }
         }
     }
+
     let mut decision = work.decision;
     decision.rows.extend(sites.into_rows());
     (outcome, decision)
@@ -138,6 +141,7 @@ impl GatewayApiOutcome {
                 rows.extend(inner.map(|inner| encode(&Row::Port(Port { inner, ..port }))));
             }
         }
+
         if rows.is_empty() {
             (decision.rows, decision.backends) = Default::default();
         }

@@ -62,9 +62,11 @@ pub(super) fn attach<'a>(
         places.extend(found.iter().flatten().map(|index| (gateway.source.clone(), *index)));
         parents.push((parent, found.err()));
     }
+
     if parents.is_empty() {
         return Vec::new();
     }
+
     let listener_at = |(gateway, index): &Place| &outcome.gateways[gateway].listeners[*index];
     let wanted = || places.iter().map(listener_at).flat_map(|it| hosts_at(spec, it).map(move |host| (it, host)));
     let (mut rules, refusal) = match (!places.is_empty()).then(|| Rules::read(work, source, spec, wanted().count())) {
@@ -74,6 +76,7 @@ pub(super) fn attach<'a>(
             (Rules::unused(work, source, spec), other.and_then(Result::err).map(too_large))
         }
     };
+
     if refusal.is_none() && !places.is_empty() {
         let bytes = rules.bytes();
         for (listener, host) in wanted() {
@@ -88,6 +91,7 @@ pub(super) fn attach<'a>(
                 }
             }
         }
+
         for backend in &rules.backends {
             work.decision.use_backend(&source.to_string(), backend);
         }
@@ -96,12 +100,14 @@ pub(super) fn attach<'a>(
             outcome.shared_hosts.extend(wanted);
         }
     }
+
     let each_unsupported: Vec<Problem> =
         rules.unsupported.iter().map(|it| Problem::new(UNSUPPORTED_VALUE, it.clone())).collect();
     let notes = work.notes(source);
     let of_parents = parents.iter().filter_map(|(_, problem)| problem.as_ref());
     notes.extend(of_parents.chain(&refusal).chain(&each_unsupported).map(|problem| problem.note(Stage::Route, "")));
     notes.extend(rules.unresolved.iter().map(|problem| problem.note(Stage::Service, "")));
+
     let unsupported = Problem::joined(&each_unsupported);
     let refusal = refusal.or(unsupported.clone().filter(|_| !rules.has_valid_rule()));
     for (gateway, index) in places.iter().filter(|_| refusal.is_none()) {
@@ -109,6 +115,7 @@ pub(super) fn attach<'a>(
             gateway.listeners[*index].attached_routes += 1;
         }
     }
+
     let with_conditions = |(parent, problem): (&ParentRef, Option<Problem>)| {
         let accepted = Condition::of(ACCEPTED, problem.or(refusal.clone()));
         let partly = unsupported.clone().filter(|_| accepted.is_true).map(|problem| Condition {
@@ -141,6 +148,7 @@ fn listeners_for<'a>(
         let message = format!("the Gateway {key} has no listener with the sectionName and the port of this parentRef");
         return Err(Problem::new("NoMatchingParent", message));
     }
+
     found.retain(|(_, listener)| {
         listener.kinds.contains(&route.kind)
             && match &listener.namespaces {
@@ -149,6 +157,7 @@ fn listeners_for<'a>(
                 Namespaces::Selected(selector) => selector.matches(work.labels(&route.namespace)),
             }
     });
+
     if found.is_empty() {
         let kind = route.kind.name();
         let namespace = &route.namespace;
@@ -158,6 +167,7 @@ fn listeners_for<'a>(
         );
         return Err(Problem::new("NotAllowedByListeners", message));
     }
+
     found.retain(|(_, listener)| hosts_at(spec, listener).next().is_some());
     if found.is_empty() {
         let message = format!("none of the route's hostnames fits the hostname of a listener of the Gateway {key}");
@@ -181,6 +191,7 @@ fn shared_hosts(route: &Source, spec: &RouteSpec, gateway: &Gateway, listener: &
     if !gateway.is_shared || !gateway.accepted.is_true || listener.refusal.is_some() || listener.port != port_of_nodes {
         return Vec::new();
     }
+
     let shared = |host: &str| SharedHost {
         gateway: gateway.source.clone(),
         route: route.to_string(),

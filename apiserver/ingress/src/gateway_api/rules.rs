@@ -104,6 +104,7 @@ impl Rules {
                 Err(why) => self.unsupported.push(format!("spec.rules[{index}].matches: {why}")),
             }
         }
+
         let prefix = if let [only] = &matches[..] { only.prefix_segments() } else { None };
         let filters = Filters::of_rule(rule, prefix);
         let cors = filters.as_ref().ok().and_then(|filters| filters.cors.clone());
@@ -154,6 +155,7 @@ impl Rules {
             };
             shares.push(Share { weight: spec.weight.unwrap_or(1), action: own.around(action) });
         }
+
         shares.retain(|share| share.weight > 0);
         Ok(match shares.len() {
             0 => filters.around(failure(source, "the rule has no backend with a weight above 0")),

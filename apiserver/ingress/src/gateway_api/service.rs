@@ -216,6 +216,7 @@ impl Gateway {
             (Balancer::Pool, None) => "the pool has not given it yet",
             (Balancer::Foreign, None) => "the controller for LoadBalancers has not given it yet",
         };
+
         match self.address.map(|wanted| wanted.to_string()) {
             Some(wanted) if !addresses.contains(&wanted) => {
                 let message = format!("the Gateway does not get {wanted}: {cause}");
@@ -240,6 +241,7 @@ impl Gateway {
                 controller: Some(true),
                 block_owner_deletion: None,
             };
+
             let mut new = Document::empty(kind);
             let meta = new.meta_mut();
             (meta.namespace, meta.name, meta.owner_references) = (namespace.clone(), name.to_owned(), vec![owner]);
@@ -251,6 +253,7 @@ impl Gateway {
         let copied_annotations = copy(&self.infrastructure.annotations, old_annotations, &mut meta.annotations);
         meta.annotations.extend(copied_labels.map(|keys| (COPIED_LABELS.to_owned(), keys)));
         meta.annotations.extend(copied_annotations.map(|keys| (COPIED_ANNOTATIONS.to_owned(), keys)));
+
         let own = (GATEWAY_LABEL, if gateway.len() <= NAME_BYTES { gateway.as_str() } else { name });
         meta.labels.extend(labels.iter().chain([&own]).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
         document
@@ -296,6 +299,7 @@ pub(crate) fn wanted_slice(ports: &[(u16, u16)], gateways: &[NodeGateway<'_>]) -
         port: Some(inner.into()),
         ..Default::default()
     };
+
     let endpoint = |NodeGateway { node, address, .. }: &NodeGateway<'_>| Endpoint {
         addresses: vec![address.to_string()],
         node_name: Some((*node).to_owned()),

@@ -229,6 +229,7 @@ impl GatewayApiStatus {
             next.conditions = stamp.conditions(std::slice::from_ref(accepted), &self.conditions);
             next.supported_features = FEATURES.iter().map(|name| Feature { name: (*name).to_owned() }).collect();
         }
+
         let new = outcome.routes.get(&object.source).map_or(&[][..], Vec::as_slice);
         if ApiKind::ROUTES.contains(&object.source.kind) && (self.parents.is_some() || !new.is_empty()) {
             // The entries keep their places, because another controller would take a new order for a change.
@@ -245,6 +246,7 @@ impl GatewayApiStatus {
                 }
             }
         }
+
         next
     }
 
@@ -275,10 +277,12 @@ impl GatewayApiStatus {
         let problem = problem.or(is_idle.then(|| Problem::new("Invalid", "no listener works".to_owned())));
         let mut conditions = vec![gateway.accepted.clone(), Condition::of(PROGRAMMED, problem)];
         conditions.extend(gateway.ignored_ranges.clone().map(|problem| Condition::of(LIMITS_CLIENTS, Some(problem))));
+
         let address = |value: String| {
             let kind = if value.parse::<IpAddr>().is_ok() { "IPAddress" } else { "Hostname" };
             Address { r#type: kind.to_owned(), value }
         };
+
         // A DNS record must not go away while a change of the Service is on its way, or because of a slip in the spec.
         let addresses = match addresses {
             _ if !gateway.accepted.is_true => self.addresses.clone(),

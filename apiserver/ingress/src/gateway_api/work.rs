@@ -53,6 +53,7 @@ impl<'a> Work<'a> {
                 _ => {}
             }
         }
+
         Work {
             objects,
             inputs: *inputs,
@@ -79,6 +80,7 @@ impl<'a> Work<'a> {
         if to.namespace.is_empty() || to.namespace == from.namespace {
             return Ok(&from.namespace);
         }
+
         let is_from =
             |it: &Reference| it.group == GROUP && it.kind == from.kind.name() && it.namespace == from.namespace;
         let is_to =
@@ -87,6 +89,7 @@ impl<'a> Work<'a> {
         if grants.any(|grant| grant.from.iter().any(is_from) && grant.to.iter().any(is_to)) {
             return Ok(&to.namespace);
         }
+
         let message = format!(
             "the {kind} {} needs a ReferenceGrant in its namespace, from the kind {} in the namespace {}",
             quoted(&format!("{}/{}", to.namespace, to.name)),
@@ -107,6 +110,7 @@ impl<'a> Work<'a> {
         let service = self.objects.service(&backend.service);
         let port =
             endpoints::port_of(service.as_deref(), &backend).map_err(|note| Problem::new(NO_BACKEND, note.message))?;
+
         if let Some(policy) = self.tls_policies.get(&backend.service) {
             let message = format!(
                 "the BackendTLSPolicy {policy} wants a check of the certificate of the Service {}, and the gateway \
@@ -115,6 +119,7 @@ impl<'a> Work<'a> {
             );
             return Err(Problem::new("UnsupportedProtocol", message));
         }
+
         let protocol = match port.app_protocol() {
             "kubernetes.io/h2c" => Protocol::H2c,
             "https" | "kubernetes.io/wss" => Protocol::Https,
@@ -136,6 +141,7 @@ impl<'a> Work<'a> {
             taken.map_err(|limit| invalid(format!("the Secret {shown} has no room: {limit}")))?;
             self.decision.rows.extend([pair.row.clone()]);
         }
+
         let note = pair.check_validity(self.inputs.now_s, &mut self.decision.changes_at_s);
         self.notes(gateway).extend(note);
         Ok(key)

@@ -42,6 +42,7 @@ pub(super) fn site<'a>(work: &mut Work<'a>, ingress: &'a Ingress, name: &str, al
     let Err(limit) = work.budget.take(&ingress.namespace, &[(name, bytes)], patterns) else {
         return Site { host: empty.host, ..site.clone() };
     };
+
     let message = format!("the gateway does not serve the host {name}, because {limit}");
     work.note(ingress, Note::fatal(Stage::Route, "LimitReached", message).at_host(name));
     empty

@@ -32,9 +32,11 @@ pub(super) fn choose<'a>(work: &mut Work<'a>, host: &str, draft: &Draft<'a>) -> 
         };
         work.note(ingress, problem.at_host(host));
     }
+
     if chosen.is_some() {
         return chosen;
     }
+
     let ingresses = draft.members.iter().map(|(ingress, _)| *ingress).chain(draft.closed_by);
     of_cluster(work, host, ingresses.map(|it| it.key.clone()))
 }
@@ -56,6 +58,7 @@ pub(super) fn of_cluster(work: &mut Work<'_>, host: &str, owners: impl Iterator<
             ask_for(work, default, &owners);
         }
     }
+
     if is_broad(host) { None } else { kept_for(work, host, host, &owners) }
 }
 
@@ -65,6 +68,7 @@ pub(super) fn default(work: &mut Work<'_>) -> Option<String> {
     for wildcard in defaults.iter().filter(|default| is_broad(default)) {
         ask_for(work, wildcard, &[]);
     }
+
     defaults.iter().map(String::as_str).chain([""]).find_map(|default| {
         if is_broad(default) {
             work.objects.cluster_certificate(default)?.pair.as_ref().map(|pair| serve(work, "", pair))
@@ -94,6 +98,7 @@ fn of_default_secret(work: &mut Work<'_>, secret: &str, host: &str, owners: &[St
             work.decision.notes.entry(owner.clone()).or_default().push(note.clone().at_host(host));
         }
     }
+
     name
 }
 
@@ -141,10 +146,12 @@ fn use_secret<'a>(work: &mut Work<'a>, ingress: &'a Ingress, host: &str, secret:
         taken.map_err(|limit| unusable("LimitReached", &format!("has no room: {limit}")))?;
         work.counted_secrets.insert(secret.to_owned());
     }
+
     serve(work, host, pair);
     if let Some(note) = pair.check_validity(work.inputs.now_s, &mut work.decision.changes_at_s) {
         work.note(ingress, note.at_host(host));
     }
+
     if !host.is_empty() && !pair.leaf.covers(host) {
         let note =
             pair.refused("CertificateForOtherHost", &format!("lacks {host} among its subject alternative names"));

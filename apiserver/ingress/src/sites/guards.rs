@@ -24,6 +24,7 @@ pub(super) fn resolve(work: &mut Work<'_>, ingress: &Ingress, host: &str, drafts
     if ingress.options.is_refused {
         return None;
     }
+
     let mut guards = wanted.plain.clone();
     if let Some(basic) = &wanted.basic {
         let secret = &basic.secret;
@@ -32,17 +33,20 @@ pub(super) fn resolve(work: &mut Work<'_>, ingress: &Ingress, host: &str, drafts
             work.note(ingress, Note::fatal(Stage::Guard, "AuthSecretMissing", message));
             return None;
         };
+
         let is_fatal = passwords.users.is_empty();
         if let Some(problem) = &passwords.problem {
             let effect = if is_fatal { REFUSED } else { "The other users can log in" };
             let message = format!("the Secret {secret} has a mistake: {problem}. {effect}");
             work.note(ingress, Note { is_fatal, ..Note::warning(Stage::Guard, "InvalidAuthSecret", message) });
         }
+
         if is_fatal {
             return None;
         }
         guards.basic = Some(BasicAuth { realm: basic.realm.clone(), users: passwords.users.clone() });
     }
+
     if let Some(external) = &wanted.external {
         let question = &external.question;
         let found = match &external.server {
@@ -60,17 +64,20 @@ pub(super) fn resolve(work: &mut Work<'_>, ingress: &Ingress, host: &str, drafts
                 work.note(ingress, Note::fatal(Stage::Guard, "InvalidGuard", message).at_host(host));
             })
             .ok()?;
+
         let backend = login::behind_name(work, backend);
         if ingress.options.is_stored && backend.names()[0] != ingress.namespace {
             work.note(ingress, awaits_write("the auth-url of another namespace", true));
             return None;
         }
+
         let mut request_headers = headers_in(work, ingress, external.header_map.as_deref(), headers::set)?;
         request_headers.extend_from_slice(&question.request_headers);
         let protocol = protocol(work, stated, &backend);
         let backend = work.use_backend(ingress, &backend);
         guards.external = Some(ExternalAuth { backend, protocol, request_headers, ..question.clone() });
     }
+
     Some(guards)
 }
 
@@ -108,6 +115,7 @@ fn server_behind<'a>(
     let path = path_and_query.split('?').next().unwrap_or_default();
     let path = normalise(path).ok().filter(|path| !path.contains('$'));
     let path = path.ok_or("its path is invalid or has a variable: name a Service in the URL")?;
+
     // A wildcard does not count: the name may belong to a server outside of the cluster.
     let site = drafts.get(host).filter(|site| site.closed_by.is_none());
     let found = site.and_then(|site| site.placed.iter().find(|it| it.path.fits(&path))).map(|it| it.candidate);
@@ -117,6 +125,7 @@ fn server_behind<'a>(
         Target::Service(server) if work.inputs.settings.login_servers.contains(&server.service) => true,
         _ => it.ingress.namespace == asker.namespace,
     });
+
     let place = quoted(&format!("{host}{path}"));
     let Some(Candidate { ingress, rule }) = found else {
         return Err(format!(
@@ -125,11 +134,13 @@ fn server_behind<'a>(
              gateway set login-servers=NAMESPACE/SERVICE"
         ));
     };
+
     let options = &ingress.options;
     // A guarded application must not answer the question itself: its 200 would let every client in.
     if options.is_refused || options.guards.basic.is_some() || options.guards.external.is_some() {
         return Err(format!("the rule for {place} needs an authentication itself: add an Ingress without one"));
     }
+
     match &rule.target {
         Target::Service(backend) if options.redirect.is_none() && ingress.rewrite_of(rule).is_none() => {
             Ok((backend, options.protocol))

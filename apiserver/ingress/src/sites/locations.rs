@@ -80,10 +80,12 @@ pub(super) fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) 
         let is_new = |it: &&Location| (is_mixed || it.is_literal()) && !it.candidate.rule.path.is_pattern();
         work.budget.take(&oldest.namespace, &[], all.iter().filter(is_new).count())?;
     }
+
     let mut own = all.clone();
     for location in own.iter_mut().filter(|it| it.is_literal()) {
         read_literal(work, host, location, has_patterns);
     }
+
     // The sort is stable, and the older Ingress came first.
     own.sort_by_key(|Location { candidate, position, .. }| {
         let is_public = candidate.ingress.internal_class.is_none();
@@ -100,6 +102,7 @@ pub(super) fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) 
         (true, false) => with_guards_of_prefixes(&own),
         (true, true) => with_guards_of_patterns(&own, &all, is_stored),
     };
+
     let mut bytes = 0;
     for placed in draft.placed.iter().filter(|it| it.is_added) {
         let Candidate { ingress, rule } = placed.candidate;
@@ -116,6 +119,7 @@ pub(super) fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) 
             work.note(ingress, Note::warning(Stage::Guard, "GuardsOverlap", message).at_host(host));
         }
     }
+
     work.budget.take(&oldest.namespace, &[(host, bytes)], 0)
 }
 
@@ -135,6 +139,7 @@ fn locations<'a>(candidates: &[Candidate<'a>]) -> Vec<Location<'a>> {
     for (index, &it) in candidates.iter().enumerate() {
         firsts.entry(key(it, it.rule.is_exact)).or_insert(index);
     }
+
     let location = |(index, &candidate): (usize, &Candidate<'a>)| {
         let Rule { text, is_exact, .. } = candidate.rule;
         let rival = firsts.get(&key(candidate, !is_exact)).copied();
@@ -208,6 +213,7 @@ fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<Placed<'a>> {
     for it in own.iter().filter(|it| it.candidate.rule.path.rank > Rank::Exact && it.position.1 != REPEATED) {
         prefixes.entry(it.candidate.rule.text.trim_end_matches('/')).or_insert(it.candidate.ingress);
     }
+
     let mut placed = Vec::new();
     for &Location { candidate, position, .. } in own {
         let Rule { path, text, .. } = candidate.rule;
@@ -225,6 +231,7 @@ fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<Placed<'a>> {
         }
         placed.push(stricter.map_or_else(|| Placed::of(candidate), |other| behind(other, Placed::of(candidate))));
     }
+
     placed
 }
 
@@ -239,12 +246,14 @@ fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_st
         while let Some(location) = guarded.next_if(is_due) {
             let (Some(rule), ingress) = (location.pattern(), location.candidate.ingress) else { continue };
             let mut wide = Placed { is_added: true, ..Placed::of(Candidate { ingress, rule }) };
+
             // An upgrade must not replace one guard by another.
             let had_requests = |it: &Location| {
                 it.position > location.position
                     && it.candidate.ingress.options.is_stricter_than(&ingress.options)
                     && it.candidate.rule.path.fits(&rule.path.start)
             };
+
             // Nor must it show more of a backend, such as `/a-private` for `/a`, behind a mere limit.
             let would_open = ingress.options.is_stored && ingress.options.admits_strangers() && !location.is_literal();
             if would_open || (is_stored && own.iter().any(had_requests)) {
@@ -255,6 +264,7 @@ fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_st
         }
         placed.extend(next.into_iter().flat_map(|next| routes_of(next, all)));
     }
+
     let mut seen = HashSet::new();
     placed.retain(|it| {
         let (kind, text) = it.path.identity();
@@ -275,6 +285,7 @@ fn routes_of<'a>(location: &Location<'a>, all: &[Location<'a>]) -> Vec<Placed<'a
     if !rule.is_exact && (rule.text == "/" || !rule.text.ends_with('/')) && !location.is_literal() {
         return vec![own];
     }
+
     let first = all.iter().find(|it| it.pattern().is_some_and(|it| it.path.fits(&rule.path.start)));
     match first.filter(|it| it.position != location.position && is_stricter(it.candidate.ingress)) {
         Some(first) if location.is_literal() => vec![behind(first.candidate.ingress, own)],

@@ -54,6 +54,7 @@ pub(super) fn is_guest(work: &mut Work<'_>, guest: &Ingress, rules: &HostRules, 
     {
         return false;
     }
+
     let below = format!("{}/", rule.path.start);
     draft.members.iter().any(|(owner, _)| {
         let external = owner.options.guards.external.as_ref().filter(|it| it.question.path.starts_with(&below));

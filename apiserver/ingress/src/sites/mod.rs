@@ -91,17 +91,20 @@ pub fn decide<'a>(
     for ingress in inputs.ingresses {
         add_to_foreign_hosts(&mut work, ingress, &mut drafts);
     }
+
     orphans::add(&mut work, &mut drafts);
     shared::add(&mut work, &mut drafts);
     share_default_backend(&mut work, &mut drafts);
     for (host, draft) in &mut drafts {
         place(&mut work, host, draft);
     }
+
     let mut aliases = Drafts::new();
     for host in drafts.keys() {
         let rows = rows_of(&mut work, host, &drafts, &mut aliases);
         work.decision.rows.extend(rows);
     }
+
     work.decision.notes.values_mut().for_each(keep_most_important);
     SiteDecision { spent: work.budget.spent, ..work.decision }
 }
@@ -125,6 +128,7 @@ pub fn decide_common<'a>(
         access_log: settings.access_log,
     });
     work.decision.rows.extend([encode(&row)]);
+
     // An unused host gets a site without routes if its requests would otherwise reach another namespace.
     let namespace_of = |host: &str| records.owner(host).filter(|_| has_site(host));
     for (host, namespace) in records.owners() {
@@ -132,6 +136,7 @@ pub fn decide_common<'a>(
             work.decision.rows.extend([encode(&Row::Site(Site { host: host.to_owned(), ..Site::default() }))]);
         }
     }
+
     work.decision
 }
 
@@ -143,6 +148,7 @@ fn add_ingress<'a>(work: &mut Work<'a>, ingress: &'a Ingress, drafts: &mut Draft
     let bytes = |rules: &HostRules| rules.rules.iter().map(|rule| budget::route_bytes(ingress, rule) + passwords).sum();
     let sizes: Vec<(&str, usize)> = hosts.iter().map(|(host, rules)| (*host, bytes(rules))).collect();
     let patterns = hosts.iter().flat_map(|(_, rules)| &rules.rules).filter(|rule| rule.path.is_pattern()).count();
+
     if let Err(limit) = work.budget.take(&ingress.namespace, &sizes, patterns) {
         let mut message = format!("the gateway does not serve this Ingress, because {limit}");
         let options = &ingress.options;
@@ -156,6 +162,7 @@ fn add_ingress<'a>(work: &mut Work<'a>, ingress: &'a Ingress, drafts: &mut Draft
         }
         return work.note(ingress, Note::fatal(Stage::Route, "LimitReached", message));
     }
+
     for (host, rules) in hosts {
         let draft = drafts.entry(host).or_default();
         draft.closed_by = draft.closed_by.or(ingress.options.closes_hosts.then_some(ingress));
@@ -164,6 +171,7 @@ fn add_ingress<'a>(work: &mut Work<'a>, ingress: &'a Ingress, drafts: &mut Draft
             work.note(ingress, invalid.note.clone().at_host(host));
             ingress.options.is_guarded().then_some(Candidate { ingress, rule: &invalid.refusal })
         });
+
         if ingress.options.canary.is_some() {
             draft.canaries.extend(candidates);
         } else {
@@ -182,6 +190,7 @@ fn lacking_host(plan: &HostPlan, ingress: &Ingress, host: &str, rules: &HostRule
         Some(refusal) => refusal,
         None => (HOST_PENDING, format!("the API server has not stored the record for {} yet", describe_host(host))),
     };
+
     // The default backend of an Ingress with rules still works for the hosts of these rules.
     let is_written = |rank| matches!(rank, Rank::Exact | Rank::Length(_));
     let is_fatal = !host.is_empty() || !ingress.has_rules || rules.rules.iter().any(|rule| is_written(rule.path.rank));
@@ -194,6 +203,7 @@ fn share_default_backend<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
     let Some(default) = hostless.find(|it| it.rule.path.rank == Rank::DefaultBackend && !it.ingress.has_rules) else {
         return;
     };
+
     let namespace = default.ingress.namespace.as_str();
     let bytes = budget::route_bytes(default.ingress, default.rule) + guards::object_bytes(work, default.ingress);
     for (&host, draft) in drafts.iter_mut().filter(|(host, _)| !host.is_empty()) {
@@ -231,6 +241,7 @@ fn with_tls<'a>(work: &mut Work<'a>, draft: &Draft<'a>, mut site: Site) -> Encod
             Hsts::Unset | Hsts::Off => None,
         };
     }
+
     encode(&Row::Site(site))
 }
 
@@ -241,6 +252,7 @@ fn rows_of<'a>(work: &mut Work<'a>, host: &str, drafts: &Drafts<'a>, aliases: &m
     if !draft.has_ingress() {
         return shared::site(work, host, draft).map(|site| encode(&Row::Site(site))).into_iter().collect();
     }
+
     let passthrough = routes::passthrough(work, host, draft, &routes);
     let site = Site { host: host.to_owned(), routes, passthrough, ..Site::default() };
     let mut rows = Vec::new();
@@ -257,6 +269,7 @@ fn rows_of<'a>(work: &mut Work<'a>, host: &str, drafts: &Drafts<'a>, aliases: &m
             }
         }
     }
+
     rows.push(with_tls(work, draft, site));
     rows
 }

@@ -27,6 +27,7 @@ pub(super) fn add<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
             let Some(&(owner, _)) = draft.members.first().filter(|it| it.0.namespace == ingress.namespace) else {
                 continue;
             };
+
             let taken =
                 paths.entry(host).or_insert_with(|| draft.candidates.iter().map(|it| path_of(it.rule)).collect());
             for rule in rules.rules.iter().filter(|it| it.text.len() > 1 && taken.insert(path_of(it))) {
@@ -38,11 +39,13 @@ pub(super) fn add<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
                     ingress.key
                 );
                 work.note(owner, Note::warning(Stage::Route, "ClassMissing", message).at_host(host));
+
                 let size = (host.as_str(), budget::route_bytes(ingress, rule));
                 if work.budget.take(&ingress.namespace, &[size], rule.path.is_pattern().into()).is_err() {
                     draft.closed_by = Some(ingress);
                     break;
                 }
+
                 let rule = rule.invalid_pattern().map_or(rule, |invalid| &invalid.refusal);
                 draft.candidates.push(Candidate { ingress, rule });
             }

@@ -74,12 +74,14 @@ pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> V
         }
         return vec![refusal(closer, PathMatch::default())];
     }
+
     let mut canaries = Canaries::new();
     for &canary in &draft.canaries {
         if *canaries.entry(canary.rule.path.identity()).or_insert(canary).ingress.key != canary.ingress.key {
             note_unused(work, host, canary, "an older canary has this path");
         }
     }
+
     let has_tls = draft.members.iter().any(|(_, rules)| rules.has_tls);
     let host_headers = host_headers(draft);
     let mut known_guards: HashMap<&str, Option<Guards>> = HashMap::new();
@@ -93,6 +95,7 @@ pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> V
         let guards = placed.guarded_by.and_then(|guard| {
             known_guards.entry(&guard.key).or_insert_with(|| guards::resolve(work, guard, host, drafts)).clone()
         });
+
         if let Some((guards, headers)) = guards.zip(headers_of(work, candidate, host_headers)) {
             let wants_https = options.redirects_all_hosts || (has_tls && options.redirects_tls_hosts);
             route.needs_https = wants_https && !rule.path.start.starts_with(ACME_PATH);
@@ -127,6 +130,7 @@ pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> V
         }
         routes.push(route);
     }
+
     for canary in canaries.into_values() {
         note_unused(work, host, canary, "no other Ingress leads this path, with the same pathType, to a Service");
     }
@@ -161,6 +165,7 @@ fn headers_of(work: &mut Work<'_>, candidate: Candidate<'_>, of_host: Option<&He
     all.request.extend_from_slice(&ingress.options.headers.request);
     all.answer.extend_from_slice(&ingress.options.headers.answer);
     all.answer.extend(guards::headers_in(work, ingress, ingress.options.header_map.as_deref(), headers::set_text)?);
+
     let names =
         if let Target::Service(backend) = &rule.target { backend.names() } else { [&*ingress.namespace, "", ""] };
     for edit in all.request.iter_mut().chain(&mut all.answer) {
@@ -168,6 +173,7 @@ fn headers_of(work: &mut Work<'_>, candidate: Candidate<'_>, of_host: Option<&He
             *value = text::with_names(value, names);
         }
     }
+
     Some(all)
 }
 
@@ -177,6 +183,7 @@ fn forward(work: &mut Work<'_>, candidate: Candidate<'_>, backend: &BackendRef) 
     let mut forward = options.forward.clone();
     forward.rewrite = ingress.rewrite_of(rule).cloned();
     forward.host = forward.host.map(|host| text::with_names(&host, backend.names()));
+
     let backend = login::behind_name(work, backend);
     forward.backend = work.use_backend(ingress, &backend);
     let protocol = options.protocol.or(options.passes_tls.then_some(Protocol::Https));
@@ -184,6 +191,7 @@ fn forward(work: &mut Work<'_>, candidate: Candidate<'_>, backend: &BackendRef) 
     if let Some(sticky) = forward.sticky.as_mut().filter(|sticky| sticky.path.is_empty()) {
         rule.path.cookie_path().clone_into(&mut sticky.path);
     }
+
     forward
 }
 
@@ -194,10 +202,12 @@ fn join_canary(work: &mut Work<'_>, host: &str, main: Candidate<'_>, canary: Can
     else {
         return None;
     };
+
     if options.is_guarded() && options.guards != main.ingress.options.guards {
         note_unused(work, host, canary, "its guards differ from those of the main Ingress");
         return None;
     }
+
     work.decision.served.insert(canary.ingress.key.clone());
     let backend = work.use_backend(canary.ingress, backend);
     Some(Canary { source: canary.ingress.key.clone(), backend, ..choice.clone() })

@@ -157,6 +157,7 @@ impl TableBuilder {
         if kind == Kind::Service {
             self.note_endpoints(key);
         }
+
         let key = (kind, key.to_owned());
         self.answers.remove(&key);
         for id in self.topics.get(Topic::Object(key)) {

@@ -60,6 +60,7 @@ impl Group {
             topics.push(Topic::Uncertified(host.clone()));
             topics.extend(sources.iter().map(|source| Topic::UncertifiedFor(host.clone(), source.clone())));
         }
+
         topics
     }
 
@@ -91,6 +92,7 @@ impl TableBuilder {
             let shared_hosts = std::mem::take(&mut outcome.shared_hosts);
             self.change_member(SHARED_HOSTS, |builder| builder.shared_hosts = shared_hosts);
         }
+
         outcome
     }
 
@@ -99,6 +101,7 @@ impl TableBuilder {
     pub fn decide(&mut self, source: &mut dyn ReferencedObjects, now_s: i64) -> Option<i64> {
         let mut old_sites = BTreeSet::new();
         let first_new = COMMON + self.formed_groups + 1;
+
         // A namespace that reaches a limit makes its members stale once more.
         while !self.stale_members.is_empty() {
             for members in self.regroup(&mut old_sites) {
@@ -113,6 +116,7 @@ impl TableBuilder {
                 self.add_group(COMMON + self.formed_groups, group);
             }
         }
+
         self.full_namespaces.retain(|namespace| self.spent.get(namespace).is_some_and(|spent| spent.refusals > 0));
         let new_sites: BTreeSet<_> = self.groups.range(first_new..).flat_map(|(_, group)| group.sites()).collect();
         if std::mem::take(&mut self.has_stale_common) || old_sites != new_sites {
@@ -123,6 +127,7 @@ impl TableBuilder {
                 self.add_group(COMMON, common);
             }
         }
+
         let decided = self.groups.range(..=COMMON).chain(self.groups.range(first_new..));
         decided.filter_map(|(_, group)| group.decision.changes_at_s).min()
     }
@@ -142,6 +147,7 @@ impl TableBuilder {
             let hosts = self.shared_hosts.iter().flat_map(|wish| [Some(wish.host.clone()), wildcard_of(&wish.host)]);
             return hosts.flatten().map(Tie::Host).collect();
         }
+
         let Some(ingress) = self.ingresses.get(key) else { return Vec::new() };
         let mut ties: Vec<Tie> = ingress.named_hosts().map(|host| Tie::Host(host.to_owned())).collect();
         ties.push(Tie::Namespace(ingress.namespace.clone()));
@@ -168,20 +174,24 @@ impl TableBuilder {
                 if !seen_members.insert(key.clone()) {
                     continue;
                 }
+
                 let id = self.topics.get(Topic::Source(key.clone())).next().copied();
                 if let Some(old) = id.and_then(|id| self.remove_group(id)) {
                     old_sites.extend(old.sites());
                     self.stale_members.extend(old.members);
                 }
+
                 let ties = self.ties_of(&key);
                 members.extend((!ties.is_empty()).then_some(key));
                 for tie in ties.into_iter().filter(|tie| self.counts(tie) && seen_ties.insert(tie.clone())) {
                     waiting.extend(self.ties.get(tie).cloned());
                 }
             }
+
             members.sort();
             groups.extend((!members.is_empty()).then_some(members));
         }
+
         groups
     }
 
@@ -200,6 +210,7 @@ impl TableBuilder {
             spent_elsewhere: &self.spent,
             now_s,
         };
+
         let mut kept = KeptObjects { source, kept: &mut self.answers, asked: BTreeSet::new() };
         let mut decision = SiteDecision::default();
         let decision = if members.is_empty() {
@@ -231,6 +242,7 @@ impl TableBuilder {
             self.topics.set(topic.clone(), id, is_present);
             self.unpublished.insert(topic);
         }
+
         let count = |sum: usize, part: usize| if is_present { sum + part } else { sum - part };
         for (namespace, part) in &group.decision.spent {
             let sum = self.spent.remove(namespace).unwrap_or_default();

@@ -71,6 +71,7 @@ impl GatewayTable {
         if self.history.keys.len() == KEPT_CHANGES {
             self.history.keys.pop_front();
         }
+
         self.history.keys.push_back(key);
         self.history.version += 1;
     }

@@ -93,12 +93,14 @@ impl TableBuilder {
                 Topic::Object(_) | Topic::BackendOf(..) => {}
             }
         }
+
         let GatewayPlaces { recorded_ports, nodes, .. } = &self.places;
         let [has_http, has_https] = [HTTP_PORT, HTTPS_PORT].map(|port| recorded_ports.contains(&port));
         if (table.has_http, table.has_https, &table.nodes) != (has_http, has_https, nodes) {
             (table.has_http, table.has_https, table.nodes, update.has_news) =
                 (has_http, has_https, nodes.clone(), true);
         }
+
         update.has_news |= table.history.version != version;
         update
     }
@@ -111,6 +113,7 @@ impl TableBuilder {
         let Some(mut notes) = of_groups.cloned().reduce(|first, second| [first, second].concat()) else {
             return Vec::new();
         };
+
         for topic in self.topics.keys_from(Topic::BackendOf(source.to_owned(), String::new())) {
             match topic {
                 Topic::BackendOf(user, name) if user == source => {
@@ -119,6 +122,7 @@ impl TableBuilder {
                 _ => break,
             }
         }
+
         if Source::parse(source).is_none() || self.serves(source) {
             notes.extend(self.places.ports.notes(source.split('/').next().unwrap_or_default()));
         }
@@ -126,6 +130,7 @@ impl TableBuilder {
             let message = format!("no node has a valid label that node-label in {NAMESPACE}/{SETTINGS} names");
             notes.push(Note::fatal(Stage::Listener, "NoGatewayNode", message));
         }
+
         keep_most_important(&mut notes);
         let news = notes.iter().filter(|note| old.binary_search(note).is_err()).cloned().collect();
         table.notes.insert(source.to_owned(), notes);
@@ -140,11 +145,13 @@ fn set_uncertified(table: &mut GatewayTable, host: String, source: Option<String
     if sources.is_some_and(|sources| source.as_ref().is_none_or(|source| sources.contains(source))) == is_wanted {
         return false;
     }
+
     let hosts = Arc::make_mut(&mut table.uncertified_hosts);
     match source {
         _ if is_wanted => hosts.entry(host).or_default().extend(source),
         Some(source) => _ = hosts.entry(host).or_default().remove(&source),
         None => _ = hosts.remove(&host),
     }
+
     true
 }

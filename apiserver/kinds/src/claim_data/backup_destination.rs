@@ -64,6 +64,7 @@ fn problems(own_name: &str, spec: &DestinationSpec) -> Vec<Problem> {
     for (index, namespace) in spec.namespaces.iter().enumerate() {
         found.extend(name(format!("spec.namespaces[{index}]"), namespace, dns_label));
     }
+
     found.extend(optional_limit("spec.namespaceLimit", &spec.namespace_limit, "50Gi"));
     found.extend(optional_limit("spec.bytesPerSecond", &spec.bytes_per_second, "10Mi"));
     let climbs = |path: &str| path.split('/').any(|part| part == "..") || path.contains(char::is_control);
@@ -88,15 +89,18 @@ fn problems(own_name: &str, spec: &DestinationSpec) -> Vec<Problem> {
                 let wanted = "want a URL without a path, such as https://s3.eu-central-1.amazonaws.com";
                 found.push(Problem::invalid("spec.s3.endpoint", &s3.endpoint, wanted));
             }
+
             let start = host.and_then(|host| host.split([':', '/']).next()).unwrap_or_default();
             if s3.host_style && (start.starts_with('[') || start.parse::<Ipv4Addr>().is_ok()) {
                 found.push(Problem::invalid("spec.s3.endpoint", &s3.endpoint, "want a host name beside hostStyle"));
             }
+
             found.extend(name("spec.s3.bucket", &s3.bucket, dns_subdomain));
             found.extend(name("spec.s3.secretName", &s3.secret_name, dns_subdomain));
             found.extend(climbs(&s3.prefix).then(|| Problem::invalid("spec.s3.prefix", &s3.prefix, "want no ..")));
         }
         _ => found.push(Problem::new("spec", "want either directory or s3")),
     }
+
     found
 }

@@ -45,6 +45,7 @@ fn problems(plan: &ObjectDraft, spec: &PlanSpec, stored: &PlanSpec) -> Vec<Probl
     if !spec.schedule.is_empty() {
         found.extend(timetable::problem(&plan.content()["spec"]));
     }
+
     for (path, keep, stored) in [
         ("spec.keep", spec.keep, stored.keep),
         ("spec.keepDaily", spec.keep_daily, None),
@@ -56,11 +57,13 @@ fn problems(plan: &ObjectDraft, spec: &PlanSpec, stored: &PlanSpec) -> Vec<Probl
         }
         found.extend(number(path, keep, MAX_KEEP, stored));
     }
+
     found.extend(number("spec.overdueSeconds", spec.overdue_seconds, u32::MAX, None));
     found.extend(number("spec.maxPauseSeconds", spec.max_pause_seconds, MAX_PAUSE_SECONDS, stored.max_pause_seconds));
     if is_of_cluster && !spec.claims.is_empty() {
         found.push(Problem::forbidden("spec.claims", "only the BackupPlan of a namespace has this field"));
     }
+
     for (index, claim) in spec.claims.iter().enumerate() {
         let path = format!("spec.claims[{index}]");
         found.extend(name(&path, claim, dns_subdomain));
@@ -68,6 +71,7 @@ fn problems(plan: &ObjectDraft, spec: &PlanSpec, stored: &PlanSpec) -> Vec<Probl
             found.push(Problem::invalid(path, claim, "want a claim that spec.exclude does not leave out"));
         }
     }
+
     found.extend(of_hooks("spec.hooks", &spec.hooks, &stored.hooks, is_of_cluster));
     found.extend(of_hooks("spec.afterHooks", &spec.after_hooks, &[], is_of_cluster));
     if spec.exclude.len() > MAX_EXCLUSIONS {
@@ -77,6 +81,7 @@ fn problems(plan: &ObjectDraft, spec: &PlanSpec, stored: &PlanSpec) -> Vec<Probl
     for (index, exclusion) in spec.exclude.iter().enumerate() {
         found.extend(of_exclusion(&format!("spec.exclude[{index}]"), exclusion, is_of_cluster));
     }
+
     found
 }
 
@@ -92,6 +97,7 @@ fn of_hooks(path: &str, hooks: &[Hook], stored: &[Hook], is_of_cluster: bool) ->
     if hooks.len() > MAX_HOOKS.max(stored.len()) {
         return vec![Problem::invalid(path, hooks.len(), format!("want at most {MAX_HOOKS} hooks"))];
     }
+
     let longest = stored.iter().filter_map(|hook| hook.timeout_seconds).max();
     let mut found = Vec::new();
     for (index, hook) in hooks.iter().enumerate() {
@@ -101,12 +107,15 @@ fn of_hooks(path: &str, hooks: &[Hook], stored: &[Hook], is_of_cluster: bool) ->
             (false, false) => found.push(Problem::forbidden(field("namespace"), ONLY_OF_CLUSTER)),
             _ => found.extend(optional_namespace(field("namespace"), &hook.namespace)),
         }
+
         if let Err(error) = LabelSelector::from_message(&hook.selector) {
             found.push(Problem::new(field("selector"), error.to_string()));
         }
+
         found.extend(hook.command.is_empty().then(|| Problem::required(field("command"), "want the program to run")));
         found.extend(number(&field("timeoutSeconds"), hook.timeout_seconds, MAX_HOOK_SECONDS, longest));
     }
+
     found
 }
 
@@ -114,12 +123,14 @@ fn of_exclusion(path: &str, exclusion: &Exclusion, is_of_cluster: bool) -> Vec<P
     if *exclusion == Exclusion::default() {
         return vec![Problem::required(path, "want a namespace, a claim or a path")];
     }
+
     let mut found = Vec::from_iter(optional_name(format!("{path}.claim"), &exclusion.claim));
     if is_of_cluster {
         found.extend(optional_namespace(format!("{path}.namespace"), &exclusion.namespace));
     } else if !exclusion.namespace.is_empty() {
         found.push(Problem::forbidden(format!("{path}.namespace"), ONLY_OF_CLUSTER));
     }
+
     if !exclusion.path.is_empty() && !is_pattern(&exclusion.path) {
         let wanted =
             format!("want a pattern such as /cache or *.tmp, without . or .., of up to {MAX_PATTERN_BYTES} bytes");

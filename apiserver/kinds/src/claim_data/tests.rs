@@ -19,6 +19,7 @@ fn object(kind: Kind, more: &str) -> Object {
         VolumeRestore => "claims: [{name: a}],",
         _ => "destination: nas,",
     };
+
     let more = more.replace("HOOK", "selector: {matchLabels: {a: b}}, command: [sync]");
     let text =
         format!("{{apiVersion: minipod.dev/v1, kind: {kind}, metadata: {{name: a}}, spec: {{{required} {more}}}}}");

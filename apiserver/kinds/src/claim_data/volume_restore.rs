@@ -41,10 +41,12 @@ fn problems(spec: &RestoreSpec) -> Vec<Problem> {
         found.extend(source.into_iter().filter_map(|(path, value)| name(path, value, dns_subdomain)));
         found.extend(optional_namespace("spec.fromNamespace", &spec.from_namespace));
     }
+
     found.extend(optional_name("spec.node", &spec.node));
     if !(1..=MAX_CLAIMS).contains(&spec.claims.len()) {
         found.push(Problem::invalid("spec.claims", spec.claims.len(), format!("want 1 to {MAX_CLAIMS} claims")));
     }
+
     let mut seen = BTreeSet::new();
     for (index, claim) in spec.claims.iter().enumerate().take(MAX_CLAIMS) {
         let path = format!("spec.claims[{index}]");
@@ -52,5 +54,6 @@ fn problems(spec: &RestoreSpec) -> Vec<Problem> {
         found.extend(optional_name(format!("{path}.from"), &claim.from));
         found.extend((!seen.insert(&claim.name)).then(|| Problem::duplicate(format!("{path}.name"), &claim.name)));
     }
+
     found
 }

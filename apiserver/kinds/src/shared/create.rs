@@ -27,10 +27,12 @@ pub fn prepare_create(new: &mut ObjectDraft, context: &WriteContext) -> Result<(
         let message = format!("{:?}, but a new object has none; leave it empty", meta.resource_version);
         return Err(Problem::new("metadata.resourceVersion", message).into());
     }
+
     let uid = uuid::Uuid::new_v4();
     if meta.name.is_empty() && !meta.generate_name.is_empty() {
         meta.name = generated_name(&meta.generate_name, uid.as_bytes());
     }
+
     meta.uid = uid.to_string();
     meta.creation_timestamp = Some(context.now);
     meta.deletion_timestamp = None;
@@ -41,6 +43,7 @@ pub fn prepare_create(new: &mut ObjectDraft, context: &WriteContext) -> Result<(
     if kind.has_status() {
         new.set_status(Json::Null);
     }
+
     strategy_of(kind).prepare_create(new, context);
     Ok(())
 }

@@ -26,6 +26,7 @@ fn of_object(object: &ObjectDraft) -> Vec<Problem> {
         Some(kind) if templates::KINDS.contains(&kind) => "spec.template.",
         _ => return object.as_pod().map(|pod| of_pod(pod, "")).unwrap_or_default(),
     };
+
     // Most templates lack the annotation, and need not be parsed.
     let metadata = template.split_terminator('.').fold(object.content(), |parent, field| &parent[field]);
     if metadata["metadata"]["annotations"][ANNOTATION].is_null() {
@@ -53,6 +54,7 @@ fn lack(pod: &Pod, name: &str, source: FillSource) -> Option<&'static str> {
     };
     let containers = pod.spec().containers.iter().chain(&pod.spec().init_containers);
     let mut mounts = containers.flat_map(|container| &container.volume_mounts).filter(|mount| mount.name == name);
+
     if volume.empty_dir.is_none() && claims::of_volume(pod, volume).is_none() {
         Some("want a volume of the type persistentVolumeClaim, ephemeral or emptyDir")
     } else if volume.persistent_volume_claim.as_ref().is_some_and(|claim| claim.read_only) {
@@ -87,6 +89,7 @@ mod tests {
                     {"name": "host", "hostPath": {"path": "/srv"}},
                 ],
             });
+
             let metadata = json!({"name": "a", "annotations": {ANNOTATION: wanted}});
             let job = json!({"template": {"metadata": metadata, "spec": spec}});
             let cron = json!({"schedule": "* * * * *", "jobTemplate": {"spec": job}});
@@ -97,6 +100,7 @@ mod tests {
             ]
             .map(|object| ObjectDraft::from(manifest::parse(&object.to_string()).expect("an object").remove(0)))
         };
+
         for (wanted, part) in [
             (r#"{"dir": "Image", "part": "Upload"}"#, ""),
             (r#"{"dir": "image"}"#, "expected `Image` or `Upload`"),

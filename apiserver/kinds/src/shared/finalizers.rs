@@ -24,6 +24,7 @@ pub(crate) fn problems(old: Option<&Object>, new: &Object) -> Vec<Problem> {
         if old.is_some_and(|old| old.meta().finalizers.contains(name)) {
             continue;
         }
+
         let rule = match name.as_str() {
             ORPHAN | FOREGROUND if has(ORPHAN) && has(FOREGROUND) => {
                 "finalizer orphan and foregroundDeletion cannot be both set"
@@ -33,6 +34,7 @@ pub(crate) fn problems(old: Option<&Object>, new: &Object) -> Vec<Problem> {
         };
         found.push(Problem::invalid(format!("metadata.finalizers[{index}]"), name, rule));
     }
+
     found
 }
 

@@ -31,6 +31,7 @@ pub fn keep_writable(json: &mut Json, kind: Kind, subresource: Subresource, cust
         }
         return;
     }
+
     let part = if subresource.writes_status() { "status" } else { "spec" };
     fields.retain(|name, _| name == part || name == "metadata");
     if let Some(Json::Object(metadata)) = fields.get_mut("metadata") {
@@ -56,6 +57,7 @@ pub fn record_update(
         Some(old) => Owners::parse(sent_or_stored(old.meta(), new.meta())),
         None => facts_of(kind).has_field_owners.then(Owners::default),
     };
+
     let mut record = String::new();
     if let Some(mut owners) = owners {
         let mut before = old.map_or_else(|| json!({}), ObjectDraft::to_json);
@@ -65,6 +67,7 @@ pub fn record_update(
         owners.update(schema(kind, custom), &before, &after, &writer());
         record = owners.to_text();
     }
+
     new.meta_mut().managed_fields_json = record;
 }
 
@@ -88,6 +91,7 @@ pub fn is_same_but_for_times(old: &Object, new: &Object) -> bool {
     if before == after {
         return old == new;
     }
+
     let mut new = new.clone();
     if let Some(meta) = new.meta_mut() {
         meta.managed_fields_json.clone_from(before);

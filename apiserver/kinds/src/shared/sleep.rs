@@ -18,6 +18,7 @@ pub(crate) fn enforce(new: &mut ObjectDraft, context: &WriteContext) {
     if context.client.is_none() {
         return;
     }
+
     let meta = new.meta_mut();
     meta.annotations.remove(sleep_ignore::ENFORCED);
     if meta.annotations.contains_key(AFTER) {
@@ -50,6 +51,7 @@ pub(crate) fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Prob
     if !can_sleep(new) {
         return Vec::new();
     }
+
     let problem_of = |workload: &ObjectDraft| Settings::read(&workload.meta().annotations).err();
     let mut problems: Vec<Problem> =
         problem_of(new).filter(|problem| old.and_then(problem_of).as_ref() != Some(problem)).into_iter().collect();

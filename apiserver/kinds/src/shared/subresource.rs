@@ -81,6 +81,7 @@ impl Subresource {
         if is_writable {
             return Ok(());
         }
+
         let name = if self == Self::EphemeralContainers { "ephemeral containers" } else { self.name() };
         Err(Problem::new("", format!("a {kind} has no {name} that could be written")).into())
     }

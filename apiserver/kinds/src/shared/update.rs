@@ -27,6 +27,7 @@ pub fn prepare_update(
         keep_server_metadata(old.meta(), new.meta_mut());
         validate::carry_over(old.maybe_without_text(), new.maybe_without_text_mut());
     }
+
     if subresource.writes_whole_object() {
         records::keep(kind, old.meta(), new.meta_mut(), subresource, context);
         document::copy_status(old, new);
@@ -40,11 +41,13 @@ pub fn prepare_update(
         document::copy_status(&sent, new);
         strategy_of(kind).prepare_subresource(PartWrite { subresource, old, sent: &sent, now: context.now }, new)?;
     }
+
     let mut generation = old.meta().generation;
     if !subresource.writes_status() {
         new.keep_spelling(old);
         generation = next_generation(facts_of(kind).generation, old, new);
     }
+
     let meta = new.meta_mut();
     meta.generation = generation;
     meta.managed_fields_json = owners;

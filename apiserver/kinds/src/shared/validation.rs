@@ -51,16 +51,19 @@ fn validate_with(
         Some(old) => update_problems(&as_object(old), &as_object(new), subresource),
         None => validate::create(&as_object(new)),
     })?;
+
     // A stored document stays valid, so that a client can always change its metadata.
     if kind.is_document() && old.is_some_and(|old| old.has_same_content(new)) {
         return Ok(());
     }
+
     if kind.is_open() && kind != Kind::Custom {
         check_by_schema(rules, old, new)?;
     } else if facts_of(kind).has_rules_in_schema {
         // Such a document is stored with its unset fields, and the rules expect a document without them.
         check_by_schema(rules, old, &new.with_schema_defaults())?;
     }
+
     RuleError::unless_valid(strategy_of(kind).validate(old, new))
 }
 
@@ -75,6 +78,7 @@ pub(crate) fn check_by_schema(rules: Rules, old: Option<&ObjectDraft>, new: &Obj
         let changed = facts_of(kind).immutable.iter().filter(|path| !is_same_at(kind, path, old, &new));
         problems.extend(changed.filter_map(|path| strategy_of(kind).refuse_change(path, old, &new)));
     }
+
     problems.extend(rules::kind_problems(rules, kind, old.as_ref(), &new));
     RuleError::unless_valid(problems)
 }
@@ -91,5 +95,6 @@ fn update_problems(old: &Object, new: &Object, subresource: Subresource) -> Vec<
     {
         problems.push(Problem::found("metadata.finalizers", added, "want no new one, the object is being deleted"));
     }
+
     problems
 }

@@ -42,6 +42,7 @@ pub(super) fn slice(draft: &ObjectDraft) -> Vec<Problem> {
         let count = spec.pool.resource_slice_count;
         found.push(Problem::invalid("spec.pool.resourceSliceCount", count, "must be greater than zero"));
     }
+
     found.extend(spec.node_name.as_ref().and_then(|node| name("spec.nodeName", node, dns_subdomain)));
     let places =
         [spec.node_name.is_some(), spec.node_selector.is_some(), spec.all_nodes(), spec.per_device_node_selection()];
@@ -50,6 +51,7 @@ pub(super) fn slice(draft: &ObjectDraft) -> Vec<Problem> {
         1 => {}
         _ => found.push(Problem::invalid("spec", (), ONE_PLACE)),
     }
+
     found
 }
 
@@ -93,6 +95,7 @@ fn requests(path: &str, requests: &[DeviceRequest]) -> Vec<Problem> {
             }
         }
     }
+
     found
 }
 

@@ -47,6 +47,7 @@ pub(super) fn driver(draft: &ObjectDraft) -> Vec<Problem> {
     if let Some(seconds) = spec.node_allocatable_update_period_seconds.filter(|seconds| *seconds < 10) {
         found.push(Problem::invalid("spec.nodeAllocatableUpdatePeriodSeconds", seconds, "want 10 or more"));
     }
+
     let mut audiences = BTreeSet::new();
     for (index, request) in spec.token_requests.iter().enumerate() {
         let path = format!("spec.tokenRequests[{index}]");
@@ -57,6 +58,7 @@ pub(super) fn driver(draft: &ObjectDraft) -> Vec<Problem> {
             found.push(Problem::invalid(format!("{path}.expirationSeconds"), seconds, "want 600 to 4294967296"));
         }
     }
+
     found
 }
 
@@ -70,6 +72,7 @@ pub(super) fn node(draft: &ObjectDraft) -> Vec<Problem> {
         if !names.insert(&driver.name) {
             found.push(Problem::duplicate(format!("{path}.name"), &driver.name));
         }
+
         let keys = driver.topology_keys.iter();
         found.extend(keys.filter_map(|key| name(format!("{path}.topologyKeys"), key, qualified_name)));
         if driver.allocatable().count() < 0 {
@@ -77,6 +80,7 @@ pub(super) fn node(draft: &ObjectDraft) -> Vec<Problem> {
             found.push(Problem::invalid(format!("{path}.allocatable.count"), driver.allocatable().count(), rule));
         }
     }
+
     found
 }
 

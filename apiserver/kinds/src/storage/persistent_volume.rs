@@ -37,12 +37,14 @@ impl Strategy for VolumeStrategy {
         let immutable: &[&str] =
             if has_affinity { &["spec.volumeMode", "spec.nodeAffinity"] } else { &["spec.volumeMode"] };
         let mut found = problems(old, new, volume, immutable);
+
         if let Some((old, new)) = stored.zip(readable_spec(new))
             && fixed_sources(old) != fixed_sources(new)
         {
             let rule = "spec.persistentvolumesource is immutable after creation: create another PersistentVolume";
             found.push(Problem::forbidden("spec.persistentvolumesource", rule));
         }
+
         found
     }
 }
@@ -74,12 +76,14 @@ fn volume(draft: &ObjectDraft) -> Vec<Problem> {
     } else if !spec.capacity[STORAGE].parse::<Quantity>().is_ok_and(|size| size.sign() > 0) {
         found.push(Problem::invalid("spec.capacity[storage]", spec.capacity.get(STORAGE), "must be greater than zero"));
     }
+
     if !spec.storage_class_name.is_empty() {
         found.extend(name("spec.storageClassName", &spec.storage_class_name, dns_subdomain));
     }
     if let Some(class) = &spec.volume_attributes_class_name {
         found.extend(name("spec.volumeAttributesClassName", class, dns_subdomain));
     }
+
     match spec.node_affinity.as_ref().map(|affinity| &affinity.required) {
         None if spec.local.is_some() => {
             found.push(Problem::required("spec.nodeAffinity", "Local volume requires node affinity"));
@@ -89,16 +93,19 @@ fn volume(draft: &ObjectDraft) -> Vec<Problem> {
         }
         _ => {}
     }
+
     let sources = spec.sources();
     if sources.is_empty() {
         found.push(Problem::required("spec", "must specify a volume type, such as local, nfs or csi"));
     }
+
     for (position, kind) in sources.keys().enumerate() {
         found.extend(match position {
             0 => source(kind, spec),
             _ => Some(Problem::forbidden(format!("spec.{kind}"), "may not specify more than 1 volume type")),
         });
     }
+
     found
 }
 
@@ -110,6 +117,7 @@ fn source(kind: &str, spec: &PersistentVolumeSpec) -> Option<Problem> {
         "hostPath" => &spec.host_path().path,
         _ => &spec.local().path,
     };
+
     match kind {
         "csi" => name("spec.csi.driver", &spec.csi().driver, driver_name),
         "nfs" if !path.starts_with('/') => Some(Problem::invalid(field, path, "must be an absolute path")),

@@ -89,6 +89,7 @@ fn a_client_writes_the_status_but_not_the_phase_of_a_directory() {
         assert_eq!(json["status"]["phase"], phase);
         assert_eq!(json["status"]["conditions"][0]["type"], "Resizing");
     }
+
     let budget = created(Kind::PodDisruptionBudget, "spec: {minAvailable: 1}");
     let json = written(&budget, "status: {expectedPods: 3}", Subresource::Status).expect("valid").to_json();
     assert_eq!(json["status"]["expectedPods"], 3);

@@ -25,6 +25,7 @@ pub async fn rewrite(answer: Answer, prefix: &str, is_head: bool) -> Result<Answ
     if let Some(Ok(location)) = location.map(HeaderValue::try_from) {
         head.headers.insert(header::LOCATION, location);
     }
+
     let text = |name| head.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok()).unwrap_or_default();
     let is_page = text(header::CONTENT_TYPE).split(';').next().is_some_and(|name| name.trim() == "text/html");
     let is_whole = !is_head && !matches!(head.status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
@@ -32,6 +33,7 @@ pub async fn rewrite(answer: Answer, prefix: &str, is_head: bool) -> Result<Answ
         encoding @ ("" | "gzip") if is_page && is_whole => !encoding.is_empty(),
         _ => return Ok(Answer::from_parts(head, body)),
     };
+
     let failed =
         |why: &dyn std::fmt::Display| Failure::new(502, "InternalError", format!("read the pod's page: {why}"));
     let mut page = Limited::new(body, MAX_PAGE_BYTES).collect().await.map_err(|why| failed(&why))?.to_bytes();
@@ -46,6 +48,7 @@ pub async fn rewrite(answer: Answer, prefix: &str, is_head: bool) -> Result<Answ
         }
         page = plain.into();
     }
+
     head.headers.remove(header::CONTENT_ENCODING);
     head.headers.remove(header::CONTENT_LENGTH);
     let page = bytes::Bytes::from(rewritten_page(&page, prefix));
@@ -69,17 +72,21 @@ fn rewritten_page(html: &[u8], prefix: &str) -> Vec<u8> {
             page.copy_until(b"-->");
             continue;
         }
+
         page.copy(1);
         if !page.rest.first().is_some_and(u8::is_ascii_alphabetic) {
             continue;
         }
+
         let tag = page.copy_while(|byte| byte.is_ascii_alphanumeric());
         page.copy_attributes(prefix);
+
         // The content of these elements is no HTML.
         if ["script", "style", "textarea"].iter().any(|name| tag.eq_ignore_ascii_case(name.as_bytes())) {
             page.copy_until(&[b"</", tag].concat());
         }
     }
+
     page.copy(usize::MAX);
     page.out
 }
@@ -114,6 +121,7 @@ impl<'a> Page<'a> {
             if !self.rest.starts_with(b"=") {
                 continue;
             }
+
             self.copy(1);
             self.copy_while(|byte| byte.is_ascii_whitespace());
             let quote = self.rest.first().copied().filter(|byte| matches!(byte, b'"' | b'\''));
@@ -150,6 +158,7 @@ mod tests {
             let rewritten = rewritten_page(page.replace('%', "").as_bytes(), "/p/proxy");
             assert_eq!(String::from_utf8_lossy(&rewritten), page.replace('%', "/p/proxy"));
         }
+
         assert_eq!(rewritten(b"http://localhost/a?b", "/p"), Some(b"/p/a?b".to_vec()));
         assert_eq!(rewritten(b"http://localhost.example/a", "/p"), None);
     }

@@ -35,6 +35,7 @@ impl KubernetesApi {
             [scheme @ ("" | "http" | "https"), name, port] => (scheme, name, port),
             _ => return Err(Failure::found("name", &call.name, "NAME, NAME:PORT, http:NAME:PORT or https:NAME:PORT")),
         };
+
         let kind = call.kind().unwrap_or(Kind::Pod);
         let user = user(&request)?;
         let key = keys::object_key(kind, &call.namespace, name)?;
@@ -42,12 +43,15 @@ impl KubernetesApi {
         let connect =
             WriteRequest::by_client(&user, Operation::Connect, kind).with_subresource(Subresource::Action("proxy"));
         self.chain.admit_action(&connect, &key, &options).await?;
+
         let target = self.chain.registry.get_by_key(kind, &key).await?;
         if let Some(node) = target.as_node() {
             return self.node_page(node, port, &call, request).await;
         }
+
         let prefix = request.uri().path().strip_suffix(&call.rest).unwrap_or_default().to_owned();
         let protocol = upgrade::wanted(&request);
+
         // The relative links of a page work only if its URL ends with a slash.
         if call.rest.is_empty() && protocol.is_none() && matches!(*request.method(), Method::GET | Method::HEAD) {
             let mut answer = answer::text(301, "");
@@ -55,6 +59,7 @@ impl KubernetesApi {
             answer.headers_mut().extend(location.map(|location| (header::LOCATION, location)));
             return Ok(answer);
         }
+
         let (pod, port) = match Pod::try_from(target) {
             Ok(pod) => (Box::new(pod), port.to_owned()),
             Err(_) => self.outbound.pod_of_service(&call.namespace, name, port).await.map_err(ApiError::from)?,
@@ -65,6 +70,7 @@ impl KubernetesApi {
         let mut request = for_pod(request, &path)?;
         request.headers_mut().extend(own_path.map(|path| (header::HeaderName::from_static("x-forwarded-uri"), path)));
         request.headers_mut().insert(header::HOST, HeaderValue::from_static(links::HOST));
+
         let of_agent = Arc::clone(&connection.failure);
         let unreachable = |why: String| {
             let why = of_agent.get().unwrap_or(&why);
@@ -75,6 +81,7 @@ impl KubernetesApi {
             "https" => Box::new(tls::connect(connection).await.map_err(unreachable)?),
             _ => Box::new(connection),
         };
+
         if let Some(protocol) = protocol {
             let refused = until_refused(&request);
             let switch = |request| async move {
@@ -84,6 +91,7 @@ impl KubernetesApi {
             };
             return while_allowed(request, switch).await;
         }
+
         let is_head = request.method() == Method::HEAD;
         let send = |request| async move {
             dial::send(connection, request).await.map_err(|error| unreachable(error.to_string()))
@@ -98,9 +106,11 @@ impl KubernetesApi {
         let group = parts.next()?;
         let version = parts.next()?;
         let rest = parts.next().unwrap_or_default();
+
         // Every user may read paths that are no call. So of these, only the discovery may reach the server.
         let is_checked =
             request.extensions().get::<Call>().is_some() || (rest.is_empty() && request.method() == Method::GET);
+
         // The server might resolve `..`, and reach other objects than the guard has allowed.
         let has_dots =
             || rest.split('/').any(|part| matches!(&*part.to_ascii_lowercase().replace("%2e", "."), "." | ".."));

@@ -35,15 +35,18 @@ impl KubernetesApi {
             let message = format!("method: found {}: want GET, because a node's pages only read", request.method());
             return Err(Failure::new(405, "MethodNotAllowed", message));
         }
+
         let query = request.uri().query().unwrap_or_default().to_owned();
         let opening = open_stream::Request::Page(NodePageRequest { path: page.path().to_owned(), query });
         let party = Party::user(&*user(&request)?);
         let mut tunnel = self.tunnels.open_for(party, node.name(), opening, "").await?;
+
         // The HTTP code depends on the first frame, which may be the agent's refusal.
         let first = next_piece(&mut tunnel).await.map_err(|status| failure_of(node.name(), status))?;
         let Some(first) = first.filter(|_| request.method() == Method::GET) else {
             return Ok(answer::whole(200, page.media_type(), ""));
         };
+
         let rest = stream::try_unfold(tunnel, |mut tunnel| async move {
             Ok(next_piece(&mut tunnel).await?.map(|piece| (piece, tunnel)))
         });

@@ -36,5 +36,6 @@ pub async fn pass_on(
         };
         tokio::spawn(futures_util::future::select(Box::pin(copy), refused));
     }
+
     Ok(answer)
 }

@@ -66,6 +66,7 @@ impl KubernetesApi {
             let start = AttachStart { namespace, pod, container, stdin, size: None, from_start: true };
             self.pods.open_attach(&user, start, outputs, Detach::AfterInput, input).await?
         };
+
         let channels = [
             (Channel::Stdin, stdin),
             (Channel::Stdout, stdout),
@@ -117,22 +118,26 @@ impl Program {
                 }
             }
         };
+
         let write = async {
             if is_first_version {
                 // Terminals in browsers wait for this empty message before they send their size.
                 let first = channels.iter().find(|channel| **channel != Channel::Stdin)?;
                 outgoing.send(vec![*first as u8].into()).await.ok()?;
             }
+
             loop {
                 let (channel, mut bytes) = next_output(&mut output, is_attached).await;
                 if channel == Channel::Outcome && is_first_version {
                     bytes = serde_json::from_slice::<Failed>(&bytes).ok()?.message.into();
                 }
+
                 if channels.contains(&channel) {
                     for message in on_channel(channel as u8, &bytes) {
                         outgoing.send(message).await.ok()?;
                     }
                 }
+
                 if channel == Channel::Outcome {
                     return Some(());
                 }
@@ -151,6 +156,7 @@ impl Program {
         let Ok(Some(streams)) = tokio::time::timeout(OPEN_TIMEOUT, open_streams(&mut reader, &channels)).await else {
             return;
         };
+
         let channel_of = |stream| streams.iter().find(|(_, id)| **id == stream).map(|(channel, _)| *channel);
         let read = async {
             while let Some(frame) = reader.next().await {
@@ -162,6 +168,7 @@ impl Program {
                 }
             }
         };
+
         let write = async {
             loop {
                 let (channel, bytes) = next_output(&mut output, is_attached).await;
@@ -172,6 +179,7 @@ impl Program {
                     break;
                 }
             }
+
             for stream in streams.values() {
                 outgoing.send(spdy::data(*stream, &[], true)).await.ok()?;
             }
@@ -200,6 +208,7 @@ async fn open_streams(reader: &mut SpdyReader, channels: &[Channel]) -> Option<H
         };
         streams.insert(channel, stream);
     }
+
     Some(streams)
 }
 
@@ -257,6 +266,7 @@ impl Input {
         if channel != Channel::Resize {
             return;
         }
+
         self.sizes.extend(bytes.iter().take(INPUT_BYTES.saturating_sub(self.sizes.len())));
         while let Some(end) = self.sizes.iter().position(|byte| *byte == b'}') {
             let size = serde_json::from_slice(&self.sizes[..=end]);

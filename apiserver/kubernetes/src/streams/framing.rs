@@ -71,6 +71,7 @@ mod tests {
         ] {
             assert_eq!(Framing::of(protocol).encode(bytes.clone()), message, "{protocol}");
         }
+
         let decoded = ["1aGk=", "", "!aGk=", "1a"].map(|text| Framing::Base64Channels.decode(text.into()));
         assert_eq!(decoded, [Some(bytes), None, None, None]);
     }

@@ -84,9 +84,11 @@ impl Upgrade {
         } else {
             return Err(Failure::found("Upgrade", wanted, format!("websocket or {SPDY}, with HTTP/1.1")));
         };
+
         if request.extensions().get::<MayUpgrade>().is_none() {
             return Err(Failure::bad_request("WebSocket and SPDY need the secure port: use a kubeconfig"));
         }
+
         let answer = answer.body(Body::empty()).map_err(|error| Failure::bad_request(error.to_string()))?;
         Ok(Upgrade {
             websocket,
@@ -211,6 +213,7 @@ async fn carry_messages(
             }
         }
     };
+
     let write = async {
         while let Some(next) = timeout(PING_AFTER, to_send.recv()).await.transpose() {
             writer.send(next.map_or(Message::Ping(Bytes::new()), |bytes| framing.encode(bytes))).await.ok()?;
@@ -238,6 +241,7 @@ async fn carry_bytes(connection: TokioIo<Upgraded>, received: mpsc::Sender<Bytes
             let _ = received.send(buffer.split().freeze()).await;
         }
     };
+
     let write = async {
         while let Some(next) = timeout(PING_AFTER, to_send.recv()).await.transpose() {
             writer.write_all(&next.unwrap_or_else(|_| spdy::ping(2))).await.ok()?;

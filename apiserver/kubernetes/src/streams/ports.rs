@@ -41,6 +41,7 @@ impl KubernetesApi {
         let ports = ports.map(|port| port.parse().map_err(|_| Failure::found("ports", port, "a number up to 65535")));
         let ports: Vec<u16> = ports.collect::<Result<_, _>>()?;
         let pod = Pod { api: self, user, namespace: call.namespace, name: call.name };
+
         match upgrade.websocket {
             None | Some(SPDY_IN_WEBSOCKET) => Ok(upgrade.then(|link| pod.over_spdy(link))),
             Some(_) if !(1..=MAX_PORTS).contains(&ports.len()) => {
@@ -78,6 +79,7 @@ impl Pod {
                 outgoing.send(message(number + 1, why.as_bytes())).await.ok()
             });
         }
+
         let read = async {
             while let Some(message) = incoming.recv().await {
                 let channel = message.first().filter(|channel| *channel % 2 == 0);
@@ -96,6 +98,7 @@ impl Pod {
         let outgoing = link.outgoing.clone();
         let mut reader = SpdyReader::new(link);
         let mut connections = JoinSet::new();
+
         // The client opens the error stream first. Its id is kept here, under its header `requestid`, until the data
         // stream with the same `requestid` opens.
         let mut error_streams: HashMap<String, u32> = HashMap::new();
@@ -121,6 +124,7 @@ impl Pod {
                 spdy::Frame::Reset(stream) => open.remove(&stream).into_iter().for_each(|(_, task)| task.abort()),
                 spdy::Frame::Ping(_) => {}
             }
+
             while let Some(ended) = connections.try_join_next() {
                 open.remove(&ended.unwrap_or(0));
             }
@@ -148,6 +152,7 @@ impl Pod {
             // This fails if the client is gone, which is no problem.
             let _ = outgoing.send(end(&outcome.err().unwrap_or_default())).await;
         }
+
         stream
     }
 
@@ -179,6 +184,7 @@ impl Pod {
                 outgoing.send(message).await.map_err(|_| "the client is gone")?;
             }
         }
+
         Ok(())
     }
 }

@@ -50,6 +50,7 @@ impl Keeper {
             if stored.is_some() {
                 self.introduce().await;
             }
+
             match (step, own) {
                 (Step::Use, Some(own)) => return self.with_token_key(own).await,
                 (Step::Publish, Some(own)) => self.publish(&own).await?,
@@ -104,11 +105,13 @@ impl Keeper {
             KeyWrite::Put(keys::authority(), own.authority_certificate.clone().into_bytes()),
             KeyWrite::Put(keys::token_key(), encrypted_token_key(own)?),
         ];
+
         let (record, unchanged) = self.storage.encryption().await?;
         if record.is_awaited {
             let key = keys_of(own)?.ids().pop().map_or_else(|| self.make_key().map(|key| key.id), Ok)?;
             writes.push(Encryption { key: Some(key), ..Encryption::default() }.write());
         }
+
         if let CommitOutcome::Done { .. } =
             self.storage.txn(vec![Guard::new(keys::authority(), 0), unchanged], writes).await?
         {

@@ -120,6 +120,7 @@ impl Keeper {
                 self.use_keys(&keys);
             }
         }
+
         loaded
     }
 
@@ -138,6 +139,7 @@ impl Keeper {
                 tracing::warn!(%error, file = %mark.display(), "this member will write its files anew once more");
             }
         }
+
         Ok(())
     }
 

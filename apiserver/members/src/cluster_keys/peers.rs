@@ -107,10 +107,12 @@ impl Keeper {
                 }
                 continue;
             }
+
             let Err(status) = self.state_of(&peer).await else {
                 running.push(peer);
                 continue;
             };
+
             if self.writes_summaries(&peer).await {
                 let relay = &peer.seen.relay;
                 let why = status.message();
@@ -119,6 +121,7 @@ impl Keeper {
                 )));
             }
         }
+
         Ok(running)
     }
 
@@ -131,12 +134,14 @@ impl Keeper {
             .filter(|seen| !replicas.contains_key(&seen.record.replica))
             .map(|seen| seen.record.relay.clone())
             .collect();
+
         // With an embedded store, `absent_members` checks these servers instead.
         for relay in unknown.iter().filter(|_| !self.members.is_own()) {
             if self.answers_as_first_release(relay).await {
                 return Err(too_old(relay));
             }
         }
+
         Ok(())
     }
 

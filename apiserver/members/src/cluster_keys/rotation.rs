@@ -121,6 +121,7 @@ impl Keeper {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         }
+
         late
     }
 
@@ -133,6 +134,7 @@ impl Keeper {
                 done.discarded.extend(items.iter().map(name));
             }
         }
+
         if self.slot.get().is_none() && self.is_authority_lost().await? {
             self.storage.put(vec![KeyWrite::Delete(keys::authority())]).await?;
             done.warnings.push(NEW_AUTHORITY.to_owned());
@@ -165,11 +167,13 @@ impl Keeper {
             let failed = failed.map(|error| format!("{}; run `etcdctl defrag` for this member", with_causes(&error)));
             return failed.chain([LOG_OF_ETCD.to_owned()]).collect();
         }
+
         let mut late = self.late_peers(peers, PURGE_TIMEOUT, |state| state.purged_revision >= revision).await;
         let mut own = self.slot.purged_revision.subscribe();
         if tokio::time::timeout(PURGE_TIMEOUT, own.wait_for(|purged| *purged >= revision)).await.is_err() {
             late.push(self.identity.address.clone());
         }
+
         late.iter()
             .map(|server| {
                 format!(

@@ -53,6 +53,7 @@ fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<Described, 
     let claim = claim.ok_or_else(|| format!("persistentvolumeclaim {name:?} not found"))?;
     claims::check_owner(pod, claim)?;
     let persistent = bound_volume(view, pod, claim)?;
+
     // A pod may name a claim twice. It is mounted once, and the mounts of containers may then be read-only.
     let mut uses = pod.spec().volumes.iter().filter(|volume| claims::of_volume(pod, volume).as_deref() == Some(name));
     let is_read_only = |volume: &Volume| volume.persistent_volume_claim.as_ref().is_some_and(|it| it.read_only);
@@ -107,6 +108,7 @@ fn bound_volume(view: &dyn ClusterView, pod: &Pod, claim: &PersistentVolumeClaim
     else {
         return Err(format!("persistentvolumeclaim {:?} is not bound to a PersistentVolume", claim.name()));
     };
+
     let node = view.get(Kind::Node, &pod.spec().node_name);
     let node = node.as_ref().and_then(|node| node.as_node());
     if !node.is_some_and(|node| volume.allows_node(node.name(), &node.meta().labels)) {
@@ -116,6 +118,7 @@ fn bound_volume(view: &dyn ClusterView, pod: &Pod, claim: &PersistentVolumeClaim
             pod.spec().node_name
         ));
     }
+
     Ok(volume)
 }
 
@@ -134,6 +137,7 @@ fn inline_source(pod: &Pod, name: &str, csi: &CsiVolumeSource) -> CSIPersistentV
         name: name.to_owned(),
         ..Default::default()
     };
+
     let mut volume_attributes = csi.volume_attributes.clone();
     // Drivers trust these attributes, and the author of the pod could forge them.
     volume_attributes.retain(|key, _| !key.starts_with(POD_ATTRIBUTE));
@@ -163,6 +167,7 @@ fn with_driver(
             source.driver
         ));
     }
+
     let read_only = volume.read_only || source.read_only;
     let is_for_one_node = volume.access_modes.iter().any(|mode| mode == claims::ONE_NODE || mode == claims::ONE_POD);
     let takes_group = match driver.fs_group_policy {
@@ -172,6 +177,7 @@ fn with_driver(
             !source.fs_type.is_empty() && (is_inline || is_for_one_node)
         }
     };
+
     let facts = [
         ("pod.name", pod.name()),
         ("pod.namespace", pod.namespace()),
@@ -206,6 +212,7 @@ fn secret(view: &dyn ClusterView, reference: Option<&SecretReference>) -> Result
     let Some(object::Kind::Secret(secret)) = found.as_ref().and_then(|object| object.kind.as_ref()) else {
         return Err(format!("secret {name:?} not found in the namespace {namespace:?}"));
     };
+
     let texts = secret.data.iter().map(|(key, bytes)| match std::str::from_utf8(bytes) {
         Ok(text) => Ok((key.clone(), text.to_owned())),
         Err(_) => Err(format!("secret {name:?}: the key {key:?} has binary data: drivers take only UTF-8 text")),

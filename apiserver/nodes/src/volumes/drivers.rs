@@ -37,6 +37,7 @@ pub fn record(stored: &Node, report: &NodeVolumesReport) -> Recorded {
             ids.insert(&driver.name, &driver.node_id);
         }
     }
+
     match serde_json::to_string(&ids) {
         Ok(text) if !ids.is_empty() => node.meta_mut().annotations.insert(NODE_IDS.to_owned(), text),
         _ => node.meta_mut().annotations.remove(NODE_IDS),
@@ -52,6 +53,7 @@ fn refusal(node: &Node, driver: &NodeDriver) -> Option<String> {
     if !(1..=MAX_NODE_ID_BYTES).contains(&driver.node_id.len()) {
         return Some(format!("node_id: found {:?}: want 1 to {MAX_NODE_ID_BYTES} bytes", driver.node_id));
     }
+
     driver.topology.iter().find_map(|(key, value)| match node.meta().labels.get(key) {
         Some(present) if present == value => None,
         Some(present) => Some(format!(
@@ -77,6 +79,7 @@ pub fn csi_node(node: &Node, drivers: &[NodeDriver], stored: Option<&Document>) 
         }),
         ..CSINodeDriver::default()
     };
+
     let mut content = stored.map(CSINode::of_document).unwrap_or_default();
     let present = std::mem::replace(&mut content.spec.drivers, drivers.iter().map(entry).collect());
     let owners = vec![OwnerReference {
@@ -92,6 +95,7 @@ pub fn csi_node(node: &Node, drivers: &[NodeDriver], stored: Option<&Document>) 
     if is_right {
         return None;
     }
+
     let mut document = stored.cloned().unwrap_or_else(|| Document::empty(Kind::CSINode));
     document.set_content(serde_json::to_value(content).ok()?);
     node.name().clone_into(&mut document.meta_mut().name);

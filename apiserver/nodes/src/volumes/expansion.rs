@@ -51,6 +51,7 @@ pub fn record(
         status.conditions.retain(|condition| !CONDITIONS.contains(&condition.r#type.as_str()));
         return Some(next);
     }
+
     // The resizer takes up a changed request only when the present size is given up.
     let has_failed_before = status.conditions.iter().any(|condition| condition.r#type == FAILED);
     let is_given_up = report.is_infeasible || (has_failed_before && has_new_request(claim));
@@ -60,6 +61,7 @@ pub fn record(
         // A node tries again after each change of the claim, and a driver's words may differ each time.
         return None;
     }
+
     status.conditions.retain(|condition| condition.r#type != FAILED);
     status.conditions.push(PersistentVolumeClaimCondition {
         r#type: FAILED.to_owned(),

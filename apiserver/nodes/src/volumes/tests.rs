@@ -117,9 +117,11 @@ fn only_a_report_about_the_present_size_ends_an_expansion() {
         expansion::record(claim, &volume, &report, Time::default())
     };
     assert_eq!(after(claim, 512, "", false), None);
+
     let failed = after(claim, 1024, "busy", false).expect("a condition");
     assert_eq!(after(&failed, 1024, "busy again", false), None);
     assert!(!after(&failed, 1024, "too large", true).expect("the end").awaits_node_expansion());
+
     let mut changed = failed.clone();
     changed.status.get_or_insert_default().allocated_resources.insert("storage".into(), "1Ki".into());
     changed
@@ -130,6 +132,7 @@ fn only_a_report_about_the_present_size_ends_an_expansion() {
         .requests
         .insert("storage".into(), "9".into());
     assert!(!after(&changed, 1024, "busy", false).expect("given up").awaits_node_expansion());
+
     let done = after(&failed, 1024, "", false).and_then(|claim| claim.status).expect("a status");
     assert!(done.capacity["storage"] == "1Ki" && done.conditions.is_empty(), "{done:?}");
     assert!(done.allocated_resource_statuses.is_empty());

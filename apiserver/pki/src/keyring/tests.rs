@@ -16,6 +16,7 @@ fn a_value_opens_only_unchanged_at_its_place_and_with_its_key() {
         assert!(is_encrypted(&value) && Object::decode_inner(Kind::Secret, &value).is_err());
         assert_eq!(keys.decrypt(b"a", &value), Some(plain), "seed {seed}");
         assert_eq!(keys.decrypt(b"b", &value).or(Key::derive("other").decrypt(b"a", &value)), None, "seed {seed}");
+
         for at in 0..value.len() {
             let mut changed = value.clone();
             changed[at] ^= 1 << rng.roll(8);

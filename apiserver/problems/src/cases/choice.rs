@@ -46,6 +46,7 @@ pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, 
     for finding in case.findings.iter().filter(|finding| finding.relation == Relation::Apart) {
         look.report(finding.since, finding.problem.clone());
     }
+
     case.findings.iter().for_each(|finding| look.name_early(&finding.problem));
     let chosen = choose(subject, case, look);
     for candidate in &chosen {
@@ -54,6 +55,7 @@ pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, 
         if !is_cause && look.may_recover(&id_of(subject, candidate.kind())) {
             continue;
         }
+
         let (since, mut problem) = match candidate {
             Candidate::Found(finding) => {
                 (finding.first_since.or(finding.since), of_finding(finding, case, warnings, look))
@@ -65,6 +67,7 @@ pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, 
         }
         look.list(since, problem);
     }
+
     await_more(subject, case, case.is_explained || !chosen.is_empty(), look);
 }
 
@@ -81,12 +84,14 @@ fn choose<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec<C
     let refusal = lasting(Relation::Refusal).pop();
     let effects = if case.is_explained { Vec::new() } else { lasting(Relation::Effect) };
     let of_pods = due_pods(subject, case, look);
+
     // An effect that has begun first stays, so that its trouble sends no second alarm. Its cause names the pod's state.
     let begun = effects.iter().copied().find(|effect| refusal.is_none() && look.has_begun(&effect.problem.id));
     if let Some(explaining) = cause.or(begun) {
         of_pods.iter().for_each(|hidden| look.hide(id_of(subject, hidden.kind())));
         return vec![Candidate::Found(explaining)];
     }
+
     let roots: Vec<Candidate> = refusal.map(Candidate::Found).into_iter().chain(of_pods).collect();
     if roots.is_empty() { effects.into_iter().take(1).map(Candidate::Found).collect() } else { roots }
 }
@@ -105,6 +110,7 @@ fn due_pods<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec
         counted.extend(due.iter().map(|found| found.key));
         candidates.extend((!due.is_empty()).then_some(Candidate::Pods(kind, due)));
     }
+
     candidates
 }
 
@@ -167,10 +173,12 @@ fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, look: &m
             false => look.wait(finding.problem.id.clone(), finding.since),
         }
     }
+
     let may_be_loop = |found: &PodSymptom| matches!(found.symptom, Symptom::Fails(streak) if streak.may_be_older);
     if !is_explained && case.symptoms.iter().any(may_be_loop) {
         look.wait(id_of(subject, ProblemKind::PodCrashing), None);
     }
+
     for kind in OF_PODS {
         let id = id_of(subject, kind);
         // A pod that has replaced a troubled one may need long until it shows the same trouble.
@@ -202,11 +210,13 @@ fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, look: &Look) 
         Symptom::Waits(wait) => wait.since_ms.max(found.earliest_ms),
         Symptom::Fails(streak) => streak.since_ms,
     };
+
     let mut problem = Problem::new(id.kind, id.object.clone(), "its pod has just gone", id.object.command("why"));
     // The symptoms of one pod follow each other.
     let pods: Vec<&PodSymptom> = due.chunk_by(|left, right| left.key == right.key).map(|of_pod| &of_pod[0]).collect();
     problem.count = pods.len() as u32;
     let shown = due.iter().find_map(|found| Some((found, read_pod(found, warnings, look)?)));
+
     if let Some((found, (cause, pod, container))) = shown {
         let namespace = &found.pod.owner.namespace;
         problem.cause = one_line(&cause);
@@ -220,6 +230,7 @@ fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, look: &Look) 
             (problem.pod, problem.container) = (pod, container);
         }
     }
+
     for found in pods.iter().filter(|_| id.object.namespace.is_empty()) {
         *problem.affected_pods.entry(found.pod.owner.namespace.clone()).or_default() += 1;
     }
@@ -234,6 +245,7 @@ fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, look: &Look) 
         let has_failed = !matches!(found.symptom, Symptom::Waits(wait) if !wait.has_failed);
         (has_failed, found.pod.created_ms)
     };
+
     // A pod that is younger than the failure belongs to a later run. A Job's times have whole seconds.
     let is_of_run =
         |found: &&PodSymptom| finding.since.is_some_and(|time| found.pod.created_ms / 1_000 <= time.seconds);
@@ -248,10 +260,12 @@ fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, look: &Look) 
                 false => minictl(&["logs", &pod, "-c", &container], &found.pod.owner.namespace),
             };
         }
+
         if !container.is_empty() {
             (problem.pod, problem.container) = (pod, container);
         }
     }
+
     problem
 }
 

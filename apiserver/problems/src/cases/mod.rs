@@ -66,6 +66,7 @@ pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, look: 
     for finding in suspects.findings.values().flatten().cloned().chain(refusals(suspects, look)) {
         cases.entry(finding.problem.id.object.clone()).or_default().findings.push(finding);
     }
+
     for (subject, mut case) in cases {
         let namespace = view.get(Kind::Namespace, &subject.namespace);
         if namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some()) {
@@ -74,12 +75,14 @@ pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, look: 
         if look.is_first {
             case.guess_starts(&subject, look);
         }
+
         case.drop_old_runs(&subject, look);
         case.find_blocked(look);
         case.excuse_waits(&subject, &mut nodes, look);
         case.excuse_wake(&subject, &mut nodes, view);
         choice::report(&subject, &case, &suspects.warnings, look);
     }
+
     hold_failed_runs(look);
     nodes.report(look);
 }
@@ -122,6 +125,7 @@ fn collect_pods<'a>(
             }
         }
     }
+
     nodes::report_scheduler(&unseen, unseen_since_ms, look);
     cases
 }
@@ -144,6 +148,7 @@ fn refusals(suspects: &Suspects, look: &mut Look) -> Vec<Finding> {
             findings.push(Finding::of_refusal(top_of(&warning.object, look.view), &warning.message, since));
         }
     }
+
     findings
 }
 
@@ -196,6 +201,7 @@ impl<'a> Case<'a> {
             _ => None,
         });
         let (waits_since_ms, nodes_ready_ms): (Vec<i64>, Vec<i64>) = waits.unzip();
+
         // A workload whose machines were off for the night gets its whole time again.
         let started_ms = if look.facts.is_mere_restart { i64::MIN } else { look.timers.steady_since_ms };
         let earliest_ms = nodes_ready_ms.into_iter().fold(started_ms, i64::max);
@@ -234,6 +240,7 @@ impl<'a> Case<'a> {
             if !look.has_come_ms(wait.since_ms.saturating_add(look.patience.ms(BLOCKED_S))) {
                 continue;
             }
+
             if read < MAX_READ_PODS {
                 read += 1;
                 let stored = look.view.get(Kind::Pod, found.key);
@@ -258,11 +265,13 @@ impl<'a> Case<'a> {
                 self.symptoms.push(waiting);
                 continue;
             }
+
             if read < MAX_READ_PODS {
                 read += 1;
                 let stored = look.view.get(Kind::Pod, waiting.key);
                 obstacle = stored.and_then(|stored| self.obstacle(subject, stored.as_pod()?, nodes, look.view));
             }
+
             match &obstacle {
                 Some(obstacle) => {
                     obstacle.charge(subject, nodes);
@@ -304,6 +313,7 @@ impl<'a> Case<'a> {
                 return Some(Obstacle::Node(node.to_owned()));
             }
         }
+
         // The pod replaces one of an unready node, and the other nodes have no room for it.
         let replaced = self.unready_node.filter(|node| subject.kind != Kind::DaemonSet.name() && nodes.is_closed(node));
         needs_node.then(|| nodes.only_choice(pod).or(replaced.map(str::to_owned)))?.map(Obstacle::Node)

@@ -25,6 +25,7 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
             found.entry(problem.id.clone()).or_default().push((since, problem));
         }
     }
+
     for states in found.into_values() {
         let count = u32::try_from(states.len()).unwrap_or(u32::MAX);
         if let Some((since, problem)) =
@@ -33,6 +34,7 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
             report(look, Some(since), Problem { count, ..problem });
         }
     }
+
     for server in &facts.servers {
         if let Some(DatedFailure { since, reason }) = &server.renewal_failure {
             let object = ProblemObject::of_cluster("APIServer", &server.address);
@@ -40,12 +42,14 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
             look.report(Some(*since), Problem::new(ProblemKind::CertificateNotIssued, object, reason, command));
         }
     }
+
     for node in nodes {
         let Some(warnings) = &node.status().warnings else { continue };
         let Some(end) = warnings.login_end else { continue };
         let cause = format!("the agent has not renewed the node's login, which is valid until {end}");
         let object = ProblemObject::of(Kind::Node, node.meta());
         let command = "journalctl -u minipod-nodeagent".to_owned();
+
         // An agent with a wrong clock misjudges its login. An agent reports a login of 30 days when 7.5 days are left.
         let is_part_of_other = warnings.clock.is_some() || is_lost(look.view, node.name());
         let since = end.plus_seconds(-15 * DAY_S / 2);
@@ -68,10 +72,12 @@ fn judge(look: &mut Look, certificate: &CertificateFacts) -> Option<(Time, Probl
         let cause = format!("the cluster cannot get {subject}: {reason}");
         return Some((*since, Problem::new(ProblemKind::CertificateNotIssued, object, &cause, command)));
     };
+
     let since = Time::from_unix(life.end_s.saturating_sub(notice_s(certificate, life)), 0);
     if !look.has_come(since) {
         return None;
     }
+
     let end = Time::from_unix(life.end_s, 0);
     let (severity, verb) =
         if look.has_come(end) { (Severity::Critical, "has expired") } else { (Severity::Warning, "expires") };

@@ -84,6 +84,7 @@ fn find_loss(look: &mut Look, claim: &Claim, data: &DataRecord, plans: &[&Backup
         Some(node) => format!("node {node} is gone, or no longer has the claim's directory"),
         None => "its PersistentVolume is gone".to_owned(),
     };
+
     let promotion = data.standby.as_ref().map(|copy| {
         let command = minictl(&["volume", "promote", claim.name()], claim.namespace());
         (format!("; node {} has a standby copy", copy.node), command)
@@ -92,6 +93,7 @@ fn find_loss(look: &mut Look, claim: &Claim, data: &DataRecord, plans: &[&Backup
     let mut problem =
         problem(ProblemKind::ClaimLost, claim, &format!("the claim is Lost: {why}{}", remedy.unwrap_or_default()));
     problem.command = command.unwrap_or(problem.command);
+
     let automatic = data.standby.as_ref().filter(|_| data.fails_over() && data.no_failover.is_empty());
     let promoted_ms = automatic.map(|copy| look.timers.end_ms(copy.time_ms(), look.patience.ms(START_S) / 1_000));
     let is_taken_care_of =
@@ -142,6 +144,7 @@ fn find_missing_backup(look: &mut Look, claim: &Claim, data: &DataRecord, plans:
         None => return,
     };
     let problem = problem(ProblemKind::ClaimNotBackedUp, claim, &cause);
+
     // An attempt writes the claim's record before the plan's status.
     let is_open = |plan: &&BackupPlan| plan.status.phase == Phase::Copying && !look.has_begun(&problem.id);
     let is_part_of_other = plans.iter().any(|plan| is_failing(plan) || is_open(plan))
@@ -176,6 +179,7 @@ fn find_old_standby(look: &mut Look, claim: &Claim, data: &DataRecord, change: O
         None if data.standby_problem.is_empty() => ("is missing".to_owned(), None),
         None => ("is missing".to_owned(), change.flatten().or(claim.meta().creation_timestamp)),
     };
+
     let why =
         if data.standby_problem.is_empty() { "the next copy is slow, or has not begun" } else { &data.standby_problem };
     let nodes = claim.node().into_iter().chain(data.standby.as_ref().map(|copy| copy.node.as_str()));
@@ -183,11 +187,13 @@ fn find_old_standby(look: &mut Look, claim: &Claim, data: &DataRecord, change: O
         || data.awaits_restore
         || change == Some(None)
         || nodes.into_iter().any(|node| is_lost(look.view, node));
+
     let problem = problem(ProblemKind::ClaimCopyOld, claim, &format!("the standby copy {state}: {why}"));
     if data.standby.is_none() && data.standby_problem.is_empty() {
         name_if_slow(look, claim.meta(), &problem);
     } else {
         look.name_early(&problem);
     }
+
     report_quietly(look, is_part_of_other, since, problem);
 }

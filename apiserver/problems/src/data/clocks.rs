@@ -22,6 +22,7 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
         let subject = || format!("the API server at {}", server.address);
         differences.extend(server.clock.map(|(seconds, since)| (Some(since), difference(&subject(), seconds, own))));
     }
+
     let mut is_hidden = false;
     for node in nodes {
         let Some(offset) = node.status().warnings.as_ref().and_then(|warnings| warnings.clock.as_ref()) else {
@@ -35,6 +36,7 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
                 .push((offset.since, difference(&format!("node {}", node.name()), offset.ahead_seconds, server)));
         }
     }
+
     let named = Vec::from_iter(differences.iter().take(NAMED).map(|(_, sentence)| sentence.as_str()));
     let more = differences.len() - named.len();
     let cause = named.join("; ") + &if more == 0 { String::new() } else { format!("; and {more} more") };

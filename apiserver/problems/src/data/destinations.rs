@@ -26,6 +26,7 @@ pub(super) fn find(
     let failing = BTreeSet::from_iter(failing.map(|destination| &destination.metadata.name));
     let used =
         LazyCell::new(|| BTreeSet::from_iter(claims.iter().filter_map(|claim| Some(claim.data().backup?.destination))));
+
     for destination in all {
         let name = &destination.metadata.name;
         let care = destination.care();
@@ -34,13 +35,16 @@ pub(super) fn find(
             let command = backup_command(&["list", "--from", name], namespace);
             report(look, None, Problem::new(ProblemKind::BackupDamaged, object, damage, command));
         }
+
         let problem = |cause: &str| {
             let object = ProblemObject::of(Kind::BackupDestination, &destination.metadata);
             let cause = format!("the daily check and prune {cause}");
             Problem::new(ProblemKind::BackupCareFailed, object, &cause, minictl(&["backup", "destinations"], ""))
         };
+
         let is_part_of_other = failing.contains(name)
             || destination.spec.directory.as_ref().is_some_and(|directory| is_lost(look.view, &directory.node));
+
         // A destination without backups gets no care.
         let last = care.cared_at.or_else(|| destination.metadata.creation_timestamp.filter(|_| used.contains(name)));
         match last {

@@ -55,6 +55,7 @@ fn without_redone(operations: &[Operation]) -> impl Iterator<Item = &Operation> 
             *newest = operation.ended_s().max(*newest);
         }
     }
+
     operations.iter().filter(move |operation| {
         let is_done_later = |task| successes.get(&task).is_some_and(|ended_s| *ended_s > operation.ended_s());
         let has_failed = operation.status.phase == Phase::Failed && !operation.status.claims.is_empty();
@@ -96,6 +97,7 @@ fn judge(look: &mut Look, operation: &Operation) {
         let why = if status.message.is_empty() { "no API server has begun it" } else { &status.message };
         Problem::new(kind, object.clone(), &format!("the {noun}{claim} {state}: {why}"), object.command("describe"))
     };
+
     // A promotion is the remedy for a lost node, so it must work without that node.
     let has_lost_node = *stuck != ProblemKind::PromotionStuck
         && [&status.from_node, &status.to_node].into_iter().any(|node| !node.is_empty() && is_lost(look.view, node));

@@ -47,6 +47,7 @@ fn find_failure(look: &mut Look, plan: &BackupPlan) {
     let status = &plan.status;
     let why = if status.last_failure.is_empty() { &status.message } else { &status.last_failure };
     let problem = problem(ProblemKind::BackupFailed, plan, &format!("the last backup has failed: {why}"));
+
     // The due time stays while the attempts fail.
     let times = [status.due_at, status.unfinished_at, status.finished_at].into_iter().flatten();
     let since = times.filter(|time| time.seconds <= look.now.seconds).min_by_key(|time| time.seconds);
@@ -55,6 +56,7 @@ fn find_failure(look: &mut Look, plan: &BackupPlan) {
         // A backup that lacks a part has a new due time.
         _ => status.failures >= ATTEMPTS && status.due_at.is_some_and(|due| due.seconds > look.now.seconds),
     };
+
     let retried_ms = since.map_or(0, |since| since.unix_ms().saturating_add(look.patience.ms(RETRY_S)));
     let due_ms = plan.overdue_at().map_or(retried_ms, |overdue| overdue.unix_ms().min(retried_ms));
     if is_final || look.has_begun(&problem.id) || look.has_come_ms(due_ms) {
@@ -72,6 +74,7 @@ fn find_delay(look: &mut Look, plan: &BackupPlan) {
     } else {
         &status.message
     };
+
     if let Some((due, overdue)) = status.due_at.zip(plan.overdue_at()) {
         let problem = problem(ProblemKind::BackupOverdue, plan, &format!("the backup of {due} is overdue: {why}"));
         report_overdue(look, false, due, overdue.seconds.saturating_sub(due.seconds), problem);
@@ -115,6 +118,7 @@ fn find_missing_claims(look: &mut Look, plan: &BackupPlan) {
         ),
         None => return,
     };
+
     let count = u32::try_from(unknown.len().max(1)).unwrap_or(u32::MAX);
     let problem = Problem { command, count, ..problem(ProblemKind::RestoreIncomplete, plan, &cause) };
     report(look, None, problem);
@@ -140,6 +144,7 @@ fn obstacle(look: &Look, plan: &BackupPlan, destinations: &[BackupDestination]) 
     } else if let Some(due) = status.due_at.filter(is_too_late) {
         return Some(format!("it is due at {due}, too far in the future for the schedule; compare the clocks"));
     }
+
     plan.destination_obstacle(destinations).or_else(|| {
         let is_missing = |name: &&String| {
             look.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", metadata.namespace)).is_none()

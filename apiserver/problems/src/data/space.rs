@@ -25,6 +25,7 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
             }
         }
     }
+
     for (key, (is_lost, full)) in of_claims {
         let Some(claim) = look.view.get(Kind::PersistentVolumeClaim, key) else { continue };
         let object = ProblemObject::of(Kind::PersistentVolumeClaim, claim.meta());

@@ -23,15 +23,18 @@ pub(super) fn find(look: &mut Look) {
             store.unreachable.as_ref().map(|failure| failure.since).or(last_loss.max_by_key(|time| time.seconds));
         look.report(since, problem(ProblemKind::StoreDown, &of_members.or(unreachable).unwrap_or_default().reason));
     }
+
     if let Some(DatedFailure { since, reason }) = absence {
         let mut problem = problem(ProblemKind::StoreMemberDown, &reason);
         problem.count = u32::try_from(absent(store).count()).unwrap_or(u32::MAX);
         if is_down(store) { look.hide(problem.id) } else { look.report(Some(since), problem) }
     }
+
     if let Some(DatedFailure { since, reason }) = &store.fullness {
         let severity = if store.refuses_objects { Severity::Critical } else { Severity::Warning };
         look.report(Some(*since), Problem { severity, ..problem(ProblemKind::StoreNearlyFull, reason) });
     }
+
     for server in &facts.servers {
         if let Some(DatedFailure { since, reason }) = &server.snapshot_failure {
             let object = ProblemObject::of_cluster("APIServer", &server.address);
@@ -78,6 +81,7 @@ fn absence(store: &StoreFacts, own: &str) -> Option<DatedFailure> {
         [name] => format!("member {name} of the store is away"),
         _ => format!("members {} of the store are away", names.join(", ")),
     };
+
     let (working, all) = voters(store);
     let effect = match spare_voters(store) {
         _ if working == all => "a member without a vote does not count for the majority".to_owned(),

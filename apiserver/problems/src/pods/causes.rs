@@ -55,6 +55,7 @@ fn of_last_failure(pod: &Pod, spec: &Container, status: &ContainerStatus) -> Opt
     if end.reason != "OOMKilled" {
         return Some(describe_end(spec, end));
     }
+
     let own_limit = spec.resources.as_ref().and_then(|resources| resources.limits.get(MEMORY));
     let limit = match (own_limit, resize::pod_resources(pod.spec()).limits.get(MEMORY)) {
         (Some(limit), _) => format!("its limit is {limit}"),
@@ -95,16 +96,19 @@ fn of_wait(
             _ => format!("the deleted pod waits for its finalizers: {finalizers}"),
         };
     }
+
     if pod.node_name().is_none() {
         return match refusal_of_scheduler(pod) {
             Some(refusal) => format!("no node can take the pod: {refusal}"),
             None => format!("the scheduler {} has not looked at the pod", pod.spec().scheduler_name),
         };
     }
+
     if let Some((spec, status)) = container.filter(|_| wait.kind == Some(ProblemKind::PodImageMissing)) {
         let why = waiting(status).1.trim_start_matches("Back-off pulling image: ");
         return format!("container {} cannot get the image {}: {why}", spec.name, spec.image);
     }
+
     // If a volume or the sandbox is missing, the containers say only that they wait.
     if container.is_none_or(|(_, status)| !has_begun(status) && waiting(status).1.is_empty())
         && wait.kind == Some(ProblemKind::PodNotStarting)
@@ -112,6 +116,7 @@ fn of_wait(
     {
         return format!("the pod cannot start: {lack}");
     }
+
     match container.and_then(|(spec, status)| stage_of_container(pod, spec, status)) {
         Some((_, _, why)) => why,
         None => format!("the pod is not ready: {}", pod.condition("Ready").map_or("", |ready| &ready.message)),

@@ -65,13 +65,16 @@ impl Streak {
         if may_finish && ends(status).next().is_some_and(|newest| newest.exit_code == 0) {
             return None;
         }
+
         let last_ms = end.finished_at?.unix_ms();
         let run_ms = end.started_at.map_or(0, |start| last_ms.saturating_sub(start.unix_ms()).max(0));
         let (mut failures, mut since_ms) = from_status(pod, status, (exits, end), last_ms - run_ms);
+
         // After a long run the node has no delay. A pause before the restart then comes from a reboot or a pull.
         if failures == 1 || run_ms >= 2 * DELAY_MS.1 {
             (failures, since_ms) = (1, last_ms);
         }
+
         let earlier = earlier.iter().find(|earlier| earlier.container == status.name);
         // A night in which the machine was off ends a streak too.
         let goes_on = |earlier: &&Streak| last_ms.saturating_sub(earlier.last_ms) <= earlier.calm_ms + 2 * DELAY_MS.1;
@@ -80,6 +83,7 @@ impl Streak {
             failures = failures.max(earlier.failures + i64::from(earlier.last_ms != last_ms));
             since_ms = since_ms.min(earlier.since_ms);
         }
+
         let is_down = matches!(waiting(status).0, "CrashLoopBackOff" | "RunContainerError");
         Some(Streak {
             container: status.name.clone(),
@@ -105,6 +109,7 @@ impl Streak {
         if self.exits < MANY_FAILURES {
             return;
         }
+
         let mean_gap_ms = self.last_ms.saturating_sub(created_ms) / self.exits;
         if self.failures == self.exits || mean_gap_ms <= self.calm_ms + 2 * DELAY_MS.1 {
             let first_ms = self.last_ms.saturating_sub(self.period_ms.saturating_mul(self.exits - QUICK_FAILURES));
@@ -169,6 +174,7 @@ fn from_status(
         let since = unready_since.and_then(|ready| ready.last_transition_time);
         return (exits, since.map_or(run_start_ms, |time| time.unix_ms()));
     }
+
     // The first restart has no delay. A much longer pause than the longest delay has another cause, such as a reboot.
     let delay_ms = delay_ms(status).filter(|delay_ms| (DELAY_MS.0..2 * DELAY_MS.1).contains(delay_ms));
     let in_a_row = match delay_ms {
@@ -176,6 +182,7 @@ fn from_status(
         Some(delay_ms) => exits.min(2 + i64::from((delay_ms / DELAY_MS.0).ilog2())),
         None => 1,
     };
+
     // Earlier restarts may be those of the past, so at most five doubled delays count.
     let earlier_delays_ms = DELAY_MS.0 * ((1 << (in_a_row - 2).clamp(0, 5)) - 1);
     (in_a_row, run_start_ms.saturating_sub(earlier_delays_ms))

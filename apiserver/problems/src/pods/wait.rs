@@ -43,12 +43,14 @@ impl Wait {
         } else {
             Wait::on_node(pod)?
         };
+
         match before {
             // No time in a pod says when its last scheduling gate has opened.
             Some(before) if before.kind.is_none() && pod.node_name().is_none() => wait.since_ms = i64::MAX,
             Some(before) if before.stored_ms == wait.stored_ms => wait.since_ms = before.since_ms,
             _ => {}
         }
+
         Some(wait)
     }
 
@@ -97,6 +99,7 @@ impl Wait {
         if pod.condition_true(sleep::POD_CONDITION) {
             return None;
         }
+
         // The pod's own containers come first, because a proxy is often unready only because its app is.
         let own = pod_stage::containers(pod).filter(|(_, status)| is_behind(pod, status));
         let culprit = own.min_by_key(|(_, status)| waiting(status).1.is_empty());
@@ -104,6 +107,7 @@ impl Wait {
         if culprit.is_none() && is_ready(pod) {
             return None;
         }
+
         let name = culprit.map_or("", |(spec, _)| &spec.name);
         let of_helper = pod.spec().helper(name).and_then(|helper| pod.status().of_helper(helper)?.unready_since);
         let of_pod = ["PodScheduled", "Initialized", "Ready"].map(|condition| changed(pod, condition));
@@ -137,6 +141,7 @@ fn kind_on_node(pod: &Pod, culprit: Option<(&Container, &ContainerStatus)>) -> O
         Some((spec, _)) if is_init(pod, spec) => ProblemKind::PodNotStarting,
         _ => ProblemKind::PodNotReady,
     };
+
     // The containers of a task may run for hours, and need not be ready.
     restarts_always(pod).then_some(kind)
 }

@@ -22,6 +22,7 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
     let mut bodies = Vec::new();
     target.spec.format = format;
     let mut courier = Courier::new("server", "server", Duration::ZERO, &target, moment(0));
+
     for (index, (start_ms, list)) in lists.iter().enumerate() {
         let problems = &Vec::from_iter(list.problems.iter().map(Problem::to_message));
         let undecided = &Vec::from_iter(list.undecided.iter().map(ProblemId::to_string));
@@ -29,6 +30,7 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
         let findings = &Findings::new(&target, found);
         let mut now_ms = *start_ms;
         let end_ms = lists.get(index + 1).map_or(start_ms + LAST_LIST_MS, |next| next.0);
+
         while now_ms <= end_ms {
             let now = moment(now_ms);
             match courier.next(&CourierSight {
@@ -54,6 +56,7 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
             }
         }
     }
+
     bodies
 }
 
@@ -82,6 +85,7 @@ pub(crate) fn kinds_told(lists: &[(i64, ProblemReport)]) -> BTreeSet<ProblemKind
             assert!(ntfy[index].contains(kind.name()) && slack[index].contains(kind.name()), "{}", slack[index]);
         }
     }
+
     told
 }
 
@@ -111,12 +115,14 @@ fn a_thousand_pods_that_begin_to_crash_and_go_within_minutes_give_a_handful_of_m
         (0..200).for_each(|number| story.step(&format!("put pod web-{wave}-{number} {pod}")));
         story.play("leader; +1m");
     }
+
     assert_eq!(story.report.problems.len(), 1_000);
     for wave in 0..5 {
         (0..200).for_each(|number| story.step(&format!("rm pod web-{wave}-{number}")));
         story.look();
         story.play("+1m");
     }
+
     story.play("+1h");
     let bodies = messages(&story.lists, AlarmFormat::Alertmanager);
     let last: Json = serde_json::from_str(bodies.last().expect("a message")).expect("JSON");

@@ -34,6 +34,7 @@ fn play(stories: &str, last_line: &str) -> BTreeSet<ProblemKind> {
         );
         kinds.extend(story.seen_kinds);
     }
+
     assert!(failed.is_empty(), "{failed:#?}");
     kinds
 }
@@ -58,6 +59,7 @@ fn a_sleeper_and_a_sidecar_are_named_at_once_and_not_beside_their_problems() {
              minipod.dev/enforced: 'true'}}}}}}; cond {kind} x Sleeping={state}; cond {kind} x CannotWake=True NoNode why"
         )
     };
+
     let sidecar = |phase: &str, reason: &str| {
         format!("put sidecar x {{status: {{phase: {phase}, problems: [{{reason: {reason}, message: no leeway}}]}}}}")
     };
@@ -78,6 +80,7 @@ fn a_sleeper_and_a_sidecar_are_named_at_once_and_not_beside_their_problems() {
         story.play("+1h");
         assert_eq!(story.report.young, [], "{steps}");
     }
+
     let mut story = Story::new();
     story.play(&format!("{}; +1h; news 0", sidecar("Progressing", "NodeNotReady")));
     assert_eq!(story.report.young.len(), 1);
@@ -118,12 +121,14 @@ fn a_thousand_crashing_pods_are_one_problem_and_a_look_reads_one_of_them() {
     let end = "{exitCode: 3, reason: Error, startedAt: NOW, finishedAt: NOW}";
     let state = "{waiting: {reason: CrashLoopBackOff, message: back-off 300s restarting}}";
     let status = format!("{{name: app, restartCount: 9, state: {state}, lastState: {{terminated: {end}}}}}");
+
     for number in 0..1_000 {
         story.step(&format!("pod web-{number} deployment/web -"));
         story.step(&format!(
             "put pod web-{number} {{spec: {{nodeName: a}}, status: {{containerStatuses: [{status}]}}}}"
         ));
     }
+
     story.play("leader");
     story.play("= PodCrashing deployment shop/web critical x1000: container app has exited with code 3");
     let view = CountingView(&story.objects, Cell::new(0));
@@ -171,6 +176,7 @@ fn a_first_look_finds_and_dates_the_faults_of_the_last_week() {
         {exitCode: 3, reason: Error, startedAt: NOW, finishedAt: NOW}}}]}}";
     let is_stuck = "put sidecar logs {status: {phase: Progressing, revision: 3, revisions: [{number: 3, \
         createdAt: NOW}], problems: [{pod: shop/web, reason: NoRoom}]}}";
+
     for (steps, kind, hours) in [
         ("app deployment web 1; cond deployment web Available=False TooFew; +7d".to_owned(), "NoReadyPod", 168),
         (format!("{is_stuck}; +2d"), "ReleaseStuck", 48),

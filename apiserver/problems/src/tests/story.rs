@@ -174,6 +174,7 @@ impl Story {
             self.timers.now_ms = due_ms;
             self.look();
         }
+
         self.timers.now_ms = end_ms;
         let before = self.report.clone();
         self.look();
@@ -195,6 +196,7 @@ impl Story {
         if self.lists.last().is_none_or(|(_, last)| *last != self.report) {
             self.lists.push((self.timers.now_ms, self.report.clone()));
         }
+
         let ProblemReport { problems, undecided, is_settled, .. } = &self.report;
         for problem in problems {
             assert!(!format!("{problem:?}").contains(SECRET), "{problem:?}");
@@ -202,6 +204,7 @@ impl Story {
             self.seen_kinds.insert(problem.id.kind);
             self.news.extend(self.open.insert(problem.id.clone()).then(|| text_of(problem)));
         }
+
         let lasts =
             |id: &ProblemId| !is_settled || undecided.contains(id) || problems.iter().any(|found| found.id == *id);
         self.news.extend(self.open.extract_if(.., |id| !lasts(id)).map(|id| format!("end of {id}")));
@@ -213,6 +216,7 @@ impl Story {
         let agrees =
             found.len() == expected.len() && found.iter().zip(&expected).all(|(text, pieces)| has_pieces(text, pieces));
         assert!(agrees, "found {found:#?}");
+
         let other = self.new_tracker().look(&self.objects, &self.facts, self.timers);
         for Problem { id, .. } in &self.report.problems {
             let is_known = other.undecided.contains(id) || other.problems.iter().any(|problem| problem.id == *id);
@@ -234,12 +238,14 @@ impl Story {
             json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": metadata})
         });
         merge(json, patch);
+
         let mut object = Object::from_json(kind, json.clone()).unwrap_or_else(|error| panic!("{error}: {json}"));
         // JSON has no field for helpers, so an annotation names the Sidecar of the helper `logs`.
         if let (Some(source), Some(pod)) = (object.meta().annotations.get("helper").cloned(), object.as_pod_mut()) {
             let container = Some(Container { name: "logs".to_owned(), ..Container::default() });
             pod.spec_mut().helpers.push(PodHelper { source, container, ..PodHelper::default() });
         }
+
         self.tracker.note(kind, &key.1, Some(&object));
         self.objects.0.insert(key, object.into());
     }
@@ -271,6 +277,7 @@ impl Story {
             "off" => ("Ready=False", "NodeShutdown", "NodeShutdown", "the machine has shut down"),
             _ => ("Ready=Unknown", "NodeSilent", "NodeNotReady", "the node has not been heard from for more than 15 s"),
         };
+
         self.put(Kind::Node, name, json!({"metadata": {"labels": {"name": name}}}));
         self.set_condition(Kind::Node, name, ready, reason, message);
         for pod in self.pods_where(|pod| pod["spec"]["nodeName"] == name && !of_pods.is_empty()) {
@@ -293,6 +300,7 @@ impl Story {
             Kind::DaemonSet => app["status"]["desiredNumberScheduled"] = replicas.into(),
             _ => app["spec"]["replicas"] = replicas.into(),
         }
+
         self.put(kind, name, app);
         if kind == Kind::Deployment {
             let set = json!({"metadata": self.owned_by(kind, name), "spec": {"replicas": replicas}});
@@ -329,9 +337,11 @@ impl Story {
             Some((kind, owner)) => pod["metadata"] = self.owned_by(kind, owner),
             None => {}
         }
+
         if owner.starts_with("job/") {
             pod["spec"]["restartPolicy"] = "OnFailure".into();
         }
+
         self.put(Kind::Pod, name, pod);
         if node != "-" {
             self.put(Kind::Pod, name, json!({"spec": {"nodeName": node}}));
@@ -346,6 +356,7 @@ impl Story {
         if status["state"]["terminated"].is_object() {
             status["lastState"] = status["state"].clone();
         }
+
         let restarts =
             state["running"].is_object() && !status["state"]["running"].is_object() && status["lastState"].is_object();
         let count = status["restartCount"].as_i64().unwrap_or(0) + i64::from(restarts);

@@ -35,11 +35,13 @@ impl AlarmsTask {
     pub async fn run(self: Arc<Self>) {
         let cache = &self.registry.cache;
         let follower = cache.follow(|kind, _| kind == Kind::AlarmTarget);
+
         // A cache that still shows the past has targets that were deleted since.
         cache.passed(0).await;
         let changed = watch::Sender::new(());
         let mut started = HashSet::new();
         let mut workers = JoinSet::new();
+
         loop {
             follower.next().await;
             while workers.try_join_next().is_some() {}
@@ -51,6 +53,7 @@ impl AlarmsTask {
                 }
                 present.insert(uid);
             }
+
             started = present;
             changed.send_replace(());
         }
@@ -66,6 +69,7 @@ fn read_receiver(cache: &Cache, secret_name: &str) -> Result<(Receiver, i64), St
     else {
         return Err(format!("the Secret {key} is missing, or the API server lacks its key"));
     };
+
     let value = |name: &str| secret.data.get(name).map(|value| String::from_utf8_lossy(value).into_owned());
     let receiver = Receiver::read(|name| value(name).unwrap_or_default());
     receiver.map(|receiver| (receiver, revision)).map_err(|fault| format!("the Secret {key} is wrong: {fault}"))

@@ -79,24 +79,28 @@ pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut ta
     let cache = &registry.cache;
     let started = Instant::now();
     let now = || Moment { running: started.elapsed(), wall: Time::from_unix(registry.now().seconds, 0) };
+
     // The address of the plain port is loopback on every server.
     let address = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
     let mut view = TargetView::default();
     let mut kept_courier = None;
     let mut logged = String::new();
     let mut outage = OutageFile::read(&task.dir, &uid).await;
+
     while let Some(entry) = cache.get(Kind::AlarmTarget, &name).filter(|entry| entry.object.meta().uid == uid) {
         if entry.revision != view.revision && view.set_target(&task, &entry.object, entry.revision).is_none() {
             tracing::warn!(alarmtarget = name, "this API server cannot read the target, and sends nothing to it");
             let _ = targets.changed().await;
             continue;
         }
+
         view.follow_list();
         let target = &view.target;
         let courier = kept_courier.get_or_insert_with(|| {
             Courier::new(&identity.id, address, *grace, target, now()).with_outage(outage.alarms.clone())
         });
         outage.keep(courier.outage()).await;
+
         let receiver = read_receiver(cache, &target.spec.secret_name);
         let summaries = cache.replicas();
         let age_of = |id: &str| summaries.get(id).map(|seen| seen.at.elapsed());
@@ -110,6 +114,7 @@ pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut ta
             sender_summary: age_of(&target.status.sender),
             own_summary: age_of(&identity.id),
         });
+
         match (step, receiver) {
             (CourierStep::Wait(time), _) => view.wait(time, &mut targets).await,
             (CourierStep::Save(status), _) => {
@@ -129,6 +134,7 @@ pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut ta
             (CourierStep::Send(_), Err(_)) => {}
         }
     }
+
     outage.keep(&[]).await;
 }
 
@@ -146,6 +152,7 @@ async fn save(registry: &Registry, target: &AlarmTarget, status: &AlarmTargetSta
     if let Some(document) = object.as_document_mut() {
         set_status(document, serde_json::json!(status));
     }
+
     match write_unless_changed(registry, object, Verdict::put).await {
         Ok(true) => SaveOutcome::Stored,
         Ok(false) => SaveOutcome::Overtaken,

@@ -51,10 +51,12 @@ impl DirectoryController {
                     .get(&claim.copy_id())
                     .map_or(DirectoryFinding::Missing, |path| DirectoryFinding::Present(path)),
             };
+
             // The node may just have removed the directory, as the deletion demands.
             if finding == DirectoryFinding::Missing && claim.meta().deletion_timestamp.is_some() {
                 continue;
             }
+
             let next = next_state(claim, finding, users.get(&claim.key()).copied().unwrap_or(ClaimUsers::None));
             let waits = finding == DirectoryFinding::Missing
                 || (finding == DirectoryFinding::CannotTell && next.may_get_directory());
@@ -63,6 +65,7 @@ impl DirectoryController {
                 self.write(claim, next, finding).await?;
             }
         }
+
         Ok(is_settled)
     }
 
@@ -73,6 +76,7 @@ impl DirectoryController {
         if users.is_empty() {
             return users;
         }
+
         for entry in self.chain.registry.cache.pods_of(node) {
             for reference in &entry.outline.references {
                 let Reference::Claim(name) = reference else { continue };
@@ -83,6 +87,7 @@ impl DirectoryController {
                 }
             }
         }
+
         users
     }
 
@@ -114,6 +119,7 @@ impl DirectoryController {
         if !write_unless_changed(&self.chain.registry, next.into(), Verdict::put).await? || is_same_phase {
             return Ok(());
         }
+
         let node = seen.node().unwrap_or_default();
         let advice = "pods with this claim wait. If the disk cannot come back, delete the claim and restore its data";
         let what = match finding {

@@ -62,6 +62,7 @@ pub fn next_state(
         // Only the binding of a pod gives a claim its node. If that pod is gone, it has most likely run.
         Directory::Unknown => users != ClaimUsers::Waiting,
     };
+
     let mut next = claim.clone();
     match finding {
         DirectoryFinding::Present(path) => next.mark_found(path),
@@ -71,6 +72,7 @@ pub fn next_state(
         DirectoryFinding::CannotTell if had_directory => next.mark_made(),
         DirectoryFinding::Missing | DirectoryFinding::CannotTell => {}
     }
+
     next
 }
 
@@ -87,15 +89,18 @@ pub fn with_newer_copy(
 ) -> Option<PersistentVolumeClaim> {
     let (uid, epoch) = split_copy_id(id);
     let data = claim.data();
+
     // The entry of a still newer copy has raised `last_epoch` already.
     let is_covered = data.spares.iter().any(|it| it.role == Role::SetAside && it.epoch >= epoch);
     let is_newer = epoch > data.epoch && (epoch > data.last_epoch || is_covered);
     let is_known = data.spares.iter().any(|it| it.node == node && it.epoch == epoch);
     let fits = epoch <= MAX_EPOCH && data.spares.len() < MAX_SPARES;
+
     // The deletion of a claim would take the copy with it.
     if uid != claim.uid() || !is_newer || is_known || !fits || claim.meta().deletion_timestamp.is_some() {
         return None;
     }
+
     let mut next = claim.clone();
     next.change_data(|data| {
         data.last_epoch = data.last_epoch.max(epoch);
@@ -118,6 +123,7 @@ mod tests {
         let warned = with_newer_copy(&moved, "c", "5.uid", PATH).expect("newer");
         let mut deleted = moved.clone();
         deleted.meta_mut().deletion_timestamp = Some(minipod_proto::v1::Time::default());
+
         for (case, claim, id, last_epoch) in [
             ("an older copy", &warned, "uid", None),
             ("the present copy", &warned, "1.uid", None),
@@ -147,6 +153,7 @@ mod tests {
         let mut new = old.clone();
         old.place(Some("a"));
         new.bind("a");
+
         let used = next_state(&new, Present(PATH), ClaimUsers::None);
         let lost = next_state(&used, NodeGone, ClaimUsers::None);
         for (claim, finding, users, directory, is_lost) in [

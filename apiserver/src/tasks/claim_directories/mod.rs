@@ -110,6 +110,7 @@ impl Controller for DirectoryController {
             }
             return;
         }
+
         let [before, after] = [change.before, change.after].map(|state| state?.object.as_claim());
         if let Some(node) = after.and_then(PersistentVolumeClaim::node)
             && !before.zip(after).is_some_and(has_only_new_copies)
@@ -129,6 +130,7 @@ impl Controller for DirectoryController {
             }
             return Ok(TaskOutcome::DONE);
         }
+
         let claims = cache.claims_on(node);
         let reach = match facts {
             _ if claims.is_empty() => return Ok(TaskOutcome::DONE),

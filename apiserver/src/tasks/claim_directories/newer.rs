@@ -17,8 +17,10 @@ impl DirectoryController {
         if registry.cache.count(CLAIM) == 0 {
             return Ok(());
         }
+
         let mut paths = self.ask(node).await?;
         paths.retain(|id, _| split_copy_id(id).1 > 0);
+
         // These claims may be stale. They only select the directories, and the write decides again.
         let claims = if paths.is_empty() { Vec::new() } else { registry.cache.all(CLAIM) };
         let by_uid: HashMap<&str, _> = claims.iter().map(|entry| (&*entry.outline.uid, entry)).collect();
@@ -33,6 +35,7 @@ impl DirectoryController {
                 Ok(next.map_or(Verdict::Keep, Verdict::put))
             });
             written.await?;
+
             if is_written {
                 let message = format!(
                     "node {node} has newer data of this claim in {path}, from a move, promotion or restore that the \
@@ -44,6 +47,7 @@ impl DirectoryController {
                 self.chain.recorder.of_controlled(CLAIM, seen.meta(), ("Warning", "NewerCopyFound", message));
             }
         }
+
         Ok(())
     }
 }

@@ -26,6 +26,7 @@ pub(super) async fn serve(chain: &WriteChain, authority: &Authority, stored: &Ob
     if !request.awaits_built_in_signer() {
         return Ok(());
     }
+
     let spec = &request.value.spec;
     let mut status = stored.to_json()["status"].take();
     match check(spec) {
@@ -41,10 +42,12 @@ pub(super) async fn serve(chain: &WriteChain, authority: &Authority, stored: &Ob
             status["conditions"] = conditions.into_json();
         }
     }
+
     let mut answered = stored.clone();
     if let Some(document) = answered.as_document_mut() {
         set_status(document, status);
     }
+
     let write = WriteRequest::by_server(Operation::Update, Kind::CertificateSigningRequest);
     chain.update(&write.with_subresource(Subresource::Status), &stored.key(), &|_| Ok(answered.clone())).await.map(drop)
 }
@@ -58,14 +61,17 @@ fn check(spec: &CertificateSigningRequestSpec) -> Result<UserRequest, String> {
              token"
         ));
     }
+
     if let Some(usage) = usages.iter().find(|usage| *usage != CLIENT_USE && !OTHER_USES.contains(&usage.as_str())) {
         return Err(format!(
             "invalid usage for client certificate: {usage}: want only {CLIENT_USE:?} and {OTHER_USES:?}"
         ));
     }
+
     if !usages.iter().any(|usage| usage == CLIENT_USE) {
         return Err(format!("missing required usage for client certificate: want {CLIENT_USE:?} in spec.usages"));
     }
+
     UserRequest::parse(&base64::decode(spec.request()).unwrap_or_default())
         .map_err(|why| format!("spec.request: {why}"))
 }

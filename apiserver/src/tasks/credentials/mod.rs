@@ -82,12 +82,14 @@ impl Controller for CredentialController {
             Kind::Secret => Box::pin(token_secrets::serve(&self.chain, &pki, &entry.object)).await,
             _ => Box::pin(certificates::serve(&self.chain, &pki.authority, &entry.object)).await,
         };
+
         match written {
             // After a conflict, the newer state triggers the task again.
             Ok(()) | Err(ApiError::Stale { .. } | ApiError::NotFound { .. }) => {}
             Err(ApiError::Invalid(why)) => tracing::warn!(%kind, key, why, "the object cannot take its login"),
             Err(error) => return Err(error),
         }
+
         Ok(TaskOutcome::DONE)
     }
 }

@@ -69,6 +69,7 @@ fn filled(chain: &WriteChain, pki: &Pki, secret: &Secret, account: &ObjectMeta) 
         secret: Some(id(secret.meta())),
         ..Bound::default()
     };
+
     // A token that the author has brought stays, as in Kubernetes. But the copy of a token Secret gets its own token,
     // because the copied one ends with the original.
     let token = String::from_utf8_lossy(secret.data.get(SECRET_KEY).map_or(&[][..], |token| token));
@@ -78,6 +79,7 @@ fn filled(chain: &WriteChain, pki: &Pki, secret: &Secret, account: &ObjectMeta) 
         let token = chain.access.make_lasting_token(objects).map_err(|status| ApiError::Relayed(Box::new(status)))?;
         filled.data.insert(SECRET_KEY.to_owned(), token.into());
     }
+
     filled.data.insert("ca.crt".to_owned(), pki.authority.certificate().to_owned().into());
     filled.data.insert("namespace".to_owned(), account.namespace.clone().into());
     filled.meta_mut().annotations.insert(ACCOUNT_UID.to_owned(), account.uid.clone());

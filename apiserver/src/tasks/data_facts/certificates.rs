@@ -54,6 +54,7 @@ impl SecretReader {
             let ingresses = ingresses.iter().cloned().collect();
             (secret.clone(), CertificateRole::OfSite { secret, host: host.clone(), ingresses })
         });
+
         let served = table.rows.keys().filter_map(|key| key.strip_prefix(ROW_PREFIX));
         let of_users = served.map(|secret| (secret.to_owned(), CertificateRole::OfUser(secret.to_owned())));
         let mut all = Vec::new();
@@ -61,6 +62,7 @@ impl SecretReader {
             if self.known.contains_key(&key) {
                 continue;
             }
+
             let entry = cache.get(Kind::Secret, &key);
             let revision = entry.as_ref().map_or(0, |entry| entry.revision);
             let is_of_site = matches!(role, CertificateRole::OfSite { .. });
@@ -76,6 +78,7 @@ impl SecretReader {
             all.push(CertificateFacts { role, life: read.life, failure: read.failure.clone() });
             self.known.insert(key, read);
         }
+
         all
     }
 }
@@ -117,6 +120,7 @@ mod tests {
             let (life, reason) = read_secret("n/s", Some(&secret.into()), is_of_site);
             assert_eq!((life.is_some_and(|life| life.start_s < life.end_s), reason.as_deref()), (has_life, want));
         }
+
         assert!(read_secret("n/s", None, true).1.is_some() && read_secret("n/s", None, false).1.is_none());
     }
 }

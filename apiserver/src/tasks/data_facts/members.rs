@@ -8,6 +8,7 @@ use minipod_proto::v1::{StoreMember, Time};
 pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Time) -> Vec<StoreMemberFacts> {
     // A silent address of an etcd that no member has announced has no id. It stands for a member that was not asked.
     let mut nameless = report.iter().filter(|member| member.id == 0);
+
     // Without a leader, as in an election, the members that answer are not the cause.
     let has_leader = report.iter().filter_map(|member| member.status.as_ref()).any(|status| status.leader_id != 0);
     let mut all = Vec::new();
@@ -19,6 +20,7 @@ pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Ti
             Some(status) => (has_leader && status.leader_id == 0).then(|| "it knows no leader".to_owned()),
             None => Some(asked.problem.clone()).filter(|problem| !problem.is_empty() && problem != OLDER),
         };
+
         let known = before.iter().find(|known| known.name == name).and_then(|known| known.absence.as_ref());
         all.push(StoreMemberFacts {
             absence: DatedFailure::after(known, reason, now),
@@ -26,6 +28,7 @@ pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Ti
             is_voter: !member.is_learner,
         });
     }
+
     if all.iter().all(|member| member.absence.is_none()) { Vec::new() } else { all }
 }
 

@@ -71,9 +71,11 @@ impl DataFactsTask {
             sleep(pause).await;
             let cache = &self.registry.cache;
             let own = self.sessions.identity();
+
             // Each member of an embedded store is an API server, and one that can write its summary works.
             let count = self.members.own_count().await;
             let is_complete = cache.trouble().is_none() && count == Some(others_running(own, cache).len() + 1);
+
             // The feed's state says that no member answers.
             let report = if is_complete { Vec::new() } else { self.members.report().await.unwrap_or_default() };
             let statuses = self.members.statuses().await;

@@ -63,6 +63,7 @@ fn of_other(seen: &ReplicaSeen, before: &[ApiServerFacts], now: Time) -> ApiServ
             .clone()
             .map(|failure| DatedFailure { since: Time::from_unix(failure.since_s, 0), reason: failure.reason })
     });
+
     let arrived_ms = now.unix_ms() - i64::try_from(seen.at.elapsed().as_millis()).unwrap_or(0);
     // A server of an earlier release writes no time.
     let ahead_seconds = if seen.written_ms == 0 { 0 } else { seen.written_ms.saturating_sub(arrived_ms) / 1_000 };

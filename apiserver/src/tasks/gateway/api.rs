@@ -52,6 +52,7 @@ impl GatewayApi {
         let old = self.all.remove(&source).map(|old| old.object);
         let Some(entry) = entry else { return old.is_some() };
         let new = ApiObject::of(source.kind, &entry.object.peek());
+
         // The old spec has the result of the check of its patterns, which is slow.
         let (object, has_changed) = match old.filter(|old| old.uid == new.uid && old.generation == new.generation) {
             Some(mut old) => {
@@ -125,6 +126,7 @@ impl GatewayApi {
                 writes.push(GatewayWrite::Status(Arc::clone(&known.entry), json!(status).into()));
             }
         }
+
         writes
     }
 
@@ -138,6 +140,7 @@ impl GatewayApi {
             let start = InnerPorts::after(ports.filter_map(|port| port.port().try_into().ok()));
             Some(start.next(&self.outcome)).filter(|next| !next.is_empty())?
         };
+
         let new_meta =
             || ObjectMeta { namespace: NAMESPACE.to_owned(), name: PORTS.to_owned(), ..ObjectMeta::default() };
         let metadata = Some(self.inner_ports_meta.clone().unwrap_or_else(new_meta));
@@ -162,10 +165,12 @@ impl GatewayApi {
         let key = key_for(&object.source);
         let kinds = [Kind::Service, Kind::EndpointSlice];
         let parts = kinds.map(|kind| cache.get(kind, &key));
+
         // The garbage collector handles the parts of a Gateway that is being deleted.
         if meta.deletion_timestamp.is_some() {
             return None;
         }
+
         let gateway = self.outcome.gateways.get(&object.source);
         if let Some(gateway) = gateway.filter(|gateway| gateway.is_accepted()) {
             let [service, slice] = parts.each_ref().map(|part| part.as_ref()?.object.as_document());
@@ -180,12 +185,14 @@ impl GatewayApi {
             }
             return Some(status.next_of_gateway(object, gateway, plan.addresses, now));
         }
+
         // The Service stays until another controller has the Gateway, so that a slip does not give its address away.
         let is_orphan = self.controller_of(object).is_none_or(|controller| controller == CONTROLLER);
         let [service, slice] = parts;
         let needless = service.filter(|_| !is_orphan).into_iter().chain(slice);
         let own = needless.filter(|part| service::belongs_to(part.object.meta(), &object.uid));
         writes.extend(own.map(|part| GatewayWrite::Delete { part, gateway: Arc::clone(entry) }));
+
         match gateway {
             Some(gateway) => Some(status.next_of_gateway(object, gateway, Ok(Vec::new()), now)),
             None => {

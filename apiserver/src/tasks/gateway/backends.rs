@@ -39,6 +39,7 @@ fn resolve(builder: &mut TableBuilder, cache: &Cache, network: &Network, backend
     let endpoints = ServiceEndpoints { service: service.as_ref(), slices: &slices, network };
     let namespace = key.split('/').next().unwrap_or_default();
     let mut holders = Holders { cache, namespace, checked: HashMap::new(), has_all: false };
+
     for backend in backends {
         let mut addresses = Vec::new();
         let (row, note) = endpoints.resolve(backend, &mut |address, pod| {
@@ -80,6 +81,7 @@ impl Holders<'_> {
                 self.has_all = true;
             }
         }
+
         self.checked.get(&address).copied().unwrap_or(Holder::Nobody)
     }
 }

@@ -55,12 +55,14 @@ impl Ingresses {
         let old = self.all.remove(key);
         let Some(entry) = entry else { return builder.set_ingress(key, None) };
         let old = old.filter(|old| old.entry.outline.uid == entry.outline.uid);
+
         // Not `entry.typed()`: the entry stays in `all`, and would keep the parsed content in memory.
         let meta = entry.object.meta();
         let content = ParsedContent::<minipod_api_types::Ingress>::of(&entry.object);
         let class = content.value.spec.class(meta).map(str::to_owned);
         let is_ours = self.classes.serves(class.as_deref());
         let mut status = IngressStatusRecord::read(&entry, &content.value, old.as_ref().map(|old| &old.status));
+
         if has_new_classes || old.as_ref().is_none_or(|old| !has_same_meaning(&old.entry.object, &entry.object)) {
             status.was_ours |= is_ours;
             // An Ingress that an earlier release has stored closes no path.
@@ -69,6 +71,7 @@ impl Ingresses {
             let read = || Ingress::new(meta, &content, &self.classes);
             builder.set_ingress(key, missing.map(|class| read().into_orphan(class)).or_else(|| is_ours.then(read)));
         }
+
         self.all.insert(key.to_owned(), KnownIngress { entry, class, status });
         self.unchecked.insert(key.to_owned());
     }

@@ -70,6 +70,7 @@ async fn create_class(chain: &WriteChain) {
         }
         cache.passed(revision).await;
     }
+
     if !cache.has(Kind::IngressClass, minipod_routing::CLASS) {
         let create = || chain.create_if_missing(built_in_ingress_class(false));
         retry("the IngressClass minipod is not there yet", create).await;
@@ -83,6 +84,7 @@ async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
     let idle = registry
         .cache
         .follow(|kind, _| matches!(kind, Kind::Ingress | Kind::IngressClass | Kind::ConfigMap | Kind::Custom));
+
     // Until the first Ingress or Gateway, the changes of pods and nodes do not even wake this task.
     let mut busy: Option<Arc<Follower>> = None;
     loop {
@@ -106,6 +108,7 @@ async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
         if !state.has_work() {
             continue;
         }
+
         let work = state.round(chain, outputs).await;
         // The pause is at least as long as the work, so the task takes at most half of a core.
         tokio::time::sleep(work.max(SETTLE)).await;

@@ -47,10 +47,12 @@ impl Facts {
         let listens =
             is_chosen && node.is_ready() && status.gateway.as_ref().is_some_and(|gateway| !gateway.ports.is_empty());
         let listed = node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| listens);
+
         // A node must not lead the Gateways' clients to an address outside of its own pod range.
         let is_own = |address: &Ipv4Addr| {
             Range::try_from(node.spec().pod_cidr.clone()).is_ok_and(|range| range.0.contains(&IpAddr::V4(*address)))
         };
+
         let gateway = status.gateway.as_ref().and_then(|gateway| gateway.address.parse().ok());
         let gateway = gateway.filter(|address| is_chosen && is_own(address)).map(|address| (address, node.is_ready()));
         let has_service_ports = node.declares(features::GATEWAY_SERVICE);
@@ -79,6 +81,7 @@ impl Nodes {
             let object = entry.object.peek();
             Some(Facts::of(object.as_node()?, self.choice.selects(&object.meta().labels)))
         });
+
         let absent = Facts::default();
         let old = self.all.remove(name);
         let before = old.as_ref().unwrap_or(&absent);

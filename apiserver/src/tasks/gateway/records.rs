@@ -80,6 +80,7 @@ impl StoredHosts {
             let created = chain.create(&request, with(meta).into()).await?;
             return Ok(created.resource_version().parse().ok());
         }
+
         // The write chain would record an owner for each host. That would double the size, and make an administrator's
         // server-side apply conflict.
         let key = format!("{NAMESPACE}/{HOSTS}");

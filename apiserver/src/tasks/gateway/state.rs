@@ -119,6 +119,7 @@ impl GatewayState {
             self.ingresses.load_classes(cache, &mut self.builder).await;
             self.stale.settings = true;
         }
+
         if changes.is_none() {
             self.locked = cache.locked();
             // The records come first. With older Ingresses, a plan would end the record of a new one.
@@ -127,6 +128,7 @@ impl GatewayState {
             self.ingresses.reload(cache, &mut self.builder).await;
             self.api.reload(cache);
         }
+
         let was_active = self.is_active;
         if self.has_work() {
             self.is_active = self.builder.has_ingresses() || self.api.has_gateways();
@@ -152,6 +154,7 @@ impl GatewayState {
         if matches!(kind, Kind::Service | Kind::Secret | Kind::ConfigMap) {
             self.builder.note_object(kind, &entry.key);
         }
+
         match kind {
             Kind::Custom => {
                 let Some(source) = Source::of_stored_key(&entry.key) else { return };
@@ -256,30 +259,36 @@ impl GatewayState {
         if self.certificates_due.take_if(|due| *due <= start).is_some() {
             self.builder.mark_all_stale();
         }
+
         if std::mem::take(&mut self.stale.settings) {
             let foreign_addresses = address_pool::closed_to_gateway(cache).into_iter().map(IpAddr::V4).collect();
             let has_hsts_default = self.ingresses.has_hsts_default;
             self.builder.set_settings(Settings { foreign_addresses, has_hsts_default, ..self.settings.clone() });
             self.stale.hosts = true;
         }
+
         if self.builder.has_stale_gateways() {
             self.api.decide(cache, &mut self.builder, &mut objects_in(cache), now_s);
             self.stale.api_writes = true;
         }
+
         if self.stale.hosts || self.builder.has_new_claims() || self.hosts_due.is_some_and(|due| due <= start) {
             let Some(waited) = self.store_hosts(chain, timers).await else { return Duration::ZERO };
             start += waited;
             (self.stale.hosts, self.stale.places) = (false, true);
         }
+
         let next_s = self.builder.decide(&mut objects_in(cache), now_s);
         self.certificates_due =
             self.certificates_due.into_iter().chain(next_s.map(|next_s| due_at(next_s, now_s))).min();
+
         // A server that has just joined lacks the key for Secrets. Its agents keep their last table meanwhile.
         // If the key has come or gone during this round, the builder may lack Secrets, and a new list follows.
         if cache.check_locked(&self.locked).is_ok() && !self.needs_locked_secret() {
             backends::refresh(&mut self.builder, cache, &self.network).await;
             self.publish(chain, outputs);
         }
+
         start.elapsed()
     }
 
@@ -341,6 +350,7 @@ impl GatewayState {
             self.addresses = moving.map_or_else(|| self.nodes.listed(), |moving| vec![moving.to_string()]);
             self.ingresses.set_addresses(&self.addresses, &self.ports);
         }
+
         let mut update = TableUpdate::default();
         outputs.tables.send_if_modified(|table| {
             let is_first = table.is_none();
@@ -348,6 +358,7 @@ impl GatewayState {
             update = self.builder.publish(Arc::make_mut(table.get_or_insert_default()));
             is_first || update.has_news
         });
+
         let mut needs_api_writes = stale.places || stale.api_writes;
         for (key, news) in update.sources {
             let source = Source::parse(&key);
@@ -357,6 +368,7 @@ impl GatewayState {
             }
             self.ingresses.check_status(key);
         }
+
         outputs.statuses.set(self.ingresses.status_writes(&self.builder));
         if needs_api_writes {
             if let Some(table) = &*outputs.tables.borrow() {

@@ -38,11 +38,13 @@ impl IngressStatusRecord {
         let is_ours = |owner: &Json| {
             owner["manager"] == MANAGER && owner.pointer("/fieldsV1/f:status/f:loadBalancer/f:ingress").is_some()
         };
+
         let record = &ingress.object.meta().managed_fields_json;
         let is_written_by_us = (!record.is_empty()).then(|| {
             record.contains(MANAGER)
                 && serde_json::from_str::<Vec<Json>>(record).is_ok_and(|all| all.iter().any(is_ours))
         });
+
         let was_emptied = list.is_empty() && before.is_some_and(|before| before.digest != digest(&[]));
         IngressStatusRecord {
             digest: digest(list),

@@ -47,6 +47,7 @@ pub(super) async fn run(chain: &WriteChain, wanted: &WantedWrites) {
                 other => due.push((index, other.map(|(_, failure)| failure.pauses))),
             }
         }
+
         let attempts = stream::iter(0..due.len()).map(|at| writes[due[at].0].perform(chain));
         let results: Vec<_> = attempts.buffered(CONCURRENT_WRITES).collect().await;
         for ((index, pauses), result) in due.into_iter().zip(results) {
@@ -56,6 +57,7 @@ pub(super) async fn run(chain: &WriteChain, wanted: &WantedWrites) {
                 pauses.unwrap_or_else(|| Backoff::new(Duration::from_millis(100), Duration::from_secs(30)));
             failures.insert(subjects[index].clone(), Failure { due: Instant::now() + pauses.next_wait(), pauses });
         }
+
         let next = failures.values().map(|failure| failure.due).min();
         // Both arms are cancel safe.
         tokio::select! {

@@ -115,12 +115,14 @@ async fn set_status(chain: &WriteChain, entry: &CachedObject, status: &Json) -> 
     if !is_current(chain, entry) {
         return Ok(());
     }
+
     let mut new = Object::clone(&entry.object);
     if let Some(document) = new.as_document_mut() {
         let mut fields = document.fields().unwrap_or_default();
         fields.insert("status".to_owned(), status.clone());
         document.set_content(fields.into());
     }
+
     let request = WriteRequest::by_server(Operation::Update, chain.extensions.resource_of(kind, &entry.key));
     let request = WriteRequest { field_manager: MANAGER, ..request.with_subresource(Subresource::Status) };
     unless_outdated(chain.update(&request, &entry.key, &|_| Ok(new.clone())).await)

@@ -90,6 +90,7 @@ impl Controller for NamespaceController {
         {
             lock(&self.pause).note_deletion(change.kind, &changed.key, Instant::now());
         }
+
         if Self::follows(change.kind) {
             // The task's own writes of the status must not trigger it.
             if is_held(change.before) != is_held(change.after) {
@@ -97,6 +98,7 @@ impl Controller for NamespaceController {
             }
             return;
         }
+
         let mut parts = changed.key.split('/');
         let definition = parts.next().zip(parts.next()).filter(|_| change.kind == Kind::Custom);
         let definition =
@@ -118,6 +120,7 @@ impl Controller for NamespaceController {
             }
             return empty(&self.chain, *kind, &marked).await;
         }
+
         if *kind == Kind::CustomResourceDefinition {
             waiting_definitions::retry(&self.chain, name).await;
         }
@@ -191,8 +194,10 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
     chain.registry.cache.reach(marked.revision).await?;
     let deleted = delete_contents(chain, kind, marked).await;
     chain.registry.catch_up().await?;
+
     let mut left = contents(&chain.registry.cache, kind, &marked.key)?;
     let mut outcome = TaskOutcome::Waiting;
+
     // Without the controllers, no garbage collector of minipod would remove the dependents.
     if left.is_empty()
         && kind == Kind::CustomResourceDefinition
@@ -204,6 +209,7 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
         let Some(dependents) = cache.owned_where(needs_it) else { return Ok(outcome) };
         left = dependents;
     }
+
     let is_in_use = !left.is_empty() || (kind == Kind::Namespace && chain.registry.cache.namespace_in_use(&marked.key));
     let mut remains = Remains::default();
     left.iter().for_each(|entry| remains.add(entry.object.stored_kind(), &entry.key, entry.object.peek_head().meta()));

@@ -55,6 +55,7 @@ mod tests {
     fn a_namespace_waits_while_a_client_deletes_but_at_most_five_seconds() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
+
         // The kind of the further deletions, their number, and the end of the pause. They come every 900 ms.
         for (kind, count, end_ms) in [
             (Kind::Secret, 0, 1_000),
@@ -68,9 +69,11 @@ mod tests {
             for number in 1..=count {
                 pause.note_deletion(kind, "a", at(number * 900));
             }
+
             assert_eq!(pause.waits_until("other", start), None);
             assert_eq!(pause.waits_until("team", at(end_ms - 1)), Some(at(end_ms)), "{kind} {count}");
             assert_eq!(pause.waits_until("team", at(end_ms)), None, "{kind} {count}");
+
             pause.note_deletion(Kind::Secret, "team/a", at(end_ms));
             assert_eq!(pause.waits_until("team", at(end_ms)), None, "the emptying must not delay itself");
         }

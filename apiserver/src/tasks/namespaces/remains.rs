@@ -60,11 +60,13 @@ impl Remains {
                     "" => conditions.set("Terminating", "False", "InstanceDeletionCompleted", "removed all instances"),
                     _ => conditions.set("Terminating", "True", "InstanceDeletionInProgress", &message),
                 }
+
                 json["status"]["conditions"] = conditions.into_json();
                 definition.set_content(json);
             }
             _ => {}
         }
+
         (new != *old).then_some(new)
     }
 
@@ -73,16 +75,19 @@ impl Remains {
         if let Some(spec) = namespace.spec.as_mut().filter(|_| self.kinds.is_empty()) {
             spec.finalizers.retain(|name| name != NAMESPACE_CONTENTS);
         }
+
         let status = namespace.status.get_or_insert_default();
         let old = status.conditions.clone();
         status.conditions.retain(|condition| CONDITIONS.iter().all(|row| row.kind != condition.r#type));
         let problems =
             [None, None, self.failure.clone(), self.kinds_message(), self.finalizers_message(" in the namespace")];
+
         for (row, problem) in CONDITIONS.iter().zip(problems) {
             let (state, reason, message) = match problem {
                 Some(message) => ("True", row.bad_reason, message),
                 None => ("False", row.good_reason, row.good_message.to_owned()),
             };
+
             let before = old.iter().find(|condition| condition.r#type == row.kind && condition.status == state);
             status.conditions.push(NamespaceCondition {
                 r#type: row.kind.to_owned(),

@@ -67,6 +67,7 @@ impl Inputs {
         if wishes.hosts.is_empty() {
             return Ok(None);
         }
+
         let data = config_map(cache, SETTINGS).data;
         let credentials = credentials(cache);
         let settings =

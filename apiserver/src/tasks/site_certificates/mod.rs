@@ -59,6 +59,7 @@ pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables
     while wishes.hosts.is_empty() && secrets::candidates(&cache).is_empty() {
         wishes = Wishes::next(&mut tables, Some(&wishes)).await;
     }
+
     let follower = cache.follow(|kind, _| matches!(kind, Kind::Secret | Kind::ConfigMap | Kind::Ingress));
     let mut keeper = Keeper {
         chain,
@@ -68,6 +69,7 @@ pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables
         paused: HashMap::new(),
         warned: BTreeSet::new(),
     };
+
     loop {
         let sleep = Box::pin(keeper.work(&wishes, &*lead)).await;
         // All arms are cancel safe.
@@ -198,6 +200,7 @@ impl Keeper {
             let key = format!("{NAMESPACE}/{SETTINGS}");
             plan.warnings.insert(Warning { kind: Kind::ConfigMap, key, reason: "InvalidSetting", message });
         }
+
         let unused = self.secrets.hosts().filter(|host| !wishes.hosts.contains_key(*host));
         for host in wishes.hosts.keys().map(String::as_str).chain(unused) {
             let ingresses = wishes.hosts.get(host);
@@ -211,14 +214,17 @@ impl Keeper {
                     continue;
                 }
             };
+
             if self.paused.contains_key(host) || self.orders.has(host) {
                 continue;
             }
+
             let step = match (inputs.filter(|_| ingresses.is_some()), &own) {
                 (Some(inputs), _) => inputs.situation(now).decide(own.as_ref().map(|own| &own.record)),
                 (None, Some(own)) => retire(&own.record, minipod_clock::Timers::now()),
                 (None, None) => continue,
             };
+
             let site = || Site { host: host.to_owned(), ingresses: ingresses.cloned().unwrap_or_default() };
             match (step, own) {
                 (Step::Wait(time), _) => plan.wake = Some(time.min(plan.wake.unwrap_or(time))),
@@ -226,6 +232,7 @@ impl Keeper {
                 (step, own) => plan.writes.push((site(), own, step)),
             }
         }
+
         plan
     }
 }

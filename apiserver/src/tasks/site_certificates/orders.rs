@@ -119,6 +119,7 @@ impl Attempt {
             Some(problem) => tracing::warn!(host, problem, "the host has got no certificate by ACME"),
             None => tracing::info!(host, "the host has got a certificate by ACME"),
         }
+
         self.write(record).await
     }
 

@@ -76,6 +76,7 @@ impl Secrets {
             let read = known.unwrap_or_else(|| (entry.revision, Own::read(&entry.object.peek()).map(Arc::new)));
             self.read.insert(name_of(&entry).to_owned(), read);
         }
+
         let ingresses = in_namespace(cache, Kind::Ingress);
         let entries =
             ingresses.iter().filter_map(|entry| entry.typed::<Ingress>()).flat_map(|ingress| &ingress.spec.tls);

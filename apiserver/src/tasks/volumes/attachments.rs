@@ -72,6 +72,7 @@ impl Controller for AttachmentController {
         if change.before.and(change.after).is_some_and(|entry| entry.is_routine) || !concerns_storage(change.last) {
             return;
         }
+
         let [old, new] = [change.before, change.after].map(|state| state.map(|entry| entry.object.peek()));
         if change.kind == Kind::Node {
             let name = &change.last.key;
@@ -81,6 +82,7 @@ impl Controller for AttachmentController {
                 None => deleted_nodes.note_deletion(name, Instant::now()),
             }
         }
+
         let registry = &self.chain.registry;
         let states = (old.as_deref(), new.as_deref());
         let tasks = attachments::attachment_tasks_after(states, &registry.storage_index(), &*registry.cache);
@@ -131,6 +133,7 @@ impl AttachmentController {
                 None => result = result.and(detach(&self.chain.registry, step).await),
             }
         }
+
         if !plan.attach.is_empty() {
             result = result.and(self.attach(handle).await);
         }
@@ -144,6 +147,7 @@ impl AttachmentController {
         let read = registry.storage.get_many(vec![keys::ATTACHMENTS.into()]).await?;
         let mut last_revision = read.into_iter().flatten().next().map_or(0, |item| item.revision);
         registry.catch_up().await?;
+
         let mut result = Ok(());
         for attachment in self.plan(handle).attach {
             let name = attachment.key();
@@ -154,6 +158,7 @@ impl AttachmentController {
                     continue;
                 }
             };
+
             let key = keys::object(kind, &name);
             let guards = vec![Guard::new(keys::ATTACHMENTS, last_revision), Guard::new(key.clone(), 0)];
             let writes = vec![KeyWrite::Put(keys::ATTACHMENTS.into(), Vec::new()), KeyWrite::Put(key, value)];
@@ -164,6 +169,7 @@ impl AttachmentController {
                 }
             }
         }
+
         result
     }
 }

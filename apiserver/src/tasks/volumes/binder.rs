@@ -76,6 +76,7 @@ impl Controller for VolumeBindingController {
         if turn.is_some() {
             plan = self.plan(task);
         }
+
         self.reporter.report(&self.chain.recorder, task, plan.notice);
         let registry = &self.chain.registry;
         match plan.step {
@@ -89,6 +90,7 @@ impl Controller for VolumeBindingController {
             }
             None => {}
         }
+
         Ok(TaskOutcome::DONE)
     }
 }

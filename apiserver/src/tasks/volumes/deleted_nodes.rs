@@ -56,6 +56,7 @@ mod tests {
         nodes.note_state("silent", true);
         nodes.note_state("silent", false);
         assert_eq!([false, true].map(|is_gone| nodes.writes_until("ready", is_gone, start)), [None, end]);
+
         nodes.note_deletion("ready", start);
         nodes.note_deletion("silent", start);
         for (now, until) in [(start, end), (start + TIME_TO_END / 2, end), (start + TIME_TO_END, None)] {

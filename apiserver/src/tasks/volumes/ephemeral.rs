@@ -104,6 +104,7 @@ impl Controller for EphemeralClaimController {
                 }
             }
         }
+
         self.reporter.report(&self.chain.recorder, key, notices);
         Ok(outcome)
     }

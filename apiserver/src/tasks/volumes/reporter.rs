@@ -26,6 +26,7 @@ impl<Key: Clone + Ord> NoticeReporter<Key> {
             let meta = ObjectMeta { namespace, name, uid, ..ObjectMeta::default() };
             recorder.of_controlled(kind, &meta, (severity, reason, message));
         }
+
         if !present.is_empty() {
             reported.insert(task.clone(), present);
         }

@@ -164,6 +164,7 @@ impl Ledger {
         if self.not_ready && !charge.names_node {
             return Err(Refusal::Unschedulable("it is not ready"));
         }
+
         self.has_room(None, charge).map_err(|(short, _)| Refusal::NoFit(short))
     }
 
@@ -185,6 +186,7 @@ impl Ledger {
                 shortfalls.push(resources::Shortfall { resource: name.to_owned(), requested, free }.to_string());
             }
         }
+
         let new_ports = after.ports.iter().filter(|port| before.is_none_or(|before| !before.ports.contains(port)));
         shortfalls.extend(new_ports.filter_map(|port| self.collision(port)));
         if shortfalls.is_empty() { Ok(()) } else { Err((shortfalls.join(", "), never_fits)) }
@@ -226,6 +228,7 @@ impl Ledger {
         if by == 0 {
             return;
         }
+
         match self.used.get_mut(name) {
             Some(value) => {
                 *value = value.saturating_add(by);
@@ -255,6 +258,7 @@ mod tests {
             used: [("cpu".to_owned(), 3000), ("memory".to_owned(), 150)].into(),
             ..Ledger::default()
         };
+
         let charge = |cpu_milli, memory_bytes| Charge {
             uid: "u".into(),
             requests: Resources { cpu_milli, memory_bytes, pods: 1, ..Resources::default() },
@@ -263,6 +267,7 @@ mod tests {
             names_node: false,
         };
         let before = charge(1000, 50);
+
         for ((cpu, memory), want) in [
             ((2000, 50), Ok(())),
             ((500, 20), Ok(())),

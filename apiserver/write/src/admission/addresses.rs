@@ -40,6 +40,7 @@ pub async fn assign(
     let mut exposure = Exposure::with_spec(new.maybe_without_text(), spec);
     let mut old_exposure = Exposure::default();
     let mut before = BTreeSet::new();
+
     if let Some(old) = old {
         let stored = old.typed::<Service>().spec;
         old_exposure = Exposure::with_spec(old.maybe_without_text(), &stored);
@@ -51,6 +52,7 @@ pub async fn assign(
             exposure = Exposure::with_spec(new.maybe_without_text(), spec);
         }
     }
+
     notes::add(|notes| notes.warnings.extend(service_traffic::warnings(new.meta(), &content)));
     let mut spec = content.value.spec;
     exposure::check(registry, &old_exposure, &exposure)?;
@@ -62,6 +64,7 @@ pub async fn assign(
     spec.cluster_ip = cluster_ip(registry, &exposure.key, &spec, &own).await?;
     assign_ports(registry, &exposure, new.meta(), &mut spec, &own).await?;
     new.edit_content(|content| copy_addresses(&spec, &mut content["spec"]));
+
     // Only the API server writes this record.
     let added_at = old.and_then(|_| exposure.added_at(&old_exposure, registry.now().unix_ms()));
     let annotations = &mut new.meta_mut().annotations;
@@ -175,6 +178,7 @@ async fn choose_cluster_ip(registry: &Registry, settings: Settings) -> Result<u3
     if let Some(free) = choose_free(registry, AddressSpace::ClusterIps(&own), |_| false).await? {
         return Ok(free);
     }
+
     let FurtherAddresses { ranges, withheld } = FurtherAddresses::read(registry, settings).await?;
     let is_withheld = |number: u32| withheld.contains(&Ipv4Addr::from_bits(number));
     if let Some(free) = choose_free(registry, AddressSpace::ClusterIps(&ranges), is_withheld).await? {
@@ -196,6 +200,7 @@ async fn check_cluster_ip(registry: &Registry, settings: Settings, requested: &s
             return Err(ApiError::invalid([Problem::invalid(field, requested, why)]));
         }
     }
+
     check_free(registry, AddressSpace::ClusterIps(&ranges), field, requested).await
 }
 
@@ -219,6 +224,7 @@ async fn assign_ports(
             _ => return Err(ApiError::invalid([Problem::forbidden(field, "want none, or the type NodePort")])),
         }
     }
+
     match spec.health_check_node_port {
         _ if !gets_health_port(meta, spec) => {}
         0 => spec.health_check_node_port = choose_node_port(registry, exposure, &mut taken).await?,
@@ -290,6 +296,7 @@ async fn check_free(
         let wanted: Vec<String> = space.ranges().iter().map(shown).collect();
         return Err(wrong(format!("is not in the valid range: want {}", wanted.join(", or "))));
     };
+
     match registry.storage.get(keys::service_address(&space.text(number))).await?.0 {
         Some(holder) => {
             let holder = String::from_utf8_lossy(&holder.value);
@@ -316,6 +323,7 @@ async fn choose_free(
             }
         }
     }
+
     Ok(None)
 }
 

@@ -52,6 +52,7 @@ fn check_external_ips(
     let before = old.map(exposure).unwrap_or_default();
     let after = exposure(new);
     let has_new_port = after.ports.iter().any(|port| !before.ports.contains(port));
+
     for ip in after.external_ips().filter(|ip| has_new_port || !before.places.contains(&Place::Address(*ip))) {
         let namespace = new.meta().namespace.clone();
         let name = ip.to_string();
@@ -59,5 +60,6 @@ fn check_external_ips(
         let checked = access.check(user, &[right]);
         checked.map_err(|denied| ApiError::Forbidden(format!("spec.externalIPs: {}", denied.message())))?;
     }
+
     Ok(())
 }

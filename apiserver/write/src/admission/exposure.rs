@@ -29,6 +29,7 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
     if new.external_ips().next().is_none() {
         return problems;
     }
+
     let settings = registry.settings.get();
     let servers = server_ports(registry);
     let further = further_ranges(&*registry.cache, settings.pods.addresses());
@@ -47,6 +48,7 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
             IpAddr::V6(_) => None,
         };
         problems.extend(range.map(|range| format!("spec.externalIPs: found {ip}: want an address outside of {range}")));
+
         for port in new.ports.iter().filter(|port| port.protocol == "TCP") {
             let is_of_server = |server: &SocketAddr| server.ip() == ip && u64::from(server.port()) == port.number;
             if servers.iter().any(is_of_server) && !old.wants(place, port) {
@@ -57,6 +59,7 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
             }
         }
     }
+
     problems
 }
 
@@ -70,9 +73,11 @@ pub(super) fn outer_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
         let addresses = object.as_node().into_iter().flat_map(|node| &node.status().addresses);
         all.extend(addresses.filter_map(|address| address.address.parse::<IpAddr>().ok()));
     }
+
     for service in cache.exposed_services() {
         all.extend(outer_addresses_of(&service));
     }
+
     let pool = exposure::pool(cache);
     let of_pool = pool.addresses.into_iter().chain(pool.classes).chain(pool.gateway).chain(pool.api);
     all.into_iter().filter_map(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None }).chain(of_pool).collect()
@@ -107,6 +112,7 @@ fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Ve
             ));
         }
     }
+
     let added: Vec<_> = new.node_ports.iter().filter(|port| !old.node_ports.contains(port)).collect();
     let others = exposure::others_with_ports(&*registry.cache, &new.key, added.iter().map(|port| port.number));
     for port in added {
@@ -120,6 +126,7 @@ fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Ve
             ));
         }
     }
+
     problems
 }
 

@@ -34,10 +34,12 @@ impl Injectors {
         if sidecars::KINDS.into_iter().all(|kind| cache.count(kind) == 0) {
             return Ok(());
         }
+
         // The namespace may be a moment old, and its labels decide.
         if !cache.has(Kind::Namespace, pod.namespace()) {
             Box::pin(registry.catch_up()).await?;
         }
+
         let mut objects = ClusterView::list(cache, Kind::ClusterSidecar, "");
         objects.extend(ClusterView::list(cache, Kind::Sidecar, pod.namespace()));
         sort_by_precedence(&mut objects);
@@ -46,6 +48,7 @@ impl Injectors {
                 notes::add(|notes| notes.warnings.push(warning));
             }
         }
+
         Ok(())
     }
 
@@ -58,6 +61,7 @@ impl Injectors {
             Some(_) => {}
             None => known.retain(|(kind, key), _| cache.has(*kind, key)),
         }
+
         let injector = Arc::new(Injector::of(&Sidecar::read(object.as_document()?)?));
         known.insert(key, (resource_version.clone(), Arc::clone(&injector)));
         Some(injector)
@@ -71,6 +75,7 @@ pub(crate) fn take_changes(version: &mut PodHelper, pod: &Pod) {
         let restart_policy = "Always".to_owned();
         version.container = Some(Container { restart_policy, restart_policy_rules: Vec::new(), ..changed.clone() });
     }
+
     for volume in &mut version.volumes {
         let changed = spec.volumes.iter().find(|other| other.name == volume.name);
         if let Some(changed) = changed.filter(|changed| minipod_proto::claims::of_volume(pod, changed).is_none()) {
@@ -90,6 +95,7 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
     if pod.spec().helpers.is_empty() {
         return Ok(());
     }
+
     helpers::hide(pod);
     let spec = pod.spec();
     let debug: Vec<Container> = spec.ephemeral_containers.iter().map(|debug| debug.as_container()).collect();
@@ -100,6 +106,7 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
             if helper.run_name == *name || helper.previous_run_name == *name {
                 return Err(ApiError::Invalid(format!("spec: container {name:?}: want another name, {source} has it")));
             }
+
             let is_of_helper = |name: &&String| helper.volumes.iter().any(|volume| volume.name == **name);
             if let Some(volume) = used_volumes(container).find(is_of_helper) {
                 return Err(ApiError::Invalid(format!(
@@ -108,6 +115,7 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
             }
         }
     }
+
     helpers::show(pod);
     Ok(())
 }
@@ -132,6 +140,7 @@ pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result
             }
         }
     }
+
     set(new, old.spec().helpers.clone())
 }
 

@@ -25,6 +25,7 @@ pub fn admit(cache: &Cache, new: &mut ObjectDraft, is_dry_run: bool) {
     if !classes.serves(content.value.spec.class(new.meta())) {
         return;
     }
+
     let written = Ingress::new(new.meta(), &content, &classes);
     let key = written.key.clone();
     let mut all = neighbours(cache, &classes, &written, &new.meta().namespace);
@@ -32,6 +33,7 @@ pub fn admit(cache: &Cache, new: &mut ObjectDraft, is_dry_run: bool) {
     let mut find = |kind: Kind, key: &str| ClusterView::get(cache, kind, key);
     let mut found = preview::notes(&all, &mut find, Timers::now()).remove(&key).unwrap_or_default();
     found.retain(|note| is_dry_run || !preview::is_about_missing_object(note));
+
     // An answer has room for only a few warnings, so each sort of note gets one.
     for is_fatal in [true, false] {
         let messages: Vec<&str> =
@@ -52,6 +54,7 @@ fn neighbours(cache: &Cache, classes: &Classes, written: &Ingress, namespace: &s
         let strangers = all.iter().filter(|entry| entry.namespace() != namespace && !others.contains_key(&entry.key));
         found.extend(strangers.filter_map(|entry| served(entry, classes)).take(NEIGHBOURS));
     }
+
     found
 }
 

@@ -38,11 +38,13 @@ pub fn check(cache: &Cache, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Res
     if spec.controller != CONTROLLER {
         return Ok(());
     }
+
     let mut warnings = Vec::new();
     let is_further_class = |other: &Arc<CachedObject>| {
         let is_ours = other.typed::<IngressClass>().is_some_and(|class| class.spec.controller == CONTROLLER);
         is_ours && other.key != *name && other.key != CLASS
     };
+
     match new.meta().annotations.get(ADDRESSES) {
         Some(text) if old.is_some_and(|old| old.meta().annotations.get(ADDRESSES) == Some(text)) => {}
         Some(text) => {
@@ -59,9 +61,11 @@ pub fn check(cache: &Cache, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Res
         }
         None => {}
     }
+
     if spec.parameters.is_some() {
         warnings.push("the gateway ignores spec.parameters: see minictl gateway settings".to_owned());
     }
+
     notes::add(|notes| notes.warnings.extend(warnings));
     Ok(())
 }
@@ -80,6 +84,7 @@ fn choose<'a>(ingress: &mut ObjectDraft, classes: impl Iterator<Item = &'a Objec
     let Some(class) = newest.filter(|_| !ingress.meta().annotations.contains_key(IngressSpec::CLASS_ANNOTATION)) else {
         return;
     };
+
     ingress.edit_content(|content| {
         if let Some(spec) = content.get_mut("spec").and_then(|spec| spec.as_object_mut()) {
             spec.entry("ingressClassName").or_insert_with(|| class.name.as_str().into());
@@ -102,6 +107,7 @@ mod tests {
             creation_timestamp: Some(Time::from_unix(seconds, 0)),
             ..ObjectMeta::default()
         });
+
         for (annotations, spec, want) in [
             (json!({}), json!({}), json!("b")),
             (json!({}), json!({"ingressClassName": "own"}), json!("own")),

@@ -33,6 +33,7 @@ pub fn before_webhooks(cache: &Cache, pod: &mut Pod, has_webhooks: bool) -> Opti
     if !has_webhooks || has_older_server(cache) {
         return None;
     }
+
     default_tolerations::add(pod.spec_mut());
     if service_account::expects_token(cache, pod) {
         token_volume::add(pod.spec_mut());

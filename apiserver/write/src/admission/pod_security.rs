@@ -35,19 +35,24 @@ pub async fn check_create(registry: &Registry, object: &ObjectDraft) -> Result<(
     if object.kind_of() == Some(Kind::Namespace) {
         return ApiError::unless_valid(Policy::of(&object.meta().labels, default_level(registry)).1);
     }
+
     let example = template_of(object);
     if object.as_pod().is_none() && example.is_none() {
         return Ok(());
     }
+
     // A server that has just started must not judge by its own flags.
     registry.settings.known().await?;
+
     // A missing namespace is no error here, because the creation of the object will report it.
     let Some(namespace) = registry.cached_or_stored(Kind::Namespace, &object.meta().namespace).await? else {
         return Ok(());
     };
+
     if let Some(example) = &example {
         check_template(registry, &namespace.object, object, example, None)?;
     }
+
     object
         .as_pod()
         .map_or(Ok(()), |pod| check_in(registry, &namespace.object, pod, &calls_of_owner(registry, object, pod)))
@@ -64,16 +69,19 @@ pub fn check_update(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft) -
         ApiError::unless_valid(wrong(new).into_iter().filter(|problem| !known.contains(problem)).collect())?;
         return check_existing_pods(registry, old, new);
     }
+
     if old.meta().generation != new.meta().generation
         && let Some(example) = template_of(new)
         && let Some(namespace) = registry.cache.get(Kind::Namespace, &new.meta().namespace)
     {
         check_template(registry, &namespace.object, new, &example, Some(old))?;
     }
+
     let (Some(old), Some(new)) = (old.as_pod(), new.as_pod()) else { return Ok(()) };
     if !is_significant(old.spec(), new.spec()) {
         return Ok(());
     }
+
     let namespace = registry.cache.get(Kind::Namespace, new.namespace());
     namespace.map_or(Ok(()), |namespace| check_in(registry, &namespace.object, new, &host_calls(old.spec())))
 }
@@ -86,6 +94,7 @@ fn check_existing_pods(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft
     if enforced.level == Level::Privileged || enforced == enforced_by(old) {
         return Ok(());
     }
+
     let (entries, _) = registry.cache.list(Kind::Pod, &Filter::parse(Kind::Pod, &new.meta().name, "", "")?);
     let pods = entries.iter().take(CHECKED_PODS).filter_map(|entry| entry.object.as_pod());
     let stand_ins = users::stand_ins(&*registry.cache, &new.meta().name);
@@ -95,6 +104,7 @@ fn check_existing_pods(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft
         let warning = format!("only {CHECKED_PODS} of {} pods were compared with the new standard", entries.len());
         notes::add(|notes| notes.warnings.push(warning));
     }
+
     Ok(())
 }
 
@@ -117,10 +127,12 @@ fn check_template(
     if let Some(why) = refuse_host_calls(policy.enforce, example.spec(), &stored) {
         return Err(ApiError::Forbidden(format!("the pod template of {:?} {why}", workload.meta().name)));
     }
+
     let Outcome { refuse, warnings, audit } = decide_with_stored(&policy, example, &stored);
     if let Some(kind) = workload.kind_of() {
         note_violations(kind, workload.meta(), audit);
     }
+
     let refusal = refuse.map(|why| format!("its pods are refused: {why}"));
     notes::add(|notes| notes.warnings.extend(warnings.into_iter().chain(refusal)));
     Ok(())

@@ -60,11 +60,13 @@ fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass], has_controller: 
             (built_in.ok_or_else(|| ApiError::Forbidden(missing()))?.1, "")
         }
     };
+
     if let Some(given) = spec.priority.filter(|given| *given != value) {
         return Err(ApiError::Invalid(format!(
             "spec.priority: {given}, but the pod's priority class says {value}; leave it empty"
         )));
     }
+
     if let Some(class) = class {
         if policy == NEVER && spec.preemption_policy == "PreemptLowerPriority" {
             let why = format!(
@@ -79,6 +81,7 @@ fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass], has_controller: 
         }
         spec.priority_class_name = class.name().to_owned();
     }
+
     spec.priority = Some(value);
     if spec.preemption_policy.is_empty() {
         spec.preemption_policy = if policy.is_empty() { "PreemptLowerPriority".into() } else { policy.to_owned() };

@@ -39,6 +39,7 @@ pub async fn charge(
         minipod_apiserver_kinds::set_status(&mut quota, status);
         Ok(Verdict::put(quota))
     };
+
     // All quotas are asked first, so that none is charged for an object that another one refuses.
     let mut affected_keys = Vec::new();
     for quota in quotas {
@@ -46,6 +47,7 @@ pub async fn charge(
             affected_keys.push(quota.key());
         }
     }
+
     if dry_run {
         return Ok(());
     }
@@ -53,5 +55,6 @@ pub async fn charge(
         let _one_at_a_time = registry.write_locks.lock(key).await;
         unless_gone(registry.modify_without_admission(Kind::ResourceQuota, key, with_charge).await)?;
     }
+
     Ok(())
 }

@@ -39,6 +39,7 @@ fn check_features(old: &PodSpec, new: &PodSpec, node: &Node) -> Result<(), ApiEr
     if missing.is_empty() {
         return Ok(());
     }
+
     Err(ApiError::Forbidden(format!(
         "pod update requires features {} which are not available on node {:?}: upgrade the node's agent",
         missing.join(", "),
@@ -53,6 +54,7 @@ fn check_size(old: &Pod, new: &Pod, node: &Node) -> Result<(), ApiError> {
     else {
         return Ok(());
     };
+
     let too_large =
         [CPU, MEMORY].into_iter().filter(|name| wanted.get(name) > allocatable.get(name).max(held.get(name)));
     let (amounts, advice): (Vec<String>, Vec<String>) = too_large
@@ -63,9 +65,11 @@ fn check_size(old: &Pod, new: &Pod, node: &Node) -> Result<(), ApiError> {
             (format!("{name}, requested: {wanted}, allocatable: {most}"), advice)
         })
         .unzip();
+
     if amounts.is_empty() {
         return Ok(());
     }
+
     let message = format!(
         "pods {:?} is forbidden: node didn't have enough allocatable resources: {}: a pod on node {} can have at \
          most {}",
@@ -74,6 +78,7 @@ fn check_size(old: &Pod, new: &Pod, node: &Node) -> Result<(), ApiError> {
         node.name(),
         advice.join(" and ")
     );
+
     // An autoscaler replaces the pod when it finds this cause.
     let details = json!({"name": new.name(), "kind": "pods", "causes": [{"reason": "NodeCapacity"}]});
     let denial = Denial { code: 403, reason: "Forbidden".into(), message, details_json: details.to_string() };
@@ -129,6 +134,7 @@ mod tests {
         ] {
             assert_eq!(check_size(&pod(old), &pod(new), &node(&[])).is_ok(), fits, "{old:?} to {new:?}");
         }
+
         let refused = check_size(&pod(["", "", "", "1"]), &pod(["", "", "", "5"]), &node(&[]));
         let Err(ApiError::Denied(denial)) = refused else { panic!("{refused:?}") };
         assert_eq!(

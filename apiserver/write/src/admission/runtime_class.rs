@@ -18,10 +18,12 @@ pub async fn resolve(registry: &Registry, spec: &mut PodSpec, is_from_client: bo
     if name.is_empty() {
         return if is_from_client { apply(spec, &RuntimeClass::default()) } else { Ok(()) };
     }
+
     // Validation reports a malformed name.
     if names::dns_subdomain(name).is_err() {
         return Ok(());
     }
+
     let found = registry.cached_or_stored(Kind::RuntimeClass, name).await?;
     let Some((entry, class)) = found.as_ref().and_then(|entry| Some((entry, entry.object.decoded().parsed()?))) else {
         return Err(rejected(format!("RuntimeClass {name:?} not found; create it, or remove spec.runtimeClassName")));
@@ -47,6 +49,7 @@ fn apply(spec: &mut PodSpec, class: &RuntimeClass) -> Result<(), ApiError> {
     } else if amounts(&spec.overhead) != amounts(overhead) {
         return Err(rejected("Pod's Overhead doesn't match RuntimeClass's defined Overhead; remove spec.overhead"));
     }
+
     let scheduling = class.scheduling();
     for (key, wanted) in &scheduling.node_selector {
         let own = spec.node_selector.entry(key.clone()).or_insert_with(|| wanted.clone());
@@ -56,11 +59,13 @@ fn apply(spec: &mut PodSpec, class: &RuntimeClass) -> Result<(), ApiError> {
             )));
         }
     }
+
     for toleration in &scheduling.tolerations {
         if !spec.effective_tolerations().any(|own| own == toleration) {
             spec.tolerations.push(toleration.clone());
         }
     }
+
     if !class.handler.is_empty() {
         spec.additions.get_or_insert_default().runtime_handler.clone_from(&class.handler);
     }

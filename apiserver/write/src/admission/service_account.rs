@@ -43,6 +43,7 @@ pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError>
         let unreadable = |error| ApiError::Invalid(format!("spec.serviceAccountName: {error}"));
         inherit(pod.spec_mut(), parsed.checked(account.object.meta()).map_err(unreadable)?);
     }
+
     Ok(())
 }
 

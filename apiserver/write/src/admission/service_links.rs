@@ -27,6 +27,7 @@ pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError>
     if pod.spec().enable_service_links == Some(false) || names::dns_label(pod.namespace()).is_err() {
         return Ok(());
     }
+
     mark_old_namespaces(registry).await?;
     let namespace = registry.cached_or_stored(Kind::Namespace, pod.namespace()).await?;
     if namespace.is_some_and(|entry| entry.object.meta().annotations.get(ANNOTATION).is_none_or(|value| value != OFF)) {
@@ -57,6 +58,7 @@ async fn mark_once(registry: &Registry) -> Result<(), ApiError> {
         writes.buffer_unordered(CONCURRENT_WRITES).try_collect::<()>().await?;
         registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![KeyWrite::Put(key, b"decided".to_vec())]).await?;
     }
+
     // The next pod must find the annotations in the cache.
     registry.catch_up().await
 }

@@ -25,6 +25,7 @@ pub fn admit(
     {
         may("sign")?;
     }
+
     let is_enforced = old.is_some_and(|old| dormant::is_enforced(old.meta()))
         || (new.typed_with_faults::<CertificateSigningRequest>().awaits_built_in_signer() && may("approve").is_ok());
     if is_enforced {
@@ -32,6 +33,7 @@ pub fn admit(
     } else {
         new.meta_mut().annotations.remove(dormant::ENFORCED);
     }
+
     Ok(())
 }
 

@@ -48,6 +48,7 @@ fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a TypedObject<S
     if claim.class() != claims::CLASS {
         return;
     }
+
     let stated = &mut claim.spec.get_or_insert_default().storage_class_name;
     let chosen = classes
         .filter(|class| dormant::is_enforced(class.meta()) && class.displaces_built_in(class.meta()))
@@ -56,6 +57,7 @@ fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a TypedObject<S
             let meta = class.meta();
             (meta.name == claims::CLASS, Reverse(meta.creation_timestamp.map(|time| time.seconds)), &meta.name)
         });
+
     if let Some(class) = chosen {
         stated.clone_from(&class.meta().name);
         if directory_policy(class).is_none() {
@@ -74,11 +76,13 @@ pub async fn check_expansion(registry: &Registry, old: &Object, new: &Object) ->
     if old.is_directory() || size(new) <= size(old) {
         return Ok(());
     }
+
     Box::pin(registry.catch_up()).await?;
     let class = get_class(&*registry.cache, old.class());
     if class.allow_volume_expansion() && class.provisioner != claims::PROVISIONER {
         return Ok(());
     }
+
     Err(ApiError::Forbidden(format!(
         "persistentvolumeclaims {:?} is forbidden: only dynamically provisioned pvc can be resized: want a storage \
          driver and allowVolumeExpansion: true in its class {:?}",
@@ -108,6 +112,7 @@ mod tests {
         let replaced = class(claims::CLASS, "rancher.io/local-path", ENFORCED);
         let nas = class("nas", "nfs", ENFORCED);
         let earlier = class("earlier", "nfs", "other");
+
         for (classes, stated, want, is_directory) in [
             ([&built_in, &earlier], "", claims::CLASS, true),
             ([&built_in, &nas], "", "nas", false),

@@ -41,6 +41,7 @@ impl WriteChain {
                 let (namespace, name) = stored.key.split_once('/').unwrap_or_default();
                 span.set_pod(PodName { namespace, name, uid: &stored.uid });
             }
+
             self.until_in_effect(request).await;
             Ok(stored)
         })
@@ -102,6 +103,7 @@ impl WriteChain {
         let may_retry = is_name_generated || kind == Kind::Service;
         let mut admission = Admission::begin(self, request).await?;
         let mut taken_key = None;
+
         for _ in 0..ATTEMPTS {
             let mut new = if may_retry { sent.clone() } else { std::mem::take(&mut sent) };
             let committed = async {
@@ -112,6 +114,7 @@ impl WriteChain {
                 }
                 self.commit_new(request, new, &admission.addresses).await
             };
+
             match committed.await {
                 Ok(Some(stored)) => return Ok(stored),
                 Ok(None) => {}
@@ -122,6 +125,7 @@ impl WriteChain {
                 Err(error) => return Err(error),
             }
         }
+
         Err(ApiError::Unavailable(format!(
             "{ATTEMPTS} generated names or addresses for the {kind} were taken; try again"
         )))
@@ -154,6 +158,7 @@ impl WriteChain {
         if dry_run && self.registry.read(kind, &stored.key).await?.is_some() {
             return Err(ApiError::Exists { kind, key: stored.key });
         }
+
         Ok(Some(stored))
     }
 }

@@ -95,6 +95,7 @@ impl WriteChain {
                 result => return result,
             }
         }
+
         Err(conflict_timeout(kind, key))
     }
 

@@ -29,11 +29,13 @@ impl WriteChain {
             }
             Ok(Verdict::put(object))
         };
+
         let key = format!("{}/{name}", report.namespace);
         match self.registry.modify_without_admission(Kind::Event, &key, count_again).await {
             Err(ApiError::NotFound { .. }) => {}
             done => return done.map(drop),
         }
+
         let built_in = || (pending.kind.api_version().to_owned(), pending.kind.name().to_owned());
         let (api_version, kind) = pending.custom_type.clone().unwrap_or_else(built_in);
         let mut event = Event {
@@ -68,12 +70,14 @@ impl WriteChain {
 fn name_of(pending: &PendingEvent) -> String {
     let report = &pending.report;
     let parts = [&report.uid, &report.reason, &report.message, &report.field_path, &pending.component, &pending.host];
+
     // FNV-1a gives the same result after restarts and in other builds, which the standard hasher does not promise. A
     // collision only merges the counts of two events.
     let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
     for byte in parts.into_iter().flat_map(|part| part.bytes().chain([0])) {
         hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     }
+
     let stem: String = report.pod.chars().take(200).collect();
     format!("{}.{hash:016x}", stem.trim_end_matches(['.', '-']))
 }

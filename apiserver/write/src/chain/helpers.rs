@@ -44,6 +44,7 @@ impl WriteChain {
             let Some(pod) = cached.as_ref().and_then(|entry| entry.object.as_pod()).filter(is_target) else {
                 return Ok(());
             };
+
             let revision = change.revision(pod);
             let setback = |obstacle| Setback { revision, obstacle, blames_revision: false, at: registry.now() };
             if let HelperChange::Install(version) = &mut change {
@@ -63,9 +64,11 @@ impl WriteChain {
                 }
                 self.charge_change(pod, &change, dry_run).await.map_err(blamed)?;
             }
+
             if dry_run {
                 return Ok(());
             }
+
             let changed = |stored: &Object| -> Result<Option<Pod>, ApiError> {
                 // The change was made for the helpers in the cache. If they differ, the next plan decides again.
                 let is_as_planned = |old: &&Pod| change.source_versions(old).eq(change.source_versions(pod));
@@ -131,8 +134,10 @@ impl WriteChain {
         if quotas.is_empty() {
             return Ok(());
         }
+
         let old = Object::from(pod.clone());
         let new = Object::from(change.apply(pod, self.registry.now())?);
+
         // Each attempt on a full node would take quota from the apps until the next count.
         self.registry.check_room(&old, &new).await.map_err(|error| obstacle_of(&error))?;
         let old = old.into();

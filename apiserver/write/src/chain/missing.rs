@@ -31,12 +31,14 @@ impl WriteChain {
     pub async fn create_missing(&self, update: &WriteRequest<'_>, new: Object) -> Result<Stored, ApiError> {
         let resource = &update.resource;
         let meta = new.meta();
+
         // A client that has read the object sends its uid. That client must not bring back a deleted object. A
         // server-side apply has checked the uid by its own rule.
         if !update.is_apply && !meta.uid.is_empty() {
             let message = "Precondition failed: no object has this uid; leave out metadata.uid to create a new one";
             return Err(ApiError::Precondition(message.into()));
         }
+
         // The guard of the call has checked only the right to the update.
         let right = Right {
             namespace: if resource.is_namespaced() { meta.namespace.clone() } else { String::new() },

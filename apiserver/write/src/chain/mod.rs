@@ -100,6 +100,7 @@ impl WriteChain {
         if request.origin != Origin::Client || !(is_role || is_read_by_steps) {
             return;
         }
+
         match Box::pin(self.registry.catch_up()).await {
             Ok(()) if is_role => self.access.roles.refresh(),
             Ok(()) => {}

@@ -73,13 +73,16 @@ impl WriteChain {
             if !WELL_KNOWN_NAMESPACES.contains(&name) {
                 return Ok(());
             }
+
             // `encryption` turns on the encryption of Secrets in a new cluster, and it considers a cluster new only
             // while `default` is missing.
             self.registry.storage.encryption().await?;
+
             // The same holds for the gateway's class. In an upgraded cluster it must not become the default.
             if name == defaults::NAMESPACE && self.registry.read(Kind::Namespace, name).await?.is_none() {
                 Box::pin(self.create_if_missing(built_in_ingress_class(true))).await?;
             }
+
             let mut namespace = Namespace::default();
             namespace.meta_mut().name = name.into();
             Box::pin(self.create_if_missing(namespace.into())).await

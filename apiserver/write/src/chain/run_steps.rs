@@ -84,11 +84,13 @@ impl<'a> Admission<'a> {
             client: (request.origin == Origin::Client).then_some(request.user),
             custom_version: request.resource.custom_schema(),
         };
+
         // A webhook's patch goes through JSON, which lacks `spec.helpers`. The pod of a trial brings its own helpers.
         let tried = new.as_pod().filter(|_| request.origin == Origin::Trial && self.trial.is_none());
         let mut injected = tried.map(|pod| pod.spec().helpers.clone()).unwrap_or_default();
         let mut additions = None;
         self.addresses = AddressChange::default();
+
         for step in steps::of(request) {
             match step {
                 Step::StoreSpace => registry.space.admit()?,
@@ -192,6 +194,7 @@ impl<'a> Admission<'a> {
                 _ => {}
             }
         }
+
         Ok(())
     }
 
@@ -209,6 +212,7 @@ impl<'a> Admission<'a> {
         if self.request.resource.kind() == Kind::CustomResourceDefinition {
             self.chain.extensions.accept_names(old, new);
         }
+
         Ok(())
     }
 
@@ -219,6 +223,7 @@ impl<'a> Admission<'a> {
             }
             _ => None,
         };
+
         self.chain.extensions.mutate(self.request, old, new).await?;
         if let (Some(preview), Some(pod)) = (preview, new.as_pod_mut()) {
             preview.end(pod);
@@ -230,10 +235,12 @@ impl<'a> Admission<'a> {
         if let Some(old) = old {
             return helpers::keep(old, pod, self.request.subresource);
         }
+
         let Some((running, source)) = self.trial else {
             injected.iter_mut().for_each(|version| helpers::take_changes(version, pod));
             return helpers::set(pod, injected);
         };
+
         let mut versions = running.spec().helpers.clone();
         versions
             .iter_mut()
@@ -248,6 +255,7 @@ impl<'a> Admission<'a> {
         if let Some(custom) = self.request.resource.custom() {
             self.chain.extensions.check_open(custom)?;
         }
+
         match self.chain.registry.cache.get(Kind::Namespace, namespace) {
             Some(entry) if entry.outline.is_terminating => {
                 Err(ApiError::NamespaceTerminating { namespace: namespace.to_owned() })
@@ -262,17 +270,20 @@ impl<'a> Admission<'a> {
         if old.is_some_and(|old| !new.has_new_spec(old)) {
             return Ok(());
         }
+
         let registry = &*self.chain.registry;
         let kind = self.request.resource.kind();
         let quotas = quota::quotas_for(&registry.cache, kind, &new.meta().namespace);
         if quotas.is_empty() {
             return Ok(());
         }
+
         // A name that is taken must cost nothing. The commit of a dry run reports it, after its other checks.
         let key = new.maybe_without_text().key();
         if old.is_none() && Box::pin(registry.read(kind, &key)).await?.is_some() {
             return if self.request.dry_run { Ok(()) } else { Err(ApiError::Exists { kind, key }) };
         }
+
         // Of all documents, only a Service counts by its content.
         let decoded = |object: &ObjectDraft| Box::new(object.to_decoded::<Service>());
         let stored = old.map(decoded);

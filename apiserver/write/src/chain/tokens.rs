@@ -41,6 +41,7 @@ impl WriteChain {
             let namespace = if kind.namespaced() { request.namespace.as_str() } else { "" };
             *bound_object = Some(self.object_id(kind, namespace, &request.bound_name, &request.bound_uid).await?);
         }
+
         let admission = WriteRequest::by_client(user, Operation::Create, Kind::ServiceAccount)
             .with_subresource(Subresource::Action("token"));
         let key = keys::object_key(Kind::ServiceAccount, &request.namespace, &request.name)?;
@@ -77,6 +78,7 @@ impl WriteChain {
         if !uid.is_empty() && uid != known {
             return Err(ApiError::Precondition(format!("{kind} {key} has the uid {known}, not {uid}")));
         }
+
         self.check_not_deleted(kind, &entry)?;
         Ok(ObjectId { name: name.to_owned(), uid: known.clone() })
     }

@@ -71,6 +71,7 @@ impl Update<'_> {
         {
             return Ok(None);
         }
+
         match self.admit(&cached).await {
             Ok(Some(new)) => self.commit(&cached, new).await,
             // A conversion webhook or the store has failed, and a second attempt would wait as long again.
@@ -85,6 +86,7 @@ impl Update<'_> {
         let deadline = Instant::now() + CONFLICT_TIMEOUT;
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         let mut conflict_lock = None;
+
         while Instant::now() < deadline {
             let stored = registry.read(kind, self.key).await?;
             let stored = stored.ok_or_else(|| ApiError::NotFound { kind, key: self.key.to_owned() })?;
@@ -92,12 +94,14 @@ impl Update<'_> {
             if let Some(written) = self.commit(&stored, new).await? {
                 return Ok(written);
             }
+
             // The losers of a conflict take turns, so that n writers of one object need n attempts and not n².
             match conflict_lock {
                 None => conflict_lock = Some(registry.write_locks.lock(&format!("{kind} {}", self.key)).await),
                 Some(_) => tokio::time::sleep(backoff.next_wait()).await,
             }
         }
+
         Err(conflict_timeout(kind, self.key))
     }
 
@@ -110,14 +114,17 @@ impl Update<'_> {
         };
         let mut new = (self.edit)(&old)?;
         let kind = request.resource.kind();
+
         if new.kind_of() != Some(kind) || new.key() != key {
             let other = new.key();
             return Err(ApiError::Invalid(format!(
                 "the patch makes {kind} {key} another object ({other}); name, namespace and kind stay"
             )));
         }
+
         check_preconditions(&old, &new.meta().uid, &new.meta().resource_version)?;
         self.admission.run_steps(Some(&old), &mut new).await?;
+
         // A resize that waits may fit by now, so its commit decides again.
         let is_needed =
             request.subresource == Subresource::Resize || !managed_fields::is_same_but_for_times(&stored.object, &new);

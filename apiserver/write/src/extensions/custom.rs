@@ -34,6 +34,7 @@ pub(crate) async fn validate_custom(
     if old.is_some_and(|old| old.has_same_content(new)) {
         return Ok(());
     }
+
     let old = old.map(ObjectDraft::to_json);
     let new = new.to_json();
     let custom = custom.clone();
@@ -104,6 +105,7 @@ impl Extensions {
         if let Some(served) = find() {
             return Ok(Some(served));
         }
+
         // Another API server may have stored the definition a moment ago.
         self.registry.catch_up().await?;
         Ok(find())
@@ -180,11 +182,13 @@ impl Extensions {
                 }
                 if document.api_version == *wanted { document.set_content(json) } else { others.push((document, json)) }
             }
+
             if let Some(converter) = definition.converter.as_ref().filter(|_| !others.is_empty()) {
                 let failed = |why| ApiError::Refused {
                     code: 500,
                     message: format!("conversion webhook for {} failed: {why}", to.name()),
                 };
+
                 let sent = others.iter().map(|(_, json)| json).collect();
                 let converted = self.ask_converter(converter, wanted, sent).await.map_err(failed)?;
                 for ((document, json), new) in others.iter_mut().zip(converted) {
@@ -196,6 +200,7 @@ impl Extensions {
                         (labels.unwrap_or_default(), annotations.unwrap_or_default(), new);
                 }
             }
+
             for (document, mut json) in others {
                 // As in Kubernetes, a reader of another version gets only the defaults of the stored one.
                 if definition.versions[definition.stored].api_version == *wanted {
@@ -219,23 +224,27 @@ impl Extensions {
         let request = json!({"desiredAPIVersion": wanted, "objects": objects});
         let api_version = format!("apiextensions.k8s.io/{}", converter.review_version);
         let mut config = WebhookClientConfig::default();
+
         // A wrong value lets the call fail.
         config.read(converter.client_config.clone(), &mut Vec::new());
         let response = self.ask(&config, (&api_version, "ConversionReview"), request, CONVERSION_TIMEOUT).await?;
         if response["result"]["status"] != "Success" {
             return Err(format!("{:.1000}", text(&response["result"]["message"])));
         }
+
         let converted = elements(&response["convertedObjects"]);
         let is_same = |(old, new): (&&Json, &Json)| {
             let keeps = |name: &&str| text(&new["metadata"][name]) == text(&old["metadata"][name]);
             new["apiVersion"] == wanted && new["kind"] == old["kind"] && ["name", "namespace", "uid"].iter().all(keeps)
         };
+
         if converted.len() != objects.len() || !objects.iter().zip(converted).all(is_same) {
             let count = objects.len();
             return Err(format!(
                 "want the same {count} objects back, with their kinds and names, in the version {wanted}"
             ));
         }
+
         for (old, new) in objects.iter().zip(converted) {
             let problems = metadata_problems(&new["metadata"]);
             if let Some(problem) =
@@ -244,6 +253,7 @@ impl Extensions {
                 return Err(format!("it returned invalid metadata: {problem}"));
             }
         }
+
         Ok(converted.to_vec())
     }
 }

@@ -68,6 +68,7 @@ impl Extensions {
         if all.is_empty() {
             return Ok(Vec::new());
         }
+
         let namespace = Arc::new(self.namespace_object(&meta.namespace).await?);
         let mut invocations = Vec::new();
         for bound in all {
@@ -81,6 +82,7 @@ impl Extensions {
                 Err(why) => fail(&bound, request, payload.object(), "Forbidden", &why)?,
             }
         }
+
         Ok(invocations)
     }
 
@@ -97,6 +99,7 @@ impl Extensions {
         if !may_run(bound, request, new, budget)? {
             return Ok(Outcome::Skipped);
         }
+
         let spec = &bound.policy.spec;
         let resource = &bound.resource;
         let mut review = Arc::new(self.admission_request(request, resource, Payload::Object { old, new }).await?);
@@ -107,11 +110,13 @@ impl Extensions {
                 Err(why) => return fail(bound, request, new, "Invalid", &why).map(|()| Outcome::Skipped),
             }
         }
+
         let mut outcome = Outcome::Unchanged;
         for index in 0..spec.mutations.len() {
             if !may_run(bound, request, new, budget)? {
                 break;
             }
+
             let patch_of = move |policy: &MutatingPolicy, params: &Json, input: &Input| {
                 policy.patch(&policy.spec.mutations[index], params, input)
             };
@@ -131,6 +136,7 @@ impl Extensions {
                 review = Arc::new(self.admission_request(request, resource, Payload::Object { old, new }).await?);
             }
         }
+
         Ok(outcome)
     }
 
@@ -196,6 +202,7 @@ fn patched(
 ) -> Result<Option<ObjectDraft>, String> {
     let shown = &review.request["object"];
     let is_scale = request.subresource == Subresource::Scale;
+
     // As in Kubernetes, a custom resource loses the unknown fields that a JSON patch gives it.
     let refuses_unknown = resource.custom().is_none() || matches!(patch, Patch::ApplyConfiguration(_));
     let json = match patch {
@@ -214,6 +221,7 @@ fn patched(
             json
         }
     };
+
     let failed = |why: String| format!("error applying patch: {why}");
     if !is_scale && json != *shown {
         check_size(&json).map_err(failed)?;
@@ -223,10 +231,12 @@ fn patched(
             let before = misfits(resource, shown, refuses_unknown);
             problems.retain(|problem| !before.contains(problem));
         }
+
         if let Some(problem) = problems.first() {
             return Err(failed(problem.to_string()));
         }
     }
+
     changed_object(request, object, resource.clone(), shown, &review.added, json).map_err(failed)
 }
 

@@ -61,6 +61,7 @@ impl Extensions {
             self.run_rounds(&mutators, &request, old, new).await?;
             mutators.clear();
         }
+
         Ok(())
     }
 
@@ -79,6 +80,7 @@ impl Extensions {
                 if is_second_round && !outdated.contains(&index) {
                     continue;
                 }
+
                 let outcome = match mutator {
                     Mutator::Policy(invocation) => {
                         Box::pin(self.invoke(invocation, request, old, new, &mut budget)).await?
@@ -93,6 +95,7 @@ impl Extensions {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -124,11 +127,13 @@ pub(super) fn changed_object(
     if json == *shown {
         return Ok(None);
     }
+
     let changes = |pointer: &str| json.pointer(pointer) != shown.pointer(pointer);
     let renames_stored = changes("/metadata/name") && request.operation == Operation::Update;
     if renames_stored || ["/apiVersion", "/kind", "/metadata/namespace"].into_iter().any(changes) {
         return Err("it makes another object: want the same kind, namespace and name".into());
     }
+
     let new = if request.subresource == Subresource::Scale {
         resource = request.resource.clone();
         scale::with_replicas(&object.to_object(), &resource, scale::replicas(&json).map_err(|error| error.to_string())?)
@@ -140,6 +145,7 @@ pub(super) fn changed_object(
     };
     let mut new = ObjectDraft::from(new);
     new.meta_mut().managed_fields_json.clone_from(&object.meta().managed_fields_json);
+
     let context = WriteContext { custom_version: resource.custom_schema(), ..WriteContext::default() };
     kinds::set_defaults(&mut new, &context);
     Ok(Some(new))

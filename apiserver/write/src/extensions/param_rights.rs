@@ -46,6 +46,7 @@ impl Extensions {
         if old.and_then(policy_and_params_of).as_ref() == Some(&bound) {
             return None;
         }
+
         let (policy_name, reference) = bound;
         let wanted = if new.kind_of() == Some(Kind::MutatingAdmissionPolicyBinding) {
             let policy = self.registry.cache.get(Kind::MutatingAdmissionPolicy, &policy_name);

@@ -93,10 +93,12 @@ impl<Spec: PolicySpec> Policies<Spec> {
         if bindings.is_empty() || is_exempt(request.resource.kind()) {
             return Vec::new();
         }
+
         let mut policies = registry.cache.all(Spec::KIND);
         for entries in [&mut bindings, &mut policies] {
             entries.retain(|entry| Spec::is_in_effect(entry.object.meta()));
         }
+
         let bindings = self.bindings.of_all(&bindings, |json| Binding::read(json).ok());
         let mut all = Vec::new();
         for policy in self.policies.of_all(&policies, Spec::read) {
@@ -109,6 +111,7 @@ impl<Spec: PolicySpec> Policies<Spec> {
                 }
             }
         }
+
         all
     }
 }
@@ -162,12 +165,14 @@ impl Extensions {
         if all.is_empty() {
             return Ok(());
         }
+
         let labels = self.namespace_labels(object).await?;
         let states = payload.labels();
         all.retain(|bound| bound.selects(labels.as_ref(), &states));
         if all.is_empty() {
             return Ok(());
         }
+
         let mut evaluations: Vec<Evaluation> = Vec::new();
         for bound in all {
             let is_same_version =
@@ -179,6 +184,7 @@ impl Extensions {
             let params = self.params(&bound, &meta.namespace).await;
             evaluations.push(Evaluation { bound, request, params });
         }
+
         let namespace = self.namespace_object(&meta.namespace).await?;
         let authorize = self.authorizer(request.user);
         let before = std::mem::take(budget);
@@ -218,12 +224,14 @@ impl Extensions {
         else {
             return Ok(vec![Json::Null]);
         };
+
         let Some(resource) = self.resource_of_params(wanted) else {
             let name = format!("{}, Kind={}", wanted.api_version, wanted.kind);
             return Err(format!(
                 "failed to configure policy: failed to find resource referenced by paramKind: '{name}'"
             ));
         };
+
         let failed = |why: &str| format!("failed to configure binding: {why}");
         let namespace = match (resource.is_namespaced(), reference.namespace.as_str()) {
             (false, "") => "",
@@ -242,6 +250,7 @@ impl Extensions {
         if found.is_empty() && reference.parameter_not_found_action == ParameterNotFoundAction::Deny {
             return Err(failed("no params found for policy binding with `Deny` parameterNotFoundAction"));
         }
+
         Ok(found.iter().map(Object::to_json).collect())
     }
 
@@ -266,6 +275,7 @@ impl Extensions {
         if let Some(served) = served {
             self.convert(served, &mut objects).await?;
         }
+
         Ok(objects)
     }
 
@@ -308,6 +318,7 @@ fn evaluate(
         if let Err(why) = params {
             verdict.fail(policy, binding, why);
         }
+
         for params in params.iter().flatten() {
             if let Err(why) = budget.check("validating") {
                 if !std::mem::replace(&mut budget.has_stopped_a_policy, true) {
@@ -318,10 +329,12 @@ fn evaluate(
                 verdict.skip(policy, binding, why);
                 break;
             }
+
             let ((), time) = timed(|| verdict.evaluate(policy, binding, params, &input));
             budget.count_run(time);
         }
     }
+
     (verdict, budget)
 }
 

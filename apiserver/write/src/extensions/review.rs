@@ -85,16 +85,19 @@ impl Extensions {
             Payload::Object { old: Some(old), .. } | Payload::Deletion { old, .. } => encode_for_review(old).await?.0,
             _ => Json::Null,
         };
+
         let (object, added) = match payload {
             Payload::Object { new, .. } => encode_for_review(new).await?,
             Payload::Action { body, .. } => (body.clone(), AddedMembers::default()),
             Payload::Deletion { .. } => Default::default(),
         };
+
         let has_own_kind = matches!(request.subresource, Subresource::Scale | Subresource::Action(_));
         let kind_in = |resource: &ApiResource| match has_own_kind {
             true => group_version_kind(text(&object["apiVersion"]), text(&object["kind"])),
             false => group_version_kind(resource.api_version(), resource.kind_name()),
         };
+
         let meta = payload.object().meta();
         let namespace = if resource.kind() == Kind::Namespace { &meta.name } else { &meta.namespace };
         let user = request.user;
@@ -131,6 +134,7 @@ impl Extensions {
         if subresource == Subresource::Scale {
             return Ok((scale::of_json(object.to_json(), resource), AddedMembers::default()));
         }
+
         let mut json = with_managed_fields(resource.encode_json(object.to_json()), object.meta());
         let added = resource.built_in_schema().map(|schema| add_empty_members(schema, &mut json));
         Ok((json, added.unwrap_or_default()))
@@ -160,6 +164,7 @@ fn options(request: &WriteRequest, payload: Payload) -> Json {
                 Propagation::Foreground => "Foreground",
                 Propagation::Orphan => "Orphan",
             };
+
             let preconditions = json!({"uid": options.uid, "resourceVersion": options.resource_version});
             json!({
                 "kind": "DeleteOptions",
@@ -176,6 +181,7 @@ fn options(request: &WriteRequest, payload: Payload) -> Json {
     if request.dry_run {
         options["dryRun"] = json!(["All"]);
     }
+
     without_unset(options)
 }
 

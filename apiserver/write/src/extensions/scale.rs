@@ -74,6 +74,7 @@ pub(super) fn of_json(mut json: Json, resource: &ApiResource) -> Json {
     if let Some(selector) = selector {
         status["selector"] = selector.into();
     }
+
     let spec = json!({"replicas": count(&paths.wanted)});
     let mut metadata = json["metadata"].take();
     if let Some(fields) = metadata.as_object_mut() {
@@ -81,6 +82,7 @@ pub(super) fn of_json(mut json: Json, resource: &ApiResource) -> Json {
             matches!(&**name, "name" | "namespace" | "uid" | "resourceVersion" | "creationTimestamp")
         });
     }
+
     json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": metadata, "spec": spec, "status": status})
 }
 

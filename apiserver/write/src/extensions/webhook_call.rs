@@ -38,6 +38,7 @@ impl Extensions {
         request["uid"] = uid.as_str().into();
         let review = json!({"apiVersion": api_version, "kind": kind, "request": request}).to_string();
         let url = config.url.clone().unwrap_or_else(|| url_of(config.service()));
+
         // Kubernetes adds the timeout to the URL, and programs look for that form in the error. The call itself has no
         // query, because webhooks that were written for minipod may compare their whole path.
         let Ok(answer) = tokio::time::timeout(timeout, self.sender.post(config, &url, review)).await else {
@@ -47,6 +48,7 @@ impl Extensions {
                  {seconds} s"
             ));
         };
+
         let mut answer = answer.map_err(|why| format!("failed to call webhook: Post {url:?}: {why}"))?;
         // As in Kubernetes, only a review of v1 must come back with its uid.
         let is_ours =

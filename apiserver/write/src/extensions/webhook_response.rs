@@ -88,6 +88,7 @@ impl AdmissionResponse {
         if let Some(other) = self.patch_type.as_deref().filter(|name| *name != "JSONPatch") {
             return Err(format!("response.patchType: found {other:.60}: want JSONPatch"));
         }
+
         let patch = base64::decode(patch).ok_or("response.patch is no base64")?;
         let operations: Option<Vec<Json>> =
             serde_json::from_slice(&patch).map_err(|error| format!("response.patch is no JSON patch: {error}"))?;
@@ -99,6 +100,7 @@ impl AdmissionResponse {
         if self.allowed == Some(true) {
             return None;
         }
+
         let code = self.code();
         let Status { details, message, reason, .. } = self.status.unwrap_or_default();
         let reason = format!("{:.2000}", reason.unwrap_or_default());
@@ -107,6 +109,7 @@ impl AdmissionResponse {
             "" => format!(": {reason}"),
             message => format!(": {message:.20000}"),
         };
+
         let details = Details::deserialize(details).map(|details| without_unset(json!(details)).to_string());
         Some(ApiError::Denied(Box::new(Denial {
             code,

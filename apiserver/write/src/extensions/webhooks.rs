@@ -96,6 +96,7 @@ impl Extensions {
         if !webhook.requests.selects(self.namespace_labels(payload.object()).await?.as_ref(), &payload.labels()) {
             return Ok(None);
         }
+
         let Review { request: review, added } = self.admission_request(request, &resource, payload).await?;
         let (is_wanted, review) = self.check_conditions(webhook, request.user, review).await?;
         let sent_object = review["object"].clone();
@@ -117,6 +118,7 @@ impl Extensions {
             }
             answer => answer?,
         };
+
         notes::add(|notes| notes.warnings.extend(response.warnings.take().unwrap_or_default()));
         let annotations = response.audit_annotations.iter().flatten();
         let annotations =
@@ -128,6 +130,7 @@ impl Extensions {
         if matches!(payload, Payload::Deletion { .. }) && !patch.is_empty() {
             return Err(failed(webhook, "it attempted to modify the object of a deletion: want no patch for DELETE"));
         }
+
         Ok(Some(Allowed { resource, sent_object, added, patch }))
     }
 
@@ -141,6 +144,7 @@ impl Extensions {
         if webhook.spec.match_conditions.is_empty() {
             return Ok((Ok(true), review));
         }
+
         let webhook = Arc::clone(webhook);
         let authorize = self.authorizer(user);
         run_blocking(move || {

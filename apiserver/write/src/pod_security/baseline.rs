@@ -73,6 +73,7 @@ fn app_armor(pod: &Subject) -> Option<Violation> {
     let (mut setters, kinds) = forbidden_profiles(pod, of_pod, |context| {
         context.app_armor_profile.as_ref().map(|profile| profile.r#type.as_str())
     });
+
     let annotations = pod.metadata.annotations.iter().filter(|(key, value)| {
         let is_allowed = value.is_empty() || *value == "runtime/default" || value.starts_with("localhost/");
         key.starts_with(apparmor::ANNOTATION) && !is_allowed
@@ -81,6 +82,7 @@ fn app_armor(pod: &Subject) -> Option<Violation> {
     if !annotations.is_empty() {
         setters.push(plural(annotations.len(), "annotation", "annotations").to_owned());
     }
+
     let values: Vec<String> = kinds.into_iter().chain(annotations).collect();
     (!setters.is_empty()).then(|| Violation {
         reason: plural(values.len(), "forbidden AppArmor profile", "forbidden AppArmor profiles"),
@@ -105,6 +107,7 @@ pub(super) fn added_capabilities(pod: &Subject, allowed: &[&str]) -> Option<Stri
             forbidden.extend(bad);
         }
     }
+
     let text = || format!("{} must not include {}", named("container", &names), quoted(&forbidden));
     (!names.is_empty()).then(|| text() + " in securityContext.capabilities.add")
 }
@@ -126,6 +129,7 @@ fn host_paths(pod: &Subject) -> Option<Violation> {
 fn host_ports(pod: &Subject) -> Option<Violation> {
     let names = pod.containers_with(|container| container.ports.iter().any(|port| port.host_port != 0));
     let ports = containers(pod.spec).flat_map(|container| container.ports).map(|port| port.host_port);
+
     // The ports are sorted as strings, so that the message equals that of Kubernetes.
     let ports: BTreeSet<String> = ports.filter(|port| *port != 0).map(|port| port.to_string()).collect();
     let uses = plural(names.len(), "uses", "use");

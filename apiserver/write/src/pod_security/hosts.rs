@@ -41,6 +41,7 @@ fn calls_of(container: &Container) -> Vec<HostCall> {
             calls.push(HostCall { host: tcp.host.clone(), target: format!("{:?}", tcp.port) });
         }
     }
+
     calls
 }
 
@@ -53,6 +54,7 @@ pub(super) fn check(pod: &Subject) -> Option<Violation> {
             hosts.insert(call.host);
         }
     }
+
     let names: Vec<&str> = names.into_iter().collect();
     (!names.is_empty()).then(|| Violation {
         reason: REASON,

@@ -127,13 +127,16 @@ pub fn warn_of_existing<'a>(enforced: Standard, pods: impl Iterator<Item = &'a P
             reasons.extend(violations.iter().map(|violation| violation.reason));
         }
     }
+
     if names.is_empty() {
         return None;
     }
+
     let more = match names.len().saturating_sub(NAMED_PODS) {
         0 => String::new(),
         count => format!(" and {count} more"),
     };
+
     names.truncate(NAMED_PODS);
     let reasons: Vec<&str> = reasons.into_iter().collect();
     Some(format!(

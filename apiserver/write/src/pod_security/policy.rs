@@ -119,10 +119,12 @@ impl Policy {
             level: enforced.map_or(default, |level| level.unwrap_or(Level::Restricted)),
             version: labels.version("enforce-version").unwrap_or(Version::Latest),
         };
+
         let audit = Standard {
             level: labels.read("audit").and_then(Result::ok).unwrap_or(Level::Privileged),
             version: labels.version("audit-version").unwrap_or(Version::Latest),
         };
+
         let warned = labels.read("warn");
         let warn_version = labels.version("warn-version");
         let warn = match (warned, enforced) {

@@ -60,6 +60,7 @@ fn volumes(pod: &Subject) -> Option<Violation> {
             || volume.persistent_volume_claim.is_some()
             || volume.projected.is_some()
             || volume.secret.is_some();
+
         if !is_allowed {
             names.push(volume.name.as_str());
             kinds.insert(if volume.host_path.is_some() {
@@ -71,6 +72,7 @@ fn volumes(pod: &Subject) -> Option<Violation> {
             });
         }
     }
+
     let uses = plural(names.len(), "uses", "use");
     let noun = plural(kinds.len(), "restricted volume type", "restricted volume types");
     (!names.is_empty()).then(|| Violation {
@@ -83,6 +85,7 @@ fn run_as_non_root(pod: &Subject) -> Option<Violation> {
     if pod.is_relaxed() {
         return None;
     }
+
     let reason = "runAsNonRoot != true";
     let of_pod = pod.context().and_then(|context| context.run_as_non_root);
     let containers_set_to = |wanted: Option<bool>| {
@@ -93,6 +96,7 @@ fn run_as_non_root(pod: &Subject) -> Option<Violation> {
         let detail = format!("{} must not set securityContext.runAsNonRoot=false", setters.join(" and "));
         return Some(Violation { reason, detail });
     }
+
     let names = if of_pod == Some(true) { Vec::new() } else { containers_set_to(None) };
     (!names.is_empty()).then(|| Violation {
         reason,
@@ -115,6 +119,7 @@ fn seccomp(pod: &Subject) -> Option<Violation> {
     if forbidden.is_some() || pod.context().is_some_and(|context| context.seccomp_profile.is_some()) {
         return forbidden;
     }
+
     let names = pod
         .containers_with(|container| container.context.and_then(|context| context.seccomp_profile.as_ref()).is_none());
     (!names.is_empty()).then(|| Violation {

@@ -52,6 +52,7 @@ pub(super) fn containers(spec: &PodSpec) -> impl Iterator<Item = Container<'_>> 
         probes: [&container.liveness_probe, &container.readiness_probe, &container.startup_probe],
         lifecycle: container.lifecycle.as_deref(),
     });
+
     let others = spec.all_containers().map(|container| Container {
         name: &container.name,
         image: &container.image,

@@ -56,6 +56,7 @@ fn app_armor_profiles() {
             ),
         ],
     );
+
     let annotated = |value: &str| {
         let mut pod = pod(&json!({"containers": [{"name": "a"}]}));
         let annotations = [(apparmor_annotation(), value.to_owned()), ("other".to_owned(), "unconfined".to_owned())];
@@ -65,6 +66,7 @@ fn app_armor_profiles() {
     for value in ["", "runtime/default", "localhost/x"] {
         assert_eq!(annotated(value), None, "{value}");
     }
+
     let message = format!(
         r#"forbidden AppArmor profile (annotation must not set AppArmor profile type to "{}="unconfined"")"#,
         apparmor_annotation()
@@ -190,12 +192,14 @@ fn only_stored_calls_to_other_hosts_stay_allowed() {
         ("enforce=baseline enforce-version=v1.33", calling("other", "/"), false),
         ("warn=baseline", calling("other", "/"), false),
     ];
+
     for (text, pod, is_refused) in cases {
         let (policy, _) = Policy::of(&labels(text), Level::Privileged);
         let outcome = decide_with_stored(&policy, &pod, &stored);
         assert_eq!(outcome.refuse.is_some(), is_refused, "{text}: {outcome:?}");
         assert_eq!(refuse_host_calls(policy.enforce, pod.spec(), &stored), outcome.refuse, "{text}");
     }
+
     let (restricted, _) = Policy::of(&labels("enforce=restricted"), Level::Privileged);
     assert!(decide_with_stored(&restricted, &calling("h", ""), &stored).refuse.is_some(), "the other rules hold");
 }
@@ -291,6 +295,7 @@ fn sysctls() {
         let sysctls: Vec<Value> = names.iter().map(|name| json!({"name": name, "value": "1"})).collect();
         json!({"securityContext": {"sysctls": sysctls}})
     };
+
     let allowed = "kernel.shm_rmid_forced net.ipv4.ip_local_port_range net.ipv4.tcp_syncookies \
                    net.ipv4.ping_group_range net.ipv4.ip_unprivileged_port_start net.ipv4.ip_local_reserved_ports \
                    net.ipv4.tcp_keepalive_time net.ipv4.tcp_fin_timeout net.ipv4.tcp_keepalive_intvl \
@@ -492,6 +497,7 @@ fn rules_see_containers_of_all_kinds() {
         "capabilities": {"add": ["X"]}, "allowPrivilegeEscalation": true, "seccompProfile": {"type": "X"},
         "appArmorProfile": {"type": "X"}, "seLinuxOptions": {"type": "X"}, "windowsOptions": {"hostProcess": true},
     });
+
     for list in ["initContainers", "containers", "ephemeralContainers"] {
         let mut container = json!({"name": "it", "securityContext": bad});
         container["ports"] = json!([{"containerPort": 1, "hostPort": 1}]);
@@ -525,6 +531,7 @@ fn a_standard_has_the_rules_of_its_level_and_version() {
         let violations = evaluate(level, version, &ObjectMeta::default(), pod.spec());
         violations.iter().map(|violation| violation.reason).collect::<Vec<_>>().join(", ")
     };
+
     let (good, plain) = good_and_plain();
     let bad = json!({
         "hostPID": true, "volumes": [{"name": "v", "hostPath": {"path": "/"}}],
@@ -534,6 +541,7 @@ fn a_standard_has_the_rules_of_its_level_and_version() {
             "seLinuxOptions": {"type": "container_engine_t"},
         }}],
     });
+
     let unrestricted = "allowPrivilegeEscalation != false, unrestricted capabilities";
     let cases = [
         (Level::Privileged, Version::Latest, &bad, String::new()),
@@ -597,6 +605,7 @@ fn labels_choose_the_policy() {
         warn=restricted warn-version=v1.0       | privileged | privileged:latest | privileged:latest | restricted:v1.0
         enforce-version=v1.25                   | baseline   | baseline:v1.25    | privileged:latest | privileged:latest
     ";
+
     for line in table.lines().filter(|line| !line.trim().is_empty()) {
         let columns: Vec<&str> = line.split('|').map(str::trim).collect();
         let [given, default, enforce, audit, warn] = columns[..] else { panic!("five columns: {line}") };
@@ -653,6 +662,7 @@ fn a_new_standard_names_the_pods_that_violate_it() {
     };
     assert_eq!(warning(Level::Restricted, 0), None);
     assert_eq!(warning(Level::Baseline, 1), None);
+
     let reasons = "allowPrivilegeEscalation != false, runAsNonRoot != true, seccompProfile, unrestricted capabilities";
     for (plain_pods, names) in [(1, "p"), (7, "p, p, p, p, p and 2 more")] {
         let wanted = format!("existing pods violate PodSecurity \"restricted:latest\": {names} ({reasons})");
@@ -667,6 +677,7 @@ fn only_new_images_and_debug_containers_are_significant() {
     let mut labelled = old.clone();
     labelled.active_deadline_seconds = Some(1);
     assert!(!is_significant(&old, &labelled));
+
     let swapped = spec(json!({"containers": [{"name": "a", "image": "y"}, {"name": "b", "image": "y"}]}));
     assert!(is_significant(&old, &swapped));
     let mut debugged = old.clone();

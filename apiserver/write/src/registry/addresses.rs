@@ -75,6 +75,7 @@ impl Registry {
         let namespace = if old.is_none() { self.namespace_guard(kind, &key).await? } else { None };
         let mut transaction = self.transaction(kind, &key, old, Some(new), namespace, None).await?;
         addresses.add_to(&key, &mut transaction.part);
+
         match transaction.run(self).await? {
             CommitOutcome::Done { revision } => Ok(Some(revision)),
             CommitOutcome::Lost { .. } if old.is_some() => {

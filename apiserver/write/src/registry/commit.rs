@@ -121,6 +121,7 @@ impl Registry {
                 Verdict::Put(object) => Some(object),
                 Verdict::Remove => None,
             };
+
             // Without this, `encode` would copy the object.
             new.iter_mut().filter_map(|new| new.meta_mut()).for_each(|meta| meta.resource_version.clear());
             match self.write(kind, key, Some(&entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await? {
@@ -143,15 +144,18 @@ impl Registry {
                             guard.revision
                         )));
                     }
+
                     let Item { value, revision, .. } = object.ok_or_else(missing)?;
                     known = Some(Arc::new(CachedObject::decode(kind, key, &value, revision)?));
                     ledger_hint = present.next();
                 }
             }
+
             if attempt > 2 {
                 tokio::time::sleep(backoff.next_wait()).await;
             }
         }
+
         let detail = format!("others changed it {ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
@@ -166,14 +170,17 @@ impl Registry {
                 CommitOutcome::Done { revision } => return Ok(Some(revision)),
                 CommitOutcome::Lost { present } => present.into_iter(),
             };
+
             self.conflicts.increment();
             let is_unchanged = present.next().flatten().is_some_and(|item| item.revision == old.revision);
             if !is_unchanged {
                 break;
             }
+
             // Only the ledger has changed, so the decision on the object still holds.
             ledger_hint = present.next();
         }
+
         Ok(None)
     }
 
@@ -191,6 +198,7 @@ impl Registry {
         let object_key = keys::object(kind, key);
         let value = encode(kind, key, &object)?;
         let uid = object.meta().uid.clone();
+
         // A node, or a pod that names its node, changes a ledger, and each attempt needs its decoded form. Any other
         // object is handed to the cache, which then need not decode it when the store reports the write.
         let (object_with_ledger, note) = match ledger_change(None, Some(&object))? {
@@ -200,6 +208,7 @@ impl Registry {
                 (None, Some(self.cache.note(object_key.clone(), &value, decoded)))
             }
         };
+
         let mut ledger_hint = None;
         for _ in 0..ATTEMPTS {
             let extra = match &guard {
@@ -215,6 +224,7 @@ impl Registry {
                     self.write_batcher.txn(Part { guards, writes }).await?
                 }
             };
+
             match outcome {
                 CommitOutcome::Done { revision } => {
                     if let Some(note) = note {
@@ -228,6 +238,7 @@ impl Registry {
                     if present.next().flatten().is_some() {
                         return Err(ApiError::Exists { kind, key: key.to_owned() });
                     }
+
                     let extra_item = if guarded { present.next().flatten() } else { None };
                     if let Some(guard) = &guard
                         && extra_item.as_ref().map_or(0, |item| item.revision) != guard.revision
@@ -235,6 +246,7 @@ impl Registry {
                         let detail = format!("{} changed meanwhile", String::from_utf8_lossy(&guard.key));
                         return Err(ApiError::Stale { kind, key: key.to_owned(), detail });
                     }
+
                     // The cache was behind. Before the next attempt it must show the newest revision of the namespace.
                     match extra_item.filter(|_| guard.is_none()) {
                         Some(namespace) => self.cache.reach(namespace.revision).await?,
@@ -248,6 +260,7 @@ impl Registry {
                 }
             }
         }
+
         let detail = format!("its namespace or node changed {ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
@@ -288,6 +301,7 @@ impl Registry {
             Some(object) => KeyWrite::Put(object_key, encode(kind, key, object)?),
             None => KeyWrite::Delete(object_key),
         }];
+
         let mut identity_guard = None;
         if kind == Kind::Node && new.is_none() {
             // Deleting a node revokes its certificates, so the machine must get a new one to come back.
@@ -296,16 +310,19 @@ impl Registry {
             identity_guard = Some(unchanged);
             writes.push(KeyWrite::Put(keys::node_identity(key), identity.encode_to_vec()));
         }
+
         let mut ledger_write = None;
         if let Some((node, change)) = ledger_change(old.map(|old| &*old.object), new)? {
             let writer = self.write_locks.lock(&node).await;
             let (ledger, revision) = self.ledger(&node, ledger_hint).await?;
             let next = apply_ledger_change(&node, ledger.as_deref(), change)?;
+
             // A ledger that seems to need no write still needs a guard, because this server's copy may be outdated.
             // Callers find the ledger by the position of its guard, so the identity's guard must not take that place.
             if next.is_some() || !is_same_for_ledger(old.map(|old| &*old.object), new) {
                 guards.push(Guard::new(keys::ledger(&node), revision));
             }
+
             if let Some(next) = next {
                 writes.push(match &next {
                     Some(ledger) => KeyWrite::Put(keys::ledger(&node), ledger.encode_to_vec()),
@@ -314,6 +331,7 @@ impl Registry {
                 ledger_write = Some(LedgerWrite { writer, node, next: next.map(Arc::new) });
             }
         }
+
         guards.extend(identity_guard);
         Ok(Transaction { part: Part { guards, writes }, ledger_write })
     }
@@ -335,10 +353,12 @@ impl Registry {
             }
             None => self.cache.ledgers(std::iter::once(node)).into_iter().flatten().next(),
         };
+
         // Another call on this server may have written the ledger since the hint was read.
         if let Some((ledger, revision)) = self.write_locks.newest(node, known) {
             return Ok((Some(ledger), revision));
         }
+
         let (item, _) = self.storage.get(keys::ledger(node)).await?;
         item.map_or(Ok((None, 0)), |item| Ok((Some(Arc::new(decode_ledger(node, &item)?)), item.revision)))
     }
@@ -365,6 +385,7 @@ pub fn encode(kind: Kind, key: &str, object: &Object) -> Result<Vec<u8>, ApiErro
     {
         meta.resource_version.clear();
     }
+
     let bytes = bare.encode_inner();
     let is_custom = matches!(kind, Kind::Custom | Kind::CustomResourceDefinition);
     let limit = if is_custom { CUSTOM_LIMIT_BYTES } else { OBJECT_LIMIT_BYTES };
@@ -374,6 +395,7 @@ pub fn encode(kind: Kind, key: &str, object: &Object) -> Result<Vec<u8>, ApiErro
             bytes.len()
         )));
     }
+
     Ok(bytes)
 }
 
@@ -399,6 +421,7 @@ fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(S
             _ => None,
         });
     }
+
     Ok(match (old.and_then(Object::as_node), new.and_then(Object::as_node)) {
         (_, Some(new)) => Some((new.name().to_owned(), LedgerChange::NodeChanged(Box::new(new.clone())))),
         (Some(old), None) => Some((old.name().to_owned(), LedgerChange::NodeGone)),
@@ -472,11 +495,13 @@ fn apply_ledger_change(
         }
         LedgerChange::NodeGone => next.deleting = true,
     }
+
     if next.deleting && next.pods() == 0 {
         return Ok(ledger.map(|_| None));
     }
     if ledger == Some(&next) {
         return Ok(None);
     }
+
     Ok(Some(Some(next)))
 }

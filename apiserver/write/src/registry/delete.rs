@@ -116,12 +116,14 @@ impl Registry {
                 absent_node = None;
                 continue;
             }
+
             let Some(node) = node_to_check else { return written };
             match self.read(Kind::Node, &node).await? {
                 Some(entry) => self.cache.reach(entry.revision).await?,
                 None => absent_node = Some(node),
             }
         }
+
         let detail = format!("its node came and went {ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
@@ -142,11 +144,13 @@ fn with_propagation<'a>(object: &'a Object, options: &DeleteOptions) -> Cow<'a, 
         Propagation::Foreground => Some(FOREGROUND),
         Propagation::Orphan => Some(ORPHAN),
     };
+
     let present = || object.meta().finalizers.iter().filter(|name| is_policy(name)).map(String::as_str);
     let has_policy = present().next().is_some() || object.meta().deletion_timestamp.is_some();
     if present().eq(wanted) || (has_policy && !options.is_propagation_chosen) {
         return Cow::Borrowed(object);
     }
+
     let mut object = object.clone();
     if let Some(meta) = object.meta_mut() {
         meta.finalizers.retain(|name| !is_policy(name));
@@ -164,9 +168,11 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<V
         grace_seconds = if requested < 0 { 1 } else { requested };
         must_wait = grace_seconds > 0;
     }
+
     if !must_wait && object.meta().finalizers.is_empty() {
         return Ok(Verdict::Remove);
     }
+
     let mut verdict = mark(object, grace_seconds, now);
     if let Verdict::Put(marked) = &mut verdict {
         kinds::prepare_delete(marked)?;
@@ -187,6 +193,7 @@ pub fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> Verdict 
             pod.set_condition(DISRUPTION_TARGET, "True", "DeletionByPodGC", why, now);
         });
     }
+
     pod.meta_mut().deletion_timestamp.get_or_insert(now);
     pod.meta_mut().deletion_grace_period_seconds = Some(0);
     if object.as_pod() == Some(&pod) { Verdict::Keep } else { Verdict::put(pod) }
@@ -199,12 +206,14 @@ fn mark(object: &Object, grace: i64, now: Time) -> Verdict {
     if old_deadline.is_some_and(|old_deadline| old_deadline.unix_ms() <= deadline.unix_ms()) {
         return Verdict::Keep;
     }
+
     let mut object = object.clone();
     if let Some(meta) = object.meta_mut() {
         meta.deletion_timestamp = Some(deadline);
         meta.deletion_grace_period_seconds = Some(grace);
         meta.generation = meta.generation.saturating_add(i64::from(meta.generation > 0));
     }
+
     Verdict::put(object)
 }
 
@@ -242,6 +251,7 @@ mod tests {
             };
             let mut object = pod("n", "Running", marked_s);
             object.meta_mut().expect("a pod").finalizers = finalizers(before);
+
             let options = DeleteOptions { propagation, is_propagation_chosen, ..DeleteOptions::default() };
             assert_eq!(
                 with_propagation(&object, &options).meta().finalizers,

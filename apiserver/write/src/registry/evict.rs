@@ -99,6 +99,7 @@ impl Registry {
             if !writes {
                 return Ok(DeleteResponse { object: Some(pod), gone });
             }
+
             let mut transaction =
                 self.transaction(Kind::Pod, key, Some(&old), (!gone).then_some(&pod), None, None).await?;
             for (key, revision) in &charge.budget_revisions {
@@ -111,11 +112,13 @@ impl Registry {
                 stamp(&mut pod, revision);
                 return Ok(DeleteResponse { object: Some(pod), gone });
             }
+
             self.conflicts.increment();
             if attempt > 2 {
                 tokio::time::sleep(backoff.next_wait()).await;
             }
         }
+
         let detail = format!("it or its disruption budgets changed {ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind: Kind::Pod, key: key.to_owned(), detail })
     }
@@ -158,6 +161,7 @@ impl Registry {
             let Some(pod) = pending_pod else {
                 return Err(ApiError::Precondition(format!("pod {key} does not wait for a place any more")));
             };
+
             let current_node = &pod.status().nominated_node_name;
             if *current_node != nominee.seen {
                 let detail =
@@ -167,6 +171,7 @@ impl Registry {
                     nominee.seen
                 )));
             }
+
             let mut pod = pod.clone();
             pod.status_mut().nominated_node_name.clone_from(&nominee.node);
             Ok(Verdict::put(pod))
@@ -215,6 +220,7 @@ fn charge(pod: &Pod, budgets: &[Budgeted], now: Time) -> Result<Charge, ApiError
         if !Scope::of(budget).is_ok_and(|scope| scope.has(pod)) {
             continue;
         }
+
         let standing = Standing::of(budget.spec(), *pods);
         budget_revisions.push((entry.key.clone(), entry.revision));
         match standing.judge(budget.spec(), pod) {
@@ -228,6 +234,7 @@ fn charge(pod: &Pod, budgets: &[Budgeted], now: Time) -> Result<Charge, ApiError
             BudgetVerdict::Refused => refusals.push(format!("the disruption budget {} {standing}", budget.name())),
         }
     }
+
     if !refusals.is_empty() {
         return Err(ApiError::Budget { pod: pod.key(), detail: refusals.join("; ") });
     }
@@ -280,6 +287,7 @@ mod tests {
         let pods: Vec<Arc<CachedObject>> =
             [web("a"), web("b"), pod("c", "db", "Running", "True")].map(|pod| entry(Kind::Pod, pod, 5)).into();
         type Case = (&'static str, Object, Vec<Arc<CachedObject>>, Result<&'static str, &'static str>);
+
         let cases: [Case; 7] = [
             ("none", web("a"), vec![], Ok("at 1030, compared [], taken []")),
             ("room", web("a"), vec![budget("x", "web", 1)], Ok("at 1030, compared [d/x@7], taken [d/x allows 0]")),
@@ -315,6 +323,7 @@ mod tests {
                 Ok("removed, compared [], taken []"),
             ),
         ];
+
         for (name, pod, budgets, want) in cases {
             let counted = |budget: &Arc<CachedObject>| {
                 let scope = Scope::of(budget.object.as_budget().expect("a budget")).expect("a selector");
@@ -337,6 +346,7 @@ mod tests {
                     .iter()
                     .map(|(key, object)| format!("{key} allows {}", allowed(object)))
                     .collect();
+
                 let verdict = match plan.verdict {
                     Verdict::Keep => "kept".to_owned(),
                     Verdict::Remove => "removed".to_owned(),

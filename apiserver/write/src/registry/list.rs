@@ -30,16 +30,19 @@ impl Registry {
         if request.limit < 0 {
             return Err(ApiError::Invalid(format!("limit: {} is negative; 0 stands for everything", request.limit)));
         }
+
         let limit = if request.limit == 0 { usize::MAX } else { usize::try_from(request.limit).unwrap_or(usize::MAX) };
         let mut page = PageBuilder { items: Vec::new(), limit, bytes_left: max_bytes, full: false };
         if !request.r#continue.is_empty() {
             return self.later_page(kind, filter, &request.r#continue, page).await;
         }
+
         if !request.allow_stale {
             self.catch_up().await?;
         } else if self.cache.revision() == 0 {
             self.cache.reach(1).await?;
         }
+
         let cache = &self.cache;
         let (items, revision) = cache.completely(kind, &filter.namespace, || cache.list(kind, filter))?;
         let count = items.len();
@@ -50,6 +53,7 @@ impl Registry {
                 break;
             }
         }
+
         let remaining = (page.full && !filter.selects()).then(|| count - page.items.len());
         Ok(EncodedList { remaining, ..page.finish(kind, revision) })
     }
@@ -71,6 +75,7 @@ impl Registry {
                 "continue: the token belongs to another list; repeat the list's other parameters".into(),
             ));
         }
+
         let end = storage::prefix_end(&prefix);
         let mut from = storage::after(&store_key);
         loop {
@@ -82,6 +87,7 @@ impl Registry {
                 error => error.into(),
             })?;
             let last = read.items.last().map(|item| item.key.clone());
+
             for (position, item) in (0..).zip(&read.items) {
                 let keys::Parsed::Object(_, key) = keys::parse(&item.key) else { continue };
                 let entry = Arc::new(CachedObject::decode(kind, key, &item.value, item.revision)?);
@@ -93,6 +99,7 @@ impl Registry {
                     return Ok(EncodedList { remaining, ..page.finish(kind, revision) });
                 }
             }
+
             match last {
                 Some(key) if read.more => from = storage::after(&key),
                 _ => return Ok(page.finish(kind, revision)),
@@ -111,6 +118,7 @@ impl Registry {
         if let Some(error) = futures_util::FutureExt::now_or_never(self.cache.until_left()) {
             return Err(error);
         }
+
         if revision == 0 {
             self.catch_up().await?;
         } else {
@@ -128,6 +136,7 @@ impl Registry {
                 }
             }
         }
+
         let cache = &self.cache;
         let after = revision + i64::from(revision > 0 && Bug::WatchStartsLate.is_planted());
         cache.completely(kind, &filter.namespace, || cache.subscribe(kind, filter.clone(), after))?

@@ -31,6 +31,7 @@ impl Registry {
             Ok(_) => {}
             Err(error) => span.fail(error),
         }
+
         written
     }
 
@@ -78,12 +79,14 @@ pub fn successor(old: &Pod, now: Time) -> Result<(Object, Span), ApiError> {
     span.link(&old.meta().traceparent);
     let mut pod = kinds::pod::as_new(old);
     pod.meta_mut().traceparent = span.traceparent();
+
     // The pod keeps the helpers that admission has seen. Their controller brings them up to date.
     pod.spec_mut().helpers.retain(|helper| helper.role() == Role::Current);
     for helper in &mut pod.spec_mut().helpers {
         helper.earlier_restarts = 0;
         helper.previous_run_name.clear();
     }
+
     let mut object = kinds::ObjectDraft::from(Object::from(pod));
     let context = WriteContext { now, ..WriteContext::default() };
     kinds::set_defaults(&mut object, &context);

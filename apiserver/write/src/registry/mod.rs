@@ -219,6 +219,7 @@ pub(crate) fn check_preconditions(object: &Object, uid: &str, revision: &str) ->
             meta.uid
         )));
     }
+
     if !revision.is_empty() && revision != meta.resource_version {
         let detail = format!("it is at revision {}, not {revision}", meta.resource_version);
         return Err(ApiError::Stale { kind, key: object.key(), detail });

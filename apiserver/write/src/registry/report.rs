@@ -41,6 +41,7 @@ impl UsualReport {
             debug_assert_eq!(Object::decode_inner(Kind::Pod, &value).as_ref(), Ok(&expected));
             debug_assert_eq!(outline, Outline::of(&expected));
         }
+
         let pod = Guard::new(keys::object(Kind::Pod, &entry.key), entry.revision);
         (value.len() <= OBJECT_LIMIT_BYTES).then_some(UsualReport { pod, value, outline })
     }

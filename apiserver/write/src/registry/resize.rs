@@ -29,12 +29,14 @@ impl Registry {
         if dry_run {
             return Ok(Some(old.revision));
         }
+
         let mut written = self.replace_unless_equal(old, new).await;
         if let Err(ApiError::NoRoom { .. }) = written {
             // The ledger may have come from a cache that was behind, and enough resources may be free now.
             self.catch_up().await?;
             written = self.replace_unless_equal(old, new).await;
         }
+
         let Err(ApiError::NoRoom { node, short, never }) = written else { return written };
         let (reason, message) = if never {
             (resize::INFEASIBLE, format!("node {node} is too small: {short}"))
@@ -91,12 +93,14 @@ fn granted(old: &Pod, mut new: Pod, now: Time) -> Pod {
     if old.node_name().is_none() {
         return new;
     }
+
     if resize::pending(old).is_some() {
         allocate(&mut new, now);
     } else if old.spec != new.spec {
         resize::set_allocated(new.status_mut(), old);
         new.set_condition(resize::IN_PROGRESS, "True", "", "", now);
     }
+
     new
 }
 

@@ -29,6 +29,7 @@ impl Registry {
             let all = StorageIndex::KINDS.into_iter().flat_map(|kind| self.cache.all(kind));
             all.map(|entry| (None, Some(entry))).collect()
         });
+
         for (before, after) in changes {
             // Most changes are reports about pods, and the index must not decode those.
             if before.is_some() && after.as_ref().is_some_and(|entry| entry.is_routine) {
@@ -38,6 +39,7 @@ impl Registry {
                 .map(|state| state.as_ref().filter(|entry| concerns_storage(entry)).map(|entry| entry.object.peek()));
             index.change(old.as_deref(), new.as_deref());
         }
+
         index
     }
 

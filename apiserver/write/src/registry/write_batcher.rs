@@ -75,6 +75,7 @@ impl WriteBatcher {
             // boxed, so that it does not enlarge the writes of other kinds.
             Box::pin(self.storage.encrypt(&mut part)).await?;
         }
+
         let (answer, outcome) = oneshot::channel();
         let free = {
             let mut queue = lock(&self.queue);
@@ -85,6 +86,7 @@ impl WriteBatcher {
             // A task of its own, so that the writes of others go on when this caller is dropped.
             tokio::spawn(Arc::clone(self).run());
         }
+
         outcome.await.unwrap_or_else(|_| {
             let detail = "this server is going down".to_owned();
             Err(StoreError::Uncertain { operation: "write", detail })
@@ -110,11 +112,13 @@ impl WriteBatcher {
             let detail = format!("the writes before it took longer than {} s", QUEUE_TIMEOUT.as_secs());
             drop(late.answer.send(Err(StoreError::Unavailable { operation: "write", detail })));
         }
+
         let chosen = plan(queue.waiting.iter().map(|waiting| &waiting.part), self.storage.max_ops());
         if chosen.is_empty() {
             queue.is_running = false;
             return None;
         }
+
         let seen = chosen.last().map_or(0, |last| last + 1);
         let mut chosen = chosen.into_iter().peekable();
         let mut batch = Vec::with_capacity(chosen.len());
@@ -122,6 +126,7 @@ impl WriteBatcher {
         for (position, waiting) in queue.waiting.drain(..seen).enumerate() {
             if chosen.next_if_eq(&position).is_some() { batch.push(waiting) } else { left.push(waiting) }
         }
+
         left.into_iter().rev().for_each(|waiting| queue.waiting.push_front(waiting));
         Some(batch)
     }
@@ -136,6 +141,7 @@ impl WriteBatcher {
                 result => result,
             },
         };
+
         match result {
             // `send` fails only if the caller no longer waits.
             Ok(outcomes) => {
@@ -166,13 +172,16 @@ fn plan<'a>(parts: impl Iterator<Item = &'a Part>, max_ops: usize) -> Vec<usize>
     let mut largest = 0;
     let mut compared = HashSet::new();
     let mut written = HashSet::new();
+
     for (position, part) in parts.take(max_ops * LOOK_AT).enumerate() {
         let ops = part.guards.len().max(part.writes.len()).max(largest);
         let bytes_with = bytes + size(part);
+
         // The store's limit counts one operation for each part, and the operations of the largest part.
         if !chosen.is_empty() && (chosen.len() + 1 + ops > max_ops || bytes_with > LIMIT_BYTES) {
             break;
         }
+
         let writes = || part.writes.iter().map(key);
         let guards = || part.guards.iter().map(|guard| guard.key.as_slice());
         if guards().any(|key| written.contains(key))
@@ -180,11 +189,13 @@ fn plan<'a>(parts: impl Iterator<Item = &'a Part>, max_ops: usize) -> Vec<usize>
         {
             continue;
         }
+
         written.extend(writes());
         compared.extend(guards());
         chosen.push(position);
         (bytes, largest) = (bytes_with, ops);
     }
+
     chosen
 }
 

@@ -17,6 +17,7 @@ fn part(words: &str) -> Part {
             _ => panic!("{word}"),
         }
     }
+
     part
 }
 
@@ -50,10 +51,12 @@ fn a_transaction_ends_where_the_store_would_refuse_it() {
     let creates: Vec<&str> = creates.iter().map(String::as_str).collect();
     assert_eq!(planned(&creates, 128).len(), 126);
     assert_eq!(planned(&creates, 32).len(), 30);
+
     // A larger part leaves less space for others, wherever it is in the queue.
     let large = "?a ?b ?c ?d ?e ?f ?g ?h ?i ?j =a";
     assert_eq!(planned(&[&[large], &creates[..]].concat(), 32).len(), 22);
     assert_eq!(planned(&[&creates[..25], &[large]].concat(), 32).len(), 25);
+
     // A part that is too large to share a transaction goes alone. The store decides whether it accepts such a part.
     assert_eq!(planned(&["?a =a*2000000", "?b =b"], 128), [0]);
     assert_eq!(planned(&["?b =b", "?a =a*2000000", "?c =c"], 128), [0]);

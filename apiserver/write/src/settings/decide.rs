@@ -98,6 +98,7 @@ fn services_beside(pods: ClusterCidr, before: &Chosen, own: &Chosen, in_use: &In
     if !old.overlaps(pods) {
         return Some(old);
     }
+
     let is_used = in_use.services.iter().any(|address| old.contains(*address));
     (!is_old_named && !is_used).then(|| ServiceRange::default_beside(pods))
 }
@@ -122,6 +123,7 @@ fn inferred_pods(parts: &[NodePart]) -> Option<ClusterCidr> {
             indices.entry(origin).or_default().push(part.index);
         }
     }
+
     let (default_base, _) = ClusterCidr::default().network();
     let most = indices.into_iter().max_by_key(|((base, _), indices)| (indices.len(), *base != default_base));
     let ((base, node_bits), indices) = most?;
@@ -156,6 +158,7 @@ mod tests {
             }
             own.named.insert(setting);
         }
+
         own
     }
 
@@ -171,6 +174,7 @@ mod tests {
                 }
             }
         }
+
         in_use
     }
 

@@ -131,6 +131,7 @@ impl Chosen {
             has_controllers: self.values.has_controllers,
             named: self.named.iter().map(|setting| setting.name().to_owned()).collect(),
         };
+
         // Texts and numbers always have a JSON form.
         serde_json::to_vec(&record).unwrap_or_default()
     }

@@ -192,11 +192,13 @@ mod tests {
             (cidr.capacity(), cidr.range(0), cidr.range(255)),
             (256, "10.42.0.0/24".into(), "10.42.255.0/24".into())
         );
+
         let wide = cidr.with_node_bits(21).expect("fits");
         assert_eq!((wide.capacity(), wide.range(3)), (32, "10.42.24.0/21".to_owned()));
         for bits in [15, 29] {
             assert!(cidr.with_node_bits(bits).expect_err("does not fit").contains("want 16 to 28"));
         }
+
         for (range, index) in [
             ("10.42.24.0/21", Some(3)),
             ("10.42.24.0/24", None),
@@ -208,6 +210,7 @@ mod tests {
         ] {
             assert_eq!(wide.index(range), index, "{range}");
         }
+
         let one: ClusterCidr = "192.168.7.0/24".parse().expect("good");
         assert_eq!((one.capacity(), one.range(0)), (1, "192.168.7.0/24".into()));
         for bad in [
@@ -232,9 +235,11 @@ mod tests {
             let range = ServiceRange::default_beside(pods.parse().expect("a range"));
             assert_eq!(range.api_address().to_string(), api);
         }
+
         let small: ServiceRange = "10.96.0.16/28".parse().expect("a range");
         assert_eq!(small.api_address().to_string(), "10.96.0.17");
         assert_eq!([15, 16, 31, 32].map(|last| small.contains([10, 96, 0, last].into())), [false, true, true, false]);
+
         for bad in ["10.43.0.1/16", "10.43.0.0/32"] {
             assert!(bad.parse::<ServiceRange>().expect_err(bad).ends_with("such as 10.43.0.0/16"));
         }

@@ -39,6 +39,7 @@ fn choose(catalog: &Catalog, record: &Record, backups: &[String]) -> Vec<Id> {
     let named_by = |all: &[&Stored]| all.iter().flat_map(|stored| stored.claim_snapshots()).collect::<BTreeSet<Id>>();
     let needed = named_by(&kept);
     let released = named_by(&gone);
+
     // A manifest that cannot be read may name any snapshot of its backup. A damaged file may be that of any backup.
     let may_be_named = |backup: &str| {
         let may_be_of_backup = |stored: &Stored| stored.top.is_none() || stored.manifest.name == backup;

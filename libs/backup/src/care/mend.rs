@@ -108,6 +108,7 @@ fn take_by_pack(listings: &mut Listings) -> BTreeMap<Id, Vec<Listing>> {
             known.push(listing);
         }
     }
+
     by_pack
 }
 
@@ -133,6 +134,7 @@ impl Survey<'_> {
                 self.listings.packs.extend(known);
                 continue;
             }
+
             let found = read_pack(self.files, id, size, &known)?;
             self.verified.read_bytes += size;
             self.verified.damaged_files += u64::from(found.as_ref().is_none_or(|found| found.is_damaged));
@@ -142,6 +144,7 @@ impl Survey<'_> {
             }
             known.into_iter().for_each(|listing| self.listings.discard(listing));
         }
+
         self.missing_packs.extend(by_pack.keys());
         by_pack.into_values().flatten().for_each(|listing| self.listings.discard(listing));
         Ok(())
@@ -166,8 +169,10 @@ impl Survey<'_> {
                 self.examine(suspects)?;
                 continue;
             }
+
             record.hold(&former, &self.sizes, &self.missing_packs);
             self.verified.damaged_files += catalog.snapshots.0.values().filter(|file| file.is_none()).count() as u64;
+
             // An interrupted prune leaves the listings of packs that nothing needs.
             self.verified.damaged_files += if record.is_empty() { 0 } else { self.missing_packs.len() as u64 };
             return Ok(Assessment { reader, needs, record, verified: self.verified });
@@ -196,6 +201,7 @@ fn walk_all(reader: &Reader, catalog: &Catalog) -> Result<(Record, Needs), Error
     let claims = visible.values().flat_map(|stored| &stored.manifest.claims);
     let gone = claims.filter(|claim| catalog.snapshots.top(&claim.snapshot).is_none());
     record.blind.extend(gone.filter_map(|claim| Id::parse(&claim.snapshot)));
+
     for (id, snapshot) in &catalog.snapshots.0 {
         let Some(snapshot) = snapshot else {
             record.blind.insert(*id);
@@ -205,6 +211,7 @@ fn walk_all(reader: &Reader, catalog: &Catalog) -> Result<(Record, Needs), Error
         record.damaged.extend((verdict != Verdict::Whole).then_some(snapshot.tree));
         record.blind.extend((verdict == Verdict::LacksDirectory).then_some(snapshot.tree));
     }
+
     Ok((record, walk.needs))
 }
 
@@ -225,9 +232,11 @@ impl Assessment {
             let Some(content) = self.reader.get(key).unless(Error::is_damage)? else { continue };
             refiled.extend(files.write_pack(vec![content.seal(key, &files.cipher)]).unless(Error::is_full)?);
         }
+
         let mut listings = self.reader.index.into_listings();
         listings.packs.extend(refiled);
         listings.remove(deleted);
+
         // A snapshot counts as healed only after its blobs are listed. A wrong listing stays until its damage is
         // recorded, so that the next call finds it again after a crash.
         listings.store_new(files)?;

@@ -66,6 +66,7 @@ pub(super) fn plan(packs: &[Listing], held: &BTreeSet<Id>, use_of: impl Fn(Id, &
             small[kept[0].kind as usize].push(Source { id, kept });
         }
     }
+
     sources.extend(small.into_iter().filter(|packs| packs.len() >= SMALL_PACKS).flatten());
     sources.sort_by_cached_key(|source| (source.kind().map(std::cmp::Reverse), pack::size(&source.kept)));
     let mut bytes = 0;
@@ -83,6 +84,7 @@ pub(super) fn plan(packs: &[Listing], held: &BTreeSet<Id>, use_of: impl Fn(Id, &
             }
         }
     }
+
     plan
 }
 
@@ -125,6 +127,7 @@ mod tests {
         ] {
             assert_eq!(decide(packs, 1 << 20), expected, "{packs}");
         }
+
         assert_eq!(decide(&"n t ".repeat(15), 100), "[] []");
         assert_eq!(decide(&"n ".repeat(16), 100), format!("[] [{:?}]", Vec::from_iter(0..16)));
     }

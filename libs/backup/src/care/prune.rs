@@ -53,20 +53,24 @@ impl Repository {
             let assessment = Survey::begin(files)?.recheck_damaged()?.assess()?;
             let plan = decide(&assessment)?;
             let suspects = assessment.reader.suspects();
+
             // restic may have started during the walk.
             check_locks(files)?;
             plan.unused.iter().try_for_each(|id| files.remove(PACKS, *id))?;
             let mut repacker = Repacker { files, listings: assessment.store(&plan.unused)?, suspects };
+
             // If a step does not fit, neither do the later ones of its kind.
             for steps in plan.steps.chunk_by(|a, b| a[0].kind() == b[0].kind()) {
                 steps.iter().try_for_each(|step| repacker.perform(step)).unless(Error::is_full)?;
             }
+
             let Repacker { mut listings, suspects, .. } = repacker;
             listings.join_small_files(files).unless(Error::is_full)?;
             drop(listings);
             if !suspects.is_empty() {
                 self.reassess(suspects)?;
             }
+
             let used_bytes = measure()?;
             Ok::<_, Error>(Pruned {
                 freed_bytes: before.saturating_sub(used_bytes),
@@ -91,6 +95,7 @@ fn decide(Assessment { reader, needs, record, .. }: &Assessment) -> Result<Plan,
     let index = &reader.index;
     let packs = &index.listings().packs;
     let is_used = |slot: &Slot| index.number(slot.key()).is_some_and(|number| needs.is_used[number]);
+
     // Of several copies, the first one that can be read stays. The index alone may be wrong.
     let mut chosen = BTreeMap::new();
     for (pack, slot) in packs.iter().flat_map(|listing| listing.blobs.iter().map(|slot| (listing.id, slot))) {
@@ -100,6 +105,7 @@ fn decide(Assessment { reader, needs, record, .. }: &Assessment) -> Result<Plan,
             chosen.insert(slot.key(), (pack, slot));
         }
     }
+
     // A damaged pack may be one that somebody is just copying back.
     let mut held = record.held.clone();
     held.extend(packs.iter().filter(|listing| listing.is_damaged && !record.is_empty()).map(|listing| listing.id));
@@ -129,6 +135,7 @@ impl Repacker<'_> {
             blobs.extend(kept);
             emptied.insert(source.id);
         }
+
         match self.write(blobs) {
             // Half of the step may fit, and then makes room for the other half.
             Err(error) if error.is_full() && step.len() > 1 => {
@@ -136,6 +143,7 @@ impl Repacker<'_> {
             }
             written => written?,
         }
+
         self.listings.remove(&emptied);
         // restic may try only one copy of a blob, so the old listings go before their packs if there is room for that.
         self.listings.replace_stale(self.files).unless(Error::is_full)?;

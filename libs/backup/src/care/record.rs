@@ -67,12 +67,14 @@ impl Record {
         if former.values().eq([self]) {
             return Ok(());
         }
+
         if !self.is_empty() {
             let file = IndexFile::<Listing>::new(Vec::new(), Some(self.clone()));
             let mut json = serde_json::to_vec(&file).context("encode the record of damage")?;
             json.resize((json.len() + OVERHEAD_BYTES).next_multiple_of(UNIT_BYTES) - OVERHEAD_BYTES, b' ');
             files.write(INDEX, vec![files.cipher.seal(&json).into()])?;
         }
+
         former.keys().try_for_each(|id| files.remove(INDEX, *id))
     }
 }

@@ -91,12 +91,14 @@ impl Walk<'_> {
                     level.verdict = level.verdict.max(Verdict::LacksData);
                 }
             }
+
             match node.subtree {
                 Some(id) if self.need(Key(id, Kind::Tree)) => level.pending.extend(seen.insert(id).then_some(id)),
                 None if node.kind != "dir" => {}
                 _ => level.verdict = Verdict::LacksDirectory,
             }
         }
+
         Ok(())
     }
 

@@ -70,11 +70,13 @@ impl Content {
         let Some(length) = slot.uncompressed_length else {
             return (Id::of(&bytes) == slot.id).then_some(Content::Plain(bytes));
         };
+
         let plain_bytes = length.get() as usize;
         if plain_bytes <= MAX_CHUNK_BYTES {
             let plain = zstd::bulk::decompress(&bytes, plain_bytes).ok()?;
             return (plain.len() == plain_bytes && Id::of(&plain) == slot.id).then_some(Content::Plain(plain));
         }
+
         let mut hasher = Hasher::new();
         let mut plain = zstd::Decoder::with_buffer(&bytes[..]).ok()?.take(plain_bytes.min(MAX_BLOB_BYTES) as u64 + 1);
         let is_right = io::copy(&mut plain, &mut hasher).ok()? == plain_bytes as u64 && hasher.finish() == slot.id;

@@ -41,10 +41,12 @@ impl Encoder {
         if self.earlier_bytes + self.json.len() > START.len() {
             self.json.push(b',');
         }
+
         serde_json::to_writer(&mut self.json, node)?;
         if self.json.len() >= MAX_NODE_BYTES || self.earlier_bytes + self.json.len() + END.len() > MAX_BLOB_BYTES {
             return Err(io::Error::other("it has more than about three million entries, or a file of more than 5 TB"));
         }
+
         if self.may_compress && self.json.len() >= BUFFER_BYTES {
             let encoder = self.compressed.take().map_or_else(|| zstd::Encoder::new(Vec::new(), LEVEL), Ok)?;
             self.compressed.insert(encoder).write_all(&self.json)?;
@@ -52,6 +54,7 @@ impl Encoder {
             self.earlier_bytes += self.json.len();
             self.json.clear();
         }
+
         Ok(())
     }
 
@@ -91,6 +94,7 @@ impl Nodes {
                 nodes.read_more()?;
             }
         }
+
         nodes.position = START.len();
         if nodes.json.starts_with(START) { Ok(nodes) } else { Err(malformed()) }
     }
@@ -107,6 +111,7 @@ impl Nodes {
                 self.position = start + values.byte_offset();
                 return Ok(Some(node));
             }
+
             // The buffer may end within the node.
             self.read_more()?;
         }

@@ -109,6 +109,7 @@ impl Node {
             FileKind::CharDevice(device) => (Type::Chardev, GO_DEVICE | GO_CHARACTER, device),
             FileKind::BlockDevice(device) => (Type::Dev, GO_DEVICE, device),
         };
+
         let attributes = &entry.attributes;
         let special_bits: u32 =
             SPECIAL_BITS.iter().filter(|(unix, _)| attributes.mode & unix != 0).map(|(_, go)| go).sum();
@@ -134,6 +135,7 @@ impl Node {
             node.linktarget = String::from_utf8_lossy(target).into_owned();
             node.linktarget_raw = (node.linktarget.as_bytes() != target).then(|| Base64(target.clone()));
         }
+
         for (name, value) in &attributes.xattrs {
             let name = String::from_utf8(name.clone()).map_err(|_| {
                 let path = entry.path.escape_ascii();
@@ -143,6 +145,7 @@ impl Node {
             })?;
             node.extended_attributes.push(ExtendedAttribute { name, value: Base64(value.clone()) });
         }
+
         Ok(node)
     }
 
@@ -184,6 +187,7 @@ impl Node {
             Type::Chardev => FileKind::CharDevice(self.device),
             Type::Dev => FileKind::BlockDevice(self.device),
         };
+
         let special_bits: u32 = SPECIAL_BITS.iter().filter(|(_, go)| self.mode & go != 0).map(|(unix, _)| unix).sum();
         let mut xattrs: Vec<_> =
             self.extended_attributes.into_iter().map(|xattr| (xattr.name.into_bytes(), xattr.value.0)).collect();

@@ -64,6 +64,7 @@ pub(crate) fn encode_header(slots: &[Slot]) -> Vec<u8> {
         }
         header.put_slice(&slot.id.0);
     }
+
     header
 }
 
@@ -83,10 +84,12 @@ pub(crate) fn decode_header(mut header: &[u8]) -> Option<Vec<Slot>> {
             COMPRESSED => Some(NonZeroU32::new(header.try_get_u32_le().ok()?)?),
             _ => return None,
         };
+
         let mut id = Id([0; 32]);
         header.try_copy_to_slice(&mut id.0).ok()?;
         slots.push(Slot { id, kind, offset, length, uncompressed_length });
         offset = offset.checked_add(length)?;
     }
+
     Some(slots)
 }

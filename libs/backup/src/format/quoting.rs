@@ -11,6 +11,7 @@ pub(crate) fn quote(name: &[u8]) -> String {
         }
         text.extend(part.invalid().escape_ascii().map(char::from));
     }
+
     text
 }
 
@@ -30,6 +31,7 @@ pub(crate) fn unquote(mut text: &str) -> Option<Vec<u8>> {
         }
         text = rest;
     }
+
     name.extend_from_slice(text.as_bytes());
     Some(name)
 }

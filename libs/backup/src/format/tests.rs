@@ -26,9 +26,11 @@ fn a_header_is_read_as_it_was_written_or_refused() {
             slots.push(Slot { id: Id([random.u8(..); 32]), kind, offset, length, uncompressed_length });
             offset += length;
         }
+
         let mut header = pack::encode_header(&slots);
         assert_eq!(pack::decode_header(&header), Some(slots), "seed {seed}");
         assert_eq!(pack::decode_header(&header[..header.len() - random.usize(1..37)]), None, "seed {seed}");
+
         let place = random.usize(..header.len());
         header[place] = random.u8(..);
         assert!(pack::decode_header(&header).is_none_or(|slots| pack::encode_header(&slots) == header), "seed {seed}");
@@ -55,12 +57,14 @@ fn a_large_directory_stays_compressed_and_is_read_whole() {
     let written: Vec<_> = lengths.map(|length| (length, "]".repeat(length))).collect();
     let mut encoder = Encoder::new(true);
     written.iter().for_each(|node| encoder.push(node).unwrap());
+
     let (id, content) = encoder.finish().unwrap();
     let cipher = Cipher::new(&[1; 64]);
     let sealed = content.seal(Key(id, Kind::Tree), &cipher);
     let slot = Slot { id, kind: Kind::Tree, offset: 0, length: 0, uncompressed_length: sealed.uncompressed_length };
     assert!(Content::open(&sealed.bytes, &Slot { id: Id([0; 32]), ..slot }, &cipher).is_none());
     assert!(Content::open(&sealed.bytes, &Slot { uncompressed_length: NonZeroU32::new(9), ..slot }, &cipher).is_none());
+
     let content = Content::open(&sealed.bytes, &slot, &cipher).unwrap();
     assert!(content.held_bytes() < 100_000);
     let mut nodes = Nodes::new(content).unwrap();

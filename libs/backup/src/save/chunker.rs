@@ -80,6 +80,7 @@ impl Source for Section<'_> {
                 found => found?.min(self.end),
             };
         }
+
         if end <= self.hole_end {
             self.position = end;
         }
@@ -115,12 +116,14 @@ impl Chunker {
                 return Ok(Some(Chunk::Zeros(length)));
             }
         }
+
         let count = MIN_CHUNK_BYTES + WINDOW_BYTES - bytes.len();
         source.append(&mut bytes, count)?;
         if bytes.len() > MIN_CHUNK_BYTES {
             let border = self.read_to_border(source, &mut bytes)?;
             self.rest = bytes.split_off(border);
         }
+
         Ok((!bytes.is_empty()).then_some(Chunk::Bytes(bytes)))
     }
 
@@ -131,6 +134,7 @@ impl Chunker {
         if let Some(place) = rabin.find_border(&first.concat()) {
             return Ok(MIN_CHUNK_BYTES + place);
         }
+
         loop {
             let searched = bytes.len();
             source.append(bytes, BLOCK_BYTES.min(MAX_CHUNK_BYTES - searched))?;
@@ -174,10 +178,12 @@ mod tests {
             }
             assert!(rest.is_empty(), "{case}");
         };
+
         let mut noise = vec![0; 12 << 20];
         fastrand::Rng::with_seed(1).fill(&mut noise);
         check(&noise, "noise");
         check(&vec![1; 9 << 20], "no border");
+
         // A window of zeros is a border. These lie around the first window, and around the ends of lanes and blocks.
         for around in [0, 64, 64 + BLOCK_BYTES / 4, 64 + BLOCK_BYTES] {
             for end in MIN_CHUNK_BYTES + around - 2..MIN_CHUNK_BYTES + around + 3 {

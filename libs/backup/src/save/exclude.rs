@@ -44,6 +44,7 @@ fn matches<T: Copy + PartialEq>(
             after_star = Some((pattern.clone(), text.clone()));
             continue;
         }
+
         match (wanted, text.next(), &mut after_star) {
             (_, None, _) => return wanted.is_none(),
             (Some(wanted), Some(item), _) if fits(wanted, item) => {}

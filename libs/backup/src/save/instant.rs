@@ -78,12 +78,14 @@ impl Draft {
     fn copy_differences(mut self, deadline: std::time::Instant) -> Result<Instant, Error> {
         let mut items = RecordWriter::new(&self.tree.scratch).context(SCRATCH)?;
         let mut contents = ContentSpool::new(&self.tree.scratch).context(SCRATCH)?;
+
         // The offsets of changed files with several names: each is copied once.
         let mut linked: HashMap<State, u64> = HashMap::new();
         let mut tally = Tally::default();
         let exclusions = Exclusions::new(&self.tree.exclude);
         let mut walker = Walker::new(&self.tree.root)?;
         let mut listed = self.states.pop::<2>().context(SCRATCH)?;
+
         while walker.advance() {
             check_stop(&self.tree.stop)?;
             spool::check_deadline(deadline).context("walk the volume")?;
@@ -93,6 +95,7 @@ impl Draft {
             {
                 listed = self.states.pop().context(SCRATCH)?;
             }
+
             if let Some([path, old]) = &listed
                 && path == walker.path()
                 && walker.state()?.is_some_and(|state| state.as_bytes() == old)
@@ -101,14 +104,17 @@ impl Draft {
                 listed = self.states.pop().context(SCRATCH)?;
                 continue;
             }
+
             if exclusions.has(walker.path()) {
                 continue;
             }
+
             let Some(entry) = walker.entry()? else { continue };
             let node = self.tree.node(&entry)?;
             let data_bytes = walker.data_bytes();
             tally.add(&node, data_bytes)?;
             let mut offset = linked.get(&entry.state()).copied();
+
             if node.kind == Type::File && offset.is_none() {
                 let Some(file) = walker.open(&entry)? else { continue };
                 let copied = contents.push(&file, entry.size, deadline, &self.tree.stop);
@@ -120,6 +126,7 @@ impl Draft {
             }
             Item { node, data_bytes, offset }.write(&entry.path, &mut items)?;
         }
+
         Ok(Instant { draft: self, items: items.read_back().context(SCRATCH)?, contents: contents.file })
     }
 }
@@ -174,6 +181,7 @@ impl Repository {
             writer.renews_directories = instant.draft.renews_directories;
             let mut snapshot = NewSnapshot::new(self, &mut writer)?;
             let mut linked = HashMap::new();
+
             while let Some((path, Item { mut node, data_bytes, offset })) = instant.next_item()? {
                 check_stop(&instant.draft.tree.stop)?;
                 let size = node.size;
@@ -188,6 +196,7 @@ impl Repository {
                 }
                 snapshot.add(&path, node, data_bytes, &mut writer)?;
             }
+
             let saved = snapshot.finish(self, &instant.draft.tree, writer)?;
             Ok::<_, Error>(Saved { added_bytes: saved.added_bytes + instant.draft.added_bytes, ..saved })
         };

@@ -96,16 +96,19 @@ impl Tree {
         if matches!(&*self.claim, "" | "." | "..") || self.claim.contains('/') {
             return Err(Error::new("the claim's name must be the name of a file"));
         }
+
         let mut parent = Parent::open(reader, parent, &self.claim)?;
         let exclusions = Exclusions::new(&self.exclude);
         let mut tally = Tally::default();
         let mut linked = HashMap::new();
         let mut walker = Walker::new(&self.root)?;
+
         while walker.advance() {
             check_stop(&self.stop)?;
             if exclusions.has(walker.path()) {
                 continue;
             }
+
             let Some(entry) = walker.entry()? else { continue };
             let mut node = self.node(&entry)?;
             tally.add(&node, walker.data_bytes())?;
@@ -125,6 +128,7 @@ impl Tree {
             }
             take(&entry, node, walker.data_bytes(), writer)?;
         }
+
         Ok(())
     }
 }

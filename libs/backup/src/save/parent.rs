@@ -56,6 +56,7 @@ impl<'a> Parent<'a> {
             let nodes = self.reader.nodes(id).unless(Error::is_damage)?;
             self.levels.extend(nodes.map(|nodes| Level { nodes, next: None }));
         }
+
         Ok(old)
     }
 }

@@ -96,6 +96,7 @@ impl Rabin {
                 *print = self.slide(*print, block[start], block[start + WINDOW_BYTES]);
             }
         }
+
         false
     }
 }

@@ -44,6 +44,7 @@ impl RecordReader {
         if self.0.fill_buf()?.is_empty() {
             return Ok(None);
         }
+
         let mut fields = std::array::from_fn(|_| Vec::new());
         for field in &mut fields {
             let mut length = [0; 4];
@@ -51,6 +52,7 @@ impl RecordReader {
             field.resize(u32::from_le_bytes(length) as usize, 0);
             self.0.read_exact(field)?;
         }
+
         Ok(Some(fields))
     }
 }
@@ -95,9 +97,11 @@ impl ContentSpool {
             position = hole.min(size).min(start + STEP_BYTES);
             source.seek(SeekFrom::Start(start))?;
             target.seek(SeekFrom::Start(offset + start))?;
+
             // Between two files this is copy_file_range, which shares the blocks on XFS and btrfs.
             io::copy(&mut source.take(position.saturating_sub(start)), &mut target)?;
         }
+
         self.end = (offset + size).next_multiple_of(BLOCK_BYTES);
         Ok(offset)
     }

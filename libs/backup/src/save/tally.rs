@@ -28,6 +28,7 @@ impl Tally {
         if node.shared_inode().is_none_or(|inode| self.shared_inodes.insert(inode)) {
             self.disk_bytes += data_bytes;
         }
+
         if self.bytes.saturating_sub(FREE_BYTES) / MAX_RATIO > self.disk_bytes {
             return Err(Error::new(format!(
                 "with the file \"{}\", holes and hard links add up to more than 8 TiB: shorten such files, or leave \
@@ -36,6 +37,7 @@ impl Tally {
             ))
             .about_volume());
         }
+
         Ok(())
     }
 }

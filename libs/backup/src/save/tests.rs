@@ -23,6 +23,7 @@ fn patterns_name_paths() {
         named.split_whitespace().for_each(|path| assert!(excludes(pattern, path), "{pattern} {path}"));
         others.split_whitespace().for_each(|path| assert!(!excludes(pattern, path), "{pattern} {path}"));
     }
+
     assert!(!excludes("*", ""));
     assert!(!excludes(&("*a".repeat(100) + "b"), &"a".repeat(255)));
 }
@@ -36,6 +37,7 @@ fn patterns_agree_with_a_search_of_all_choices() {
             _ => pattern.is_empty() && name.is_empty(),
         }
     }
+
     let mut random = fastrand::Rng::with_seed(1);
     let mut word = |letters: &[u8]| -> String {
         (0..random.usize(1..8)).map(|_| char::from(letters[random.usize(..letters.len())])).collect()

@@ -130,6 +130,7 @@ impl<'a> Writer<'a> {
             file.size += length as u64;
             self.progress.fetch_add(length as u64, Ordering::Relaxed);
         }
+
         Ok(())
     }
 
@@ -143,12 +144,14 @@ impl<'a> Writer<'a> {
         if is_stored || !self.added.insert(key) {
             return Ok(());
         }
+
         self.plain.bytes += content.held_bytes();
         self.plain.blobs.push((key, content));
         if self.plain.bytes >= BATCH_BYTES || self.plain.blobs.len() >= BATCH_BLOBS {
             self.await_sealers(SEALERS - 1)?;
             self.seal(true)?;
         }
+
         Ok(())
     }
 
@@ -195,6 +198,7 @@ impl<'a> Writer<'a> {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -219,6 +223,7 @@ impl<'a> Writer<'a> {
                 self.write_index()?;
             }
         }
+
         Ok(())
     }
 

@@ -42,6 +42,7 @@ impl Directory {
             }
             dir.push(part);
         }
+
         Ok(dir)
     }
 
@@ -53,6 +54,7 @@ impl Directory {
             room::make_room(&self.root, may_take_reserve);
             written = self.write_once(name, content, may_take_reserve);
         }
+
         match written {
             Err(error) if room::is_full(&error) => {
                 let text = format!("the disk of {:?} is full: {error}; {MAKE_ROOM}", self.root);
@@ -66,11 +68,14 @@ impl Directory {
         if !may_take_reserve {
             room::keep_reserve(&self.root, total_bytes(content))?;
         }
+
         let dir = self.create_parents(name)?;
         // The file has the mode 0600.
         let file = tempfile::NamedTempFile::with_prefix_in(room::TEMPORARY, &dir)?;
+
         // On a file system without locks, another writer may remove the file from a full disk. This write then fails.
         let _ = file.as_file().try_lock();
+
         // A pack of small files has thousands of parts.
         let mut writer = io::BufWriter::with_capacity(256 << 10, file.as_file());
         content.iter().try_for_each(|part| writer.write_all(part))?;
@@ -105,6 +110,7 @@ impl Storage for Directory {
                 }
             }
         }
+
         Ok(files)
     }
 
@@ -117,6 +123,7 @@ impl Storage for Directory {
             let name = entry.file_name().into_string().ok();
             found.extend(name.filter(|name| names::check_relative(name).is_ok() && entry.path().is_dir()));
         }
+
         found.sort();
         Ok(found)
     }

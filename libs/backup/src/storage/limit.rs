@@ -47,6 +47,7 @@ impl SizeLimit {
             let text = format!("the repository would exceed its limit of {limit:.1} MiB: {advice}");
             return Err(io::Error::new(ErrorKind::StorageFull, text));
         }
+
         *counted = Some(needed);
         Ok(())
     }

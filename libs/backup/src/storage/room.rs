@@ -49,6 +49,7 @@ pub(super) fn make_room(root: &Path, may_take_reserve: bool) {
     if may_take_reserve {
         let _ = fs::remove_file(root.join(RESERVE_FILE));
     }
+
     // The other directories of the disk may belong to other programs.
     let mut pending = vec![root.join(CLUSTER_REPOSITORY), root.join(names::NAMESPACES)];
     while let Some(dir) = pending.pop() {

@@ -89,6 +89,7 @@ impl Storage for Restricted {
         if !self.may_append {
             return refuse("the storage is read-only");
         }
+
         names::check_repository_file(name)?;
         if !["data/", "index/", "snapshots/"].iter().any(|dir| name.starts_with(dir)) {
             return refuse("the storage accepts only packs, indexes and snapshots");
@@ -96,6 +97,7 @@ impl Storage for Restricted {
         if !name.ends_with(&Id::of_parts(&content).to_string()) {
             return refuse("the name of a file must be the SHA-256 of its content");
         }
+
         self.storage.write(name, content)
     }
 

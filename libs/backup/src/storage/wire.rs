@@ -160,6 +160,7 @@ fn serve_names(
                 break;
             }
         }
+
         drop(queue);
         result_of(answering)
     })
@@ -182,10 +183,12 @@ fn write_answers(
                 (place.map_or(ERROR_KINDS.len(), |place| place + 1) as u8, error.to_string().into())
             }
         };
+
         output.write_all(&[status])?;
         write_field(&mut output, &[answer])?;
         output.flush()?;
     }
+
     Ok(())
 }
 
@@ -239,6 +242,7 @@ impl Remote {
             write_field(output, body)?;
             output.flush()
         })?;
+
         // A call takes the input before it frees the output, so the next answer is its own.
         let mut input = self.input.lock().unwrap_or_else(PoisonError::into_inner);
         drop(output);
@@ -250,6 +254,7 @@ impl Remote {
         if status == SUCCESS {
             return Ok(answer);
         }
+
         let kind = ERROR_KINDS.get(usize::from(status) - 1).copied().unwrap_or(ErrorKind::Other);
         Err(io::Error::new(kind, String::from_utf8_lossy(&answer)))
     }

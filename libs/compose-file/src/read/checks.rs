@@ -30,9 +30,11 @@ pub(super) fn references(services: &BTreeMap<String, ComposeService>) -> Vec<Ent
                 add("volumes", name, &mount.place, mount.from_variable);
             }
         }
+
         for (name, network) in &service.networks {
             add("networks", name, &network.place, network.from_variable);
         }
+
         let of_build: &[Written<ContentMount>] = service.build.as_ref().map_or(&[], |build| &build.value.secrets);
         for (section, mounts) in
             [("configs", &service.configs[..]), ("secrets", &service.secrets), ("secrets", of_build)]
@@ -42,6 +44,7 @@ pub(super) fn references(services: &BTreeMap<String, ComposeService>) -> Vec<Ent
             }
         }
     }
+
     found
 }
 
@@ -70,6 +73,7 @@ pub(super) fn check_dependencies(loading: &Loading, project: &mut ComposeProject
             if active.contains(name) {
                 return true;
             }
+
             let found = shown(name, dependency.from_variable);
             let message = match project.inactive_services.binary_search(name) {
                 Ok(_) if !dependency.value.required => return false,
@@ -85,6 +89,7 @@ pub(super) fn check_dependencies(loading: &Loading, project: &mut ComposeProject
             false
         });
     }
+
     check_circles(loading, &project.services);
 }
 
@@ -101,6 +106,7 @@ fn check_circles(loading: &Loading, services: &BTreeMap<String, ComposeService>)
                 chain.pop();
                 continue;
             };
+
             match is_finished.get(next.as_str()) {
                 Some(true) => {}
                 Some(false) => {
@@ -128,6 +134,7 @@ pub(super) fn check_container_names(loading: &Loading, services: &BTreeMap<Strin
         if let Some(other) = owners.insert(&name.value, service_name) {
             loading.error(&name.place, &key, format!("the service {other} has the same name, want another one"));
         }
+
         if service.replicas.as_ref().is_some_and(|replicas| replicas.value > 1) {
             loading.error(
                 &name.place,

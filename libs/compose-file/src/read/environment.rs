@@ -40,6 +40,7 @@ pub(super) fn variables(fields: &MapReader, key: &'static str) -> BTreeMap<Strin
         };
         variables.insert(name.to_owned(), value);
     }
+
     variables
 }
 
@@ -54,6 +55,7 @@ pub(super) fn environment(fields: &MapReader, is_active: bool) -> EnvValues {
             None => values.remove(&name),
         };
     }
+
     values
 }
 
@@ -84,6 +86,7 @@ fn values_of_files(
             Err(error) => file.field.report(format!("cannot read {}: {}", file.field.node.shown(), read_fault(&error))),
         }
     }
+
     values
 }
 

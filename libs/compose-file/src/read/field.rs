@@ -285,6 +285,7 @@ impl<'a> MapReader<'a> {
         if self.is_checked.replace(true) {
             return;
         }
+
         let asked = self.asked.borrow();
         let field = &self.field;
         let allowed = field.owner.allowed.iter().filter_map(|key| key.strip_prefix(&field.prefix));
@@ -339,5 +340,6 @@ pub(crate) fn last_of_each<T, K: Ord>(items: Vec<Written<T>>, identity: fn(&T) -
             }
         }
     }
+
     kept
 }

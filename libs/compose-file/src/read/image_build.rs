@@ -38,6 +38,7 @@ pub(super) fn read_build(fields: &MapReader, directory: &Path) -> Option<ImageBu
     if build.dockerfile.is_some() && build.dockerfile_inline.is_some() {
         fields.field.report("want either dockerfile or dockerfile_inline");
     }
+
     Some(build)
 }
 

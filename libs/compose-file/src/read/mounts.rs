@@ -43,6 +43,7 @@ fn short_mount(item: &FieldReader) -> Option<ServiceMount> {
         [source, target, options] if !parts.contains(&"") => (Some(source), target, options),
         _ => return item.wrong("[SOURCE:]TARGET[:OPTIONS], such as data:/var/lib/data or ./site:/srv:ro"),
     };
+
     let mut read_only = false;
     let mut nocopy = false;
     for option in options.split(',').filter(|option| !option.is_empty()) {
@@ -58,6 +59,7 @@ fn short_mount(item: &FieldReader) -> Option<ServiceMount> {
                 .warn(format!("the option {} has no effect; ro makes a mount read-only", item.node.part_shown(option))),
         }
     }
+
     let source = match source {
         Some(path) if path.starts_with(['.', '/', '~']) => bind(item, path, true)?,
         name => MountSource::Volume { name: name.map(str::to_owned), subpath: None, nocopy },
@@ -110,6 +112,7 @@ fn tmpfs(item: &FieldReader) -> Option<ServiceMount> {
     let mut mode = None;
     let mut read_only = false;
     let mut options = Vec::new();
+
     for option in written_options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
             Some(("size", size)) if amounts::bytes(size).is_some() => size_bytes = amounts::bytes(size),
@@ -120,6 +123,7 @@ fn tmpfs(item: &FieldReader) -> Option<ServiceMount> {
             _ => options.push(option.to_owned()),
         }
     }
+
     let source = MountSource::Tmpfs { size_bytes: size_bytes.filter(|size| *size > 0), mode, options };
     Some(ServiceMount { source, target: in_container("/", target), read_only })
 }
@@ -145,6 +149,7 @@ fn content_mount(item: &FieldReader) -> Option<ContentMount> {
         let source = item.text()?;
         return Some(ContentMount { target: source.clone(), source, uid: None, gid: None, mode: None });
     }
+
     item.fields(|fields| {
         let uid = fields.value("uid", &FieldReader::count);
         let gid = fields.value("gid", &FieldReader::count);
@@ -168,6 +173,7 @@ fn device(item: &FieldReader) -> Option<DeviceMapping> {
             parts.next().is_none().then_some(device)
         })?,
     };
+
     // Docker also takes /dev/snd:rw, with the permissions in the target's place.
     let (target, permissions) = match (target, permissions) {
         (Some(letters), None) if letters.chars().all(|letter| "rwm".contains(letter)) => (None, Some(letters)),

@@ -13,6 +13,7 @@ pub(super) fn read_networking(fields: &MapReader, service: &mut ComposeService) 
         let aliases = field.fields(|network| Some(network.plain_texts("aliases")));
         service.networks.insert(name.to_owned(), field.node.written(aliases.unwrap_or_default()));
     }
+
     service.network_mode = fields.text("network_mode");
     match fields.get("network_mode").filter(|_| service.network_mode.is_some()) {
         Some(mode) if !service.networks.is_empty() => mode.report("want either network_mode or networks"),
@@ -22,6 +23,7 @@ pub(super) fn read_networking(fields: &MapReader, service: &mut ComposeService) 
         }
         _ => {}
     }
+
     service.links = last_of_each(fields.list("links", &link), |link| (link.service.clone(), link.alias.clone()));
     service.container_name = fields.text("container_name");
     service.hostname = fields.text("hostname");
@@ -43,6 +45,7 @@ fn published_ports(item: &FieldReader) -> Option<Vec<Written<PortMapping>>> {
     if item.node.map().is_none() {
         return short_ports(item);
     }
+
     let port = item.fields(|fields| {
         let port = PortMapping {
             target: 0,

@@ -38,6 +38,7 @@ pub(crate) fn read_project(loading: &Loading, tree: &YamlNode, options: &Compose
             let implied = ComposeNetwork { place: tree.origin.place.clone(), ..ComposeNetwork::default() };
             project.networks.entry("default".to_owned()).or_insert(implied);
         }
+
         // The name is known already, `include` is resolved, and `version` has had no meaning for years.
         fields.text("name");
         fields.get("include");
@@ -76,6 +77,7 @@ fn read_services(fields: &MapReader, options: &ComposeOptions, project: &mut Com
     if entries.is_empty() && !loading.has_errors() {
         fields.field.report("found no service, want the key services with at least one");
     }
+
     let profiles = active_profiles(&fields.field, options, &entries);
     let is_active =
         |own: &[String]| own.is_empty() || profiles.contains("*") || own.iter().any(|name| profiles.contains(name));
@@ -98,6 +100,7 @@ fn active_profiles(top: &FieldReader, options: &ComposeOptions, services: &[(&st
         let listed = top.variable("COMPOSE_PROFILES").unwrap_or_default();
         profiles.extend(listed.value.split(',').map(|name| name.trim().to_owned()));
     }
+
     for wanted in &options.services {
         let Some((_, service)) = services.iter().find(|(name, _)| name == wanted) else {
             let hint = suggestion(wanted, services.iter().map(|(name, _)| *name)).unwrap_or_default();
@@ -105,6 +108,7 @@ fn active_profiles(top: &FieldReader, options: &ComposeOptions, services: &[(&st
             top.owner.loading.error(&FilePlace::default(), "", message);
             continue;
         };
+
         if let Some(YamlValue::List(own)) = service.node.get("profiles").map(|node| &node.value) {
             let own: Vec<String> = own.iter().filter_map(YamlNode::text).map(str::to_owned).collect();
             if !own.iter().any(|name| profiles.contains(name)) {
@@ -112,6 +116,7 @@ fn active_profiles(top: &FieldReader, options: &ComposeOptions, services: &[(&st
             }
         }
     }
+
     profiles
 }
 
@@ -132,6 +137,7 @@ fn used_entries<T>(
         }
         used.insert(reference.name);
     }
+
     let mut kept = BTreeMap::new();
     for (name, field) in entries {
         let owner = KeyOwner::new(loading, untyped);
@@ -139,6 +145,7 @@ fn used_entries<T>(
         let entry = owner.reader(field.node, &field.key).fields(|fields| read(fields, is_used));
         kept.extend(entry.filter(|_| is_used).map(|entry| (name.to_owned(), entry)));
     }
+
     kept
 }
 
@@ -163,6 +170,7 @@ fn volume(fields: &MapReader) -> Option<ComposeVolume> {
     if external && (driver.is_some() || !driver_opts.is_empty() || !labels.is_empty()) {
         fields.field.report("an external volume exists already, want no driver, driver_opts or labels");
     }
+
     Some(ComposeVolume {
         place: fields.field.node.place(),
         name,

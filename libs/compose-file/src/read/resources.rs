@@ -18,6 +18,7 @@ pub(super) fn read_resources(fields: &MapReader, service: &mut ComposeService) {
     for (name, field) in fields.entries("ulimits") {
         service.ulimits.extend(ulimit(&field).map(|pair| (name.to_owned(), field.node.written(pair))));
     }
+
     service.device_requests = match fields.get("gpus") {
         Some(all) if all.node.text().is_some() => {
             all.one_of(&["all"]).map(|_| all.node.written(DeviceRequest::default())).into_iter().collect()
@@ -29,6 +30,7 @@ pub(super) fn read_resources(fields: &MapReader, service: &mut ComposeService) {
             request.value.capabilities.push("gpu".to_owned());
         }
     }
+
     fields.nested("deploy", |deploy| read_deploy(deploy, service));
 }
 

@@ -60,9 +60,11 @@ pub(super) fn read_service(fields: &MapReader, is_active: &dyn Fn(&[String]) -> 
     for (name, field) in fields.entries("depends_on") {
         service.depends_on.extend(field.fields(dependency).map(|entry| (name.to_owned(), field.node.written(entry))));
     }
+
     add_implied_dependencies(&mut service);
     // This key is resolved already. The question makes it a known key for the hints.
     fields.get("extends");
+
     // A key that is null has had an error of its variables, unless there is no error.
     let has_failed = node.get("image").is_some_and(|image| image.is_null()) && fields.field.owner.loading.has_errors();
     if is_active
@@ -72,6 +74,7 @@ pub(super) fn read_service(fields: &MapReader, is_active: &dyn Fn(&[String]) -> 
     {
         fields.get("image").as_ref().unwrap_or(&fields.field).report("want an image, or the key build");
     }
+
     service.untyped = fields.untyped();
     service
 }
@@ -131,6 +134,7 @@ fn health_test(field: &FieldReader) -> Option<HealthTest> {
     if let Some(script) = field.node.text() {
         return Some(HealthTest::Shell(vec![script.to_owned()]));
     }
+
     let words = arguments(field)?;
     match words.split_first().map(|(kind, rest)| (kind.as_str(), rest)) {
         None => Some(HealthTest::OfImage),

@@ -19,6 +19,7 @@ pub(crate) fn duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
+
     let mut rest = text;
     let mut sum = Duration::ZERO;
     loop {
@@ -48,6 +49,7 @@ pub(crate) fn bytes(text: &str) -> Option<u64> {
     if let Ok(number) = text.parse() {
         return whole(number);
     }
+
     let (number, unit) = leading_number(text)?;
     let unit = unit.strip_prefix(' ').unwrap_or(unit).to_ascii_lowercase();
     let power = match unit.split_at_checked(1)? {

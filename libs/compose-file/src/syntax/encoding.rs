@@ -25,6 +25,7 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, UndecodableText> {
         [0, second, ..] if *second != 0 => (false, bytes),
         _ => return utf8(bytes.strip_prefix(MARK).unwrap_or(bytes)).map(str::to_owned),
     };
+
     let order = if is_little_endian { u16::from_le_bytes } else { u16::from_be_bytes };
     // An odd number of bytes means that the file was cut. The last byte becomes 0xd800, which is an unpaired surrogate,
     // so the decoder reports it.
@@ -33,6 +34,7 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, UndecodableText> {
     for letter in char::decode_utf16(units) {
         text.push(letter.map_err(|_| not_text(text.bytes(), "UTF-16"))?);
     }
+
     Ok(text)
 }
 

@@ -55,6 +55,7 @@ pub(crate) fn mappings(text: &str) -> Result<impl ExactSizeIterator<Item = PortM
     if is_range && published.as_ref().is_some_and(|published| published.len() != targets.len()) {
         return Err("two ranges of the same length, such as 8000-8009:9000-9009");
     }
+
     Ok(targets.map(move |target| {
         let published = match &published {
             Some(range) if is_range => Some(range.start() + (target - first)).map(|port| port..=port),

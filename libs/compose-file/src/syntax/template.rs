@@ -52,6 +52,7 @@ impl Expansion {
         if depth > MAX_NESTING {
             return Err(TemplateFault::TooDeep);
         }
+
         while let Some((before, after)) = rest.split_once('$') {
             self.text.push_str(before);
             rest = if let Some(braced) = after.strip_prefix('{') {
@@ -66,6 +67,7 @@ impl Expansion {
                 after.strip_prefix('$').unwrap_or(after)
             };
         }
+
         self.text.push_str(rest);
         Ok(())
     }
@@ -76,6 +78,7 @@ impl Expansion {
             self.append_value(name, lookup(name));
             return Ok(());
         }
+
         // With a colon, an empty value counts as none.
         let value = lookup(name).filter(|value| !(rest.starts_with(':') && value.is_empty()));
         match (rest.strip_prefix(':').unwrap_or(rest).split_at_checked(1), value) {
@@ -87,6 +90,7 @@ impl Expansion {
             }
             _ => return Err(TemplateFault::Malformed),
         }
+
         Ok(())
     }
 
@@ -121,5 +125,6 @@ fn closing_brace(text: &str) -> Option<usize> {
             _ => {}
         }
     }
+
     last
 }

@@ -11,6 +11,7 @@ pub(crate) struct SplitCommand {
 pub(crate) fn split(text: &str) -> Result<SplitCommand, &'static str> {
     let mut command = SplitCommand { words: Vec::new(), ended_at: None };
     let (mut word, mut quote): (Option<String>, Option<char>) = (None, None);
+
     // The letter that ends an open `...` or $(...). Such a part stays in one word, with its marks.
     let mut closer = None;
     let mut letters = text.chars();
@@ -48,9 +49,11 @@ pub(crate) fn split(text: &str) -> Result<SplitCommand, &'static str> {
             }
         }
     }
+
     if quote.or(closer).is_some() {
         return Err("an end for each quote");
     }
+
     command.words.extend(word);
     Ok(command)
 }

@@ -11,6 +11,7 @@ fn files_mean_the_same_however_they_are_saved() {
     let variables = "CITY=Zürich\nKEY='a\nb'\n# the end\n";
     let expected = load(&[("compose.yaml", compose.as_str()), (".env", variables)]).expect("a project");
     assert_eq!(expected.services["web"].command.as_ref().expect("a command").value, ["echo", "Zürich\nb"]);
+
     let savers: [fn(&str) -> Vec<u8>; 6] = [
         |text| format!("\u{feff}{text}").into(),
         |text| text.replace('\n', "\r\n").into(),
@@ -19,6 +20,7 @@ fn files_mean_the_same_however_they_are_saved() {
         |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
         |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
     ];
+
     for (number, save) in savers.iter().enumerate() {
         assert_eq!(
             load(&[("compose.yaml", save(&compose)), (".env", save(variables))]).as_ref(),
@@ -26,6 +28,7 @@ fn files_mean_the_same_however_they_are_saved() {
             "{number}"
         );
     }
+
     let latin = load(&[("compose.yaml", SERVICE.as_bytes()), (".env", b"A=1\nB=Z\xfcrich")]).expect_err("no UTF-8");
     assert_eq!(latin.to_string(), ".env:2: found bytes that are not UTF-8, want text: save the file as UTF-8");
 }
@@ -41,6 +44,7 @@ fn each_limit_gives_its_error() {
     let nested_aliases = lines(70, |last, next| format!("x-{next}: &a{next} [*a{last}]"));
     let extends = lines(70, |this, next| format!("  s{this}: {{extends: s{next}}}"));
     let doubling = lines(40, |last, next| format!("V{next}=${{V{last}}}${{V{last}}}"));
+
     for (compose, variables, says) in [
         (format!("x-0: &a0 {}\n{aliases}", "a".repeat(1000)), String::new(), too_large),
         (format!("x-0: &a0 a\n{nested_aliases}"), String::new(), "more than 64 lists and maps"),
@@ -89,6 +93,7 @@ fn each_untyped_key_of_a_service_can_appear() {
                 _ => format!("{{{inner}: {text}}}"),
             };
         }
+
         let project =
             load(&[("compose.yaml", format!("{SERVICE}    {text}"))]).unwrap_or_else(|error| panic!("{error}"));
         let found: Vec<&str> = project.services["web"].untyped.iter().map(|untyped| untyped.key.as_str()).collect();

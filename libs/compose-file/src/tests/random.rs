@@ -90,6 +90,7 @@ fn amounts_and_ranges_have_their_values() {
         assert_eq!(amounts::duration(&format!("{hours}h{seconds}.{millis:03}s")), Some(expected));
         assert_eq!(amounts::bytes(&format!("{hours}.5MB")), Some((hours << 20) + (1 << 19)));
         assert_eq!(amounts::cpu_millis(&format!("{hours}.{millis:03}")), Some(hours * 1000 + millis));
+
         let more = random.u16(1..50);
         let target = random.u16(1..60_000);
         let published = u16::MAX - more;
@@ -122,6 +123,7 @@ fn damaged_files_give_problems_without_secrets() {
                 _ => line.insert_str(line.floor_char_boundary(random.usize(..=line.len())), &text(random)),
             }
         }
+
         let variables = format!("SECRET=hunter2\nOTHER={}hunter2{}", text(random), text(random));
         let problems = match load(&[("compose.yaml", lines.join("\n")), (".env", variables)]) {
             Ok(project) => project.warnings,

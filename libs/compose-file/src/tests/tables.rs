@@ -32,6 +32,7 @@ fn fields_of(value: &dyn Debug) -> Vec<String> {
     let mut depth = 0;
     let mut is_quoted = false;
     let mut is_escaped = false;
+
     for letter in text[text.find('{').expect("a struct") + 1..text.len() - 1].chars() {
         match letter {
             '"' if !is_escaped => is_quoted = !is_quoted,
@@ -39,12 +40,14 @@ fn fields_of(value: &dyn Debug) -> Vec<String> {
             '}' | ']' | ')' if !is_quoted => depth -= 1,
             _ => {}
         }
+
         is_escaped = letter == '\\' && !is_escaped;
         match fields.last_mut() {
             Some(field) if letter != ',' || depth > 0 || is_quoted => field.push(letter),
             _ => fields.push(String::new()),
         }
     }
+
     fields.iter().map(|field| field.trim().to_owned()).collect()
 }
 
@@ -57,6 +60,7 @@ fn shown(mut project: ComposeProject) -> String {
         let own = fields_of(&service).into_iter().filter(|field| !defaults.contains(field));
         lines.extend(own.map(|field| format!("{name}.{field}")));
     }
+
     project.networks.retain(|_, network| network.place.line > 0);
     let directory = options().working_directory;
     let files = vec![directory.join("compose.yaml")];
@@ -83,6 +87,7 @@ fn result_of(case: &str) -> String {
             _ => drop(inputs.variables.insert(name.into(), value.into())),
         }
     }
+
     load_project(&options, &inputs).map_or_else(|problems| problems.to_string(), shown)
 }
 
@@ -99,6 +104,7 @@ fn check(table: &str) {
         }
         present.push(format!("=== {input}{GIVES}{result}\n"));
     }
+
     assert!(!present.is_empty(), "{path} has no cases");
     if std::env::var_os("UPDATE_TESTDATA").is_some() {
         fs::write(&path, present.join("\n")).expect("the table is writable");

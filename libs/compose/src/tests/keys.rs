@@ -50,12 +50,14 @@ fn each_typed_key_has_an_effect_or_a_message() {
     let plain_fields = fields_with("");
     let plain_result = result_with("");
     let mut untested: BTreeSet<&str> = plain_fields.iter().map(|(name, _)| name.as_str()).collect();
+
     for entry in SAMPLES.split("; ") {
         assert_ne!(result_with(entry), plain_result, "{entry}");
         for (name, _) in fields_with(entry).difference(&plain_fields) {
             untested.remove(name.as_str());
         }
     }
+
     assert_eq!(untested, BTreeSet::from(WITHOUT_SAMPLE));
 }
 

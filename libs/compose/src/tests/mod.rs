@@ -58,6 +58,7 @@ fn inputs_of(text: &str) -> InputsInMemory {
             None => inputs.files.entry(path.clone()).or_default().extend(format!("{line}\n").bytes()),
         }
     }
+
     inputs
 }
 
@@ -79,6 +80,7 @@ fn print_value(out: &mut String, depth: usize, name: &str, value: &Value) {
         Value::Array(list) if line.len() > 120 => list.iter().map(|member| ("-", member)).collect(),
         _ => return out.push_str(&format!("{}\n", line.replacen(" -: ", " - ", 1))),
     };
+
     if let [(only, member)] = members[..] {
         return print_value(
             out,
@@ -87,6 +89,7 @@ fn print_value(out: &mut String, depth: usize, name: &str, value: &Value) {
             member,
         );
     }
+
     out.push_str(&format!("{}{name}:\n", "  ".repeat(depth)).replacen(" -:", " -", 1));
     members.into_iter().for_each(|(name, member)| print_value(out, depth + 1, name, member));
 }
@@ -98,6 +101,7 @@ fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> Str
         Ok(plan) => plan,
         Err(problems) => return problems.0.iter().map(|problem| format!("refused: {problem}\n")).collect(),
     };
+
     let mut out = String::new();
     for planned in &plan.objects {
         let mut json = planned.object.to_json();
@@ -105,9 +109,11 @@ fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> Str
         let name = &planned.object.meta().name;
         assert_eq!(planned.object.meta().labels[PROJECT_LABEL], plan.namespace);
         assert_eq!(planned.object.meta().namespace, if kind == "Namespace" { "" } else { &plan.namespace });
+
         if shown.contains(&"names") {
             _ = writeln!(out, "{kind}/{name} for [{}]", planned.services.join(" "));
         }
+
         let metadata = json["metadata"].as_object_mut().expect("metadata");
         metadata.retain(|field, _| field == "annotations");
         let has_metadata = !metadata.is_empty();
@@ -115,6 +121,7 @@ fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> Str
         fields.retain(|field, _| {
             !["apiVersion", "kind"].contains(&field.as_str()) && (field != "metadata" || has_metadata)
         });
+
         for part in shown {
             let pointer = match part.strip_prefix("pod") {
                 Some(rest) => Some(format!("/spec/template{rest}")),
@@ -127,6 +134,7 @@ fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> Str
             }
         }
     }
+
     for service in plan.services.iter().filter(|_| shown.contains(&"plan")) {
         let built = if service.build.is_some() { ", built" } else { "" };
         _ = writeln!(
@@ -138,6 +146,7 @@ fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> Str
         service.uploads.iter().for_each(|upload| _ = writeln!(out, "  {upload:?}"));
         service.entrances.iter().for_each(|entrance| _ = writeln!(out, "  {entrance:?}"));
     }
+
     plan.inactive_services.iter().for_each(|name| _ = writeln!(out, "inactive: {name}"));
     for external in &plan.external_objects {
         _ = writeln!(
@@ -146,6 +155,7 @@ fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> Str
             external.kind, external.name, external.services, external.if_missing
         );
     }
+
     plan.notes.iter().for_each(|note| _ = writeln!(out, "note: {note}"));
     for warning in &plan.warnings {
         _ = writeln!(out, "warning: {warning}");

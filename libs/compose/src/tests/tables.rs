@@ -18,9 +18,11 @@ fn check_objects(title: &str, plan: &ComposePlan) {
         let json = planned.object.to_json();
         let stays = [Kind::Namespace, Kind::PersistentVolumeClaim].contains(&kind);
         assert_ne!(REMOVABLE_KINDS.contains(&kind), stays, "{title}: {kind}");
+
         let text = json.to_string();
         let has_secret = text.contains(SECRET) || text.contains(base64::encode(SECRET.as_bytes()).as_str());
         assert!(kind == Kind::Secret || !has_secret, "{title}: {text}");
+
         if let Some(mut pod) = rules::example_pod(&json["spec"]) {
             pod.meta_mut().expect("metadata").namespace.clone_from(&plan.namespace);
             assert_eq!(validate::create(&pod), [], "{title}");
@@ -43,6 +45,7 @@ fn files_become_the_objects_of_the_tables() {
             let result = plan_of(files);
             let found = printed(&result, &shown.split_whitespace().collect::<Vec<_>>());
             assert!(!printed(&result, &["plan"]).contains(SECRET), "{title}: {found}");
+
             result.iter().for_each(|plan| check_objects(title, plan));
             present.push_str(&format!("\n=== {title}\n{files}\n>>>{shown}\n{found}"));
             assert!(
@@ -52,10 +55,12 @@ fn files_become_the_objects_of_the_tables() {
             );
             cases += 1;
         }
+
         if is_updating() {
             fs::write(&path, present).expect("written");
         }
     }
+
     assert!(cases > 20, "only {cases} cases");
 }
 

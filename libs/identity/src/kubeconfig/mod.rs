@@ -167,6 +167,7 @@ impl Kubeconfig {
                 all.current_context = file.current_context;
             }
         }
+
         Ok(all)
     }
 
@@ -191,8 +192,10 @@ impl Kubeconfig {
         if value.is_null() {
             return Ok(None);
         }
+
         remove_nulls(&mut value);
         let read: Kubeconfig = serde_json::from_value(value).map_err(|error| content(path, error.to_string()))?;
+
         // client-go needs neither field.
         if !matches!(read.kind.as_str(), "" | "Config") || !matches!(read.api_version.as_str(), "" | "v1") {
             let found = format!("{} {}", read.api_version, read.kind);

@@ -29,6 +29,7 @@ impl Kubeconfig {
                 entry.cluster.proxy_url.clear();
             }
         }
+
         let resolved = direct.resolve(context, path, None)?;
         if resolved.impersonation.is_some() {
             return Err(content(path, "this program does not support the field as: use a login without it".to_owned()));
@@ -61,6 +62,7 @@ impl Kubeconfig {
             resolved.login.token = Some(token.to_owned());
             return Ok(resolved);
         }
+
         let certificate =
             read_pem(path, "client-certificate", &user.client_certificate, &user.client_certificate_data)?;
         let key = read_pem(path, "client-key", &user.client_key, &user.client_key_data)?;
@@ -71,24 +73,28 @@ impl Kubeconfig {
             (Some(_), None) => return Err(wrong("has no client-key")),
             (None, Some(_)) => return Err(wrong("has no client-certificate")),
         };
+
         let token = if user.token_file.is_empty() {
             user.token.clone()
         } else {
             read_file(path, "tokenFile", &user.token_file)?
         };
         login.token = Some(token.trim().to_owned()).filter(|token| !token.is_empty());
+
         if login.certificate.is_none() && login.token.is_none() {
             if user.exec.is_some() || user.auth_provider.is_some() {
                 return Err(wrong(
                     "logs in with another program, which minipod does not run; give minictl its --token",
                 ));
             }
+
             if !user.username.is_empty() || !user.password.is_empty() {
                 return Err(wrong(
                     "logs in with a password, which minipod does not take; use a token or a certificate",
                 ));
             }
         }
+
         Ok(resolved)
     }
 
@@ -110,10 +116,12 @@ impl Kubeconfig {
             Some(authority) => Trust::Authorities(authority),
             None => Trust::System,
         };
+
         let proxy = match cluster.proxy_url.as_str() {
             "" => None,
             url => Some(url.parse().map_err(|why| wrong(format!("proxy-url: {why}")))?),
         };
+
         let login = Login {
             server_name: Some(cluster.tls_server_name.clone()).filter(|name| !name.is_empty()),
             namespace: context.namespace.clone(),
@@ -163,6 +171,7 @@ fn impersonation(user: &UserFields) -> Result<Option<Impersonation>, &'static st
     if !user.as_user_extra.is_empty() {
         return Err("has as-user-extra, but minipod impersonates only names and groups: remove the field");
     }
+
     match user.as_user.as_str() {
         "" if user.as_groups.is_empty() => Ok(None),
         "" => Err("has as-groups without a user: add the field as"),
@@ -183,6 +192,7 @@ fn listed_servers(cluster: &ClusterFields) -> Result<Vec<String>, String> {
     if !list.servers.contains(&cluster.server) {
         return Ok(Vec::new());
     }
+
     Ok(list.servers)
 }
 

@@ -11,6 +11,7 @@ fn a_new_file_gives_its_login_again() {
     let made = Kubeconfig::new(&servers, "the ca", "admin", &pem("a"));
     let read = Kubeconfig::parse(&made.to_yaml(), path).expect("it can be read");
     assert_eq!(read, made);
+
     let login = read.login(None, path).expect("a login");
     assert_eq!(login.server, "https://10.0.0.1:6443");
     assert!(login.trust == Trust::Authorities("the ca".into()) && login.certificate == Some(pem("a")));
@@ -25,6 +26,7 @@ fn a_file_of_kubectl_names_other_files() {
     for (name, text) in [("ca.crt", "the ca"), ("t", " secret\n"), ("c", "cert b"), ("k", "key b")] {
         std::fs::write(dir.path().join(name), text).expect("written");
     }
+
     let path = dir.path().join("config");
     let text = "
 apiVersion: v1
@@ -54,9 +56,11 @@ current-context: one
     let one = login(None).expect("a login");
     assert_eq!((one.token.as_deref(), one.namespace.as_str()), (Some("secret"), "web"));
     assert!(one.trust == Trust::Authorities("the ca".into()) && one.server_name.as_deref() == Some("kubernetes"));
+
     let two = login(Some("two")).expect("a login");
     assert!(two.trust == Trust::Everybody && two.certificate == Some(pem("b")) && two.token.is_none());
     assert!(login(Some("three")).expect("a login").trust == Trust::System);
+
     for (name, why) in [
         ("half", "has no client-key"),
         ("program", "another program"),
@@ -192,11 +196,13 @@ fn several_files_are_merged_and_the_first_entry_wins() {
         ("anna", anna.to_yaml()),
         ("again", again.to_yaml()),
     ];
+
     let mut paths = vec![dir.path().join("missing")];
     for (name, text) in texts {
         std::fs::write(dir.path().join(name), text).expect("written");
         paths.push(dir.path().join(name));
     }
+
     std::fs::write(dir.path().join("sub/t"), "beside").expect("written");
     let merged = Kubeconfig::merge(&paths).expect("they can be read");
     let login = |name| merged.login(name, Path::new("KUBECONFIG")).expect("a login");

@@ -53,6 +53,7 @@ impl Kubeconfig {
             proxy_url: context.proxy.as_ref().map(|proxy| proxy.url().to_owned()).unwrap_or_default(),
             ..trusting(if let Trust::Authorities(pem) = &login.trust { pem } else { "" })
         };
+
         let mut fields = login.certificate.as_ref().map(showing).unwrap_or_default();
         fields.token = login.token.clone().unwrap_or_default();
         let certificate = login.certificate.as_ref().and_then(|own| Certificate::from_pem(&own.certificate).ok());
@@ -62,6 +63,7 @@ impl Kubeconfig {
             fields.as_user.clone_from(&other.user);
             fields.as_groups.clone_from(&other.groups);
         }
+
         Draft { servers: &context.servers(), cluster, user, login: fields, namespace: &login.namespace }.distinct()
     }
 }
@@ -98,6 +100,7 @@ impl Draft<'_> {
                 ClusterFields { server: server.clone(), extensions: self.extensions(), ..self.cluster.clone() };
             file.clusters.push(Cluster { name, cluster });
         }
+
         file.users.push(User { name: user, user: self.login.clone() });
         file.current_context = file.contexts.first().map(|context| context.name.clone()).unwrap_or_default();
         file

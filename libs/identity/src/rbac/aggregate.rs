@@ -20,6 +20,7 @@ pub fn aggregate(roles: &[ClusterRole]) -> BTreeMap<String, Vec<PolicyRule>> {
         .collect();
     let mut found: BTreeMap<String, Vec<PolicyRule>> =
         sources.iter().map(|(name, _)| ((*name).to_owned(), Vec::new())).collect();
+
     // A source can have an aggregation rule too, and such roles can select each other. The rules of a role only grow
     // from round to round, so the loop ends.
     loop {
@@ -35,6 +36,7 @@ pub fn aggregate(roles: &[ClusterRole]) -> BTreeMap<String, Vec<PolicyRule>> {
                 grown = true;
             }
         }
+
         if !grown {
             return found;
         }
@@ -96,6 +98,7 @@ mod tests {
             role("self", "self-selects", "patch", "self-selects"),
         ];
         let found = aggregate(&roles);
+
         for (name, expected) in [
             ("view", "get watch list"),
             ("edit", "get watch list"),
@@ -107,6 +110,7 @@ mod tests {
             let expected: Vec<PolicyRule> = expected.split_whitespace().map(verb).collect();
             assert_eq!(found[name], expected, "{name}");
         }
+
         assert_eq!(found.len(), 6);
     }
 

@@ -323,12 +323,14 @@ pub fn defaults() -> ClusterObjects {
         role.aggregation_rule = Some(AggregationRule { cluster_role_selectors: vec![selector] });
         role
     }));
+
     let mut aggregated = super::aggregate(&roles);
     for role in &mut roles {
         if let Some(rules) = aggregated.remove(&role.metadata.name) {
             role.rules = rules;
         }
     }
+
     let everyone = || vec![Subject::group(AUTHENTICATED), Subject::group(UNAUTHENTICATED)];
     let mut bindings = vec![
         ClusterRoleBinding::new("cluster-admin", "cluster-admin", vec![Subject::group(MASTERS)]),
@@ -338,6 +340,7 @@ pub fn defaults() -> ClusterObjects {
         same_name("system:kube-scheduler", vec![Subject::user(SCHEDULER)]),
         same_name("system:public-info-viewer", everyone()),
     ];
+
     for (name, subject, rules) in LATER_ROLES {
         roles.push(ClusterRole::new(name, rules.iter().copied().map(policy_rule).collect()));
         match *subject {
@@ -346,6 +349,7 @@ pub fn defaults() -> ClusterObjects {
             group => bindings.push(same_name(name, vec![Subject::group(group)])),
         }
     }
+
     let metadata = roles.iter_mut().map(|role| &mut role.metadata);
     for metadata in metadata.chain(bindings.iter_mut().map(|binding| &mut binding.metadata)) {
         metadata.labels.insert(BOOTSTRAPPING.0.to_owned(), BOOTSTRAPPING.1.to_owned());

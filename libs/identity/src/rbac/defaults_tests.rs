@@ -165,11 +165,13 @@ fn roles_of_people() {
             Policy::new(&Objects { cluster: defaults(), bindings: vec![binding], roles: Vec::new() })
         })
         .collect();
+
     for line in lines {
         let words: Vec<&str> = line.split_whitespace().collect();
         let request = words[..2].join(" ");
         let cells = &words[2..];
         assert_eq!(cells.len(), roles.len(), "{line}");
+
         for ((role, policy), cell) in roles.iter().zip(&policies).zip(cells) {
             for (namespace, expected) in [("own", *cell == "own"), ("other", false), ("", false)] {
                 assert_eq!(
@@ -191,6 +193,7 @@ fn roles_in_the_whole_cluster() {
         cluster.bindings = vec![ClusterRoleBinding::new("b", role, vec![Subject::user("eve")])];
         let policy = Policy::new(&Objects { cluster, ..Objects::default() });
         let requests = list(allowed).map(|request| (request, true)).chain(list(denied).map(|request| (request, false)));
+
         for (request, expected) in requests {
             for namespace in ["own", "other", ""] {
                 assert_eq!(
@@ -201,6 +204,7 @@ fn roles_in_the_whole_cluster() {
             }
         }
     }
+
     let tested = |name: &str| {
         CLUSTER.iter().any(|(role, ..)| *role == name)
             || ["view", "edit"].contains(&name)

@@ -37,6 +37,7 @@ pub(super) fn request(policy: &Policy, request: &Request) -> String {
         "" => "at the cluster scope".to_owned(),
         namespace => format!("in the namespace {namespace:?}"),
     };
+
     let target = qualified(request.group, &resource);
     // No rule with names allows a creation. The name `*` stands for a right that a rule cannot limit to names.
     let is_creation = request.verb.ends_with("create") && request.subresource.is_empty();
@@ -89,10 +90,12 @@ impl Denial<'_> {
         if self.user.node_name().is_some() {
             return format!("{denied}: a node may use its own objects, its pods, and what its pods refer to");
         }
+
         let advice = match roles.first() {
             Some(&least) if least != CLUSTER_ADMIN => format!(": {}", self.binding(&format!("--clusterrole={least}"))),
             _ => self.own_role().map(|commands| format!("; to allow only this: {commands}")).unwrap_or_default(),
         };
+
         roles.sort_unstable();
         let names = match roles.as_slice() {
             [] => "no default role allows it".to_owned(),

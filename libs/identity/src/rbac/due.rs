@@ -13,10 +13,12 @@ pub fn due_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) {
     let mut due = defaults();
     let mut notices = Vec::new();
     let stored = |name: &str| existing.cluster.roles.iter().find(|role| role.metadata.name == name);
+
     // Only an API server that has written the default roles before can have stored bindings without effect.
     if stored("system:aggregate-to-edit").is_none() {
         return (due, notices);
     }
+
     for (name, ..) in LATER_ROLES {
         match stored(name) {
             Some(role) if role.metadata.labels.contains_key(BOOTSTRAPPING.0) => continue,
@@ -30,9 +32,11 @@ pub fn due_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) {
                 ));
             }
         }
+
         due.roles.retain(|role| role.metadata.name != *name);
         due.bindings.retain(|binding| binding.role_ref.name != *name);
     }
+
     (due, notices)
 }
 
@@ -76,6 +80,7 @@ mod tests {
             if stored.contains("new cluster") {
                 existing.cluster.roles.clear();
             }
+
             match stored.split(',').next().unwrap() {
                 "cluster binding" => existing.cluster.bindings.push(ClusterRoleBinding::new("b", ROLE, eve())),
                 "binding of a Role" => existing.bindings.push(RoleBinding::new("n", "b", RoleRef::role(ROLE), eve())),
@@ -85,6 +90,7 @@ mod tests {
                 "own role" => existing.cluster.roles.push(ClusterRole::new(ROLE, Vec::new())),
                 _ => {}
             }
+
             let (due, notices) = due_defaults(&existing);
             assert_eq!(due.roles.iter().any(|role| role.metadata.name == ROLE), gets_role, "{stored}");
             assert_eq!(due.bindings.iter().any(|binding| binding.role_ref.name == ROLE), gets_role, "{stored}");

@@ -99,12 +99,14 @@ impl Policy {
         if same || self.may_escalate(user, "clusterroles", "", old.map(|old| &old.metadata)) {
             return Ok(());
         }
+
         let missing =
             |missing| Escalation::Missing { who: who(user), missing, verb: "escalate", resource: "clusterroles" };
         self.covers(user, "", &new.rules).map_err(missing)?;
         if new.aggregation_rule.is_some() || old.is_some_and(|old| old.aggregation_rule.is_some()) {
             self.covers(user, "", &everything()).map_err(|_| Escalation::Aggregation { who: who(user) })?;
         }
+
         Ok(())
     }
 
@@ -119,6 +121,7 @@ impl Policy {
         if self.allows(&bind) {
             return Ok(());
         }
+
         let Some(role) = self.role(namespace, role_ref) else {
             return Err(Escalation::NoRole { kind: role_ref.kind.clone(), name: role_ref.name.clone() });
         };

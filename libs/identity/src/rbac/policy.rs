@@ -121,10 +121,12 @@ impl Policy {
             let rules = aggregated.remove(name).unwrap_or_else(|| role.rules.clone());
             policy.add_role("", name, rules);
         }
+
         for role in objects.roles.iter().filter(|role| !role.metadata.namespace.is_empty()) {
             let rules = impersonation::rules_in_effect(&role.metadata, &role.rules);
             policy.add_role(&role.metadata.namespace, &role.metadata.name, rules);
         }
+
         policy.roles.sort_unstable_by(|one, other| one.key().cmp(&other.key()));
         for binding in &objects.cluster.bindings {
             policy.bind("", &binding.role_ref, &binding.subjects);
@@ -132,6 +134,7 @@ impl Policy {
         for binding in objects.bindings.iter().filter(|binding| !binding.metadata.namespace.is_empty()) {
             policy.bind(&binding.metadata.namespace, &binding.role_ref, &binding.subjects);
         }
+
         policy
     }
 
@@ -214,10 +217,12 @@ impl Policy {
                 });
                 by_resource.push((number, index));
             }
+
             if rule.resources.iter().any(|resource| resource == ALL || resource.starts_with("*/")) {
                 wildcards.push(index);
             }
         }
+
         by_resource.sort_unstable();
         by_resource.dedup();
         self.roles.push(IndexedRole {

@@ -41,6 +41,7 @@ fn a_rule_matches_as_in_kubernetes() {
         ("* *", &[("get /any/path", "", true), ("get pods", "", false)]),
         ("* * * -", &[("get /any/path", "", false), ("get pods.any/thing", "a", true)]),
     ];
+
     let eve = user("eve", &[]);
     for (text, requests) in cases {
         let roles = vec![ClusterRole::new("r", vec![rule(text)])];
@@ -109,6 +110,7 @@ fn a_binding_counts_for_its_subjects_in_its_namespace() {
         (user("root", &[MASTERS]), "delete nodes", &["*", "web", "other"]),
         (user("root", &[MASTERS]), "get /metrics", &["*", "web", "other"]),
     ];
+
     for (user, request, expected) in cases {
         for (namespace, word) in [("", "*"), ("web", "web"), ("other", "other")] {
             let allowed = allows(&policy, user, request, namespace, "");
@@ -124,12 +126,14 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
         Role::new("web", "pod reader", vec![rule("get - pods -")]),
         Role::new("other", "nothing-to-do-with-web", vec![rule("get - pods -")]),
     ];
+
     // The role of a program. It allows the request for nodes below, and must not be advised.
     objects.cluster.roles.push(ClusterRole::new("ingress", vec![rule("list - nodes,secrets -")]));
     let policy = Policy::new(&objects);
     let eve = user("eve", &[]);
     let bot = user("system:serviceaccount:ci:bot", &[]);
     let request = |user, verb, resource, namespace| Request { namespace, ..Request::new(user, verb, resource) };
+
     for (request, expected) in [
         (
             request(&eve, "delete", "pods", "web"),
@@ -193,12 +197,14 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
     ] {
         assert_eq!(policy.authorize(&request), Decision::Denied { reason: expected.to_owned() });
     }
+
     let path = PathRequest { user: &eve, verb: "get", path: "/metrics" };
     let expected = "user \"eve\" cannot get the path \"/metrics\"; the role cluster-admin allows it, and everything \
                     else; to allow only this: minictl create clusterrole NAME --verb=get --non-resource-url=/metrics \
                     && minictl create clusterrolebinding NAME --clusterrole=NAME --user=eve";
     assert_eq!(policy.authorize_path(&path), Decision::Denied { reason: expected.to_owned() });
     assert_eq!(policy.authorize_path(&PathRequest { path: "/version", ..path }), Decision::Allowed);
+
     let Decision::Denied { reason } = Policy::default().authorize(&Request::new(&eve, "get", "pods")) else { panic!() };
     let expected = "user \"eve\" cannot get pods at the cluster scope; no default role allows it; to allow only this: \
                     minictl create clusterrole NAME --verb=get --resource=pods && minictl create clusterrolebinding \

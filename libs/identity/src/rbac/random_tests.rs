@@ -39,6 +39,7 @@ impl Random {
             let non_resource_urls = self.some(&["/a", "/a/*", "/b*", "*"]);
             return PolicyRule { verbs, non_resource_urls, ..PolicyRule::default() };
         }
+
         PolicyRule {
             verbs,
             api_groups: self.some(&["", "", "apps", "*"]),
@@ -115,6 +116,7 @@ fn all_requests() -> Vec<Action> {
             }
         }
     }
+
     all
 }
 
@@ -163,6 +165,7 @@ fn collect<'a>(objects: &'a Objects, name: &'a str, seen: &mut BTreeSet<&'a str>
             rules.extend(collect(objects, name, seen));
         }
     }
+
     rules
 }
 
@@ -175,6 +178,7 @@ fn slow(objects: &Objects, user: &User, namespace: &str, action: Action) -> bool
             !home.is_empty() && user.name == format!("system:serviceaccount:{home}:{}", subject.name)
         }
     };
+
     let cluster_role = |name| collect(objects, name, &mut BTreeSet::new());
     let mut rules = Vec::new();
     for binding in &objects.cluster.bindings {
@@ -182,11 +186,13 @@ fn slow(objects: &Objects, user: &User, namespace: &str, action: Action) -> bool
             rules.extend(cluster_role(&binding.role_ref.name));
         }
     }
+
     let here = |home: &str| home == namespace && matches!(action, Action::Object(_));
     for binding in objects.bindings.iter().filter(|binding| here(&binding.metadata.namespace)) {
         if !binding.subjects.iter().any(|subject| is_user(subject, namespace)) {
             continue;
         }
+
         let name = &binding.role_ref.name;
         if binding.role_ref.kind == "ClusterRole" {
             rules.extend(cluster_role(name));
@@ -198,6 +204,7 @@ fn slow(objects: &Objects, user: &User, namespace: &str, action: Action) -> bool
             rules.extend(role.iter().flat_map(|role| &role.rules));
         }
     }
+
     rules.into_iter().any(|rule| rule_allows(rule, action))
 }
 
@@ -220,6 +227,7 @@ fn a_policy_answers_as_the_obvious_implementation() {
             }
         }
     }
+
     assert!((total / 20..total / 2).contains(&allowed), "{allowed} of {total} allowed: the cases say little");
 }
 
@@ -235,6 +243,7 @@ fn covered_rules_grant_nothing_new() {
         let namespace = random.pick(&["", "x", "y"]);
         let found = policy.covers(&user, namespace, std::slice::from_ref(&rule));
         covered += usize::from(found.is_ok());
+
         let missing = found.err().unwrap_or_default();
         // A RoleBinding gives no access to paths, whatever its role has.
         let counts = |action: &&Action| namespace.is_empty() || matches!(action, Action::Object(_));
@@ -244,5 +253,6 @@ fn covered_rules_grant_nothing_new() {
             assert!(known, "seed {seed}: {user:?} {namespace:?} {rule} {action:?} {missing:?}");
         }
     }
+
     assert!(covered > 100, "{covered} covered: the cases say little");
 }

@@ -41,6 +41,7 @@ pub fn reconcile(existing: &ClusterObjects, defaults: &ClusterObjects) -> Change
             Some(Err(notice)) => notices.push(notice),
         }
     }
+
     let known: BTreeMap<&str, _> = existing.bindings.iter().map(|one| (one.metadata.name.as_str(), one)).collect();
     for default in &defaults.bindings {
         match known.get(default.metadata.name.as_str()).map(|binding| extended_binding(binding, default)) {
@@ -49,6 +50,7 @@ pub fn reconcile(existing: &ClusterObjects, defaults: &ClusterObjects) -> Change
             Some(Err(notice)) => notices.push(notice),
         }
     }
+
     changes
 }
 
@@ -62,6 +64,7 @@ pub fn extended_role(existing: &ClusterRole, default: &ClusterRole) -> Result<Op
     if is_fixed(&existing.metadata) {
         return Ok(None);
     }
+
     let mut role = existing.clone();
     extend_metadata(&mut role.metadata, &default.metadata);
     match (&mut role.aggregation_rule, &default.aggregation_rule) {
@@ -78,6 +81,7 @@ pub fn extended_role(existing: &ClusterRole, default: &ClusterRole) -> Result<Op
         (None, Some(_)) => return Err(notice(existing, "rules of its own instead of an aggregationRule")),
         (Some(_), None) => return Err(notice(existing, "an aggregationRule instead of rules of its own")),
     }
+
     Ok((role != *existing).then_some(role))
 }
 
@@ -93,6 +97,7 @@ pub fn extended_binding(
     if is_fixed(&existing.metadata) {
         return Ok(None);
     }
+
     let name = &existing.metadata.name;
     let role = &existing.role_ref;
     if (&role.kind, &role.name) != (&default.role_ref.kind, &default.role_ref.name) {
@@ -102,6 +107,7 @@ pub fn extended_binding(
             role.name, default.role_ref.name
         ));
     }
+
     let mut binding = existing.clone();
     binding.set_defaults();
     extend_metadata(&mut binding.metadata, &default.metadata);
@@ -212,10 +218,12 @@ mod tests {
         let aggregation = role(&mut existing, "view").aggregation_rule.clone();
         role(&mut existing, "system:discovery").aggregation_rule = aggregation;
         binding(&mut existing, "system:kube-scheduler").role_ref.name = "mine".into();
+
         let changes = reconcile(&existing, &defaults);
         assert_eq!((names(&changes.create), names(&changes.update)), (vec![], vec![]));
         let notices = changes.notices.join("\n");
         assert_eq!(changes.notices.len(), 3, "{notices}");
+
         for text in ["\"edit\" has rules", "\"system:discovery\" has an", "\"mine\", not to \"system:kube-scheduler\""]
         {
             assert!(notices.contains(text), "{text}: {notices}");

@@ -51,6 +51,7 @@ impl PolicyRule {
             let subresource = wanted.split_once('/').map_or("", |(_, subresource)| subresource);
             self.resources.iter().any(|own| resource_matches(own, wanted, subresource))
         };
+
         let names = self.resource_names.is_empty()
             || (!other.resource_names.is_empty() && contains_all(&self.resource_names, &other.resource_names));
         names
@@ -78,6 +79,7 @@ impl PolicyRule {
         } else {
             self.resource_names.iter().map(one).collect()
         };
+
         let mut rights = Vec::new();
         for verb in &self.verbs {
             for group in &self.api_groups {
@@ -91,12 +93,14 @@ impl PolicyRule {
                     }));
                 }
             }
+
             rights.extend(self.non_resource_urls.iter().map(|path| PolicyRule {
                 verbs: one(verb),
                 non_resource_urls: one(path),
                 ..PolicyRule::default()
             }));
         }
+
         rights
     }
 }
@@ -112,6 +116,7 @@ pub(super) fn missing(own: &[&PolicyRule], wanted: &[PolicyRule]) -> Vec<PolicyR
             missing.extend(rule.break_down().into_iter().filter(|right| !covered(right)));
         }
     }
+
     // Names are not merged: a rule without names allows more than one with names.
     let missing = merge(missing, |rule| &mut rule.verbs);
     let missing = merge(missing, |rule| &mut rule.resources);
@@ -125,6 +130,7 @@ fn merge(rules: Vec<PolicyRule>, field: fn(&mut PolicyRule) -> &mut Vec<String>)
         let mut values = mem::take(field(&mut rule));
         merged.entry(rule).or_default().append(&mut values);
     }
+
     let restore_field = |(mut rule, mut values): (PolicyRule, Vec<String>)| {
         values.sort_unstable();
         values.dedup();

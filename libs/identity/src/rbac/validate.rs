@@ -62,6 +62,7 @@ pub fn warnings(rules: &[PolicyRule]) -> Vec<Problem> {
                 problems.push(Problem::found(format!("rules[{index}].resources[{place}]"), resource, wanted));
             }
         }
+
         let objects_alone = rule.resources.iter().all(|resource| !resource.contains(['/', '*']));
         if !rule.resource_names.is_empty() && objects_alone && rule.verbs.iter().any(|verb| verb == "create") {
             let wanted = "does not allow create, because a new object has no name in the request; want a rule without \
@@ -70,6 +71,7 @@ pub fn warnings(rules: &[PolicyRule]) -> Vec<Problem> {
             problems.push(Problem::found(format!("rules[{index}].resourceNames"), names, wanted));
         }
     }
+
     problems
 }
 
@@ -79,6 +81,7 @@ fn rules(problems: &mut Vec<Problem>, rules: &[PolicyRule], namespaced: bool) {
         if rule.verbs.is_empty() {
             problems.push(Problem::required(path("verbs"), "want at least one, such as get, or * for all"));
         }
+
         if rule.non_resource_urls.is_empty() {
             if rule.api_groups.is_empty() {
                 problems.push(Problem::required(
@@ -86,11 +89,13 @@ fn rules(problems: &mut Vec<Problem>, rules: &[PolicyRule], namespaced: bool) {
                     "want at least one, \"\" for pods and others of the core group",
                 ));
             }
+
             if rule.resources.is_empty() {
                 problems.push(Problem::required(path("resources"), "want at least one, such as pods, or * for all"));
             }
             continue;
         }
+
         let urls = rule.non_resource_urls.join(",");
         if namespaced {
             problems.push(Problem::invalid(
@@ -99,6 +104,7 @@ fn rules(problems: &mut Vec<Problem>, rules: &[PolicyRule], namespaced: bool) {
                 "want none, only a ClusterRole can have them",
             ));
         }
+
         if !(rule.api_groups.is_empty() && rule.resources.is_empty() && rule.resource_names.is_empty()) {
             let wanted = "want a rule of their own, without apiGroups, resources and resourceNames";
             problems.push(Problem::invalid(path("nonResourceURLs"), &urls, wanted));
@@ -125,11 +131,13 @@ fn role_ref(problems: &mut Vec<Problem>, old: Option<&RoleRef>, new: &RoleRef, k
     if !kinds.contains(&new.kind.as_str()) {
         problems.push(Problem::not_supported("roleRef.kind", &new.kind, kinds));
     }
+
     if new.name.is_empty() {
         problems.push(Problem::required("roleRef.name", "want the name of a role"));
     } else if let Err(wanted) = path_segment(&new.name) {
         problems.push(Problem::invalid("roleRef.name", &new.name, wanted));
     }
+
     let words = |role: &RoleRef| format!("{} {}", role.kind, role.name);
     if let Some(old) = old
         && words(old) != words(new)
@@ -146,6 +154,7 @@ fn subjects(problems: &mut Vec<Problem>, subjects: &[Subject], namespaced: bool)
         if subject.name.is_empty() {
             problems.push(Problem::required(path("name"), "want the name of a user, a group or a service account"));
         }
+
         match subject.kind.as_str() {
             "ServiceAccount" => {
                 if let Err(wanted) = dns_subdomain(&subject.name)
@@ -153,6 +162,7 @@ fn subjects(problems: &mut Vec<Problem>, subjects: &[Subject], namespaced: bool)
                 {
                     problems.push(Problem::invalid(path("name"), &subject.name, wanted));
                 }
+
                 if !group.is_empty() {
                     problems.push(Problem::not_supported(path("apiGroup"), group, &[""]));
                 }

@@ -115,9 +115,11 @@ fn role_bindings() {
             ),
         ],
     );
+
     let mut changed = valid.clone();
     changed.role_ref.api_group.clear();
     assert_eq!(text(role_binding(Some(&valid), &changed)), "");
+
     changed.role_ref = RoleRef::cluster_role("r");
     let expected = "roleRef: Invalid value: \"ClusterRole r\": cannot change roleRef: keep Role r, or delete the \
                     binding and create a new one";

@@ -238,6 +238,7 @@ impl ClientCertificates {
                 )));
             }
         }
+
         verified.map_err(|error| match error {
             Error::InvalidCertificate(Reason::Expired | Reason::ExpiredContext { .. }) => Refusal::Expired,
             Error::InvalidCertificate(Reason::NotValidYet | Reason::NotValidYetContext { .. }) => Refusal::NotYetValid,
@@ -306,6 +307,7 @@ pub fn server(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) ->
         ServerConfig::builder_with_details(provider(), Arc::new(WallClock)).with_safe_default_protocol_versions();
     let config = config.map_err(unusable)?;
     let mut config = config.with_client_cert_verifier(clients).with_cert_resolver(own);
+
     // Session resumption is off. A resumed session keeps the client's certificate from the first handshake, so the
     // server would never see a renewed certificate.
     config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});

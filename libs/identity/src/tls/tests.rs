@@ -23,6 +23,7 @@ fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Result<Vec
         while from.wants_write() {
             from.write_tls(&mut bytes).expect("written");
         }
+
         let mut rest = bytes.as_slice();
         while !rest.is_empty() {
             to.read_tls(&mut rest).expect("read");
@@ -30,6 +31,7 @@ fn handshake(client: Arc<ClientConfig>, server: Arc<ServerConfig>) -> Result<Vec
         }
         std::mem::swap(&mut from, &mut to);
     }
+
     let server = if matches!(from, Connection::Server(_)) { from } else { to };
     Ok(server.peer_certificates().unwrap_or_default().to_vec())
 }
@@ -43,15 +45,18 @@ fn a_self_signed_server_is_trusted_for_its_name_time_and_purpose() {
         let key = KeyPair::generate().expect("a key");
         KeyAndCertificate { certificate: params.self_signed(&key).expect("signed").pem(), key: key.serialize_pem() }
     };
+
     let connect = |shown: &KeyAndCertificate, trusted: &KeyAndCertificate| {
         let clients = ClientCertificates::of(&shown.certificate).expect("a CA");
         let server = server(OwnCertificate::new(shown).expect("usable"), clients).expect("TLS");
         let client = client(&Trust::Authorities(trusted.certificate.clone()), None).expect("TLS");
         handshake(client, server).map(drop).map_err(|error| format!("{error:?}"))
     };
+
     let good = self_signed("server", |_| {});
     assert_eq!(connect(&good, &good), Ok(()));
     assert!(connect(&self_signed("server", |_| {}), &good).is_err(), "another certificate with the same names");
+
     for (own, why) in [
         (self_signed("other", |_| {}), "NotValidForName"),
         (self_signed("server", |params| params.not_after = date_time_ymd(2001, 1, 1)), "Expired"),

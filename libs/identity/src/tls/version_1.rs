@@ -54,6 +54,7 @@ impl<'a> Version1<'a> {
         if !authorities.iter().any(has_signed) {
             return Err(CertificateError::UnknownIssuer.into());
         }
+
         Ok(check_time(&self.0, now)?)
     }
 

@@ -43,6 +43,7 @@ fn may_ask(spec: &PodSpec) -> bool {
             || container.lifecycle.as_ref().is_some_and(|lifecycle| !lifecycle.stop_signal.is_empty())
             || container.resources.as_ref().is_some_and(has_huge_pages)
     };
+
     let of_pod = spec.security_context.as_ref();
     of_pod.is_some_and(|context| context.se_linux_options.is_some() || !context.se_linux_change_policy.is_empty())
         || spec.resources.as_deref().is_some_and(has_huge_pages)

@@ -48,6 +48,7 @@ pub fn document<'a>(kinds: impl IntoIterator<Item = Described<'a>>) -> Json {
             (None, Some(message)) => schemas.add(message),
             (None, None) => continue,
         };
+
         let names = json!({"group": group, "version": version, "kind": kind});
         let type_fields = schemas.resource_fields(&["apiVersion", "kind"]);
         let schema = &mut schemas.by_name[&name];
@@ -55,12 +56,14 @@ pub fn document<'a>(kinds: impl IntoIterator<Item = Described<'a>>) -> Json {
         for (name, field) in type_fields {
             schema["properties"][name] = field;
         }
+
         let namespace = if is_namespaced { "/namespaces/{namespace}" } else { "" };
         let all = format!("{}{namespace}/{plural}", prefix(api_version));
         let operation = |action| operation(action, &names, &reference(&name), is_custom);
         let one = json!({"get": operation("get"), "put": operation("put"), "patch": operation("patch")});
         paths.extend([(format!("{all}/{{name}}"), one), (all, json!({"post": operation("post")}))]);
     }
+
     json!({
         "openapi": "3.0.0",
         "info": {"title": "Kubernetes", "version": format!("v1.{}.0", minipod_proto::api_level::MINOR), "license": {"name": "Apache-2.0"}},
@@ -88,6 +91,7 @@ fn operation(action: &str, names: &Json, schema: &Json, is_custom: bool) -> Json
         }
         _ => json!({"*/*": {"schema": schema}}),
     };
+
     let parameter = |name| json!({"name": name, "in": "query", "schema": {"type": "string"}});
     operation["parameters"] = ["dryRun", "fieldManager", "fieldValidation"].map(parameter).into();
     operation["requestBody"] = json!({"content": content, "required": true});
@@ -112,6 +116,7 @@ impl Schemas {
             if !message.members.is_empty() {
                 schema["properties"] = properties;
             }
+
             let required: Vec<&str> =
                 message.members.iter().filter(|field| field.facts.is_required).map(|field| field.name).collect();
             if !required.is_empty() {
@@ -119,6 +124,7 @@ impl Schemas {
             }
             self.by_name.insert(name.clone(), schema);
         }
+
         name
     }
 
@@ -144,6 +150,7 @@ impl Schemas {
                 _ => {}
             }
         }
+
         if is_root || schema["x-kubernetes-embedded-resource"] == true && schema["type"] == "object" {
             let mut fields = schema["properties"].as_object().cloned().unwrap_or_default();
             let added = self.resource_fields(&["apiVersion", "kind", "metadata"]);
@@ -190,6 +197,7 @@ impl Schemas {
             Shape::Map => json!({"type": "object", "additionalProperties": value}),
         };
         schema["description"] = self.text(field.line).into();
+
         let markers = [
             ("patch-strategy", field.patch_strategy),
             ("patch-merge-key", field.merge_key),
@@ -201,6 +209,7 @@ impl Schemas {
         if !field.list_keys.is_empty() {
             schema["x-kubernetes-list-map-keys"] = field.list_keys.split(',').collect();
         }
+
         schema
     }
 
@@ -225,6 +234,7 @@ mod tests {
             "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": {"a": {"type": "string"}}},
             "size": {"type": "integer", "default": 1, "oneOf": [{"minimum": 1}]},
         });
+
         let definition = |schema: Json| {
             let kind =
                 Described { api_version: "a.b/v1", kind: "C", plural: "cs", is_namespaced: true, schema: Some(schema) };
@@ -233,9 +243,11 @@ mod tests {
         let old = definition(json!({"type": "object", "properties": fields, "required": ["port", "size"]}));
         let types = ["port", "free", "size"].map(|name| old["properties"][name]["type"].as_str());
         assert_eq!((types, &old["required"]), ([None, None, Some("integer")], &json!(["port"])));
+
         let open = definition(json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true}));
         let names = json!([{"group": "a.b", "version": "v1", "kind": "C"}]);
         assert_eq!(open, json!({"type": "object", "x-kubernetes-group-version-kind": names}));
+
         let plain = json!({"color": {"type": "string", "enum": ["red"], "pattern": "^r"}, "any": {"type": "object"}});
         let kept = &definition(json!({"type": "object", "properties": plain}))["properties"];
         assert_eq!([&kept["color"], &kept["any"]], [&plain["color"], &plain["any"]]);
@@ -254,6 +266,7 @@ mod tests {
         for after in text.split("#/components/schemas/").skip(1) {
             assert!(schemas[after.split('"').next().expect("a name")].is_object(), "{after:.80}");
         }
+
         let ports = &schemas["io.k8s.api.core.v1.EphemeralContainer"]["properties"]["ports"];
         assert_eq!(ports["x-kubernetes-patch-merge-key"], "containerPort");
         assert_eq!(ports["x-kubernetes-list-map-keys"], json!(["containerPort", "protocol"]));

@@ -25,14 +25,17 @@ fn simplified_schema(new: &Json) -> Json {
         .filter(|(name, value)| is_kept(name) && !value.is_null())
         .map(|(a, b)| (a.clone(), b.clone()))
         .collect();
+
     // A schema without a type accepts any value.
     if new["nullable"] == true || new[PRESERVE] == true || new["type"] == "array" && !new["items"].is_object() {
         old.retain(|name, _| !matches!(name.as_str(), "type" | "properties" | "items" | "additionalProperties"));
     }
+
     // Old clients refuse all fields that `properties` lacks.
     if old.contains_key("additionalProperties") {
         old.shift_remove("properties");
     }
+
     for (name, value) in &mut old {
         match name.as_str() {
             "properties" => *value = map_values(value, simplified_schema),
@@ -48,6 +51,7 @@ fn simplified_schema(new: &Json) -> Json {
             _ => {}
         }
     }
+
     old.into()
 }
 
@@ -90,6 +94,7 @@ fn schema(new: &Json) -> Json {
         "items" | "additionalProperties" if value.is_object() => (name.clone(), schema(value)),
         _ => (name.clone(), value.clone()),
     };
+
     // Old clients refuse all fields that `properties` lacks. As in Kubernetes, a kind that takes any field is shown as
     // a plain object.
     let is_kind = new.get("x-kubernetes-group-version-kind").is_some();
@@ -117,6 +122,7 @@ pub fn to_protobuf(document: &Json) -> Vec<u8> {
         }
         bytes
     };
+
     let info = [string(1, &document["info"]["title"]), string(2, &document["info"]["version"])].concat();
     let paths = named(2, &document["paths"], path);
     let definitions = named(1, &document["definitions"], encode_schema);

@@ -32,6 +32,7 @@ fn merge_lists(stored: &[Part], applied: &[Part]) -> Json {
     let is_applied: HashSet<&str> = applied.iter().map(|part| part.step.as_str()).collect();
     let mut merged = Vec::new();
     let mut taken = 0;
+
     // Each group consists of new elements, followed by one element that is also in `stored`. The last group may lack
     // that element. The empty group at the end copies the rest of `stored`.
     for group in applied.split_inclusive(|part| positions.contains_key(part.step.as_str())).chain([&[][..]]) {
@@ -45,6 +46,7 @@ fn merge_lists(stored: &[Part], applied: &[Part]) -> Json {
             None => part.value.clone(),
         }));
     }
+
     merged.into()
 }
 

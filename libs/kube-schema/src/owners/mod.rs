@@ -138,6 +138,7 @@ impl Owners {
             self.0.extract_if(.., |owner| owner.is(writer, false)).for_each(|owner| fields.add(&owner.fields));
             self.0.push(Owner { writer: writer.clone(), has_applied: false, fields });
         }
+
         self.join_old_updaters();
         self.sort();
     }
@@ -158,15 +159,18 @@ impl Owners {
         if let Some(path) = merge::duplicate(schema, applied) {
             return Err(Refusal::Duplicate(path));
         }
+
         if let Schema::Resource(_) = schema {
             // Another version of the kind may have another schema.
             for owner in self.0.iter_mut().filter(|owner| owner.writer.api_version == writer.api_version) {
                 owner.fields.adapt_to(schema);
             }
         }
+
         if self.0.is_empty() {
             self.update(schema, &json!({}), stored, &Writer { manager: BEFORE_FIRST_APPLY.into(), ..writer.clone() });
         }
+
         // The manager's own client-side apply counts as its last apply. kubectl makes that change by a request of its
         // own.
         let inherits =
@@ -175,16 +179,19 @@ impl Owners {
         for owner in self.0.extract_if(.., |owner| owner.is(writer, true) || inherits(owner)) {
             before.add(&owner.fields);
         }
+
         let fields = Set::of_applied(schema, applied);
         let mut owned = fields.clone();
         self.0.iter().for_each(|owner| owned.add(&owner.fields));
         let mut merged = merge::merge(schema, stored, applied);
         merge::prune(schema, &mut merged, &before, Some(&owned));
+
         let (changed, removed) = Set::of_change(schema, Some(stored), Some(&merged));
         let mut contested = if force { Set::default() } else { changed.clone() };
         if writer.manager == "kubectl" || (writer.manager == "minictl" && !force) {
             contested.remove(&continue_client_side_apply(schema, stored, applied, &mut merged));
         }
+
         let conflicts = self.0.iter().flat_map(|owner| {
             owner.fields.shared(&contested).paths("").into_iter().map(|field| Conflict { owner: owner.name(), field })
         });
@@ -192,6 +199,7 @@ impl Owners {
         if !conflicts.is_empty() {
             return Err(Refusal::Conflicts(conflicts));
         }
+
         self.take_away(&changed);
         self.take_away(&removed);
         self.0.push(Owner { writer: writer.clone(), has_applied: true, fields: fields.without_identity() });
@@ -246,6 +254,7 @@ fn continue_client_side_apply(schema: Schema, stored: &Json, applied: &Json, mer
             *annotation = manifest.into();
         }
     }
+
     let mut unchanged = Set::of_applied(schema, &last);
     unchanged.remove(&Set::of_change(schema, Some(stored), Some(&last)).0);
     unchanged

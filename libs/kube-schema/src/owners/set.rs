@@ -82,6 +82,7 @@ impl Set {
         if old == new {
             return (changed, removed);
         }
+
         let [old_parts, new_parts] = [old, new].map(|value| parts(schema, value?));
         removed.is_member = new.is_none();
         changed.is_member = new.is_some() && (old_parts.is_none() || new_parts.is_none());
@@ -91,6 +92,7 @@ impl Set {
                 both.entry(part.step).or_insert((part.schema, [None; 2])).1[side] = Some(part.value);
             }
         }
+
         for (step, (schema, [old, new])) in both {
             let (changed_below, removed_below) = Set::of_change(schema, old, new);
             changed.insert(step.clone(), changed_below);

@@ -42,6 +42,7 @@ fn a_field_belongs_to_who_has_changed_it_last() {
     assert_eq!(pod.apply("a", &image("1"), false), Err(Refusal::Conflicts(vec![conflict])));
     assert_eq!(pod.apply("a", &image("2"), false).map(|pod| pod.1.0.len()), Ok(2), "an equal value is shared");
     assert_eq!(pod.apply("a", &image("1"), true).map(|pod| (pod.0, pod.1.0.len())), Ok((image("1"), 1)));
+
     let twice =
         containers([json!({"name": "c", "ports": [{"containerPort": 1}, {"containerPort": 1, "protocol": "TCP"}]})]);
     let path = ".spec.containers[name=\"c\"].ports[containerPort=1,protocol=\"TCP\"]";
@@ -69,6 +70,7 @@ fn an_object_has_exactly_what_its_managers_have_applied_last() {
     let names = |pod: &Json| {
         crate::elements(&pod["spec"]["containers"]).iter().filter_map(|one| one["name"].as_u64()).collect::<Vec<_>>()
     };
+
     for _ in 0..1_000 {
         let manager = random.usize(..3);
         let mut own = (0..8).collect::<Vec<u64>>();
@@ -78,6 +80,7 @@ fn an_object_has_exactly_what_its_managers_have_applied_last() {
             containers(own.iter().map(|name| json!({"name": name, "image": random.u8(..2)})).collect::<Json>());
         pod = pod.apply(&manager.to_string(), &applied, true).expect("forced");
         assert_eq!(pod.apply(&manager.to_string(), &applied, false).as_ref(), Ok(&pod), "the second time");
+
         let mut present = names(&pod.0);
         assert_eq!(present.iter().copied().filter(|name| own.contains(name)).collect::<Vec<_>>(), own, "the order");
         last[manager] = own;

@@ -20,6 +20,7 @@ pub(super) fn autoscaler(spec: &Field) {
     most.check(most.number() >= least.number().max(Some(1)), "must be greater than or equal to `minReplicas` and 1");
     let target = spec.get("scaleTargetRef");
     reference(&target);
+
     let version = target.get("apiVersion");
     let has_group = version.text().split_once('/').is_some_and(|(group, _)| !group.is_empty());
     let is_core = target.get("kind").is("ReplicationController");
@@ -74,6 +75,7 @@ fn metric_source(kind: &str, source: &Field) {
     if kind == "Object" {
         reference(&source.get("describedObject"));
     }
+
     match (kind, average.is_set()) {
         ("Resource" | "ContainerResource", true) => utilization.forbid("want it or averageValue, not both"),
         ("Resource" | "ContainerResource", false) => {

@@ -26,6 +26,7 @@ pub(super) fn api_service(object: &Field) {
     if !version.is("v1") {
         group.require("only v1 may have an empty group");
     }
+
     group.form(names::dns_subdomain);
     version.require("want a version such as v1").form(forms::label_with_letter);
     spec.get("groupPriorityMinimum").between(1..=20_000);
@@ -36,6 +37,7 @@ pub(super) fn api_service(object: &Field) {
         skips_check.check(!skips_check.is_true(), "want false, because there is no service");
         return authority.check(!authority.is_set(), "want none, because there is no service");
     };
+
     service.get("namespace").require("want the namespace of a Service");
     service.get("name").require("want the name of a Service");
     service.get("port").port();
@@ -50,6 +52,7 @@ pub(super) fn certificate_request(spec: &Field) {
     signer.check(is_qualified, "want a domain and a path, such as example.com/signer-name");
     signer.check(!signer.is("kubernetes.io/legacy-unknown"), "want another signer, because v1 lacks this one");
     spec.get("expirationSeconds").at_least(600);
+
     let known: Vec<&str> = KEY_USAGES.split(',').collect();
     let mut seen = HashSet::new();
     for usage in spec.get("usages").require("want at least one, such as client auth").items() {
@@ -80,6 +83,7 @@ pub(super) fn service_range(old: &Json, list: &Field) {
         range.check(!cidr.has_host_bits(), "want the first address of the range");
         range.check(families.insert(cidr.is_ipv4()), "want at most one range of each IP family");
     }
+
     // An update may add the range of the other family.
     if !elements(list.json).starts_with(elements(list.in_object(old))) {
         list.immutable();
@@ -95,6 +99,7 @@ pub(super) fn lease(spec: &Field) {
     } else {
         strategy.one_of(&["OldestEmulationVersion"]);
     }
+
     let holder = spec.get("preferredHolder");
     if !holder.is("") && !strategy.is_set() {
         holder.forbid("may only be specified if `strategy` is defined");
@@ -109,6 +114,7 @@ pub(super) fn runtime_class(object: &Field) {
         }
         amount.check(amount.quantity().is_none_or(|it| it.sign() >= 0), "must be greater than or equal to 0");
     }
+
     object.get("scheduling.nodeSelector").labels();
     let mut seen = HashSet::new();
     for toleration in object.get("scheduling.tolerations").items() {
@@ -123,6 +129,7 @@ pub(super) fn runtime_class(object: &Field) {
         } else {
             operator.check(key.is_set(), "operator must be Exists when `key` is empty");
         }
+
         let has_time = toleration.get("tolerationSeconds").is_set();
         effect.check(!has_time || effect.is("NoExecute"), "effect must be 'NoExecute' when `tolerationSeconds` is set");
         toleration.unique(&mut seen, [key.text(), operator.text(), value.text(), effect.text()]);

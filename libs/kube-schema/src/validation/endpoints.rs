@@ -17,6 +17,7 @@ pub(super) fn endpoints(object: &Field) {
             reachable(&address.get("ip"));
             host_and_node(&address);
         }
+
         let ports = subset.get("ports");
         for port in ports.items() {
             let name = port.get("name");
@@ -44,6 +45,7 @@ pub(super) fn slice(object: &Field) {
         hints(&endpoint.get("hints.forZones"), names::label_value);
         hints(&endpoint.get("hints.forNodes"), names::dns_subdomain);
     }
+
     let ports = object.get("ports");
     ports.at_most_items(20_000);
     let mut seen = HashSet::new();

@@ -43,6 +43,7 @@ impl<'a> Field<'a> {
             json = &json[name];
             message = field.and_then(|field| field.message());
         }
+
         let path = if self.path.is_empty() { path.to_owned() } else { format!("{}.{path}", self.path) };
         Field { json, path, message, problems: self.problems }
     }
@@ -239,10 +240,12 @@ impl<'a> Field<'a> {
                 "Exists" | "DoesNotExist" => values.forbid("want no values for Exists and DoesNotExist"),
                 _ => operator.invalid("not a valid selector operator: want In, NotIn, Exists or DoesNotExist"),
             }
+
             for value in values.items() {
                 value.form(names::label_value);
             }
         }
+
         let selector = LabelSelector::from_message(&message);
         let is_reported = self.problems.borrow().len() > before;
         if let (Err(error), false) = (&selector, is_reported) {

@@ -17,6 +17,7 @@ pub(super) fn schema(spec: &Field) {
         for one in rule.get("subjects").require("want at least one subject").items() {
             subject(&one);
         }
+
         let resource_rules = rule.get("resourceRules");
         let url_rules = rule.get("nonResourceRules");
         if !url_rules.is_set() {
@@ -25,6 +26,7 @@ pub(super) fn schema(spec: &Field) {
         for one in resource_rules.items() {
             resource_rule(&one);
         }
+
         for one in url_rules.items() {
             verbs(&one);
             for url in values_or_all(&one.get("nonResourceURLs")) {
@@ -46,6 +48,7 @@ fn subject(subject: &Field) {
             subject.get(field).forbid(format_args!("want it only with the kind {name}"));
         }
     }
+
     subject.get("serviceAccount.namespace").form(names::dns_label);
     subject.get("serviceAccount.name").form(|name| if name == "*" { Ok(()) } else { names::dns_subdomain(name) });
 }
@@ -87,10 +90,12 @@ pub(super) fn level(spec: &Field) {
     } else {
         limited.forbid("want it only with the type Limited");
     }
+
     for shares in [&limited, &exempt] {
         shares.get("nominalConcurrencyShares").at_least(0);
         shares.get("lendablePercent").between(0..=100);
     }
+
     limited.get("borrowingLimitPercent").at_least(0);
     let response = limited.get("limitResponse.type");
     response.one_of(&["Queue", "Reject"]);
@@ -98,6 +103,7 @@ pub(super) fn level(spec: &Field) {
     if !response.is("Queue") {
         return queuing.forbid("want it only with the type Queue");
     }
+
     queuing.require("want it, because the type is Queue");
     queuing.get("queueLengthLimit").positive();
     let queues = queuing.get("queues");

@@ -110,6 +110,7 @@ pub(super) fn count_indexes(text: &str, completions: i64) -> Option<i64> {
         count += last - first + 1;
         lowest = last + 1;
     }
+
     Some(count)
 }
 
@@ -131,6 +132,7 @@ mod tests {
             assert_eq!(cidr.has_host_bits(), first != u64::from(address), "{cidr:?}");
             (cidr, first..first + size)
         };
+
         for _ in 0..5_000 {
             let (outer, all) = range();
             let (inner, some) = range();
@@ -151,6 +153,7 @@ mod tests {
             let mut intervals: Vec<String> = lengths.iter().zip((0..).step_by(10)).map(interval).collect();
             assert_eq!(count_indexes(&intervals.join(","), 50), Some(lengths.iter().sum()));
             assert_eq!(count_indexes(&intervals.join(","), 10), None);
+
             intervals.reverse();
             assert_eq!(count_indexes(&intervals.join(","), 50), None);
         }

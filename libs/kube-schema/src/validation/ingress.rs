@@ -14,6 +14,7 @@ pub(super) fn ingress(old: &Json, object: &Field) {
         Some(default) => backend(&default),
         None => spec.check(rules.is_set(), "either `defaultBackend` or `rules` must be specified"),
     }
+
     for rule in rules.items() {
         rule.get("host").form(forms::host_pattern);
         let Some(http) = rule.given("http") else { continue };
@@ -22,15 +23,18 @@ pub(super) fn ingress(old: &Json, object: &Field) {
             backend(&one.get("backend"));
         }
     }
+
     for tls in spec.get("tls").items() {
         for host in tls.get("hosts").items() {
             host.form(|host| names::dns_subdomain(host.strip_prefix("*.").unwrap_or(host)));
         }
         tls.get("secretName").form(names::dns_subdomain);
     }
+
     let class = spec.get("ingressClassName");
     class.form(names::dns_subdomain);
     let annotation = object.get("metadata.annotations").entry(INGRESS_CLASS_ANNOTATION);
+
     // An update may have both, so that an Ingress can move from one controller to another.
     if old.is_null() && class.is_set() && annotation.is_set() {
         annotation.check(annotation.json == class.json, "must match `ingressClassName` when both are specified");
@@ -80,6 +84,7 @@ pub(super) fn class(spec: &Field) {
     controller.at_most_bytes(250);
     let Some(parameters) = spec.given("parameters") else { return };
     reference(&parameters);
+
     let scope = parameters.get("scope");
     scope.one_of(&["Cluster", "Namespace"]);
     let namespace = parameters.get("namespace");

@@ -15,6 +15,7 @@ const MAX_RULES: usize = 20;
 pub(super) fn job(object: &Field) {
     let spec = object.get("spec");
     job_spec(&spec);
+
     // The name becomes the value of a label of each pod.
     let name = object.get("metadata.name");
     name.check(name.text().len() <= 63, "must be no more than 63 characters");
@@ -35,6 +36,7 @@ pub(super) fn cron_job(object: &Field) {
     for count in ["startingDeadlineSeconds", "successfulJobsHistoryLimit", "failedJobsHistoryLimit"] {
         spec.get(count).at_least(0);
     }
+
     let zone = spec.get("timeZone");
     zone.check(!zone.is(""), "want a zone such as Europe/Berlin, or leave the field out");
     let job = spec.get("jobTemplate.spec");
@@ -57,6 +59,7 @@ fn job_spec(spec: &Field) {
     ] {
         spec.get(count).at_least(0);
     }
+
     workload::runtime_class(spec);
     let manager = spec.get("managedBy");
     manager.form(forms::domain_prefixed_path);
@@ -64,6 +67,7 @@ fn job_spec(spec: &Field) {
     if spec.get("maxFailedIndexes").is_set() {
         spec.get("backoffLimitPerIndex").require("when maxFailedIndexes is specified");
     }
+
     if spec.get("completionMode").is("Indexed") {
         indexed(spec);
     } else {
@@ -71,6 +75,7 @@ fn job_spec(spec: &Field) {
             field.check(!field.is_set(), "requires indexed completion mode: set completionMode: Indexed");
         }
     }
+
     if spec.get("podFailurePolicy").is_set() {
         failure_policy(spec);
     }
@@ -79,10 +84,12 @@ fn job_spec(spec: &Field) {
 fn indexed(spec: &Field) {
     let parallelism = spec.get("parallelism");
     let completions = spec.get("completions");
+
     // Without both numbers, the template of a CronJob gives Jobs with one completion.
     if parallelism.is_set() {
         completions.require("when completion mode is Indexed");
     }
+
     // The controller keeps each index in memory.
     let rule = format!("must be less than or equal to {MAX_INDEXES} when completion mode is Indexed");
     completions.check(completions.number() <= Some(MAX_INDEXES), &rule);
@@ -90,6 +97,7 @@ fn indexed(spec: &Field) {
     let completions = completions.number().unwrap_or(1);
     let max_failed = spec.get("maxFailedIndexes");
     max_failed.check(max_failed.number() <= Some(completions), "must be less than or equal to completions");
+
     if let Some(policy) = spec.given("successPolicy") {
         let rules = policy.get("rules");
         rules.require("want at least one rule").at_most_items(MAX_RULES);
@@ -105,6 +113,7 @@ fn success_rule(rule: &Field, completions: i64) {
     if !indexes.is_set() && !count.is_set() {
         rule.with_reason(Reason::Required, "want succeededCount, succeededIndexes or both");
     }
+
     indexes.at_most_bytes(64 << 10);
     let possible = if indexes.is_set() { forms::count_indexes(indexes.text(), completions) } else { Some(completions) };
     match possible {
@@ -122,6 +131,7 @@ fn failure_policy(spec: &Field) {
     let containers: HashSet<&str> = containers.map(|container| container.get("name").text()).collect();
     let rules = spec.get("podFailurePolicy.rules");
     rules.at_most_items(MAX_RULES);
+
     for rule in rules.items() {
         let action = rule.get("action");
         let is_possible = !action.is("FailIndex") || spec.get("backoffLimitPerIndex").is_set();
@@ -132,6 +142,7 @@ fn failure_policy(spec: &Field) {
         if codes.is_set() {
             exit_codes(&codes, &containers);
         }
+
         patterns.at_most_items(MAX_RULES);
         for pattern in patterns.items() {
             pattern.get("type").form(names::qualified_name);
@@ -147,6 +158,7 @@ fn exit_codes(codes: &Field, containers: &HashSet<&str>) {
     let values = codes.get("values");
     values.check(values.is_set(), "at least one value is required");
     values.at_most_items(255);
+
     let mut seen = HashSet::new();
     for value in values.items() {
         value.check(value.number() != Some(0) || !codes.get("operator").is("In"), "must not be 0 for the In operator");

@@ -73,6 +73,7 @@ pub(super) fn quota(old: &Json, spec: &Field) {
     if !old.is_null() && set_of(list.in_object(old)) != set_of(list.json) {
         list.immutable();
     }
+
     let list = spec.get("scopeSelector.matchExpressions");
     let expressions = list.items();
     scopes(&list, &expressions.iter().map(|it| it.get("scopeName")).collect::<Vec<_>>(), &hard);
@@ -95,12 +96,14 @@ fn scopes(list: &Field, scopes: &[Field], hard: &Field) {
     for scope in scopes {
         scope.one_of(&SCOPES);
     }
+
     let has = |name: &str| scopes.iter().any(|scope| scope.is(name));
     let conflicts = (has("BestEffort") && has("NotBestEffort")) || (has("Terminating") && has("NotTerminating"));
     list.check(!conflicts, "conflicting scopes: no pod has both");
     if !SCOPES.into_iter().any(has) {
         return;
     }
+
     let is_best_effort = has("BestEffort");
     for (name, _) in hard.entries().into_iter().filter(|(name, _)| is_standard(name)) {
         let is_of_scope = name == "pods" || (COMPUTE.contains(&name) && !is_best_effort);
@@ -133,6 +136,7 @@ pub(super) fn limit_range(spec: &Field) {
                 }
             }
         }
+
         for list in ["min", "max", "default", "defaultRequest", "maxLimitRequestRatio"] {
             for (name, amount) in item.get(list).entries() {
                 resource_name(&amount, name, form);
@@ -155,11 +159,13 @@ fn bounds(item: &Field) {
             }
         }
     }
+
     for (name, request) in item.get("defaultRequest").entries() {
         let may_be_lower = !is_extended(name) && !name.starts_with("hugepages-");
         let is_equal = amount_in("default", name).is_none_or(|limit| request.quantity() == Some(limit));
         request.check(may_be_lower || is_equal, "want the value of default, because pods cannot share this resource");
     }
+
     for (name, field) in item.get("maxLimitRequestRatio").entries() {
         let Some(ratio) = field.quantity() else { continue };
         field.check(ratio >= Quantity::from_units(1), "must be greater than or equal to 1");

@@ -41,6 +41,7 @@ fn peer(peer: &Field) {
     for selector in &selectors {
         selector.selector();
     }
+
     match (peer.given("ipBlock"), selectors.iter().any(Field::is_set)) {
         (None, false) => peer.with_reason(Reason::Required, "must specify a peer: want ipBlock or selectors"),
         (Some(_), true) => peer.forbid("want either ipBlock or selectors"),

@@ -32,6 +32,7 @@ pub(super) fn service(old: &Json, object: &Field) {
         cluster_ips(old, &spec);
         families(&spec);
     }
+
     external_ips(old, &spec);
     if kind.is("LoadBalancer") {
         balancer(old, &spec);
@@ -40,6 +41,7 @@ pub(super) fn service(old: &Json, object: &Field) {
             spec.get(field).forbid(ONLY_FOR_BALANCERS);
         }
     }
+
     let policy = spec.get("externalTrafficPolicy");
     let has_external_ips = kind.is("ClusterIP") && spec.get("externalIPs").is_set();
     let is_external = has_external_ips || kind.is("NodePort") || kind.is("LoadBalancer");
@@ -49,6 +51,7 @@ pub(super) fn service(old: &Json, object: &Field) {
         port.check(is_used, "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'");
         port.port();
     }
+
     spec.get("sessionAffinityConfig.clientIP.timeoutSeconds").between(1..=86_400);
     spec.get("trafficDistribution").one_of(&["PreferClose", "PreferSameZone", "PreferSameNode"]);
 }
@@ -59,6 +62,7 @@ fn ports(spec: &Field) {
     if !kind.is("ExternalName") && !spec.get("clusterIP").is("None") {
         ports.require("want at least one port");
     }
+
     let mut port_names = HashSet::new();
     let mut numbers = HashSet::new();
     let mut node_ports = HashSet::new();
@@ -71,15 +75,18 @@ fn ports(spec: &Field) {
             name.form(names::dns_label);
             name.unique(&mut port_names, name.text());
         }
+
         let protocol = port.get("protocol").text();
         let number = port.get("port");
         number.port();
         port.unique(&mut numbers, (number.number(), protocol));
         let target = port.get("targetPort");
+
         // The default of the target is the port, whose problem is reported already.
         if target.json != number.json {
             target.port();
         }
+
         port.get("appProtocol").form(names::qualified_name);
         let Some(node_port) = port.given("nodePort") else { continue };
         node_port.port();
@@ -98,11 +105,13 @@ fn cluster_ips(old: &Json, spec: &Field) {
     if !address.is_set() {
         return list.invalid("must be empty when `clusterIP` is not specified");
     }
+
     list.check(first.json == address.json, "first value must match `clusterIP`");
     list.check(addresses.len() == 1, "want one address, because this cluster has no dual-stack services");
     let stored = address.in_object(old);
     let rule = "may not change once set: keep the address, or delete the Service and create it again";
     first.check(stored.is_null() || stored == address.json, rule);
+
     if first.is("None") {
         let kind = spec.get("type");
         first.check(kind.is("ClusterIP"), format_args!("may not be set to 'None' for {} services", kind.text()));
@@ -114,6 +123,7 @@ fn cluster_ips(old: &Json, spec: &Field) {
 fn families(spec: &Field) {
     let families = spec.get("ipFamilies");
     let policy = spec.get("ipFamilyPolicy");
+
     // The cluster chooses no address for a headless Service without a selector.
     let may_use_any = spec.get("clusterIP").is("None") && !spec.get("selector").is_set();
     let mut seen = HashSet::new();
@@ -122,6 +132,7 @@ fn families(spec: &Field) {
         family.unique(&mut seen, family.text());
         family.check(may_use_any || !family.is("IPv6"), "not configured on this cluster: want IPv4");
     }
+
     if policy.is("SingleStack") && families.count() > 1 {
         policy.invalid("want PreferDualStack or RequireDualStack, because ipFamilies has several values");
     }
@@ -141,6 +152,7 @@ fn external_ips(old: &Json, spec: &Field) {
             None => address.check(!ip.is_multicast() && ip != Ipv4Addr::BROADCAST, "want the address of one machine"),
         }
     }
+
     let ports = spec.get("ports");
     let count = addresses.count() * ports.count();
     let stored_count = elements(addresses.in_object(old)).len() * elements(ports.in_object(old)).len();
@@ -156,6 +168,7 @@ fn balancer(old: &Json, spec: &Field) {
     if spec.get("type").in_object(old) == "LoadBalancer" {
         class.check(class.in_object(old) == class.json, "may not change once set, unless the type changes too");
     }
+
     let sources = spec.get("loadBalancerSourceRanges");
     for range in sources.items() {
         range.check(Cidr::parse(range.text().trim()).is_some(), Cidr::WANTED);

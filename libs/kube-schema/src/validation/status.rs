@@ -28,6 +28,7 @@ pub(super) fn replicas(old: &Json, status: &Field) {
         let part = status.get(name);
         part.check(part.number() <= Some(all), "cannot be greater than status.replicas");
     }
+
     let available = status.get("availableReplicas");
     let ready = status.get("readyReplicas").number().unwrap_or(0);
     available.check(available.number() <= Some(ready), "cannot be greater than readyReplicas");
@@ -44,6 +45,7 @@ pub(super) fn job(old: &Json, object: &Field) {
     counters(old, &status);
     let count = |name: &str| status.get(name).number().unwrap_or(0);
     status.get("ready").check(count("ready") <= count("active"), "cannot set more ready pods than active");
+
     let is_indexed = spec.get("completionMode").is("Indexed");
     for name in ["failed", "succeeded"] {
         // An indexed Job can shrink, and then forgets the indexes that it has lost.
@@ -52,6 +54,7 @@ pub(super) fn job(old: &Json, object: &Field) {
         let is_kept = count(name) >= field.in_object(old).as_i64().unwrap_or(0);
         field.check(is_kept || may_shrink, format_args!("cannot decrease the {name} counter"));
     }
+
     let completions = spec.get("completions").number().unwrap_or(0);
     let counts_by_index = spec.get("backoffLimitPerIndex").is_set();
     for (name, is_used) in [("completedIndexes", is_indexed), ("failedIndexes", counts_by_index)] {
@@ -59,6 +62,7 @@ pub(super) fn job(old: &Json, object: &Field) {
         let is_right = is_used && forms::count_indexes(indexes.text(), completions).is_some();
         indexes.check(is_right, "want ascending indexes below completions, and only in a Job that counts them");
     }
+
     job_conditions(old, &status);
 }
 
@@ -70,24 +74,29 @@ fn job_conditions(old: &Json, status: &Field) {
             conditions.with_reason(Reason::Invalid, format_args!("cannot disable the terminal {name}=True condition"));
         }
     }
+
     for (end, before) in [("Complete", "SuccessCriteriaMet"), ("Failed", "FailureTarget")] {
         if has(end) && !has(before) {
             conditions.with_reason(Reason::Invalid, format_args!("cannot set {end}=True without {before}=True"));
         }
     }
+
     if (has("Complete") || has("SuccessCriteriaMet")) && (has("Failed") || has("FailureTarget")) {
         conditions.with_reason(Reason::Invalid, "want the conditions of a success or of a failure, not both");
     }
+
     let completion = status.get("completionTime");
     if has("Complete") {
         completion.require("completionTime is required for Complete jobs");
     } else {
         completion.check(!completion.is_set(), "want it only with the condition Complete");
     }
+
     let stored = completion.in_object(old);
     if !stored.is_null() && stored != completion.json {
         completion.immutable();
     }
+
     if has("Complete") || has("Failed") {
         for count in [status.get("active"), status.get("terminating")] {
             count.check(count.number() <= Some(0), "want 0, because the Job has ended");
@@ -100,6 +109,7 @@ pub(super) fn service(object: &Field) {
     if !object.get("spec.type").is("LoadBalancer") {
         return list.forbid("may only be used when `spec.type` is 'LoadBalancer'");
     }
+
     balancer_addresses(&list);
     for entry in list.items() {
         let mode = entry.get("ipMode");
@@ -127,14 +137,17 @@ pub(super) fn certificate_request(old: &Json, status: &Field) {
         let allowed: &[&str] = if DECISIONS.contains(&name.text()) { &["True"] } else { &["False", "True", "Unknown"] };
         condition.get("status").one_of(allowed);
     }
+
     if seen.contains("Approved") && seen.contains("Denied") {
         conditions.with_reason(Reason::Invalid, "Approved and Denied conditions are mutually exclusive");
     }
+
     for name in DECISIONS.into_iter().filter(|name| has_condition(conditions.in_object(old), name)) {
         if !seen.contains(name) {
             conditions.with_reason(Reason::Forbidden, format_args!("may not remove a condition of type {name:?}"));
         }
     }
+
     let certificate = status.get("certificate");
     let stored = text(certificate.in_object(old));
     if !stored.is_empty() && stored != certificate.text() {

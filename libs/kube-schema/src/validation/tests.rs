@@ -28,6 +28,7 @@ fn document(kind: &str, patches: &[&str]) -> Document {
             .replace("$BACKEND", "service: {name: a, port: {number: 80}}");
         merge(&mut json, manifest::parse_value(&format!("{{{patch}}}")).unwrap_or_else(|_| panic!("YAML: {patch}")));
     }
+
     let mut document = Document::from_json(json).expect("an object");
     defaults::apply(&mut document);
     document
@@ -55,6 +56,7 @@ fn each_rule_names_its_field_and_its_reason() {
                 ("", "")
             }
         };
+
         let problems = match change.split_once("-> ") {
             Some((old, new)) => {
                 rules::problems(Some(&document(kind, &[base, old])), &document(kind, &[base, old, new]))
@@ -65,6 +67,7 @@ fn each_rule_names_its_field_and_its_reason() {
             failures.push(format!("{kind} {change}\n  found {}\n  want {want}", summary(&problems)));
         }
     }
+
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 

@@ -19,22 +19,26 @@ pub(super) fn pods(kind: Kind, object: &Field) {
         Kind::CronJob => (object.get("spec.jobTemplate.spec"), &["OnFailure", "Never"]),
         _ => return,
     };
+
     let template = spec.get("template");
     if !template.require("want the template of the pods").is_set() {
         return;
     }
+
     if let Some(selector) = selector(kind, &spec) {
         let labels = template.get("metadata.labels");
         let given: BTreeMap<String, String> = serde_json::from_value(labels.json.clone()).unwrap_or_default();
         let rule = format!("`selector` does not match template `labels`: want labels that match {selector}");
         labels.check(selector.matches(&given), rule);
     }
+
     let policy = template.get("spec.restartPolicy");
     if policy.is("Always") && !restart_policies.contains(&"Always") {
         policy.with_reason(Reason::Required, r#"valid values: "OnFailure", "Never""#);
     } else {
         policy.one_of(restart_policies);
     }
+
     let claims = if kind == Kind::StatefulSet { spec.get("volumeClaimTemplates").json } else { &Json::Null };
     match template.given("spec.ephemeralContainers") {
         Some(containers) => containers.forbid("ephemeral containers not allowed in pod template"),
@@ -98,10 +102,12 @@ pub(super) fn deployment(spec: &Field) {
     let ready_s = spec.get("minReadySeconds").number().unwrap_or(0);
     deadline.at_least(0);
     deadline.check(deadline.number() > Some(ready_s), "must be greater than minReadySeconds");
+
     let rolling = spec.get("strategy.rollingUpdate");
     if spec.get("strategy.type").is("Recreate") {
         return rolling.forbid("may not be specified when strategy `type` is 'Recreate': set it to null");
     }
+
     let unavailable = rolling.get("maxUnavailable");
     at_most_all(&unavailable);
     if (amount(&unavailable), amount(&rolling.get("maxSurge"))) == (Some(0), Some(0)) {
@@ -115,6 +121,7 @@ pub(super) fn daemon_set(spec: &Field) {
     if !spec.get("updateStrategy.type").is("RollingUpdate") {
         return;
     }
+
     let unavailable = spec.get("updateStrategy.rollingUpdate.maxUnavailable");
     let surge = spec.get("updateStrategy.rollingUpdate.maxSurge");
     at_most_all(&unavailable);
@@ -148,10 +155,12 @@ pub(super) fn stateful_set(object: &Field) {
     let spec = object.get("spec");
     replicated(Kind::StatefulSet, &spec);
     spec.get("ordinals.start").at_least(0);
+
     let service = spec.get("serviceName");
     if !service.is("") {
         service.form(names::dns_label);
     }
+
     let rolling = spec.get("updateStrategy.rollingUpdate");
     rolling.get("partition").at_least(0);
     if spec.get("updateStrategy.type").is("OnDelete") {
@@ -160,6 +169,7 @@ pub(super) fn stateful_set(object: &Field) {
     for event in ["whenDeleted", "whenScaled"] {
         spec.get("persistentVolumeClaimRetentionPolicy").get(event).one_of(&["Retain", "Delete"]);
     }
+
     for template in spec.get("volumeClaimTemplates").items() {
         let claim =
             json!({"metadata": {"name": template.get("metadata.name").json}, "spec": template.get("spec").json});

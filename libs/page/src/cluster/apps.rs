@@ -26,6 +26,7 @@ fn rows(share: &ClusterShare) -> Markup {
             &app.name.kind,
         )
     });
+
     let (shown, rest) = apps.split_at(apps.len().min(if share.is_filtered() { MAX_FILTERED_ROWS } else { MAX_ROWS }));
     let has_namespaces = share.namespace.is_none() && share.view.only_namespaces.len() != 1;
     let has_urls = shown.iter().any(|app| !app.urls.is_empty());

@@ -35,6 +35,7 @@ impl<'a> ClusterShare<'a> {
             PageRoute::Node(node) => (None, Some(node.as_str())),
             _ => (None, None),
         };
+
         let mut pods: Vec<&PodTile> = view.pods.shown().into_iter().flatten().collect();
         pods.retain(|pod| namespace.is_none_or(|wanted| pod.namespace == wanted));
         pods.retain(|pod| node.is_none_or(|wanted| pod.node == wanted));
@@ -44,6 +45,7 @@ impl<'a> ClusterShare<'a> {
             let on_node: BTreeSet<&AppName> = pods.iter().filter_map(|pod| pod.app.as_ref()).collect();
             apps.retain(|app| on_node.contains(&app.name));
         }
+
         ClusterShare { view, namespace, node, pods, apps }
     }
 
@@ -65,6 +67,7 @@ impl<'a> ClusterShare<'a> {
             routes.extend(self.pods.iter().map(|pod| PageRoute::pod(&pod.namespace, &pod.name)));
             routes.extend(self.apps.iter().map(|app| PageRoute::App(app.name.clone())));
         }
+
         let mut rows: Vec<&ProblemRow> = report.rows.iter().collect();
         rows.retain(|row| row.namespace.is_empty() || self.namespace.is_none_or(|wanted| row.namespace == wanted));
         rows.retain(|row| self.node.is_none() || row.route.as_ref().is_none_or(|route| routes.contains(route)));
@@ -80,6 +83,7 @@ impl<'a> ClusterShare<'a> {
                 || listed.contains(&PageRoute::pod(&pod.namespace, &pod.name))
                 || pod.app.clone().is_some_and(|app| listed.contains(&PageRoute::App(app)))
         };
+
         let is_shown = |name: &str| !self.is_filtered() || self.node == Some(name);
         let mut nodes = self.view.nodes.shown().into_iter().flatten();
         nodes.any(|node| node.state.health == Health::Failing && is_shown(&node.name) && !has_node(&node.name))
@@ -97,6 +101,7 @@ pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) ->
         _ if view.only_namespaces.len() == 1 => ("namespace", view.only_namespaces[0].as_str()),
         _ => ("", "Your namespaces"),
     };
+
     let is_known = view.pods.shown().is_some() && view.apps.shown().is_some();
     let is_empty = is_known && share.node.is_none() && share.pods.is_empty() && share.apps.is_empty();
     let problems_command = share.namespace.map(|namespace| format!(" -n {}", word(namespace))).unwrap_or_default();
@@ -164,6 +169,7 @@ fn namespace_filter(share: &ClusterShare) -> Markup {
     namespaces.extend(view.apps.shown().into_iter().flatten().map(|app| &app.name.namespace));
     let mut namespaces = Vec::from_iter(namespaces);
     namespaces.sort_by_key(|namespace| text::natural_order(namespace));
+
     let links = html! {
         a href="/" aria-current=[share.namespace.is_none().then_some("page")] { "All" }
         @for namespace in namespaces.iter().take(MAX_NAMESPACES) {
@@ -192,6 +198,7 @@ fn first_steps(share: &ClusterShare) -> Markup {
         ("Apply Kubernetes' manifests", format!("minictl apply -f app.yaml{flag}")),
         ("Run a compose file", format!("minictl compose up{flag}")),
     ];
+
     let lacks_nodes = matches!(&share.view.nodes, ViewPart::Shown(nodes) if nodes.is_empty());
     html! {
         section.card.welcome id="welcome" aria-labelledby="welcome-title" {

@@ -80,6 +80,7 @@ pub(super) fn nodes(share: &ClusterShare) -> Markup {
             }
         }
     };
+
     let same_command = match share.node {
         _ if share.namespace.is_some() || matches!(view.nodes, ViewPart::NotAllowed) => {
             format!("minictl get pods -o wide {}", share.namespace_flag())
@@ -97,12 +98,14 @@ fn by_node<'a>(share: &ClusterShare<'a>) -> (Vec<&'a PodTile>, Vec<NodeWithPods<
     for pod in &share.pods {
         by_name.entry(&pod.node).or_default().pods.push(pod);
     }
+
     let waiting = by_name.remove("").unwrap_or_default().pods;
     for node in share.view.nodes.shown().into_iter().flatten() {
         if !share.is_filtered() || share.node == Some(&node.name) || by_name.contains_key(node.name.as_str()) {
             by_name.entry(&node.name).or_default().facts = Some(node);
         }
     }
+
     let mut nodes: Vec<_> = by_name.into_iter().map(|(name, node)| NodeWithPods { name, ..node }).collect();
     nodes.sort_by_key(|node| natural_order(node.name));
     if nodes.len() > MAX_BOXES {

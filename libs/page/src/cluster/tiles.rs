@@ -109,6 +109,7 @@ fn stacks(pods: &[&PodTile], limit: usize) -> Markup {
     for pod in pods {
         *counts.entry((pod.app.as_ref(), pod.state.health)).or_default() += 1;
     }
+
     let mut stacks = Vec::from_iter(counts);
     stacks.sort_by_key(|((app, health), count)| (app.is_none(), health.urgency(), Reverse(*count), app.map(app_order)));
     let of_apps = stacks.iter().take(limit).take_while(|((app, _), _)| app.is_some()).count();
@@ -116,6 +117,7 @@ fn stacks(pods: &[&PodTile], limit: usize) -> Markup {
     for ((_, health), count) in stacks.split_off(of_apps) {
         *others.entry(health).or_default() += count;
     }
+
     stacks.extend(others.into_iter().map(|(health, count)| ((None, health), count)));
     stacks.sort_by_key(|((_, health), _)| health.urgency());
     let node = PageRoute::Node(pods.first().map(|pod| pod.node.clone()).unwrap_or_default()).href();

@@ -58,6 +58,7 @@ fn chart(title: &str, series: &[(u64, u64)], limit: Option<u64>, lowest_top: u64
         let x = (at_ms.saturating_sub(first_ms) as f64 * 100.0 / span_ms.max(1) as f64).min(100.0);
         points.push(format!("{x:.1},{}", height(value, top)));
     }
+
     points.push(format!("100,{}", height(latest, top)));
     let points = points.join(" ");
     html! {

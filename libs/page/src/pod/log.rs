@@ -29,6 +29,7 @@ fn choices(view: &PodView) -> Markup {
         logs.push((&container.name, false));
         logs.extend((container.restarts > 0).then_some((&container.name, true)));
     }
+
     html! {
         @if logs.len() > 1 {
             nav.tabs aria-label="Logs" {

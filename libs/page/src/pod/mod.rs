@@ -42,6 +42,7 @@ pub fn pod_view(frame: &PageFrame, view: &PodView) -> String {
         }
         (log::excerpt(view, &target))
     };
+
     let mut trail = vec![(PageRoute::Namespace(pod.namespace.clone()), pod.namespace.as_str())];
     trail.extend(pod.app.as_ref().map(|app| (PageRoute::App(app.clone()), app.name.as_str())));
     frame::framed(frame, &pod.name, &trail, content)

@@ -43,6 +43,7 @@ fn row(stage: &StartStage, total_ms: f64) -> Markup {
         StageProgress::Done => ("ended", ""),
         StageProgress::Aborted => ("aborted", "the pod ended"),
     };
+
     let span = span_ms(stage).filter(|_| stage.progress != StageProgress::Ahead);
     let took_ms = span.filter(|_| stage.began_ms.and(stage.ended_ms).is_some()).map(|(began, ended)| ended - began);
     html! {

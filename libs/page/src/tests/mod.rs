@@ -59,6 +59,7 @@ fn the_samples_have_unique_ids_and_keys_and_nothing_inline() {
             std::fs::write(folder.join(format!("{name}.html")), page.replace("/style.css", "style.css"))
                 .expect("a page");
         }
+
         let ids = values(&page, "id");
         assert_eq!(ids.len(), BTreeSet::from_iter(&ids).len(), "{name}: {ids:?}");
         let mut keys_by_depth = vec![BTreeSet::new()];
@@ -80,6 +81,7 @@ fn the_samples_have_unique_ids_and_keys_and_nothing_inline() {
 fn hostile_text_in_every_field_stays_text() {
     const HOSTILE: &str =
         "javascript:\"'></pre><script>&lt;$(id)`id`;\x1b]0;title\x07\r\0\u{9b}\u{202e}\u{2066}#?&name=";
+
     // The names of the elements and of their attributes.
     let structure = |html| tags(html).flat_map(|tag| tag.split('"').step_by(2)).collect::<String>();
     let hostile = Samples(HOSTILE).all();
@@ -88,11 +90,13 @@ fn hostile_text_in_every_field_stays_text() {
         assert_eq!(structure(html), structure(harmless), "{name}");
         assert!(html.contains(r"&lt;script&gt;&amp;lt;$(id)`id`;\u{1b}]0;title\u{7}\r\u{0}\u{9b}\u{202e}"), "{name}");
         assert!(!html.contains(['\x1b', '\x07', '\r', '\0', '\u{9b}', '\u{202e}', '\u{2066}']), "{name}");
+
         for href in values(html, "href") {
             let href = href.replace("&amp;", "&").replace("#log", "");
             let is_encoded = href.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/?&=%-._".contains(&byte));
             assert!(href.starts_with('/') && is_encoded && href.matches("name=").count() <= 1, "{name}: {href}");
         }
+
         // The command of a problem comes from the API server as a whole. The views make all others from names.
         let own_commands = values(html, "data-copy").into_iter().filter(|command| command.starts_with("minictl"));
         assert_eq!(own_commands.filter(|command| command.contains(['$', '`', ';', '\''])).count(), 0, "{name}");
@@ -121,6 +125,7 @@ fn a_large_cluster_is_summed_up_and_no_pod_is_lost() {
         assert!(html.len() < 200_000, "{pods} pods on {nodes} nodes: {} bytes", html.len());
         let tab_stops = tags(&html).filter(|tag| tag.contains("class=\"tile") && !tag.contains("tabindex=\"-1\""));
         assert_eq!(tab_stops.count(), 0);
+
         let (picture, further) = html.split_once("<details class=\"card further\"").unwrap_or((&html, ""));
         let further_pods = further.split_once("<strong>with ").map(|(_, tally)| tally);
         for (class, word, expected) in [("failing", " failing<", pods / 100), ("good", " ready<", pods - pods / 100)] {
@@ -128,6 +133,7 @@ fn a_large_cluster_is_summed_up_and_no_pod_is_lost() {
             let folded = further_pods.map_or(0, |tally| number_before(tally, word));
             assert_eq!(pods_in_tiles(picture, class) + folded, expected, "{class} of {pods} pods on {nodes} nodes");
         }
+
         let boxes = picture.matches("class=\"card node ").count();
         assert_eq!(boxes + further_pods.map_or(0, |_| number_before(further, " more nodes")), nodes);
         let first_box = picture.split("class=\"card node ").nth(1).expect("a box");
@@ -171,6 +177,7 @@ fn all_is_well_only_if_that_is_known() {
     let cut = ProblemReport { left_out: 1, ..ProblemReport::default() };
     let stale = PageFrame { outage: Some(DataOutage::default()), ..PLAIN.frame() };
     assert!(overview(&PLAIN.healthy()).contains("all-well"));
+
     for (html, says) in [
         (with(ViewPart::Loading), "data-loading"),
         (with(ViewPart::NotAllowed), "may not read the problems"),
@@ -182,6 +189,7 @@ fn all_is_well_only_if_that_is_known() {
     ] {
         assert!(html.contains(says) && !html.contains("all-well"), "{says}");
     }
+
     let unread = overview(&ClusterView { apps: Shown(vec![]), pods: ViewPart::NotAllowed, ..PLAIN.healthy() });
     assert!(!unread.contains("Nothing runs") && !unread.contains("0 pods"));
 }
@@ -242,6 +250,7 @@ fn the_bars_of_a_start_stay_on_the_axis_with_wrong_clocks() {
         ended_ms,
         ..StartStage::default()
     };
+
     let times =
         [(Some(-50.0), Some(25.0)), (Some(25.0), Some(100.0)), (Some(900.0), Some(50.0)), (None, Some(f64::NAN))];
     let start = Shown(StartTimeline { stages: times.map(stage).into(), note: String::new() });

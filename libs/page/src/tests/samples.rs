@@ -97,6 +97,7 @@ impl Samples {
             for (index, node) in nodes.chars().enumerate() {
                 pods.push(self.tile(app, &format!("7d9c5b6f4-x{index}k2p"), &format!("node-{node}"), mib, state));
             }
+
             let ready = format!("{0} of {0} ready", nodes.len());
             apps.push(AppRow {
                 name: self.app_name(app),
@@ -107,6 +108,7 @@ impl Samples {
                 backup: self.state(Good, backup),
             });
         }
+
         let nodes = vec![self.node("node-a", 4, 4, 52), self.node("node-b", 4, 8, 38), self.node("node-c", 2, 4, 44)];
         let problems = Shown(ProblemReport::default());
         ClusterView { problems, nodes: Shown(nodes), pods: Shown(pods), apps: Shown(apps), only_namespaces: vec![] }
@@ -117,6 +119,7 @@ impl Samples {
         let (Shown(nodes), Shown(pods), Shown(apps)) = (&mut view.nodes, &mut view.pods, &mut view.apps) else {
             panic!("the healthy sample has each part");
         };
+
         nodes[2].state = self.state(Failing, "NotReady");
         (nodes[2].cpu_millis.used, nodes[2].memory_bytes.used) = (None, None);
         nodes[1].memory_bytes = gauge(8_192 * MIB, 93);
@@ -126,6 +129,7 @@ impl Samples {
         for pod in pods.iter_mut().filter(|pod| pod.node.ends_with("node-c") && pod.state.health != Done) {
             pod.state = self.state(Failing, "Unknown");
         }
+
         pods.push(self.tile("home/deployment/photos", "58b7c-q7w2m", "", 1_200, (Changing, "Pending")));
         (apps[1].health, apps[1].state) = (Failing, self.text("1 of 2 ready"));
         apps[2].backup = self.state(Warning, "2d old");
@@ -153,6 +157,7 @@ impl Samples {
         let mut boxes: Vec<_> =
             (0..nodes).map(|node| self.node(&format!("node-{node}"), 16, 64, 30 + node as u64 * 7 % 50)).collect();
         boxes[nodes - 1].state = self.state(Failing, "NotReady");
+
         let mut apps = Vec::new();
         let mut rows = Vec::new();
         for pod in (7..pods).step_by(50) {
@@ -161,6 +166,7 @@ impl Samples {
             apps.push(AppRow { name: self.app_name(&app(pod)), health, state, ..AppRow::default() });
             rows.extend((health == Failing).then(|| self.problem("Crashing", &app(pod), "It exits with code 1.")));
         }
+
         let problems = Shown(ProblemReport { rows, left_out: 3, ..ProblemReport::default() });
         let pods = Shown(tiles.collect());
         ClusterView { problems, nodes: Shown(boxes), pods, apps: Shown(apps), only_namespaces: vec![] }
@@ -178,6 +184,7 @@ impl Samples {
             facts: self
                 .facts(&[("Standby copy", Good, "on node-b, 4s old"), ("Last backup", Warning, "nightly, 2d old")]),
         };
+
         let gone = GonePod {
             name: self.text("web-6c8d7f5b9-h4n8r"),
             uid: self.text("5b1f"),
@@ -185,6 +192,7 @@ impl Samples {
             state: self.state(Failing, "exit code 137 (OOMKilled)"),
             age: self.text("9h"),
         };
+
         let why = "deployment shop/web: 2 of 3 replicas are ready\n  pod web-7d9c5b6f4-b7t4z is not ready: container \
                    app: was killed for memory, and starts again in 40s\nmore: minictl why web-7d9c5b6f4-b7t4z";
         AppView {
@@ -250,6 +258,7 @@ impl Samples {
             let detail = self.text(detail);
             stages.push(StartStage { name, container, progress, began_ms, ended_ms: Some(ended_ms), detail });
         }
+
         let line =
             |index| format!("09:14:{index:02} \x1b[32mINFO\x1b[0m GET /cart/{} 200 in {}ms\n", index * 37, index % 9);
         let why = "pod shop/web-7d9c5b6f4-b7t4z: Running, on node-b\ncontainer app: runs, not ready\n\
@@ -287,6 +296,7 @@ impl Samples {
             pods.retain(|pod| pod.namespace.ends_with("shop"));
             apps.retain(|app| app.name.namespace.ends_with("shop"));
         }
+
         team.only_namespaces = vec![self.text("shop")];
         let outage = DataOutage { age: self.text("3m"), reason: self.text("192.0.2.1:6443 refuses the connection.") };
         let stale = PageFrame { outage: Some(outage), ..self.frame() };

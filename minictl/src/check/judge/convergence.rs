@@ -31,10 +31,12 @@ fn judge_node(node: &Node, out: &mut Vec<Finding>) {
         out.push(Finding::new(Converged, Twice, format!("node {name} is silent")));
         return;
     }
+
     if !node.is_ready() {
         let why = node.condition("Ready").map_or("its agent has not reported yet", |ready| &ready.message);
         out.push(Finding::new(Converged, Lasting, format!("node {name} is not ready")).with_details(why).on([name]));
     }
+
     for kind in ["MemoryPressure", "DiskPressure", "PIDPressure"] {
         if node.condition(kind).is_some_and(|condition| condition.status == "True") {
             out.push(Finding::new(Bounded, Twice, format!("node {name} has the condition {kind}")));
@@ -51,14 +53,17 @@ fn problem_of(pod: &Pod, store: &Stored) -> Option<String> {
         let is_late = !is_held && deadline.unix_ms() < store.now_ms;
         return is_late.then(|| format!("is not gone, although the grace period of its deletion ended at {deadline}"));
     }
+
     if pod.is_terminal() {
         return None;
     }
+
     let Some(name) = pod.node_name() else {
         // Only pods of the default scheduler count, because another scheduler may run only from time to time.
         let is_unseen = pod.condition("PodScheduled").is_none() && pod.spec().scheduler_name == defaults::SCHEDULER;
         return is_unseen.then(|| "has no node, and no scheduler has said why".to_owned());
     };
+
     match store.nodes.get(name) {
         None => Some(format!("is bound to node {name}, which does not exist")),
         Some(node) if node.is_ready() && pod.status().start_time.is_none() => {

@@ -15,6 +15,7 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
     for (kind, key, why) in &facts.store.damaged {
         out.findings.push(Finding::new(Durable, Once, format!("the stored {kind} {key} cannot be decoded: {why}")));
     }
+
     for (server, answer) in &facts.lists {
         match answer {
             Ok(listed) => judge_list(&facts.store, server, listed, &mut out.findings),
@@ -23,6 +24,7 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
             }
         }
     }
+
     match &facts.members {
         Some((revision, Ok(members))) => {
             judge_hashes(members, *revision, out);
@@ -46,6 +48,7 @@ fn judge_list(store: &Stored, server: &str, listed: &Listed, out: &mut Vec<Findi
     let mut found = |text: String| {
         out.push(Finding::new(Durable, Twice, format!("API server {server} {text}")).from(Source::Lists));
     };
+
     for (id @ (kind, key), revision) in &stored {
         match listed.get(id) {
             None => found(format!("does not list {kind} {key}, which the store has from revision {revision}")),
@@ -57,6 +60,7 @@ fn judge_list(store: &Stored, server: &str, listed: &Listed, out: &mut Vec<Findi
             Some(_) => {}
         }
     }
+
     for ((kind, key), shown) in
         listed.iter().filter(|(id, shown)| **shown <= store.revision && !stored.contains_key(id))
     {
@@ -73,6 +77,7 @@ fn judge_hashes(members: &MembersInspection, revision: i64, out: &mut Judgement)
         let text = "the API server does not have the address of every member of the store".to_owned();
         out.gaps.push(gap(Source::Members, text, false));
     }
+
     if hashes.windows(2).any(|pair| pair[0].compacted != pair[1].compacted) {
         let text = "the members of the store have compacted their history to different revisions".to_owned();
         out.gaps.push(gap(Source::Members, text, true));
@@ -90,6 +95,7 @@ fn judge_statuses(members: &MembersInspection, out: &mut Vec<Finding>) {
         let text = format!("member {} of the store does not answer", name_of(member.id));
         out.push(Finding::new(Converged, Lasting, text).with_details(&member.problem).from(Source::Members));
     }
+
     let alarms = members.members.iter().flat_map(|member| &member.status).flat_map(|status| &status.alarms);
     for (id, kind) in alarms.map(|alarm| (alarm.member_id, alarm.kind.as_str())).collect::<BTreeSet<_>>() {
         let invariant = if kind == "NOSPACE" { Bounded } else { Durable };

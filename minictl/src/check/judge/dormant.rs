@@ -18,6 +18,7 @@ fn warning(kind: Kind, object: &Object) -> Option<String> {
         Dormancy::of(object).or_else(|| of_role(kind, object)).or_else(|| of_deployment(kind, object))?;
     let meta = object.meta();
     let namespace = if kind.namespaced() { format!(" -n {}", meta.namespace) } else { String::new() };
+
     // The name of a request may have characters that a shell would interpret.
     let name = if names::dns_subdomain(&meta.name).is_ok() { &meta.name } else { "NAME" };
     let words = format!("{} {name}{namespace}", kind.plural());
@@ -169,6 +170,7 @@ mod tests {
                 Kind::Service => drop(meta.annotations.insert(service_traffic::TRAFFIC_MARK.into(), "true".into())),
                 _ => enforce(meta),
             }
+
             let mut facts = Facts::default();
             facts.objects.insert(kind, Ok(vec![stored, written]));
             let mut out = Judgement::default();

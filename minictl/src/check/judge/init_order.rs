@@ -15,6 +15,7 @@ pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
         let finding = |problem| Finding::new(InitOrder, Proof::Twice, format!("pod {}: {problem}", pod.key()));
         out.extend(pairs(pod).filter_map(|(earlier, later)| in_status(pod, earlier, later)).map(finding));
     }
+
     for (node, remains) in all_remains(facts) {
         let Some(pod) = pods.get(remains.uid.as_str()) else { continue };
         let finding = |problem| {
@@ -46,6 +47,7 @@ fn is_ordered(pod: &Pod, container: &Container) -> bool {
 fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String> {
     let first = status_of(pod, &earlier.name)?;
     let second = status_of(pod, &later.name)?;
+
     // In a new sandbox the init containers run again, so the status of an ended container may be from the previous
     // sandbox. The two statuses are known to be from the same sandbox if neither container has restarted, or if the
     // later container runs now.
@@ -53,11 +55,13 @@ fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String
     if !(are_first_runs || is_running(second) && !earlier.is_sidecar()) {
         return None;
     }
+
     let (started_ms, (name, next)) = (started_ms(second)?, (&earlier.name, &later.name));
     if earlier.is_sidecar() {
         let is_early = self::started_ms(first).is_some_and(|sidecar_ms| started_ms < sidecar_ms);
         return is_early.then(|| format!("container {next} started before the sidecar {name}"));
     }
+
     match ended_state(first) {
         Some(end) if end.exit_code == 0 => end
             .finished_at

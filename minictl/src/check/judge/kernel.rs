@@ -29,6 +29,7 @@ pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
         on_nodes.insert((node, remains.uid.as_str()), remains);
         out.extend(orphans(node, remains, pods.get(remains.uid.as_str()).copied()));
     }
+
     let nothing = PodRemains::default();
     for pod in facts.store.pods.iter().filter(|pod| !pod.is_terminal()) {
         let has_answered = |node: &&str| facts.kernels.get(*node).is_some_and(Result::is_ok);
@@ -36,6 +37,7 @@ pub(super) fn judge(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
             judge_pod(node, pod, on_nodes.get(&(node, pod.uid())).copied().unwrap_or(&nothing), out);
         }
     }
+
     for (node, answer) in &facts.kernels {
         out.extend(answer.iter().flat_map(|kernel| bounds(node, kernel)));
     }
@@ -53,10 +55,12 @@ fn orphans(node: &str, remains: &PodRemains, pod: Option<&Pod>) -> Option<Findin
         (Some(_), None) => "is not bound to this node",
         (None, None) => "is not in the store",
     };
+
     if is_here.is_none() {
         let kept = [&remains.run_directory, &remains.log_directory];
         things.extend(kept.into_iter().filter(|path| !path.is_empty()).map(|path| format!("directory {path}")));
     }
+
     let finding = Finding::new(Orphans, Lasting, format!("node {node} keeps things of the uid {}", remains.uid));
     let name = pod.map_or_else(|| remains.key.clone(), Resource::key);
     let whose = if name.is_empty() { "its pod".to_owned() } else { format!("pod {name}") };
@@ -68,6 +72,7 @@ fn things_of_a_live_pod(remains: &PodRemains) -> Vec<String> {
     for cgroup in &remains.cgroups {
         things.extend(cgroup.processes.first().map(|process| format!("process {} in {}", process.pid, cgroup.name)));
     }
+
     things.extend(remains.supervisors.iter().map(|process| format!("supervisor {}", process.pid)));
     things.extend(remains.has_cgroup.then(|| "a cgroup".to_owned()));
     things.extend(remains.mounts.iter().map(|path| format!("mount {path}")));
@@ -83,12 +88,14 @@ fn judge_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>
         let text = format!("pod {} (uid {}) on node {node}: {problem}", pod.key(), pod.uid());
         out.push(Finding::new(invariant, Lasting, text).on([node]));
     };
+
     let reports = reported_runs(pod);
     for ((name, attempt), _) in reports.iter().filter(|(_, state)| **state == Reported::Running) {
         if !live_runs(remains).any(|run| run.container == *name && run.attempt == *attempt) {
             found(Alive, format!("run {attempt} of container {name} is reported as running, and has no process"));
         }
     }
+
     for run in live_runs(remains) {
         let words = format!("run {} of container {} ({})", run.attempt, run.container, process_words(run.process));
         match reports.iter().rfind(|((name, _), _)| *name == run.container) {
@@ -102,6 +109,7 @@ fn judge_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>
             _ => found(Converged, format!("the node has not reported {words}")),
         }
     }
+
     let address = &pod.status().pod_ip;
     let runs = statuses(pod).any(is_running) && live_runs(remains).next().is_some();
     if runs && !pod.spec().host_network && !remains.addresses.contains(address) {
@@ -128,6 +136,7 @@ fn reported_runs(pod: &Pod) -> BTreeMap<(&str, i32), Reported> {
         (_, true) => Reported::Ended,
         _ => Reported::Open,
     };
+
     let mut runs = BTreeMap::new();
     for status in statuses(pod) {
         // Each version of a helper has its own name on the node, and counts its runs from 0.
@@ -135,6 +144,7 @@ fn reported_runs(pod: &Pod) -> BTreeMap<(&str, i32), Reported> {
         let run = if is_helper { run_of(pod, status) } else { Some((status.name.as_str(), status.restart_count)) };
         runs.extend(run.map(|run| (run, state(is_running(status), ended_state(status).is_some()))));
     }
+
     for status in &pod.status().helpers {
         if let Some(attempt) = status.attempt {
             runs.entry((status.run_name.as_str(), attempt)).or_insert(state(status.ready, status.gone));
@@ -157,6 +167,7 @@ fn bounds(node: &str, kernel: &NodeInspection) -> Vec<Finding> {
         ("descriptors", kernel.descriptors, (DESCRIPTORS + pods * DESCRIPTORS_PER_POD).min(nearly_all)),
         ("MiB of memory", kernel.memory_bytes >> 20, (MEMORY_BYTES + pods * MEMORY_BYTES_PER_POD) >> 20),
     ];
+
     let finding = |(what, amount, bound)| {
         let text = format!("the agent of node {node} has too many {what}");
         Finding::new(Bounded, Lasting, text).with_details(&format!("{amount}, and the bound is {bound}")).on([node])

@@ -22,6 +22,7 @@ pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
             pods_of.entry(node).or_default().push(pod);
         }
     }
+
     for (name, pods) in pods_of {
         let problems = match store.ledgers.get(name) {
             None => vec!["it has no record of resources".to_owned()],
@@ -48,11 +49,13 @@ fn amounts(ledger: &StoredLedger, node: Option<&Node>, pods: &[&Pod]) -> Vec<Str
             Err(error) => return vec![format!("the requests of pod {} have no sum: {error}", pod.key())],
         }
     }
+
     let mut problems: Vec<String> = differences(&ledger.used, &sum)
         .map(|(resource, used, sum)| {
             format!("its record of resources has {resource} {used} in use, and its pods request {sum}")
         })
         .collect();
+
     // The ledger of a deleted node stays until the node's last pod is gone.
     let Some(allocatable) = node.and_then(|node| node_allocatable(node).ok()) else { return problems };
     let stated: Amounts = allocatable.iter().map(|(resource, amount)| (resource.to_owned(), amount)).collect();
@@ -64,6 +67,7 @@ fn amounts(ledger: &StoredLedger, node: Option<&Node>, pods: &[&Pod]) -> Vec<Str
         let limit = amount_text(resource, allocatable.get(resource));
         problems.push(format!("it is overcommitted: its pods request {resource} {amount} of {limit}"));
     }
+
     problems
 }
 
@@ -84,6 +88,7 @@ fn ports(ledger: &StoredLedger, pods: &[&Pod]) -> Vec<String> {
             wanted.insert((port.host_port, protocol, &port.host_ip, pod.uid()), pod);
         }
     }
+
     let noted: BTreeSet<Port<'_>> =
         ledger.ports.iter().map(|port| (port.port, &*port.protocol, &*port.host_ip, &*port.pod_uid)).collect();
     let mut problems = Vec::new();
@@ -92,6 +97,7 @@ fn ports(ledger: &StoredLedger, pods: &[&Pod]) -> Vec<String> {
             "its record of resources has host port {number}/{protocol} for the uid {uid}, which does not use it"
         ));
     }
+
     let is_any = |ip: &str| ["", "0.0.0.0", "::"].contains(&ip);
     for (port @ (number, protocol, ip, uid), pod) in &wanted {
         if !noted.contains(port) {
@@ -104,5 +110,6 @@ fn ports(ledger: &StoredLedger, pods: &[&Pod]) -> Vec<String> {
             problems.push(format!("pods {} and {} both have host port {number}/{protocol}", pod.key(), other.key()));
         }
     }
+
     problems
 }

@@ -44,6 +44,7 @@ type ByUid<'a> = HashMap<&'a str, &'a Pod>;
 pub fn judge(facts: &Facts) -> Judgement {
     let mut out = Judgement::default();
     let pods: ByUid<'_> = facts.store.pods.iter().map(|pod| (pod.uid(), pod)).collect();
+
     // The text shows only the first warnings, so the faults come before the advice.
     problems::judge(facts, &mut out);
     copies::judge(facts, &mut out);
@@ -60,11 +61,13 @@ pub fn judge(facts: &Facts) -> Judgement {
     twice::judge(facts, &pods, &mut out.findings);
     placement::judge(facts, &mut out);
     out.warnings.extend(facts.missing_params.iter().map(|(need, lack)| need.warning(*lack)));
+
     let events = facts.objects_of(Kind::Event).iter().filter_map(|listed| match &listed.kind {
         Some(object::Kind::Event(event)) => Some(event),
         _ => None,
     });
     out.warnings.extend(refusals::lines(events, facts.store.now_ms));
+
     for (node, answer) in &facts.kernels {
         if let Err(why) = answer {
             let source = Source::Node(node.clone());
@@ -72,12 +75,14 @@ pub fn judge(facts: &Facts) -> Judgement {
             out.gaps.push(Gap { invariants: NEED_KERNELS, source, text, is_transient: why.is_transient });
         }
     }
+
     for &(kind, invariants) in LISTED_KINDS {
         if let Some(Err(why)) = facts.objects.get(&kind) {
             let text = why.reason.clone();
             out.gaps.push(Gap { invariants, source: Source::Objects, text, is_transient: why.is_transient });
         }
     }
+
     out
 }
 

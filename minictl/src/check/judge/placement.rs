@@ -16,12 +16,14 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
             out.findings.push(Finding::new(Invariant::Volumes, Proof::Twice, text));
         }
     }
+
     let mut workloads: BTreeMap<String, Vec<&Pod>> = BTreeMap::new();
     for pod in &facts.store.pods {
         if let Some(workload) = workload_of(pod) {
             workloads.entry(workload).or_default().push(pod);
         }
     }
+
     for (workload, pods) in workloads {
         if let Some(text) = why_placement::one_node(&pods, facts.store.nodes.values()) {
             out.warnings.push(format!("{workload}: {text}"));
@@ -49,6 +51,7 @@ mod tests {
             node.status_mut().set_condition("Ready", "True", "", "", Time::from_unix(0, 0));
             facts.store.nodes.insert(name.into(), node);
         }
+
         for (kind, name, node) in [
             ("ReplicaSet", "web-h", "a"),
             ("ReplicaSet", "web-h", "a"),
@@ -66,16 +69,19 @@ mod tests {
             meta.owner_references.push(OwnerReference { controller: Some(true), ..owner });
             facts.store.pods.push(pod);
         }
+
         let mut bound = PersistentVolumeClaim::default();
         bound.bind("a");
         let mut lost = bound.clone();
         lost.meta_mut().name = "data".into();
         lost.mark_lost();
         facts.objects.insert(Kind::PersistentVolumeClaim, Ok(vec![bound.into(), lost.into()]));
+
         let mut out = Judgement::default();
         judge(&facts, &mut out);
         let [finding] = &out.findings[..] else { panic!("{:?}", out.findings) };
         assert!(finding.invariant == Invariant::Volumes && finding.text.contains("\"data\" is Lost"), "{finding:?}");
+
         let [warning] = &out.warnings[..] else { panic!("{:?}", out.warnings) };
         assert!(warning.starts_with("deployment shop/web: all 2 replicas run on node a"), "{warning}");
     }

@@ -15,6 +15,7 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
                     problems.iter().map(|one| format!("{mark}{}: {}. See: {}", subject(one), one.cause, one.command));
                 out.warnings.extend(lines);
             }
+
             if list.left_out > 0 {
                 out.warnings.push(format!(
                     "the cluster has {} more problems. See: minictl problems -n NAMESPACE",
@@ -60,6 +61,7 @@ mod tests {
         let critical = Problem { severity: "critical".into(), ..problem.clone() };
         let mixed = judged(Ok(ProblemList { problems: young.clone(), young: vec![critical], ..Default::default() }));
         assert!(mixed.warnings[0].starts_with("CRITICAL deployment shop/web: "), "{mixed:?}");
+
         let list =
             ProblemList { problems: vec![problem], left_out: 7, doubts: vec!["young".into()], ..Default::default() };
         let out = judged(Ok(list));
@@ -67,6 +69,7 @@ mod tests {
         assert!(out.warnings[1].contains("7 more") && out.notes[0].ends_with(": young"), "{out:?}");
         assert_eq!(judged(Ok(ProblemList { young, ..Default::default() })).warnings, out.warnings[..1]);
         assert!(judged(Ok(ProblemList::default())).warnings.is_empty());
+
         let out = judged(Err(Unanswered { reason: "too old".into(), is_transient: false }));
         assert!(out.warnings[0].ends_with("are missing here: too old") && !out.gaps[0].is_transient, "{out:?}");
     }

@@ -21,6 +21,7 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
         out.warnings.extend(advice);
         schedules.extend(Some(plan).filter(|plan| !plan.spec.schedule.is_empty()));
     }
+
     for claim in facts.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
         let size = claim.resize_problem().map(|why| format!("claim {} cannot get its size: {why}", claim.key()));
         out.warnings
@@ -36,6 +37,7 @@ fn of_plan(plan: &BackupPlan, facts: &Facts) -> Option<String> {
         let is_listed = listed.any(|problem| problem.command == command);
         return (!is_listed).then(|| format!("it is suspended, and makes no backups until: {command}"));
     }
+
     let latest = Time::from_unix_ms(facts.store.now_ms).plus_seconds(CLOCK_TOLERANCE_SECONDS);
     let time = plan.status.last_backup_at.filter(|time| time.seconds > latest.seconds)?;
     Some(format!("the last backup has the time {time}, in the future: check the clocks"))
@@ -97,6 +99,7 @@ mod tests {
         for object in objects {
             facts.objects.insert(object.kind_of().expect("a kind"), Ok(vec![object]));
         }
+
         let mut out = Judgement::default();
         judge(&facts, &mut out);
         let found = out.warnings.join("\n");

@@ -23,6 +23,7 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
                 object.key()
             ));
         }
+
         for conflict in service.status.conditions.iter().filter(|condition| condition.r#type == "PortConflict") {
             let name = format!("service {}", object.key());
             // The Service works, and its status lists only the other nodes.
@@ -69,6 +70,7 @@ mod tests {
             service("some", "PortConflict", "PortTakenOnSomeNodes"),
             service("fine", "Other", "PortTaken"),
         ];
+
         let mut facts = Facts::default();
         facts.objects.insert(Kind::Service, Ok(services));
         let mut out = Judgement::default();
@@ -96,6 +98,7 @@ mod tests {
             for (kind, json) in [(Kind::Service, service), (Kind::ServiceCIDR, range)] {
                 facts.objects.insert(kind, Ok(vec![Document::from_json(json).expect("an object").into()]));
             }
+
             let mut out = Judgement::default();
             judge(&facts, &mut out);
             assert_eq!(out.warnings.len(), count, "{address}: {:?}", out.warnings);

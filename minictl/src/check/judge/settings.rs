@@ -28,6 +28,7 @@ fn judge_servers(store: &Stored, out: &mut Judgement) {
     if store.settings.is_empty() {
         return;
     }
+
     let setting_for = |flag: &str| store.settings.iter().find(|setting| name_of(setting) == name_of(flag));
     let (old, new): (Vec<&ServerFlags>, Vec<_>) = store.servers.iter().partition(|server| server.flags.is_empty());
     for ServerFlags { address, .. } in old {
@@ -36,6 +37,7 @@ fn judge_servers(store: &Stored, out: &mut Judgement) {
              cluster's settings: upgrade it"
         ));
     }
+
     let mut own_flags = BTreeSet::new();
     for ServerFlags { address, flags } in &new {
         for flag in flags {
@@ -54,6 +56,7 @@ fn judge_servers(store: &Stored, out: &mut Judgement) {
             }
         }
     }
+
     for flag in own_flags {
         let without = new.iter().filter(|server| !server.flags.contains(flag));
         let without: Vec<&str> = without.map(|server| server.address.as_str()).collect();
@@ -84,6 +87,7 @@ fn judge_reach(store: &Stored, out: &mut Judgement) {
     if store.nodes.values().any(is_marked_silent) {
         return;
     }
+
     for (name, node) in &store.nodes {
         if let Some(cut_off) = node.condition(NETWORK_UNAVAILABLE).filter(|condition| condition.status == "True") {
             let text = format!("node {name} has the condition NetworkUnavailable");

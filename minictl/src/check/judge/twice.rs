@@ -35,6 +35,7 @@ fn instances(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     let movable: BTreeSet<String> = stored.chain(on_nodes).collect();
     let mut by_name = Vec::new();
     let mut by_uid = Vec::new();
+
     for (node, remains) in all_remains(facts) {
         let Some(run) = live_runs(remains).min_by_key(|run| run.process.start_ticks) else { continue };
         let holder = (node, format!("on node {node} (uid {}, {})", remains.uid, process_words(run.process)));
@@ -45,6 +46,7 @@ fn instances(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
             by_uid.push((remains.uid.as_str(), holder));
         }
     }
+
     for (name, holders) in shared(by_name) {
         out.push(Finding::new(Single, Twice, format!("pod {name} runs {}", list(&holders))).on(nodes(&holders)));
     }
@@ -77,12 +79,14 @@ fn addresses(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
         let holder = (node, format!("{} (uid {}, node {node})", name_of(remains, pods), remains.uid));
         in_kernels.extend(remains.addresses.iter().map(|address| (address.as_str(), holder.clone())));
     }
+
     let mut known = BTreeSet::new();
     for (address, holders) in shared(in_kernels) {
         known.insert(address);
         let text = format!("the pods {} have the same address {address}", list(&holders));
         out.push(Finding::new(Resources, Twice, text).on(nodes(&holders)));
     }
+
     // Also compares the addresses in the pods' statuses, because they cover the nodes that cannot be inspected.
     let running = facts.store.pods.iter().filter(|pod| !pod.spec().host_network && statuses(pod).any(is_running));
     let reported = running.filter_map(|pod| Some((pod.status().pod_ip.as_str(), (pod.node_name()?, pod.key()))));

@@ -99,6 +99,7 @@ fn read_text(path: &Path) -> Result<String, CliError> {
         true => Box::new(std::io::stdin()),
         false => Box::new(std::fs::File::open(path).map_err(CliError::file("read", path))?),
     };
+
     let mut text = String::new();
     let bytes = source.take(MAX_FILE_BYTES).read_to_string(&mut text).map_err(CliError::file("read", path))?;
     let text = text.trim_start_matches('\u{feff}').trim();
@@ -108,6 +109,7 @@ fn read_text(path: &Path) -> Result<String, CliError> {
             "want at most 512 KiB of text",
         ));
     }
+
     Ok(text.to_owned())
 }
 
@@ -154,12 +156,14 @@ impl AddAlarmArgs {
             || min_severity == MinSeverity::Critical
             || self.with_logs
             || self.group_wait.is_some();
+
         if format == AlarmFormat::Heartbeat && has_message_options {
             let hint = "leave out --namespaces, --min-severity, --with-logs and --group-wait";
             return Err(CliError::usage("a heartbeat gets no messages about problems", hint));
         } else if format != AlarmFormat::Heartbeat && self.every.is_some() {
             return Err(CliError::usage("only a heartbeat takes --every", "leave it out, or use --format heartbeat"));
         }
+
         Ok(AlarmTargetSpec {
             format,
             secret_name: secret_name(&self.name),

@@ -111,6 +111,7 @@ async fn test_stored(connection: &Connection, target: &AlarmTarget) -> Result<()
         Ok(_) => return print("the API server repeats the failed delivery now; see: minictl alarms list\n"),
         Err(error) => print_warning!("the failed delivery waits for its next attempt: {error}"),
     }
+
     Ok(())
 }
 
@@ -124,6 +125,7 @@ async fn test(connection: &Connection, request: &AlarmTestRequest) -> Result<Str
     if result.failure.is_empty() {
         return Ok(format!("{} {answer}", result.status).trim_end().to_owned());
     }
+
     let outcome = if request.target.is_some() { "is not saved" } else { "has not taken the test" };
     let quoted = if result.failure.contains(&*answer) { String::new() } else { format!(": {answer}") };
     let failure = text::line(&result.failure);
@@ -140,6 +142,7 @@ fn list(all: &[AlarmTarget]) -> Result<(), CliError> {
         let format = format!("{:?}", target.spec.format).to_lowercase();
         table.row([name, format, scope(target), open.to_string(), state(target, now)]);
     }
+
     print_table_or(&table, &format!("there are no alarm targets; add one: {HOW_TO_ADD}"))?;
     for AlarmTarget { metadata, status, .. } in all.iter().filter(|target| target.status.failing_since.is_some()) {
         print_warning!("{}: {}; try minictl alarms test {}", metadata.name, status.failure, metadata.name);

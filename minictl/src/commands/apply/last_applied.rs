@@ -32,6 +32,7 @@ pub fn value<'a>(manifest_json: &Value, others: impl IntoIterator<Item = (&'a St
         let size = sizes.entry(key).or_insert(0);
         *size = value.len().max(*size);
     }
+
     let used_bytes: usize = sizes.iter().map(|(key, size)| key.len() + size).sum();
     let whole = format!("{manifest_json}\n");
     if LAST_APPLIED.len() + whole.len() + used_bytes <= MAX_ANNOTATION_BYTES {

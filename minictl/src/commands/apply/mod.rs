@@ -95,6 +95,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
     let objects = manifests::read_for_apply(connection, &options.files, options.recursive).await?;
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).map(without_helpers).collect();
     let all = objects.len();
+
     // A dry run stores no service account. So the server refuses a pod whose service account is new in the same
     // manifests. The loop below reports such a pod as created.
     let is_unstored = |object: &&Object| options.dry_run && object.kind_of() == Some(Kind::ServiceAccount);
@@ -102,6 +103,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
     let mut errors = Vec::new();
     let mut catalog = Catalog::default();
     let mut results = Vec::new();
+
     for group in manifests::creation_groups(objects) {
         // Several new pods are created in one call. A dry run cannot use this shortcut, because its creation may
         // succeed for a pod that exists already. `apply_one` then reads each object to find out whether it exists.
@@ -110,9 +112,11 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
             false if group.len() > 1 && !options.server_side => create_missing(connection, &group).await,
             _ => vec![false; group.len()],
         };
+
         for (object, created) in group.into_iter().zip(created) {
             let name = objects::name(&object);
             let is_http = options.server_side || object.kind_of().is_none_or(Kind::is_open);
+
             // A very large CustomResourceDefinition does not fit into the annotation.
             let is_server_side = options.server_side || (is_http && last_applied::has_too_many_names(&object));
             let done = match created {
@@ -142,6 +146,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
             }
         }
     }
+
     if let Some(format) = &options.output {
         console::print_objects(format, &results, all == 1)?;
     }
@@ -187,6 +192,7 @@ async fn apply_one(
     if let Some(meta) = object.meta_mut().filter(|_| resource.is_namespaced) {
         meta.namespace.clone_from(&namespace);
     }
+
     let api = object.kind_of().filter(|kind| !kind.is_open()).map_or(Api::Http(resource), Api::Grpc);
     let field_manager = options.field_manager.as_str();
     let dry_run = options.dry_run;
@@ -218,16 +224,19 @@ async fn merge(transport: &Transport<'_>, object: &Object, keeps_replicas: bool)
                 created => return Ok(Applied { word: "created", object: created?.object }),
             }
         };
+
         if live.object.meta().deletion_timestamp.is_some() && retries == 1 {
             let name = objects::name(&live.object);
             print_warning!("{name} is being deleted, and nothing will make it anew: apply it again when it is gone");
         }
+
         let Some(mut patch) = manifest.patch(&live.json, transport.field_manager) else {
             return Ok(Applied { word: "unchanged", object: live.object });
         };
         if keeps_replicas {
             objects::remove_field(&mut patch, &["spec", "replicas"]);
         }
+
         match transport.patch(&manifest, &live, patch).await {
             Ok(patched) => return Ok(Applied { word: outcome(live.json, patched.json), object: patched.object }),
             Err(CliError::Client(error)) if (error.is_conflict() || error.is_not_found()) && may_retry => {}

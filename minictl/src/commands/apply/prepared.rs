@@ -58,10 +58,12 @@ impl PreparedManifest {
             }
             _ => last_applied::value(&self.written, annotations.iter().chain(&self.object.meta().annotations)),
         });
+
         // No patch changes the namespace, and a manifest may name one for a kind that has none.
         for json in [&mut last, &mut manifest] {
             remove_field(json, &["metadata", "namespace"]);
         }
+
         let patch = three_way::patch(self.message, States { last_applied: &last, manifest: &manifest, live });
         (!patch.is_empty()).then(|| patch.into())
     }
@@ -95,11 +97,13 @@ fn user_fields(mut json: Value, message: Option<&Message>) -> Value {
     if !json["metadata"]["annotations"].is_object() {
         json["metadata"]["annotations"] = json!({});
     }
+
     remove_field(&mut json, &["metadata", "annotations", LAST_APPLIED]);
     // The status of a custom resource may be an ordinary field.
     if message.is_some() {
         remove_field(&mut json, &["status"]);
     }
+
     for owned_by_server in [
         "uid",
         "resourceVersion",
@@ -111,6 +115,7 @@ fn user_fields(mut json: Value, message: Option<&Message>) -> Value {
     ] {
         remove_field(&mut json, &["metadata", owned_by_server]);
     }
+
     json.sort_all_objects();
     json
 }
@@ -158,6 +163,7 @@ mod tests {
         let mut live = manifest.annotated_json();
         let kubectl = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"annotations":{},"name":"a","namespace":"d"},"spec":{"containers":[{"image":"x","name":"c"}]}}"#;
         assert_eq!(live["metadata"]["annotations"][LAST_APPLIED], format!("{kubectl}\n"));
+
         for other in ["", r#""uid":"u","#] {
             live["metadata"]["annotations"][LAST_APPLIED] = kubectl.replace(r#""annotations":{},"#, other).into();
             assert_eq!(manifest.patch(&live, "minictl"), None);

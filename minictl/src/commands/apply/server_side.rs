@@ -21,8 +21,10 @@ pub(super) async fn apply(
     let ((resource, namespace), name) = (catalog.place(connection, object).await?, &object.meta().name);
     let before = if_found(resource.get(connection, &namespace, name).await)?;
     let mut manifest = objects::json(object);
+
     // An object that was exported from another cluster has the uid that it had there.
     remove_field(&mut manifest, &["metadata", "uid"]);
+
     // For a manifest that is too large for the annotation, the apply is forced: it overrides other clients.
     let force = if options.force_conflicts || !options.server_side { "true" } else { "" };
     let parameters = [

@@ -58,6 +58,7 @@ impl Transport<'_> {
                 json.map_err(CliError::from).and_then(Live::of_json)
             }
         };
+
         match live {
             // `Invalid` means that the name is invalid. The creation fails too then, but its error lists all problems
             // of the object, not only the name.
@@ -74,6 +75,7 @@ impl Transport<'_> {
             let created = self.connection.client.create_object(manifest.annotated(), self.dry_run).await?;
             return Ok(Live::of_object(created));
         };
+
         let request = HttpRequest {
             method: "POST",
             path: self.write_path(resource, ""),
@@ -89,6 +91,7 @@ impl Transport<'_> {
             Api::Grpc(kind) => return Ok(self.patch_by_grpc(*kind, live, patch).await?),
             Api::Http(resource) => resource,
         };
+
         let media_type = match manifest.message {
             Some(_) => "application/strategic-merge-patch+json",
             None => "application/merge-patch+json",
@@ -109,6 +112,7 @@ impl Transport<'_> {
         if with_defaults(&object) == with_defaults(&live.object) {
             return Ok(live.clone());
         }
+
         let client = &self.connection.client;
         // A server before version 0.1.2 ignores the dry run of a patch, but not that of an update.
         let answer = if self.dry_run {

@@ -61,6 +61,7 @@ async fn can_i(connection: &Connection, options: &CanIArgs) -> Result<(), CliErr
             print_stderr!("{}", text::line(&answer.reason));
         }
     }
+
     if answer.allowed { Ok(()) } else { Err(CliError::Exit(1)) }
 }
 

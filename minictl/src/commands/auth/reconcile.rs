@@ -52,6 +52,7 @@ pub async fn run(connection: &Connection, options: &ReconcileArgs) -> Result<(),
     for other in all.iter().filter(|object| object.kind_of().is_none_or(|kind| !KINDS.contains(&kind))) {
         print_warning!("{} is no role and no binding, and is left out", objects::name(other));
     }
+
     let mut errors = Vec::new();
     let remark = dry_run_note(options.dry_run);
     for kind in KINDS {
@@ -62,6 +63,7 @@ pub async fn run(connection: &Connection, options: &ReconcileArgs) -> Result<(),
             }
         }
     }
+
     console::report_all(errors, all.len())
 }
 
@@ -75,6 +77,7 @@ async fn reconcile(
     let Some(live) = if_found(client.get_object(kind, &desired.meta().namespace, &desired.meta().name).await)? else {
         return Ok(client.create_object(desired, options.dry_run).await.map(|_| "created")?);
     };
+
     // A Role is parsed as a ClusterRole, and a RoleBinding as a ClusterRoleBinding. No field is lost that way, so one
     // function serves both kinds.
     let step = match kind {
@@ -82,6 +85,7 @@ async fn reconcile(
         Kind::Role | Kind::ClusterRole => for_role(&read(&live)?, read(&desired)?, options.remove_extra_permissions)?,
         _ => for_binding(&read(&live)?, read(&desired)?, options.remove_extra_subjects)?,
     };
+
     match step {
         Step::Keep => Ok("unchanged"),
         Step::Update(object) => Ok(client.update_object(*object, options.dry_run).await.map(|_| "reconciled")?),
@@ -93,6 +97,7 @@ async fn reconcile(
             {
                 return Err(error.into());
             }
+
             if !options.dry_run {
                 client
                     .delete_object(kind, &live.meta().namespace, &live.meta().name, &DeleteOptions::default())
@@ -112,6 +117,7 @@ fn for_role(live: &ClusterRole, desired: ClusterRole, removes_extra: bool) -> Re
             role.rules.clone_from(&desired.rules);
         }
     }
+
     let extended = extended_role(&role, &desired).map_err(|_| {
         let message =
             format!("clusterrole/{}: only the role or only its manifest has an aggregationRule", live.metadata.name);

@@ -55,6 +55,7 @@ async fn verify_one(connection: &Connection, repository: &BackupName, percent: u
     if !found.backups.iter().any(|backup| backup.is_damaged()) {
         return Ok(());
     }
+
     let scope = backups::scope_option(&repository.namespace);
     let create = format!("minictl backup create --to {} {scope}", repository.destination);
     let hint = format!("check the destination's disk. A new backup stores the lost blocks again: {create}");
@@ -77,5 +78,6 @@ pub async fn prune(connection: &Connection, options: &RepositoryArgs) -> Result<
             Err(error) => errors.push(error.into()),
         }
     }
+
     report_all(errors, all.len())
 }

@@ -107,11 +107,13 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     if let Err(why) = names::dns_label(name) {
         return Err(CliError::usage(format!("the name {name:?} is invalid: {why}"), "name the plan like nightly"));
     }
+
     let destination = repository::destination(connection, options.destination.as_deref()).await?;
     let mut claims = Vec::new();
     for word in &options.claims {
         claims.push(operations::directory_claim(connection, word).await?.name().to_owned());
     }
+
     let namespace = connection.scope(options.cluster);
     let repository =
         BackupName { destination: destination.clone(), namespace: namespace.to_owned(), name: String::new() };
@@ -137,6 +139,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     if !options.cluster {
         print_note!("only a backup with --cluster includes the loaded images, and can recover a lost cluster");
     }
+
     repository::remind_of_password(&repository.destination);
     Ok(())
 }
@@ -180,6 +183,7 @@ async fn run_once(
 ) -> Result<(String, String), CliError> {
     let Wanted { kind, meta, spec } = wanted;
     let limit = TimeLimit::from_now(timeout);
+
     // A backup that runs already would lack the writes since its start, so this one gets a plan of its own.
     let mut meta = meta.clone();
     let name = meta.name.clone();
@@ -195,6 +199,7 @@ async fn run_once(
         }
         meta.name = format!("{name}-{number}");
     };
+
     let place = repository::place(repository);
     let ended = match operations::follow(connection, *kind, started.meta(), limit).await {
         Ok(ended) => ended,
@@ -212,10 +217,12 @@ async fn run_once(
     };
     let PlanStatus { last_backup: name, warnings, .. } = BackupPlan::read(&ended).unwrap_or_default().status;
     warnings.iter().for_each(|warning| print_warning!("{warning}"));
+
     // The backup is saved all the same, and the API server deletes the plan a day later.
     if let Err(error) = operations::delete(connection, *kind, ended.meta()).await {
         print_warning!("{error}");
     }
+
     // A plan also succeeds without the claims that are Lost, and then it has warnings.
     let sentence = if warnings.is_empty() {
         format!("backup {name} complete: {place}")

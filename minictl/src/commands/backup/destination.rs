@@ -72,6 +72,7 @@ impl DestinationArgs {
         if self.directory.is_some() {
             (spec.directory, spec.s3) = (self.directory.clone(), None);
         }
+
         if let Some(bucket) = self.s3.clone() {
             // The region and the style of requests belong to the endpoint.
             let known = spec.s3.filter(|old| old.endpoint == bucket.endpoint).map(|old| (old.region, old.host_style));
@@ -79,6 +80,7 @@ impl DestinationArgs {
             spec.s3 = Some(S3Spec { region, host_style, secret_name: keys_secret(&self.name), ..bucket });
             spec.directory = None;
         }
+
         if let Some(bucket) = &mut spec.s3 {
             bucket.region = self.region.as_ref().unwrap_or(&bucket.region).clone();
             bucket.host_style = self.host_style.unwrap_or(bucket.host_style);
@@ -89,9 +91,11 @@ impl DestinationArgs {
             let hint = "only a bucket takes --region and --host-style";
             return Err(CliError::usage(format!("destination {} is a directory", self.name), hint));
         }
+
         if let Some(namespaces) = &self.namespaces {
             spec.namespaces = namespaces.iter().filter(|name| !name.is_empty()).cloned().collect();
         }
+
         spec.namespace_limit = self.namespace_limit.clone().unwrap_or(spec.namespace_limit);
         spec.bytes_per_second = self.bandwidth.clone().unwrap_or(spec.bytes_per_second);
         spec.verify = self.verify.or(spec.verify);
@@ -235,6 +239,7 @@ async fn keys_change(connection: &Connection, name: &str, login: S3Login) -> Res
     let mut secret = stored.unwrap_or_else(|| Secret { metadata: Some(meta.clone()), ..Secret::default() });
     let values = S3_KEYS.into_iter().zip([login.access_key, login.secret_key, login.ca_pem]);
     let values = values.chain([(S3_TOKEN_KEY, login.session_token)]);
+
     // The token of earlier keys would make the new ones fail.
     secret.data.remove(S3_TOKEN_KEY);
     secret

@@ -32,20 +32,24 @@ pub async fn run(connection: &Connection, options: &DestinationsArgs) -> Result<
         }
         listed => (listed?.items.iter().filter_map(BackupDestination::read).collect(), true),
     };
+
     if all.is_empty() {
         print_stderr!("no destinations; an administrator defines one: {DEFINE}");
         return Ok(());
     }
+
     let namespace = connection.scope(is_whole);
     let answers = join_all(all.iter().map(|place| async move {
         let destination = place.metadata.name.clone();
         client.backup_usage(&BackupName { destination, namespace: namespace.to_owned(), name: String::new() }).await
     }));
+
     let mut rows = Vec::new();
     let mut errors = Vec::new();
     for (destination, answer) in all.iter().zip(answers.await) {
         rows.push(DestinationRow { destination, usage: answer.map_err(|error| errors.push(error.into())).ok() });
     }
+
     let table = match is_whole {
         true => backups::destinations(&rows, options.output.is_some(), minipod_clock::now().into()),
         false => backups::shares(&rows, namespace),

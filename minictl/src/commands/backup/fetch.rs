@@ -183,6 +183,7 @@ fn fetch_first(repository: &Repository, choice: &StoreChoice, file: &Path) -> Re
             }
         }
     }
+
     let name = if let StoreChoice::Named(name) = choice { name.as_str() } else { LATEST };
     let newest_first: Vec<&str> = all.iter().rev().map(|backup| backup.name.as_str()).collect();
     Err(CliError::unknown("backup", name, &newest_first, CREATE))
@@ -210,6 +211,7 @@ fn fetch_files(repository: &Repository, backup: &str, file: &Path) -> Result<(),
         // A draft may be missing.
         let _ = [store_draft, keys_draft].map(fs::remove_file);
     }
+
     written
 }
 
@@ -238,6 +240,7 @@ mod tests {
             Manifest { left_out: lacking("is Lost"), ..named("empty") },
             Manifest { missing: vec!["a/b".into()], ..named("missing") },
         ];
+
         for (choice, want) in [
             (StoreChoice::NewestComplete, "good ahead missing empty partial"),
             (StoreChoice::Newest, "missing empty partial good ahead"),

@@ -104,6 +104,7 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
         print_stderr!("no backups of {place}{others}");
         return Ok(());
     }
+
     print_stderr!("backups of {place}{others}");
     print(&backups::table(&all, is_of_cluster, options.output.is_some(), minipod_clock::now().into()).render(true))?;
     for sentence in all.iter().flat_map(backups::damage) {

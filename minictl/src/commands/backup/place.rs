@@ -31,6 +31,7 @@ pub fn bucket(url: &str) -> Result<S3Spec, String> {
     if !matches!(scheme, "http" | "https") || host.is_empty() || bucket.is_empty() || url.contains(['@', '?', '#']) {
         return Err(wrong());
     }
+
     Ok(S3Spec {
         endpoint: format!("{scheme}://{host}"),
         bucket: bucket.to_owned(),
@@ -115,6 +116,7 @@ mod tests {
         for bytes in [password.clone().into(), format!("\u{feff}{password}\r\n\r\n").into_bytes(), utf16] {
             assert_eq!(password_in(&bytes).as_ref(), Ok(&password));
         }
+
         for (bytes, why) in
             [(&b"short\n"[..], "has 5 characters"), (b"", "has 0"), (b"a\nb", "several lines"), (b"\x80", "no text")]
         {
@@ -134,6 +136,7 @@ mod tests {
             let found = bucket(url).ok().map(|it| [it.endpoint, it.bucket, it.prefix].join(" "));
             assert_eq!(found.as_deref(), want, "{url}");
         }
+
         assert_eq!(node_directory("a:/b:c"), Ok(DirectorySpec { node: "a".into(), path: "/b:c".into() }));
         assert!(["/b", "a:b", ":/b"].iter().all(|text| node_directory(text).is_err()));
     }

@@ -53,6 +53,7 @@ pub async fn destination(connection: &Connection, given: Option<&str>) -> Result
         listed => listed?.items.iter().map(|object| object.meta().name.clone()).collect(),
     };
     let names: Vec<&str> = all.iter().map(String::as_str).collect();
+
     match names[..] {
         [only] if given.is_none() => Ok(only.to_owned()),
         _ if names.contains(&wanted) => Ok(wanted.to_owned()),

@@ -60,6 +60,7 @@ pub async fn resume(connection: &Connection, options: &ResumeArgs) -> Result<(),
         let message = format!("{name} has hooks, which would run with your rights: {hooks}");
         return Err(CliError::failed(message, "add --run-hooks, or let the plan's team resume it"));
     }
+
     let unchanged = json!({"resourceVersion": stored.meta().resource_version});
     target.patch(connection, json!({"metadata": unchanged, "spec": {"suspend": null}})).await?;
     print_escaped(&format!("{name} resumed\n"))

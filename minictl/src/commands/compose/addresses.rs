@@ -60,6 +60,7 @@ pub async fn print_all(
     if choice.objects(plan).any(|planned| gets_further_port(stored, planned)) {
         sleep(OBJECTION_TIME).await;
     }
+
     let deadline = waiting::deadline(ADDRESS_WAIT);
     let mut failures = Vec::new();
     let mut warnings = Vec::new();
@@ -90,12 +91,14 @@ pub async fn print_all(
             print(&format!("{}: {}\n", text::line(&service.name), text::line(&way)))?;
         }
     }
+
     // The ports of a Service share its condition.
     warnings.dedup();
     failures.dedup();
     for warning in warnings {
         print_warning!("{warning}");
     }
+
     let Some(name) = first_failed else { return Ok(()) };
     let hint =
         format!("free the port or choose another, and run `up` again; see: minictl why service/{name} -n {namespace}");

@@ -28,20 +28,24 @@ pub fn of<'a>(
                 let Some(named) = all.iter().find(|other| other.name == name) else {
                     return Err(refusal("which is no active service", "correct the name, or add its --profile"));
                 };
+
                 if path.iter().any(|open| open.image == named.image) {
                     return Err(refusal("which needs that build first", "remove one of the `additional_contexts`"));
                 }
+
                 let builds_it = |other: &&PlannedService| other.build.is_some() && other.image == named.image;
                 if next.is_none() && seen.insert(&named.image) {
                     let other = || all.iter().find(builds_it).filter(|builder| needs_build(builder));
                     next = wanted.iter().copied().find(builds_it).or_else(other);
                 }
             }
+
             match next {
                 Some(builder) => path.push(builder),
                 None => ordered.extend(path.pop()),
             }
         }
     }
+
     Ok(ordered)
 }

@@ -31,6 +31,7 @@ impl ServiceChoice {
                 workloads.extend(service.waits_for.iter().filter_map(|awaited| workload_of(plan, &awaited.service)));
             }
         }
+
         let chosen = plan.services.iter().filter(|service| workloads.contains(&*service.workload));
         ServiceChoice {
             names: chosen.map(|service| service.name.clone()).collect(),
@@ -183,6 +184,7 @@ fn groups<'a>(plan: &'a ComposePlan, choice: &ServiceChoice) -> Vec<ServiceGroup
         if position_of(&groups, &service.workload).is_some() {
             continue;
         }
+
         let members: Vec<&PlannedService> =
             plan.services.iter().filter(|other| other.workload == service.workload).collect();
         let used =
@@ -192,6 +194,7 @@ fn groups<'a>(plan: &'a ComposePlan, choice: &ServiceChoice) -> Vec<ServiceGroup
         let Some(workload) = workloads.into_iter().find(|object| object.meta().name == service.workload) else {
             continue;
         };
+
         needs.retain(|object| !matches!(object.kind_of(), Some(Kind::Namespace | Kind::BackupPlan)));
         let waits_for = service.waits_for.iter().filter_map(|awaited| {
             let position = position_of(&groups, workload_of(plan, &awaited.service)?)?;
@@ -207,6 +210,7 @@ fn groups<'a>(plan: &'a ComposePlan, choice: &ServiceChoice) -> Vec<ServiceGroup
         };
         groups.push(group);
     }
+
     groups
 }
 

@@ -38,6 +38,7 @@ pub fn run(project: ComposeOptions, options: &ComposeConfigArgs) -> Result<(), C
     if options.lists_services {
         return choice.services(&plan).try_for_each(|service| print(&format!("{}\n", service.name)));
     }
+
     let mut has_hidden = false;
     for object in choice.objects(&plan) {
         let mut json = objects::json(object);
@@ -48,6 +49,7 @@ pub fn run(project: ComposeOptions, options: &ComposeConfigArgs) -> Result<(), C
         }
         print(&format!("---\n{}", manifest::value_to_yaml(json)))?;
     }
+
     if has_hidden {
         print_note!("the values of Secrets are hidden; to apply these objects, add --show-secrets");
     }

@@ -184,6 +184,7 @@ async fn delete_needless_schedules(
             stored::report_kept(schedule, "it backs up what remains in the namespace");
         }
     }
+
     Ok(())
 }
 

@@ -121,6 +121,7 @@ impl ImageEngine {
             .envs(call.variables.iter().cloned())
             .stdin(Stdio::piped())
             .stdout(std::io::stderr());
+
         let mut child = command.spawn().map_err(CliError::file("start", &self.0))?;
         // The exit status tells if the engine has not read its input.
         let _ = child.stdin.take().map(|mut input| input.write_all(call.input.as_bytes()));
@@ -128,6 +129,7 @@ impl ImageEngine {
         if status.success() {
             return Ok(());
         }
+
         let message = format!("{} could not build the image {image} ({status})", self.0.display());
         Err(CliError::failed(message, "nothing was changed; its output is above"))
     }
@@ -139,11 +141,13 @@ impl ImageEngine {
         let mut child = command.spawn().map_err(CliError::file("start", &self.0))?;
         let name = format!("the output of {} save", self.0.display());
         let reader = child.stdout.take().ok_or_else(|| CliError::FailedWithoutHint(format!("{name} is missing")))?;
+
         // If the engine fails, it prints its own message, and the archive is cut.
         let loaded = image::load_on_demand(client, ArchiveSource::Pipe { name, reader: Box::new(reader) }).await;
         if loaded.is_err() {
             let _ = child.kill();
         }
+
         let _ = child.wait();
         loaded
     }
@@ -204,6 +208,7 @@ impl BuildCall {
             }
             None => call.add("file", &build.dockerfile),
         }
+
         call.add("target", &build.target);
         call.add("network", &build.network);
         call.add("shm-size", build.shm_size_bytes);
@@ -217,11 +222,13 @@ impl BuildCall {
         for (flag, pairs) in [("build-arg", &build.args), ("label", &build.labels)] {
             call.add(flag, pairs.iter().map(|(name, written)| format!("{name}={}", written.value)));
         }
+
         for (name, context) in &build.additional_contexts {
             let of_service = context.value.strip_prefix("service:").and_then(&image_of);
             let source = of_service.map_or_else(|| context.value.clone(), |image| format!("docker-image://{image}"));
             call.add("build-context", [format!("{name}={source}")]);
         }
+
         for secret in build.secrets.iter().map(|secret| &secret.value) {
             let source = match project.secrets.get(&secret.source).map(|content| &content.source.value) {
                 Some(ContentSource::File(file)) => format!("src={}", file.display()),
@@ -235,6 +242,7 @@ impl BuildCall {
             };
             call.add("secret", [format!("id={},{source}", secret.target)]);
         }
+
         let switches = [("--no-cache", build.no_cache), ("--pull", build.pull)];
         call.arguments.extend(switches.into_iter().filter(|(_, is_on)| *is_on).map(|(switch, _)| switch.into()));
         call.arguments.extend(["--".into(), build.context.clone()]);

@@ -93,10 +93,12 @@ impl ProjectWriter<'_> {
                 self.has_new_content(&applied) && matches!(object.kind_of(), Some(Kind::ConfigMap | Kind::Secret));
             needs.push(applied.object);
         }
+
         let applied = self.apply(group.workload).await?;
         let is_same =
             !has_new_sources && !self.has_new_content(&applied) && group.workload.kind_of() == Some(Kind::Deployment);
         let mut workload = applied.object;
+
         // The cause of a failure may lie outside of the file, so the same release gets another try.
         if is_same && (self.is_forced || project.has_failed(&workload)) {
             let name = &workload.meta().name;
@@ -105,6 +107,7 @@ impl ProjectWriter<'_> {
             workload = self.connection.client.patch_object(Kind::Deployment, self.namespace, name, &patch).await?;
             print_progress!("{} restarted", objects::name(&workload));
         }
+
         Ok(AppliedGroup { workload, needs })
     }
 
@@ -151,6 +154,7 @@ impl ProjectWriter<'_> {
         let is_listed = |project: &WatchedProject| {
             [&project.deployments, &project.jobs, &project.pods].iter().all(|objects| objects.revision > 0)
         };
+
         // The sender outlives this function, so the channel never fails.
         let _ = watched.wait_for(is_listed).await;
         let mut board = StageBoard {
@@ -160,6 +164,7 @@ impl ProjectWriter<'_> {
             began: Instant::now(),
             line: ProgressLine::default(),
         };
+
         let mut applied: Vec<Option<(AppliedGroup, Instant)>> = groups.iter().map(|_| None).collect();
         let mut uploads = FuturesUnordered::new();
         let mut uploaded = BTreeSet::new();
@@ -173,12 +178,14 @@ impl ProjectWriter<'_> {
                     Some((applied, since)) => stages::after_apply(applied, since.elapsed(), &project),
                     None => stages::before_apply(group, groups, &board.stages, &project),
                 };
+
                 if let Some((_, since)) = &mut applied[position]
                     && group.is_job()
                     && !matches!(stage, GroupStage::Blocked(_))
                 {
                     *since = Instant::now();
                 }
+
                 if stage == GroupStage::Due {
                     due.push(position);
                 } else if let Some(pod) = project.awaiting_upload(group).filter(|_| applied[position].is_some()) {
@@ -187,10 +194,12 @@ impl ProjectWriter<'_> {
                 }
                 board.set(position, stage);
             }
+
             board.line.clear();
             if board.stages.iter().all(GroupStage::is_final) {
                 return (board.stages, project);
             }
+
             let results = join_all(due.iter().map(|position| self.apply_group(&groups[*position], &project))).await;
             for (position, result) in due.iter().zip(results) {
                 match result {
@@ -198,9 +207,11 @@ impl ProjectWriter<'_> {
                     Err(error) => board.set(*position, GroupStage::Failed(error.sentence())),
                 }
             }
+
             if !due.is_empty() {
                 continue;
             }
+
             board.show_open();
             tokio::select! {
                 _ = watched.changed() => {}
@@ -242,6 +253,7 @@ impl ProjectWriter<'_> {
         if release::failure(workload).is_some() {
             return releases::last_lines(self.connection, workload).await;
         }
+
         let containers = project.pods_of(workload).flat_map(|pod| statuses(pod).map(move |container| (pod, container)));
         let unready = containers.filter(|(_, container)| !container.ready).last();
         let Some((pod, container)) = unready else { return Vec::new() };
@@ -283,6 +295,7 @@ impl StageBoard<'_> {
             (_, GroupStage::Failed(_)) => "has failed",
             _ => stage.text(),
         };
+
         // An unchanged service passes these stages too.
         let is_passing = state == GroupStage::Due.text()
             || (matches!(stage, GroupStage::Waiting(_)) && self.began.elapsed() < LONGEST_PAUSE);
@@ -291,6 +304,7 @@ impl StageBoard<'_> {
             self.line.clear();
             print_progress!("{}: {}", text::line(&self.groups[position].title), text::line(state));
         }
+
         self.stages[position] = stage;
     }
 

@@ -86,6 +86,7 @@ impl ImageFacts {
         };
         let is_usable = self.may_load && self.local.as_ref().is_some_and(fits);
         let needs_build = self.has_build && !self.must_not_build && (self.must_build || (is_missing && !is_usable));
+
         match self.local {
             _ if needs_build && !self.may_load => ImageOrigin::LacksRight,
             _ if needs_build && !self.has_engine => ImageOrigin::LacksEngine,
@@ -200,6 +201,7 @@ pub async fn prepare(
                 || pull_policy(project, context) == Some("build")
                 || engine.inspect(&[&context.image]).pop().flatten().is_none()
         };
+
         for service in build_order::of(&builds, &plan.services, &needs_build)? {
             let architectures = architectures_for(service, plan, &nodes);
             let built = build(engine, project, service, &architectures, &plan.services)?;
@@ -310,6 +312,7 @@ impl PreparedImages {
             };
             self.pinned.insert(name, format!("{}@{id}", local.name));
         }
+
         Ok(self.pinned)
     }
 }

@@ -46,6 +46,7 @@ impl ProjectArgs {
             let message = format!("the project {project:?} cannot have the namespace {namespace:?}");
             return Err(CliError::usage(message, "a project's name is its namespace: give only one of -p and -n"));
         }
+
         Ok(ComposeOptions {
             working_directory: std::env::current_dir().map_err(CliError::file("find", "the working directory"))?,
             files: self.compose_files.clone(),

@@ -63,6 +63,7 @@ impl WatchedProject {
             Some(object::Kind::Event(event)) => Some((listed.meta().resource_version.parse::<i64>().ok(), event)),
             _ => None,
         });
+
         // The scheduler's event may arrive after those of the node.
         let own = events.filter(|(_, event)| {
             event.reason != "Scheduled" && event.involved_object.as_ref().is_some_and(|about| about.uid == uid)
@@ -91,6 +92,7 @@ impl WatchedProject {
                 format!("pod {} cannot start: {}", pod.name(), self.last_warning(pod.uid())?.message)
             });
         }
+
         cause.or_else(|| match self.last_warning(&job.meta().uid) {
             Some(refusal) => Some(format!("gets no pod: {}", refusal.message)),
             None => pods.is_empty().then(|| "has no pod yet".to_owned()),
@@ -202,6 +204,7 @@ pub fn before_apply(
             _ => {}
         }
     }
+
     match project.predecessor_of(group) {
         _ if !open.is_empty() => GroupStage::Waiting(format!("waits for {}", open.join(", "))),
         Some(pod) => GroupStage::Waiting(format!("waits for the end of pod {}", pod.name())),
@@ -219,6 +222,7 @@ pub fn after_apply(applied: &AppliedGroup, waited: Duration, project: &WatchedPr
     if watched.revision < written.resource_version.parse().unwrap_or(0) {
         return GroupStage::Starting("starts".to_owned());
     }
+
     let Some(workload) = watched.by_name.get(&written.name) else {
         return GroupStage::Failed("was deleted".to_owned());
     };
@@ -234,6 +238,7 @@ fn of_job(job: &Object, pods: &[&Pod], project: &WatchedProject, blocked_for: Du
     if fields::conditions(job).iter().any(|end| end.r#type == "Complete" && end.status == "True") {
         return GroupStage::Done("is complete");
     }
+
     match job_failure(job) {
         Some(cause) => GroupStage::Failed(format!("has failed: {}", trouble(pods).unwrap_or(cause))),
         None => repeated_failure(pods).unwrap_or_else(|| match project.obstacle(job, pods) {
@@ -252,18 +257,21 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
     if !is_seen {
         return GroupStage::Starting("starts".to_owned());
     }
+
     let phase = ReleaseVerdict::of(object.meta()).map(|verdict| verdict.phase);
     let is_released = phase.is_none_or(|phase| phase == ReleasePhase::Released);
     let sleep = Sleeping::of(&object.to_json()["status"]).map(|sleeping| sleeping.state);
     if is_released && sleep.is_some_and(|state| state.is_asleep() || state.is_stopping()) {
         return GroupStage::Done("sleeps");
     }
+
     let mut conditions = fields::conditions(object).into_iter();
     let refusal = conditions.find(|condition| condition.r#type == "ReplicaFailure" && condition.status == "True");
     let progress = match (progress::of(object), refusal) {
         (UpdateProgress::Going(_), Some(refusal)) => UpdateProgress::Going(format!("gets no pod: {}", refusal.message)),
         (progress, _) => progress,
     };
+
     match progress {
         UpdateProgress::Done => GroupStage::Done("is ready"),
         UpdateProgress::Stuck(_) if phase == Some(ReleasePhase::GoingBack) => {

@@ -63,6 +63,7 @@ async fn list_by(
             listed => listed.map(|list| list.items),
         }
     });
+
     // Controllers copy labels to their own objects.
     let all = try_join_all(lists).await?.into_iter().flatten();
     Ok(all.filter(|object| object.meta().owner_references.is_empty()).collect())
@@ -80,6 +81,7 @@ pub async fn remove(connection: &Connection, stored: &[&Object], timeout: Durati
             _ => print_progress!("{} deleted", objects::name(object)),
         }
     }
+
     let deadline = waiting::deadline(timeout);
     for (kind, object) in ending {
         let name = objects::name(object);
@@ -89,5 +91,6 @@ pub async fn remove(connection: &Connection, stored: &[&Object], timeout: Durati
         }
         print_progress!("{name} deleted");
     }
+
     Ok(())
 }

@@ -112,6 +112,7 @@ fn up_removes_only_what_the_file_has_lost() {
     let renamed = "store: {image: db, volumes: ['data:/data']}";
     let one_off = "web: {image: app, x-minipod: {one_off: true}}";
     let new_job = "migrate: {image: app2, depends_on: [db]}";
+
     // The files before and now, the named service, and the objects that are in the way, lost, and unused.
     for (before, now, service, expected) in [
         (&[DB, MIGRATE, WEB][..], &[DB, MIGRATE, WEB][..], None, ["", "", ""]),
@@ -147,6 +148,7 @@ fn a_job_runs_again_after_a_failure_or_by_force() {
             "{end}"
         );
     }
+
     let headless = named(&stored_by(&[DB]), "service/db");
     let with_address = patched(&headless, &json!({"spec": {"clusterIP": "10.43.0.9"}}));
     assert!(needs_new_service(&with_address, &headless) && !needs_new_service(&headless, &headless));
@@ -176,6 +178,7 @@ fn watched(objects: impl IntoIterator<Item = Object>) -> WatchedProject {
         };
         place.by_name.insert(object.meta().name.clone(), Arc::new(object));
     }
+
     project
 }
 
@@ -225,6 +228,7 @@ fn a_deployment_has_the_stage_of_its_release() {
     let no_image = json!({"waiting": {"reason": "ImagePullBackOff"}});
     let stopped = json!([{"type": "Sleeping", "status": "True", "reason": "Stopped", "lastTransitionTime": "2026-01-01T00:00:00Z", "message": ""}]);
     let none = json!([]);
+
     // The observed generation, and the numbers of all, the ready and the available pods.
     for (phase, [seen, all, ready, available], conditions, (set, state), expected) in [
         ("Released", [1, 1, 1, 1], &none, ("db-2", &running), "Starting"),
@@ -248,10 +252,12 @@ fn a_deployment_has_the_stage_of_its_release() {
         let stage = after_apply(&applied, Duration::ZERO, &watched([now, pod("db", ("ReplicaSet", set), state)]));
         assert_eq!(variant(&stage), expected, "{phase} {status} {set}: {stage:?}");
     }
+
     assert_eq!(
         after_apply(&applied, Duration::ZERO, &WatchedProject::default()),
         GroupStage::Failed("was deleted".to_owned())
     );
+
     let workload = patched(&written, &json!({"metadata": {"resourceVersion": "5"}}));
     assert_eq!(
         variant(&after_apply(&AppliedGroup { workload, ..applied }, Duration::ZERO, &WatchedProject::default())),
@@ -294,6 +300,7 @@ fn up_waits_for_no_watch_that_could_undo_nothing() {
     let monitored = "db: {image: db, deploy: {update_config: {monitor: 9s}}}";
     let probe = json!({"exec": {"command": ["true"]}});
     let none = Value::Null;
+
     // The stage in this `up`, and in the next one.
     for (service, stable, probe, restarts, expected) in [
         (plain, "", &probe, 0, ["Done", "Waiting"]),
@@ -421,6 +428,7 @@ fn the_images_of_docker_and_podman_are_found() {
         {"Id": "6", "RepoTags": ["own:1"], "RepoDigests": ["own@sha256:6"], "Identity": {"Build": [{"Ref": "a"}]}},
         {"Id": "7", "RepoTags": ["nginx:1"], "Identity": {"Pull": [{"Repository": "docker.io/library/nginx"}]}},
     ]);
+
     let image = |name: &str, id: u8, is_in_registry| {
         Some(EngineImage {
             name: name.to_owned(),
@@ -432,6 +440,7 @@ fn the_images_of_docker_and_podman_are_found() {
     };
     let expected = [image("app", 1, false), None, image("localhost/tool:1", 2, false), image("redis:7", 3, true)];
     assert_eq!(find_inspected(output.to_string().as_bytes(), &["app", "app:2", "tool:1", "redis:7"]), expected);
+
     let expected = [image("renamed:1", 5, false), image("own:1", 6, false), image("nginx:1", 7, true)];
     assert_eq!(find_inspected(output.to_string().as_bytes(), &["renamed:1", "own:1", "nginx:1"]), expected);
     assert_eq!(find_inspected(b"", &["app"]), [None]);

@@ -182,9 +182,11 @@ async fn check_names(
             missing.push(external.if_missing.clone());
         }
     }
+
     if !missing.is_empty() {
         return Err(project::refusal(ComposeProblems(missing)));
     }
+
     let mut foreign = Vec::new();
     for object in choice.objects(plan).filter(namespaced) {
         let kind = object.kind_of().unwrap_or(Kind::Custom);
@@ -200,9 +202,11 @@ async fn check_names(
             }
         }
     }
+
     if foreign.is_empty() {
         return Ok(());
     }
+
     Err(CliError::failed(
         format!("the namespace {namespace} has objects that are not the project's: {}", foreign.join(", ")),
         format!(
@@ -220,6 +224,7 @@ async fn create_namespace(connection: &Connection, plan: &ComposePlan) -> Result
         Ok(_) | Err(ClientError::Denied { .. }) => return Ok(()),
         Err(error) => return Err(error.into()),
     }
+
     for namespace in plan.objects.iter().map(|planned| &planned.object).filter(|object| !namespaced(object)) {
         client.create_object(namespace.clone(), false).await?;
         print_progress!("{} created", objects::name(namespace));
@@ -235,6 +240,7 @@ async fn dry_run(writer: &ProjectWriter<'_>, planned: impl Iterator<Item = &Obje
     if errors.is_empty() {
         return Ok(());
     }
+
     // A missing right gives nearly the same error for each object.
     let (denials, others): (Vec<&CliError>, Vec<&CliError>) =
         errors.iter().partition(|error| matches!(error, CliError::Client(ClientError::Denied { .. })));
@@ -242,6 +248,7 @@ async fn dry_run(writer: &ProjectWriter<'_>, planned: impl Iterator<Item = &Obje
     if denials.len() > 1 {
         print_note!("{} more objects are denied too. `up` needs at least the role edit", denials.len() - 1);
     }
+
     Err(CliError::FailedWithoutHint("the API server refuses the project, so no service was changed".to_owned()))
 }
 
@@ -273,6 +280,7 @@ async fn check_stages(
             first.get_or_insert(group.workload);
         }
     }
+
     let Some(first) = first else { return Ok(()) };
     let hint = format!(
         "remove the cause, and run `up` again; see: minictl why {} -n {}",

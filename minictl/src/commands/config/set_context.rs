@@ -26,30 +26,37 @@ pub fn run(args: &ConnectionArgs, mut config: ConfigFile, options: &SetContextAr
         Some(name) if !options.current => name.clone(),
         _ => config.current_name()?.to_owned(),
     };
+
     if let Some(server) = &args.server {
         // Validates the address now, so that the user does not get the error only from the next command.
         Client::new(&Options::servers(server))?;
     }
+
     let is_new = !config.contexts.iter().any(|context| context.name == name);
     if is_new {
         config.contexts.push(Context { name: name.clone(), ..Context::default() });
     }
+
     if let Some(context) = config.contexts.iter_mut().find(|context| context.name == name) {
         if let Some(server) = &args.server {
             context.server.clone_from(server);
         }
+
         if let Some(kubeconfig) = &args.kubeconfig {
             // Stores an absolute path, because later commands may run in another directory.
             let path = std::fs::canonicalize(kubeconfig).map_err(CliError::file("read", kubeconfig))?;
             context.kubeconfig = path.display().to_string();
         }
+
         if let Some(namespace) = &args.namespace {
             context.namespace.clone_from(namespace);
         }
     }
+
     if config.current.is_empty() {
         config.current.clone_from(&name);
     }
+
     config.save(args.config.as_deref())?;
     print(&format!("context {name:?} {}\n", if is_new { "created" } else { "changed" }))
 }

@@ -37,12 +37,14 @@ pub fn make(options: &DeploymentArgs, namespace: &str) -> Result<Object, CliErro
     if options.images.len() > 1 && !options.command.is_empty() {
         return Err(CliError::usage("a command needs exactly one image", "leave it out, or write a manifest"));
     }
+
     let mut containers: Vec<Container> = Vec::new();
     for image in &options.images {
         let mut name = container_name(image);
         while containers.iter().any(|earlier| earlier.name == name) {
             name = format!("{name}-{}", containers.len() + 1);
         }
+
         let port = options.port.filter(|_| containers.is_empty());
         let port = port.map(|port| ContainerPort { container_port: port.into(), ..ContainerPort::default() });
         containers.push(Container {
@@ -54,6 +56,7 @@ pub fn make(options: &DeploymentArgs, namespace: &str) -> Result<Object, CliErro
             ..Container::default()
         });
     }
+
     let labels = json!({"app": options.name});
     objects::document(&json!({
         "apiVersion": Kind::Deployment.api_version(),

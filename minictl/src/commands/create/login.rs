@@ -116,12 +116,14 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
         let message = format!("a kubeconfig needs the secure port, not {plain}");
         return Err(CliError::usage(message, "name it: --address=https://HOST:6443"));
     }
+
     let mut servers = servers.as_slice().to_vec();
     if options.address.is_none() {
         // The login works with one server too, so a server that does not name the others is no error.
         let mut others = client.cluster_servers().await.unwrap_or_default();
         others.retain(|other| !servers.contains(other));
         servers.extend(others);
+
         // kubectl uses only the first server. Only administrators may read this address.
         if let Some(address) = address::read_pool(client).await.ok().and_then(|pool| pool.api) {
             let port = servers.last().and_then(|server| server.rsplit_once(':')).map_or("443", |(_, port)| port);
@@ -130,6 +132,7 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
             servers.insert(0, moving);
         }
     }
+
     let issued = client.create_token(&request(connection, &options.name, options.duration)).await?;
     let authority = authority(connection).await?;
     let name = &options.name;

@@ -92,6 +92,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     };
     let objects: Vec<Object> = objects.into_iter().map(manifests::for_creation).collect();
     objects.iter().for_each(manifests::warn);
+
     let all = objects.len();
     let mut printer = Printer { format: options.output, dry_run: options.dry_run.is_on(), has_printed: false };
     let mut errors = Vec::new();
@@ -108,6 +109,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
             }
             continue;
         }
+
         for object in group {
             // `create --dry-run=client -o yaml | apply` must work for an object that exists.
             let if_name_is_taken = (options.dry_run == DryRun::Client).then(|| object.clone());
@@ -123,6 +125,7 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
             }
         }
     }
+
     console::report_all(errors, all)
 }
 

@@ -112,12 +112,14 @@ pub fn make(wanted: &NewObject, namespace: &str) -> Result<Object, CliError> {
         }
     };
     let is_namespaced = object.kind_of().is_some_and(Kind::namespaced);
+
     if let Some(meta) = object.meta_mut() {
         name.clone_into(&mut meta.name);
         if is_namespaced {
             namespace.clone_into(&mut meta.namespace);
         }
     }
+
     Ok(object)
 }
 
@@ -151,6 +153,7 @@ fn data(values: &ValuesArgs) -> Result<Data, CliError> {
     for source in &values.from_file {
         found.extend(files(source)?);
     }
+
     for path in &values.from_env_file {
         let text = encoding::read(path)?;
         let place = path.display().to_string();
@@ -158,6 +161,7 @@ fn data(values: &ValuesArgs) -> Result<Data, CliError> {
             found.push(if line.contains('=') { split(&place, line)? } else { inherited(&place, line.trim_end()) });
         }
     }
+
     let mut data = Data::new();
     for (key, value) in found {
         let name = key.clone();
@@ -165,6 +169,7 @@ fn data(values: &ValuesArgs) -> Result<Data, CliError> {
             return Err(CliError::usage(format!("{name:?} is given twice"), "KEY=FILE gives a file another key"));
         }
     }
+
     Ok(data)
 }
 
@@ -196,6 +201,7 @@ fn files(source: &str) -> Result<Vec<(String, Bytes)>, CliError> {
     if key.is_some() || !path.is_dir() {
         return Ok(vec![(key.unwrap_or_else(|| name(path)), read(path)?)]);
     }
+
     let mut found = Vec::new();
     for entry in std::fs::read_dir(path).map_err(CliError::file("read directory", path))? {
         let file = entry.map_err(CliError::file("read directory", path))?.path();
@@ -203,6 +209,7 @@ fn files(source: &str) -> Result<Vec<(String, Bytes)>, CliError> {
             found.push((name(&file), read(&file)?));
         }
     }
+
     Ok(found)
 }
 

@@ -130,10 +130,12 @@ impl RoleArgs {
                 "add them: --verb=get,list --resource=pods",
             ));
         }
+
         let is_known = |verb: &str| VERBS.split(' ').any(|known| known == verb) || is_constrained_verb(verb);
         for verb in self.verb.iter().filter(|verb| paths.is_empty() && !is_known(verb)) {
             print_warning!("--verb: no request has the verb {verb:?}; there are: {VERBS}");
         }
+
         let mut by_group = BTreeMap::<String, Vec<String>>::new();
         for given in &self.resource {
             let (name, part) = given.split_at(given.find('/').unwrap_or(given.len()));
@@ -143,6 +145,7 @@ impl RoleArgs {
             }
             by_group.entry(group).or_default().push(plural + part);
         }
+
         let rule = || PolicyRule { verbs: self.verb.clone(), ..PolicyRule::default() };
         let rules = by_group.into_iter().map(|(group, resources)| PolicyRule {
             api_groups: vec![group],

@@ -33,9 +33,11 @@ pub async fn run(connection: &Connection, options: &DebugArgs) -> Result<(), Cli
         (None, Some(copy)) => in_copy(connection, copy, options).await?,
         (None, None) => in_pod(connection, options).await?,
     };
+
     if !options.attach.unwrap_or(options.stdin) {
         return Ok(());
     }
+
     let started = wait_for_start(connection, &pod, &container, options.quiet).await?;
     let stdin = options.stdin;
     let tty = options.tty;
@@ -45,6 +47,7 @@ pub async fn run(connection: &Connection, options: &DebugArgs) -> Result<(), Cli
     if !matches!(outcome, Err(CliError::Client(_))) {
         return outcome;
     }
+
     // The container may have ended before minictl could attach to it. Then its node will soon report the exit code.
     let deadline = waiting::deadline(END_TIMEOUT);
     let ended = waiting::within(connection, Kind::Pod, (&connection.namespace, &pod), deadline, |now| {
@@ -54,6 +57,7 @@ pub async fn run(connection: &Connection, options: &DebugArgs) -> Result<(), Cli
     if !options.quiet {
         print_stderr!("it ended before it could be attached to; its output: minictl logs {pod} -c {container}");
     }
+
     if code == 0 { Ok(()) } else { Err(CliError::Exit(code)) }
 }
 
@@ -70,6 +74,7 @@ async fn in_pod(connection: &Connection, options: &DebugArgs) -> Result<(String,
     if !options.quiet {
         print_stderr!("debug container {:?} added to pod {}", text::line(&debug.name), text::line(&pod.meta().name));
     }
+
     Ok((name.to_owned(), debug.name))
 }
 
@@ -78,18 +83,21 @@ async fn in_copy(connection: &Connection, copy: &str, options: &DebugArgs) -> Re
     let name = targets::pod_name(&options.pod)?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
     let (pod_copy, container) = pods::copy(&pod, copy, options, &container_name(options))?;
+
     // Creates the copy before `--replace` deletes the original, so that the original stays if the creation fails.
     connection.client.create(pod_copy).await?;
     if options.replace {
         let same = DeleteOptions { uid: pod.uid().to_owned(), ..DeleteOptions::default() };
         connection.client.delete::<Pod>(&connection.namespace, name, &same).await?;
     }
+
     if !options.quiet {
         print_stderr!(
             "pod {copy:?} created, a copy of {}; when you are done: minictl delete pod {copy}",
             text::line(name)
         );
     }
+
     Ok((copy.to_owned(), container))
 }
 
@@ -104,6 +112,7 @@ async fn on_node(connection: &Connection, node: &str, options: &DebugArgs) -> Re
         let node = text::line(node.name());
         print_stderr!("pod {name:?} created for node {node}; when you are done: minictl delete pod {name}");
     }
+
     Ok((name, container.unwrap_or_default()))
 }
 
@@ -139,6 +148,7 @@ async fn wait_for_start(connection: &Connection, pod: &str, container: &str, is_
         if now.is_terminal() || now.is_terminating() {
             return Some(None);
         }
+
         let scheduled = now.condition("PodScheduled").filter(|condition| condition.status == "False");
         let reason = match (state.and_then(|state| state.waiting.as_ref()), scheduled) {
             (Some(waiting), _) if !waiting.message.is_empty() => format!("{} {}", waiting.reason, waiting.message),

@@ -88,17 +88,21 @@ pub fn copy(pod: &Pod, name: &str, options: &DebugArgs, new: &str) -> Result<(Po
     if keep.keep_annotations {
         made.meta_mut().annotations.clone_from(&pod.meta().annotations);
     }
+
     let mut spec = pod.spec().clone();
     if !keep.keep_init_containers {
         spec.init_containers.clear();
     }
+
     if options.same_node
         && let Some(node) = pod.node_name()
     {
         spec.affinity = Some(Box::new(only_on(node)));
     }
+
     spec.node_name.clear();
     spec.ephemeral_containers.clear();
+
     // The server computes the priority again from the priority class.
     spec.priority = None;
     spec.share_process_namespace = Some(options.share_processes);
@@ -111,6 +115,7 @@ pub fn copy(pod: &Pod, name: &str, options: &DebugArgs, new: &str) -> Result<(Po
             *probe = probe.take().filter(|_| keeps_probe);
         }
     }
+
     set_images(&mut spec, options)?;
     let named = spec.containers.iter().position(|one| one.name == options.container);
     let chosen = if options.image.is_none() && options.container.is_empty() { Some(0) } else { named };
@@ -146,10 +151,12 @@ fn set_images(spec: &mut PodSpec, options: &DebugArgs) -> Result<(), CliError> {
                 is_there = true;
             }
         }
+
         if !is_there {
             return Err(CliError::usage(format!("--set-image {pair:?}: the pod has no container {name:?}"), hint));
         }
     }
+
     Ok(())
 }
 
@@ -166,6 +173,7 @@ pub fn on_node(node: &str, namespace: &str, options: &DebugArgs, name: &str) -> 
         let mount = VolumeMount { name: "host-root".into(), mount_path: HOST.into(), ..VolumeMount::default() };
         container.volume_mounts.push(mount);
     }
+
     let mut pod = Pod::default();
     (pod.meta_mut().name, pod.meta_mut().namespace) = (name.to_owned(), namespace.to_owned());
     pod.spec = Some(PodSpec {
@@ -215,11 +223,13 @@ mod tests {
         let general = made("general");
         assert_eq!((general.target_container_name.as_str(), general.stdin, general.tty), ("t", true, false));
         assert_eq!((general.env[0].name.as_str(), general.env[0].value.as_str()), ("A", "b=c"));
+
         let context = |profile| made(profile).security_context.expect("a context");
         assert_eq!(context("general").capabilities.expect("some").add, ["SYS_PTRACE"]);
         assert_eq!(*context("baseline"), SecurityContext::default());
         assert_eq!(context("netadmin").capabilities.expect("some").add, ["NET_ADMIN", "NET_RAW"]);
         assert_eq!(context("sysadmin").privileged, Some(true));
+
         let restricted = context("restricted");
         assert_eq!((restricted.run_as_user, restricted.run_as_non_root), (Some(NOBODY), Some(true)));
     }
@@ -305,9 +315,11 @@ status: {phase: Running}
                 (sees_node, sees_node, mounts),
                 "{profile}"
             );
+
             let mut object = Object::from(pod);
             minipod_proto::defaults::apply(&mut object);
             assert_eq!(object.kind_of(), Some(Kind::Pod));
+
             let problems = minipod_proto::validate::create(&object);
             assert!(problems.is_empty(), "{profile}: {problems:?}");
         }

@@ -99,6 +99,7 @@ pub async fn shared_data(stage: &Stage) -> Result<(), CliError> {
     stage.apply("shared-data.yaml").await?;
     stage.until_ready("shared-data").await?;
     stage.until_logged("shared-data", "writer", &["hello from the writer"]).await?;
+
     for (command, shared) in [
         (&["ip", "-o", "link", "show", "eth0"][..], true),
         (&["ip", "-o", "-4", "addr", "show", "eth0"], true),
@@ -112,10 +113,12 @@ pub async fn shared_data(stage: &Stage) -> Result<(), CliError> {
             stage.quote(&output);
             answers.push(output);
         }
+
         let same = answers.windows(2).all(|pair| pair.first() == pair.last());
         let claim = if shared { "both see the same" } else { "each has its own" };
         stage.prove(claim, same == shared, &format!("{answers:?}"))?;
     }
+
     stage.delete("shared-data").await
 }
 
@@ -129,6 +132,7 @@ pub async fn init_order(stage: &Stage) -> Result<(), CliError> {
     let log = stage.until_logged("init-order", "app", &["app: started after"]).await?;
     stage.quote(&log);
     stage.prove("the order is that of the manifest", log.contains("first second third"), &log)?;
+
     let restarts: Vec<i32> = ["first", "second", "third"]
         .iter()
         .map(|name| status_of(&pod, name).map_or(-1, |status| status.restart_count))
@@ -144,6 +148,7 @@ pub async fn sidecar(stage: &Stage) -> Result<(), CliError> {
     stage.apply("sidecar.yaml").await?;
     let done = stage.until("sidecar", "the pod has succeeded", Pod::is_terminal).await?;
     stage.prove("the pod has succeeded", done.status().phase == "Succeeded", &done.status().phase)?;
+
     let log = stage.logs("sidecar", "log-collector").await?;
     stage.quote(&log);
     stage.prove("the last line was collected", log.contains("app: line 5 of 5"), &log)?;

@@ -48,10 +48,12 @@ pub async fn run(options: &DemoArgs) -> Result<(), CliError> {
         "==> start a cluster on this machine: API server with its own store, scheduler, node-a (1.25Gi) and node-b (2Gi),"
     );
     print_progress!("    each node in a network namespace of its own");
+
     let start = std::time::Instant::now();
     let cluster = until_interrupted(LocalCluster::start(cluster)).await??;
     print_progress!("    up after {:.1} s", start.elapsed().as_secs_f64());
     let ports = cluster.open_site_ports(&bin_dir(None)?)?;
+
     // Dropping the cluster removes it, also after an error or Ctrl-C.
     match until_interrupted(chapters(&cluster, options, ports)).await {
         Ok(Ok(images)) if options.keep => {
@@ -87,10 +89,12 @@ async fn chapters(cluster: &LocalCluster, options: &DemoArgs, ports: SitePorts) 
         "\n==> load the images of {} into both nodes: there is no registry in this demo",
         archives.display()
     );
+
     let images = load_images(cluster.client(), &archives_in(&archives)?).await?;
     for name in &images {
         print_progress!("    {name}");
     }
+
     stage.show_nodes().await?;
     chapters::helloworld(&stage).await?;
     chapters::co_scheduling(&stage).await?;

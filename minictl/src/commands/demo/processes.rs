@@ -25,6 +25,7 @@ pub fn of_pod(uid: &str) -> BTreeMap<String, Process> {
         let (name, _attempt) = Path::new(group).file_name()?.to_str()?.rsplit_once('.')?;
         if group.contains(uid) && own { Some((name.to_owned(), (pid, start_ticks(pid)?))) } else { None }
     };
+
     // A process that ends while it is read is left out.
     entries.filter_map(container).collect()
 }

@@ -59,6 +59,7 @@ async fn release_proxy(stage: &Stage) -> Result<(), CliError> {
     for object in stage.read("release-proxy.yaml")? {
         stage.client.create_object(object, false).await?;
     }
+
     until_released(stage, "proxy").await?;
     stage.patch(Kind::Service, "blog", r#"{"spec":{"ports":[{"port":80,"targetPort":8000}]}}"#).await?;
     stage.until_logged("visitor", "app", &["proxy version 1"]).await?;

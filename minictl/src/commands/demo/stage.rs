@@ -216,6 +216,7 @@ impl Stage {
         while let Some(piece) = logs.next().await? {
             bytes.extend_from_slice(&piece);
         }
+
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
@@ -241,6 +242,7 @@ impl Stage {
         };
         let mut exec = self.client.exec(start).await?;
         let mut output = Vec::new();
+
         loop {
             match exec.next().await? {
                 ExecOutput::Stdout(data) | ExecOutput::Stderr(data) => output.extend_from_slice(&data),

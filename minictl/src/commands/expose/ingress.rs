@@ -53,6 +53,7 @@ impl Routes<'_> {
         if !self.add(&mut spec, name)? {
             return Ok(None);
         }
+
         json["spec"] = json!(spec);
         objects::document(&json).map(Some)
     }
@@ -66,6 +67,7 @@ impl Routes<'_> {
             let backend = new.backend.service.insert(Default::default());
             (backend.name, backend.port.number) = (self.service.to_owned(), self.port.into());
             let mut paths = spec.rules.iter().filter(|rule| rule.host == *host).flat_map(|rule| &rule.http().paths);
+
             match paths.find(|old| old.path == new.path && old.path_type != PathType::Exact) {
                 Some(old) if old.backend == new.backend => continue,
                 Some(_) => {
@@ -74,18 +76,22 @@ impl Routes<'_> {
                 }
                 None => has_changed = true,
             }
+
             if let Some(rule) = spec.rules.iter_mut().find(|rule| rule.host == *host) {
                 rule.http.get_or_insert_default().paths.push(new);
                 continue;
             }
+
             let mut rule = IngressRule { host: host.clone(), ..IngressRule::default() };
             rule.http.get_or_insert_default().paths.push(new);
             spec.rules.push(rule);
+
             // A host in `tls` gets a redirect to port 443. A cluster on this machine does not have that port.
             if !sites::is_localhost(host) && !spec.tls.iter().any(|tls| tls.hosts.contains(host)) {
                 spec.tls.push(IngressTLS { hosts: vec![host.clone()], ..IngressTLS::default() });
             }
         }
+
         Ok(has_changed)
     }
 }

@@ -121,6 +121,7 @@ async fn plan_service(
     if !options.hosts.is_empty() && options.protocol != "TCP" {
         return Err(CliError::usage("a host name leads only to a port of TCP", "leave out --protocol"));
     }
+
     if kind == Kind::Service {
         if options.hosts.is_empty() {
             let message = format!("{} is a Service already", objects::name(&object));
@@ -129,6 +130,7 @@ async fn plan_service(
         options.check_service(&object)?;
         return Ok(Write::Keep(object));
     }
+
     let pods = service::ExposedPods::of(kind, &object);
     if !options.hosts.is_empty()
         && let Some(stored) = if_found(connection.get(Kind::Service, name).await)?
@@ -137,6 +139,7 @@ async fn plan_service(
         options.check_service(&stored)?;
         return Ok(Write::Keep(stored));
     }
+
     Ok(Write::Create(pods.new_service(name, options)?))
 }
 
@@ -148,6 +151,7 @@ async fn perform(connection: &Connection, write: Write, dry_run: DryRun) -> Resu
         Write::Update(_) => "configured",
         Write::Keep(_) => "unchanged",
     };
+
     let client = &connection.client;
     let is_sent = dry_run != DryRun::Client;
     let object = match write {

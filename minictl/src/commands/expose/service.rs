@@ -61,6 +61,7 @@ pub fn http_port(service: &Object, wanted: Option<u16>) -> Result<u16, CliError>
     if numbers.contains(&chosen) {
         return Ok(chosen);
     }
+
     let name = objects::name(service);
     let hint = format!("choose one of {numbers:?} with --port");
     Err(match wanted {
@@ -117,15 +118,18 @@ impl<'a> ExposedPods<'a> {
             let message = format!("{owner} has no plain labels by which a Service could select its pods");
             return Err(CliError::usage(message, "give the pods a label, or write the Service as a manifest"));
         }
+
         let ports = self.ports(options);
         if ports.is_empty() && options.cluster_ip.as_deref() != Some("None") {
             return Err(CliError::usage(format!("the containers of {owner} name no port"), "say which one: --port=80"));
         }
+
         let meta = self.object.meta();
         let mut spec = json!({"type": options.kind, "selector": self.selector, "ports": ports});
         if let Some(address) = options.cluster_ip.as_deref() {
             spec["clusterIP"] = address.into();
         }
+
         objects::document(&json!({
             "apiVersion": Kind::Service.api_version(),
             "kind": Kind::Service.name(),
@@ -139,6 +143,7 @@ impl<'a> ExposedPods<'a> {
             let target = options.target().unwrap_or(port.into());
             return vec![json!({"port": port, "protocol": options.protocol, "targetPort": target})];
         }
+
         let containers = elements(&self.template["spec"]["containers"]);
         let declared: Vec<&Json> = containers.iter().flat_map(|container| elements(&container["ports"])).collect();
         let port = |(index, port): (usize, &&Json)| {

@@ -39,6 +39,7 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
     if !args.files.is_empty() {
         given = manifests::read_with_custom(connection, &args.files, args.recursive)?;
     }
+
     let mut client = Some(&connection.client).filter(|_| !args.offline);
     let mut known = Known::new();
     if client.is_some() {
@@ -51,11 +52,13 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
             }
         }
     }
+
     let mut checked: BTreeSet<String> = BTreeSet::new();
     if given.is_empty() {
         let is_meant = |it: &&Object| !connection.has_namespace_flag || it.meta().namespace == connection.namespace;
         checked.extend(of_kind(&known, Kind::Ingress).filter(is_meant).map(Object::key));
     }
+
     let foreign: Vec<String> = given.iter().filter_map(foreign_route).collect();
     for mut object in given {
         let Some(kind) = object.kind_of() else { continue };
@@ -66,6 +69,7 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
                 let message = format!("an Ingress has {name:?} in metadata.name");
                 return Err(CliError::usage(message, "want a name in lower case, such as shop"));
             }
+
             checked.insert(object.key());
             ingress::mark_as_written(&mut object);
             if let Some((meta, old)) = object.meta_mut().zip(place.as_ref()) {
@@ -74,9 +78,11 @@ pub async fn run(connection: &Connection, args: &CheckArgs) -> Result<(), CliErr
         }
         *place = Some(object);
     }
+
     if checked.is_empty() && foreign.is_empty() {
         return Err(CliError::failed("found no Ingress", "export them: kubectl get ingress -A -o yaml"));
     }
+
     let ingresses = served_after_move(&known, &checked);
     let (notes, sees_all) = notes(client, &ingresses, known).await?;
     let meant = ingresses.iter().filter(|it| checked.contains(&it.key));
@@ -99,6 +105,7 @@ async fn stored(connection: &Connection) -> Result<Vec<Object>, ClientError> {
     if matches!(ingresses, Err(ClientError::Denied { .. })) {
         ingresses = client.list_objects(Kind::Ingress, &Query::namespace(&connection.namespace)).await;
     }
+
     let mut all = ingresses?.items;
     match client.list_objects(Kind::IngressClass, &Query::all()).await {
         Err(ClientError::Denied { .. }) => {}
@@ -118,6 +125,7 @@ fn served_after_move(known: &Known, checked: &BTreeSet<String>) -> Vec<Ingress> 
              internal, add the annotation {ADDRESSES}"
         );
     }
+
     let is_served = |class: Option<String>| moving.contains(&class) || classes.serves(class.as_deref());
     all().filter(|it| is_served(ingress::class(it))).map(|it| Ingress::of(it, &classes)).collect()
 }
@@ -138,6 +146,7 @@ async fn notes(
         };
         let notes = preview::notes(ingresses, &mut find, Timers::now());
         let Some(client) = client.filter(|_| !wanted.is_empty()) else { return Ok((notes, sees_all)) };
+
         for (kind, key) in wanted {
             let (namespace, name) = key.split_once('/').unwrap_or_default();
             let found = match client.get_object(kind, namespace, name).await {
@@ -168,6 +177,7 @@ fn report(ingress: &Ingress, notes: &[Note], sees_all: bool) -> (String, bool) {
         };
         lines.insert((rank, format!("  {label}: {}\n", note.message)));
     }
+
     let worst = lines.first().map(|(rank, _)| *rank);
     let verdict = match worst {
         Some(0) => "NOT served as before",
@@ -200,6 +210,7 @@ mod tests {
             &crate::operations::named("a", "shop"),
             &minipod_api_types::ParsedContent::of_json(serde_json::json!({"spec": {"rules": [{"host": "no host"}]}})),
         );
+
         let of_grant = vec![Note::fatal(Stage::Guard, "InvalidGuard", "no grant".to_owned())];
         for (notes, sees_all, want) in
             [(&of_grant, true, "NOT served"), (&of_grant, false, "not known"), (&ingress.notes, false, "NOT served")]

@@ -41,5 +41,6 @@ pub fn table(records: &BTreeMap<String, String>) -> Table {
         };
         table.row([key.replace('_', "*"), owner(record).to_owned(), state]);
     }
+
     table
 }

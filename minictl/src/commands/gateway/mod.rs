@@ -126,6 +126,7 @@ async fn write(connection: &Connection, name: &str, changes: &[Change]) -> Resul
         Err(error) if error.is_not_found() => {}
         patched => return Ok(patched.map(drop)?),
     }
+
     let data = data.into_iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect();
     let new = ConfigMap { metadata: Some(operations::named(NAMESPACE, name)), data, ..ConfigMap::default() };
     if new.data.is_empty() {

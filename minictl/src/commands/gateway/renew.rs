@@ -26,11 +26,13 @@ pub async fn run(connection: &Connection, host: &str) -> Result<(), CliError> {
             is_found = true;
         }
     }
+
     let why = format!("minictl why https://{}", host.replace('*', "NAME"));
     if !is_found {
         let hint = format!("no route has the host, or its certificate is a Secret that you renew yourself: {why}");
         return Err(CliError::failed(format!("the cluster keeps no certificate for {host}"), hint));
     }
+
     print_note!("this command shows the result: {why}");
     Ok(())
 }

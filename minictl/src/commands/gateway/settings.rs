@@ -207,10 +207,12 @@ impl Change {
             let change = key.map(|key| Change { key: key.to_owned(), value: None });
             return change.ok_or_else(|| CliError::usage(format!("{word:?} has no value"), "want KEY=VALUE or KEY-"));
         };
+
         let Some(setting) = ALL.iter().find(|setting| setting.key == key) else {
             let hint = format!("want one of: {}", ALL.iter().map(|setting| setting.key).collect::<Vec<_>>().join(", "));
             return Err(CliError::usage(format!("the gateway has no setting {key:?}"), hint));
         };
+
         let value = match given.strip_prefix('@') {
             Some(path) => read_file(path)?,
             None => given.to_owned(),
@@ -219,6 +221,7 @@ impl Change {
             let shown: String = given.chars().take_while(|letter| *letter != '\n').take(200).collect();
             return Err(CliError::usage(format!("{key} cannot be {shown:?}"), format!("want {}", setting.form)));
         }
+
         Ok(Change { key: key.to_owned(), value: Some(value) })
     }
 }
@@ -238,6 +241,7 @@ pub fn table(stored: &BTreeMap<String, String>) -> Table {
         lines @ 2.. => format!("<{lines} lines>"),
         _ => value.clone(),
     };
+
     let mut table = Table::new(&["KEY", "VALUE", "MEANING"]);
     for &Setting { key, meaning, form, is_valid } in ALL {
         let (value, meaning) = match stored.get(key) {
@@ -247,6 +251,7 @@ pub fn table(stored: &BTreeMap<String, String>) -> Table {
         };
         table.row([key.to_owned(), value, meaning]);
     }
+
     for (key, value) in stored.iter().filter(|(key, _)| ALL.iter().all(|setting| setting.key != *key)) {
         table.row([key.clone(), shown(value), "UNKNOWN: the gateway ignores it".to_owned()]);
     }

@@ -30,6 +30,7 @@ pub async fn run(
     if !names.is_empty() {
         options.check_names_only()?;
     }
+
     let printed = async {
         if is_table {
             return print_table(
@@ -38,6 +39,7 @@ pub async fn run(
                 &resource.read(connection, names, &options.target.select, TABLE).await?,
             );
         }
+
         let mut found = resource.objects(connection, names, &options.target.select).await?;
         options.sort_by.iter().for_each(|path| sort::sort(&mut found, path));
         show(connection, options, &[], &found, names.len() == 1)
@@ -55,12 +57,14 @@ fn print_table(options: &GetArgs, resource: &HttpResource, tables: &[Value]) -> 
     let shown: Vec<_> = columns.filter(|(_, column)| column["priority"] == 0 || options.columns().wide).collect();
     let mut titles = Vec::from_iter(has_namespace.then(|| "NAMESPACE".to_owned()));
     titles.extend(shown.iter().map(|(_, column)| text(&column["name"]).to_uppercase()));
+
     let mut table = Table::new(&titles);
     for row in tables.iter().flat_map(|table| elements(&table["rows"])) {
         let namespace = has_namespace.then(|| &row["object"]["metadata"]["namespace"]);
         let cells = namespace.into_iter().chain(shown.iter().map(|(position, _)| &row["cells"][*position]));
         table.row(cells.map(|cell| if cell.is_null() { "<none>".to_owned() } else { join(&[cell], "") }));
     }
+
     if table.is_empty() {
         print_stderr!("nothing found");
         return Ok(());

@@ -25,6 +25,7 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
     if let Some((resource, names)) = resources::custom(connection, &options.target.targets).await {
         return custom::run(connection, options, &resource, &names).await;
     }
+
     let named = targets::parse(&options.target.targets)?;
     let targets = if options.shows_all_kinds() { with_all_kinds(&named) } else { named.clone() };
     targets.iter().for_each(Target::warn_if_idle);
@@ -37,9 +38,11 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
         };
         return watch::run(connection, options, target).await;
     }
+
     if options.output_watch_events {
         return Err(CliError::usage("--output-watch-events is about changes", "add -w, or --watch-only"));
     }
+
     let mut found = Vec::new();
     let mut missing = Vec::new();
     for target in &targets {
@@ -56,6 +59,7 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
             }
             continue;
         }
+
         options.check_names_only()?;
         for name in &target.names {
             match connection.get(target.kind, name).await {
@@ -65,6 +69,7 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
             }
         }
     }
+
     if let Some(address) = connection.client.open_port()
         && targets.iter().any(|target| target.kind == Kind::Node)
     {
@@ -72,18 +77,21 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
             "whoever reaches the API server at {address} is root on every node; close this port with --listen=off"
         );
     }
+
     if let Some(path) = &options.sort_by {
         sort::sort(&mut found, path);
     }
     if options.ignore_not_found {
         missing.clear();
     }
+
     // If the user named one object and it does not exist, minictl prints only the error. An empty list is printed,
     // because `-o json` must give JSON even then.
     let is_single = matches!(targets.as_slice(), [Target { names, .. }] if names.len() == 1);
     if !is_single || !found.is_empty() {
         show(connection, options, &targets, &found, is_single)?;
     }
+
     // With a total of 1, `report_all` returns the error itself instead of "1 of N failed". That is clearer when only
     // one object is missing.
     let all = if missing.len() == 1 { 1 } else { missing.len() + found.len() };

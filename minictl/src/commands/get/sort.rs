@@ -14,6 +14,7 @@ pub fn sort(objects: &mut Vec<Object>, by: &Path) {
     let value = |object: &Object| by.of(&objects::json(object)).first().map(|value| (*value).clone());
     let mut keyed: Vec<(Option<Value>, Object)> = objects.drain(..).map(|object| (value(&object), object)).collect();
     let quantity = |value: &Value| value.as_str()?.parse::<Quantity>().ok();
+
     // The values are compared as quantities only if all of them are quantities. A decision for each pair could make the
     // order cyclic: 1k before 9x and 9x before 900 as texts, but 900 before 1k as quantities.
     if keyed.iter().filter_map(|(value, _)| value.as_ref()).all(|value| quantity(value).is_some()) {
@@ -21,6 +22,7 @@ pub fn sort(objects: &mut Vec<Object>, by: &Path) {
     } else {
         keyed.sort_by(|(left, _), (right, _)| compare(left.as_ref(), right.as_ref()));
     }
+
     objects.extend(keyed.into_iter().map(|(_, object)| object));
 }
 
@@ -44,6 +46,7 @@ fn compare_naturally(left: &str, right: &str) -> Ordering {
         if a.is_empty() || b.is_empty() {
             return a.len().cmp(&b.len());
         }
+
         let digits = |text: &str| text.starts_with(|c: char| c.is_ascii_digit());
         let order = if digits(a) && digits(b) {
             let a = a.trim_start_matches('0');
@@ -92,6 +95,7 @@ mod tests {
                 }
                 Object::from(pod)
             };
+
             for turn in 0..sorted.len() {
                 let mut objects: Vec<Object> = sorted.iter().map(object).collect();
                 objects.rotate_left(turn);

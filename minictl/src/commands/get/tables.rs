@@ -49,12 +49,14 @@ pub fn print_all(options: &GetArgs, targets: &[Target], found: &[Object]) -> Res
         found.iter().for_each(|object| table.row(row(options, object, now)));
         return print(&table.render(!options.no_headers));
     }
+
     let mut by_kind: BTreeMap<Kind, Vec<&Object>> = BTreeMap::new();
     for object in found {
         if let Some(kind) = object.kind_of() {
             by_kind.entry(kind).or_default().push(object);
         }
     }
+
     let mut first = true;
     for target in targets {
         let Some(mut objects) = by_kind.remove(&target.kind) else { continue };
@@ -67,6 +69,7 @@ pub fn print_all(options: &GetArgs, targets: &[Target], found: &[Object]) -> Res
         print(&format!("{gap}{}", table.render(!options.no_headers)))?;
         first = false;
     }
+
     Ok(())
 }
 

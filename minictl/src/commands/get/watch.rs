@@ -35,10 +35,12 @@ pub async fn run(connection: &Connection, options: &GetArgs, target: &Target) ->
             return Err(CliError::usage("only one object can be watched by name", "watch them all, or select with -l"));
         }
     }
+
     let mut list = connection.client.list_objects(target.kind, &query).await?;
     if let Some(path) = &options.sort_by {
         sort::sort(&mut list.items, path);
     }
+
     if let [name] = target.names.as_slice()
         && list.items.is_empty()
         && !options.ignore_not_found
@@ -47,10 +49,12 @@ pub async fn run(connection: &Connection, options: &GetArgs, target: &Target) ->
         // by now.
         list.items.push(connection.client.get_object(target.kind, &query.namespace, name).await?);
     }
+
     let mut printer = Printer::new(options, target.kind);
     if !options.watch_only {
         printer.print("ADDED", &list.items)?;
     }
+
     let mut state = State { revision: list.revision, is_broken: false };
     loop {
         match follow(connection, target.kind, &query, &mut state, &mut printer).await {
@@ -93,6 +97,7 @@ async fn follow(
     if std::mem::take(&mut state.is_broken) {
         print_stderr!("the watch goes on");
     }
+
     while let Some(change) = watch.next().await? {
         state.revision = state.revision.max(change.revision);
         let (event, object) = match &change.kind {
@@ -103,6 +108,7 @@ async fn follow(
         };
         printer.print(event, std::slice::from_ref(object))?;
     }
+
     Ok(())
 }
 

@@ -54,6 +54,7 @@ impl ListedArchive {
         if original_bytes == 0 {
             return Err(CliError::failed(format!("{name} is empty"), WHAT_IT_IS));
         }
+
         let original = Arc::new(original);
         let mut content = match inflater(&original).map_err(unreadable())? {
             Some(mut inflated) => Arc::new(spool(&mut inflated, &name)?),
@@ -63,6 +64,7 @@ impl ListedArchive {
             content = Arc::clone(&original);
             BTreeMap::from([(String::new(), 0..original_bytes)])
         });
+
         let mut files = Vec::new();
         let mut blobs = BTreeMap::new();
         let mut by_start = BTreeMap::<u64, String>::new();
@@ -74,6 +76,7 @@ impl ListedArchive {
             files.push(ListedFile { path, digest: digest.clone(), bytes: place.end - place.start });
             blobs.insert(digest, place);
         }
+
         Ok(ListedArchive { files, original: (original, original_bytes), content, blobs })
     }
 
@@ -131,6 +134,7 @@ fn spool(reader: &mut dyn Read, name: &str) -> Result<File, CliError> {
         CliError::failed(message, "set TMPDIR to a directory with room for the whole archive")
     };
     let mut file = tempfile::tempfile().map_err(no_room)?;
+
     match io::copy(&mut BufReader::with_capacity(BLOB_FRAME_BYTES, reader), &mut file) {
         Ok(_) => Ok(file),
         Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
@@ -165,11 +169,13 @@ fn image_files(mut file: &File) -> io::Result<Option<BTreeMap<String, Range<u64>
         if kind.is_file() && place.end > length {
             return Err(io::Error::other("the archive is cut off"));
         }
+
         let Ok(path) = String::from_utf8(entry.path_bytes().into_owned()) else { continue };
         let path = path.strip_prefix("./").unwrap_or(&path);
         if plain_path(path) != path {
             continue;
         }
+
         let target = String::from_utf8_lossy(&entry.link_name_bytes().unwrap_or_default()).into_owned();
         if kind.is_file() {
             files.insert(path.to_owned(), place);
@@ -178,16 +184,19 @@ fn image_files(mut file: &File) -> io::Result<Option<BTreeMap<String, Range<u64>
         } else if kind.is_hard_link() {
             links.push((path.to_owned(), plain_path(&target)));
         }
+
         if files.len() + links.len() > MAX_FILES {
             return Ok(None);
         }
     }
+
     // Docker before version 25 saves a repeated layer once, and writes a link for each repetition.
     for (path, target) in links {
         if let Some(place) = files.get(&target).cloned() {
             files.insert(path, place);
         }
     }
+
     let is_layout = files.contains_key("index.json") && files.contains_key("oci-layout");
     Ok((is_layout || files.contains_key("manifest.json")).then_some(files))
 }
@@ -248,10 +257,12 @@ mod tests {
                 header.set_entry_type(if word.contains('>') { tar::EntryType::Symlink } else { tar::EntryType::Link });
                 header.set_link_name(rest).expect("a target");
             }
+
             header.set_size(content.len() as u64);
             header.set_cksum();
             tar.append(&header, content.as_bytes()).expect("appended");
         }
+
         tar.into_inner().expect("a tar")
     }
 
@@ -277,6 +288,7 @@ mod tests {
             let text = if content == bytes { "whole".into() } else { String::from_utf8_lossy(&content) };
             words.push(format!("{}={text}", file.path));
         }
+
         words.join(" ")
     }
 
@@ -296,6 +308,7 @@ mod tests {
                 assert_eq!(contents(&bytes).await, want);
             }
         }
+
         assert_eq!(contents(b"no tar").await, "=whole");
         let many = Vec::from_iter((0..MAX_FILES).map(|number| format!("{number}="))).join(" ");
         assert_eq!(contents(&tar_of(&format!("manifest.json=m {many}"))).await, "=whole");

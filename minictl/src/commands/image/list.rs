@@ -36,12 +36,14 @@ pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliE
         warn_of_unavailable(&kept);
         return Ok(());
     }
+
     let (unpacked, kept) = tokio::join!(client.list_images(nodes.clone()), loaded_images::visible(client));
     let copies = images::copies(&kept, nodes, &away);
     let printed = print_images(&unpacked?, if copies.is_empty() { NO_IMAGES } else { "no node has unpacked an image" });
     if !copies.is_empty() {
         print_stderr!("\nthe cluster keeps:\n{}", copies.render(true).trim_end());
     }
+
     warn_of_unavailable(&kept);
     printed
 }

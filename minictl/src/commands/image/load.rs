@@ -83,6 +83,7 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
     if results.is_empty() {
         return Err(no_node_is_ready(&file.display().to_string()));
     }
+
     let mut table = ImageTable::default();
     for node in &results {
         if node.error.is_empty() {
@@ -92,6 +93,7 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
             table.add_error(&node.node, &format!("{}{hint}", node.error));
         }
     }
+
     table.print(results.len())
 }
 
@@ -111,6 +113,7 @@ pub async fn load_on_demand(client: &Client, source: ArchiveSource) -> Result<Lo
     if let Some(PerNode { node, error, .. }) = summary.nodes.iter().find(|node| !node.error.is_empty()) {
         return Err(CliError::FailedWithoutHint(format!("load the image into node {node}: {error}")));
     }
+
     let mut images =
         Vec::from_iter(summary.images.into_iter().map(|kept| LoadedImage { name: kept.name, id: kept.id }));
     if images.is_empty() {
@@ -120,6 +123,7 @@ pub async fn load_on_demand(client: &Client, source: ArchiveSource) -> Result<Lo
         images.sort();
         images.dedup();
     }
+
     if images.is_empty() { Err(no_node_is_ready("the image")) } else { Ok(LoadedImages { images, sent_bytes }) }
 }
 
@@ -155,12 +159,14 @@ async fn load_for_cluster(
     for warning in &summary.warnings {
         print_warning!("{warning}");
     }
+
     if !summary.older_nodes.is_empty() {
         let older = ImageLoadStart { nodes: summary.older_nodes.clone(), ..to_nodes };
         summary.nodes.extend(client.load_image(older, whole).await?.nodes);
         summary.nodes.sort_by(|first, second| first.node.cmp(&second.node));
         sent_bytes += whole_bytes;
     }
+
     Ok(ClusterLoad { summary, sent_bytes, had_bytes })
 }
 
@@ -179,6 +185,7 @@ pub async fn load(
     if !is_stdin && !meta.is_file() {
         return Err(CliError::usage(format!("{} is not a file", file.display()), WHAT_IT_IS));
     }
+
     let pieces = messages(opened);
     let pieces = if progress { with_progress(pieces, meta.len()).boxed() } else { pieces.boxed() };
     Ok(client.load_image(start, pieces).await?)

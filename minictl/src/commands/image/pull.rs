@@ -32,11 +32,13 @@ pub async fn run(connection: &Connection, options: &PullArgs) -> Result<(), CliE
     if let Some(name) = secret {
         request.secret = connection.client.get::<Secret>(&connection.namespace, name).await?.data;
     }
+
     let mut pull = connection.client.pull_image(request).await?;
     let mut under_way = BTreeMap::new();
     let mut pulled = BTreeMap::new();
     let mut table = ImageTable::default();
     let mut progress = ProgressLine::default();
+
     while let Some(ImagePullNews { node, news }) = pull.next().await? {
         match news {
             Some(News::Progress(fetched)) => {
@@ -55,6 +57,7 @@ pub async fn run(connection: &Connection, options: &PullArgs) -> Result<(), CliE
         }
         progress.show(&progress_text(&under_way));
     }
+
     progress.clear();
     let all = pulled.len() + table.errors();
     pulled.iter().for_each(|(node, image)| table.add(node, image));
@@ -71,6 +74,7 @@ fn progress_text(nodes: &BTreeMap<String, ImagePullProgress>) -> String {
         0 => String::new(),
         others => format!(", {others} more at it"),
     };
+
     let node = text::line(node);
     match fetched.of_bytes {
         0 => format!("{node} asks the registry{others}"),
@@ -94,6 +98,7 @@ mod tests {
             };
             progress_text(&nodes.iter().map(progress).collect())
         };
+
         for (nodes, want) in [
             (&[][..], ""),
             (&[("a", 0, 0)], "a asks the registry"),

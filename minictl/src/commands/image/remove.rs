@@ -46,6 +46,7 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
         let message = format!("no node has {}", images.join(" or "));
         return Err(CliError::usage(message, "see: minictl image ls"));
     }
+
     let refusal = removed.nodes.iter().find_map(|node| node.error.split_once(" is in use"));
     if let Some((image, _)) = refusal.filter(|_| references.len() == 1 && nodes.is_empty())
         && removed.nodes.iter().all(|node| node.images.is_empty())
@@ -58,6 +59,7 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
             return Err(CliError::failed(message, "delete the workload first, or give it another image"));
         }
     }
+
     print_removed(&removed, "")
 }
 
@@ -81,6 +83,7 @@ async fn with_whole_digests(
     if references.iter().all(|reference| short_digits(reference).is_none()) {
         return Ok(references.to_vec());
     }
+
     let listed = connection.client.list_images(nodes.to_vec()).await?;
     let kept = loaded_images::visible(&connection.client).await;
     let unpacked = || listed.nodes.iter().flat_map(|node| &node.images);
@@ -134,6 +137,7 @@ fn freed(summary: &ImageListSummary) -> Option<String> {
     if known.is_empty() {
         return None;
     }
+
     let bytes = known.iter().filter_map(|bytes| u64::try_from(*bytes).ok()).fold(0, u64::saturating_add);
     Some(match bytes {
         0 => "no disk space came free: other names or other images still need the layers".to_owned(),
@@ -168,6 +172,7 @@ mod tests {
                 |images: &&[Option<i64>]| PerNode { images: images.iter().map(image).collect(), ..PerNode::default() };
             ImageListSummary { nodes: nodes.iter().map(node).collect() }
         };
+
         for (nodes, want) in [
             (&[][..], None),
             (&[&[None][..]], None),

@@ -65,10 +65,12 @@ pub fn print_images(summary: &ImageListSummary, nothing: &str) -> Result<(), Cli
             table.add_error(&node.node, &node.error);
         }
     }
+
     if table.table.is_empty() && table.errors == 0 {
         print_stderr!("{nothing}");
         return Ok(());
     }
+
     print(&table.table.render(true))?;
     table.result(summary.nodes.len())
 }

@@ -24,6 +24,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
     let (chosen, others): (Vec<_>, Vec<_>) =
         list.pods.into_iter().partition(|pod| pod.uid.starts_with(uid) && pod.ended_ms() >= first_ms);
     list.pods = chosen;
+
     let whose = options.pod.as_ref().map_or(String::new(), |word| format!(" for {word}"));
     let scope = format!("{whose} in namespace {:?}", connection.namespace);
     let (nothing, hint) = gone_pods::nothing(&list, &others, &scope, uid);
@@ -32,17 +33,20 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
     if list.omitted > 0 && (lists || options.all_pods) {
         print_note!("{} older pods are left out; name a pod or a workload to find them", list.omitted);
     }
+
     if lists {
         if list.pods.is_empty() {
             print_note!("{hint}");
         }
         return print_table_or(&gone_pods::table(&list.pods, now()), &crate::view::text::line(&nothing));
     }
+
     // The newest failure says most about a workload.
     let failed = list.pods.iter().find(|pod| pod.has_failed && !is_of_name);
     let Some(best) = failed.or(list.pods.first()) else {
         return Err(CliError::failed(nothing, hint));
     };
+
     if !options.all_pods {
         if list.pods.len() > 1 {
             let count = list.omitted.saturating_add(list.pods.len() as u64);
@@ -50,6 +54,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
         }
         return print_pod(connection, options, best, output).await;
     }
+
     for pod in list.pods.iter().rev() {
         print_pod(connection, options, pod, output).await?;
     }
@@ -70,6 +75,7 @@ pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliEr
     if !may_be_gone {
         return error;
     }
+
     let error = if is_of_workload { error } else { sleepers::explain_missing(connection, &request.pod, error).await };
     let advice =
         format!("look for the logs of a pod that is gone: minictl logs {word} --gone -n {}", connection.namespace);
@@ -94,6 +100,7 @@ fn search(connection: &Connection, word: Option<&str>) -> Result<FindGonePodsReq
     if let Some(pod) = targets::pod_name(word).ok().filter(|name| !name.is_empty()) {
         return Ok(FindGonePodsRequest { pod: pod.to_owned(), ..all });
     }
+
     match targets::parse(&[word.to_owned()])?.as_slice() {
         [target] if templates::KINDS.contains(&target.kind) && target.names.len() == 1 => {
             Ok(FindGonePodsRequest { workload: kept_logs::workload(target.kind.name(), &target.names[0]), ..all })
@@ -117,6 +124,7 @@ async fn find(connection: &Connection, request: FindGonePodsRequest) -> Result<G
     if let Some(warning) = gone_pods::silent_nodes(&list) {
         print_warning!("{warning}");
     }
+
     Ok(list)
 }
 
@@ -133,6 +141,7 @@ async fn print_pod(
         named if named.is_empty() => vec![&pod.default_container],
         named => vec![named],
     };
+
     let is_one_of_many = options.all_containers || options.all_pods;
     for name in containers {
         let run = pod.container(name).and_then(|container| container.run(options.previous));
@@ -141,13 +150,16 @@ async fn print_pod(
             print_note!("container {name:?} of pod {} has no {which}", pod.name);
             continue;
         }
+
         if run.is_some_and(|run| run.is_cut) && options.tail.is_none_or(|lines| lines < 0) {
             print_note!("the node has kept only the end of the log of container {name:?}");
         }
+
         let request = requests::request(connection, options, &pod.name, name);
         let logs = connection.client.gone_pod_logs(pod, request.clone()).await;
         print_log(logs, &request, Lines::new(options.prefix_of(&request)), options, output).await?;
     }
+
     if let Some(flags) = gone_pods::flags_for_failure(pod, named, options.previous).filter(|_| !is_one_of_many) {
         print_note!("the log of the run that has failed: add {flags}");
     }

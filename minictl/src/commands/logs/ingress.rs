@@ -21,6 +21,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Ser
         let hint = "the log of requests has --follow, --tail, --since and --since-time";
         return Err(CliError::usage(format!("{option} works only for the logs of pods"), hint));
     }
+
     let since =
         options.since.and_then(|age| minipod_clock::now().checked_sub(age)).map(Time::from).or(options.since_time);
     let first_ms = since.and_then(|time| u64::try_from(time.unix_ms()).ok()).unwrap_or(0);
@@ -32,12 +33,14 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Ser
         kind: served.kind.to_owned(),
         cursors: BTreeMap::new(),
     };
+
     let mut told = BTreeMap::new();
     loop {
         let answer = connection.client.access_log(request.clone()).await.map_err(sites::call_error)?;
         for (node, problem) in answer.problems.iter().filter(|(node, problem)| told.get(*node) != Some(*problem)) {
             print_warning!("the log lacks requests of node {node}: {problem}");
         }
+
         let read = answer.entries.iter().map(|json| serde_json::from_slice::<Access>(json));
         let mut entries = read.collect::<Result<Vec<_>, _>>().map_err(objects::unreadable)?;
         entries.retain(|entry| entry.time_ms >= first_ms);
@@ -46,6 +49,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Ser
         if !options.follow {
             return Ok(());
         }
+
         told = answer.problems;
         request.cursors = answer.cursors;
         tokio::time::sleep(PAUSE).await;

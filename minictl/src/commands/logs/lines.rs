@@ -33,6 +33,7 @@ impl Lines {
         if !self.keeps_whole && self.prefix.is_empty() {
             return Bytes::copy_from_slice(piece);
         }
+
         self.pending.extend_from_slice(piece);
         let lines_end = self.pending.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let ready = if !self.keeps_whole || self.pending.len() - lines_end > MAX_LINE_BYTES {

@@ -30,6 +30,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliE
     if let Some(served) = options.pod.as_deref().and_then(crate::sites::Served::parse) {
         return ingress::run(connection, options, served).await;
     }
+
     let filter = (std::io::stdout().is_terminal() && !options.raw).then(LogFilter::default);
     let mut output = LogOutput { filter };
     let printed = if options.wants_gone_pods() {
@@ -51,6 +52,7 @@ async fn of_containers(connection: &Connection, options: &LogsArgs, output: &mut
         }
         return Ok(());
     }
+
     if requests.len() > options.max_log_requests {
         let most = options.max_log_requests;
         return Err(CliError::usage(
@@ -58,6 +60,7 @@ async fn of_containers(connection: &Connection, options: &LogsArgs, output: &mut
             format!("choose fewer, or allow more: --max-log-requests={}", requests.len()),
         ));
     }
+
     let (sender, mut pieces) = mpsc::channel(QUEUED_PIECES);
     for request in requests {
         let lines = Lines::whole(options.prefix_of(&request));
@@ -67,6 +70,7 @@ async fn of_containers(connection: &Connection, options: &LogsArgs, output: &mut
             Err(error) => return Err(error.into()),
         }
     }
+
     drop(sender);
     let mut failure = None;
     while let Some(piece) = pieces.recv().await {
@@ -76,6 +80,7 @@ async fn of_containers(connection: &Connection, options: &LogsArgs, output: &mut
             Err(error) => failure = failure.or(Some(error)),
         }
     }
+
     failure.filter(|_| !options.ignore_errors).map_or(Ok(()), |error| Err(error.into()))
 }
 
@@ -98,10 +103,12 @@ async fn print_log(
         },
         Err(error) => error,
     };
+
     output.print(&lines.finish())?;
     if !options.ignore_errors {
         return Err(error.into());
     }
+
     report_log_error(request, &error);
     Ok(())
 }

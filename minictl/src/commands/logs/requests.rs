@@ -133,6 +133,7 @@ pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<Logs
         }
         (None, true) => selected_pods(connection, options).await?,
     };
+
     let mut requests = Vec::new();
     for pod in &pods {
         let name = &pod.meta().name;
@@ -144,6 +145,7 @@ pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<Logs
             requests.push(request(connection, options, name, named));
         }
     }
+
     if requests.is_empty() {
         print_stderr!("no pods match {:?} in namespace {:?}", options.selector, connection.namespace);
         name_stopped_workloads(connection, &options.selector).await;
@@ -184,12 +186,14 @@ async fn workload_pods(
         others.sort_by(|a, b| a.name().cmp(b.name()));
         return Ok(others);
     }
+
     if !others.is_empty() {
         print_stderr!("pod {} of {} pods; --all-pods prints all", text::line(first.name()), others.len() + 1);
     }
     if !options.all_containers {
         containers::choose(connection, (first.namespace(), first.name()), choice).await?;
     }
+
     Ok(vec![first])
 }
 

@@ -81,6 +81,7 @@ fn refusals(wish: Wish, stage: EncryptionStage, nodes: &[Node], survey: &Survey<
     if stage == Unspecified {
         return vec!["this minictl does not know the cluster's stage of encryption: upgrade it".to_owned()];
     }
+
     let Some(next) = stage.next_towards(wish.goal) else { return Vec::new() };
     let mut lines = Vec::new();
     let absent = names(nodes, is_absent);
@@ -90,6 +91,7 @@ fn refusals(wish: Wish, stage: EncryptionStage, nodes: &[Node], survey: &Survey<
             listed(&absent)
         ));
     }
+
     let old = survey.names(|node| !node.can_encrypt());
     if wish.goal == On && !old.is_empty() {
         lines.push(network::old_agents(&old));
@@ -97,6 +99,7 @@ fn refusals(wish: Wish, stage: EncryptionStage, nodes: &[Node], survey: &Survey<
     if wish.goal == Off && stage.sends_encrypted() && !wish.is_forced {
         lines.extend(losses(nodes, survey));
     }
+
     lines
 }
 
@@ -114,6 +117,7 @@ fn losses(nodes: &[Node], survey: &Survey<'_>) -> Vec<String> {
             lines.push(format!("a plain network cannot reach {} {reason}", listed(&lost)));
         }
     }
+
     lines.extend(texts(survey.relayed_paths()));
     if !lines.is_empty() {
         lines.push("the pods of these nodes would be cut off: remove the nodes first, or add --force".to_owned());
@@ -125,6 +129,7 @@ fn upwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
     if stage == Off {
         return None;
     }
+
     let problems = texts(survey.problems());
     // The other nodes get their time first, so that one run names all nodes with a problem.
     let behind = survey.names(|node| node.encryption_stage() < stage && node.network_problem().is_none());
@@ -137,6 +142,7 @@ fn upwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
     if stage != Prepared {
         return None;
     }
+
     let mut lines = texts(survey.failing_paths());
     let unsure = survey.names(hides_failing_paths);
     if lines.is_empty() && !unsure.is_empty() {
@@ -145,6 +151,7 @@ fn upwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
             listed(&unsure)
         ));
     }
+
     of_kind(ObstacleKind::Slow, lines)
 }
 

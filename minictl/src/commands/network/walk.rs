@@ -64,6 +64,7 @@ fn conclude(wish: Wish, end: End) -> Result<(), CliError> {
     if wish.goal == EncryptionStage::Off {
         return print("the network between the nodes is not encrypted\n");
     }
+
     super::print_remarks(Survey::new(&nodes).remarks());
     print("the network between the nodes is encrypted\n")
 }
@@ -100,6 +101,7 @@ async fn perform_steps(
         if let Some(cause) = cause_of_retreat.take_if(|_| stage.sends_encrypted()) {
             return Ok(End::Stopped(stage, cause));
         }
+
         let nodes = client.list::<Node>(&Query::all()).await?.items;
         let pause = PAUSE + PAUSE_PER_NODE * u32::try_from(nodes.len()).unwrap_or_default();
         let mut step = steps::next_step(wish, stage, &nodes, entered.elapsed() >= patience);
@@ -117,6 +119,7 @@ async fn perform_steps(
                 Err(error) => return Err(error.into()),
             };
         }
+
         match step {
             Step::Done => {
                 return Ok(cause_of_retreat.map_or(End::Arrived(nodes), |cause| End::Stopped(stage, cause)));

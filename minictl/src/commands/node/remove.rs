@@ -35,6 +35,7 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
     let client = &connection.client;
     let name = targets::name_of(Kind::Node, &options.node)?;
     let store = client.store_status().await?;
+
     // The members of an etcd do not run in the API servers.
     let all = if store.kind == "embedded" { store.members } else { Vec::new() };
     let nodes = if all.len() > 1 { client.list::<Node>(&Query::all()).await?.items } else { Vec::new() };
@@ -50,11 +51,13 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
         let hint = "nothing was changed; start the silent API servers, or remove them first";
         members::check_absence(&all, member, Absence::Removed).map_err(|why| CliError::usage(why, hint))?;
     }
+
     match client.get::<Node>("", name).await {
         Ok(node) => remove_node(connection, &node, options).await?,
         Err(error) if error.is_not_found() && member.is_some() => {}
         Err(error) => return Err(error.into()),
     }
+
     // The member comes last, because minictl may be connected to its API server.
     if let Some(member) = member {
         let mut servers: Vec<Client> = client.each().collect();
@@ -63,6 +66,7 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
         }
         members::warn_of_two(&members::remove(&servers, member).await?);
     }
+
     print_stderr!("if the machine still runs, remove minipod there: minictl uninstall");
     Ok(())
 }
@@ -80,6 +84,7 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
              promote` and `minictl backup restore` bring it back afterwards"
         );
     }
+
     if node.is_ready() {
         let anchored = AnchoredClaims::check_movable(connection, name).await?;
         let drain_options = DrainArgs {
@@ -88,6 +93,7 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
             timeout: Duration::MAX,
             ..DrainArgs::default()
         };
+
         // A machine that has just died is still ready for some seconds, and never ends its pods.
         tokio::select! {
             drained = drain::run(connection, &drain_options) => {
@@ -100,6 +106,7 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
         // A drain gives this warning too.
         loaded_images::warn_of_last_copies(client, &[name.to_owned()]).await;
     }
+
     let only_this = DeleteOptions { uid: node.uid().to_owned(), ..DeleteOptions::default() };
     client.delete::<Node>("", name, &only_this).await?;
     print(&format!("node/{} deleted\n", text::line(name)))

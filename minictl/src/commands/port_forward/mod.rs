@@ -73,6 +73,7 @@ pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), C
             listeners.spawn(accept(listener, index, sender.clone()));
         }
     }
+
     // Nothing is sent on this channel. Each connection holds a copy of `open`, so `closed.recv()` returns when the last
     // connection has ended.
     let (open, mut closed) = mpsc::channel::<()>(1);
@@ -81,6 +82,7 @@ pub async fn run(connection: &Connection, options: &ForwardArgs) -> Result<(), C
         lost = target.until_lost(connection) => lost,
         never = serve(connection, options, &target, accepted, open) => match never {},
     };
+
     // Stops accepting new connections. The open ones get some time, because the last data of the pod may still be in
     // transit.
     listeners.shutdown().await;
@@ -103,6 +105,7 @@ async fn listen(addresses: &[ListenAddress], mut port: u16) -> Result<Vec<TcpLis
             ListenAddress::Localhost => (&[IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)], false),
             ListenAddress::Ip(address) => (std::slice::from_ref(address), true),
         };
+
         let mut failure = None;
         let before = listeners.len();
         for address in these {
@@ -115,12 +118,14 @@ async fn listen(addresses: &[ListenAddress], mut port: u16) -> Result<Vec<TcpLis
                 Err(error) => failure = failure.or(Some(cannot_listen(address, &error))),
             }
         }
+
         if let Some(failure) = failure
             && (needed || listeners.len() == before)
         {
             return Err(failure);
         }
     }
+
     Ok(listeners)
 }
 
@@ -151,6 +156,7 @@ async fn serve(
                 continue;
             }
         };
+
         for (stream, index) in waiting.drain(..) {
             let client = connection.client.clone();
             let open = open.clone();
@@ -164,6 +170,7 @@ async fn serve(
             });
         }
     }
+
     std::future::pending().await
 }
 
@@ -210,6 +217,7 @@ async fn to_local(mut reader: PortReader, mut local: OwnedWriteHalf) -> Result<(
             break;
         }
     }
+
     Ok(())
 }
 

@@ -39,6 +39,7 @@ impl FromStr for Ports {
             _ if minipod_proto::names::port_name(text).is_ok() => Ok(RemotePort::Name(text.to_owned())),
             _ => Err(wrong(text)),
         };
+
         let (local, there) = match text.split_once(':') {
             None => (None, text),
             Some(("", there)) => (Some(0), there),
@@ -55,6 +56,7 @@ impl RemotePort {
             Self::Number(number) => return Ok(*number),
             Self::Name(name) => name,
         };
+
         let ports = || pod.serving_ports();
         let found = ports().find(|port| port.name == *name).and_then(|port| u16::try_from(port.container_port).ok());
         found.ok_or_else(|| {
@@ -104,6 +106,7 @@ mod tests {
         assert_eq!("0:80".parse(), ports(Some(0), RemotePort::Number(80)));
         assert_eq!("http".parse(), ports(None, named("http")));
         assert_eq!("8080:http".parse(), ports(Some(8080), named("http")));
+
         for wrong in ["", ":", "0", "80:", "x:80", "1:2:3", "65536", "80:0", "-1", "80:Http", "80:a_b"] {
             let error = wrong.parse::<Ports>().expect_err(wrong);
             assert!(error.contains("is no port"), "{wrong}: {error}");

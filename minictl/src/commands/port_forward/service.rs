@@ -36,6 +36,7 @@ pub fn port(service: &Object, wanted: &RemotePort) -> Result<Port, CliError> {
         };
         return Err(CliError::usage(format!("the Service has no TCP port {shown}"), hint));
     };
+
     let number = u16::try_from(found.port).map_err(objects::unreadable)?;
     let target = match found.target_port() {
         IntOrString::String(name) if !name.is_empty() => RemotePort::Name(name.clone()),
@@ -63,6 +64,7 @@ mod tests {
         ]}}));
         let service = Object::from(service.expect("a Service"));
         let named = |name: &str| RemotePort::Name(name.into());
+
         for (wanted, expected) in [
             (RemotePort::Number(443), Some(Port { number: 443, target: RemotePort::Number(8443) })),
             (named("web"), Some(Port { number: 80, target: named("http") })),
@@ -73,6 +75,7 @@ mod tests {
         ] {
             assert_eq!(port(&service, &wanted).ok(), expected, "{wanted:?}");
         }
+
         let hint = port(&service, &named("x")).expect_err("no such port").hint();
         assert_eq!(hint.as_deref(), Some("its TCP ports are: 443 (tls), 80 (web), 7"));
     }

@@ -35,11 +35,13 @@ impl Target {
                 (selection.first.name(), service)
             }
         };
+
         let pod = waiting::for_start(connection, (&connection.namespace, name), "", visit.timeout).await?;
         if pod.phase() != Phase::Running {
             let message = format!("pod {name:?} is not running: {}", summary(&pod).status);
             return Err(CliError::usage(message, "wait for it: --pod-running-timeout=1m"));
         }
+
         let numbers = ports.iter().map(|ports| {
             let of_service = service.map(|service| service::port(service, &ports.remote)).transpose()?;
             let remote = of_service.as_ref().map_or(&ports.remote, |port| &port.target).number(&pod)?;

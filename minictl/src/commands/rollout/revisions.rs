@@ -59,6 +59,7 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Resul
     if let Some(sidecar) = objects::sidecar(&object)? {
         return print(&view::sidecar::history(&sidecar.status, minipod_clock::now().into()).render(true));
     }
+
     let verdict = ReleaseVerdict::of(object.meta());
     let headings = ["REVISION", "IMAGES", "CHANGE-CAUSE", "RELEASE", "CHANGED-SOURCES"];
     let mut table = Table::new(&headings[..if verdict.is_some() { 5 } else { 3 }]);
@@ -75,6 +76,7 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Resul
         table.row(cells);
         previous = holder;
     }
+
     print(&table.render(true))
 }
 
@@ -105,6 +107,7 @@ async fn workload_target(
     let verdict = ReleaseVerdict::of(workload.meta()).unwrap_or_default();
     let of_set = |name: &str| all.iter().find(|revision| revision.holder.name == name);
     let newest = of_set(&verdict.set);
+
     // The revisions between the last good one and an unfinished one have failed too.
     let last_good = of_set(&verdict.stable).filter(|_| verdict.stable != verdict.set);
     let is_unfinished =
@@ -115,6 +118,7 @@ async fn workload_target(
             .filter(|_| is_unfinished)
             .or_else(|| all.iter().rfind(|revision| Some(&revision.template) != present)),
     };
+
     if let Some((target, newest)) = target.zip(newest) {
         let changed = release::changed_sources(&target.holder, &newest.holder);
         let places = release::earlier_contents(&changed);
@@ -126,6 +130,7 @@ async fn workload_target(
             print_note!("undo changes no ConfigMap or Secret: {places}");
         }
     }
+
     Ok(target.cloned())
 }
 
@@ -152,6 +157,7 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
         let argument = view::sidecar::in_namespace(&name, &object.meta().namespace);
         CliError::usage(format!("{name} has no {what}"), format!("see: minictl rollout history {argument}"))
     })?;
+
     // The controller may write the status at the same time.
     let update = async || {
         let mut json = objects::json(&workload.get(connection, &KINDS).await?.1);
@@ -171,6 +177,7 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
     if let Some(paused) = sidecar.filter(|sidecar| sidecar.spec.paused) {
         print_note!("{name} stays paused until: minictl rollout resume {}", view::sidecar::argument(&paused));
     }
+
     print(&format!("{name} rolled back to revision {}\n", found.number))
 }
 

@@ -67,12 +67,14 @@ pub async fn run(
             print_stderr!("{line}");
         }
     }
+
     let ended = ended.map_err(|_| failed(&format!("is not rolled out after {} s: {last}", timeout.as_secs())))?;
     let Some(complete) = ended?? else { return Ok(()) };
     print(&format!("{name} successfully rolled out\n"))?;
     if let Some(note) = objects::sidecar(&complete)?.as_ref().and_then(sidecar::shortfall) {
         print_note!("{note}");
     }
+
     Ok(())
 }
 
@@ -93,6 +95,7 @@ impl StateLine<'_> {
         if state == self.last {
             return;
         }
+
         let line = format!("{}: {}", self.name, text::line(&state));
         self.last = state;
         if self.is_in_place {

@@ -51,6 +51,7 @@ pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Re
         print_stderr!("a restore also needs the cluster's keys: {FILES}");
         return Ok(());
     }
+
     match export(args, snapshot).await {
         Ok(keys) => {
             let file = keys_file(snapshot);
@@ -64,6 +65,7 @@ pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Re
             print_warning!("a restore also needs the cluster's keys, and they are not saved: {error}; copy {FILES}");
         }
     }
+
     Ok(())
 }
 

@@ -71,5 +71,6 @@ fn table(members: &[StoreMember]) -> String {
             shown(member.peer_urls.join(",")),
         ]);
     }
+
     table.render(true)
 }

@@ -79,6 +79,7 @@ impl StoreReport {
                 ),
             });
         }
+
         for member in &self.members {
             let name = if member.id == 0 { member.name.clone() } else { name_of(&self.members, member.id) };
             let prefix = if name.is_empty() { String::new() } else { format!("{name}: ") };
@@ -88,6 +89,7 @@ impl StoreReport {
             let reported = member.status.iter().flat_map(|status| &status.problems);
             problems.extend(reported.map(|problem| format!("{prefix}{problem}")));
         }
+
         problems
     }
 
@@ -106,6 +108,7 @@ impl StoreReport {
             } else {
                 "follower"
             };
+
             let cell = |text: String| if member.status.is_some() { text } else { "-".to_owned() };
             let status = member.status.clone().unwrap_or_default();
             let quota = if status.quota_bytes == 0 { "-".to_owned() } else { size(status.quota_bytes) };
@@ -122,6 +125,7 @@ impl StoreReport {
                 cell(status.version),
             ]);
         }
+
         let mut text = if table.is_empty() { String::new() } else { table.render(true) };
         for problem in self.problems() {
             text.push_str(&text::block(&problem));
@@ -215,6 +219,7 @@ mod tests {
                 report.add(member(id, ["a", "b", "c"][id as usize - 1], (id == own).then(|| status(2, 7))));
             }
         }
+
         report.add(StoreMember { problem: "http://c:1 does not answer: refused".into(), ..member(3, "c", None) });
         let table = report.table();
         let lines: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
@@ -223,9 +228,11 @@ mod tests {
         assert_eq!(lines[3], ["3", "c", "unreachable", "-", "-", "-", "-", "-", "-", "-"]);
         assert_eq!(table.lines().nth(4), Some("c: http://c:1 does not answer: refused"));
         assert!(report.result().is_ok());
+
         let parsed: Value = serde_json::from_str(&report.json()).expect("JSON");
         assert_eq!(parsed["members"][1]["isLeader"], true);
         assert_eq!(parsed["members"][2]["status"], Value::Null);
+
         // minictl also asks an API server of version 0.1.0 directly. Its answer clears the problem.
         report.add(member(3, "c", Some(status(2, 7))));
         assert!(report.problems().is_empty() && !report.table().contains("unreachable"), "{}", report.table());
@@ -243,6 +250,7 @@ mod tests {
             "{table}"
         );
         assert!(table.contains("a: etcdserver: no leader"), "{table}");
+
         let nobody = StoreReport { kind: String::new(), members: vec![member(0, "h:1", None)] };
         assert!(nobody.result().is_err());
     }

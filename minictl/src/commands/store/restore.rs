@@ -51,9 +51,11 @@ pub fn run(options: &RestoreArgs) -> Result<(), CliError> {
         Some(members) => Cluster::New { members: members.clone(), token: CLUSTER_TOKEN.to_owned() },
         None => Cluster::Alone { peer_urls: Vec::new() },
     };
+
     if *set_aside && data_dir.exists() {
         set_store_aside(snapshot, data_dir)?;
     }
+
     restore(snapshot, data_dir, name, &cluster, *bump_revision)?;
     if is_of_service(data_dir) {
         print_stderr!(
@@ -62,10 +64,12 @@ pub fn run(options: &RestoreArgs) -> Result<(), CliError> {
         );
         return Ok(());
     }
+
     if *set_aside {
         print_stderr!("start the API server again, in the same way as before");
         return Ok(());
     }
+
     let more = match peers {
         Some(_) => format!(" --name={name} --peers=…, and the same on every other member"),
         None => String::new(),

@@ -82,6 +82,7 @@ async fn from_api(args: &ConnectionArgs, file: &Path) -> Result<(Saved, String),
         }
         arriving.take(&piece.data)?;
     }
+
     let servers = client.servers();
     Ok((arriving.finish(&servers)?, servers))
 }

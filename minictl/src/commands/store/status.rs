@@ -44,6 +44,7 @@ async fn from_api(args: &ConnectionArgs) -> Result<StoreReport, CliError> {
         let status = async { connection.client_of_server(address)?.store_status().await };
         (address, status.await)
     }));
+
     let mut report = StoreReport::new(&first.kind);
     first.members.into_iter().for_each(|member| report.add(member));
     for (address, status) in others.await {
@@ -55,6 +56,7 @@ async fn from_api(args: &ConnectionArgs) -> Result<StoreReport, CliError> {
             }
         }
     }
+
     Ok(report)
 }
 
@@ -67,6 +69,7 @@ async fn from_members(endpoints: &[String], tls: Option<&PeerTls>) -> StoreRepor
         };
         (endpoint, answer.await)
     }));
+
     let mut report = StoreReport::default();
     for (endpoint, answer) in answers.await {
         match answer {
@@ -84,5 +87,6 @@ async fn from_members(endpoints: &[String], tls: Option<&PeerTls>) -> StoreRepor
             }
         }
     }
+
     report
 }

@@ -40,6 +40,7 @@ pub async fn run(options: &VerifyArgs) -> Result<(), CliError> {
         }
         (report.to_string(), report.revision, report.compacted, report.hash)
     };
+
     print(&format!("{text}\n"))?;
     let Some(endpoint) = against else { return Ok(()) };
     let remote = Remote::new(endpoint, tls.load()?.as_ref()).await?;
@@ -49,6 +50,7 @@ pub async fn run(options: &VerifyArgs) -> Result<(), CliError> {
             "compare with a minipod-store or an API server's --store-listen",
         ));
     }
+
     let there = remote.hash(revision).await?;
     if there.compacted != compacted {
         return Err(CliError::usage(
@@ -59,6 +61,7 @@ pub async fn run(options: &VerifyArgs) -> Result<(), CliError> {
             "save a snapshot and compare it at once, before the history is compacted again",
         ));
     }
+
     if there.hash != hash {
         let hashes = format!("the hash at revision {revision} is {hash} here and {} at {endpoint}", there.hash);
         return Err(CliError::FailedWithoutHint(format!("{hashes}: one of them has lost or changed something")));

@@ -76,14 +76,17 @@ async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<()
         Daemon::Apiserver => ("apiserver", Some("minipod-apiserver")),
         Daemon::Machine => ("machine", None),
     };
+
     let request = CreateJoinTokenRequest {
         daemon: daemon.to_owned(),
         valid_seconds: args::seconds(options.ttl),
         uses: options.uses,
     };
     let token = connection.client.create_join_token(&request).await.map_err(with_advice)?.token;
+
     // Only the token goes to standard output, so that scripts can use it.
     print(&format!("{token}\n"))?;
+
     // A shell takes the brackets of an IPv6 address for a pattern of file names.
     let word = if token.contains('[') { "'TOKEN'" } else { "TOKEN" };
     let by_hand = program.map(|program| format!(" (without systemd: {program} --join={word})")).unwrap_or_default();
@@ -93,6 +96,7 @@ async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<()
             "other machines cannot use the API server's loopback address; run there: minictl init --address IP"
         );
     }
+
     Ok(())
 }
 

@@ -38,6 +38,7 @@ impl ObjectSummary for ServiceSummary {
         let host = balancer.map(|balancer| if balancer.ip.is_empty() { &balancer.hostname } else { &balancer.ip });
         let mut outer = Vec::new();
         let mut inner = Vec::new();
+
         for port in &spec.ports {
             let is_tcp = port.protocol == Protocol::TCP;
             let protocol = if is_tcp { String::new() } else { format!(" ({})", port.protocol) };
@@ -52,6 +53,7 @@ impl ObjectSummary for ServiceSummary {
             });
             inner.push(format!("{}.{}:{}{protocol}, for pods", meta.name, meta.namespace, port.port));
         }
+
         Some(ServiceSummary {
             namespace: meta.namespace.clone(),
             name: meta.name.clone(),
@@ -90,6 +92,7 @@ impl ObjectSummary for HostRoutes {
                     .map(|path| HostRoute::new(&rule.host, &path.path, &path.backend.service().name)),
             );
         }
+
         routes.extend(spec.default_backend.iter().map(|backend| HostRoute::new("", "/", &backend.service().name)));
         Some(HostRoutes::new(&object, "ingress", routes))
     }
@@ -181,6 +184,7 @@ fn read_http_route(object: &Object) -> HostRoutes {
             routes.extend(hostnames.iter().map(|host| HostRoute::new(host, path, &backend.name)));
         }
     }
+
     HostRoutes::new(object, "httproute", routes)
 }
 
@@ -217,6 +221,7 @@ impl<'a> AddressIndex<'a> {
             let Some((label, value)) = service.selector.first_key_value() else { continue };
             index.services.entry([&service.namespace, label, value].map(String::as_str)).or_default().push(service);
         }
+
         for source in sources {
             for route in &source.routes {
                 index
@@ -226,6 +231,7 @@ impl<'a> AddressIndex<'a> {
                     .push((source, route));
             }
         }
+
         index
     }
 
@@ -290,6 +296,7 @@ mod tests {
             );
             Rc::new(ServiceSummary::of(object("v1", "Service", name, &rest)).expect("a Service"))
         });
+
         let rules = [("a.example", "/api(/|$)(.*)", "web"), ("*.example", "/", "web"), ("b.example", "/", "other")];
         let rules = rules.map(|(host, path, service)| {
             let backend = format!("{{service: {{name: {service}, port: {{number: 81}}}}}}");

@@ -91,10 +91,12 @@ async fn addresses(look: &ViewSources<'_>, connection: &Connection, app: &AppSum
         boards.http_routes.ask(namespace.clone(), CallPace::RARE, addresses::http_routes(connection.clone())),
     );
     let http_routes = look.part(http_routes);
+
     // A team is also denied the HTTPRoutes of a cluster that lacks their kind, so a denial is no news.
     if !matches!(http_routes, ViewPart::NotAllowed) {
         look.note_gap("httproutes", &http_routes);
     }
+
     let http_routes = http_routes.shown().cloned().unwrap_or_default();
     let routes = items_of(&ingresses).iter().map(Rc::as_ref).chain(http_routes.iter());
     let index = AddressIndex::new(items_of(&services), routes, look.sources.site_ports);
@@ -124,6 +126,7 @@ fn helpers(pods: &[Rc<PodSummary>]) -> Vec<TitledFact> {
     for helper in pods.iter().flat_map(|pod| &pod.helpers) {
         versions.entry((&helper.name, &helper.origin)).or_default().push(helper.problem.as_deref());
     }
+
     let facts = versions.into_iter().map(|((name, origin), problems)| {
         let ready = problems.iter().filter(|problem| problem.is_none()).count();
         let text = format!("{origin}, ready in {ready} of {} pods", problems.len());
@@ -139,10 +142,12 @@ async fn claims(look: &ViewSources<'_>, connection: &Connection, app: &AppSummar
     if app.claims.is_empty() {
         return ViewPart::Shown(Vec::new());
     }
+
     let (all, nodes) = tokio::join!(
         look.objects(&look.boards.claims, Kind::PersistentVolumeClaim),
         look.objects(&look.boards.nodes, Kind::Node),
     );
+
     let own = items_of(&all)
         .iter()
         .filter(|claim| claim.namespace() == app.name.namespace && app.claims.contains(claim.name()));
@@ -168,6 +173,7 @@ async fn claim_facts(
         let answer = look.boards.claim_sizes.ask(claim.uid().to_owned(), CallPace::RARE, call).await;
         measured = answer.value.and_then(|size| Option::clone(&size));
     }
+
     let is_down = |name: &str| {
         nodes.is_some_and(|nodes| nodes.iter().all(|node| node.name != name || node.state.health == Health::Failing))
     };
@@ -178,6 +184,7 @@ async fn claim_facts(
         None if claim.is_bound() => StateText::new(Health::Good, format!("in the volume {}", claim.volume_name())),
         None => StateText::new(Health::Changing, "no data yet"),
     };
+
     let facts = claim_data::facts(claim, measured.as_ref(), look.now).into_iter().filter(|(title, _)| *title != "Used");
     let health = |title: &str| if CLAIM_WARNINGS.contains(&title) { Health::Warning } else { Health::Neutral };
     AppClaim {

@@ -160,6 +160,7 @@ impl<T: 'static> AnswerBoard<T> {
         {
             slots.remove(&oldest);
         }
+
         let empty = || Slot { answer: watch::Sender::new(LastAnswer::of(None)), task: None, begun_ms: 0, read_ms: 0 };
         let slot = slots.entry(key).or_insert_with(empty);
         slot.read_ms = now_ms;
@@ -169,6 +170,7 @@ impl<T: 'static> AnswerBoard<T> {
             slot.task = Some(tokio::task::spawn_local(WITHOUT_WARNINGS.scope((), task(slot.answer.clone()))));
             slot.begun_ms = now_ms;
         }
+
         (slot.answer.subscribe(), is_due)
     }
 
@@ -217,6 +219,7 @@ async fn follow<T: ObjectSummary>(
             Some(change) => apply(&mut table, change),
         }
     }
+
     answer.send_replace(LastAnswer::of(Some(table)));
     while let Ok(Some(change)) = changes.next().await {
         answer.send_modify(|last| apply(Rc::make_mut(last.value.get_or_insert_default()), change.kind));
@@ -273,6 +276,7 @@ mod tests {
                 assert_eq!(board.begin_if_due("a".into(), 1_000, now_ms, |_| ready(())).1, is_due, "{now_ms}");
                 yield_now().await;
             }
+
             let held = Rc::new(());
             for number in 0..2 * MAX_ANSWERS {
                 let held = Rc::clone(&held);
@@ -281,6 +285,7 @@ mod tests {
                     drop(held)
                 });
             }
+
             assert_eq!(board.0.borrow().len(), MAX_ANSWERS);
             board.drop_unused(2_000 + UNUSED_MS);
             let ended = async {

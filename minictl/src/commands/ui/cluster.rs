@@ -143,11 +143,13 @@ fn boxes(nodes: &[Rc<NodeSummary>], all_pods: Option<&[Rc<PodSummary>]>, usage: 
         sum.cpu_millis = sum.cpu_millis.saturating_add(pod.requests.cpu_millis);
         sum.memory_bytes = sum.memory_bytes.saturating_add(pod.requests.memory_bytes);
     }
+
     let boxes = nodes.iter().map(|node| {
         let requested = all_pods.map(|_| requests.get(node.name.as_str()).copied().unwrap_or_default());
         let is_empty = all_pods.is_some() && !requests.contains_key(node.name.as_str());
         let [machine, pods] = usage.map(|report| report.nodes.iter().find(|usage| usage.node == node.name));
         let whole = machine.and_then(|machine| machine.capacity);
+
         // The nodes of `minictl up` offer only a small part of their machine, so the machine's use says little.
         let is_use_of_pods = whole.is_some_and(|whole| node.allocatable.memory_bytes < whole.memory_bytes / 2);
         let (capacity, used) = match whole {
@@ -195,6 +197,7 @@ fn tiles(pods: &[Rc<PodSummary>], apps: &AppIndex<'_>, usage: &UsageReport, now:
         let sum = used_bytes.entry((&container.namespace, &container.pod)).or_default();
         *sum = sum.saturating_add(container.used.unwrap_or_default().memory_bytes);
     }
+
     let tiles = pods.iter().map(|pod| {
         let used = used_bytes.get(&(pod.tile.namespace.as_str(), pod.tile.name.as_str())).copied().unwrap_or(0);
         PodTile { memory_bytes: used.max(pod.tile.memory_bytes), ..pod.to_tile(apps.name_of(pod.owner.as_ref()), now) }

@@ -66,6 +66,7 @@ mod tests {
         {
             assert_eq!(keys.exchange(wrong.as_bytes(), now_ms), None, "{wrong} at {now_ms}");
         }
+
         let token = keys.exchange(newest.as_bytes(), LIFETIME_MS).expect("a token");
         assert!(keys.is_token(token.as_bytes()) && !keys.is_token(newest.as_bytes()) && !keys.is_token(b""));
         assert_eq!(keys.exchange(newest.as_bytes(), 5), None);

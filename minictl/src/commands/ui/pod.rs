@@ -128,6 +128,7 @@ async fn sample(connection: Connection, pod: Rc<Pod>, histories: Rc<UsageHistori
     if pod.node_name().is_none() || pod.is_terminal() {
         return Ok(());
     }
+
     let request =
         UsageRequest { namespace: pod.namespace().into(), name: pod.name().into(), ..UsageRequest::default() };
     for node in connection.client.usage(Kind::Pod, request).await?.nodes {
@@ -140,6 +141,7 @@ async fn sample(connection: Connection, pod: Rc<Pod>, histories: Rc<UsageHistori
             histories.add(pod.uid(), container, sample);
         }
     }
+
     Ok(())
 }
 
@@ -213,6 +215,7 @@ async fn gone_pod(
     if request.container.is_empty() {
         request.container = pod.container("").map(|container| container.name.clone()).unwrap_or_default();
     }
+
     let client = look.sources.connection.client.clone();
     let log_pod = pod.clone();
     let log_request = request.clone();

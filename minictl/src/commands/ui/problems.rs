@@ -42,6 +42,7 @@ pub fn rows(list: &ProblemList, apps: &AppIndex<'_>) -> Vec<ProblemRow> {
             command: problem.command.clone(),
         });
     }
+
     rows
 }
 

@@ -104,6 +104,7 @@ mod tests {
             let record = json!({"phase": phase, "stable": "web-1"}).to_string();
             json_patch::merge(&mut annotations, &json!({RELEASE: GUARDED, ENFORCED: "true", RECORD: record}));
         }
+
         let containers = json!([{"name": "web", "image": format!("web:{revision}")}]);
         let json = json!({"apiVersion": kind.api_version(), "kind": kind.name(),
             "metadata": {"name": format!("web-{revision}"), "annotations": annotations},

@@ -75,6 +75,7 @@ impl PageServer {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
+
             let is_own = |users: &LocalUsers| stream.local_addr().is_ok_and(|port| users.have_connected(client, port));
             let is_own = self.users.as_ref().is_none_or(is_own);
             let Ok(place) = Arc::clone(if is_own { &own } else { &others }).try_acquire_owned() else { continue };
@@ -102,6 +103,7 @@ impl PageServer {
         if let Err(refusal) = if is_own { guard::check(&request) } else { Err(PageRefusal::User) } {
             return response(refusal.status(), TEXT, refusal.text());
         }
+
         let bearer = request.headers().get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
         let secret = bearer.unwrap_or_default();
         let path = request.uri().path();

@@ -177,6 +177,7 @@ impl PageSources {
             Some(PageRoute::Namespace(namespace)) => vec![namespace.clone()],
             _ => Vec::new(),
         };
+
         let readable = self.readable.borrow();
         let troubled = problems.into_iter().flat_map(|list| &list.problems).map(|problem| &problem.namespace);
         for namespace in std::iter::once(&self.connection.namespace).chain(readable.iter()).chain(troubled) {
@@ -184,6 +185,7 @@ impl PageSources {
                 namespaces.push(namespace.clone());
             }
         }
+
         namespaces
     }
 }
@@ -246,6 +248,7 @@ impl ViewSources<'_> {
         let values = |answer: LastAnswer<SummaryTable<T>>| -> Watched<T> {
             map_part(&self.part(answer), |table| table.values().cloned().collect())
         };
+
         let everywhere = board.watch(client, kind, "").await;
         // An outage hides the denial, but the old objects of the namespaces are still there.
         let is_limited = everywhere.is_denied() || (self.frame.outage.is_some() && everywhere.value.is_none());
@@ -256,6 +259,7 @@ impl ViewSources<'_> {
             let gap = format!("This view has only {MAX_NAMESPACES} namespaces. Open /?namespace=NAME for another one.");
             self.gaps.borrow_mut().insert(gap);
         }
+
         let each = join_all(self.namespaces.iter().map(|namespace| board.watch(client, kind, namespace))).await;
         let parts: Vec<Watched<T>> = each.into_iter().map(values).collect();
         let read = self.namespaces.iter().zip(&parts).filter(|(_, part)| part.shown().is_some());

@@ -95,6 +95,7 @@ fn state(kind: Kind, object: &Object) -> StateText {
     };
     let status = &object.to_json()["status"];
     let counts = format!("{ready} of {wanted} ready");
+
     match (
         Sleeping::of(status).map(|sleeping| sleeping.state),
         ROLLING_KINDS.contains(&kind).then(|| progress::of(object)),
@@ -120,6 +121,7 @@ fn pod_counts(kind: Kind, object: &Object) -> Option<(i64, i64)> {
             Some((status.ready_replicas, spec.replicas))
         }};
     }
+
     match kind {
         Kind::Deployment => replicas!(Deployment),
         Kind::StatefulSet => replicas!(StatefulSet),
@@ -202,6 +204,7 @@ mod tests {
         let pods =
             |up, new| json!({"replicas": 2, "readyReplicas": up, "availableReplicas": up, "updatedReplicas": new});
         let late = json!([{"type": "Progressing", "reason": "ProgressDeadlineExceeded"}]);
+
         for (kind, status, health, text) in [
             (Kind::Deployment, pods(2, 2), Health::Good, "2 of 2 ready"),
             (Kind::Deployment, pods(2, 1), Health::Changing, "2 of 2 ready, rolling out"),

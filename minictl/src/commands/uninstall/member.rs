@@ -54,6 +54,7 @@ impl Departure {
         if !options.has_embedded_store() || !login.exists() {
             return Ok(Departure::Nothing);
         }
+
         let Some(urls) = PeerUrls::read(&options, &dir) else { return Ok(Departure::LastServer) };
         let own_server = join::own_server(&login)?;
         let clients = |addresses: Vec<String>| -> Result<Vec<Client>, CliError> {
@@ -61,6 +62,7 @@ impl Departure {
         };
         let mut asked =
             clients(urls.others.iter().filter_map(|url| members::server_address(url, &own_server)).collect())?;
+
         // The own server comes last, because it does not learn of changes while it is cut off.
         asked.push(own_server.clone());
         let answers = join_all(asked.iter().map(Client::store_status)).await;
@@ -71,16 +73,19 @@ impl Departure {
             let message = "no API server answers, so it is not known whether the cluster can do without this one";
             return Err(CliError::usage(message, REMEDY));
         };
+
         let Some(own) = all.iter().find(|member| member.peer_urls.contains(&urls.own)) else {
             return Ok(Departure::Nothing);
         };
         if members::other_voters(&all, own).is_empty() {
             return Ok(Departure::LastServer);
         }
+
         members::check_absence(&all, own, absence).map_err(|why| CliError::usage(why, REMEDY))?;
         if absence == Absence::Stays {
             return Ok(Departure::Nothing);
         }
+
         let servers = clients(members::staying_servers(&all, own, &own_server))?;
         Ok(Departure::Remove { member: Box::new(own.clone()), servers })
     }

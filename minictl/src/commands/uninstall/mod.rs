@@ -58,6 +58,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
         }
         planned => planned?,
     };
+
     let agent_options = OptionsFile::read(Service::Agent)?;
     if !options.keep_data {
         warn_of_losses(&departure, &agent_options);
@@ -69,23 +70,27 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
         Err(error) if options.force => print_warning!("{}", error.sentence()),
         performed => performed?,
     }
+
     let node = agent_options.get("MINIPOD_NODE_NAME").filter(|_| node_login(&agent_options).exists());
     Service::ALL.into_iter().filter(|service| service.is_installed()).try_for_each(Service::stop)?;
     local::remove_all(options.keep_data)?;
     let programs = bin_dir(None)?;
     let (agent, arguments) = local::find_daemon(&programs, "minipod-nodeagent")?;
+
     // The mounts end first, so that no removal walks into them. A pod keeps its own mount until it is killed.
     let claim_disks = agent_options.agent_data_dir().join(local::CLAIM_DISKS);
     let mounts = local::unmount(std::slice::from_ref(&claim_disks));
     if !mounts.is_empty() {
         return Err(local::LocalError::Remains(mounts.join("\n")).into());
     }
+
     let mut reset = Command::new(agent);
     reset.args(arguments).args(agent_options.flags());
     local::run(reset.arg(if options.keep_data { "--reset=pods" } else { "--reset=all" }), "remove the pods")?;
     for device in local::attached_claim_disks(&claim_disks) {
         print_warning!("the {device} stays until its last user ends");
     }
+
     if !options.keep_data {
         remove_dir(&claim_disks)?;
 
@@ -104,6 +109,7 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
         }
         [DATA_DIR, options::DIR].into_iter().try_for_each(|dir| remove_dir(Path::new(dir)))?;
     }
+
     print(if options.keep_data { "services and pods are removed\n" } else { "services, pods and data are removed\n" })?;
     if let Some(node) = node.filter(|_| !options.keep_data && !matches!(departure, Departure::LastServer)) {
         print_stderr!("if the cluster still lists this node: minictl node remove {}", text::line(&node));
@@ -116,6 +122,7 @@ fn warn_of_losses(departure: &Departure, agent_options: &OptionsFile) {
     if matches!(departure, Departure::LastServer) {
         print_warning!("this machine has the only API server, and its store is the whole cluster");
     }
+
     let dir = agent_options.agent_data_dir().join("claims");
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut claims: Vec<String> = entries.filter_map(|entry| claim_of(entry.file_name().to_str()?)).collect();
@@ -143,6 +150,7 @@ fn ask(options: &UninstallArgs, departure: &Departure) -> Result<(), CliError> {
     if !std::io::stdin().is_terminal() {
         return Err(CliError::usage("nothing was removed, because minictl cannot ask you", "add --yes"));
     }
+
     if confirm("Go on? [y/N]") { Ok(()) } else { Err(CliError::usage("nothing was removed", "answer y to go on")) }
 }
 
@@ -174,5 +182,6 @@ fn remove_programs(programs: &Path, keeps_data: bool) -> Result<(), CliError> {
     } else {
         return print(&format!("the programs in {} stay, because no package has brought them\n", programs.display()));
     }
+
     print("the programs are removed\n")
 }

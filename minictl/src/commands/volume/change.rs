@@ -46,18 +46,22 @@ pub async fn move_claim(connection: &Connection, options: &MoveArgs) -> Result<(
     if options.cancel {
         return cancel(connection, name).await;
     }
+
     let node = options.node.as_deref().map(|word| targets::name_of(Kind::Node, word)).transpose()?;
     if let Some(node) = node {
         operations::check_node(connection, node).await?;
     }
+
     let Some(present) = claim.node() else {
         let message = format!("persistentvolumeclaim {name:?} has no node and no data yet");
         return Err(CliError::failed(message, "it gets the node of the first pod that uses it"));
     };
+
     if claim.is_lost() {
         let hint = format!("see the ways out: minictl why pvc/{name} -n {}", claim.namespace());
         return Err(CliError::failed(claims::lost(name, present), hint));
     }
+
     let spec = MoveSpec { claim: name.to_owned(), node: node.unwrap_or_default().to_owned(), promote: false };
     print_escaped(&outcome(name, &perform(connection, &spec, options.timeout).await?))
 }
@@ -68,6 +72,7 @@ fn outcome(claim: &str, status: &Progress) -> String {
     if from_node == to_node || from_node.is_empty() {
         return format!("claim {claim} is on node {to_node} already\n");
     }
+
     let others: Vec<&str> = status.claims.iter().map(String::as_str).filter(|name| *name != claim).collect();
     let others = if others.is_empty() { String::new() } else { format!(", together with {}", others.join(", ")) };
     let pause = match status.pause_milliseconds {
@@ -108,6 +113,7 @@ async fn perform(connection: &Connection, spec: &MoveSpec, timeout: Duration) ->
     if spec.promote && !running.spec.promote {
         running = promote_beside_move(connection, spec).await?;
     }
+
     if !fulfils(&running, spec) {
         let name = &running.metadata.name;
         let aim = match &running.spec {
@@ -119,6 +125,7 @@ async fn perform(connection: &Connection, spec: &MoveSpec, timeout: Duration) ->
         let cancel = format!("minictl volume move {} --cancel -n {}", running.spec.claim, connection.namespace);
         return Err(CliError::failed(message, format!("wait for its end, or stop it: {cancel}")));
     }
+
     Ok(operations::progress(&operations::follow(connection, Kind::VolumeMove, &running.metadata, limit).await?))
 }
 
@@ -145,6 +152,7 @@ async fn cancel(connection: &Connection, claim: &str) -> Result<(), CliError> {
     if moves.is_empty() {
         return print(&format!("claim {claim} has no running move\n"));
     }
+
     for running in moves {
         if running.status.phase == Phase::Starting {
             let Progress { from_node, to_node, .. } = running.status;
@@ -155,5 +163,6 @@ async fn cancel(connection: &Connection, claim: &str) -> Result<(), CliError> {
         operations::delete(connection, Kind::VolumeMove, &running.metadata).await?;
         print_escaped(&format!("volumemove/{} cancelled\n", running.metadata.name))?;
     }
+
     Ok(())
 }

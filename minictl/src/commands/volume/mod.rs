@@ -69,6 +69,7 @@ async fn list(connection: &Connection, options: &ListArgs) -> Result<(), CliErro
         print_stderr!("no claims found");
         return Ok(());
     }
+
     let measured = measured.unwrap_or_else(|error| {
         print_warning!("the used bytes are left out: {error}");
         Vec::new()

@@ -52,6 +52,7 @@ async fn start(connection: &Connection, claim: &str) -> Result<ObjectMeta, CliEr
         // Finished requests count in a quota for a day.
         operations::delete(connection, Kind::VolumeRestore, &metadata).await?;
     }
+
     let claims = vec![RestoredClaim { name: claim.to_owned(), from: String::new() }];
     let meta = ObjectMeta { generate_name: "undo-".to_owned(), ..operations::named(namespace, "") };
     let object = new_object(Kind::VolumeRestore, &meta, &RestoreSpec { claims, undo: true, ..RestoreSpec::default() });

@@ -116,6 +116,7 @@ impl Page {
             self.field("Events", "<none>");
             return self.out;
         }
+
         let mut sorted: Vec<&Event> = events.iter().collect();
         sorted.sort_by_key(|event| columns::last_seen(event).map(|time| (time.seconds, time.nanos)));
         let mut table = Table::new(&["Type", "Reason", "Age", "From", "Message"]);
@@ -126,6 +127,7 @@ impl Page {
             let cells = [&event.r#type, &event.reason, &when, &columns::event_source(event), &event.message];
             table.row(cells.map(|cell| cell.trim_end().to_owned()));
         }
+
         self.within("Events", |page| page.table(&table));
         self.out
     }
@@ -158,6 +160,7 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
         let grace = pod.meta().deletion_grace_period_seconds.unwrap_or_default();
         page.field("Terminating", &format!("until {deleted} (grace period {grace} s)"));
     }
+
     page.field("Status", &summary(pod).status);
     page.field("Phase", pod.phase().as_str());
     page.field_if_set("Reason", &status.reason);
@@ -172,6 +175,7 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
     if let Ok(requests) = resources::pod_requests(spec) {
         page.field("Requests", &resources_line(&requests));
     }
+
     if spec.resources.is_some() {
         page.within("Shared by the containers", |page| {
             amounts(page, "", spec.resources.as_deref());
@@ -179,6 +183,7 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
             amounts(page, " in force", status.resources.as_deref().filter(|_| is_resizing));
         });
     }
+
     handovers(&mut page, pod);
     page.list("Init containers", &spec.init_containers, |page, init| init_container(page, pod, init, now));
     page.within("Containers", |page| containers(page, &spec.containers, &status.container_statuses, now));
@@ -186,6 +191,7 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
         let debug: Vec<Container> = spec.ephemeral_containers.iter().map(|debug| debug.as_container()).collect();
         page.within("Debug containers", |page| containers(page, &debug, &status.ephemeral_container_statuses, now));
     }
+
     page.conditions(&status.conditions, pod_condition, now);
     page.list("Volumes", &spec.volumes, |page, source| page.field(&source.name, &volume(source)));
     page.map("Node selector", &spec.node_selector);
@@ -231,6 +237,7 @@ fn one_container(page: &mut Page, container: &Container, status: Option<&Contain
         page.field_if_set("Image ID", &status.image_id);
         page.field_if_set("Container ID", &status.container_id);
     }
+
     page.field_if_set("Command", &container.command.join(" "));
     page.field_if_set("Args", &container.args.join(" "));
     page.field_if_set("Ports", &container.ports.iter().map(port).collect::<Vec<String>>().join(", "));
@@ -242,12 +249,14 @@ fn one_container(page: &mut Page, container: &Container, status: Option<&Contain
         page.field("Ready", if status.ready { "True" } else { "False" });
         page.field("Restarts", &status.restart_count.to_string());
     }
+
     amounts(page, "", container.resources.as_ref());
     // During a resize, the resources that the container really has can differ from its spec. Only then are both shown.
     let in_force = status.and_then(|status| status.resources.as_ref());
     if in_force.is_some_and(|in_force| *in_force != container.resources.clone().unwrap_or_default()) {
         amounts(page, " in force", in_force);
     }
+
     for (name, is) in [
         ("Liveness", &container.liveness_probe),
         ("Readiness", &container.readiness_probe),
@@ -257,6 +266,7 @@ fn one_container(page: &mut Page, container: &Container, status: Option<&Contain
             page.field(name, &probe(is));
         }
     }
+
     let sources = Vec::from_iter(container.env_from.iter().map(environment_from));
     page.list("Environment from", &sources, |page, (name, what)| page.field(name, what));
     page.list("Environment", &container.env, |page, variable| page.field(&variable.name, &environment(variable)));
@@ -313,11 +323,13 @@ pub fn node(node: &Node, survey: &Survey<'_>, pods: &[Pod], events: &[Event], no
     for address in &node.status().addresses {
         page.field(&address.r#type, &address.address);
     }
+
     if let Some(info) = &node.status().node_info {
         page.field("OS image", &info.os_image);
         page.field("Kernel", &format!("{} {}", info.kernel_version, info.architecture));
         page.field("Agent", &info.kubelet_version);
     }
+
     page.field_if_set("Network", &network::status::summary(node).unwrap_or_default());
     page.list("Paths", &network::shortened(survey.remarks_on(node)), |page, remark| page.line(&remark.text));
     page.conditions(&node.status().conditions, node_condition, now);
@@ -335,6 +347,7 @@ fn node_resources(page: &mut Page, node: &Node, pods: &[Pod]) {
             used = sum;
         }
     }
+
     let mut table = Table::new(&["Resource", "Capacity", "Allocatable", "Requested"]);
     for (name, allocatable) in &node.status().allocatable {
         let capacity = node.status().capacity.get(name).cloned().unwrap_or_default();
@@ -344,6 +357,7 @@ fn node_resources(page: &mut Page, node: &Node, pods: &[Pod]) {
         };
         table.row([name.clone(), capacity, allocatable.clone(), requested]);
     }
+
     page.within("Resources", |page| page.table(&table));
 }
 
@@ -351,6 +365,7 @@ fn node_pods(page: &mut Page, pods: &[Pod], now: Time) {
     if pods.is_empty() {
         return page.field("Pods", "<none>");
     }
+
     let mut table = Table::new(&["Namespace", "Name", "Status", "Requests", "Age"]);
     for pod in pods {
         let requests =
@@ -358,6 +373,7 @@ fn node_pods(page: &mut Page, pods: &[Pod], now: Time) {
         let age = age::since(pod.meta().creation_timestamp, now);
         table.row([pod.namespace().to_owned(), pod.name().to_owned(), summary(pod).status, requests, age]);
     }
+
     page.within("Pods", |page| page.table(&table));
 }
 
@@ -371,6 +387,7 @@ pub fn budget(budget: &PodDisruptionBudget, events: &[Event], now: Time) -> Stri
             page.field(name, &amount.to_string());
         }
     }
+
     page.field("Selector", &columns::budget_selector(budget));
     let policy = &spec.unhealthy_pod_eviction_policy;
     page.field("Unhealthy pods", if policy.is_empty() { "IfHealthyBudget" } else { policy });
@@ -398,10 +415,12 @@ pub fn claim(
         None if !claim.is_directory() => page.field("Class", claim.class()),
         None => page.field("Node", claim.node().unwrap_or("<none>: that of the first pod that uses it")),
     }
+
     page.field_if_set("Volume", claim.volume_name());
     if claim.node().is_some() {
         page.field("Directory", &super::why_placement::directory(claim));
     }
+
     page.field("Size", &claim.capacity().unwrap_or_default());
     super::claim_data::facts(claim, measured, now).iter().for_each(|(title, fact)| page.field(title, fact));
     page.field("Access modes", &claim.spec.as_ref().map(|spec| spec.access_modes.join(", ")).unwrap_or_default());
@@ -421,13 +440,16 @@ pub fn other(object: &Object, events: &[Event], now: Time) -> String {
         });
         return page.end(events, now);
     }
+
     if object.as_document().and_then(|document| roles::add(&mut page, document)).is_some() {
         return page.end(events, now);
     }
+
     let mut bare = object.clone();
     if let Some(meta) = bare.meta_mut() {
         *meta = ObjectMeta::default();
     }
+
     // `to_yaml` escapes control characters itself.
     for line in minipod_proto::manifest::to_yaml(&bare).lines().filter(|line| !line.starts_with("metadata:")) {
         page.line(line);
@@ -452,6 +474,7 @@ mod tests {
             let now = Time::from_unix(1_790_000_000, 0);
             let mut pods = Vec::new();
             let mut events = Vec::new();
+
             for object in &objects {
                 match &object.kind {
                     Some(object::Kind::Pod(pod)) => pods.push(pod.clone()),
@@ -459,6 +482,7 @@ mod tests {
                     _ => {}
                 }
             }
+
             let found = match &objects[0].kind {
                 Some(object::Kind::Pod(one)) => pod(one, &events, now),
                 Some(object::Kind::Node(one)) => node(one, &Survey::default(), &pods, &events, now),
@@ -469,6 +493,7 @@ mod tests {
             assert_eq!(found.trim_end(), expected.trim_end());
             checked += 1;
         }
+
         assert_eq!(checked, 5);
     }
 }

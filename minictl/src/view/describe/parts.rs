@@ -17,6 +17,7 @@ pub fn environment(variable: &EnvVar) -> String {
     if let Some(key) = &source.file_key_ref {
         return format!("<key {} of {} in volume {}>", key.key, key.path, key.volume_name);
     }
+
     source.secret_key_ref.as_ref().map_or_else(String::new, |key| format!("<key {} of Secret {}>", key.key, key.name))
 }
 
@@ -27,6 +28,7 @@ pub fn volume(volume: &Volume) -> String {
         let limit = if empty.size_limit.is_empty() { String::new() } else { format!(", at most {}", empty.size_limit) };
         return format!("emptyDir{medium}{limit}");
     }
+
     if let Some(path) = &volume.host_path {
         return format!("hostPath {}", path.path);
     }
@@ -52,6 +54,7 @@ pub fn volume(volume: &Volume) -> String {
     if let Some(csi) = &volume.csi {
         return format!("CSI driver {}", csi.driver);
     }
+
     if volume.projected.is_some() { "projected" } else { "downward API" }.to_owned()
 }
 
@@ -117,5 +120,6 @@ pub fn toleration(toleration: &Toleration) -> String {
     if let Some(seconds) = toleration.toleration_seconds {
         text += &format!(" for {seconds}s");
     }
+
     text
 }

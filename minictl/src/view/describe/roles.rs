@@ -24,6 +24,7 @@ fn role(page: &mut Page, role: ClusterRole) {
     for selector in selectors.filter_map(|selector| LabelSelector::from_message(selector).ok()) {
         page.field("Collects", &selector.to_string());
     }
+
     let mut table = Table::new(&["Resource", "Names", "Verbs"]);
     for rule in &role.rules {
         let names = if rule.resource_names.is_empty() { "<all>".to_owned() } else { rule.resource_names.join(",") };
@@ -31,6 +32,7 @@ fn role(page: &mut Page, role: ClusterRole) {
             table.row([target, names.clone(), rule.verbs.join(",")]);
         }
     }
+
     page.within("Rules", |page| page.table(&table));
 }
 

@@ -16,6 +16,7 @@ pub fn sidecar(sidecar: &Sidecar, events: &[Event], now: Time) -> String {
         let namespaces = labels(spec.namespace_selector.as_ref());
         page.field("Namespaces", namespaces.as_deref().unwrap_or("<all except kube-system>"));
     }
+
     page.field("Attach", &format!("{:?}", spec.attach));
     page.field("Hand-over", &format!("{:?}", spec.handover));
     page.within("Rollout", |page| {
@@ -59,11 +60,13 @@ fn release(page: &mut Page, status: &Status, now: Time) {
     if let Some(image) = status.find(status.revision).and_then(|revision| revision.image.as_ref()) {
         page.field("Image ID", if image.digest.is_empty() { &image.id } else { &image.digest });
     }
+
     page.field("Selected pods", &status.selected_pods.to_string());
     page.field("Progress", &counts(status));
     if let Some(end) = status.watch_until {
         page.field("Watched until", &end.to_string());
     }
+
     if !status.problems.is_empty() {
         let mut table = Table::new(&["Pod", "Reason", "Message"]);
         for problem in &status.problems {
@@ -71,6 +74,7 @@ fn release(page: &mut Page, status: &Status, now: Time) {
         }
         page.within("Problems", |page| page.table(&table));
     }
+
     page.conditions(&status.conditions, object_condition, now);
     page.within("Revisions", |page| {
         page.table(&history(status, now));

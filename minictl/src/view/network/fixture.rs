@@ -19,12 +19,14 @@ fn node(notation: &str) -> Node {
     node.meta_mut().name = words.next().expect("a name").to_owned();
     let stage = words.next().expect("a stage");
     node.status_mut().declared_features.extend((stage != "old").then(|| features::ENCRYPTION.to_owned()));
+
     let stage = EncryptionStage::ALL.into_iter().find(|known| known.name() == stage);
     let mut network = NodeNetwork { port: DEFAULT_PORT.into(), ..NodeNetwork::default() };
     network.set_stage(stage.unwrap_or_default());
     if stage > Some(EncryptionStage::Off) {
         network.implementation = "kernel".to_owned();
     }
+
     let mut ready = "True";
     let mut is_cut_off = "False";
     let mut address = "192.0.2.1";
@@ -43,6 +45,7 @@ fn node(notation: &str) -> Node {
             _ => network.paths.push(path(word)),
         }
     }
+
     let status = node.status_mut();
     status.set_condition("Ready", ready, "", "", Time::default());
     status.set_condition(NETWORK_UNAVAILABLE, is_cut_off, "", "", Time::default());

@@ -75,6 +75,7 @@ impl<'a> Survey<'a> {
                 survey.present.insert(node.name(), node);
             }
         }
+
         survey
     }
 
@@ -98,10 +99,12 @@ impl<'a> Survey<'a> {
         if is_absent(node) {
             return Vec::new();
         }
+
         let mut remarks = Survey::new([node]).problems();
         if needs_encryption(node) {
             remarks.extend(self.needs_of_encryption(&[node.name()]));
         }
+
         remarks.extend(self.paths_of(node));
         remarks.sort_by_key(|remark| remark.weight);
         remarks
@@ -117,6 +120,7 @@ impl<'a> Survey<'a> {
                 groups.entry((weight, problem)).or_default().push(name);
             }
         }
+
         let mut remarks = Vec::new();
         for ((weight, problem), names) in groups {
             let text = format!("{} cannot encrypt: {problem}", listed(&names));
@@ -137,6 +141,7 @@ impl<'a> Survey<'a> {
             );
             return Some(Remark::new(Weight::Risk, text));
         }
+
         let plain = in_stage(EncryptionStage::Off);
         let old = self.names(|node| !node.can_encrypt());
         if in_stage(EncryptionStage::On).is_empty() {
@@ -144,6 +149,7 @@ impl<'a> Survey<'a> {
             let text = format!("packets between the nodes are not encrypted: {first}run `minictl network encrypt`");
             return (self.count > 1 && !plain.is_empty()).then(|| Remark::new(Weight::Note, text));
         }
+
         (!old.is_empty()).then(|| Remark::new(Weight::Fault, old_agents(&old)))
     }
 

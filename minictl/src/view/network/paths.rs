@@ -95,6 +95,7 @@ impl Survey<'_> {
                 *worst = shape.min(*worst);
             }
         }
+
         pairs.retain(|_, shape| is_wanted(*shape));
         let mut counts: BTreeMap<(&str, Shape<'_>), usize> = BTreeMap::new();
         for (&ends, &shape) in &pairs {
@@ -102,12 +103,14 @@ impl Survey<'_> {
                 *counts.entry((end, shape)).or_default() += 1;
             }
         }
+
         let mut by_node: BTreeMap<&str, Vec<(&str, Shape<'_>)>> = BTreeMap::new();
         for ([first, second], shape) in pairs {
             let ranks = [first, second].map(|end| (counts[&(end, shape)], is_behind_nat(self.present[end])));
             let (name, other) = if ranks[0] >= ranks[1] { (first, second) } else { (second, first) };
             by_node.entry(name).or_default().push((other, shape));
         }
+
         by_node.into_iter().flat_map(|(name, paths)| self.sentences(self.present[name], paths)).collect()
     }
 
@@ -119,6 +122,7 @@ impl Survey<'_> {
             let cause = is_indirect.then(|| self.cause(node, self.present.get(other).copied()));
             groups.entry((shape, cause)).or_default().push(other);
         }
+
         let mut remarks = Vec::new();
         for ((shape, cause), others) in groups {
             let name = node.name();
@@ -132,6 +136,7 @@ impl Survey<'_> {
                     "node {name} sends packets of at most {bytes} bytes to {ends}: a link on the way has a small MTU"
                 ),
             };
+
             let weight = match (shape, cause) {
                 (Shape::Broken, _) if node.encryption_stage().sends_encrypted() => Weight::Fault,
                 (Shape::Broken, _) | (Shape::Relayed(_), Some(Cause::ClosedPort)) => Weight::Risk,
@@ -139,6 +144,7 @@ impl Survey<'_> {
             };
             remarks.push(Remark { weight, id: format!("{name} {shape:?} {cause:?}"), text });
         }
+
         remarks
     }
 
@@ -168,6 +174,7 @@ impl Survey<'_> {
         if !is_broken {
             return reason.to_owned();
         }
+
         let relays = self.present.values().copied().filter(|relay| is_relay(relay) && !is_behind_nat(relay));
         let relays = relays.filter(|relay| relay.name() != node.name() && !others.contains(&relay.name()));
         let ports = ports(relays);
@@ -207,6 +214,7 @@ fn ports<'n>(nodes: impl Iterator<Item = &'n Node>) -> String {
     for node in nodes {
         by_port.entry(node.network().map_or(0, |network| network.port)).or_default().push(node.name());
     }
+
     let mut parts = Vec::new();
     for (port, mut names) in by_port.into_iter().take(MAX_NAMES) {
         names.sort_unstable();

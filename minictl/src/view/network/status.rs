@@ -20,6 +20,7 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
     let mut page = format!("encryption: {} ({meaning})\n", stage.name());
     let survey = Survey::new(nodes);
     let mut table = Table::new(&["NAME", "STAGE", "WIREGUARD", "PORT", "NAT", "RELAY", "PATHS"]);
+
     for node in nodes {
         let (implementation, port) = match node.network() {
             None => (if node.can_encrypt() { "<unknown>" } else { "<old agent>" }, "<none>".to_owned()),
@@ -31,9 +32,11 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
         let paths = paths_cell(&survey, node);
         table.row([node.name(), stage, implementation, &port, nat, relay, &paths].map(str::to_owned));
     }
+
     if !table.is_empty() {
         page += &table.render(true);
     }
+
     for remark in shortened(survey.remarks()) {
         let title = match remark.weight {
             Weight::Fault => "broken",
@@ -42,6 +45,7 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
         };
         page += &format!("{title}: {}\n", text::line(&remark.text));
     }
+
     page
 }
 
@@ -50,6 +54,7 @@ fn paths_cell(survey: &Survey<'_>, node: &Node) -> String {
     if is_absent(node) {
         return "<out of contact>".to_owned();
     }
+
     let mut counts = [("broken", 0), ("undecided", 0), ("relayed", 0), ("narrow", 0), ("more", 0)];
     for (_, shape) in survey.shapes(node) {
         let position = match shape {
@@ -60,6 +65,7 @@ fn paths_cell(survey: &Survey<'_>, node: &Node) -> String {
         };
         counts[position].1 += 1;
     }
+
     counts[4].1 = node.network().map_or(0, |network| network.more_paths);
     let parts: Vec<String> =
         counts.iter().filter(|(_, count)| *count > 0).map(|(word, count)| format!("{count} {word}")).collect();
@@ -78,10 +84,12 @@ pub fn summary(node: &Node) -> Option<String> {
     if !network.implementation.is_empty() {
         parts.push(format!("{} at UDP port {}", network.implementation, network.port));
     }
+
     parts.extend(network.is_behind_nat.then(|| "behind NAT".to_owned()));
     if !network.seen_address.is_empty() {
         parts.push(format!("seen as {}", network.seen_address));
     }
+
     parts.extend(is_relay(node).then(|| "may be a relay".to_owned()));
     Some(parts.join(", "))
 }

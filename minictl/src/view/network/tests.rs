@@ -16,6 +16,7 @@ fn each_trouble_has_its_cause_and_its_remedy() {
     let plain = "Note: packets between the nodes are not encrypted: run `minictl network encrypt`";
     let unfinished = "Risk: the change of the encryption is not finished on nodes a and b: if no command works on it, \
                       run `minictl network encrypt` or `minictl network decrypt`";
+
     for (cluster, want) in [
         ("a On; b On nat", String::new()),
         ("a Off", String::new()),

@@ -83,6 +83,7 @@ pub fn shortfall(sidecar: &Sidecar) -> Option<String> {
         _ if revision != stable_revision => "no pod has proved this revision yet".to_owned(),
         _ => return None,
     };
+
     let is_untried = updated_pods == 0 && sidecar.status.find(revision).is_some_and(|it| !it.released);
     let fact = if is_untried { format!("{fact}, so the release is untried") } else { fact };
     Some(format!("{fact}; see: minictl why {}", argument(sidecar)))
@@ -109,6 +110,7 @@ pub fn history(status: &Status, now: Time) -> Table {
             if revision.change_cause.is_empty() { "<none>".to_owned() } else { revision.change_cause.clone() },
         ]);
     }
+
     table
 }
 

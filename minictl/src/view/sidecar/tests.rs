@@ -139,6 +139,7 @@ fn why_groups_the_pods_by_their_reasons() {
         let problem = PodProblem { pod: format!("shop/p{index}"), reason: (*reason).into(), message: "why".into() };
         sidecar.status.problems.push(problem);
     }
+
     let expected = "\
 sidecar/logs: Progressing, 8 of 9 helpers are ready
   the state

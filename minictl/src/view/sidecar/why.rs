@@ -17,6 +17,7 @@ pub fn lines(sidecar: &Sidecar) -> Vec<String> {
     if !is_observed(sidecar) {
         return vec![format!("{name}: the controller has not seen the last change yet")];
     }
+
     let mut lines = vec![
         format!("{name}: {:?}, {} of {} helpers are ready", status.phase, status.ready_pods, status.pods),
         format!("  {}", status.message),
@@ -55,6 +56,7 @@ fn problems(status: &Status) -> Vec<String> {
     for problem in &status.problems {
         groups.entry(&problem.reason).or_default().push(problem);
     }
+
     let mut lines = Vec::new();
     let mut unlisted = status.waiting_pods + status.skipped_pods;
     for (reason, pods) in groups {
@@ -69,6 +71,7 @@ fn problems(status: &Status) -> Vec<String> {
                 ("not ready", format!("minictl why {}", in_namespace(name, namespace)))
             }
         };
+
         lines.push(format!("  {effect} ({reason}):"));
         lines.extend(pods.iter().take(PODS).map(|problem| match problem.message.as_str() {
             "" => format!("    pod {}", problem.pod),
@@ -77,6 +80,7 @@ fn problems(status: &Status) -> Vec<String> {
         lines.extend((pods.len() > PODS).then(|| format!("    and {} more", pods.len() - PODS)));
         lines.push(format!("    next: {advice}"));
     }
+
     lines.extend((unlisted > 0).then(|| format!("  and {unlisted} more waiting or skipped")));
     lines
 }

@@ -48,6 +48,7 @@ pub fn canary<'a>(forward: &'a Forward, table: &Table, headers: &HeaderMap, toke
         }
         fastrand::u32(..canary.total.max(1)) < canary.weight
     };
+
     // A canary without a ready pod must not make a share of all requests fail.
     let can_serve = table.backend(&canary.backend).is_some_and(|it| !it.endpoints.is_empty() || it.wake.is_some());
     let is_chosen = asked_for(canary, headers).unwrap_or_else(|| can_serve && by_weight());
@@ -61,6 +62,7 @@ fn asked_for(canary: &Canary, headers: &HeaderMap) -> Option<bool> {
         b"never" => Some(false),
         _ => None,
     };
+
     let header = canary.header.as_ref().and_then(|name| headers.get(name));
     let by_header = header.and_then(|value| match &canary.header_value {
         Some(wanted) => (value == wanted).then_some(true),
@@ -76,6 +78,7 @@ pub fn hashed(endpoints: &[Endpoint], parts: &[RequestPart], values: &Values<'_>
         let mut pairs = values.uri.query()?.split('&').filter_map(|pair| pair.split_once('='));
         pairs.find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_bytes())
     };
+
     let mut hash = Context::new(&SHA256);
     for part in parts {
         match part {
@@ -85,6 +88,7 @@ pub fn hashed(endpoints: &[Endpoint], parts: &[RequestPart], values: &Values<'_>
             RequestPart::Cookie(name) => hash.update(cookies::find(headers, name).unwrap_or_default()),
         }
     }
+
     let key = u64::from_be_bytes(*hash.finish().as_ref().first_chunk()?);
     // Both numbers are hashes. An odd factor keeps different tokens apart.
     endpoints.iter().map(|endpoint| endpoint.token).max_by_key(|token| token.wrapping_mul(key | 1))
@@ -106,10 +110,12 @@ pub fn endpoint(
     if let Some(endpoint) = stuck.filter(is_good).or(next.filter(is_good)) {
         return Some(*endpoint);
     }
+
     let mut others: Vec<&Endpoint> = endpoints.iter().filter(is_good).collect();
     if others.is_empty() {
         others.extend(endpoints.iter().filter(is_left));
     }
+
     // The others share the turns of a bad endpoint. Its neighbour alone would get twice its load.
     Some(*others[(turn / endpoints.len()).checked_rem(others.len())?])
 }

@@ -90,6 +90,7 @@ impl Download {
             self.has_ended = frame.as_ref().is_none_or(|frame| frame.as_ref().is_ok_and(Frame::is_trailers));
             return Poll::Ready(frame.map(|frame| frame.map_err(BodyError::from)));
         }
+
         let since = *self.waiting_since.get_or_insert_with(Instant::now);
         let since = self.upload.as_ref().map_or(since, |upload| since.max(upload.phase().1));
         ready!(self.alarm.poll(since + self.silence, cx));

@@ -124,6 +124,7 @@ impl Exchange<'_> {
         let turn = backend.turn.fetch_add(1, Ordering::Relaxed);
         let mut failed = Vec::new();
         let mut needs_new_link = false;
+
         // A request that makes its endpoint crash must not get to all of them.
         let mut may_lose_new_link = true;
         for attempt in 0..ATTEMPTS {
@@ -131,9 +132,11 @@ impl Exchange<'_> {
             let Some(endpoint) = choice::endpoint(&backend.endpoints, turn, self.token, &failed, is_avoided) else {
                 break;
             };
+
             if attempt > 0 {
                 self.stats.count_retry();
             }
+
             let key = (endpoint.address, self.protocol);
             let kept = if needs_new_link { None } else { self.pools.take(key) };
             let is_new = kept.is_none();
@@ -151,6 +154,7 @@ impl Exchange<'_> {
                     continue;
                 }
             };
+
             let is_repeatable = self.upload.is_none() && self.method.is_idempotent();
             refusal = bad_gateway(NO_ANSWER);
             match self.attempt(&mut link, endpoint.address).await {
@@ -160,15 +164,18 @@ impl Exchange<'_> {
                 Err(Failure::Closed) if is_repeatable && (!is_new || std::mem::take(&mut may_lose_new_link)) => {}
                 Err(Failure::Unprocessed | Failure::Closed) => break,
             }
+
             if let Link::Http2(link) = link {
                 link.max_streams.set(0);
             }
+
             // The other kept connections are probably closed too.
             needs_new_link = true;
             if is_new {
                 failed.push(endpoint.address);
             }
         }
+
         Err(refusal)
     }
 
@@ -202,12 +209,14 @@ impl Exchange<'_> {
     fn request(&mut self, endpoint: SocketAddr) -> Result<Request<Outgoing>, http::Error> {
         let mut request = Request::new(self.upload.as_ref().map(Upload::start).unwrap_or_default());
         *request.method_mut() = self.method.clone();
+
         // hyper uses the map again for later heads. The original has room for those, and the copy has none.
         let mut headers = self.headers.clone();
         std::mem::swap(&mut headers, self.headers);
         if headers.get(header::HOST).is_none_or(HeaderValue::is_empty) {
             headers.insert(header::HOST, endpoint.to_string().try_into()?);
         }
+
         *request.uri_mut() = match self.protocol {
             Protocol::Http | Protocol::Https => self.path.clone().into(),
             Protocol::H2c | Protocol::H2 => {
@@ -221,6 +230,7 @@ impl Exchange<'_> {
         if let Some(interim) = self.interim {
             interim.listen(&mut request);
         }
+
         Ok(request)
     }
 
@@ -254,6 +264,7 @@ impl Exchange<'_> {
             if let Poll::Ready(result) = poll(cx) {
                 return Poll::Ready(Ok(result));
             }
+
             let (phase, since) = self.upload.as_ref().map_or((Phase::Sent, start), Upload::phase);
             let (limit, status, reason) = match phase {
                 Phase::Client => {
@@ -262,12 +273,14 @@ impl Exchange<'_> {
                 Phase::Backend => (times.send, StatusCode::GATEWAY_TIMEOUT, "the endpoint does not take the request"),
                 _ => (times.read, StatusCode::GATEWAY_TIMEOUT, "the endpoint has not answered in time"),
             };
+
             let deadline = since + limit;
             // With HTTP/2 another task moves the body, and the next phase may have a shorter limit.
             let next_look = match phase {
                 Phase::Sent => deadline,
                 _ => deadline.min(Instant::now() + times.read.min(times.send).min(times.client)),
             };
+
             if alarm.poll(next_look, cx).is_ready() {
                 if next_look == deadline {
                     return Poll::Ready(Err(Refusal::new(status, reason)));
@@ -282,6 +295,7 @@ impl Exchange<'_> {
     fn failure(&self, failed: &TrySendError<Request<Outgoing>>) -> Failure {
         let error = failed.error();
         let h2 = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
+
         // RFC 9113, section 8.7. h2 gives the error of an orderly GOAWAY only to the streams after its last one.
         let is_refused = h2.filter(|h2| h2.is_remote()).is_some_and(|h2| {
             h2.reason() == Some(if h2.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })

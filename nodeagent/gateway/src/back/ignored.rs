@@ -53,6 +53,7 @@ pub async fn run(
             result => return result,
         }
     }
+
     exchange.run().await
 }
 
@@ -80,11 +81,13 @@ pub async fn connect(
                 Err(error) if error.kind() == ErrorKind::ConnectionRefused => {}
                 Err(error) => failures.push(error),
             }
+
             // A frozen pod whose node does not answer could not wake.
             if let Some(error) = failures.get(ATTEMPTS.min(endpoints.len()) - 1) {
                 return Err(not_connected(error));
             }
         }
+
         if endpoints.is_empty() {
             let down = Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "the Service has no ready endpoint");
             return Err(if ignored.is_asleep { asleep(only_reads) } else { down });
@@ -118,5 +121,6 @@ async fn connect_to(endpoint: SocketAddr) -> io::Result<TcpStream> {
             result => return result,
         }
     }
+
     Err(ErrorKind::AddrInUse.into())
 }

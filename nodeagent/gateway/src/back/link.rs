@@ -76,6 +76,7 @@ impl Http1 {
             let mut relay = lock(&self.relay.0);
             if relay.is_due { cx.waker().wake_by_ref() } else { relay.task = Some(cx.waker().clone()) }
         }
+
         poll
     }
 
@@ -140,6 +141,7 @@ pub async fn open(
         Protocol::Https => Box::new(tls.http1.connect(address.ip().into(), stream).await?),
         Protocol::H2 => Box::new(tls.http2.connect(address.ip().into(), stream).await?),
     };
+
     if matches!(protocol, Protocol::Http | Protocol::Https) {
         let mut builder = http1::Builder::new();
         // One buffer for the head and the body allows `send`, which takes the kernel less time than `writev`.
@@ -151,6 +153,7 @@ pub async fn open(
         let link = Http1 { sender, connection: Some(connection), rest: None, alarm: Alarm::default(), relay, waker };
         return Ok(Link::Http1(Box::new(link)));
     }
+
     let mut builder = http2::Builder::new(ThisThread);
     // The connection's window has room for all streams, so that a slow client cannot stop the answers of others.
     builder
@@ -158,6 +161,7 @@ pub async fn open(
         .initial_connection_window_size(H2_WINDOW * H2_STREAMS as u32)
         .max_header_list_size(u32::try_from(head_bytes).unwrap_or(u32::MAX))
         .max_send_buf_size(BUFFER_BYTES);
+
     let (sender, mut connection) = builder.handshake(TokioIo::new(socket)).await.map_err(io::Error::other)?;
     let max_streams = Rc::new(Cell::new(H2_STREAMS));
     let link = Http2 { sender, used_at: Cell::new(Instant::now()), max_streams: Rc::clone(&max_streams) };

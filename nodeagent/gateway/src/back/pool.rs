@@ -119,6 +119,7 @@ impl Pools {
             Ok(Link::Http1(_)) => {}
             Err(_) => self.avoid(key.0),
         }
+
         result
     }
 
@@ -142,6 +143,7 @@ impl Pools {
                 pool.retain(|link| self.is_usable(link));
                 !pool.is_empty()
             });
+
             let mut pools = self.http1.borrow_mut();
             pools.retain(|_, pool| {
                 pool.retain_mut(|idle| {

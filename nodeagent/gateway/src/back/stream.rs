@@ -19,6 +19,7 @@ pub async fn connect(pools: &Pools, backend: Option<&Backend>) -> Result<(TcpStr
     let turn = backend.turn.fetch_add(1, Ordering::Relaxed);
     let attempts = ATTEMPTS.min(backend.endpoints.len());
     let mut failed = Vec::new();
+
     while failed.len() < attempts
         && let Some(endpoint) = choice::endpoint(&backend.endpoints, turn, None, &failed, |it| pools.is_avoided(it))
     {
@@ -31,8 +32,10 @@ pub async fn connect(pools: &Pools, backend: Option<&Backend>) -> Result<(TcpStr
             }
             Err(error) => refusal = not_connected(&error),
         }
+
         pools.avoid(endpoint.address);
         failed.push(endpoint.address);
     }
+
     Err(refusal)
 }

@@ -55,6 +55,7 @@ impl Upload {
         if incoming.has_ended() {
             return None;
         }
+
         Some(Upload(Rc::new(RefCell::new(State {
             length: incoming.length(),
             incoming,
@@ -150,6 +151,7 @@ impl Body for Outgoing {
         if state.attempt != this.attempt {
             return Poll::Ready(Some(Err("another endpoint gets the request".into())));
         }
+
         let data = match state.kept.as_ref().and_then(|kept| kept.get(this.frames)) {
             Some(kept) => Poll::Ready(Some(Ok(kept.clone()))),
             None => state.poll_data(cx),

@@ -32,6 +32,7 @@ pub async fn read(stream: &mut TcpStream) -> Option<Hello> {
         while !new.is_empty() {
             acceptor.read_tls(&mut new).ok().filter(|count| *count > 0)?;
         }
+
         match acceptor.accept() {
             Ok(None) => {}
             Ok(Some(accepted)) => return Some(Hello { accepted, bytes: bytes.freeze() }),
@@ -43,5 +44,6 @@ pub async fn read(stream: &mut TcpStream) -> Option<Hello> {
             }
         }
     }
+
     None
 }

@@ -68,6 +68,7 @@ impl Connection {
             .handshake(socket);
         let Some(Ok(mut connection)) = Box::pin(self.before_deadline(handshake)).await else { return };
         let mut has_said_goodbye = false;
+
         // The last accepted streams. They have their lines in the log, also if a client cuts its upload short.
         let mut accepted = VecDeque::new();
         poll_fn(|cx| {
@@ -78,6 +79,7 @@ impl Connection {
                 for _ in 0..unseen + usize::from(is_broken) {
                     shared.record_early(&self.client, [""; 3], &Refusal::bad(MALFORMED));
                 }
+
                 match next {
                     Poll::Ready(Some(Ok((request, reply)))) => {
                         accepted.push_front(reply.stream_id().as_u32());
@@ -91,13 +93,16 @@ impl Connection {
                         if is_due && (has_said_goodbye || self.client.blocked_since.get().is_some()) {
                             break;
                         }
+
                         // Some clients fail if GOAWAY comes before their first request.
                         let must_drain = self.worker.draining_since.get().is_some() && self.client.has_had_request();
                         if has_said_goodbye || !(is_due || must_drain) {
                             return Poll::Pending;
                         }
+
                         connection.graceful_shutdown();
                         has_said_goodbye = true;
+
                         // A request may be on its way. It gets the time of a head.
                         self.client.stage.set((Stage::Head, Instant::now()));
                     }

@@ -60,14 +60,17 @@ pub async fn serve(worker: Rc<Worker>, seat: Seat, stream: net::TcpStream, peer:
     if table.settings.foreign_addresses.contains(&local) {
         return;
     }
+
     let is_balancer = is_in(&table.settings.proxy_protocol, peer);
     drop(table);
     let client = Rc::new(Client::new(local, peer, entrance));
     let mut connection = Connection { worker, client, alarm: Alarm::default() };
+
     // Each stage has a box of its own, so a connection that sends nothing takes little memory.
     if connection.before_deadline(stream.readable()).await.is_none() {
         return;
     }
+
     let Some(start) = Box::pin(connection.open(stream, is_balancer)).await else { return };
     let client = Rc::clone(&connection.client);
     let socket = |watch| Watched::new(start.socket, start.unread, client, watch);
@@ -133,10 +136,12 @@ impl Connection {
         if self.client.is_tls {
             return self.open_tls(stream).await;
         }
+
         let mut first = BytesMut::with_capacity(1024);
         while first.len() < H2_START.len() && H2_START.starts_with(&first) {
             self.before_deadline(stream.read_buf(&mut first)).await?.ok().filter(|bytes| *bytes > 0)?;
         }
+
         let next = if first.starts_with(H2_START) { Next::Http2 } else { Next::Http1 };
         Some(Start { socket: Box::new(stream), next, unread: first.freeze() })
     }
@@ -145,18 +150,21 @@ impl Connection {
         let worker = Rc::clone(&self.worker);
         let client = Rc::clone(&self.client);
         let head_bytes = worker.shared.limits.head_bytes;
+
         // `poll_without_shutdown` needs a future that can move.
         let service = service_fn(move |request: Request<_>| {
             let (head, body) = request.into_parts();
             let open = OpenRequest::new(Rc::clone(&client));
             Box::pin(request::handle(Rc::clone(&worker), open, head, Source::Http1(body), interim.clone()))
         });
+
         let mut builder = http1::Builder::new();
         builder.header_read_timeout(None).max_header_size(head_bytes).max_buf_size(BUFFER_BYTES.max(head_bytes));
         let mut connection = builder.serve_connection(TokioIo::new(socket), service);
         let outcome = self.before_deadline(poll_fn(|cx| connection.poll_without_shutdown(cx))).await;
         let parts = connection.into_parts();
         let mut socket = parts.io.into_inner();
+
         match (outcome, self.client.tunnel.take()) {
             (None, _) => {}
             (Some(Ok(())), Some(tunnel)) => {
@@ -196,6 +204,7 @@ impl Connection {
             socket.flush().await?;
             io::copy_bidirectional(&mut socket, &mut tunnel.socket).await
         });
+
         let mut deadline = Instant::now() + silence;
         poll_fn(|cx| {
             if copy.as_mut().poll(cx).is_ready() {

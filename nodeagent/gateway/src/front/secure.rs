@@ -34,31 +34,37 @@ impl Connection {
         let message = accepted.client_hello();
         let host = message.server_name().map(|name| host_name(name).into_owned()).unwrap_or_default();
         self.client.server_name.get_or_init(|| host.clone());
+
         let is_own_challenge = tls::is_challenge(&message) && table.challenge(&host).is_some();
         let port = lookup::gateway_port(&table, &self.client, &host).filter(|_| !is_own_challenge);
         let Some((port, listener)) = port.and_then(|port| Some((port, port.listener(&host)?))) else {
             if self.client.port.is_some() {
                 return None;
             }
+
             let site = lookup::site_at_node(&table, &self.client, &host).filter(|_| !is_own_challenge);
             if let Some(route) = site.and_then(|site| site.passthrough_at(self.client.local)) {
                 let tunnel = self.connect(&table, Ok(route), &host).await?;
                 return Some(Start { socket: Box::new(stream), unread: bytes, next: Next::Tunnel(tunnel) });
             }
+
             let config = if site.is_some_and(|site| site.is_hidden_at(self.client.local)) {
                 shared.tls.of_listener(Arc::clone(&table.certificate(None)?.key), true)
             } else {
                 shared.tls.of_sites()
             };
+
             // A slow client must not keep an old table alive.
             drop(table);
             return self.begin_http(accepted, stream, config).await;
         };
+
         let route = || lookup::in_listener(&table, port, listener, &host, &Request::get("/")).map(|it| it.counted);
         if listener.mode == Mode::Passthrough {
             let tunnel = self.connect(&table, route(), &host).await?;
             return Some(Start { socket: Box::new(stream), unread: bytes, next: Next::Tunnel(tunnel) });
         }
+
         let key = lookup::certificate(&table, port, listener, &host, message.signature_schemes())?;
         let config = shared.tls.of_listener(key, listener.mode == Mode::Https);
         if listener.mode == Mode::Terminate {
@@ -66,6 +72,7 @@ impl Connection {
             let tunnel = self.connect(&table, route(), &host).await?;
             return Some(Start { socket: Box::new(stream), unread: Bytes::new(), next: Next::Tunnel(tunnel) });
         }
+
         self.client.listener.get_or_init(|| listener.name.clone());
         drop(table);
         self.begin_http(accepted, stream, config).await
@@ -100,16 +107,19 @@ impl Connection {
         if guards::check_ranges(&route.guards, self.client.peer)? {
             return Err(Refusal::new(StatusCode::FORBIDDEN, "the gateway cannot check a login inside of TLS"));
         }
+
         self.client.slot.set(shared.admit(route, self.client.peer)?);
         let Action::Forward(forward) = choice::action(&route.action).0 else {
             return Err(Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "the route has no valid backend"));
         };
+
         let name = &forward.backend;
         if ignored::is_ignored(table.backend(name), self.client.peer, "")
             && let Some((stream, endpoint)) = ignored::connect(&shared.table, name, false, &shared.limits).await?
         {
             return Ok((stream, endpoint.address));
         }
+
         let woken = wake::table_after(&shared.table, table, name).await?;
         stream::connect(&self.worker.pools, woken.as_deref().unwrap_or(table).backend(name)).await
     }

@@ -54,16 +54,19 @@ pub async fn serve(
         reply.poll_reset(cx).map(|_| None)
     })
     .await;
+
     drop(handling);
     if let Some(response) = response
         && let Err(error) = send(response, &mut reply, limits.stall).await
     {
         reply.send_reset(reason_of(&*error));
     }
+
     // The connection has a deadline again, or has had one reset too many.
     if !client.is_busy() || client.resets() > 0 {
         connection_task.wake();
     }
+
     let _ = unused.await;
     if !body.borrow().is_end_stream() {
         let discard = async { while let Some(Ok(_)) = poll_fn(|cx| poll_stream(&mut body.borrow_mut(), cx)).await {} };
@@ -84,10 +87,12 @@ async fn send(response: Response<Answer>, reply: &mut SendResponse<Bytes>, stall
     if let header::Entry::Vacant(date) = head.headers.entry(header::DATE) {
         date.insert(HeaderValue::try_from(httpdate::fmt_http_date(minipod_clock::now()))?);
     }
+
     let mut has_ended = answer.is_end_stream();
     if let Some(length) = answer.size_hint().exact().filter(|_| !has_ended) {
         head.headers.entry(header::CONTENT_LENGTH).or_insert_with(|| length.into());
     }
+
     let mut stream = reply.send_response(Response::from_parts(head, ()), has_ended)?;
     while !has_ended {
         let frame = poll_fn(|cx| match stream.poll_reset(cx) {
@@ -102,9 +107,11 @@ async fn send(response: Response<Answer>, reply: &mut SendResponse<Bytes>, stall
         if !data.is_empty() {
             wait_for_room(&mut stream, stall).await.ok_or_else(|| h2::Error::from(Reason::CANCEL))?;
         }
+
         has_ended = answer.is_end_stream();
         stream.send_data(data, has_ended)?;
     }
+
     Ok(())
 }
 

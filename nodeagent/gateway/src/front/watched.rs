@@ -79,6 +79,7 @@ impl Watched {
             }
             _ => {}
         }
+
         progress
     }
 
@@ -93,6 +94,7 @@ impl Watched {
                 }
             }
         }
+
         self.note(progress)
     }
 
@@ -120,6 +122,7 @@ impl AsyncRead for Watched {
             buffer.put_slice(&self.unread[..room]);
             self.unread.advance(room);
         }
+
         let Watched { client, watch, .. } = &mut *self;
         client.has_traffic.set(true);
         if let Watch::Http1 { head, .. } = watch
@@ -133,6 +136,7 @@ impl AsyncRead for Watched {
             head.extend_from_slice(&new[..new.len().min(KEPT_HEAD - head.len())]);
             client.scan.set(client.scan.get().after(new));
         }
+
         Poll::Ready(Ok(()))
     }
 }

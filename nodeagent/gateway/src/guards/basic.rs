@@ -39,6 +39,7 @@ impl Passwords {
         let credentials = headers.get(header::AUTHORIZATION).and_then(|value| hashes::credentials(value.as_bytes()));
         let (user, password) = credentials.ok_or_else(|| challenge(auth, "the route needs a name and a password"))?;
         let wrong = || challenge(auth, "the name or the password is wrong");
+
         // An unknown user also costs a hash, so that the time does not show which users exist.
         let own_hash = auth.users.get(&user);
         let hash = own_hash.or(auth.users.values().next()).ok_or_else(wrong)?.clone();
@@ -46,16 +47,19 @@ impl Passwords {
         for part in [&hash.len().to_be_bytes()[..], hash.as_bytes(), &password] {
             fingerprint.update(part);
         }
+
         let fingerprint = fingerprint.finish().as_ref().to_vec();
         let is_known = || own_hash.is_some() && lock(&self.known).contains(&fingerprint);
         if is_known() {
             return Ok(user);
         }
+
         let queue = self.join_queue(source)?;
         let _first = queue.lock().await;
         if is_known() {
             return Ok(user);
         }
+
         // The thread holds the locks, because it goes on when the client leaves.
         let turn = self.namespaces.of_namespace(source).lock_owned().await;
         let hashing = Arc::clone(&self.hashing).lock_owned().await;
@@ -66,10 +70,12 @@ impl Passwords {
         if !spawn_blocking(verify).await.unwrap_or(false) || own_hash.is_none() {
             return Err(wrong());
         }
+
         let mut known = lock(&self.known);
         if known.len() >= REMEMBERED {
             known.clear();
         }
+
         known.insert(fingerprint);
         Ok(user)
     }
@@ -109,6 +115,7 @@ mod tests {
             });
             tokio::task::yield_now().await;
         }
+
         drop(busy);
         // This waits behind all requests that have a turn, and then keeps the others out.
         let _busy = passwords.hashing.lock().await;

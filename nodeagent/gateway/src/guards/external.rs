@@ -39,11 +39,13 @@ impl Question<'_> {
         let names = names.ok_or_else(Refusal::misconfigured)?;
         let method =
             auth.method.as_deref().map_or(Ok(Method::GET), str::parse).map_err(|_| Refusal::misconfigured())?;
+
         // A login server may have rules for paths, so it gets the normal form.
         let normal = Values { uri: self.values.target.path_and_query(), ..self.values };
         let failed = || Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, "the external authentication has failed");
         let mut headers = headers(auth, &normal, head)?;
         headers.extend(self.proxy_login.map(|login| (header::PROXY_AUTHORIZATION, login)));
+
         let mut exchange = Exchange {
             pools,
             backend: self.backend,
@@ -61,6 +63,7 @@ impl Question<'_> {
         let (response, _) = exchange.run().await.map_err(|_| failed())?;
         let (answer, body) = response.into_parts();
         body.discard();
+
         let cookies = answer.headers.get_all(header::SET_COOKIE).into_iter().cloned();
         if answer.status.is_success() {
             remove_claims(auth, &mut head.headers);
@@ -71,6 +74,7 @@ impl Question<'_> {
             }
             return Ok(cookies.collect());
         }
+
         let reason = "the external authentication has refused the request";
         let mut refusal = match (answer.status, &auth.sign_in) {
             (StatusCode::UNAUTHORIZED, Some(page)) => {
@@ -80,6 +84,7 @@ impl Question<'_> {
             (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => Refusal::new(answer.status, reason),
             _ => return Err(failed()),
         };
+
         let challenges = answer.headers.get_all(header::WWW_AUTHENTICATE).into_iter().cloned();
         refusal.headers.extend(challenges.map(|value| (header::WWW_AUTHENTICATE, value)));
         refusal.headers.extend(cookies.map(|value| (header::SET_COOKIE, value)));
@@ -108,6 +113,7 @@ fn headers(auth: &ExternalAuth, values: &Values<'_>, head: &Parts) -> Result<Hea
     let is_claim = |name: &str| !matches!(name, "authorization" | "cookie") && is_reserved(auth, name);
     let is_original = |name: &str| name.replace('_', "-").starts_with("x-original-");
     hops::remove_where(&mut headers, |name| is_claim(name) || is_original(name) || name == "content-length");
+
     let uri = values.expand("$request_uri");
     for (name, text) in [
         ("host", values.expand(&auth.host)),
@@ -122,6 +128,7 @@ fn headers(auth: &ExternalAuth, values: &Values<'_>, head: &Parts) -> Result<Hea
     ] {
         headers.insert(name, text.try_into().map_err(|_| Refusal::misconfigured())?);
     }
+
     edits::apply_with(values, &auth.request_headers, &mut headers)?;
     Ok(headers)
 }

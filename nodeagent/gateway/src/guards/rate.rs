@@ -43,6 +43,7 @@ impl Buckets {
         if is_in(&rate.exempt, client) {
             return Ok(());
         }
+
         let key = self.hasher.hash_one((source, machine(client), rate.per_minute, rate.burst));
         let now = u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let taken = self.generations.lock().unwrap_or_else(PoisonError::into_inner).take(key, rate, now);
@@ -67,6 +68,7 @@ impl Generations {
         if self.young.len() >= GENERATION {
             self.old = std::mem::take(&mut self.young);
         }
+
         let full_at = self.young.entry(key).or_insert_with(|| self.old.get(&key).copied().unwrap_or(0));
         let interval = 60_000_000_000 / u64::from(rate.per_minute.max(1));
         let allowed_debt = interval.saturating_mul(u64::from(rate.burst.max(1) - 1));
@@ -74,6 +76,7 @@ impl Generations {
         if debt > allowed_debt {
             return Err(Duration::from_nanos(debt - allowed_debt));
         }
+
         *full_at = now.saturating_add(debt).saturating_add(interval);
         Ok(())
     }
@@ -98,12 +101,14 @@ mod tests {
         let rate = Rate { per_minute: 1, burst: 1, exempt: Vec::new() };
         let mut buckets = Generations::default();
         assert_eq!(buckets.take(0, &rate, 0), Ok(()));
+
         for key in 1..100_000 {
             assert_eq!(buckets.take(key, &rate, 0), Ok(()));
             if key % 10_000 == 0 {
                 assert_eq!(buckets.take(0, &rate, 0), Err(Duration::from_secs(60)));
             }
         }
+
         assert!(buckets.young.len() + buckets.old.len() <= 2 * GENERATION);
     }
 }

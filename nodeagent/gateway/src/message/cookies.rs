@@ -22,6 +22,7 @@ pub fn sticky_cookie(sticky: &Sticky, token: u64, is_https: bool) -> Option<Head
     parts.extend(sticky.max_age_s.map(|seconds| format!("Max-Age={seconds}")));
     parts.extend(sticky.same_site.as_ref().map(|same_site| format!("SameSite={same_site}")));
     parts.extend(is_https.then(|| "Secure".to_owned()));
+
     // A semicolon in an option would add an attribute, such as `Domain`.
     if parts.iter().any(|part| part.contains(';')) {
         return None;
@@ -45,12 +46,14 @@ mod tests {
                 sticky_token(&[(header::COOKIE, line)].into_iter().collect(), "route")
             };
             assert_eq!(token_in(&pairs), None, "{pairs:?}");
+
             let token = random.u64(..);
             let cookie = sticky_cookie(&sticky, token, false).expect("a cookie");
             let (pair, _) = cookie.to_str().expect("text").split_once(';').expect("attributes");
             pairs.insert(random.usize(..=pairs.len()), pair);
             assert_eq!(token_in(&pairs), Some(token), "{pairs:?}");
         }
+
         assert_eq!(sticky_cookie(&Sticky { path: "/; Domain=example".into(), ..sticky }, 1, false), None);
     }
 }

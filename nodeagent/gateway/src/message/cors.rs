@@ -28,6 +28,7 @@ pub fn preflight(cors: &Cors, head: &Parts) -> Option<Refusal> {
     if head.method != Method::OPTIONS || !head.headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD) {
         return None;
     }
+
     let mut answer = Refusal::new(StatusCode::NO_CONTENT, "the gateway answers preflight requests");
     if allowed_origin(cors, head.headers.get(header::ORIGIN)).is_some() {
         answer = answer.with(header::ACCESS_CONTROL_MAX_AGE, cors.max_age_s.into());
@@ -43,6 +44,7 @@ pub fn preflight(cors: &Cors, head: &Parts) -> Option<Refusal> {
             answer.headers.extend(value.map(|value| (name, value)));
         }
     }
+
     Some(answer)
 }
 
@@ -54,6 +56,7 @@ pub fn add_headers(cors: &Cors, origin: Option<&HeaderValue>, headers: &mut Head
     if allowed.as_ref().is_none_or(|allowed| allowed != "*") {
         headers.append(header::VARY, HeaderValue::from_static("Origin"));
     }
+
     let Some(allowed) = allowed else { return };
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
     if cors.allows_credentials {

@@ -30,6 +30,7 @@ pub fn apply(edits: &[HeaderEdit], headers: &mut HeaderMap) -> Result<(), Refusa
             HeaderEdit::Remove(header) => drop(headers.remove(header.as_str())),
         }
     }
+
     Ok(())
 }
 
@@ -42,12 +43,14 @@ pub fn apply_with(values: &Values<'_>, edits: &[HeaderEdit], headers: &mut Heade
             HeaderEdit::Remove(name) => (name, String::new()),
         };
         bytes += text.len();
+
         if bytes > ADDED_BYTES {
             return Err(Refusal::new(
                 StatusCode::INTERNAL_SERVER_ERROR,
                 "the headers that the route adds are too large",
             ));
         }
+
         let name = HeaderName::try_from(name).map_err(|_| Refusal::misconfigured())?;
         if hops::is_for_one_hop(name.as_str()) || name == http::header::CONTENT_LENGTH {
             continue;
@@ -59,5 +62,6 @@ pub fn apply_with(values: &Values<'_>, edits: &[HeaderEdit], headers: &mut Heade
             headers.append(name, text.try_into().map_err(|_| Refusal::misconfigured())?);
         }
     }
+
     Ok(())
 }

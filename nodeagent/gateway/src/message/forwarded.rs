@@ -194,6 +194,7 @@ mod tests {
         ] {
             assert_eq!(sender_of(peer, lines).0, want, "{lines:?}");
         }
+
         let (_, headers) = sender_of("2001:db8::1", &[]);
         assert_eq!(headers[&FOR], "2001:db8::1");
         assert_eq!(headers[&PORT], "8080");

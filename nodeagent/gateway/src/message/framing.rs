@@ -32,21 +32,25 @@ impl HeadScan {
                 bytes = &bytes[end + 1..];
                 continue;
             }
+
             let taken = end.unwrap_or(bytes.len()).min(self.line.len() - self.line_bytes);
             self.line[self.line_bytes..][..taken].copy_from_slice(&bytes[..taken]);
             self.line_bytes += taken;
             let Some(end) = end else { break };
             bytes = &bytes[end + 1..];
+
             let line = &self.line[..self.line_bytes];
             let begins_with = |name: &[u8]| line.get(..name.len()).is_some_and(|it| it.eq_ignore_ascii_case(name));
             self.has_length |= begins_with(LENGTH);
             self.has_encoding |= begins_with(ENCODING);
+
             // Empty lines may come before a request.
             let is_empty = matches!(line, b"" | b"\r");
             self.has_ended = is_empty && self.has_begun;
             self.has_begun |= !is_empty;
             (self.line, self.line_bytes) = Default::default();
         }
+
         self
     }
 

@@ -48,6 +48,7 @@ fn apr1(password: &[u8], salt: &[u8]) -> Vec<u8> {
         first.push(if bits & 1 == 1 { 0 } else { password[0] });
         bits >>= 1;
     }
+
     let mut sum = Md5::digest(first);
     for round in 0..1_000 {
         let (start, end) = if round % 2 == 1 { (password, &sum[..]) } else { (&sum[..], password) };
@@ -55,12 +56,14 @@ fn apr1(password: &[u8], salt: &[u8]) -> Vec<u8> {
         let middle = if round % 7 == 0 { &[] } else { password };
         sum = Md5::new().chain_update(start).chain_update(salt).chain_update(middle).chain_update(end).finalize();
     }
+
     let groups: [&[usize]; 6] = [&[0, 6, 12], &[1, 7, 13], &[2, 8, 14], &[3, 9, 15], &[4, 10, 5], &[11]];
     let mut encoded = Vec::new();
     for group in groups {
         let number = group.iter().fold(0, |number, index| number << 8 | usize::from(sum[*index]));
         encoded.extend((0..=group.len()).map(|digit| ALPHABET[number >> (6 * digit) & 63]));
     }
+
     encoded
 }
 
@@ -93,6 +96,7 @@ mod tests {
                 assert!(!verify(PASSWORD, &damaged), "{damaged}");
             }
         }
+
         assert!(!verify(PASSWORD, &HASHES[2].replace("$04$", "$31$")));
         assert!(!verify(b"plain", "plain"));
     }

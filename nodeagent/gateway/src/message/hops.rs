@@ -87,6 +87,7 @@ pub fn clean_request(head: &mut Parts) -> Option<HeaderValue> {
             headers.insert(header::COOKIE, joined);
         }
     }
+
     // hyper answers `Expect` itself. CGI programs would take `Proxy` for the variable HTTP_PROXY.
     let is_unwanted = |name: &str| {
         is_for_one_hop(name) || matches!(name, "expect" | "trailer" | "proxy" | "content_length" | "transfer_encoding")
@@ -94,6 +95,7 @@ pub fn clean_request(head: &mut Parts) -> Option<HeaderValue> {
     if !headers.keys().any(|name| is_unwanted(name.as_str())) {
         return None;
     }
+
     // After an upgrade to HTTP/2, the client could send requests to the backend that no guard sees.
     let is_http = |protocol: &[u8]| {
         let begins_with = |name: &[u8]| protocol.get(..name.len()).is_some_and(|it| it.eq_ignore_ascii_case(name));
@@ -111,6 +113,7 @@ pub fn clean_request(head: &mut Parts) -> Option<HeaderValue> {
     if wants_trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
+
     upgrade
 }
 
@@ -136,6 +139,7 @@ pub fn clean_response(status: StatusCode, headers: &mut HeaderMap, may_upgrade: 
     if status != StatusCode::SWITCHING_PROTOCOLS && !headers.keys().any(|name| is_for_one_hop(name.as_str())) {
         return Ok(());
     }
+
     let bad = |reason| Refusal::new(StatusCode::BAD_GATEWAY, reason);
     if headers.contains_key(header::TRANSFER_ENCODING) {
         if !is_only_chunked(headers) {
@@ -143,11 +147,13 @@ pub fn clean_response(status: StatusCode, headers: &mut HeaderMap, may_upgrade: 
         }
         headers.remove(header::CONTENT_LENGTH);
     }
+
     let mut upgrade = None;
     if status == StatusCode::SWITCHING_PROTOCOLS {
         let protocol = headers.remove(header::UPGRADE).filter(|_| may_upgrade);
         upgrade = Some(protocol.ok_or_else(|| bad("the endpoint has begun an upgrade that nobody has asked for"))?);
     }
+
     remove_named_in_connection(headers);
     remove_where(headers, is_for_one_hop);
     if let Some(protocol) = upgrade {

@@ -65,6 +65,7 @@ fn binary(bytes: &[u8]) -> Option<Header> {
     const UNSPECIFIED: u8 = 0;
     const TCP4: u8 = 0x11;
     const TCP6: u8 = 0x21;
+
     let Some(&[.., command, family, high, low]) = bytes.first_chunk::<BINARY_HEAD_BYTES>() else {
         return Some(Header::Partial);
     };
@@ -111,6 +112,7 @@ mod tests {
             let origin = client.map(|client| Origin { client: client.parse().expect("an address"), port: 443 });
             assert_eq!(parse(&[&header[..], b"GET /\r\n"].concat()), Header::Complete(header.len(), origin));
         }
+
         for invalid in [
             &b"GET /"[..],
             b"PROXY TCP4 ::1 ::1 1 1\r\n",

@@ -29,21 +29,25 @@ impl Target {
         if head.method == Method::CONNECT {
             return Err(Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "the gateway does not serve CONNECT"));
         }
+
         let authority = authority_of(head)?;
         let written = head.uri.path();
         if written == "*" && head.method == Method::OPTIONS {
             return Err(Refusal::new(StatusCode::NO_CONTENT, "the gateway answers OPTIONS * itself"));
         }
+
         let sent = match head.uri.path_and_query() {
             Some(sent) if sent.as_str().starts_with('/') => sent.clone(),
             _ => join(written, [head.uri.query()])?,
         };
+
         // A raw letter outside of ASCII gets the form that a browser would send, so that both meet the same route.
         let ascii = Cow::from(utf8_percent_encode(written, CONTROLS));
         let path = normalise_with_hidden_dots(&ascii).map_err(|bad| Refusal::bad(bad.text()))?;
         if path == written && (matches!(path, Cow::Borrowed(_)) || !has_dots(written)) {
             return Ok(Target { authority, path_and_query: sent, unusual: None });
         }
+
         Ok(Target { authority, path_and_query: join(&path, [head.uri.query()])?, unusual: Some(sent) })
     }
 
@@ -100,6 +104,7 @@ pub fn authority_of(head: &Parts) -> Result<HeaderValue, Refusal> {
     if hosts.next().is_some() {
         return Err(Refusal::bad("a request must not have two headers Host"));
     }
+
     let authority = match (head.uri.authority().map(|authority| authority.as_str()), host) {
         (Some(authority), Some(host))
             if head.version == Version::HTTP_2 && !host.as_bytes().eq_ignore_ascii_case(authority.as_bytes()) =>
@@ -121,6 +126,7 @@ fn is_authority(text: &str) -> bool {
     if let Some(address) = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
         return address.parse::<Ipv6Addr>().is_ok();
     }
+
     let is_label = |label: &[u8]| {
         !label.is_empty() && label.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
     };
@@ -159,6 +165,7 @@ mod tests {
             accepted += 1;
             assert!(result.path().starts_with("/public/") && !result.path().contains("/../"), "{group}");
         }
+
         assert!(accepted > 10_000, "{accepted}");
     }
 }

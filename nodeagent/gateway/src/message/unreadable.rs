@@ -40,6 +40,7 @@ impl ResetScan {
             bytes = rest;
             self.start[self.start_bytes] = *byte;
             self.start_bytes += 1;
+
             let [high, middle, low, kind, _flags, stream @ .., _, _, _, code] = self.start;
             if self.start_bytes == self.start.len() {
                 resets.extend((code == PROTOCOL_ERROR).then_some(u32::from_be_bytes(stream)));
@@ -69,6 +70,7 @@ mod tests {
         let frames = [frame(0, &reset), frame(4, &[]), reset, frame(RST_STREAM, &[0; 4])].concat().repeat(3);
         let mut random = fastrand::Rng::with_seed(1);
         let mut scan = ResetScan::default();
+
         for _ in 0..200 {
             assert_eq!(
                 frames.chunks(random.usize(1..60)).flat_map(|part| scan.streams(part)).collect::<Vec<_>>(),

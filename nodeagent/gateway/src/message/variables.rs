@@ -84,6 +84,7 @@ impl Values<'_> {
         if host.is_empty() {
             return Err(Refusal::bad("a request needs the header Host"));
         }
+
         let port = port.filter(|port| *port != usual_port(is_https)).map(|port| format!(":{port}")).unwrap_or_default();
         let rest = match &to.path {
             Some(path) => self.target.rewritten(&path.apply(self.target.path()))?,
@@ -123,6 +124,7 @@ mod tests {
         let uri = target.unusual().expect("another spelling");
         let sender = Sender::direct([192, 0, 2, 9].into(), true);
         let values = Values { target: &target, uri, sender, method: &head.method, id: "a&b", origin: "", user: "" };
+
         for (template, want) in [
             ("$scheme://$host$request_uri", "https://a.example/%5C%C3%A4$host?b=c&d"),
             ("$uri$is_args$args", "/%5C%C3%A4$host?b=c&d"),
@@ -132,6 +134,7 @@ mod tests {
         ] {
             assert_eq!(values.expand(template), want);
         }
+
         assert_eq!(
             VARIABLES.into_iter().filter(|name| values.expand(name) == "$").collect::<Vec<_>>(),
             [LITERAL_DOLLAR]

@@ -294,6 +294,7 @@ mod tests {
             |stats: &Stats| stats.record(&Record::brief([10; 4].into(), ["GET", "a", &long], Outcome::CLIENT_GONE));
         let quiet = registry.stats_of("a/quiet");
         record(&quiet);
+
         let mut loud = Vec::new();
         for number in 0..40 {
             loud.push(registry.stats_of(&format!("a/loud-{number}")));
@@ -301,11 +302,13 @@ mod tests {
             let bytes: usize = registry.all().iter().map(|stats| lock(&stats.state).log_bytes).sum();
             assert!(bytes <= ALL_LOGS_BYTES, "{number}: {bytes}");
         }
+
         let log = registry.access_log("a/quiet", "");
         assert_eq!(log.entries.iter().map(|entry| entry.path.len()).collect::<Vec<_>>(), [199]);
         let of_other_team = registry.stats_of("b/quiet");
         record(&of_other_team);
         assert_eq!([quiet.share(), of_other_team.share()], [ALL_LOGS_BYTES / 2 / 64, LOG_BYTES]);
+
         drop((loud, of_other_team));
         assert_eq!((lock(&registry.all).len(), quiet.share()), (1, LOG_BYTES));
     }

@@ -75,6 +75,7 @@ impl Backend {
                     accepted = listener.accept() => accepted.expect("a connection"),
                     _ = ended.changed() => return,
                 };
+
                 stream.set_nodelay(true).expect("an option");
                 let counts = counts.clone();
                 let ended = ended.clone();
@@ -161,6 +162,7 @@ async fn answer(
             response = response.status(value.as_bytes());
         }
     }
+
     let body = match request.uri().path().rsplit('/').next().unwrap_or_default() {
         _ if request.method() == "HEAD" => {
             response = response.header("content-length", 7);

@@ -141,6 +141,7 @@ impl Gateway {
             ended,
         };
         gateway.write(rows, "");
+
         let config = Config {
             table: gateway.table(),
             http: Some(http),
@@ -151,6 +152,7 @@ impl Gateway {
             limits: setup.limits,
             tracer: setup.tracer,
         };
+
         let (is_ready, ready) = oneshot::channel();
         std::thread::spawn(move || {
             let result = run(config, || is_ready.send(()).expect("the test waits"), async { drop(must_end.await) });

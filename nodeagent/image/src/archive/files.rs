@@ -30,33 +30,39 @@ impl Archive {
         if path.is_dir() {
             return Ok(Self::Dir(path.to_owned()));
         }
+
         let file = File::open(path).map_err(io_error("open", path))?;
         let mut tar = Tar::seekable(BufReader::new(file), limits.metadata_bytes);
         let mut files = HashMap::new();
         let mut links = Vec::new();
         let mut entries = 0_u64;
+
         while let Some(entry) = tar.next()? {
             entries += 1;
             if entries > limits.entries {
                 return Err(too_big(limits.entries, "entries", "the archive"));
             }
+
             let Ok(name) = std::str::from_utf8(&entry.path) else { continue };
             let name = name.strip_prefix("./").unwrap_or(name);
             if !is_image_file(name) || files.len() + links.len() >= MAX_INDEXED {
                 continue;
             }
+
             if entry.kind.is_file() {
                 files.insert(name.to_owned(), (entry.offset, entry.size));
             } else if entry.kind.is_symlink() {
                 links.push((name.to_owned(), resolve_link_target(name, &String::from_utf8_lossy(&entry.link))));
             }
         }
+
         // Docker before version 25 saves a repeated layer once, and writes a symlink for each repetition.
         for (name, target) in links {
             if let Some(extent) = files.get(&target).copied() {
                 files.insert(name, extent);
             }
         }
+
         Ok(Self::Tar(path.to_owned(), files))
     }
 
@@ -136,6 +142,7 @@ fn resolve_link_target(name: &str, target: &str) -> String {
             part => parts.push(part),
         }
     }
+
     parts.join("/")
 }
 

@@ -102,6 +102,7 @@ fn with_names(
         (None, images) if images.iter().any(|image| image.names.is_empty()) => return Err(ImageError::NeedsName),
         (None, _) => {}
     }
+
     for image in &images {
         if image.layers.len() > limits.layers {
             return Err(too_big(limits.layers as u64, "layers", image.names.join(", ")));
@@ -287,6 +288,7 @@ fn add_image(images: &mut Vec<PlannedImage>, mut image: PlannedImage, entry: &De
         }
         None => images.push(image),
     }
+
     Ok(())
 }
 
@@ -376,6 +378,7 @@ fn oci_image(
         }
         ManifestContent::Image { config, layers } => (config.digest, layers),
     };
+
     // Only the entries of a nested index are variants of one image. Those of index.json itself are separate images.
     let required = (depth > 0 && !entry.has_platform()).then_some(architecture);
     let Config { config, architecture, diff_ids } =
@@ -385,6 +388,7 @@ fn oci_image(
         let ids = diff_ids.len();
         return Err(ImageError::Malformed(format!("{label} has {layers} layers, and its config {ids}")));
     }
+
     let layers = blobs.into_iter().zip(diff_ids).map(|(layer, diff)| PlannedLayer {
         name: blob_name(&layer.digest),
         blob: Some(layer.digest),
@@ -426,6 +430,7 @@ pub(super) fn parse_config(bytes: &[u8], digest: &Digest, required: Option<&str>
         let machine = required.unwrap_or(architecture());
         return Err(ImageError::Unsupported(format!("an image for {os}/{image_arch} on linux/{machine}")));
     }
+
     let body = file.config.unwrap_or_default();
     let config = ImageConfig {
         entrypoint: body.entrypoint.unwrap_or_default(),
@@ -460,6 +465,7 @@ fn docker_image(archive: &Archive, image: DockerImage, limits: &Limits) -> Resul
         let ids = diff_ids.len();
         return Err(ImageError::Malformed(format!("manifest.json has {layers} layers, and {} {ids}", image.config)));
     }
+
     let names =
         image.repo_tags.unwrap_or_default().iter().map(|name| normalised_name(name)).collect::<Result<_, _>>()?;
     let layers = image.layers.into_iter().zip(diff_ids);
@@ -481,6 +487,7 @@ mod tests {
             Ok(ManifestContent::Index(entry)) => assert_eq!((entry.digest, entry.size), (digest.clone(), 0)),
             other => panic!("{other:?}"),
         }
+
         let empty = parse_manifest("it", "application/vnd.oci.image.index.v1+json", br#"{"manifests":null}"#);
         assert!(empty.expect_err("nothing").to_string().contains("no image for linux/"));
         let manifest = format!(r#"{{"config":{{"mediaType":null,"digest":"{digest}"}},"layers":null}}"#);
@@ -515,6 +522,7 @@ mod tests {
                 Ok(other) => panic!("{other:?}"),
                 Err(error) => Err(error.to_string()),
             };
+
             let lack = format!("it has no image for linux/{}", architecture());
             let none = if platforms.is_empty() {
                 format!("image archive: {lack}")

@@ -22,11 +22,13 @@ pub(crate) fn plan_all(
     if !archive.is_oci_layout() {
         return plan(archive, options, limits);
     }
+
     let name = given_name(options)?;
     let index = read_index(archive, limits)?;
     let mut all = Vec::new();
     let mut found_names = HashSet::new();
     let mut skipped = Vec::new();
+
     for architecture in architectures(archive, &index, limits)? {
         let mut images = Vec::new();
         for entry in index.entries_for(&architecture) {
@@ -43,10 +45,12 @@ pub(crate) fn plan_all(
                 Err(error) => return Err(error),
             }
         }
+
         if !images.is_empty() {
             with_names(images, name.clone(), limits)?.into_iter().for_each(|image| add_once(&mut all, image));
         }
     }
+
     // An image that is complete for no architecture fails the load. A missing file says more than a missing platform.
     let lost = skipped.into_iter().filter(|(names, _)| !found_names.contains(names)).map(|(_, error)| error);
     match lost.min_by_key(|error| matches!(error, ImageError::NoneForNode { .. })) {
@@ -96,11 +100,13 @@ fn architectures(archive: &Archive, index: &Index, limits: &Limits) -> Result<BT
             let inner: Index = parse_json(&format!("blob {}", entry.digest), &archive.blob(&entry.digest, limits)?)?;
             entries.extend(inner.manifests);
         }
+
         found.extend(entry.platform.filter(|platform| platform.os == "linux").map(|platform| platform.architecture));
         if found.len() > MAX_IMAGES {
             return Err(too_big(MAX_IMAGES as u64, "architectures", "index.json"));
         }
     }
+
     Ok(found)
 }
 
@@ -121,16 +127,19 @@ pub(crate) fn plan_version(
         }
         image = PlannedImage { id: Some(id), config, architecture, ..image };
     }
+
     let expected = parse(&version.id)?;
     let actual = image.id_with(&diff_ids);
     if expected != actual {
         return Err(mismatch("image id", &expected, &actual));
     }
+
     image.manifests = version.manifests.iter().map(parse).collect::<Result<_, _>>()?;
     image.layers.clear();
     for (layer, diff) in version.layers.iter().zip(diff_ids) {
         let blob = parse(&layer.digest)?;
         image.layers.push(PlannedLayer { name: blob_name(&blob), blob: Some(blob), diff: Some(diff) });
     }
+
     Ok(image)
 }

@@ -119,6 +119,7 @@ impl BlobStore {
         if let Some(blob) = blobs.iter().find(|blob| blob.bytes > self.max_bytes) {
             return Err(too_big(self.max_bytes, "bytes", "the archive, in its file ".to_owned() + &blob.digest));
         }
+
         let began_ms = boot_ms();
         lock(&self.retention).begin_upload();
         let stored =
@@ -134,12 +135,14 @@ impl BlobStore {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(io_error("create", &self.dir))?;
             self.flush_name(&self.dir)?;
         }
+
         let part = self.dir.join(format!("{PART_PREFIX}{}", self.next_part.fetch_add(1, Ordering::Relaxed)));
         let added = write_file(content, &part).and_then(|(file, blob)| {
             expected.map_or(Ok(()), |expected| check_content(expected, &blob))?;
             self.give_name(&file, &part, &blob.digest)?;
             Ok(blob)
         });
+
         // If this fails too, the next start removes the file.
         added.inspect_err(|_| drop(std::fs::remove_file(&part)))
     }
@@ -148,6 +151,7 @@ impl BlobStore {
         if self.durable {
             file.sync_all().map_err(io_error("flush", part))?;
         }
+
         let path = self.path(digest)?;
         // The name is flushed under the lock, so that `missing` finds no blob that a power cut could take away.
         let mut unreadable = lock(&self.unreadable);
@@ -192,10 +196,12 @@ impl BlobStore {
                 }
             }
         }
+
         let (actual, _) = hashing.finish();
         if actual.as_str() == digest {
             return Ok(());
         }
+
         let _names_guard = lock(&self.unreadable);
         // A repair may have replaced the file meanwhile.
         if path.metadata().is_ok_and(|named| file.metadata().is_ok_and(|read| read.ino() == named.ino())) {

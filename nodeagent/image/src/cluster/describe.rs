@@ -73,6 +73,7 @@ impl ClusterImageStore {
         if let Some(blob) = self.blobs.missing(&listed).pop() {
             return Err(ImageError::BlobAbsent(blob.digest));
         }
+
         let mut blobs: FileBlobs = files.iter().map(|file| (file.path.clone(), file.blob.clone())).collect();
         let plain = layout.dir.join("archive");
         let source = match blobs.get("") {
@@ -83,6 +84,7 @@ impl ClusterImageStore {
         for image in &mut planned {
             self.find_blobs(image, &source, &mut blobs)?;
         }
+
         minipod_fs::remove::file(&plain)?;
         let diff_ids = self.prove_layers(layout, &planned, &self.as_archive(&blobs)?)?;
         if let Some(whole) = blobs.get("").filter(|_| planned.iter().all(|image| image.id.is_some())) {
@@ -90,6 +92,7 @@ impl ClusterImageStore {
             lock(&self.blobs.retention).release(&whole.digest);
             self.blobs.changed.notify_one();
         }
+
         Ok(planned.into_iter().map(|image| described(image, &blobs, &diff_ids)).collect())
     }
 
@@ -148,6 +151,7 @@ impl ClusterImageStore {
         let known = table.rows.values().flat_map(|row| &row.versions).flat_map(|version| &version.layers);
         let mut diff_ids: HashMap<String, Digest> =
             known.filter_map(|layer| Some((layer.digest.clone(), Digest::parse(&layer.diff_id)?))).collect();
+
         // A node unpacks one architecture, so the limits count for each one alone.
         for architecture in planned.iter().map(PlannedImage::listed_architecture).collect::<BTreeSet<_>>() {
             let images = planned.iter().filter(|image| image.listed_architecture() == architecture);
@@ -159,6 +163,7 @@ impl ClusterImageStore {
             let unpacked = self.store.unpack_layers(&layout.dir, &mut layout.pinned, source, &layers)?;
             diff_ids.extend(layers.iter().flat_map(|layer| &layer.blob).map(Digest::to_string).zip(unpacked));
         }
+
         Ok(diff_ids)
     }
 }
@@ -169,6 +174,7 @@ fn described(image: PlannedImage, blobs: &FileBlobs, diff_ids: &HashMap<String, 
     for ImageBlob { digest, bytes } in image.layers.iter().map(|layer| blobs[&layer.name].clone()) {
         layers.push(ImageLayer { diff_id: diff_ids[&digest].to_string(), digest, bytes });
     }
+
     let own_diff_ids: Vec<Digest> = layers.iter().map(|layer| diff_ids[&layer.digest].clone()).collect();
     let is_rootfs = image.id.is_none();
     let version = ImageVersion {

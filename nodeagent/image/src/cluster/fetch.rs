@@ -93,18 +93,21 @@ impl ClusterImageStore {
         if let Some(record) = self.get_for_use(wanted).filter(|_| !takes_name) {
             return Ok(record);
         }
+
         let id = parse_digest(&version.id)?;
         let manifests = version.manifests.iter().map(|digest| parse_digest(digest)).collect::<Result<_, _>>()?;
         let mut name = ClusterName { reference: Reference::parse(image)?, manifests, takes_name };
         if let Some(record) = run_blocking(|| self.store.adopt(&id, &name))? {
             return Ok(Arc::new(record));
         }
+
         let mut layout = run_blocking(|| Layout::create(&self.store))?;
         // Images that lack the same layer take turns, so that it travels once. The order prevents a deadlock.
         let mut layer_guards = Vec::new();
         for diff_id in self.missing_layers(&mut layout, version) {
             layer_guards.push(self.lock_fetch(&format!("layer {diff_id}")).await);
         }
+
         let missing = self.missing_layers(&mut layout, version);
         let layers = version.layers.iter().filter(|layer| missing.contains(layer.diff_id.as_str()));
         let blobs: BTreeSet<ImageBlob> = layers.map(|layer| layer.blob()).chain(version.config.clone()).collect();
@@ -112,6 +115,7 @@ impl ClusterImageStore {
         if let Err(ImageError::NotFetched(why)) = &collected {
             *last_failure = Some((Instant::now(), why.clone()));
         }
+
         collected?;
         let cluster = self.clone();
         let wanted = wanted.clone();
@@ -167,6 +171,7 @@ impl ClusterImageStore {
                 received.store(blob.bytes, Ordering::Relaxed);
                 continue;
             }
+
             for read in 1..=READS_PER_BLOB {
                 received.store(0, Ordering::Relaxed);
                 match download(source.read(&digest), blob, &file, received).await {
@@ -180,6 +185,7 @@ impl ClusterImageStore {
                 }
             }
         }
+
         Ok(())
     }
 }

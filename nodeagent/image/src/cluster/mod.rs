@@ -87,6 +87,7 @@ impl ClusterImageStore {
             *arriving = Some((new, is_complete));
             return false;
         }
+
         lock(&self.blobs.retention).follow(&self.node, [&old, &new], is_complete, boot_ms());
         let has_changed = new != *old;
         *lock(&self.table) = Arc::new(new);

@@ -72,6 +72,7 @@ impl BlobRetention {
                 }
             }
         }
+
         let kept: HashSet<String> = new.kept_by(node).into_iter().map(|blob| blob.digest).collect();
         for blob in old.kept_by(node).iter().filter(|blob| !kept.contains(&blob.digest)) {
             self.keep_until(&blob.digest, if is_complete { now_ms + UNCLAIMED_MS } else { AT_ONCE });
@@ -90,6 +91,7 @@ impl BlobRetention {
                 expired.push(digest.clone());
             }
         }
+
         expired
     }
 }
@@ -108,6 +110,7 @@ mod tests {
             nodes: vec!["n".into()],
             ..ImageVersion::default()
         };
+
         let mut retention = BlobRetention::default();
         let mut table = ImageTable::default();
         let present = HashSet::from(["b".to_owned()]);

@@ -139,6 +139,7 @@ async fn each_kind_of_archive_gives_the_image_of_a_load_on_one_node() {
     let docker =
         tarball(&[(FILE, "c.json", &config), (FILE, "l/layer.tar", plain_text), (FILE, "manifest.json", manifest)]);
     let layout = oci(&[layer("a"), layer("b"), layer("a")], keep);
+
     for (archive, files) in [
         (&layout, files_of(&layout)),
         (&layout, whole(&gzip(&layout))),
@@ -178,6 +179,7 @@ async fn a_bad_archive_fails_as_on_one_node() {
             *bytes = layer("b");
         }
     };
+
     let rootfs = tarball(&[(FILE, "a", "a")]);
     for (archive, name) in [
         (oci(std::slice::from_ref(&good), other_content), ""),
@@ -191,6 +193,7 @@ async fn a_bad_archive_fails_as_on_one_node() {
         let expected = TestNode::new().load_locally(&archive, options).expect_err("refused");
         assert_eq!(error.to_string(), expected.to_string());
     }
+
     let mut files = files_of(&oci(std::slice::from_ref(&good), keep));
     files.retain(|(_, content)| *content != good);
     assert!(matches!(TestNode::new().describe(&files, "").await, Err(ImageError::FileAbsent(_))));
@@ -265,14 +268,17 @@ async fn a_wrong_blob_is_read_again_and_never_unpacked() {
     let version = keeper.keep_layers(&[layer("a")], 1).await;
     node.take_table(&[&version], true);
     *lock(&keeper.bad_reads) = 3;
+
     let (one, other) = tokio::join!(node.fetch(NAME, &keeper), node.fetch(NAME, &keeper));
     for error in [one, other].map(|fetched| fetched.expect_err("wrong")) {
         assert!(error.to_string().contains("but the content is"), "{error}");
     }
+
     assert_eq!((keeper.take_reads().len(), names(&node.dir.path().join("layers")).len()), (3, 0));
     let absent = TestNode::new();
     assert_eq!(node.fetch(NAME, &absent).await.expect_err("absent").to_string(), "no keeper answers");
     assert_eq!(absent.take_reads().len(), 1);
+
     *lock(&keeper.bad_reads) = 2;
     node.fetch(NAME, &keeper).await.expect("the third read");
 }
@@ -291,11 +297,13 @@ async fn the_cluster_has_to_bring_a_private_layer_itself() {
     let private = node.load_locally(&archive, pull).expect("pull");
     let version = keeper.keep_layers(&[layer("secret")], 1).await;
     assert_eq!(version.id, private.id.as_str());
+
     node.take_table(&[&version], true);
     assert_eq!(node.cluster.get_for_use(&node.cluster.find(NAME).expect("listed")), None);
     fs::remove_file(keeper.blob_file(&version.layers[0].digest)).expect("remove");
     node.fetch(NAME, &keeper).await.expect_err("the layer is missing");
     assert!(!node.cluster.store.get(&version.id).expect("pulled").is_for_all_pods());
+
     keeper.keep_layers(&[layer("secret")], 1).await;
     assert!(node.fetch(NAME, &keeper).await.expect("fetch").is_for_all_pods());
 }
@@ -312,17 +320,20 @@ async fn a_load_into_one_node_wins_until_the_clusters_image_changes() {
     node.take_table(&[], true);
     assert_eq!(node.id_of(NAME), Some(early));
     assert!(!node.dir.path().join("images/cluster-table").exists(), "an empty table costs no write");
+
     node.take_table(&[&first], false);
     assert_eq!(node.id_of(NAME), Some(first.id.clone()));
     let late = load("late");
     node.take_table(&[&ImageVersion { nodes: Vec::new(), ..first.clone() }], true);
     assert_eq!(node.id_of(NAME), Some(late));
+
     node.take_table(&[&second], false);
     assert_eq!(node.id_of(NAME), Some(second.id.clone()));
     load("later");
     let unchanged = NamedVersion { image: NAME.into(), version: second.clone() };
     node.cluster.provide(&unchanged, &keeper).await.expect("provide");
     assert_eq!(node.id_of(NAME), Some(second.id.clone()));
+
     // The node had the name by itself, so a store from before the cluster's image does not take it away.
     node.take_table(&[], true);
     assert_eq!(node.id_of(NAME), Some(second.id));
@@ -336,16 +347,20 @@ async fn the_table_survives_a_restart_and_names_follow_it() {
     let second = keeper.keep_layers(&[layer("2")], 2).await;
     node.take_table(&[&first], true);
     node.fetch(NAME, &keeper).await.expect("fetch");
+
     let named = || node.cluster.store.get(NAME).map(|image| image.id.to_string());
     node.take_table(&[&older(&first), &second], false);
     assert_eq!(named(), None);
+
     let restarted = ClusterImageStore::open(node.cluster.store.clone(), "node".into()).expect("open");
     assert_eq!(restarted.find(NAME).map(|found| found.version), Some(second));
     node.take_table(&[&first], false);
     assert_eq!(named(), Some(first.id.clone()));
+
     // Half a table has no effect, also not in the next session.
     node.cluster.take(&ClusterImageChanges { is_complete: true, has_more: true, ..Default::default() });
     assert!(node.cluster.find(NAME).is_some());
+
     node.cluster.end_session();
     assert!(!node.cluster.take(&ClusterImageChanges::default()));
     node.take_table(&[], true);
@@ -390,9 +405,11 @@ fn a_broken_upload_leaves_only_its_complete_blobs() {
         assert!(matches!(store.receive(&blobs, content.as_bytes()), Err(ImageError::DigestMismatch { .. })));
         assert_eq!(names(&node.dir.path().join("images/blobs")), [sha(b"one").hex()]);
     }
+
     let outside = ImageBlob { digest: "../.lock".into(), bytes: 0 };
     let shorter = ImageBlob { bytes: 2, ..blob_of(b"one") };
     assert_eq!(store.missing(&[outside.clone(), shorter.clone()]), [outside.clone(), shorter]);
+
     store.receive(&[outside], &b""[..]).expect_err("no digest");
     fs::write(node.dir.path().join("images/blobs/.part-7"), "of a crash").expect("write");
     ClusterImageStore::open(node.cluster.store.clone(), "node".into()).expect("open");

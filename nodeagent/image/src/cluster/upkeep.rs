@@ -66,6 +66,7 @@ impl ClusterImageStore {
         if Arc::ptr_eq(&state.followed, table) {
             return Ok(false);
         }
+
         if state.followed != *table {
             let path = &self.table_file;
             let json = serde_json::to_vec(&**table).unwrap_or_default();
@@ -73,6 +74,7 @@ impl ClusterImageStore {
             replace(path, &path.with_extension("new"), &json, ReadableBy::Owner, fsync)
                 .map_err(io_error("write", path))?;
         }
+
         let has_renamed = self.store.follow_names(table)?;
         state.followed = table.clone();
         Ok(has_renamed)

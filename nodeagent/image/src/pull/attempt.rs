@@ -70,6 +70,7 @@ impl PullAttempt<'_> {
             Err(RegistryError::Status { status, .. }) if !is_transient(status) => None,
             digest_header => digest_header.map_err(failed)?,
         };
+
         match digest_header {
             Some(text) => Digest::parse(&text)
                 .ok_or_else(|| ImageError::Malformed(format!("digest {text:?} of a registry")).into()),
@@ -103,6 +104,7 @@ impl PullAttempt<'_> {
         };
         let fetched =
             self.download(layer, started, &file, |bytes| blob.received_bytes.store(bytes, Ordering::Relaxed)).await;
+
         match &fetched {
             Ok(()) => *partial = None,
             Err(PullError::Image(_)) => {
@@ -113,6 +115,7 @@ impl PullAttempt<'_> {
             // The next attempt continues from here.
             Err(_) => {}
         }
+
         fetched
     }
 
@@ -139,6 +142,7 @@ impl PullAttempt<'_> {
                     self.client.wait(&mut retries, end).await.map_err(self.blob_error(blob))?;
                 }
             }
+
             partial.into.flush().await.map_err(io_error("write", path))?;
             on_progress(partial.bytes);
             let expected = &blob.digest;
@@ -168,11 +172,13 @@ impl PullAttempt<'_> {
             };
             let skipped = usize::try_from(bytes_to_skip).unwrap_or(usize::MAX).min(chunk.len());
             bytes_to_skip -= skipped as u64;
+
             let new = &chunk[skipped..];
             if partial.bytes + new.len() as u64 > blob.size {
                 let detail = format!("blob {} is longer than its manifest says", blob.digest);
                 return Err(too_big(blob.size, "bytes", detail).into());
             }
+
             partial.write(new, path).await?;
             on_progress(partial.bytes);
         }

@@ -37,9 +37,11 @@ impl<'a> PullAttempts<'a> {
         } else {
             tracing::debug!(registry, %image, error = chain(&error), "pull failed");
         }
+
         if !refused && !is_absent {
             self.remaining.retain(|next| next.registry != *registry);
         }
+
         match self.errors.iter_mut().find(|(other, _)| other == registry) {
             // `NotFound` is kept: the registry accepted those credentials, so this answer says more than a refusal.
             Some((_, PullError::NotFound { .. })) if refused => {}
@@ -55,9 +57,11 @@ impl<'a> PullAttempts<'a> {
             let image = self.image.to_string();
             return PullError::NotFound { registry, image };
         };
+
         if self.errors.is_empty() {
             return own;
         }
+
         let mirrors: Vec<String> = self.errors.iter().map(|(_, error)| chain(error)).collect();
         PullError::Mirrored { own: Box::new(own), mirrors: mirrors.join("; ") }
     }

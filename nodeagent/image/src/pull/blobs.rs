@@ -84,6 +84,7 @@ impl<W: AsyncWrite + Unpin> PartialBlob<W> {
             self.bytes += written as u64;
             content = &content[written..];
         }
+
         Ok(())
     }
 
@@ -119,6 +120,7 @@ impl Blobs {
         if let Some(blob) = all.get(&key).and_then(Weak::upgrade) {
             return Ok(blob);
         }
+
         let (fetched, partial, received_bytes) = Default::default();
         let repository = repository.to_owned();
         let dir = self.store.layers().temporary_dir()?;
@@ -135,6 +137,7 @@ impl Blobs {
         if nonempty.is_empty() {
             return;
         }
+
         drop(self.take_retained(|blob, _| nonempty.iter().any(|(newer, _)| Arc::ptr_eq(newer, blob))));
         lock(&self.retained).extend(nonempty);
         let all = Arc::downgrade(self);

@@ -132,12 +132,14 @@ impl Puller {
         if let Some(digest) = image.digest.as_ref().filter(|_| !must_ask) {
             return Ok(local_image.has_manifest(digest));
         }
+
         let (digest, pod_credentials) = self.fetch_digest(&image, keys).await?;
         if !local_image.has_manifest(&digest)
             || !local_image.access.repository_may_grant(&local_image.id, &image.repository, pod_credentials.as_ref())
         {
             return Ok(false);
         }
+
         let store = self.store.clone();
         let id = local_image.id.clone();
         let note = move || store.note_access(&id, (&image, &digest), pod_credentials.as_ref());
@@ -195,6 +197,7 @@ impl Puller {
             if all.is_empty() {
                 all.push((None, None));
             }
+
             let helper = keys.helper_of(&repository).or_else(|| node_keyring.helper_of(&repository));
             let requested = RequestedImage { path, mirror_of: is_mirror.then_some(own) };
             for (credentials, pod_credentials) in all {
@@ -210,6 +213,7 @@ impl Puller {
                 });
             }
         }
+
         Ok(PullAttempts::new(image, queue))
     }
 
@@ -237,11 +241,13 @@ impl Puller {
             self.fetch_manifests(attempt, &layout).await?;
         let config_bytes = attempt.small_blob(&config, self.store.limits().metadata_bytes).await?;
         run_blocking(|| layout.write(&config.digest, &config_bytes))?;
+
         let parsed = archive::parse_config(&config_bytes, &config.digest, requires_native_arch.then(architecture));
         if let Some(kind) = type_of_artifact(&config, artifact_type.as_deref(), parsed.is_ok()) {
             let artifact = format!("{} is an artifact of type {kind}, not an image", attempt.image);
             return Err(ImageError::Unsupported(artifact).into());
         }
+
         let diff_ids = parsed?.diff_ids;
         let missing: Vec<&Descriptor> = run_blocking(|| {
             let repository = &attempt.image.repository;
@@ -254,6 +260,7 @@ impl Puller {
         if let Some(layer) = missing.iter().find(|layer| layer.media_type.ends_with(ENCRYPTED)) {
             return Err(ImageError::Unsupported(format!("layer {} is encrypted", layer.digest)).into());
         }
+
         // The pull keeps its blobs until the store has the layers, because a blob deletes its file when its last user
         // drops it.
         let blob = |layer: &&Descriptor| {
@@ -267,6 +274,7 @@ impl Puller {
             attempt.pod_credentials.is_some() && blobs.iter().any(is_of_other_repository);
         progress
             .begin(blobs.iter().zip(&missing).map(|(blob, layer)| (blob.received_bytes.clone(), layer.size)).collect());
+
         let slots = self.download_slots_of(&attempt.registry);
         // Boxed, because the compiler cannot prove that a stream of borrowing futures is `Send`.
         let fetches: Vec<BoxFuture<'_, _>> = missing
@@ -275,6 +283,7 @@ impl Puller {
             .map(|(layer, blob)| fetch_layer(attempt, layer, (blob, &slots), &layout).boxed())
             .collect();
         let fetched = stream::iter(fetches).buffer_unordered(LAYERS_AT_A_TIME).try_collect::<()>().await;
+
         if let Err(error) = fetched {
             // After a disk error nothing is kept: the disk may be full.
             if !matches!(error, PullError::Image(ImageError::Io { .. })) {
@@ -282,6 +291,7 @@ impl Puller {
             }
             return Err(error);
         }
+
         let pulled = Some(attempt.image.clone());
         let pod_credentials = attempt.pod_credentials.clone();
         let options =
@@ -300,6 +310,7 @@ impl Puller {
         if layers > limits.layers {
             return Err(too_big(limits.layers as u64, "layers", format!("{} has {layers}", attempt.image)).into());
         }
+
         let limit = limits.archive_bytes;
         let sum = missing.iter().fold(0_u64, |sum, layer| sum.saturating_add(layer.size));
         if sum <= limit {
@@ -321,11 +332,13 @@ impl Puller {
             if let Some(expected) = expected.filter(|expected| *expected != digest) {
                 return Err(archive::mismatch("manifest", &expected, &digest).into());
             }
+
             let (media_type, artifact_type) = manifest_types(&bytes);
             run_blocking(|| {
                 layout.write(&digest, &bytes)?;
                 if depth == 0 { layout.write_index(&media_type, &digest, bytes.len()) } else { Ok(()) }
             })?;
+
             match archive::parse_manifest(&format!("manifest {digest}"), &media_type, &bytes)? {
                 ManifestContent::Image { config, layers } => {
                     return Ok(Manifest { config, layers, artifact_type, requires_native_arch });
@@ -337,6 +350,7 @@ impl Puller {
                 }
             }
         }
+
         Err(ImageError::Malformed("indexes are nested too deep".to_owned()).into())
     }
 
@@ -366,6 +380,7 @@ async fn fetch_layer(
         attempt.fetch(layer, blob).await
     };
     blob.fetched.get_or_try_init(fetch).await?;
+
     let link = layout.blob_file(&layer.digest);
     tokio::fs::hard_link(blob.file(), &link)
         .await
@@ -394,6 +409,7 @@ fn manifest_types(bytes: &[u8]) -> (String, Option<String>) {
         manifests: Option<serde_json::Value>,
         artifact_type: Option<String>,
     }
+
     match serde_json::from_slice::<Kind>(bytes) {
         Ok(Kind { media_type: Some(media_type), artifact_type, .. }) => (media_type, artifact_type),
         Ok(Kind { manifests: Some(_), .. }) => (OCI_INDEX.to_owned(), None),

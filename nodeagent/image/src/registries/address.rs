@@ -41,6 +41,7 @@ impl Address {
         if !is_host(host) {
             return Err(format!("{text:?}: {host:?} is not a host name with an optional port"));
         }
+
         let parts: Vec<&str> = path.trim_matches('/').split('/').filter(|part| !part.is_empty()).collect();
         let (api, prefix) = match parts.iter().position(|part| *part == "v2") {
             Some(index) => (&parts[..index], &parts[index + 1..]),
@@ -52,6 +53,7 @@ impl Address {
         if api.iter().any(|part| part.contains(['?', '#', '\\'])) {
             return Err(format!("{text:?}: want a path without ?, # and \\"));
         }
+
         Ok(Self { host: host.to_owned(), tls, api: api.join("/"), prefix: prefix.join("/") })
     }
 
@@ -69,6 +71,7 @@ impl Address {
         if path.is_empty() || path.split('/').any(|part| part == "v2") {
             return Ok(vec![address?]);
         }
+
         match (address, Self::parse(&format!("{text}/v2"))) {
             (Ok(address), legacy) => Ok(std::iter::once(address).chain(legacy).collect()),
             (Err(_), Ok(legacy)) => Ok(vec![legacy]),
@@ -88,6 +91,7 @@ impl Address {
         if !is_bare && !text.ends_with("index.docker.io/v1/") {
             return Err(format!("{text:?}: want {} without a path", address.host));
         }
+
         let host = match address.host.as_str() {
             "index.docker.io" | "registry-1.docker.io" => "docker.io".to_owned(),
             _ => address.host,
@@ -155,6 +159,7 @@ mod tests {
             let prefix = prefix.to_owned();
             assert_eq!(Address::parse(text), Ok(Address { host, tls, api, prefix }), "{text}");
         }
+
         for (text, part) in [
             ("", "\"\" is not a host name"),
             ("http://", "\"\" is not a host name"),
@@ -180,6 +185,7 @@ mod tests {
             "a", "a.b", "10.0.0.1", "[::1]", ":", ":5000", "/", "//", "v2", "http://", "https://", "@", "?", "#", "%",
             "é", "_", ".", "-", "A", "=", " ",
         ];
+
         let mut random = fastrand::Rng::with_seed(3);
         let mut good = 0;
         for _ in 0..20_000 {
@@ -195,6 +201,7 @@ mod tests {
                 "{text}"
             );
         }
+
         assert!(good > 1000, "{good}");
     }
 
@@ -208,6 +215,7 @@ mod tests {
         ] {
             assert_eq!(Address::parse_host(text), Ok(Address { tls, ..Address::of_host(host) }), "{text}");
         }
+
         let error = Address::parse_host("a.example/team").expect_err("with a path");
         assert!(error.contains("want a.example without a path"), "{error}");
     }
@@ -218,6 +226,7 @@ mod tests {
             let all = Address::parse_mirror(text)?;
             Ok::<_, String>(all.into_iter().map(|one| (one.api, one.prefix)).collect::<Vec<_>>())
         };
+
         let pairs = |all: &[(&str, &str)]| Ok(all.iter().map(|(api, name)| ((*api).into(), (*name).into())).collect());
         assert_eq!(read("a.example"), pairs(&[("", "")]));
         assert_eq!(read("https://a.example/"), pairs(&[("", "")]));

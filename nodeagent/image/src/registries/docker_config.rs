@@ -40,6 +40,7 @@ pub(super) fn read(text: &[u8]) -> Result<Keyring, String> {
     for (registry, helper) in file.cred_helpers {
         keys.note_helper(&registry, &helper);
     }
+
     for (registry, entry) in file.auths {
         let non_empty = |text: Option<String>| text.filter(|text| !text.is_empty());
         let token = non_empty(entry.identitytoken);
@@ -61,12 +62,14 @@ pub(super) fn read(text: &[u8]) -> Result<Keyring, String> {
             _ if token.is_some() => None,
             _ => return Err(incomplete(&registry)),
         };
+
         // An entry with a token may also have a password. The agent tries that password after the token, unless the
         // password is empty.
         let pair = pair.filter(|(_, password)| token.is_none() || !password.is_empty());
         found.extend(token.map(|token| (registry.clone(), Credentials::of_identity_token(token))));
         found.extend(pair.map(|(user, password)| (registry, Credentials { user, password })));
     }
+
     keys.add(found);
     Ok(keys)
 }
@@ -113,6 +116,7 @@ mod tests {
             "credHelpers": {"1.dkr.ecr.eu-central-1.amazonaws.com": "ecr-login"}
         }"#;
         let keys = read(text.as_bytes()).expect("as docker writes it");
+
         for (repository, helper) in [
             ("docker.io/library/busybox", Some("pass")),
             ("1.dkr.ecr.eu-central-1.amazonaws.com/team/app", Some("ecr-login")),
@@ -121,6 +125,7 @@ mod tests {
         ] {
             assert_eq!(keys.helper_of(repository), helper, "{repository}");
         }
+
         assert_eq!(read(br#"{"auths": {"a.example": {}}}"#).expect("fine").helper_of("a.example/x"), None);
     }
 }

@@ -31,12 +31,14 @@ pub(super) async fn status_error(mut answer: Response) -> RegistryError {
     let kind = answer.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     let is_html = kind.is_some_and(|kind| kind.starts_with("text/html"));
     let mut bytes = Vec::new();
+
     while !is_html
         && bytes.len() < MAX_REFUSAL_BYTES
         && let Ok(Some(chunk)) = answer.chunk().await
     {
         bytes.extend_from_slice(&chunk);
     }
+
     bytes.truncate(MAX_REFUSAL_BYTES);
     RegistryError::Status { status, reason: reason_in(status, &bytes), retry_after }
 }
@@ -67,6 +69,7 @@ fn reason_in(status: StatusCode, text: &[u8]) -> String {
         #[serde(default)]
         message: String,
     }
+
     let text = match serde_json::from_slice::<Refusal>(text) {
         Ok(Refusal { errors }) => {
             let reasons =
@@ -79,6 +82,7 @@ fn reason_in(status: StatusCode, text: &[u8]) -> String {
     if words.is_empty() || words.starts_with('<') || Some(words.as_str()) == status.canonical_reason() {
         return String::new();
     }
+
     let shown: String = words.chars().take(MAX_SHOWN_CHARS).filter(|one| !one.is_control()).collect();
     format!(": {shown}")
 }

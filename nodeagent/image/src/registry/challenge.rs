@@ -19,6 +19,7 @@ impl<'a> Challenge<'a> {
             parameters.push((name.trim_matches([' ', ',']), value));
             rest = after;
         }
+
         (!scheme.is_empty()).then_some(Self { scheme, parameters })
     }
 
@@ -39,6 +40,7 @@ mod tests {
         assert_eq!((read.scheme, read.get("realm")), ("Bearer", Some("https://auth.example/token")));
         assert_eq!(read.get("Service"), Some("registry.example"));
         assert_eq!(read.get("scope"), Some("repository:a/b:pull,push"));
+
         for (text, parameters) in [
             ("Basic", vec![]),
             ("Basic realm=x", vec![("realm", "x")]),
@@ -47,6 +49,7 @@ mod tests {
         ] {
             assert_eq!(Challenge::read(text), Some(Challenge { scheme: "Basic", parameters }), "{text}");
         }
+
         for bad in ["", "Bearer realm=\"x"] {
             assert_eq!(Challenge::read(bad), None, "{bad}");
         }

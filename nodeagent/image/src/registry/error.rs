@@ -142,6 +142,7 @@ pub(super) fn tls_error(error: &reqwest::Error) -> Option<&rustls::Error> {
             None => error.source(),
         };
     }
+
     None
 }
 

@@ -102,18 +102,21 @@ impl Registry {
     ) -> Result<Self, RegistryError> {
         let plain_http = registries.plain_http.clone();
         let has_tls = address.tls.unwrap_or_else(|| !plain_http.contains(&address.host));
+
         // Docker Hub's API is on a different host than `docker.io`, the name that images use.
         let server = if address.host == "docker.io" { "registry-1.docker.io" } else { address.host.as_str() };
         let scheme = if has_tls { "https" } else { "http" };
         let slash = if address.api.is_empty() { "" } else { "/" };
         let base = Url::parse(&format!("{scheme}://{server}/{}{slash}v2/", address.api));
         let base = base.map_err(|_| RegistryError::Malformed("its name is no host"))?;
+
         // The fallback to HTTP needs an explicit port. Otherwise it would move from port 443 to port 80, where another
         // program may listen.
         let may_use_http = registries.plain_http_on_loopback
             && image.mirror_of.is_none()
             && address.is_loopback()
             && base.port().is_some();
+
         let (clients_with_certs, authorization, uses_http, has_answered) = Default::default();
         Ok(Self {
             clients,
@@ -181,6 +184,7 @@ impl Registry {
         let Some(pause) = retries.pause(&error, self.has_answered.load(Ordering::Relaxed), first) else {
             return Err(error);
         };
+
         let pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
         tracing::info!(
             registry = self.host,
@@ -228,6 +232,7 @@ impl Registry {
         let url = self.url(resource)?;
         let cached = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut answer = self.send(method, url.clone(), cached, from).await?;
+
         // Only the registry itself may ask for credentials. A server that it redirected to must not get them, nor
         // choose the server for tokens (CVE-2020-15157).
         if answer.status() == StatusCode::UNAUTHORIZED && self.is_own_host(answer.url()) {
@@ -235,6 +240,7 @@ impl Registry {
             *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = Some(authorization.clone());
             answer = self.send(method, url, Some(authorization), from).await?;
         }
+
         match answer.status() {
             status if status.is_success() => Ok(answer),
             StatusCode::NOT_FOUND => Err(RegistryError::NotFound),
@@ -287,15 +293,18 @@ impl Registry {
             if let Some(authorization) = authorization.as_ref().filter(|_| self.is_own_host(&url)) {
                 request = authorization.apply_to(request);
             }
+
             let answer = request.send().await.map_err(|error| self.connection_error(&url, error))?;
             self.has_answered.store(true, Ordering::Relaxed);
             if !answer.status().is_redirection() {
                 return Ok(answer);
             }
+
             let location = answer.headers().get(LOCATION).and_then(|location| location.to_str().ok());
             let location = location.ok_or(RegistryError::Malformed("it sends us on without saying where to"))?;
             url = url.join(location).map_err(|_| RegistryError::Malformed("where it sends us on to is no URL"))?;
         }
+
         Err(RegistryError::ForbiddenRedirect { to: without_secrets(&url), why: "it has sent us about too often" })
     }
 
@@ -307,10 +316,12 @@ impl Registry {
         if self.is_own_host(url) || self.is_named_http(url) {
             return Ok(self.clients.named.clone());
         }
+
         let refused = |why| RegistryError::ForbiddenRedirect { to: without_secrets(url), why };
         if url.scheme() != "https" {
             return Err(refused("it speaks no TLS, and --registry-http does not name it"));
         }
+
         let host = url.host_str().unwrap_or_default();
         let address = host.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>();
         if address.is_ok_and(is_local_address) {
@@ -325,15 +336,18 @@ impl Registry {
         if url.scheme() != "https" {
             return Ok(None);
         }
+
         let host = host_of(url);
         let mut cached = self.clients_with_certs.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(client) = cached.get(&host) {
             return Ok(client.clone());
         }
+
         let mut client = self.clients.with_operator_certs(&host)?;
         if client.is_none() && self.is_own_host(url) && self.host != host {
             client = self.clients.with_operator_certs(&self.host)?;
         }
+
         cached.insert(host, client.clone());
         Ok(client)
     }
@@ -345,11 +359,13 @@ impl Registry {
         if let Some(request_url) = error.url_mut() {
             request_url.set_query(None);
         }
+
         let host = host_of(url);
         let certs_dir = self.clients.certs_dir.join(if self.is_own_host(url) { &self.host } else { &host });
         let unanswered = |host, certs_dir, source| {
             RegistryError::ConnectionClosed(Box::new(ConnectionClosed { host, certs_dir, source }))
         };
+
         let broke_off = error.is_request() && !error.is_connect() && !error.is_timeout();
         match tls_error(&error) {
             Some(why @ rustls::Error::InvalidCertificate(_)) => {
@@ -393,9 +409,11 @@ impl Registry {
             token: Option<String>,
             access_token: Option<String>,
         }
+
         let realm = challenge.get("realm").and_then(|realm| Url::parse(realm).ok());
         let realm = realm.ok_or(RegistryError::Malformed("it wants a token and does not say from where"))?;
         let request = self.token_request(realm.clone(), challenge.get("service"))?;
+
         // This client follows no redirection, because the request contains credentials.
         let answer = request.send().await.map_err(|error| self.connection_error(&realm, error))?;
         match answer.status() {
@@ -406,6 +424,7 @@ impl Registry {
             }
             _ => return Err(RegistryError::Unauthorized),
         }
+
         let bytes = body(answer, MAX_TOKEN_BYTES).await?;
         let no_token = RegistryError::Malformed("no token comes from where it sends us for one");
         let Ok(answer) = serde_json::from_slice::<Answer>(&bytes) else { return Err(no_token) };
@@ -427,6 +446,7 @@ impl Registry {
                 None => request,
             });
         };
+
         parameters.extend([("grant_type", "refresh_token"), ("client_id", CLIENT_ID), ("refresh_token", identity)]);
         // A form has the same encoding as a URL's query.
         let mut form = realm.clone();

@@ -66,16 +66,19 @@ mod tests {
             reason: String::new(),
             retry_after: seconds.map(Duration::from_secs),
         };
+
         let pauses = |error: &RegistryError| -> Vec<u128> {
             let mut retries = Retries::default();
             let next = || retries.pause(error, true, Duration::from_millis(250)).map(|pause| pause.as_millis());
             std::iter::from_fn(next).collect()
         };
+
         let growing = [250, 500, 1000, 2000, 4000];
         assert_eq!(pauses(&status(StatusCode::SERVICE_UNAVAILABLE, None)), growing);
         assert_eq!(pauses(&status(StatusCode::BAD_GATEWAY, Some(0))), growing);
         assert_eq!(pauses(&RegistryError::Truncated { bytes: 1, of_bytes: 2 }), growing);
         assert_eq!(pauses(&status(StatusCode::TOO_MANY_REQUESTS, Some(3))), [3000, 3000, 3000, 3000, 4000]);
+
         for in_vain in [
             status(StatusCode::TOO_MANY_REQUESTS, Some(3600)),
             status(StatusCode::INTERNAL_SERVER_ERROR, None),

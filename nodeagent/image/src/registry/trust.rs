@@ -134,10 +134,12 @@ mod tests {
                 let name = ServerName::try_from(name.to_owned()).expect("a name");
                 verifier.verify_server_cert(shown, &[], &name, &[], now).map(drop)
             };
+
             let refused = |error: Error| match error {
                 Error::InvalidCertificate(why) => format!("{why:?}"),
                 other => panic!("{other}"),
             };
+
             assert_eq!(verify(&own, "registry.example", year(2002)), Ok(()));
             for (shown, name, now, why) in [
                 (&own, "other.example", 2002, "NotValidForName"),

@@ -60,6 +60,7 @@ impl ImageStore {
         for manifest in &name.manifests {
             digests.insert(manifest.clone());
         }
+
         if let Some(name) = name.reference.name().filter(|_| name.takes_name) {
             // A name that a load gave to this node alone does not end with the cluster's image. A store that is
             // restored from before that image has workloads that count on the name.
@@ -71,6 +72,7 @@ impl ImageStore {
             }
             record.names.push(name);
         }
+
         self.publish(record)
     }
 
@@ -88,6 +90,7 @@ impl ImageStore {
                 has_changed |= self.adopt(&record.id, &name)?.is_some();
             }
         }
+
         for id in self.all().iter().filter(|image| !image.name_origins.is_empty()).map(|image| &image.id) {
             let _records_guard = lock(&self.records_lock);
             if let Some(record) = self.find(id.as_str()).and_then(|record| without_ended_names(&record, table)) {
@@ -95,6 +98,7 @@ impl ImageStore {
                 has_changed = true;
             }
         }
+
         Ok(has_changed)
     }
 }
@@ -113,5 +117,6 @@ fn without_ended_names(old: &ImageRecord, table: &ImageTable) -> Option<ImageRec
             record.names.retain(|other| other != name);
         }
     }
+
     (record.name_origins.len() < old.name_origins.len()).then_some(record)
 }

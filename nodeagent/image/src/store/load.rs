@@ -67,9 +67,11 @@ fn record_origin(record: &mut ImageRecord, options: &LoadOptions) {
         }
         return;
     }
+
     for name in record.repositories().collect::<Vec<_>>() {
         record.access.grant(&id, &name, None);
     }
+
     for name in &record.names {
         if let Some((_, current)) = options.cluster_images.find(name, architecture()) {
             record.name_origins.insert(name.clone(), NameOrigin::overriding(current));
@@ -90,6 +92,7 @@ impl ImageStore {
         let mut pinned = Vec::new();
         let loaded = self.load_in(&work_dir, archive, options, &mut pinned);
         self.layers.unpin(&pinned);
+
         // Removes the layers of an archive that was refused, and of images that were removed during the load.
         let removed = self.move_out(&pinned, &work_dir).map(drop);
         if let Err(error) =
@@ -97,6 +100,7 @@ impl ImageStore {
         {
             tracing::warn!(error = chain(&error), "a load's temporary files stay; the next start removes them");
         }
+
         loaded
     }
 
@@ -186,6 +190,7 @@ impl ImageStore {
             unpack::inflate(&archive, &plain, limits)?;
             archive = plain;
         }
+
         let source = Archive::open(&archive, limits)?;
         let planned = archive::plan(&source, options, limits)?;
         let trust = if options.pulled.is_some() { BlobTrust::Checked } else { BlobTrust::Claimed };
@@ -196,14 +201,17 @@ impl ImageStore {
             record_origin(&mut record, options);
             loaded.push(record);
         }
+
         // A record must never name a layer that a power cut could still damage.
         self.layers.flush(load.pinned)?;
+
         // Only now do the images become visible: all images of the archive, or only some of them if the agent crashes
         // between the writes of two records.
         let _records_guard = lock(&self.records_lock);
         if options.pulled.is_none() {
             loaded.iter().try_for_each(|record| self.check_platform(record))?;
         }
+
         loaded.into_iter().map(|record| self.publish(record)).collect()
     }
 
@@ -228,6 +236,7 @@ impl ImageStore {
             sizes.insert(diff.clone(), bytes);
             layers.push(diff);
         }
+
         let id = image.id_with(&layers);
         layers.extend(self.load_implied(load, &layers)?);
         let mut record = ImageRecord {
@@ -259,6 +268,7 @@ impl ImageStore {
         {
             return Ok((diff.clone(), bytes));
         }
+
         let label = layer.diff.as_ref().map_or_else(|| "of the root file system".to_owned(), Digest::to_string);
         let (dir, fs) = new_layer(load.work_dir)?;
         let unpacked = unpack::unpack(load.source.read(&layer.name)?, &label, &fs, &mut load.budget)?;
@@ -268,18 +278,21 @@ impl ImageStore {
         if let Some(diff) = layer.diff.as_ref().filter(|diff| **diff != unpacked.diff) {
             return Err(archive::mismatch("unpacked layer", diff, &unpacked.diff));
         }
+
         if layer.diff.is_none() {
             if !unpacked.is_complete {
                 return Err(ImageError::Malformed(format!("layer {label} has no end: it is cut short")));
             }
             lock(&self.pin(load, &unpacked.diff)).insert(unpacked.blob.clone());
         }
+
         implied::write(&dir, &unpacked.implied)?;
         write_size(&dir, unpacked.bytes)?;
         self.layers.move_in(&dir, &unpacked.diff)?;
         if let Some(blobs) = &mut blobs {
             blobs.insert(unpacked.blob);
         }
+
         load.usable_layers.insert(unpacked.diff.clone());
         Ok((unpacked.diff, unpacked.bytes))
     }
@@ -290,12 +303,14 @@ impl ImageStore {
     fn can_reuse(&self, load: &Load<'_, '_>, layer: &PlannedLayer, diff: &Digest, blobs: &HashSet<Digest>) -> bool {
         let LoadOptions { pulled, pod_credentials, .. } = load.options;
         let repository = pulled.as_ref().map_or("", |reference| reference.repository.as_str());
+
         // If an earlier load has unpacked a blob with the same digest into this layer, unpacking the blob again would
         // give the same layer. A blob without compression is its own proof.
         let is_proven = layer.blob.as_ref().is_some_and(|blob| blob == diff || blobs.contains(blob));
         if load.trust == BlobTrust::ToProve {
             return is_proven;
         }
+
         load.usable_layers.contains(diff)
             || (is_proven && load.trust == BlobTrust::Checked)
             || self.layer_access(diff, repository, pod_credentials.as_ref()) == Some(LayerAccess::RepositoryUsers)
@@ -307,6 +322,7 @@ impl ImageStore {
         let Some(corrected) = implied::corrected_dirs(&layer_dirs, self.options.limits.directory_bytes)? else {
             return Ok(None);
         };
+
         let (dir, fs) = new_layer(load.work_dir)?;
         let diff = corrected.create_in(&fs)?;
         self.pin(load, &diff);
@@ -314,6 +330,7 @@ impl ImageStore {
             write_size(&dir, 0)?;
             self.layers.move_in(&dir, &diff)?;
         }
+
         Ok(Some(diff))
     }
 
@@ -335,6 +352,7 @@ impl ImageStore {
                         access.grant(&record.id, &name, None);
                     }
                 }
+
                 record.access.add_older(&access);
                 for (name, digest) in &other.pulled {
                     record.pulled.entry(name.clone()).or_insert_with(|| digest.clone());
@@ -342,6 +360,7 @@ impl ImageStore {
                 for (repository, digests) in &other.digests {
                     record.digests.entry(repository.clone()).or_default().add_older(digests);
                 }
+
                 let origins = other.name_origins.iter().filter(|(name, _)| !record.names.contains(name));
                 record.name_origins.extend(origins.map(|(name, origin)| (name.clone(), origin.clone())));
                 record.names.extend(
@@ -356,6 +375,7 @@ impl ImageStore {
                 changed.push(other);
             }
         }
+
         record.names.sort();
         // The new record is written first. After a crash between the writes two images have the same name, and look-ups
         // choose the image that was loaded last.
@@ -364,6 +384,7 @@ impl ImageStore {
         for other in changed {
             self.write_record(&other)?;
         }
+
         Ok(record)
     }
 
@@ -386,6 +407,7 @@ impl ImageStore {
             Ok(()) => self.load_queued(archive, options).await,
             Err(error) => Err(error),
         };
+
         if let Err(error) = tokio::fs::remove_dir_all(&work_dir).await {
             tracing::warn!(dir = %work_dir.display(), %error, "remove an upload; the next start does it");
         }
@@ -407,6 +429,7 @@ impl ImageStore {
             }
             file.write_all(&chunk).await.map_err(io_error("write", archive))?;
         }
+
         file.flush().await.map_err(io_error("write", archive))
     }
 }

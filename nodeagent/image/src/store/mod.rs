@@ -178,6 +178,7 @@ impl ImageStore {
             let dir = data_dir.join(dir);
             std::fs::create_dir_all(&dir).map_err(io_error("create", &dir))?;
         }
+
         let lock = lock_dir(data_dir)?;
         let images = RwLock::new(read_records(&data_dir.join("images"))?);
         let root = data_dir.to_owned();
@@ -214,11 +215,13 @@ impl ImageStore {
         if let Some(id) = Digest::parse(reference) {
             return images.get(&id).cloned();
         }
+
         let reference = Reference::parse(reference).ok()?;
         if let Some(digest) = &reference.digest {
             // The digest alone selects the image, as in other container tools. A tag beside it is ignored.
             return images.values().find(|image| image.is_known_as(&reference.repository, digest)).cloned();
         }
+
         let name = reference.name()?;
         images.values().filter(|image| image.names.contains(&name)).max_by_key(|image| image.loaded_wall_ms).cloned()
     }
@@ -247,10 +250,12 @@ impl ImageStore {
         if found.names.len() < 2 || !found.names.contains(&name) {
             return Ok(None);
         }
+
         let mut record = ImageRecord::clone(&found);
         record.names.retain(|other| *other != name);
         record.pulled.remove(&name);
         record.name_origins.remove(&name);
+
         // When a repository loses its last name, the image's digests in that repository are deleted too.
         let remaining: HashSet<String> = record.repositories().collect();
         record.digests.retain(|repository, _| remaining.contains(repository));
@@ -365,6 +370,7 @@ impl ImageStore {
         if updated_record().is_none() {
             return Ok(());
         }
+
         let _records_guard = lock(&self.records_lock);
         // Computed again under the lock, because the record may have changed since.
         updated_record().map_or(Ok(()), |record| self.write_record(&record))
@@ -387,6 +393,7 @@ impl ImageStore {
                 None => found.push((record, names)),
             }
         }
+
         let saved: Vec<ImageToSave<'_>> = found
             .iter()
             .map(|(record, names)| {
@@ -522,6 +529,7 @@ fn read_records(dir: &Path) -> Result<BTreeMap<Digest, Arc<ImageRecord>>, ImageE
         if path.extension().is_none_or(|extension| extension != "json") {
             continue;
         }
+
         let bytes = std::fs::read(&path).map_err(io_error("read", &path))?;
         let mut record: ImageRecord = match serde_json::from_slice(&bytes) {
             Ok(record) => record,
@@ -530,6 +538,7 @@ fn read_records(dir: &Path) -> Result<BTreeMap<Digest, Arc<ImageRecord>>, ImageE
                 continue;
             }
         };
+
         let layers = dir.with_file_name("layers");
         if let Some(gone) = record.layers.iter().find(|layer| !layers.join(layer.hex()).join("bytes").is_file()) {
             tracing::error!(names = ?record.names, %gone, "a layer of an image is gone: load the image again");
@@ -538,11 +547,13 @@ fn read_records(dir: &Path) -> Result<BTreeMap<Digest, Arc<ImageRecord>>, ImageE
             std::fs::remove_file(&path).map_err(io_error("remove", &path))?;
             continue;
         }
+
         if let Some(manifest) = record.manifest_digest.clone().filter(|_| record.digests.is_empty()) {
             // Older agents kept a single manifest digest for all repositories.
             record.note_digests(&[manifest]);
         }
         out.insert(record.id.clone(), Arc::new(record));
     }
+
     Ok(out)
 }

@@ -79,17 +79,20 @@ pub(super) fn complete(pod: &mut GonePod, pod_logs: &Path) {
         let mut newest = newest_runs(container, pod_logs).into_iter();
         (container.last, container.previous) = (newest.next(), newest.next());
     }
+
     pod.containers.retain(|container| container.last.is_some() && is_plain(&container.name));
     if pod.container("").is_none() {
         let failed = pod.containers.iter().find(|container| has_failed(container));
         pod.default_container = failed.or(pod.containers.last()).map(|found| found.name.clone()).unwrap_or_default();
     }
+
     let need = |container: &GoneContainer| (container.name == pod.default_container, has_failed(container));
     while pod.containers.len() > MAX_CONTAINERS
         && let Some(least) = (0..pod.containers.len()).min_by_key(|index| need(&pod.containers[*index]))
     {
         pod.containers.remove(least);
     }
+
     pod.has_failed |= pod.containers.iter().any(has_failed);
     pod.reason.truncate(pod.reason.floor_char_boundary(MAX_REASON_BYTES));
     pod.message.truncate(pod.message.floor_char_boundary(MAX_MESSAGE_BYTES));
@@ -114,6 +117,7 @@ fn newest_runs(container: &GoneContainer, pod_logs: &Path) -> Vec<KeptRun> {
             all.push(run);
         }
     }
+
     all
 }
 
@@ -138,9 +142,11 @@ pub(super) fn copy(
             }
         }
     }
+
     if pod.containers.is_empty() || !pod.has_failed && runs(pod).all(|run| run.bytes == 0) {
         return Ok(false);
     }
+
     make_dir()?;
     replace(&dir.join(RECORD), &dir.join("record.new"), &pod.encode_to_vec(), ReadableBy::Umask, Fsync::Nothing)?;
     Ok(true)

@@ -105,6 +105,7 @@ impl KeptState {
         if self.pods.iter().map(amount_of).sum::<u64>() <= limit {
             return Vec::new();
         }
+
         let shares = self.pods.iter().map(|pod| KeptShare {
             has_failed: pod.head.has_failed,
             namespace_uid: &pod.head.namespace_uid,
@@ -140,12 +141,14 @@ impl KeptLogs {
         if !all_namespaces.is_empty() {
             (state.namespaces, state.origins) = (Some(all_namespaces.into_iter().collect()), HashMap::new());
         }
+
         if let Some(namespaces) = &mut state.namespaces {
             namespaces.extend(pods.iter().map(|origin| origin.namespace_uid.clone()));
             for uid in &gone_namespaces {
                 namespaces.remove(uid);
             }
         }
+
         state.origins.extend(pods.into_iter().map(|origin| (origin.pod_uid.clone(), origin)));
         is_due
     }
@@ -173,6 +176,7 @@ impl KeptLogs {
         if self.limits.seconds == 0 || !files::is_plain(&pod.uid) {
             return;
         }
+
         let _noting = lock(&self.noting);
         let noted = files::read_note(pod_logs);
         if let Some(pod) = self.with_origin(pod, noted.as_ref()).filter(|pod| Some(pod) != noted.as_ref())
@@ -197,6 +201,7 @@ impl KeptLogs {
         pod.namespace_uid = noted.map(|noted| &noted.namespace_uid).or(of_origin)?.clone();
         let top = origin.map(|origin| origin.workload).filter(|top| !top.is_empty() && !pod.workloads.contains(top));
         pod.workloads.splice(..0, top);
+
         // The owners may have been deleted before the pod.
         if let Some(noted) = noted.filter(|noted| noted.workloads.len() > pod.workloads.len()) {
             pod.workloads.clone_from(&noted.workloads);
@@ -212,10 +217,12 @@ impl KeptLogs {
         if self.limits.seconds == 0 || lock(&self.state).is_paused {
             return;
         }
+
         let noted = files::read_note(pod_logs);
         let Some(mut pod) = pod.or_else(|| noted.clone()).and_then(|pod| self.with_origin(pod, noted.as_ref())) else {
             return;
         };
+
         let dir = self.dir.join(&pod.uid);
         let is_unwanted = !files::is_plain(&pod.uid) || lock(&self.state).is_namespace_gone(&pod.namespace_uid);
         if is_unwanted || files::read_record(&dir).is_some() {
@@ -224,6 +231,7 @@ impl KeptLogs {
         if let Some(uids) = &mut *lock(&self.copied_early) {
             uids.insert(pod.uid.clone());
         }
+
         pod.removed_at = Some(Time::from_unix_ms(now_ms));
         files::complete(&mut pod, pod_logs);
         let KeptLimits { bytes, run_bytes, .. } = self.limits;
@@ -267,6 +275,7 @@ impl KeptLogs {
         if pods > 0 {
             tracing::info!(pods, "the node has given up the kept logs of pods");
         }
+
         pods > 0
     }
 
@@ -328,6 +337,7 @@ impl KeptLogs {
                     None => self.remove_files(&uid),
                 }
             }
+
             *lock(&self.copied_early) = None;
             // A time in the future comes from a clock that was ahead, and counts as the oldest.
             earlier.sort_by_key(|pod| (!timers.is_ahead(pod.removed_ms()), pod.removed_ms()));

@@ -40,6 +40,7 @@ pub(super) fn excess(pods: &[KeptShare], limit: u64) -> Vec<usize> {
         workload.amount += pod.amount;
         workload.members.push_back(position);
     }
+
     let [mut healthy, mut failed] = groups;
     let mut losers = Vec::new();
     while healthy.amount + failed.amount > limit {
@@ -47,6 +48,7 @@ pub(super) fn excess(pods: &[KeptShare], limit: u64) -> Vec<usize> {
         let Some(position) = take_one(group, pods) else { break };
         losers.push(position);
     }
+
     losers
 }
 

@@ -182,6 +182,7 @@ fn only_the_same_namespace_and_the_right_name_lead_to_a_log() {
         let request = LogsRequest { pod: name.into(), ..LogsRequest::default() };
         assert_eq!(node.kept.log_file(namespace_uid, uid, &request).is_ok(), is_found, "{namespace_uid} {uid} {name}");
     }
+
     for (pod, workload, count) in
         [("p", "", 1), ("q", "", 0), ("", "CronJob/a", 1), ("", "Job/job", 1), ("", "Job/a", 0)]
     {
@@ -229,6 +230,7 @@ fn a_wrong_clock_neither_deletes_logs_at_once_nor_keeps_them_for_ever() {
         if let Some(at_ms) = restart_at_ms {
             node.restart(LIMITS, START_MS + at_ms);
         }
+
         node.wait_hours(hours - 1);
         assert_eq!(node.found("ns").len(), 1, "{restart_at_ms:?}");
         node.wait_hours(1);
@@ -284,6 +286,7 @@ async fn a_pod_that_was_deleted_during_a_reboot_is_kept_by_its_note() {
     let mut node = TestNode::new(LIMITS);
     node.start("p", "ns");
     assert!(node.kept.lacks_note(&node.logs_of("p"), "p"));
+
     node.kept.note(&node.logs_of("p"), pod("p", 3));
     assert!(!node.kept.lacks_note(&node.logs_of("p"), "p"));
     node.write("p", "app/1.log", &lines(7..8));
@@ -292,6 +295,7 @@ async fn a_pod_that_was_deleted_during_a_reboot_is_kept_by_its_note() {
     for uid in ["p", "unknown"] {
         node.kept.keep(&node.logs_of(uid), None, START_MS);
     }
+
     let [kept] = &node.found("ns")[..] else { panic!("{:?}", node.found("ns")) };
     assert_eq!((kept.ending().as_str(), node.on_disk().as_str()), ("exit code unknown", "p"));
     assert_eq!(kept.containers[0].previous.as_ref().map(KeptRun::ending).as_deref(), Some("exit code 3"));
@@ -340,6 +344,7 @@ fn a_failed_copy_and_a_pod_with_nothing_to_tell_leave_no_file() {
         node.write(uid, "app/0.log", "");
         node.keep(pod(uid, exit_code));
     }
+
     node.write("of-an-old-server", "app/0.log", &lines(0..1));
     node.keep(pod("of-an-old-server", 1));
     assert_eq!((node.on_disk().as_str(), node.found("ns").len()), ("silent-crash", 1));
@@ -352,6 +357,7 @@ fn the_largest_pod_has_a_bounded_record_and_bounded_logs() {
     let uid = "u".repeat(36);
     let time = Some(Time::from_unix_ms(START_MS + 999));
     node.start(&uid, &uid);
+
     let containers = (0..100).map(|number| {
         let name = format!("{number:063}");
         node.write(&uid, &format!("{name}/1000.log"), &lines(0..30));
@@ -366,9 +372,11 @@ fn the_largest_pod_has_a_bounded_record_and_bounded_logs() {
     let reason = "ö".repeat(999);
     let message = "ö".repeat(999);
     node.keep(GonePod { node: name.clone(), name, containers, workloads, reason, message, ..pod(&uid, 0) });
+
     let [kept] = &node.found(&uid)[..] else { panic!("not kept") };
     assert!(kept.encoded_len() <= MAX_RECORD_BYTES, "{}", kept.encoded_len());
     assert_eq!((kept.containers.len(), kept.container("")), (40, kept.containers.first()), "the one that has failed");
+
     let bytes: u64 = kept.containers.iter().flat_map(|container| &container.last).map(|run| run.bytes).sum();
     assert!((1..=FULL_RUNS_OF_A_POD * LIMITS.run_bytes).contains(&bytes), "{bytes}");
 }

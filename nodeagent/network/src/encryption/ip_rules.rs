@@ -85,6 +85,7 @@ impl IpRule {
         message.header.flags.set(RuleFlags::Invert, self.is_inverted);
         message.header.src_len = self.from.map_or(0, |range| range.prefix);
         message.header.dst_len = self.to.map_or(0, |range| range.prefix);
+
         let attributes = [
             Some(RuleAttribute::Priority(self.priority)),
             Some(RuleAttribute::Table(self.table)),
@@ -117,6 +118,7 @@ impl IpRule {
                 _ => {}
             }
         }
+
         Some(rule)
     }
 }

@@ -68,6 +68,7 @@ impl PathKeeper {
         let hellos = open_hello_socket(&device, address).map_err(|error| {
             io::Error::new(error.kind(), format!("open the UDP port {address} for the other agents: {error}"))
         })?;
+
         let echoes = EchoSocket::open(probe_address(pod_cidr))?;
         setsockopt(&echoes, sockopt::BindToDevice, &device.name().into())?;
         let wake = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
@@ -82,6 +83,7 @@ impl PathKeeper {
             changed: Box::new(changed),
             start: Instant::now(),
         };
+
         // Each caller waits for its answer, so one place is enough.
         let (requests, received) = mpsc::sync_channel(1);
         let thread = thread::Builder::new().name("path-keeper".to_owned()).spawn(move || worker.run(&received))?;
@@ -154,6 +156,7 @@ impl Worker {
                 Err(TryRecvError::Disconnected) => return,
                 Err(TryRecvError::Empty) => {}
             }
+
             if let Err(error) = self.work().and_then(|()| self.wait()) {
                 if Instant::now() >= next_alarm {
                     next_alarm = Instant::now() + ALARM_EVERY;
@@ -187,6 +190,7 @@ impl Worker {
             let Some((sender, size)) = self.echoes.receive()? else { break };
             self.paths.on_echo(now, sender, size);
         }
+
         let mut packet = [0; 64];
         for _ in 0..PACKETS_AT_A_TIME {
             match self.hellos.recv_from(&mut packet) {
@@ -198,10 +202,12 @@ impl Worker {
                 Err(error) => return Err(error),
             }
         }
+
         self.perform()?;
         if self.paths.next_tick().is_none_or(|next| now < next) {
             return Ok(());
         }
+
         let (_, link_packets) = self.read_link()?;
         let mut looked = Ok(());
         self.paths.tick(now, link_packets, || self.device.peers().map_err(|error| looked = Err(error)).ok());
@@ -219,6 +225,7 @@ impl Worker {
                 tracing::trace!(%to, %error, "no hello was sent");
             }
         }
+
         for (to, size) in actions.echoes {
             self.echoes.send(to, size);
         }
@@ -245,6 +252,7 @@ impl Worker {
         let RouteNetlinkMessage::NewLink(link) = answer else { return Err(io::ErrorKind::InvalidData.into()) };
         let mut mtu = 0;
         let mut packets = 0;
+
         for attribute in link.attributes {
             match attribute {
                 LinkAttribute::Mtu(bytes) => mtu = bytes,
@@ -252,6 +260,7 @@ impl Worker {
                 _ => {}
             }
         }
+
         Ok((mtu, packets))
     }
 }

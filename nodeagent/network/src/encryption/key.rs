@@ -80,6 +80,7 @@ impl NodeKey {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(file_error("read", &path)(error)),
         }
+
         Self::create(&path).map_err(file_error("write", &path))
     }
 

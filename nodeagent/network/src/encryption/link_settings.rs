@@ -29,6 +29,7 @@ pub(super) fn set_addresses(netlink: &mut Netlink, device: &Device, pod_cidr: Ci
         (probe_address(pod_cidr), AddressScope::Link),
     ];
     requests::set_single_addresses(netlink, device.name(), device.index(), addresses)?;
+
     // An answer may take another way than its request while the stage changes, so the reverse path filter is loose. A
     // relay sends packets back into the device, and a redirect would quote them in plain text. The kernel sends
     // redirects if `all` or the link asks for it. The kernel's own WireGuard clears both too.
@@ -39,6 +40,7 @@ pub(super) fn set_addresses(netlink: &mut Netlink, device: &Device, pod_cidr: Ci
             tracing::debug!(%error, "a parameter of the WireGuard device stays as it is");
         }
     }
+
     Ok(())
 }
 

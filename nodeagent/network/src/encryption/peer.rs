@@ -74,6 +74,7 @@ pub(crate) fn carried_addresses(own: &OwnNode, peers: &[Peer]) -> Vec<Option<Ipv
         let (all, relays) = holders.entry(peer.address).or_default();
         (*all, *relays) = (*all + 1, *relays + u32::from(peer.is_relay));
     }
+
     // The cluster's range may be unknown, and a node may still have a range of a former cluster.
     let pod_cidrs: BTreeSet<Cidr> = peers.iter().map(|peer| peer.pod_cidr).collect();
     let prefixes: BTreeSet<u8> = pod_cidrs.iter().map(|range| range.prefix).collect();

@@ -184,6 +184,7 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
         for (table, destination) in open {
             routes.insert(RouteKey { table, destination, metric: better }, into_device);
         }
+
         // A UDP server of the machine answers with the source of the route, and its client expects the called address.
         let source = inputs.called_address().unwrap_or(own.pod_cidr.gateway());
         let next_hop = NextHop::Device { link: index, source };
@@ -338,6 +339,7 @@ pub(super) mod tests {
         let own = OwnNode { key, pod_cidr, cluster_cidr, address };
         let mut view = ClusterView { address, service_cidr: "10.43.0.0/16".parse().ok(), ..ClusterView::default() };
         view.set_nodes(Some(stage), &peers.iter().chain(without_key).map(node_of).collect::<Vec<_>>(), peers);
+
         let holders = [(101, "n1"), (102, "n3"), (103, "")];
         view.moving = holders.map(|(last, node)| (Ipv4Addr::new(192, 0, 2, last), node.to_owned())).into();
         let addresses = [[192, 0, 2, 0], [10, 42, 0, 1], [10, 42, 9, 1]].map(Ipv4Addr::from);
@@ -376,6 +378,7 @@ pub(super) mod tests {
         let peers = [[peer(1), peer(2)], twins, [at(6, [10, 42, 2, 5]), outside]].concat();
         let plans = [(Stage::Prepared, true), (Stage::On, true), (Stage::On, false)];
         let plans = plans.map(|(stage, has_device)| plan(stage, has_device, &peers, &[peer(3)]));
+
         for (what, to, want) in [
             ("a pod", "10.42.2.5", ["plain", "device", "dropped"]),
             ("a pod on a narrow path", "10.42.1.5", ["plain", "device 1200", "dropped"]),
@@ -396,6 +399,7 @@ pub(super) mod tests {
         ] {
             assert_eq!(plans.each_ref().map(|plan| fate(plan, to)), want, "{what}");
         }
+
         let lacks = "10.42.3.0/24 at 192.0.2.3: node n3 has no key for WireGuard: upgrade its agent";
         assert_eq!(Vec::from_iter(plans[1].unreachable.values()), [lacks]);
         assert!(!plans[1].packet_rules.nodes.contains(&[10, 42, 2, 5].into()), "a node names the address of a pod");

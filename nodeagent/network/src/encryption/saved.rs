@@ -113,6 +113,7 @@ impl ViewFile {
         if view == self.content() && (view.is_none() || self.path.exists()) {
             return Ok(());
         }
+
         let written = match view {
             Some(view) => serde_json::to_vec(view).map_err(io::Error::from).and_then(|bytes| {
                 let is_same_stage = self.content().is_some_and(|old| old.stage == view.stage);
@@ -154,10 +155,12 @@ mod tests {
         std::fs::remove_file(&file.path).expect("removed");
         file.write(Some(&view)).expect("written again");
         assert_eq!(stored(), Some(view));
+
         for damaged in ["", "{}", "{\"stage\":"] {
             std::fs::write(&file.path, damaged).expect("written");
             assert_eq!(stored().map(|view| view.stage), Some(Stage::On), "{damaged:?}");
         }
+
         file.write(None).expect("removed");
         assert_eq!(stored(), None);
     }

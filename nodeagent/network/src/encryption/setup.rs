@@ -84,6 +84,7 @@ impl Encryption {
             view.moving.clear();
             return false;
         }
+
         self.is_in_kernel = true;
         if let Err(error) = self.file.write(Some(view)) {
             // With an outdated stage, a boot would send all packets in plain text. With outdated nodes, that holds only
@@ -94,6 +95,7 @@ impl Encryption {
                 tracing::warn!(error = chain(&error), "after a boot, this node may not know all other nodes");
             }
         }
+
         if view.stage != Stage::Off
             && let Err(problem) = self.ensure_device(netlink, config)
         {
@@ -101,6 +103,7 @@ impl Encryption {
             // A device that has only failed to answer goes on with its work.
             self.device.take_if(|open| packet_counts(netlink, open.device.name()).is_none());
         }
+
         true
     }
 
@@ -108,18 +111,21 @@ impl Encryption {
         if config.pod_cidr.overlaps(HELPER_RANGE) {
             return Err(format!("encryption needs the range {HELPER_RANGE}: give the cluster another --cluster-cidr"));
         }
+
         let key = self.load_key(config)?;
         let device = Device::ensure(&key, config.wireguard_port, &config.bridge).map_err(|error| error.to_string())?;
         self.device.take_if(|open| open.device.index() != device.index());
         link_settings::set_addresses(netlink, &device, config.pod_cidr).map_err(|error| chain(&error))?;
         let new = OpenDevice { device: Arc::new(device), key: key.public(), keeper: None, idle: None };
         let open = self.device.get_or_insert(new);
+
         if open.keeper.is_none() {
             let keeper = start_keeper(&open.device, config).map_err(|error| format!("probe the paths: {error}"))?;
             (open.keeper, open.idle) = (Some(keeper), None);
             // A repair reports this failure, and tries again.
             let _ = machine_rules::add(machine_rules::for_encryption());
         }
+
         // The routing rules lead the filter's lookup into the device, also for the packets that stay plain.
         sysctls::loosen_reverse_path_filter().map_err(|error| format!("loosen the reverse path filter: {error}"))
     }
@@ -142,6 +148,7 @@ impl Encryption {
         {
             tracing::warn!(%error, "the WireGuard device may go on to send keep-alives");
         }
+
         let Some(counts) = packet_counts(netlink, open.device.name()) else { return false };
         is_in_use(&mut open.idle, counts, Instant::now())
     }
@@ -158,12 +165,14 @@ impl Encryption {
         if view.stage == Stage::Off && self.device.is_none() {
             return Ok(None);
         }
+
         let tables = Tables::of(&config.bridge);
         let existing = route_table::read(netlink, |key| key.table == tables.nodes || key.is_of_pods())?;
         let routed = existing.keys().filter(|key| key.table == tables.nodes).map(|key| key.destination.base);
         let departed = still_departed(&mut self.departed, routed, view, Instant::now());
         let mtus = path_mtus(&self.paths(), view, &existing);
         self.mtus = mtus.iter().map(|(node, mtu)| ((*node).to_owned(), *mtu)).collect();
+
         let bridges = local.links.values().filter(|link| link.name == config.bridge || link.is_pod_bridge());
         let plan = plan::decide(&PlanInputs {
             config,
@@ -186,6 +195,7 @@ impl Encryption {
         {
             self.note(chain(&error));
         }
+
         Ok(Some(plan))
     }
 
@@ -256,8 +266,10 @@ impl Encryption {
         if !self.is_in_kernel {
             return Ok(());
         }
+
         remove_from_kernel(netlink, bridge)?;
         firewall::nft(&packet_rules::removal(&firewall::table_name(bridge))).map_err(NetError::Rules)?;
+
         // The plain routes must not wait for the disk. The next update tries again.
         match self.file.write(None) {
             Ok(()) => self.is_in_kernel = false,
@@ -425,6 +437,7 @@ mod tests {
         let start = Instant::now();
         let mut departed = BTreeMap::new();
         let routed = [Ipv4Addr::new(192, 0, 2, 1)];
+
         // The time, whether the node exists, and whether its address counts as departed.
         for (seconds, exists, want) in
             [(0, false, true), (100, true, false), (200, false, true), (319, false, true), (320, false, false)]
@@ -434,6 +447,7 @@ mod tests {
             let closed = still_departed(&mut departed, routed.into_iter(), &view, start + Duration::from_secs(seconds));
             assert_eq!(!closed.is_empty(), want, "after {seconds} s");
         }
+
         let late = start + Duration::from_secs(400);
         assert_eq!(still_departed(&mut departed, routed.into_iter(), &ClusterView::lost(), late), routed.into());
     }

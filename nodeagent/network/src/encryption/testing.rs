@@ -69,12 +69,14 @@ impl Internet {
             _ => (vec![IpAddr::from([192, 168, site, HOST])], vec![public]),
         };
         let nat = (own != public_addresses).then(|| nat_router(site, uplink));
+
         if let Some(nat) = &nat {
             wire(&self.netns, site, [198, 18], nat, &[public]);
             wire(nat, site, [192, 168], &netns, &own);
         } else {
             wire(&self.netns, site, [198, 18], &netns, &own);
         }
+
         let dir = tempfile::tempdir().expect("a directory");
         Machine { netns, address: own[0], public_addresses, site, nat, dir }
     }
@@ -142,6 +144,7 @@ fn nat_router(site: u8, uplink: Uplink) -> Netns {
         Uplink::OneToOneNat => format!("iifname eth0 dnat to 192.168.{site}.{HOST}"),
         _ => String::new(),
     };
+
     // A home router drops unasked packets before conntrack confirms them. Otherwise such a packet would take the
     // port that the machine behind the router is about to use.
     let rules = format!(
@@ -164,6 +167,7 @@ fn wire(router: &Netns, site: u8, network: [u8; 2], inside: &Netns, addresses: &
     let place = format!("/proc/{}/fd/{}", std::process::id(), inside.as_fd().as_raw_fd());
     let link = format!("link add site{site} up type veth peer name eth0 gso_max_segs 1 netns {place}");
     ip(router, &format!("{link}\naddr add {ipv4}/24 dev site{site}\naddr add {ipv6}/64 dev site{site} nodad"));
+
     let settings = addresses.iter().map(|address| match address {
         IpAddr::V4(_) => format!("addr add {address}/24 dev eth0\nroute add default via {ipv4}"),
         IpAddr::V6(_) => format!("addr add {address}/64 dev eth0 nodad\nroute add default via {ipv6}"),
@@ -195,6 +199,7 @@ pub(crate) fn carry(from: &Netns, to: &Netns, address: Ipv4Addr, data: &[u8]) ->
     let client = from.run(|| TcpStream::connect_timeout(&target, PATIENCE)).expect("enter");
     let client = client.unwrap_or_else(|error| panic!("connect to {target}: {error}"));
     let (server, seen) = listener.accept().expect("accept");
+
     for (mut sender, mut receiver) in [(&client, &server), (&server, &client)] {
         sender.set_write_timeout(Some(PATIENCE)).and(receiver.set_read_timeout(Some(PATIENCE))).expect("timeouts");
         let mut received = vec![0; data.len()];
@@ -204,5 +209,6 @@ pub(crate) fn carry(from: &Netns, to: &Netns, address: Ipv4Addr, data: &[u8]) ->
         });
         assert!(received == data, "the data from or to {target} has changed");
     }
+
     seen.ip()
 }

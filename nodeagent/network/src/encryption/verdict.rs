@@ -86,6 +86,7 @@ pub(crate) fn reachability(
     let mut causes: Vec<String> = causes.collect();
     let count = causes.len();
     causes.truncate(MAX_NAMED_NODES);
+
     match count {
         0 if has_working || paths.is_empty() => Reachability::Complete,
         0 => Reachability::Unknown,

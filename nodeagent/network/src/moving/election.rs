@@ -106,6 +106,7 @@ impl Election {
                 }
             }
         }
+
         !self.lost.is_empty()
     }
 
@@ -129,6 +130,7 @@ impl Election {
             if matches!(*seat, Seat::Waiting { until_ms } if until_ms <= now_ms) {
                 *seat = taken;
             }
+
             let Seat::Held { announcements, announced_ms } = seat else { continue };
             duties.held.insert(address);
             if *announcements > 0 || now_ms >= *announced_ms + ANNOUNCE_EVERY_MS {
@@ -136,6 +138,7 @@ impl Election {
                 duties.announced.push(address);
             }
         }
+
         duties
     }
 }
@@ -189,12 +192,14 @@ mod tests {
                     if self.now_ms % BEAT_MS != node.phase_ms {
                         continue;
                     }
+
                     let candidates = node.can_serve.then_some((ADDRESS, node.drawbacks)).into_iter().collect();
                     let duties = node.election.decide(&candidates, &BTreeSet::new(), self.now_ms);
                     node.holds = !duties.held.is_empty();
                     if !duties.announced.is_empty() && node.side == 0 {
                         self.announced = Some(index);
                     }
+
                     let held = duties.held.into_iter().chain(duties.lost).collect();
                     let is_outdated = node.standing == Standing::Outdated;
                     beats.push((
@@ -202,12 +207,14 @@ mod tests {
                         Heartbeat { node: node.election.node(), is_outdated, drawbacks: node.drawbacks, held },
                     ));
                 }
+
                 for (side, beat) in beats {
                     for node in self.nodes.iter_mut().filter(|node| node.side == side) {
                         node.holds &= !node.election.hear(&beat, node.standing, self.now_ms);
                     }
                 }
             }
+
             (0..self.nodes.len()).filter(|index| self.nodes[*index].holds).collect()
         }
 

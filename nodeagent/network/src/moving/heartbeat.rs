@@ -81,6 +81,7 @@ impl Signer {
         if self.heard.len() >= MAX_SENDERS {
             self.heard.pop_first();
         }
+
         self.heard.insert(process, counter);
         let held = addresses.as_chunks::<4>().0.iter().copied().map(Ipv4Addr::from).collect();
         Some(Heartbeat { node, is_outdated: flags & OUTDATED != 0, drawbacks: Drawbacks(flags >> 1), held })
@@ -106,11 +107,13 @@ mod tests {
             };
             let packet = sender.sign(&beat);
             assert!(packet.len() <= MAX_BYTES);
+
             let mut changed = packet.clone();
             changed[random.usize(..packet.len())] ^= random.u8(1..);
             for bad in [&changed, &packet[..random.usize(..packet.len())], &stranger.sign(&beat)] {
                 assert_eq!(receiver.check(bad), None);
             }
+
             assert_eq!(receiver.check(&packet), Some(beat));
             assert_eq!(receiver.check(&packet), None);
         }

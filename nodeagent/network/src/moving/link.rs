@@ -85,6 +85,7 @@ impl Links {
                 all.links.push(Link { index, subnet, broadcast: subnet.last(), merit: (false, false) });
             }
         }
+
         all.links.retain(|link| link.subnet.prefix < 31);
         all.links = all.links.iter().map(|link| all.with_merit(netlink, *link)).collect();
         Ok(all)
@@ -95,6 +96,7 @@ impl Links {
         if !self.links.iter().any(|other| other.index != link.index && other.subnet.overlaps(link.subnet)) {
             return link;
         }
+
         let is_foreign = |address: &Ipv4Addr| !self.own.contains(address) && !self.held.contains_key(address);
         let neighbour = (link.subnet.base..link.broadcast).skip(1).find(is_foreign);
         let is_routed = match neighbour.map(|address| netlink.get(links::look_up_route(address))) {
@@ -159,6 +161,7 @@ impl Links {
                 socket::sendto(socket.as_raw_fd(), &announcement(mac, *address), &device, MsgFlags::MSG_DONTWAIT)?;
             }
         }
+
         Ok(())
     }
 }

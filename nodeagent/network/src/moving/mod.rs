@@ -86,12 +86,14 @@ impl Voter {
             let Some(link) = links.for_address(*address) else { return false };
             *is_up.entry(link.index).or_insert_with(|| link.has_carrier(&mut self.netlink))
         });
+
         let mut duties = self.election.decide(&candidates, &links.held().collect(), now_ms);
         duties.announced.extend(duties.held.iter().filter(|address| links.is_misplaced(**address)));
         for address in links.held().filter(|address| !duties.held.contains(address) || links.is_misplaced(*address)) {
             // An address that stays runs out by itself.
             let _ = links.release(&mut self.netlink, address);
         }
+
         let mut beats = BTreeMap::new();
         for &address in duties.held.iter().chain(&duties.lost) {
             let Some(link) = links.for_address(address) else { continue };
@@ -101,12 +103,14 @@ impl Voter {
                 beats.entry((link.broadcast, drawbacks)).or_insert_with(|| (link, Vec::new())).1.push(address);
             }
         }
+
         // A lost packet of either sort is followed by another one.
         for ((_, drawbacks), (link, held)) in beats {
             let beat =
                 Heartbeat { node: self.election.node(), is_outdated: standing == Standing::Outdated, drawbacks, held };
             let _ = link.send_to_all(&self.socket, PORT, &self.signer.sign(&beat));
         }
+
         if !duties.announced.is_empty() {
             let _ = links.announce(&duties.announced);
         }
@@ -130,12 +134,14 @@ mod tests {
             ip(&format!("address add 192.0.2.{last}/24 dev {name} noprefixroute"));
             ip(&format!("route add 192.0.2.0/24 dev {name} metric {metric}"));
         }
+
         ip("link set wifi-end up");
         let mut voter = node.run(|| Voter::open("a", b"key")).expect("entered").expect("a voter");
         voter.socket.set_nonblocking(false).expect("a socket");
         voter.socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
         let served = [(Ipv4Addr::new(192, 0, 2, 4), Drawbacks::default())].into();
         let mut times_ms = (0..).step_by(5_000);
+
         // Each change with the link that must have the address, and the last number of that link's own address.
         for (change, want) in [
             // The route leads into a link without a carrier, so no answer would arrive.
@@ -147,9 +153,11 @@ mod tests {
             for now_ms in times_ms.by_ref().take(2) {
                 node.run(|| voter.act(&served, Standing::Current, now_ms)).expect("entered").expect("a round");
             }
+
             let listed = ip("-o address show to 192.0.2.4");
             let links: Vec<&str> = listed.lines().filter_map(|line| line.split_whitespace().nth(1)).collect();
             assert_eq!(links, Vec::from_iter(want.map(|(name, _)| name)), "{change}");
+
             if let Some((_, last)) = want {
                 let (_, sender) = voter.socket.recv_from(&mut [0; 100]).expect("a heartbeat");
                 assert_eq!(sender.ip(), Ipv4Addr::new(192, 0, 2, last), "{change}");

@@ -57,6 +57,7 @@ pub(super) fn changes(name: &str, old: Option<&Frames>, new: Option<&Frames>) ->
             let _ = writeln!(out, "add element bridge {name} {set} {groups}");
         }
     }
+
     out
 }
 

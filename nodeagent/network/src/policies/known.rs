@@ -58,6 +58,7 @@ impl KnownPolicies {
     pub fn take(&mut self, message: NetworkRules) {
         let Some(changes) = message.policy_changes else { return self.take_resolved(message) };
         self.resolved.clear();
+
         // The removal of a policy may overtake that of its pods. So all pods stay isolated until it is known which of
         // them are gone.
         if changes.is_complete || !changes.removed_policies.is_empty() {
@@ -66,12 +67,14 @@ impl KnownPolicies {
                 pod.kept = isolation(&self.selecting, pod);
             }
         }
+
         if changes.has_sent_pods {
             self.awaits_pods = false;
             for pod in self.pods.values_mut().filter(|pod| !pod.is_gone) {
                 pod.kept = Isolation::default();
             }
         }
+
         self.freed.extend(changes.freed_addresses.iter().copied().map(Ipv4Addr::from_bits));
         self.selecting.apply(changes);
     }
@@ -123,11 +126,13 @@ impl KnownPolicies {
         let Some(meta) = &pod.metadata else { return false };
         let known = self.pods.entry(meta.uid.clone()).or_default();
         known.is_gone = false;
+
         // The ports change with the pod's helpers.
         let ports = NamedPort::all_of(pod.spec());
         if known.namespace == meta.namespace && known.labels == meta.labels && known.ports == ports {
             return false;
         }
+
         known.namespace.clone_from(&meta.namespace);
         known.labels.clone_from(&meta.labels);
         known.ports = ports;
@@ -193,6 +198,7 @@ impl KnownPolicies {
             by_namespace.entry(&pod.namespace).or_default().push((pod, address));
             table.isolate(address, isolation(&self.selecting, pod));
         }
+
         for (namespace, pods) in by_namespace {
             for policy in self.selecting.in_namespace(namespace) {
                 let own = pods.iter().filter(|(pod, _)| policy.selects(&pod.labels));
@@ -202,9 +208,11 @@ impl KnownPolicies {
                 table.allow(Direction::Egress, &policy.message, &own, &self.selecting);
             }
         }
+
         for policy in self.resolved.values() {
             table.add_resolved(policy, range);
         }
+
         // A forged packet may harm a pod of any node.
         let has_policies = !(table.is_empty() && self.selecting.is_empty() && self.resolved.is_empty());
         let frames = has_policies.then(|| Frames {

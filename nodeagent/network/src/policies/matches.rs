@@ -30,6 +30,7 @@ pub(super) fn without(ranges: &[String], except: &[String]) -> Vec<Span> {
         }
         left.extend(next.filter(|next| *next <= last).map(|next| (next, last)));
     }
+
     left
 }
 

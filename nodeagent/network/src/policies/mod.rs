@@ -65,6 +65,7 @@ impl PolicyRules {
         if !has_changed {
             self.replace(&plan)?;
         }
+
         // Otherwise the next pod with such an address could go on with the connections of the peer.
         let was_peer = |address: &&Ipv4Addr| old.as_ref().is_some_and(|old| old.table.has_peer(**address));
         Self::forget_connections(&plan.freed.iter().filter(was_peer).copied().collect());
@@ -114,6 +115,7 @@ impl PolicyRules {
             self.lacks_frames = false;
             return Ok(());
         };
+
         firewall::nft(&table)?;
         if !std::mem::replace(&mut self.lacks_frames, true) {
             tracing::warn!(
@@ -121,6 +123,7 @@ impl PolicyRules {
                 "nftables cannot filter bridges here: NetworkPolicies do not stop multicast, IPv6 or forged packets"
             );
         }
+
         Ok(())
     }
 }

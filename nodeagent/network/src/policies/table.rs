@@ -99,6 +99,7 @@ impl Table {
             Direction::Egress if policy.isolates_egress && !pods.is_empty() => &policy.egress,
             _ => return,
         };
+
         let name = chain_name(direction, &policy.key);
         let mut lines = Vec::new();
         for (index, rule) in rules.iter().enumerate() {
@@ -115,11 +116,13 @@ impl Table {
                 self.chains.insert(format!("{name}_{index}"), ports.into_iter().map(|it| it + " accept").collect());
                 format!("jump {name}_{index}")
             };
+
             let blocks = rule.blocks.iter().flat_map(|it| matches::without(slice::from_ref(&it.cidr), &it.except));
             let blocks = matches::addresses(direction.peer(), blocks.collect());
             let group = self.group("peers_", rule.peer_group, set).map(|it| format!("ip {} {it}", direction.peer()));
             lines.extend(blocks.into_iter().chain(group).map(|peers| format!("{peers} {verdict}")));
         }
+
         self.add_policy(direction, name, pods.iter().map(|pod| pod.address).collect(), lines);
     }
 
@@ -160,6 +163,7 @@ impl Table {
         if self.is_empty() {
             return if old.is_empty() { String::new() } else { firewall::delete_table(name) };
         }
+
         let mut out = String::new();
         if old.is_empty() {
             let _ = writeln!(out, "add table ip {name}");
@@ -168,10 +172,12 @@ impl Table {
                 let _ = writeln!(out, "add chain ip {name} {} {{ {hook} }}", direction.chain());
             }
         }
+
         self.change_sets(old, name, &mut out);
         for chain in self.chains.keys().filter(|chain| !old.chains.contains_key(*chain)) {
             let _ = writeln!(out, "add chain ip {name} {chain}");
         }
+
         let mut fill = |chain: &str, lines: &[String]| {
             let _ = writeln!(out, "flush chain ip {name} {chain}");
             for line in lines {
@@ -181,12 +187,14 @@ impl Table {
         for (chain, lines) in self.chains.iter().filter(|(chain, lines)| old.chains.get(*chain) != Some(lines)) {
             fill(chain, lines);
         }
+
         for direction in Direction::BOTH {
             let base = &self.bases[direction as usize];
             if *base != old.bases[direction as usize] {
                 fill(direction.chain(), &base.rules(direction, bridge));
             }
         }
+
         // The kernel deletes only a chain or a set that no rule names.
         let gone: Vec<&String> = old.chains.keys().filter(|chain| !self.chains.contains_key(*chain)).collect();
         for chain in &gone {
@@ -198,6 +206,7 @@ impl Table {
         for set in old.sets.keys().filter(|set| !self.sets.contains_key(*set)) {
             let _ = writeln!(out, "delete set ip {name} {set}");
         }
+
         out
     }
 
@@ -211,6 +220,7 @@ impl Table {
             if Arc::ptr_eq(&before, members) {
                 continue;
             }
+
             for (verb, changed) in [("delete", before.difference(members)), ("add", members.difference(&before))] {
                 if let Some(elements) = set_of(changed.copied().map(matches::element)) {
                     let _ = writeln!(out, "{verb} element ip {name} {set} {elements}");
@@ -254,6 +264,7 @@ fn permit_rule(permit: &Permit, direction: Direction) -> Option<String> {
     if !permit.receivers.is_empty() {
         words.push(matches::addresses("daddr", matches::without(&permit.receivers, &[]))?);
     }
+
     if !permit.protocol.is_empty() {
         let protocol = permit.protocol.clone();
         let port = Port { protocol, first: permit.first_port, last: permit.last_port, name: String::new() };

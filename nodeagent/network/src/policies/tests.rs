@@ -95,6 +95,7 @@ impl Node {
             known.place(&pod(name), network.attach(name, &inside, &mappings).expect("attached").ip);
             pods.push(inside);
         }
+
         Node { network, pods, known, rules: PolicyRules::new(BRIDGE) }
     }
 
@@ -147,6 +148,7 @@ fn a_rule_allows_its_peers_at_its_ports() {
             Rule { blocks: block("10.99.0.0/16", &["10.99.0.2/32"]), ports: vec![udp(90, 90)], ..Rule::default() },
             Rule { blocks: block("::/0", &[]), ..Rule::default() },
         ];
+
         let egress = vec![Rule { blocks: block("0.0.0.0/0", &[]), ports: vec![dns()], port_group: 2, peer_group: 0 }];
         node.set(vec![policy("b", Some(ingress.clone()), Some(egress))], groups());
         for (port, from_a, from_c) in
@@ -155,15 +157,18 @@ fn a_rule_allows_its_peers_at_its_ports() {
             node.expect(A, B, port, from_a);
             node.expect(C, B, port, from_c);
         }
+
         for (from, to, port, arrives) in [(B, C, 53, true), (B, C, 54, false), (B, A, 53, false), (A, C, 54, true)] {
             node.expect(from, to, port, arrives);
         }
+
         // Both the sender's and the receiver's policies must allow a connection.
         let to_all = vec![Rule { blocks: block("0.0.0.0/0", &[]), ports: vec![udp(81, 83)], ..Rule::default() }];
         node.set(vec![policy("b", Some(ingress), None), policy("a", None, Some(to_all))], groups());
         for (port, arrives) in [(80, false), (81, true), (83, false)] {
             node.expect(A, B, port, arrives);
         }
+
         // A firewall loads its rules again.
         firewall::nft("flush ruleset").expect("flushed");
         node.rules.check();
@@ -187,6 +192,7 @@ fn policies_of_an_older_api_server_hold() {
             last_port: 53,
             receivers: vec![ip(B).to_string()],
         };
+
         let pods = vec![ip(B).to_string(), "10.99.1.2".into()];
         let old =
             PodPolicy { key: "n/p".into(), pods, isolates_ingress: true, ingress: vec![permit], ..Default::default() };
@@ -202,6 +208,7 @@ fn a_pod_that_is_gone_keeps_a_deleted_policy_until_it_has_ended() {
     on_a_node(|dir| {
         let mut node = Node::new(dir);
         node.set(["b", "c"].map(|app| policy(app, Some(Vec::new()), None)).into(), Vec::new());
+
         // The removal of the policies overtakes that of the pod.
         node.take(message(PolicyChanges { removed_policies: vec!["n/b".into(), "n/c".into()], ..Default::default() }));
         node.known.note_gone(|uid| uid == "b");
@@ -320,6 +327,7 @@ fn changes_lead_to_the_same_rules_as_a_new_start() {
             let mut some =
                 |is_egress| rng.bool().then(|| (0..rng.u8(..4)).map(|_| random_rule(&mut rng, is_egress)).collect());
             changes.policies.push(policy(name, some(false), some(true)));
+
             let member = |rng: &mut fastrand::Rng| Member::at(ip(rng.usize(..4)));
             let removed = vec![member(&mut rng).pack()];
             changes.groups.push(Group { removed, ..group(rng.u64(1..3), member(&mut rng)) });
@@ -330,6 +338,7 @@ fn changes_lead_to_the_same_rules_as_a_new_start() {
             if rng.u8(..5) == 0 {
                 known.release(name);
             }
+
             let new = known.plan(range());
             let commands = rules.changes(&old, &new);
             firewall::nft(&commands).unwrap_or_else(|error| panic!("step {step}: {error}\n{commands}"));
@@ -357,6 +366,7 @@ fn the_commands_grow_with_the_policy_and_with_the_change() {
         peer_group: 1,
         port_group: 0,
     };
+
     let groups = (0..500).map(|number| group(1, Member::at(address(number)))).collect();
     let policies = vec![policy("a", Some(vec![rule]), None)];
     known.take(message(PolicyChanges { policies, groups, ..PolicyChanges::default() }));
@@ -364,6 +374,7 @@ fn the_commands_grow_with_the_policy_and_with_the_change() {
     let large = known.plan(range());
     let bytes = rules.changes(&empty, &large).len();
     assert!(bytes < 40_000, "{bytes} bytes");
+
     known.take(message(PolicyChanges { groups: vec![group(1, Member::at(ip(B)))], ..PolicyChanges::default() }));
     let commands = rules.changes(&large, &known.plan(range()));
     assert_eq!(commands, "add element ip minipod_mptest0_policies peers_1 { 10.99.0.3 }\n");

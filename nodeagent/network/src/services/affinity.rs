@@ -41,21 +41,25 @@ impl AffinityChain {
         let mut sets = Vec::new();
         let mut known = String::new();
         let mut new = String::new();
+
         for (number, backend) in target.backends.iter().enumerate() {
             // Several backends have one address if they differ in their ports.
             let rank = number - target.backends.partition_point(|other| other.ip() < backend.ip());
             let set = digest_name("clients", &format!("{} {} {rank}", affinity.service, backend.ip()));
             let action =
                 format!("meta l4proto {protocol} update @{set} {{ ip saddr timeout {timeout_s}s }} dnat to {backend}");
+
             // The hash is that of earlier releases, so an upgrade moves no client. All nodes also choose alike.
             let choice = match affinity.timeout_s {
                 None => format!("jhash ip saddr mod {count} seed 1 == {number}"),
                 Some(_) => format!("numgen random mod {} == 0", count - number),
             };
+
             let _ = writeln!(known, "ip saddr @{set} {action}");
             let _ = writeln!(new, "{choice} {action}");
             sets.push(set);
         }
+
         let rules = format!("meta mark set meta mark | {mark}\n{known}{new}goto {by_address}\n");
         Some(AffinityChain { name: digest_name("affinity", &rules), sets, rules })
     }

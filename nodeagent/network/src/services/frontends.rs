@@ -180,6 +180,7 @@ impl Routing {
             self.machine = machine;
             must_decide = true;
         }
+
         for (key, route) in changes {
             let new = Routed::of(route);
             let old_ip = self.services.get(&key).map(|old| old.cluster_ip);
@@ -189,6 +190,7 @@ impl Routing {
                 must_decide = true;
                 stale.extend(self.move_cluster_ip(&key, old_ip, new_ip));
             }
+
             match new.as_ref().map(Routed::requests).filter(|requests| !requests.is_empty()) {
                 Some(requests) => self.requests.insert(key.clone(), requests),
                 None => self.requests.remove(&key),
@@ -199,10 +201,12 @@ impl Routing {
             };
             stale.insert(key);
         }
+
         let mut delta = Delta::default();
         if must_decide {
             stale.extend(self.decide(&mut delta));
         }
+
         // A frontend may go from one Service to another, so all old ones leave first.
         for key in &stale {
             self.remove_part(key, &mut delta.before);
@@ -210,6 +214,7 @@ impl Routing {
         for key in stale {
             self.add_part(key, &mut delta.after);
         }
+
         delta
     }
 
@@ -243,6 +248,7 @@ impl Routing {
             self.all.cluster_ips.remove(&ip);
             removed.cluster_ips.insert(ip);
         }
+
         self.patient.remove(key);
         self.health.remove(key);
         for frontend in part.frontends {
@@ -259,16 +265,19 @@ impl Routing {
         if route.is_of_other_proxy {
             return;
         }
+
         self.patient.extend((route.wake_timeout_seconds > 0).then(|| key.clone()));
         if let Ok(port @ 1..) = u16::try_from(route.health_check_node_port) {
             self.health.insert(key.clone(), (port, ServiceHealth::of(route, &self.here.node)));
         }
+
         let internal = route.ports.iter().enumerate().filter(|_| is_first).filter_map(|(index, port)| {
             Some((Frontend::new(Some(*cluster_ip), &port.protocol, port.port)?, index, route.is_internal_local))
         });
         let granted = self.grants.granted.get(&key).into_iter().flatten();
         let external = granted.map(|request| (request.frontend, request.index, route.is_external_local));
         let mut targets = BTreeMap::new();
+
         for (frontend, index, is_local) in internal.chain(external) {
             let backends = targets::backends(route, index, &self.here, is_local);
             if backends.is_empty() {
@@ -279,12 +288,14 @@ impl Routing {
                 let port = WaitingPort { service: key.as_str().into(), port: route.ports[index].port, timeout };
                 Arc::make_mut(&mut self.waiting).0.insert(frontend, port);
             }
+
             let affinity = Affinity::of(route).filter(|_| !backends.is_empty());
             targets.insert(
                 frontend,
                 Target { backends, affinity, clients: targets::clients(route, frontend, &self.machine) },
             );
         }
+
         let part = Part { cluster_ip: is_first.then_some(*cluster_ip), frontends: targets.keys().copied().collect() };
         self.all.cluster_ips.extend(part.cluster_ip);
         self.all.targets.extend(targets.clone());
@@ -311,6 +322,7 @@ impl Routing {
                 });
             }
         }
+
         all.truncate(REPORTED);
         all
     }
@@ -369,6 +381,7 @@ mod tests {
     fn source_ranges_hold_only_at_the_addresses_of_the_balancer() {
         let route = |words| ServiceRoute { endpoints: vec![endpoint("2.0.0.2", "b")], ..service(words, 1) };
         let asleep = ServiceRoute { wake_timeout_seconds: 30, ..service("s 80 balancer", 1) };
+
         // A frontend with `!` keeps a stranger out.
         for (route, moving_address, want) in [
             (route("s 80 balancer 30001 3.0.0.1"), "", "tcp/*:80! tcp/*:30001 tcp/3.0.0.1:80 tcp/10.43.0.1:80"),
@@ -422,6 +435,7 @@ mod tests {
         let near = ServiceRoute { endpoints, by_zone, is_sticky: true, ..service("near 80", 2) };
         let mut routing = Routing::new("a");
         routing.change(changes([plain, near]), None);
+
         for (zone, want) in [("west", &[1][..]), ("west", &[]), ("", &[2])] {
             let stale = routing.set_zone(zone);
             let delta = routing.change(stale, None);
@@ -475,10 +489,12 @@ mod tests {
             endpoints: vec![endpoint(ip, "a")],
             ..service(&format!("s{number} 80 {}", 30_000 + u32::from(number)), number)
         };
+
         let mut routing = Routing::new("a");
         routing.change(changes((1..=200).map(|number| route(number, "2.0.0.1"))), Some(machine("")));
         let change = changes([route(7, "2.0.0.2")]);
         assert!(!routing.changes_requests(&change));
+
         let delta = routing.change(change, None);
         assert_eq!((delta.before.targets.len(), delta.after.targets.len()), (2, 2));
     }
@@ -496,6 +512,7 @@ mod tests {
                 let new_machine = rng.bool().then(|| random_machine(&mut rng));
                 machine = new_machine.clone().unwrap_or(machine);
                 routing.change(changes, new_machine);
+
                 let mut fresh = Routing::new("a");
                 fresh.change(all.clone(), Some(machine.clone()));
                 assert_eq!(

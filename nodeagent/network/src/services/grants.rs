@@ -57,6 +57,7 @@ impl Request {
             if let Some(frontend) = Frontend::new(None, &port.protocol, port.node_port) {
                 all.push(Request { frontend, index, is_node_port: true, is_moving: false, since_ms: 0 });
             }
+
             let Some(frontend) = Frontend::new(None, &port.protocol, port.port) else { continue };
             let request = |address: Option<Ipv4Addr>, since_ms: i64| Request {
                 frontend: frontend.at(address),
@@ -71,12 +72,14 @@ impl Request {
             for ip in limited.iter().flat_map(|balancer| &balancer.addresses).filter_map(|ip| ip.parse().ok()) {
                 all.push(request(Some(ip), service.load_balancer_since_ms));
             }
+
             for (position, ip) in service.external_ips.iter().enumerate() {
                 if let Ok(ip) = ip.parse() {
                     all.push(request(Some(ip), since(&service.external_ips_since_ms, position)));
                 }
             }
         }
+
         all
     }
 
@@ -166,6 +169,7 @@ impl Grants {
                 None => judge.all_addresses(key, request),
             }
         }
+
         judge.grants
     }
 }
@@ -178,6 +182,7 @@ impl<'a> Judge<'a> {
         if let Some(cause) = cause {
             return self.refuse(key, request, Some(ip), cause);
         }
+
         // Packets to another node travel there untouched, because only that node knows its programs.
         let is_of_other_node = !is_own && self.machine.reserved.of_nodes.contains(&ip);
         if is_of_other_node || self.owners.contains_key(&frontend) {
@@ -187,6 +192,7 @@ impl<'a> Judge<'a> {
             // Otherwise a LoadBalancer would get the port while this Service has no endpoint.
             self.grants.left_alone.insert(frontend);
         }
+
         self.grant(key, request);
     }
 
@@ -229,16 +235,19 @@ impl<'a> Judge<'a> {
         if let Some(held) = holders.iter().find(|held| held.address.is_none()) {
             return self.refuse(key, request, None, Cause::Held(held.holder));
         }
+
         if let Some(owner) = self.owners.get(&frontend).copied() {
             if owner.is_node_port && !request.is_node_port && owner.key != key {
                 self.refuse(key, request, None, Cause::Service(owner.key.to_owned()));
             }
             return;
         }
+
         for held in holders {
             self.grants.left_alone.insert(frontend.at(held.address));
             self.refuse(key, request, held.address, Cause::Held(held.holder));
         }
+
         for &ip in &machine.addresses {
             if let Some(cause) = self.other_owner(key, frontend.at(Some(ip))) {
                 self.refuse(key, request, Some(ip), cause);
@@ -313,11 +322,13 @@ mod tests {
             for (key, granted) in &grants.granted {
                 found.extend(granted.iter().map(|it| format!("{key} gets {}", shown(it.frontend))));
             }
+
             for (key, refused) in &grants.refused {
                 let lacks =
                     |it: &Refusal| format!("{key} lacks {}: {}", shown(it.request.frontend.at(it.address)), it.cause);
                 found.extend(refused.iter().map(lacks));
             }
+
             found.extend(grants.left_alone.iter().map(|it| format!("not {}", shown(*it))));
             assert_eq!(found.join("; "), want, "{services} | {programs}");
         }

@@ -41,6 +41,7 @@ pub(super) fn all() -> BTreeSet<Listener> {
             }
         }
     }
+
     for (address, port) in read("sctp/eps").lines().flat_map(parse_sctp) {
         all.extend(listener(address, Protocol::Sctp, port));
     }
@@ -67,12 +68,14 @@ fn only_ipv6(protocol: Protocol) -> io::Result<BTreeSet<u32>> {
         states: if is_tcp { StateFlags::LISTEN } else { StateFlags::CLOSE },
         socket_id: SocketId::new_v6(),
     };
+
     let mut header = NetlinkHeader::default();
     header.flags = NLM_F_REQUEST | NLM_F_DUMP;
     let mut message = NetlinkMessage::new(header, SockDiagMessage::InetRequest(request).into());
     message.finalize();
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
+
     let socket = connect_to_kernel(Socket::new(NETLINK_SOCK_DIAG)?)?;
     socket.send(&bytes, 0)?;
     let mut inodes = BTreeSet::new();
@@ -120,6 +123,7 @@ mod tests {
             for words in ["link set lo up", "address add 192.0.2.1/32 dev lo"] {
                 assert!(Command::new("ip").args(words.split(' ')).status().expect("install iproute2").success());
             }
+
             let addresses = ["0.0.0.0:1", "127.0.0.1:2", "[::1]:3", "[::]:4", "192.0.2.1:5", "[::ffff:192.0.2.1]:6"];
             let _tcp = addresses.map(|address| TcpListener::bind(address).expect(address));
             let _udp = ["[::]:7", "127.0.0.53:8"].map(|address| UdpSocket::bind(address).expect(address));

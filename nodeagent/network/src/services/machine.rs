@@ -66,12 +66,14 @@ impl Machine {
             addresses: addresses.filter(|ip| !ip.is_loopback()).collect(),
             ports: BTreeMap::new(),
         };
+
         for server in &reserved.servers {
             // Clients may use another address of the machine than the one that the server advertises.
             if machine.addresses.contains(server.ip()) {
                 machine.hold(Protocol::Tcp, server.port(), None, Holder::Server);
             }
         }
+
         let (tunnel_ports, forwards) = network.own_ports();
         for port in tunnel_ports {
             machine.hold(Protocol::Udp, port, None, Holder::Tunnel);
@@ -83,6 +85,7 @@ impl Machine {
         for listener in listeners::all() {
             machine.hold(listener.protocol, listener.port, listener.address, Holder::Program);
         }
+
         Ok(machine)
     }
 

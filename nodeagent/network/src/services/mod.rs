@@ -112,6 +112,7 @@ impl ServiceRules {
             machine = Some(Machine::read(network, reserved)?);
             self.looked = Some((Instant::now(), reserved.clone()));
         }
+
         let delta = self.routing.change(std::mem::take(&mut self.pending), machine);
         self.unsettled.extend(sessions::concerned(&delta));
         let (mut table, commands) = Table::after(self.table.take(), &place, self.routing.frontends(), &delta);
@@ -119,6 +120,7 @@ impl ServiceRules {
         if self.routing.needs_queue() && !std::mem::replace(&mut table.has_queue, true) {
             self.lead_into_queue(&place.table());
         }
+
         if table.is_new() {
             // Endpoints may have gone while the agent was down. Senders may have begun while the rules were missing.
             self.unsettled.extend(self.routing.frontends().targets.keys().copied().filter(sessions::has_sessions));
@@ -126,6 +128,7 @@ impl ServiceRules {
                 tracing::warn!(%error, "new connections to Services may fail in the seconds after a node has died");
             }
         }
+
         self.table = Some(table);
         let unsettled = std::mem::take(&mut self.unsettled);
         if !unsettled.is_empty() {

@@ -29,6 +29,7 @@ pub(super) fn all_but_sets(table: &str, is_kept: impl Fn(&str) -> bool) -> io::R
             let _ = writeln!(commands, "delete set ip {table} {set}");
         }
     }
+
     for chain in names(table, NFT_MSG_GETCHAIN, NFTA_CHAIN_NAME)? {
         let _ = writeln!(commands, "delete chain ip {table} {chain}");
     }

@@ -33,6 +33,7 @@ pub(super) fn must_move(connection: &Connection, concerned: &BTreeSet<Frontend>,
     if !concerned.contains(&exact) && !of_node.is_some_and(|frontend| concerned.contains(&frontend)) {
         return false;
     }
+
     let all = routing.frontends();
     let of_node = of_node.filter(|_| !all.left_alone.contains(&exact));
     match all.targets.get(&exact).or_else(|| all.targets.get(&of_node?)) {
@@ -72,6 +73,7 @@ mod tests {
                     route.ports[0].protocol = name.into();
                     changes([route])
                 };
+
                 let mut routing = Routing::new("a");
                 routing.change(state(before), Some(machine("udp/192.0.2.9:53 sctp/192.0.2.9:53")));
                 let concerned = concerned(&routing.change(state(after), None)).collect();
@@ -91,6 +93,7 @@ mod tests {
         routing.change(changes([open.clone()]), Some(machine("")));
         let concerned = concerned(&routing.change(changes([limited(open, "", "9.9.9.0/24")]), None)).collect();
         let receiver = "2.0.0.1:8".parse().expect("an address");
+
         for (from, to, want) in
             [([9; 4], [192, 0, 2, 1], false), ([8; 4], [192, 0, 2, 1], true), ([8; 4], [10, 43, 0, 1], false)]
         {

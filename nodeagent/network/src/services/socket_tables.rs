@@ -23,11 +23,13 @@ pub(super) fn parse_socket(line: &str, state: &str) -> Option<Bound> {
     if fields.nth(1)? != state {
         return None;
     }
+
     // The kernel prints each four bytes of the address as a number in the machine's byte order.
     let mut bytes = Vec::new();
     for start in (0..address.len()).step_by(8) {
         bytes.extend(u32::from_str_radix(address.get(start..start + 8)?, 16).ok()?.to_ne_bytes());
     }
+
     let address = match <[u8; 4]>::try_from(&bytes[..]) {
         Ok(four) => IpAddr::from(four),
         Err(_) => IpAddr::from(<[u8; 16]>::try_from(&bytes[..]).ok()?),

@@ -62,6 +62,7 @@ impl Group {
         let mut text = format!(
             "table ip {table} {{\n    map {map} {{ typeof {key} . numgen random mod 1 : ip daddr . th dport; }}\n"
         );
+
         for count in self.most - GROUP_CHAINS + 1..=self.most {
             let number = match self.is_sticky {
                 true => format!("jhash ip saddr mod {count} seed 1"),
@@ -74,6 +75,7 @@ impl Group {
                 self.chain(count)
             );
         }
+
         text + "}\n"
     }
 }
@@ -190,6 +192,7 @@ fn elements_of(frontend: &Frontend, target: Option<&Target>) -> BTreeSet<Element
         key: format!("{key} . {number}"),
         value: format!("{} . {}", backend.ip(), backend.port()),
     });
+
     let first = Gate::of(frontend, target).map_or_else(|| choosing_chain(frontend, target), |gate| gate.chain());
     let chain = Element {
         map: format!("{}_chains", family(group.has_address)),
@@ -218,6 +221,7 @@ impl Table {
             let commands = table.change(&delta.before, &delta.after);
             return (table, commands);
         }
+
         let mut table = Table {
             place: place.clone(),
             exists,
@@ -243,6 +247,7 @@ impl Table {
         if !self.is_replaced {
             return if commands.is_empty() { Ok(()) } else { firewall::nft(commands) };
         }
+
         let name = self.place.table();
         let mut failure = None;
         if !self.affinity.sets.is_empty() {
@@ -252,6 +257,7 @@ impl Table {
                 Err(error) => failure = Some(error),
             }
         }
+
         firewall::nft(&(firewall::delete_table(&name) + commands))?;
         if let Some(error) = failure {
             tracing::warn!(%error, "the clients of Services with sessionAffinity may get other pods");
@@ -267,6 +273,7 @@ impl Table {
         for (frontend, target) in old.targets.iter().filter(|(frontend, _)| !new.targets.contains_key(frontend)) {
             edits.change_target(frontend, Some(target), None);
         }
+
         for (frontend, target) in &new.targets {
             let group = Group::of(frontend, target);
             if !target.backends.is_empty() && self.groups.insert(group) {
@@ -276,6 +283,7 @@ impl Table {
                 edits.change_target(frontend, old.targets.get(frontend), Some(target));
             }
         }
+
         edits.change_set("cluster_ips", &old.cluster_ips, &new.cluster_ips, Ipv4Addr::to_string);
         edits.change_set("left_alone", &old.left_alone, &new.left_alone, key_of);
         self.count_own_backends(old, new, &mut edits);
@@ -285,6 +293,7 @@ impl Table {
             let verb = if is_added { "add" } else { "delete" };
             let _ = writeln!(commands, "{verb} element ip {name} {set} {{ {} }}", elements.join(", "));
         }
+
         commands += &self.remove_gates(old);
         commands.extend(affinity_chains(old).map(|chain| self.affinity.remove(&name, chain)));
         commands
@@ -315,6 +324,7 @@ impl Table {
                 let _ = writeln!(commands, "delete chain ip {name} {}", gate.chain());
             }
         }
+
         commands
     }
 
@@ -325,6 +335,7 @@ impl Table {
             let backends = frontends.targets.values().flat_map(|target| &target.backends);
             backends.map(|backend| *backend.ip()).filter(|ip| pods.contains(*ip)).collect()
         };
+
         for ip in own(new) {
             let uses = self.own_backends.entry(ip).or_default();
             *uses += 1;
@@ -332,6 +343,7 @@ impl Table {
                 edits.add("to_itself", format!("{ip} . {ip}"));
             }
         }
+
         for ip in own(old) {
             let Some(uses) = self.own_backends.get_mut(&ip) else { continue };
             *uses -= 1;
@@ -487,6 +499,7 @@ mod tests {
             for arguments in ["link set lo up", "address add 10.43.0.9/32 dev lo"] {
                 assert!(Command::new("ip").args(arguments.split(' ')).status().expect("install iproute2").success());
             }
+
             let address = Ipv4Addr::new(10, 43, 0, 9);
             let frontend = Frontend { address: Some(address), protocol: Protocol::Tcp, port: 80 };
             let target = Target { backends: vec![SocketAddrV4::new(address, 8080)], affinity: None, clients: None };
@@ -495,6 +508,7 @@ mod tests {
                 Frontends { targets: [(frontend, target)].into(), cluster_ips: [address].into(), ..Default::default() };
             let (_, commands) = Table::after(None, &place, &all, &Delta::default());
             firewall::nft(&format!("{commands}flush map ip {} {map}\n", place.table())).expect(&commands);
+
             let connect =
                 |port, limit| TcpStream::connect_timeout(&(address, port).into(), limit).map_err(|e| e.kind());
             assert_eq!(connect(81, Duration::from_secs(60)).err(), Some(ErrorKind::ConnectionRefused));
@@ -577,13 +591,16 @@ mod tests {
             assert_eq!(node.backend(), first, "other backends have come and gone");
             assert!(elements().iter().any(|element| element.starts_with("10.43.0.9 timeout")));
             assert!(firewall::run_nft(&["list", "ruleset"], "").expect("the rules").contains("ip saddr timeout 2m"));
+
             node.table = None;
             node.serve(120, (7..60).chain([first]));
             assert_eq!(node.backend(), first, "the agent has restarted");
+
             node.serve(120, 7..10);
             let second = node.backend();
             node.serve(120, (7..10).chain([first]));
             assert_eq!(node.backend(), second, "the first backend is back");
+
             let has_moved = (0..50).any(|_| {
                 node.forget_clients();
                 node.backend() != second
@@ -600,6 +617,7 @@ mod tests {
             let first = node.backend();
             node.serve(0, 2..31);
             assert_eq!(node.backend(), first);
+
             node.forget_clients();
             let by_address = node.backend();
             for (frontend, target) in &node.routing.frontends().targets {
@@ -624,6 +642,7 @@ mod tests {
                 table.load(&commands).expect(&commands);
                 let changed = elements();
                 changes += usize::from(!table.is_replaced);
+
                 let nothing = Delta::default();
                 assert_eq!(Table::after(Some(table), &place, routing.frontends(), &nothing).1, "");
                 let (fresh, commands) = Table::after(None, &place, routing.frontends(), &nothing);
@@ -631,6 +650,7 @@ mod tests {
                 if fresh.is_new() {
                     firewall::nft(&failover(&place)).expect("the rules for a dead backend");
                 }
+
                 assert_eq!(changed, elements(), "seed {seed}");
                 old = Some(fresh);
             }

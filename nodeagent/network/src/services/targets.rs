@@ -90,6 +90,7 @@ pub(super) fn backends(service: &ServiceRoute, port: usize, here: &NodeLocation,
         let positions = own.flat_map(|preference| &preference.endpoints);
         addresses(positions.filter_map(|position| service.endpoints.get(*position as usize)), port)
     });
+
     let others = [false, true].into_iter().map(|is_ending| {
         let usable = service.endpoints.iter().filter(|endpoint| !is_local || endpoint.node == here.node);
         addresses(usable.filter(|endpoint| endpoint.is_ending == is_ending), port)
@@ -152,6 +153,7 @@ mod tests {
         let by_node = vec![prefers("a", &[0]), prefers("b", &[2]), prefers("d", &[3]), prefers("f", &[99])];
         let by_zone = vec![prefers("east", &[0, 1]), prefers("west", &[2, 3])];
         let route = ServiceRoute { endpoints, by_node, by_zone, ..service("s 80", 1) };
+
         for (node, zone, is_local, want) in [
             ("a", "east", false, &[0][..]),
             ("b", "east", false, &[2]),

@@ -24,6 +24,7 @@ pub fn service(words: &str, number: u8) -> ServiceRoute {
             Err(_) => route.external_ips.push(word.to_owned()),
         }
     }
+
     ServiceRoute { ports: vec![port], ports_since_ms: vec![number.into()], ..route }
 }
 
@@ -60,12 +61,14 @@ pub fn machine(programs: &str) -> Machine {
         addresses: [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 9)].into(),
         ..Machine::default()
     };
+
     for program in programs.split_whitespace() {
         let (protocol, rest) = program.split_once('/').expect("a protocol");
         let (address, port) = rest.split_once(':').expect("a port");
         let protocol = Protocol::parse(protocol).expect("a protocol");
         machine.hold(protocol, port.parse().expect("a port"), address.parse().ok(), Holder::Program);
     }
+
     machine
 }
 
@@ -91,6 +94,7 @@ pub fn random_changes(rng: &mut fastrand::Rng) -> ServiceChanges {
         route.ports[0].protocol = ["TCP", "UDP"][rng.usize(..2)].to_owned();
         route.is_sticky = rng.u8(..3) == 0;
         route.sticky_seconds = 60 * rng.u32(..3);
+
         let count = if rng.u8(..6) == 0 { rng.u8(15..70) } else { rng.u8(..4) };
         route.endpoints = (0..count).map(|last| endpoint(&format!("10.42.{}.{last}", rng.u8(..2)), "a")).collect();
         if let Some(ranges) = ["", "9.0.0.0/8", "9.0.0.0/8 9.1.0.0/16 8.8.8.8/32", "1.1.1.1/0"].get(rng.usize(..8)) {
@@ -98,5 +102,6 @@ pub fn random_changes(rng: &mut fastrand::Rng) -> ServiceChanges {
         }
         all.insert(key, (rng.u8(..5) > 0).then(|| Arc::new(route)));
     }
+
     all
 }

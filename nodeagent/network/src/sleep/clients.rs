@@ -31,6 +31,7 @@ pub fn use_of(bridge: &str, pod: Ipv4Addr, watched: Duration, ignored: &IgnoredT
             open.push((*from.ip(), to.port()));
         }
     })?;
+
     let mut clients = clients_of(pod, watched, &list(&table, "clients")?, &open);
     let more_clients = u32::try_from(clients.len().saturating_sub(MAX_CLIENTS)).unwrap_or(u32::MAX);
     clients.truncate(MAX_CLIENTS);
@@ -62,9 +63,11 @@ fn clients_of(pod: Ipv4Addr, watched: Duration, listing: &str, open: &[(Ipv4Addr
             found.entry((from, port)).or_default().last_seen_ms = Some(milliseconds(age));
         }
     }
+
     for client in open {
         found.entry(*client).or_default().open_connections += 1;
     }
+
     let mut clients: Vec<PodClient> = found
         .into_iter()
         .map(|((address, port), client)| PodClient { address: address.to_string(), port: port.into(), ..client })

@@ -65,6 +65,7 @@ impl IgnoredTraffic {
         for chain in ["skip", "refuse", "refuse_forward", "refuse_output"] {
             command("flush chain", chain);
         }
+
         // The chains of pods that have gone stay empty, and later pods get them.
         for number in 0..old.pods.len() {
             command("flush chain", &format!("skip_{number}"));
@@ -76,6 +77,7 @@ impl IgnoredTraffic {
         if let Some(gateways) = set_of(&self.gateways) {
             command("add element", &format!("gateways {gateways}"));
         }
+
         command("add rule", "refuse meta l4proto != tcp reject");
         command("add rule", "refuse tcp flags & (syn | psh) != 0 reject with tcp reset");
         for (number, pod) in self.pods.values().enumerate() {
@@ -86,11 +88,13 @@ impl IgnoredTraffic {
                 }
             }
         }
+
         let choose = |chain: &str| {
             let jumps = self.pods.keys().enumerate().map(|(number, pod)| format!("{pod} : jump {chain}_{number}"));
             format!("ct direction original ip daddr vmap {}", set_of(jumps).unwrap_or_default())
         };
         command("add rule", &format!("skip {}", choose("skip")));
+
         let refuse = format!("ip daddr @frozen {}", choose("refuse"));
         command("add rule", &format!("refuse_forward {refuse}"));
         command("add rule", &format!("refuse_output meta mark & {PROBE_MASK} != {PROBE_MARK} {refuse}"));

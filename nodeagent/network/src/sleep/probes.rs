@@ -41,6 +41,7 @@ mod tests {
             let neighbour = netns();
             let ip = network.attach("pod", &pod, &[]).expect("attached").ip;
             network.attach("neighbour", &neighbour, &[]).expect("attached");
+
             for (port, is_from_node, statement, is_use) in [
                 (81, true, "meta mark set 0x1000", false),
                 (82, true, "meta mark set 0x81000", false),

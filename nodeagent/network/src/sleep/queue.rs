@@ -93,13 +93,16 @@ impl PacketQueue {
         socket.set_no_enobufs(true)?;
         setsockopt(&socket, sockopt::RcvBufForce, &SOCKET_BYTES)
             .or_else(|_| setsockopt(&socket, sockopt::RcvBuf, &SOCKET_BYTES))?;
+
         let settings = [
             encode(NFQA_CFG_CMD, &[NFQNL_CFG_CMD_BIND, 0, 0, 0]),
             encode(NFQA_CFG_PARAMS, &[&COPIED_BYTES.to_be_bytes()[..], &[NFQNL_COPY_PACKET]].concat()),
             encode(NFQA_CFG_QUEUE_MAXLEN, &KERNEL_LIMIT.to_be_bytes()),
         ];
+
         let queue = PacketQueue { socket, number: number_of(bridge) };
         queue.socket.send(&message_about(queue.number, CONFIG, NLM_F_ACK, &settings.concat()), 0)?;
+
         // A packet may come before the acknowledgement. Its sender repeats it.
         let mut early = Vec::new();
         nfnetlink::receive(&queue.socket, |attributes| early.extend(parse(attributes)))?;
@@ -159,6 +162,7 @@ mod tests {
             ip[0] = 0x40 | words;
             ip.splice(12..20, [from.ip().octets(), to.ip().octets()].concat());
             ip.extend([from.port().to_be_bytes(), to.port().to_be_bytes()].concat());
+
             let id = rng.u32(..);
             let header = encode(NFQA_PACKET_HDR, &[&id.to_be_bytes()[..], &[8, 0, NF_INET_LOCAL_OUT]].concat());
             let with = |payload: &[u8]| parse(&[header.clone(), encode(NFQA_PAYLOAD, payload)].concat());

@@ -85,15 +85,18 @@ impl SleepRules {
                 Watched::default()
             }
         };
+
         let mut commands = String::new();
         if old.ignored != wanted.ignored {
             commands += &wanted.ignored.commands(&old.ignored, &self.name);
         }
+
         let sets = [
             ("watched", &old.all, &wanted.all),
             ("resting", &old.resting, &wanted.resting),
             ("frozen", &old.frozen, &wanted.frozen),
         ];
+
         for (set, old, new) in sets {
             for (verb, addresses) in [("delete", old.difference(new)), ("add", new.difference(old))] {
                 if let Some(elements) = firewall::set_of(addresses) {
@@ -101,9 +104,11 @@ impl SleepRules {
                 }
             }
         }
+
         if !commands.is_empty() {
             firewall::nft(&commands)?;
         }
+
         self.applied = Some(wanted.clone());
         Ok(())
     }
@@ -119,6 +124,7 @@ impl SleepRules {
             let unused = used.get(pod).copied().unwrap_or(USE_REMEMBERED);
             looks.insert(*pod, Look { unused, has_ignored_connection: false });
         }
+
         let quiet: BTreeSet<Ipv4Addr> =
             after.iter().filter(|(it, after)| looks[*it].unused >= **after).map(|(it, _)| *it).collect();
         if !quiet.is_empty() {
@@ -131,6 +137,7 @@ impl SleepRules {
                 }
             })?;
         }
+
         Ok(looks)
     }
 

@@ -43,10 +43,12 @@ fn enable_controllers(dir: &Path) -> Result<(), FileError> {
     let available = words(&read("cgroup.controllers"));
     let enabled = words(&read("cgroup.subtree_control"));
     let path = dir.join("cgroup.subtree_control");
+
     for name in V2_CONTROLLERS {
         if !available.iter().any(|word| word == name) || enabled.iter().any(|word| word == name) {
             continue;
         }
+
         let word = format!("+{name}");
         let mut result = write_value(&path, &word);
         if result.as_ref().is_err_and(is_busy) {
@@ -57,6 +59,7 @@ fn enable_controllers(dir: &Path) -> Result<(), FileError> {
         }
         result.map_err(file_error("hand down controllers in", &path))?;
     }
+
     Ok(())
 }
 
@@ -73,6 +76,7 @@ fn move_processes_down(dir: &Path) -> Result<(), FileError> {
             _ => {}
         }
     }
+
     Ok(())
 }
 

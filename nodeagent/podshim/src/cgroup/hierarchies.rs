@@ -85,12 +85,14 @@ impl Cgroups {
                 _ => {}
             }
         }
+
         if has(&v1, "pids") {
             v1.retain(|(name, _)| *name != "freezer");
         }
         if !v1.is_empty() {
             return Ok(Self::V1(v1));
         }
+
         let none = || "no cgroup hierarchy is mounted: mount -t cgroup2 none /sys/fs/cgroup".to_owned();
         Err(io::Error::new(io::ErrorKind::Unsupported, v2_lack.unwrap_or_else(none)))
     }
@@ -154,14 +156,17 @@ mod tests {
         v1.extend([("cpuset", at("cpuset")), ("freezer", at("freezer"))]);
         let found = Cgroups::from_mounts(V1.as_bytes(), |_| "hugetlb".to_owned());
         assert_eq!(found.expect("found"), Cgroups::V1(v1));
+
         let pids = format!("{V1}38 30 0:33 / /sys/fs/cgroup/pids rw - cgroup cgroup rw,pids\n");
         let Ok(Cgroups::V1(found)) = Cgroups::from_mounts(pids.as_bytes(), |_| String::new()) else {
             panic!("version 1")
         };
+
         assert_eq!(
             found.iter().map(|(name, _)| *name).collect::<Vec<_>>(),
             ["cpu", "cpuacct", "memory", "cpuset", "pids"]
         );
+
         let found = Cgroups::from_mounts(V1.as_bytes(), |_| "cpuset cpu io memory pids\n".to_owned());
         assert_eq!(found.expect("found"), Cgroups::V2(at("unified")));
     }

@@ -37,6 +37,7 @@ pub(super) fn settings_of(controller: &str, v2: bool, limits: &Limits) -> Vec<Se
             out.push(Setting { file, value, optional });
         }
     };
+
     let number = |value: Option<u64>| value.map(|value| value.to_string());
     let text = |value: &String| (!value.is_empty()).then(|| value.clone());
     match (v2, controller) {
@@ -64,6 +65,7 @@ pub(super) fn settings_of(controller: &str, v2: bool, limits: &Limits) -> Vec<Se
         (false, "pids") => set("pids.max", number(limits.pids_limit), false),
         _ => {}
     }
+
     out
 }
 
@@ -82,6 +84,7 @@ pub(super) fn removals(controller: &str, v2: bool, limits: &Limits) -> Vec<Setti
         out.push(setting(if v2 { "memory.max" } else { "memory.limit_in_bytes" }, false));
         out.push(setting(if v2 { "memory.swap.max" } else { "memory.memsw.limit_in_bytes" }, true));
     }
+
     out
 }
 
@@ -110,10 +113,12 @@ fn inherit_if_empty(dir: &Path, file: &str) -> Result<String, FileError> {
     if !value.is_empty() {
         return Ok(value);
     }
+
     let parent = dir.parent().filter(|parent| parent.join(file).exists());
     let Some(parent) = parent else { return Ok(value) };
     let value = inherit_if_empty(parent, file)?;
     write_value(&path, &value).map_err(file_error("set", &path))?;
+
     // An optimization: the kernel then fills new child cgroups itself, five times as fast as this function. So an error
     // can be ignored.
     let _ = write_value(&dir.join("cgroup.clone_children"), "1");
@@ -149,12 +154,15 @@ mod tests {
             ["memory.limit_in_bytes=1048576", "memory.memsw.limit_in_bytes=1048576"]
         );
         assert_eq!(written("pids", false, &limits), ["pids.max=9"]);
+
         let v2 = written("", true, &limits);
         assert_eq!(v2[..3], ["cpu.weight=4", "cpu.max=25000 100000", "memory.max=1048576"]);
         assert_eq!(v2[3..], ["memory.swap.max=0", "memory.oom.group=1", "pids.max=9"]);
+
         for controller in V1_CONTROLLERS {
             assert!(written(controller, false, &Limits::default()).is_empty());
         }
+
         let taken = |controller, v2, limits: &Limits| -> Vec<String> {
             removals(controller, v2, limits).iter().map(|s| format!("{}={}", s.file, s.value)).collect()
         };

@@ -82,6 +82,7 @@ impl Group {
                 create_v2(dir)?;
                 continue;
             }
+
             match create_v1(dir) {
                 Ok(false) if *controller == "pids" && limits.pids_limit.is_none() => {
                     pids_max_to_reset = Some(dir.join("pids.max"))
@@ -93,6 +94,7 @@ impl Group {
                 }
             }
         }
+
         self.set_limits(limits)?;
         // The cgroup existed before, so `kill` may have set `pids.max` to 0. Allow new processes again.
         pids_max_to_reset.map_or(Ok(()), |path| write_value(&path, "max").map_err(file_error("set", &path)))
@@ -107,6 +109,7 @@ impl Group {
             for setting in settings_of(controller, self.v2, limits) {
                 setting.write(dir)?;
             }
+
             if *controller == "cpuset"
                 && dir.is_dir()
                 && let Err(error) = fill_cpuset(dir, limits)
@@ -119,6 +122,7 @@ impl Group {
                 let _ = fs::remove_dir(dir);
             }
         }
+
         Ok(())
     }
 
@@ -134,6 +138,7 @@ impl Group {
                 settings_of(controller, self.v2, limits).into_iter().chain(removals(controller, self.v2, limits));
             settings.extend(of_controller.map(|setting| (dir, setting)));
         }
+
         // Version 1: the limit of memory and swap together may never be below the memory limit. So when the limits
         // increase, the combined limit must be set first.
         let is_increase = match (limits.memory_limit_bytes, self.memory_limit_bytes()) {
@@ -144,6 +149,7 @@ impl Group {
         if is_increase {
             settings.sort_by_key(|(_, setting)| setting.file != "memory.memsw.limit_in_bytes");
         }
+
         settings.into_iter().try_for_each(|(dir, setting)| setting.write(dir))
     }
 
@@ -168,6 +174,7 @@ impl Group {
         } else {
             ("memory.usage_in_bytes", "total_inactive_file ")
         };
+
         let number = |text: &str| text.trim().parse::<u64>().ok();
         let used = self.read("memory", usage).as_deref().and_then(number).unwrap_or(0);
         let stat = self.read("memory", "memory.stat").unwrap_or_default();
@@ -224,10 +231,12 @@ impl Group {
                 joins.into = Some(File::open(dir).map_err(file_error("open", dir))?.into());
                 continue;
             }
+
             // Controllers of the same hierarchy share one directory, so join it only once.
             if self.dirs.iter().take(index).any(|(_, known)| known == dir) {
                 continue;
             }
+
             let path = dir.join("tasks");
             match OpenOptions::new().write(true).open(&path) {
                 Ok(file) => joins.tasks.push(file.into()),
@@ -236,6 +245,7 @@ impl Group {
                 Err(error) => return Err(file_error("open", &path)(error)),
             }
         }
+
         Ok(joins)
     }
 
@@ -287,12 +297,15 @@ impl Group {
             if *controller == "pids" {
                 let _ = write_value(&dir.join("pids.max"), "0");
             }
+
             let freezer = *controller == "freezer";
             if freezer {
                 let _ = write_value(&dir.join("freezer.state"), "FROZEN");
             }
+
             let processes: Vec<(u32, Pidfd)> =
                 pids(dir).into_iter().filter_map(|pid| Some((pid, Pidfd::open(pid).ok()?))).collect();
+
             // List the processes again: a process id may have been reused by a process outside the cgroup before its
             // pidfd was opened.
             let members: HashSet<u32> = pids(dir).into_iter().collect();
@@ -321,6 +334,7 @@ impl Group {
             }
             sleep(Duration::from_millis(1));
         }
+
         Ok(())
     }
 
@@ -372,6 +386,7 @@ mod tests {
             ..Limits::default()
         };
         group.create(&limits(Some(50_000), Some(64 << 20))).expect("create (needs root and a writable /sys/fs/cgroup)");
+
         let mut seen = Vec::new();
         for (quota, memory) in [
             (Some(80_000), Some(128 << 20)),
@@ -386,6 +401,7 @@ mod tests {
             group.replace_limits(&wanted).expect("reset");
             assert_eq!((group.cpu_quota_us(), group.memory_limit_bytes()), (quota, memory));
         }
+
         cgroups.pod(&root, "").remove_when_empty().expect("remove");
         let mib = |quota: u64, mebibytes: u64| (Some(quota), Some(mebibytes << 20));
         assert_eq!(
@@ -406,6 +422,7 @@ mod tests {
         let pod = cgroups.pod(&root, "pod");
         let limits = Limits { pids_limit: Some(50), memory_limit_bytes: Some(64 << 20), ..Limits::default() };
         pod.create(&limits).expect("create (needs root and a writable /sys/fs/cgroup)");
+
         let group = pod.child("x.0");
         group.create(&Limits { cpu_shares: Some(2), cpu_weight: Some(1), ..Limits::default() }).expect("create");
         group.create(&Limits::default()).expect("create again");
@@ -415,6 +432,7 @@ mod tests {
                 write_value(&dir.join("cgroup.procs"), &child.id().to_string()).expect("join");
             }
         }
+
         assert!(!pod.is_empty() && group.remove().is_err());
         pod.kill_until_empty().expect("empty");
         child.wait().expect("wait");

@@ -53,6 +53,7 @@ pub fn make_dev(mount_point: OwnedFd, tty_gid: u32) -> Step<Tree> {
         let mount_point = make_mount_point(&dev, name, SFlag::S_IFCHR).node("make in", "/dev")?;
         sys::attach(tree, mount_point).node("mount device in", "/dev")?;
     }
+
     mkdirat(&dev, "pts", Mode::from_bits_truncate(0o755)).node("make", "/dev/pts")?;
     let options = file_system_options(&format!("newinstance,ptmxmode=0666,mode=0620,gid={tty_gid}"))?;
     let pts = sys::new_mount(c"devpts", &options, MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC).node("make", "/dev/pts")?;
@@ -61,6 +62,7 @@ pub fn make_dev(mount_point: OwnedFd, tty_gid: u32) -> Step<Tree> {
     for (to, name) in DEV_LINKS {
         symlinkat(to, &dev, name).node("make link in", "/dev")?;
     }
+
     Ok(dev)
 }
 
@@ -82,6 +84,7 @@ pub fn attach_node_devices(dev: &OwnedFd) -> Step<()> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -92,6 +95,7 @@ fn attach_node_device(dev: &OwnedFd, name: &Path, kind: SFlag) -> Step<()> {
         Err(Errno::EEXIST) => return Ok(()),
         result => result.node("make", &object)?,
     };
+
     let path = c_text("device", &object.to_string_lossy())?;
     match sys::open_tree(AT_FDCWD, &path, false) {
         // The device was removed after the directory was listed.

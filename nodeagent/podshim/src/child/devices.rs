@@ -39,6 +39,7 @@ pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> S
         Some(device) => Some(user_namespace().node("make a user namespace for the read-only", &device.host_path)?),
         None => None,
     };
+
     let mut trees = Vec::new();
     for (index, device) in devices.iter().enumerate() {
         let file = format!("{}/device-{index}", root.target);
@@ -54,6 +55,7 @@ pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> S
         }
         trees.push(tree);
     }
+
     Ok(trees)
 }
 
@@ -67,9 +69,11 @@ fn make_file(device: &Device, file: &str, range: Option<&IdRange>) -> Step<()> {
         }
         None => identity(found.container("look at device", source)?),
     };
+
     if kind != SFlag::S_IFCHR && kind != SFlag::S_IFBLK {
         return Err(Failure::container("use device", source, Errno::ENODEV).because("it is not a device file"));
     }
+
     let (mode, uid, gid) = if device.is_writable() {
         let (mode, uid, gid) = found.map_or((0o666, 0, 0), |found| (found.st_mode, found.st_uid, found.st_gid));
         let uid = node_id(range, device.uid.unwrap_or(uid))?;
@@ -78,6 +82,7 @@ fn make_file(device: &Device, file: &str, range: Option<&IdRange>) -> Step<()> {
     } else {
         (0o444, NOBODY, NOBODY)
     };
+
     // A failed start of the same run may have left the file.
     let _ = fs::remove_file(file);
     mknod(file, kind, Mode::empty(), number).node("make a device file for", source)?;
@@ -102,6 +107,7 @@ pub fn attach(root: &OwnedFd, device: &Device, tree: Tree, is_privileged: bool) 
         // This fails if the file exists. The next step reports each other reason.
         let _ = make_mount_point(&open_mount_point(root, &format!("{dir}/"), true)?, name, kind);
     }
+
     sys::attach(tree, open_mount_point(root, target, false)?).node("mount device on", target)
 }
 

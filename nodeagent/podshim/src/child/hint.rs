@@ -82,9 +82,11 @@ fn too_long(argv: &[CString], env: &[CString], max_bytes: usize) -> String {
         let name = String::from_utf8_lossy(name);
         return format!("the environment variable {name} has {value_bytes} bytes, and {limit}");
     }
+
     if let Some((number, text)) = argv.iter().enumerate().find(|(_, text)| bytes(text) > max_bytes) {
         return format!("argument {number} has {} bytes, and {limit}", bytes(text) - 1);
     }
+
     let all: usize = argv.iter().chain(env).map(bytes).sum();
     format!(
         "{} arguments and {} environment variables have {all} bytes together, and the kernel takes at most a quarter of the \
@@ -106,6 +108,7 @@ mod tests {
             head.extend([machine, 0]);
             head
         };
+
         for (head, wanted) in [
             (b"echo plain runs\n".to_vec(), Some("#!/bin/sh")),
             (b"\n#!/bin/sh\n".to_vec(), Some("#!/bin/sh")),

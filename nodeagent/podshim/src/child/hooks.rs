@@ -42,6 +42,7 @@ fn run(hook: &Hook, timeout: Duration) -> io::Result<Option<String>> {
     if let Some((name, args)) = hook.args.split_first() {
         command.arg0(name).args(args);
     }
+
     command.env_clear().envs(hook.env.iter().filter_map(|pair| pair.split_once('=')));
     let mut child = command.stdin(input).stdout(output.try_clone()?).stderr(output.try_clone()?).spawn()?;
     let began = Instant::now();
@@ -56,6 +57,7 @@ fn run(hook: &Hook, timeout: Duration) -> io::Result<Option<String>> {
             }
         }
     };
+
     let mut tail = [0; SHOWN_BYTES];
     let length = output.read_at(&mut tail, output.metadata()?.len().saturating_sub(SHOWN_BYTES as u64))?;
     Ok(Some(format!("{end}; its output: {:?}", String::from_utf8_lossy(&tail[..length]).trim())))

@@ -50,12 +50,14 @@ pub fn set_apparmor_profile(profile: &str) -> Step<()> {
     if profile.is_empty() {
         return Ok(());
     }
+
     // The second path is for kernels before 5.8, which have one such file for all security modules.
     let paths = ["/proc/thread-self/attr/apparmor/exec", "/proc/thread-self/attr/exec"];
     let files = paths.map(|path| (path, std::fs::OpenOptions::new().write(true).open(path)));
     let opened = files.into_iter().find(|(_, file)| file.is_ok()).unwrap_or((paths[0], Err(Errno::ENOENT.into())));
     let path = opened.0;
     let file = opened.1.node("open", opened.0)?;
+
     match nix::unistd::write(&file, format!("exec {profile}").as_bytes()) {
         Ok(_) => Ok(()),
         Err(Errno::ENOENT) => {
@@ -82,6 +84,7 @@ pub fn set_rlimits(limits: &[Rlimit], reporter: &mut Reporter) -> Step<()> {
             Err(errno) => return Err(Failure::container("set resource limit", name, errno)),
         }
     }
+
     Ok(())
 }
 
@@ -90,10 +93,12 @@ pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> Step<()
     let requested = spec.capabilities.unwrap_or_default();
     let capabilities = permitted(requested, reporter)?;
     let user = spec.user.clone().unwrap_or_default();
+
     // Without no_new_privs, loading a filter needs rights that the following steps remove.
     if !spec.no_new_privs && !spec.seccomp_filter.is_empty() {
         load_filter(&spec.seccomp_filter)?;
     }
+
     for capability in 0..=MAX_CAPABILITY {
         if capabilities.bounding >> capability & 1 == 0
             && !sys::drop_bounding(capability).node("drop a capability from the bounding set", "")?
@@ -101,6 +106,7 @@ pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> Step<()
             break;
         }
     }
+
     sys::keep_capabilities(true).node("keep capabilities", "")?;
     let uid_and_gid = format!("{}:{}", user.uid, user.gid);
     sys::set_user(user.uid, user.gid, &user.groups).node("become user", &uid_and_gid)?;
@@ -110,6 +116,7 @@ pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> Step<()
     for capability in (0..=MAX_CAPABILITY).filter(|capability| capabilities.ambient >> capability & 1 == 1) {
         sys::raise_ambient(capability).container("raise ambient capability", capability.to_string())?;
     }
+
     sys::keep_capabilities(false).node("keep no capabilities", "")?;
     sys::die_with_parent().node("bind the process' life to its supervisor", "")?;
     if spec.no_new_privs {
@@ -118,6 +125,7 @@ pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> Step<()
             load_filter(&spec.seccomp_filter)?;
         }
     }
+
     Ok(())
 }
 
@@ -132,6 +140,7 @@ fn permitted(requested: Capabilities, reporter: &mut Reporter) -> Step<Capabilit
     if missing != 0 {
         reporter.warn(format!("this node cannot give the capabilities {missing:#x}"));
     }
+
     let permitted = requested.permitted & own;
     let inheritable = requested.inheritable & own;
     Ok(Capabilities {

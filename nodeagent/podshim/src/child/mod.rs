@@ -163,11 +163,13 @@ pub fn pause(child: &PauseChild<'_>, common: &mut Common) -> Step<Infallible> {
         Some(own) => set_sysctls_and_become_root(&own.proc, &child.spec.sysctls)?,
         None => set_sysctls(&child.spec.sysctls)?,
     }
+
     // For an infra container with its own user namespace, the supervisor sets the OOM score adjustment: lowering it
     // needs rights on the node.
     if child.own_users.is_none() {
         identity::set_oom_score(child.spec.oom_score_adj, &mut common.reporter)?;
     }
+
     match &child.shared_memory {
         SharedMemory::None => {}
         SharedMemory::Unmounted(memory) => shared_memory::mount_alone(memory)?,
@@ -175,6 +177,7 @@ pub fn pause(child: &PauseChild<'_>, common: &mut Common) -> Step<Infallible> {
             setns(memory, CloneFlags::CLONE_NEWNS).node("enter the mount namespace of", "shared memory")?;
         }
     }
+
     common.reporter.send(&ChildReport { has_hostname: true, ..ChildReport::default() });
     // The supervisor can now start the containers, in parallel with the following steps.
     join_cgroups(&common.joins)?;
@@ -226,11 +229,13 @@ fn set_sysctl(proc: &OwnedFd, sysctl: &Sysctl) -> Step<()> {
 pub fn container(mut child: ContainerChild<'_>, common: &mut Common) -> Step<Infallible> {
     let spec = child.spec;
     join_cgroups(&common.joins)?;
+
     // Devices and hooks run programs of the node, which must not inherit the container's profile.
     let runs_programs = !spec.devices.is_empty() || !spec.hooks.is_empty();
     if !runs_programs {
         identity::set_apparmor_profile(&spec.apparmor_profile)?;
     }
+
     let range = child.users.as_ref().map(|users| &users.range);
     let owner = node_id(range, spec.user.as_ref().map_or(0, |user| user.uid))?;
     users::chown_streams(&common.stdio, owner)?;
@@ -240,18 +245,21 @@ pub fn container(mut child: ContainerChild<'_>, common: &mut Common) -> Step<Inf
     if !child.namespaces.is_empty() {
         setns(child.pause, child.namespaces).node("enter the sandbox's namespaces", "")?;
     }
+
     identity::set_oom_score(spec.oom_score_adj, &mut common.reporter)?;
     umask(Mode::from_bits_truncate(0o022));
     let memory = match spec.mounts.iter().any(|mount| mount.kind() == MountKind::SharedMemory) {
         true => Some(shared_memory::copy_from(child.pause)?),
         false => None,
     };
+
     let dev = RefCell::new(child.dev.take());
     let resources = rootfs::MountResources { cgroups: &child.cgroups, memory, users: child.users.as_ref(), dev };
     let root = rootfs::make(spec, &resources)?;
     if runs_programs {
         identity::set_apparmor_profile(&spec.apparmor_profile)?;
     }
+
     rootfs::change_root(&root)?;
     drop(root);
     let mut more_env = Vec::new();
@@ -261,6 +269,7 @@ pub fn container(mut child: ContainerChild<'_>, common: &mut Common) -> Step<Inf
             more_env.push("TERM=xterm".to_owned());
         }
     }
+
     if let Some(users) = &child.users {
         users.enter()?;
     }
@@ -288,6 +297,7 @@ pub fn exec(child: &ExecChild<'_>, common: &mut Common) -> Step<Infallible> {
     if child.is_probe {
         reaper::set_process_name();
     }
+
     setns(child.init, child.namespaces).node("enter the container's namespaces", "")?;
     umask(Mode::from_bits_truncate(0o022));
     if child.is_probe {
@@ -306,8 +316,10 @@ fn exec_program(
     rootfs::check_cwd()?;
     identity::set_rlimits(&spec.rlimits, &mut common.reporter)?;
     begin_session(&common.stdio)?;
+
     let env = spec.env.iter().chain(more_env).map(|pair| c_text("env", pair)).collect::<Step<Vec<_>>>()?;
     let texts = argv.iter().map(|text| c_text("argv", text)).collect::<Step<Vec<_>>>()?;
+
     // Do this before the seccomp filter is loaded, so that the filter need not allow this system call.
     sys::close_from_on_exec(3).node("close descriptors", "")?;
     identity::drop_privileges(spec, &mut common.reporter)?;
@@ -333,6 +345,7 @@ fn run_program(argv: &[CString], env: &[CString]) -> Step<Infallible> {
         let Err(errno) = execve(program, argv, env);
         return Err(failure(program, errno));
     }
+
     let path = env.iter().rev().find_map(|pair| pair.to_bytes().strip_prefix(b"PATH=")).unwrap_or(b"/usr/bin:/bin");
     let mut error_to_report: Option<(CString, Errno)> = None;
     for dir in path.split(|byte| *byte == b':') {
@@ -340,6 +353,7 @@ fn run_program(argv: &[CString], env: &[CString]) -> Step<Infallible> {
         let Ok(candidate) = CString::new(PathBuf::from(dir).join(&name).into_os_string().into_encoded_bytes()) else {
             continue;
         };
+
         let Err(errno) = execve(&candidate, argv, env);
         match errno {
             Errno::ENOENT | Errno::ENOTDIR if error_to_report.is_some() || !hint::exists(&candidate) => {}
@@ -352,6 +366,7 @@ fn run_program(argv: &[CString], env: &[CString]) -> Step<Infallible> {
             errno => return Err(failure(&candidate, errno)),
         }
     }
+
     Err(match error_to_report {
         Some((file, errno)) => failure(&file, errno),
         None => Failure::container("run the program", &name, Errno::ENOENT).because("it is not in the PATH either"),

@@ -34,6 +34,7 @@ pub fn idmap_layers(root: &Rootfs, users: &Users<'_>) -> Step<()> {
     if single_directory(root).is_some() {
         return Ok(());
     }
+
     let mut dirs: BTreeSet<&Path> = root.lowers.iter().map(Path::new).collect();
     if !root.upper.is_empty() {
         // overlayfs requires that `upper` and `work` are on the same mount, so idmap their common parent.
@@ -43,12 +44,14 @@ pub fn idmap_layers(root: &Rootfs, users: &Users<'_>) -> Step<()> {
             || Failure::node("use", &root.work, Errno::EINVAL).because("it is not beside the upper directory");
         dirs.insert(of_upper.filter(|dir| of_work == Some(*dir)).ok_or_else(not_siblings)?);
     }
+
     for dir in dirs {
         let text = dir.to_string_lossy();
         let tree = sys::open_tree(AT_FDCWD, &c_text("root", &text)?, false).node("open layer", dir)?;
         users.idmap(&tree, false, dir)?;
         sys::attach(tree, open_dir(&text)?).node("mount on", dir)?;
     }
+
     Ok(())
 }
 
@@ -57,6 +60,7 @@ pub fn mount_root(root: &Rootfs, users: Option<&Users<'_>>) -> Step<OwnedFd> {
     if root.lowers.is_empty() {
         return Err(Failure::container("read", "root", Errno::EINVAL).because("the image has no layers"));
     }
+
     let tree = match single_directory(root) {
         Some(only) => {
             let path = c_text("root.lowers", only)?;
@@ -83,6 +87,7 @@ pub fn mount_root(root: &Rootfs, users: Option<&Users<'_>>) -> Step<OwnedFd> {
         let target = open_dir(&root.target)?;
         sys::attach(tree, target).node("mount root directory on", &root.target)?;
     }
+
     open_dir(&root.target)
 }
 
@@ -98,6 +103,7 @@ fn mount_overlay(root: &Rootfs) -> Step<()> {
         let text = format!("{} layers need {} bytes of mount options", lowers.len(), options.len());
         return Err(Failure::container("mount overlay", &root.target, Errno::E2BIG).because(&text));
     }
+
     let flags = if root.devices { MsFlags::empty() } else { MsFlags::MS_NODEV };
     let mount_with =
         |options: &str| mount(Some("overlay"), root.target.as_str(), Some("overlay"), flags, Some(options));
@@ -107,6 +113,7 @@ fn mount_overlay(root: &Rootfs) -> Step<()> {
         // layer is discarded. Kernels without the option answer EINVAL.
         result = mount_with(&format!("{options},volatile"));
     }
+
     if result == Err(Errno::EINVAL) {
         result = mount_with(&options);
     }
@@ -150,6 +157,7 @@ mod tests {
         for (number, lower) in lowers.iter().enumerate() {
             std::fs::write(Path::new(lower).join(number.to_string()), "").expect("write");
         }
+
         let target = place("root");
         for (upper, work) in [(place("upper"), place("work")), (String::new(), String::new())] {
             let root = Rootfs { lowers: lowers.clone(), upper, work, target: target.clone(), ..Rootfs::default() };

@@ -33,8 +33,10 @@ pub fn open_mount_point(root: &OwnedFd, path: &str, ends_in_dir: bool) -> Step<O
     if !path.starts_with('/') {
         return Err(failure(Errno::EINVAL).because("it must be absolute"));
     }
+
     let missing = MissingParts { dir_mode: 0o755, ends_in_dir };
     let fd = open_or_make(root, Path::new(path), ResolveFlag::RESOLVE_IN_ROOT, missing).map_err(failure)?;
+
     // Without this check, the kernel would only report an invalid mount.
     match (is_dir(&fd).map_err(failure)?, ends_in_dir) {
         (true, false) => Err(failure(Errno::EISDIR).because("what is mounted there is a file")),
@@ -88,6 +90,7 @@ fn open_or_make_until_link(
         Err(Errno::ENOENT) => {}
         result => return result.map(Resolved::Opened),
     }
+
     let mut prefix = PathBuf::new();
     let mut current = resolve(root, Path::new("."), within)?;
     for (index, name) in names.iter().enumerate() {
@@ -104,6 +107,7 @@ fn open_or_make_until_link(
                     let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
                     openat(&current, *name, flags, Mode::from_bits_truncate(0o644)).map(drop)
                 };
+
                 match result {
                     // The name exists but does not resolve, so it is a dangling symbolic link. Images of whole systems
                     // have such links, for example /etc/resolv.conf, so create the link's target. In a volume, a
@@ -121,6 +125,7 @@ fn open_or_make_until_link(
             result => result?,
         };
     }
+
     Ok(Resolved::Opened(current))
 }
 
@@ -164,6 +169,7 @@ mod tests {
             for name in ["etc", "var"] {
                 std::fs::create_dir(at(name)).expect("make");
             }
+
             for (target, name) in [
                 ("../run/deep/resolv.conf", "etc/resolv.conf"),
                 ("/run", "var/run"),
@@ -172,6 +178,7 @@ mod tests {
             ] {
                 symlink(target, at(name)).expect("link");
             }
+
             let root = open_dir(&dir.path().to_string_lossy()).expect("open");
             let found = open_or_make(&root, Path::new(path), within, MissingParts { dir_mode: 0o755, ends_in_dir });
             let found = found.map(|place| std::fs::read_link(format!("/proc/self/fd/{}", place.as_raw_fd())));

@@ -63,6 +63,7 @@ fn wait_for_end(program: u32) -> i32 {
             Err(_) => return UNKNOWN_EXIT_CODE,
         }
     };
+
     sys::kill_group_of(program);
     for _ in 0..MAX_CHECKS {
         loop {
@@ -74,5 +75,6 @@ fn wait_for_end(program: u32) -> i32 {
         }
         sleep(PAUSE);
     }
+
     code
 }

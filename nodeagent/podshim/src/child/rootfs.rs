@@ -53,6 +53,7 @@ pub fn make(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<OwnedF
     let users = resources.users;
     let missing = || Failure::container("read", "root", Errno::EINVAL).because("the spec has no root file system");
     let root_spec = spec.root.as_ref().ok_or_else(missing)?;
+
     // Open the sources before this namespace stops sharing mounts with the node. Otherwise a shared source would not
     // stay shared.
     let sources = spec.mounts.iter().map(|mount| open_source(mount, users)).collect::<Step<Vec<Option<Tree>>>>()?;
@@ -62,6 +63,7 @@ pub fn make(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<OwnedF
         idmap_layers(root_spec, users)?;
         users.act_as_root()?;
     }
+
     let root = mount_root(root_spec, users)?;
     for path in &spec.volumes {
         make_volume(&root, path, root_spec.readonly)?;
@@ -72,10 +74,12 @@ pub fn make(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<OwnedF
     for (device, tree) in spec.devices.iter().zip(device_trees) {
         devices::attach(&root, device, tree, root_spec.devices)?;
     }
+
     hooks::run_all(&spec.hooks)?;
     for path in &spec.readonly_paths {
         make_readonly(&root, path)?;
     }
+
     mask(&root, &spec.masked_paths)?;
     make_cwd(&root, working_dir(spec))?;
     if root_spec.readonly {
@@ -115,6 +119,7 @@ pub fn change_root(root: &OwnedFd) -> Step<()> {
         }
         Err(errno) => return Err(Failure::node("pivot to", "the new root", errno)),
     }
+
     chdir("/").node("enter", "/")
 }
 
@@ -142,6 +147,7 @@ fn open_source(mount: &Mount, users: Option<&Users<'_>>) -> Step<Option<Tree>> {
     if mount.kind() != MountKind::Bind {
         return Ok(None);
     }
+
     let tree = if mount.sub_path.is_empty() {
         let path = c_text("mounts.source", &mount.source)?;
         sys::open_tree(AT_FDCWD, &path, mount.recursive).node("open mount source", &mount.source)?
@@ -151,6 +157,7 @@ fn open_source(mount: &Mount, users: Option<&Users<'_>>) -> Step<Option<Tree>> {
     if let Some(users) = users.filter(|_| mount.idmapped) {
         users.idmap(&tree, mount.recursive, &mount.source)?;
     }
+
     Ok(Some(tree))
 }
 
@@ -165,9 +172,11 @@ fn open_sub_path(mount: &Mount, users: Option<&Users<'_>>) -> Step<Tree> {
     if path.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
         return Err(subpath_failure(Errno::EINVAL).because("it must be relative and without \"..\""));
     }
+
     let volume = open_dir(&mount.source)?;
     let dir_mode = fstat(&volume).node("look at", &mount.source)?.st_mode & 0o7777;
     let missing = MissingParts { dir_mode, ends_in_dir: true };
+
     // New directories must belong to the pod's root. On disk that is id 0, unless the pod has a user namespace and the
     // volume is not idmapped.
     let owner = users.filter(|_| !mount.idmapped).map_or(0, |users| users.range.first);
@@ -175,6 +184,7 @@ fn open_sub_path(mount: &Mount, users: Option<&Users<'_>>) -> Step<Tree> {
     if owner != 0 {
         act_as(owner)?;
     }
+
     let target_fd = open_or_make(&volume, path, ResolveFlag::RESOLVE_BENEATH, missing).map_err(subpath_failure)?;
     if owner != 0 {
         act_as(0)?;
@@ -200,6 +210,7 @@ fn attach_mount(root: &OwnedFd, mount: &Mount, source: Option<Tree>, resources: 
                 Propagation::HostToContainer => libc::MS_SLAVE,
                 Propagation::Bidirectional => 0,
             };
+
             // For example, some pods mount the node's /dev/urandom at /dev/random.
             let is_allowed = is_common_device(&fstat(&tree).node("look at", &mount.source)?);
             let lifted = if is_allowed { MOUNT_ATTR_NODEV } else { 0 };
@@ -268,12 +279,14 @@ fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(Strin
         sys::set_attributes(&tree, false, RESTRICTED | readonly, libc::MS_PRIVATE).node("seal", dir)?;
         Step::Ok(tree)
     };
+
     let target_fd = open_mount_point(root, target, true)?;
     if let [(name, dir)] = cgroups
         && name.is_empty()
     {
         return sys::attach(bind_mount(dir)?, target_fd).node("mount on", target);
     }
+
     let options = file_system_options("mode=755,size=64k")?;
     let top = sys::new_mount(c"tmpfs", &options, RESTRICTED).node("make tmpfs for", target)?;
     sys::attach(&top, target_fd).node("mount on", target)?;
@@ -288,6 +301,7 @@ fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(Strin
             symlinkat(dir_name.as_str(), &top, *name).node("make a link in", target)?;
         }
     }
+
     sys::set_attributes(&top, false, MOUNT_ATTR_RDONLY, 0).node("make read-only", target)
 }
 
@@ -340,6 +354,7 @@ fn mask(root: &OwnedFd, paths: &[String]) -> Step<()> {
         sys::attach(&tree, target_fd).node("mask", path)?;
         first_mask.get_or_insert(tree);
     }
+
     Ok(())
 }
 

@@ -55,6 +55,7 @@ impl Lines {
             };
             bytes = bytes.get(used..).unwrap_or(&[]);
         }
+
         self.flush(sink);
     }
 
@@ -110,6 +111,7 @@ impl LogFiles {
         if self.max_bytes > 0 && self.size > 0 && self.size + length > self.max_bytes {
             self.rotate();
         }
+
         let mut written = 0;
         while let Some(rest) = lines.get(written..).filter(|rest| !rest.is_empty()) {
             match self.file.write(rest) {
@@ -121,6 +123,7 @@ impl LogFiles {
                 }
             }
         }
+
         self.size += written as u64;
         self.lines += complete_lines;
     }
@@ -147,6 +150,7 @@ impl LogFiles {
         // again would only lose the oldest of them.
         let exists = nix::sys::stat::lstat(newest.as_c_str()).is_ok();
         line_count::set(&self.file, line_count::AFTER, self.lines);
+
         if exists && self.keep {
             for pair in self.names.windows(2).rev() {
                 if let [from, to] = pair {
@@ -156,6 +160,7 @@ impl LogFiles {
         } else if exists {
             let _ = nix::unistd::unlink(newest.as_c_str());
         }
+
         if let Ok(file) = open_log(newest) {
             line_count::set(&file, line_count::BEFORE, self.lines);
             // The size is 0, unless renaming failed.
@@ -205,6 +210,7 @@ impl Clock {
                 self.set_digits(offset, width, number);
             }
         }
+
         self.set_digits(20, 9, nanos.into());
     }
 
@@ -284,6 +290,7 @@ pub(super) mod tests {
             let mut sink = sink(dir.path(), 0, 1);
             text.as_bytes().chunks(piece).for_each(|chunk| lines.log_output(b"stdout", &mut carry, chunk, &mut sink));
             lines.finish(b"stdout", &mut carry, &mut sink);
+
             let log = read(dir.path(), "log");
             assert_eq!(log[..2], ["stdout F one", "stdout F "], "pieces of {piece}");
             assert_eq!(log[2].len(), "stdout P ".len() + MAX_LINE_BYTES);
@@ -305,13 +312,16 @@ pub(super) mod tests {
         for number in 0..40 {
             lines.log_output(b"stderr", &mut carry, format!("line {number}\n").as_bytes(), &mut sink);
         }
+
         let all = [read(dir.path(), "log.2"), read(dir.path(), "log.1"), read(dir.path(), "log")].concat();
         let expected: Vec<String> = (40 - all.len()..40).map(|number| format!("stderr F line {number}")).collect();
         assert_eq!(all, expected);
         assert!(!dir.path().join("log.3").exists());
+
         for name in ["log", "log.1", "log.2"] {
             assert!(std::fs::metadata(dir.path().join(name)).expect(name).len() <= 300);
         }
+
         let count = |name: &str, which| line_count::get(&File::open(dir.path().join(name)).expect(name), which);
         let newest = read(dir.path(), "log").len() as u64;
         assert_eq!((count("log", line_count::BEFORE), count("log", line_count::AFTER)), (Some(40 - newest), None));
@@ -343,11 +353,13 @@ pub(super) mod tests {
             let text: String = (from..to).map(|number| format!("line {number} {}\n", "x".repeat(997))).collect();
             lines.log_output(b"stdout", &mut carry, text.as_bytes(), sink);
         };
+
         std::fs::write(dir.path().join("other"), vec![0; 20 << 10]).expect("written");
         take(&mut sink, 0, 20);
         take(&mut sink, 20, 100);
         let before = read(dir.path(), "log");
         assert!((21..60).contains(&before.len()), "{} lines fitted", before.len());
+
         take(&mut sink, 100, 101);
         std::fs::remove_file(dir.path().join("other")).expect("room again");
         take(&mut sink, 200, 202);
@@ -361,6 +373,7 @@ pub(super) mod tests {
                 number.parse().expect("a number")
             })
             .collect();
+
         let expected: Vec<usize> = (0..before.len()).chain(200..202).collect();
         assert_eq!(numbers, expected);
         assert_eq!(
@@ -380,16 +393,19 @@ pub(super) mod tests {
             lines.log_output(b"stdout", &mut carry, format!("{number} {}\n", "x".repeat(60)).as_bytes(), sink);
         };
         (0..2).for_each(|number| take(&mut sink, number));
+
         // Create files until the disk has no free inode. Newer kernels also count extended attributes against the inode
         // limit.
         let other = |number: usize| dir.path().join(format!("other-{number}"));
         let others = (0..5).take_while(|number| std::fs::write(other(*number), b"").is_ok()).count();
         assert!((1..5).contains(&others), "{others} others");
+
         (2..7).for_each(|number| take(&mut sink, number));
         let first = |name: &str| read(dir.path(), name).first().map(|line| line[..10].to_owned());
         assert_eq!(first("log.2"), Some("stdout F 0".into()));
         assert_eq!(first("log.1"), Some("stdout F 1".into()));
         assert_eq!((first("log"), read(dir.path(), "log.1").len()), (None, 6), "it grows on");
+
         (0..others).for_each(|number| std::fs::remove_file(other(number)).expect("room again"));
         take(&mut sink, 7);
         assert_eq!((first("log"), first("log.1")), (Some("stdout F 7".into()), Some("stdout F 1".into())));

@@ -119,6 +119,7 @@ impl Task {
             keep: max_files > 1,
             lines: 0,
         };
+
         let [stdout, stderr] = pipes.map_or([None, None], |pipes| pipes.map(Some));
         let streams = [Stream::new(b"stdout", stdout), Stream::new(b"stderr", stderr)];
         Ok(Box::new(Self { id, sink, streams, progress: Arc::default() }))
@@ -174,6 +175,7 @@ impl Logger {
         };
         thread.epoll.add(&thread.new, EpollEvent::new(EpollFlags::EPOLLIN, NEW_TASKS))?;
         std::thread::Builder::new().name("logs".to_owned()).stack_size(64 << 10).spawn(move || thread.run())?;
+
         let mut done: File = done_out.into();
         let mut ready = [0; size_of::<usize>()];
         done.read_exact(&mut ready)?;
@@ -267,6 +269,7 @@ impl Thread {
                 // pipes.
                 Err(_) => std::process::abort(),
             };
+
             timeout = IDLE_MS.into();
             for event in events.iter().take(count) {
                 match event.data() {
@@ -290,15 +293,18 @@ impl Thread {
         if self.new.read_exact(&mut bytes).is_err() {
             return false;
         }
+
         let mut message = [0; 3];
         for (number, part) in message.iter_mut().zip(bytes.as_chunks().0) {
             *number = usize::from_ne_bytes(*part);
         }
+
         let [address, id, taps] = message;
         if address == 0 {
             self.add_taps(id as u64, [taps >> 32, taps & u32::MAX as usize]);
             return true;
         }
+
         let pointer = std::ptr::with_exposed_provenance_mut::<Task>(address);
         // SAFETY: the main thread sends each pointer from Box::into_raw once and keeps no copy.
         let mut task = unsafe { Box::from_raw(pointer) };
@@ -306,6 +312,7 @@ impl Thread {
             self.give_back(task);
             return true;
         };
+
         for (number, stream) in task.streams.iter_mut().enumerate() {
             let Some(pipe) = &stream.pipe else { continue };
             let data = (slot as u64) << 1 | number as u64;
@@ -315,6 +322,7 @@ impl Thread {
                 stream.pipe = None;
             }
         }
+
         if let Some(entry) = self.slots.get_mut(slot) {
             *entry = Some(task);
         }
@@ -341,6 +349,7 @@ impl Thread {
         let number = (data & 1) as usize;
         let source = self.slots.get(slot).and_then(|task| task.as_ref()?.streams.get(number)?.pipe.as_ref());
         let Some(read) = source.map(|mut pipe| pipe.read(&mut self.input)) else { return };
+
         // A user may have attached just before this output was written, so the user's taps must be added first.
         while self.has_message() && self.receive_message() {}
         let Some(entry) = self.slots.get_mut(slot) else { return };
@@ -351,6 +360,7 @@ impl Thread {
         if hung_up {
             progress.open.fetch_and(!(1 << number), Ordering::Relaxed);
         }
+
         match read {
             // Another process may have read the data.
             Err(error) if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => {}
@@ -369,6 +379,7 @@ impl Thread {
                 stream.taps = [const { None }; MAX_TAPS];
             }
         }
+
         if streams.iter().all(|stream| stream.pipe.is_none())
             && let Some(task) = entry.take()
         {
@@ -412,6 +423,7 @@ mod tests {
             logger.tap(id, [tap, pipe().1]).expect("tap");
             out.write_all(b"after\n").expect("write");
             drop(out);
+
             let seen = io::read_to_string(File::from(from_tap)).expect("read");
             assert!(seen.ends_with("after\n"), "task {id}: {seen:?}");
             while logger.next_done().is_some() {}
@@ -431,10 +443,12 @@ mod tests {
                 .expect("add");
             writers.push((File::from(out), File::from(err)));
         }
+
         for (number, (out, err)) in writers.iter_mut().enumerate() {
             out.write_all(format!("out {number}\n").as_bytes()).expect("write");
             err.write_all(format!("err {number}\n").as_bytes()).expect("write");
         }
+
         drop(writers);
         let mut done = Vec::new();
         while done.len() < 5 {
@@ -442,6 +456,7 @@ mod tests {
             assert_eq!(nix::poll::poll(&mut poll, 10_000_u16).expect("poll"), 1, "only {done:?} came back");
             done.extend(logger.next_done());
         }
+
         done.sort_unstable();
         assert_eq!(done, [0, 1, 2, 3, 4]);
         for id in 0..5 {

@@ -32,9 +32,11 @@ pub fn put_frame(message: &impl Message, out: &mut Vec<u8>) -> Result<(), FrameE
     if length > MAX_MESSAGE_BYTES {
         return Err(FrameError::TooLong(length));
     }
+
     out.reserve(HEAD_BYTES + length);
     out.extend_from_slice(&MAGIC);
     out.extend_from_slice(&VERSION.to_le_bytes());
+
     // The length is at most MAX_MESSAGE_BYTES, so it fits.
     out.extend_from_slice(&u32::try_from(length).unwrap_or(u32::MAX).to_le_bytes());
     out.extend_from_slice(&message.encode_to_vec());
@@ -50,10 +52,12 @@ pub fn read_head(head: [u8; HEAD_BYTES]) -> Result<usize, FrameError> {
     if [m0, m1] != MAGIC {
         return Err(FrameError::Magic([m0, m1]));
     }
+
     let version = u16::from_le_bytes([v0, v1]);
     if version > VERSION {
         return Err(FrameError::Version(version));
     }
+
     let length = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
     if length > MAX_MESSAGE_BYTES { Err(FrameError::TooLong(length)) } else { Ok(length) }
 }
@@ -87,6 +91,7 @@ mod tests {
         for _ in 0..3 {
             put_frame(&kill(), &mut stream).expect("short");
         }
+
         for piece in 1..stream.len() {
             let mut bytes = Vec::new();
             let mut seen = 0;

@@ -75,10 +75,12 @@ impl Supervisor {
         if !self.clients.get(&request_id.client).is_some_and(Client::can_begin_session) {
             return Err(refusal("the connection serves something else"));
         }
+
         let attached = |session: &&ExecSession| session.attached.as_ref() == Some(&attach.name);
         if self.clients.values().filter_map(|client| client.exec.as_ref()).filter(attached).count() >= MAX_TAPS {
             return Err(refusal("as many as can be are attached to it already"));
         }
+
         let has_output = |candidate: &Container| {
             candidate.is_running() || attach.from_start && candidate.exit_code_for_client().is_some()
         };
@@ -87,6 +89,7 @@ impl Supervisor {
         let container = candidate.filter(|_| self.stopping.is_none()).ok_or_else(|| refusal("it is not running"))?;
         let copy =
             |fd: &OwnedFd| fd.try_clone().map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)).0);
+
         // Containers with a terminal always keep its master side in `stdin`, so also check whether the spec allows
         // input.
         let input = container.stdin.as_ref().filter(|_| attach.stdin && container.spec.stdin);
@@ -95,6 +98,7 @@ impl Supervisor {
         let pid = container.pid();
         let log = container.log;
         let terminal = container.spec.terminal.is_some();
+
         // Only the first client can get the first output. The container must not wait for a second client.
         let first_output = self.containers.get_mut(&attach.name).and_then(Container::end_first_output);
         let outputs = match first_output.filter(|_| attach.from_start) {
@@ -109,6 +113,7 @@ impl Supervisor {
         if let Some(code) = exit_code {
             session.ended(code, super::container::DRAIN_LIMITS);
         }
+
         Ok(session)
     }
 
@@ -144,6 +149,7 @@ impl Supervisor {
             }
             return;
         };
+
         drop(input);
         for session in self.clients.values_mut().filter_map(|client| client.exec.as_mut()) {
             if session.attached.as_deref() == Some(name) {

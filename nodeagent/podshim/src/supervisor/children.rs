@@ -79,6 +79,7 @@ impl Supervisor {
                     let _ = pidfd.signal(libc::SIGKILL);
                     complain!("watch a child: {errno}");
                 }
+
                 self.children.insert(pid, Child { role, pidfd, report: Some(report) });
                 Ok(pid)
             }
@@ -124,6 +125,7 @@ impl Supervisor {
                 Err(error) => break error.kind() != std::io::ErrorKind::WouldBlock,
             }
         };
+
         while let Ok(Some(message)) = take_frame::<ChildReport>(&mut report.bytes) {
             has_hostname |= message.has_hostname;
             if !message.warning.is_empty() {
@@ -133,6 +135,7 @@ impl Supervisor {
                 report.failed = message.failed;
             }
         }
+
         if has_hostname {
             self.start_waiting_containers();
         }
@@ -164,9 +167,11 @@ impl Supervisor {
                     return;
                 }
             };
+
             // The child may have written a report that was not read yet. Its end of the pipe is closed now.
             self.read_report(pid);
             self.report_ended(pid);
+
             // An orphan that this process has adopted has no entry.
             let Some(child) = self.children.remove(&pid) else { continue };
             match child.role {

@@ -21,6 +21,7 @@ impl Supervisor {
             if self.clients.len() >= MAX_CLIENTS || stream.set_nonblocking(true).is_err() {
                 continue;
             }
+
             let number = self.next_number;
             self.next_number += 1;
             let event = EpollEvent::new(EpollFlags::EPOLLIN, Token::Client(number).pack());
@@ -44,6 +45,7 @@ impl Supervisor {
             // keep the input.
             client.broken = true;
         }
+
         self.serve_requests(number);
     }
 
@@ -53,6 +55,7 @@ impl Supervisor {
             if !client.has_room() || client.exec.as_ref().is_some_and(|exec| !exec.has_input_room()) {
                 return;
             }
+
             match client.next_request() {
                 Ok(Some(request)) => {
                     let request_id = RequestId { client: number, request: request.id };
@@ -125,6 +128,7 @@ impl Supervisor {
                 self.close(number);
                 continue;
             }
+
             // Handle requests that had to wait until the connection had room. They were already read from the socket,
             // so epoll does not report them.
             self.serve_requests(number);
@@ -152,6 +156,7 @@ impl Supervisor {
         if !client.is_flushed() {
             interest |= EpollFlags::EPOLLOUT;
         }
+
         if interest != client.interest {
             client.interest = interest;
             let mut event = EpollEvent::new(interest, Token::Client(number).pack());
@@ -167,6 +172,7 @@ impl Supervisor {
             // This may be the last connection that a stopping supervisor waits for.
             self.check_again_in(0);
         }
+
         let Some(exec) = &client.exec else { return };
         exec.unwatch(&self.epoll);
         if let Some(name) = &exec.attached {

@@ -233,6 +233,7 @@ impl Supervisor {
             }
             return;
         }
+
         if let Err(refused) = self.check_start(&spec) {
             return self.refuse(request_id, refused);
         }
@@ -260,17 +261,20 @@ impl Supervisor {
         if self.is_past_deadline() {
             return refusal(super::deadline::PASSED);
         }
+
         // Without shared memory, the infra container uses the node's mount namespace. The container must not copy
         // mounts from there.
         if !self.sandbox.has_memory() && spec.mounts.iter().any(|mount| mount.kind() == MountKind::SharedMemory) {
             return refusal("the sandbox has no shared memory");
         }
+
         match self.containers.get(&spec.name) {
             Some(known) if known.may_have_processes() => return refusal("another run of it is not over"),
             Some(known) if known.attempt() > spec.attempt => return refusal("a later run of it is over already"),
             None if self.containers.len() >= MAX_CONTAINERS => return refusal("the pod has too many containers"),
             _ => {}
         }
+
         if self.sandbox.waiting.len() >= MAX_CONTAINERS || !self.journal.has_room() {
             return refusal("too much of the pod waits for the agent");
         }
@@ -280,12 +284,14 @@ impl Supervisor {
     fn try_start(&mut self, request_id: RequestId, spec: ContainerSpec) -> Result<(), Refused> {
         let began_wall_us = wall_us();
         let group = self.pod_group.child(&format!("{}.{}", spec.name, spec.attempt));
+
         // An earlier start with the same number may have failed and left this cgroup. It now belongs to the new start.
         self.leftovers.retain(|leftover| leftover.group != group);
         let joins = group
             .create(&spec.limits.clone().unwrap_or_default())
             .and_then(|()| group.join_files())
             .map_err(|error| cgroup_refused(&error))?;
+
         // On a busy machine the new process may run before this one goes on. A later time would make its run too short.
         let started_wall_ms = wall_ms();
         let resources = self.make_container(&spec, &group, joins);
@@ -305,6 +311,7 @@ impl Supervisor {
             warnings: Vec::new(),
             timing: Some(Timing { began_wall_us, ended_wall_us: began_wall_us }),
         };
+
         // Keep only the fields that exec and attach need.
         let reduced_spec = ContainerSpec {
             root: Some(Rootfs::default()),
@@ -358,12 +365,14 @@ impl Supervisor {
         } else {
             Some(self.target_fd(&spec.pid_of)?)
         };
+
         resources.has_own_pids = namespaces.contains(CloneFlags::CLONE_NEWPID);
         let cgroups: Vec<(String, PathBuf)> = group.directories();
         let shared = self.sandbox.shared_namespaces();
         let user_namespace = self.sandbox.user_namespace.as_ref().map(OwnedFd::try_clone).transpose();
         let user_namespace = user_namespace.node("copy a descriptor", "")?;
         let ids = self.sandbox.id_range();
+
         // Prepared /dev trees have terminals that belong to a group of the node. They do not fit a pod with its own
         // user ids.
         let dev = if user_namespace.is_none() { self.prepared.devs.pop() } else { None };
@@ -391,6 +400,7 @@ impl Supervisor {
         let mut resources = NewContainer::default();
         let number = self.next_number;
         self.next_number += 1;
+
         let open = |log: &LogSpec, pipes| Task::open(number, log, pipes).node("open log", &log.path);
         if spec.terminal.is_some() {
             let mut task = spec.log.as_ref().map(|log| open(log, None)).transpose()?;
@@ -399,6 +409,7 @@ impl Supervisor {
                 (task.as_ref().map(|_| number), task.as_ref().map(|task| task.progress()));
             let (supervisor_end, child_end) = UnixStream::pair().map_err(io_failure)?;
             resources.console = Some((supervisor_end, task));
+
             // The child replaces these null devices with its terminal.
             return Ok((
                 Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false },
@@ -406,6 +417,7 @@ impl Supervisor {
                 resources,
             ));
         }
+
         let stdin = if spec.stdin {
             let (read, write) = plain_pipe()?;
             fcntl(write.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(|errno| io_failure(errno.into()))?;
@@ -417,11 +429,13 @@ impl Supervisor {
         let Some(log) = &spec.log else {
             return Ok((Stdio { stdin, stdout: null()?, stderr: null()?, terminal: false }, None, resources));
         };
+
         // The log thread's reads must not block, even after epoll has reported data: the container can open the pipes
         // itself (`cat /proc/1/fd/1`) and take the data first.
         let pipe = || crate::pipe().map_err(io_failure);
         let ((out, stdout), (err, stderr)) = (pipe()?, pipe()?);
         crate::sys::widen_pipe(out.as_fd(), PIPE_BYTES);
+
         let mut task = open(log, Some([out, err]))?;
         resources.first_output = FirstOutput::keep(&mut task, spec);
         (resources.log, resources.progress) = (Some(number), Some(task.progress()));
@@ -440,6 +454,7 @@ impl Supervisor {
             task.read_terminal(master);
             self.add_log(task).map_err(io_failure)?;
         }
+
         Ok(())
     }
 
@@ -491,6 +506,7 @@ impl Supervisor {
                 (container.log, container.progress) = (None, None);
             }
         }
+
         let Some(container) = self.containers.get_mut(name).filter(|known| known.started.pid == pid) else { return };
         let waiters = std::mem::take(&mut container.waiters);
         container.started.warnings = warnings;
@@ -521,11 +537,13 @@ impl Supervisor {
     pub(super) fn container_ended(&mut self, (name, pid): (&str, u32), exit_code: i32, signal: i32) {
         // The process may belong to a failed start, and a newer start may use the same name.
         let Some(container) = self.containers.get_mut(name).filter(|known| known.started.pid == pid) else { return };
+
         // If the container has its own PID namespace, the kernel has already killed the container's other processes. If
         // the cgroup still has processes then, `finish_ended_containers` kills them.
         if !container.has_own_pids {
             container.group.kill();
         }
+
         let ended = Ended {
             name: name.to_owned(),
             attempt: container.spec.attempt,
@@ -537,8 +555,10 @@ impl Supervisor {
             started_wall_ms: container.started.started_wall_ms,
             finished_wall_ms: wall_ms(),
         };
+
         container.init = None;
         container.kill_at_ms = None;
+
         // The client of a container with `stdin_once` may still attach, and needs the output.
         match &mut container.first_output {
             Some(output) if container.spec.stdin_once => {
@@ -546,6 +566,7 @@ impl Supervisor {
             }
             _ => drop(container.end_first_output()),
         }
+
         // This does not close the terminal: the log thread has its own handle and reads the last output from it.
         container.stdin = None;
         let now_ms = now_ms();
@@ -555,6 +576,7 @@ impl Supervisor {
             since_ms: now_ms,
             drain: Drain::begin(DRAIN_LIMITS, OutputState { held_open: true, ..output_state }, now_ms),
         };
+
         // Save the state now. If the supervisor dies before the end is complete, the exit code is still known.
         self.state_changed = true;
         self.end_attached(name, exit_code);
@@ -574,6 +596,7 @@ impl Supervisor {
             if container.log.is_some() && !drain.is_over(output_state, now_ms) {
                 continue;
             }
+
             let is_overdue = *since_ms + MAX_EXIT_MS <= now_ms;
             // The exit code does not matter here: the OOM killer may have killed a process other than the main process.
             ended.oom |= !container.killed && container.group.oom_kills() > 0;
@@ -585,11 +608,13 @@ impl Supervisor {
                 }
                 self.leftovers.push(Leftover { group: container.group.clone(), since_ms: *since_ms });
             }
+
             let ended = ended.clone();
             self.journal.append(EventKind::Ended(ended.clone()));
             container.phase = Phase::Ended(ended);
             self.state_changed = true;
         }
+
         self.leftovers.retain(|leftover| {
             leftover.group.kill();
             leftover.group.remove().is_err()
@@ -606,6 +631,7 @@ impl Supervisor {
             // The container's end must no longer wait for a client.
             container.end_first_output();
         }
+
         if let Some(container) = container
             && matches!(container.phase, Phase::Starting | Phase::Running)
         {
@@ -614,6 +640,7 @@ impl Supervisor {
             // repeats the request when it has restarted or shortens the grace period.
             let first = container.kill_at_ms.is_none();
             container.kill_at_ms = Some(container.kill_at_ms.map_or(at_ms, |known| known.min(at_ms)));
+
             if first
                 && kill.grace_ms > 0
                 && let Some(init) = &container.init
@@ -626,6 +653,7 @@ impl Supervisor {
                 return self.refuse(request_id, refusal);
             }
         }
+
         self.done(request_id);
     }
 

@@ -42,11 +42,13 @@ impl Supervisor {
         if self.sandbox.phase != SandboxPhase::Up || !self.sandbox.has_deadline() {
             return self.drop_timer();
         }
+
         if !self.sandbox.is_expired {
             let deadline = Deadline::load(&self.args.dir);
             if now_ms() < deadline.term_at_ms && self.wake_at(deadline.term_at_ms).is_ok() {
                 return;
             }
+
             self.sandbox.is_expired = true;
             PASSED.clone_into(&mut self.sandbox.message);
             self.thaw();
@@ -54,6 +56,7 @@ impl Supervisor {
                 return self.containers.values().for_each(Container::terminate);
             }
         }
+
         self.kill_all();
         self.thaw();
         self.drop_timer();

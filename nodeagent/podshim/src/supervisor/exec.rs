@@ -91,6 +91,7 @@ impl ExecSession {
         if !self.started || self.exited.is_none() {
             return false;
         }
+
         let output_state = self.output_state();
         match &mut self.drain {
             _ if self.outputs.iter().all(Option::is_none) => true,
@@ -154,6 +155,7 @@ impl Supervisor {
         if !self.clients.get(&request_id.client).is_some_and(Client::can_begin_session) {
             return Err(refusal("the connection serves something else"));
         }
+
         let known =
             self.containers.get(&exec.name).filter(|known| known.attempt() == exec.attempt && known.is_running());
         let container = known.filter(|_| self.stopping.is_none()).ok_or_else(|| refusal("it is not running"))?;
@@ -176,10 +178,12 @@ impl Supervisor {
             Some(window) => self.terminal_streams(&exec.name, *window, exec.stdin)?,
             None => pipe_streams(exec.stdin).node("make a pipe", "")?,
         };
+
         let mut env = exec.env.clone();
         if stdio.terminal && !spec.env.iter().any(|pair| pair.starts_with("TERM=")) {
             env.push("TERM=xterm".to_owned());
         }
+
         let pid_namespace =
             if self.sandbox.uses_node_pids() { None } else { Some(init.try_clone().node("copy a descriptor", "")?) };
         let mut namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWCGROUP | self.sandbox.shared_namespaces();
@@ -187,6 +191,7 @@ impl Supervisor {
         if range.is_some() {
             namespaces |= CloneFlags::CLONE_NEWUSER;
         }
+
         let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
         let pid = self.in_pid_namespace_of(pid_namespace, |this| {
             this.fork(Role::Exec(request_id.client), CloneFlags::empty(), (common, report), |common| {
@@ -244,6 +249,7 @@ impl Supervisor {
         else {
             return;
         };
+
         let Some(pipe) = slot else { return };
         if !has_room {
             // The client is slow, so the program must wait. `update_exec_interest` watches the pipe again when the
@@ -252,6 +258,7 @@ impl Supervisor {
             *watched = false;
             return;
         }
+
         let mut data = vec![0; MAX_DATA_BYTES];
         match nix::unistd::read(&*pipe, &mut data) {
             Ok(count) if count > 0 => {
@@ -285,6 +292,7 @@ impl Supervisor {
                 *watched = self.epoll.add(pipe, event).is_ok();
             }
         }
+
         let Some(input) = &session.input else { return };
         let has_input = !session.waiting_input.is_empty();
         if has_input && !session.input_watched {
@@ -303,6 +311,7 @@ impl Supervisor {
         if let (Some(name), Some(Input::Resize(window))) = (&attached, &input.input) {
             return self.resize_terminal(name, *window);
         }
+
         let Some(session) = self.clients.get_mut(&request_id.client).and_then(|client| client.exec.as_mut()) else {
             return;
         };
@@ -328,6 +337,7 @@ impl Supervisor {
             }
             Some(Input::Stdin(_) | Input::StdinClosed(_) | Input::Signal(_)) | None => {}
         }
+
         self.write_input(request_id.client);
     }
 
@@ -343,11 +353,13 @@ impl Supervisor {
                 Err(errno) => break errno == Errno::EAGAIN,
             }
         };
+
         session.waiting_input.drain(..written);
         if !open || (session.input_ends && session.waiting_input.is_empty()) {
             if session.input_watched {
                 let _ = self.epoll.delete(input);
             }
+
             // The program reads no more input. Discard the kept data and ignore later input.
             (session.input, session.input_watched) = (None, false);
             session.waiting_input = Vec::new();
@@ -377,6 +389,7 @@ impl Supervisor {
             if !session.is_over(has_room, now_ms) {
                 continue;
             }
+
             session.unwatch(&self.epoll);
             let request = session.request;
             let code = session.exited.unwrap_or(0);

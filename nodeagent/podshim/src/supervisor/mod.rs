@@ -158,10 +158,12 @@ impl Supervisor {
             let operation = operation.to_owned();
             move |error: std::io::Error| format!("{operation}: {error}")
         };
+
         let os = |operation: &str| {
             let operation = operation.to_owned();
             move |errno: Errno| format!("{operation}: {errno}")
         };
+
         let mut signals = SigSet::empty();
         signals.add(Signal::SIGCHLD);
         let child_signal = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
@@ -178,6 +180,7 @@ impl Supervisor {
         let event = |token: Token| EpollEvent::new(EpollFlags::EPOLLIN, token.pack());
         epoll.add(&inherited.listener, event(Token::Listener)).map_err(os("watch the socket"))?;
         epoll.add(&child_signal, event(Token::Child)).map_err(os("watch for children"))?;
+
         let mut supervisor = Self {
             args,
             inherited,
@@ -227,16 +230,19 @@ impl Supervisor {
                 sys::release_memory();
                 continue;
             }
+
             for event in events.iter().take(count) {
                 if let Some(token) = Token::unpack(event.data()) {
                     self.serve(token, event.events());
                 }
             }
+
             self.handle_deadlines();
             self.finish_ended();
             self.save_state();
             self.update_clients();
         }
+
         Ok(())
     }
 
@@ -351,11 +357,13 @@ impl Supervisor {
         if !self.children.is_empty() || self.containers.values().any(Container::may_have_processes) {
             return;
         }
+
         let now_ms = now_ms();
         let until_ms = *self.readers_until_ms.get_or_insert(now_ms + MAX_READER_WAIT_MS);
         if now_ms < until_ms && self.clients.values().any(Client::is_unfinished) {
             return self.check_again_in(until_ms - now_ms);
         }
+
         let emptied = self.pod_group.kill_until_empty().and_then(|()| self.pod_group.remove_when_empty());
         if let Err(error) = emptied {
             self.stopping = None;
@@ -364,9 +372,11 @@ impl Supervisor {
             refused.detail = error.source.to_string();
             return self.refuse(request_id, refused);
         }
+
         if let Err(error) = minipod_podshim::cleanup::remove_files(&self.args.dir) {
             complain!("{error}");
         }
+
         self.push_events(request_id.client);
         self.done(request_id);
         if let Some(client) = self.clients.get_mut(&request_id.client) {
@@ -374,6 +384,7 @@ impl Supervisor {
             let _ = client.stream.set_write_timeout(Some(std::time::Duration::from_secs(1)));
             client.flush();
         }
+
         self.ended = true;
     }
 }
@@ -426,6 +437,7 @@ mod tests {
         ] {
             assert_eq!(Token::unpack(token.pack()), Some(token));
         }
+
         assert_eq!(Token::unpack(u64::MAX), None);
     }
 

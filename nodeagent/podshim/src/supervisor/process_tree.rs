@@ -25,12 +25,14 @@ pub fn kill(leader: u32, group: &Group) {
         if new.is_empty() {
             break;
         }
+
         for process in new.iter().filter_map(|process| same_process(process.pid, process.start_ticks)) {
             // An error means that the process has ended.
             let _ = process.signal(libc::SIGSTOP);
             stopped.push(process);
         }
     }
+
     for process in &stopped {
         let _ = process.signal(libc::SIGKILL);
     }

@@ -28,6 +28,7 @@ impl Supervisor {
         if self.stopping.is_some() || self.sandbox.phase != SandboxPhase::Up {
             return Err(refused("resize the pod", "", Fault::Request).because("it has no sandbox"));
         }
+
         let runs = request.containers.iter().filter_map(|change| {
             let container = self.containers.get(&change.name)?;
             let is_alive = container.attempt() == change.attempt && container.may_have_processes();
@@ -42,6 +43,7 @@ impl Supervisor {
         for (name, change) in &runs {
             check_memory(&format!("container {name:?}"), change.group, &change.new)?;
         }
+
         let mut changes: Vec<LimitChange> = runs.into_iter().map(|(_, change)| change).collect();
         if let Some(limits) = &request.pod {
             let group = &self.pod_group;
@@ -50,10 +52,12 @@ impl Supervisor {
             changes.insert(0, LimitChange { group, old, new: widest.clone() });
             changes.push(LimitChange { group, old: widest, new: limits.clone() });
         }
+
         apply_or_undo(&changes).map_err(|error| cgroup_refused(&error))?;
         if let (Some(limits), Some(spec)) = (&request.pod, &mut self.sandbox.spec) {
             spec.limits = Some(limits.clone());
         }
+
         for change in &request.containers {
             if let Some(container) =
                 self.containers.get_mut(&change.name).filter(|container| container.attempt() == change.attempt)
@@ -61,6 +65,7 @@ impl Supervisor {
                 container.save_limits(change.limits.clone());
             }
         }
+
         Ok(())
     }
 }
@@ -79,6 +84,7 @@ fn apply_or_undo(changes: &[LimitChange]) -> Result<(), FileError> {
         }
         return Err(error);
     }
+
     Ok(())
 }
 
@@ -90,6 +96,7 @@ fn check_memory(subject: &str, group: &Group, limits: &Limits) -> Result<(), Ref
     if used <= limit || group.memory_limit_bytes().is_some_and(|present| present <= limit) {
         return Ok(());
     }
+
     // Programs match these words of the kubelet.
     let why = format!(
         "attempting to set {subject} memory limit ({limit}) below current usage ({used}): a limit below its current \
@@ -116,6 +123,7 @@ mod tests {
         let pod = cgroups.pod(&root, "pod");
         let first = pod.child("a.0");
         let second = pod.child("b.0");
+
         // The kernel refuses a quota below 1 ms.
         let changes = [(&pod, 80_000), (&first, 70_000), (&second, 1)].map(|(group, quota_us)| {
             group.create(&quota(20_000)).expect("create (needs root and a writable /sys/fs/cgroup)");

@@ -117,6 +117,7 @@ impl Supervisor {
         if self.stopping.is_some() {
             return Err(refusal("the pod is being stopped"));
         }
+
         match self.sandbox.phase {
             SandboxPhase::Up if self.sandbox.attempt() == spec.attempt => return Ok(self.sandbox.pid),
             SandboxPhase::Up => return Err(refusal("another one is up")),
@@ -129,6 +130,7 @@ impl Supervisor {
             _ if spec.attempt <= self.sandbox.attempt() => return Err(refusal("the one of that number has ended")),
             _ => {}
         }
+
         if spec.share_pid && spec.host_pid {
             return Err(refusal("it cannot share its own and the node's processes at once"));
         }
@@ -138,13 +140,16 @@ impl Supervisor {
         if spec.has_deadline {
             self.watch_deadline()?;
         }
+
         let group = self.pod_group.child(PAUSE_GROUP);
         let limits = spec.limits.clone().unwrap_or_default();
+
         // The cgroup of an earlier sandbox still exists, and the pod may have been resized since. Higher limits need
         // another order of writes than those of a new cgroup.
         if self.sandbox.attempt() > 0 && !self.pod_group.directories().is_empty() {
             self.pod_group.replace_limits(&limits).map_err(|error| cgroup_refused(&error))?;
         }
+
         let created = self.pod_group.create(&limits).and_then(|()| group.create(&Limits::default()));
         let joins = created.and_then(|()| group.join_files()).map_err(|error| cgroup_refused(&error))?;
         let mut namespaces = own_namespaces(&spec);
@@ -154,6 +159,7 @@ impl Supervisor {
         if !spec.shared_memory.is_empty() {
             namespaces |= CloneFlags::CLONE_NEWNS;
         }
+
         // Namespaces that were made in advance belong to the node's user namespace, so a sandbox with its own user
         // namespace cannot use them.
         let prebuilt = self.prepared.namespaces.take().filter(|_| spec.users.is_none());
@@ -183,6 +189,7 @@ impl Supervisor {
         let stdio = Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false };
         let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
         let program = self.pause_program.try_clone().node("make a pipe", "")?;
+
         // The child inherits the prepared namespaces (`run_within` below) and does not enter them itself. So it is in
         // the right namespaces as soon as the agent learns its process id.
         prebuilt.shared.iter().for_each(|(kind, _)| namespaces.remove(*kind));
@@ -202,6 +209,7 @@ impl Supervisor {
             });
             return Ok((fork_result.node("enter", "the sandbox's namespaces")??, None));
         };
+
         let (gate, gate_writer) = nix::unistd::pipe2(OFlag::O_CLOEXEC).node("make a pipe", "")?;
         let proc = crate::sys::new_mount(c"proc", &[], 0).node("make procfs for", "sysctls")?;
         let own_users = Some(OwnUsers { gate, proc });
@@ -212,6 +220,7 @@ impl Supervisor {
             crate::sys::close_in_child(&gate_writer);
             child::pause(&child, common)
         })?;
+
         match map_users(pid, range, spec.oom_score_adj) {
             Ok(namespace) => {
                 // If the child has ended, nothing reads this byte. The main loop then handles its end.
@@ -271,12 +280,14 @@ impl Supervisor {
         {
             return;
         }
+
         let group = self.pod_group.child(PAUSE_GROUP);
         if group.remove().is_err() {
             // The processes were killed but have not left the cgroup yet.
             group.kill();
             return self.check_again_in(check_pause_ms(now_ms().saturating_sub(self.sandbox.ended_ms)));
         }
+
         self.sandbox.end_reported = true;
         let sandbox = self.sandbox.attempt();
         let message = self.sandbox.message.clone();
@@ -300,6 +311,7 @@ impl Supervisor {
             complain!("return to the own PID namespace: {errno}");
             std::process::abort();
         }
+
         result
     }
 }
@@ -313,10 +325,12 @@ fn map_users(pid: u32, range: IdRange, oom_score_adj: i32) -> Result<OwnedFd, Fa
         let path = dir.join(name);
         std::fs::write(&path, &map).node("write", &path)?;
     }
+
     // The node may forbid a lower value. This is not an error.
     if let Err(error) = std::fs::write(dir.join("oom_score_adj"), oom_score_adj.to_string()) {
         complain!("oom_score_adj {oom_score_adj} of the infra container: {error}");
     }
+
     let path = dir.join("ns/user");
     Ok(File::open(&path).node("open", &path)?.into())
 }

@@ -148,18 +148,21 @@ pub fn rootfs() -> PathBuf {
     if path.exists() {
         return path;
     }
+
     let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("tempdir").keep();
     let busybox = ["/bin/busybox", "/usr/bin/busybox"].into_iter().find(|path| Path::new(path).exists());
     let busybox = busybox.expect("busybox is missing: apt-get install busybox-static");
     for name in ["bin", "etc", "tmp", "home"] {
         fs::create_dir_all(dir.join(name)).expect("make rootfs");
     }
+
     fs::set_permissions(&dir, std::os::unix::fs::PermissionsExt::from_mode(0o755)).expect("mode");
     fs::copy(busybox, dir.join("bin/busybox")).expect("copy busybox");
     let list = Command::new(busybox).arg("--list").output().expect("list of applets");
     for applet in String::from_utf8_lossy(&list.stdout).lines().filter(|name| *name != "busybox") {
         std::os::unix::fs::symlink("busybox", dir.join("bin").join(applet)).expect("link");
     }
+
     fs::write(dir.join("etc/passwd"), "root:x:0:0::/:/bin/sh\n").expect("passwd");
     // Renaming makes the directory appear complete. If another test was faster, its directory is used.
     if fs::rename(&dir, &path).is_err() {
@@ -181,6 +184,7 @@ pub fn pause() -> PathBuf {
         }
         assert!(build.status().expect("run cargo").success(), "build minipod-pause");
     }
+
     path
 }
 
@@ -203,6 +207,7 @@ impl Spare {
             .stdout(Stdio::null())
             .spawn()
             .expect("start a spare");
+
         let mut byte = [0];
         let (count, descriptors) = fd_passing::receive(&socket, &mut byte, MsgFlags::empty()).expect("a message");
         assert_eq!((count, byte), (1, [READY]));
@@ -290,6 +295,7 @@ impl Pod {
         for what in ["upper", "work", "target"] {
             fs::create_dir_all(at(what)).expect("make directories");
         }
+
         let text = |path: PathBuf| path.to_string_lossy().into_owned();
         let mount =
             |kind: MountKind, target: &str| Mount { kind: kind.into(), target: target.into(), ..Mount::default() };
@@ -358,6 +364,7 @@ impl Pod {
     pub fn output(&self, name: &str, attempt: u32) -> String {
         let log = fs::read_to_string(self.data.path().join(format!("{name}.{attempt}.log"))).unwrap_or_default();
         let mut text = String::new();
+
         // The supervisor may be in the middle of writing the last line.
         let complete = &log[..log.rfind('\n').map_or(0, |end| end + 1)];
         for line in complete.lines() {
@@ -369,6 +376,7 @@ impl Pod {
                 text.push('\n');
             }
         }
+
         text
     }
 
@@ -533,6 +541,7 @@ pub fn spawn_shim(dir: &Path, uid: &str, root: &str) -> Child {
     let listener = UnixListener::bind(&socket).expect("bind");
     let lock = File::create(dir.join(files::LOCK)).expect("lock");
     lock.try_lock().expect("nobody else has the lock");
+
     let complaints = File::options().create(true).append(true).open(dir.join("shim.log")).expect("log");
     Command::new(env!("CARGO_BIN_EXE_minipod-podshim"))
         .arg("--dir")

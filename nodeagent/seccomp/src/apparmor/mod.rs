@@ -104,10 +104,12 @@ pub fn refusal(pod: &Pod, node: &Support) -> Option<&'static str> {
     if *node != Support::None {
         return None;
     }
+
     let needs_apparmor =
         |profile: Option<&AppArmorProfile>| profile.is_some_and(|profile| profile.r#type != "Unconfined");
     let spec = pod.spec.as_ref()?;
     let of_pod = spec.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
+
     // The profile of a helper fails only that helper's start.
     let own = spec.all_containers().filter(|container| spec.helper_run_as(&container.name).is_none());
     let mut of_containers = own.map(|container| requested_profile(pod, container));
@@ -127,6 +129,7 @@ impl Support {
             }
             return Self::None;
         }
+
         let default = load();
         if let Err(why) = &default {
             tracing::warn!(why, "containers that name no AppArmor profile run without one");
@@ -165,6 +168,7 @@ fn load() -> Result<(), String> {
     let program = program.unwrap_or_else(|| PARSER.into());
     let describe = |operation: &str, error: io::Error| format!("{operation} {}: {error}", program.display());
     let mut command = Command::new(&program);
+
     // The parser's caches belong to the distribution, so they are not used.
     command.args(["--replace", "--skip-cache", "--quiet"]);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -172,6 +176,7 @@ fn load() -> Result<(), String> {
         io::ErrorKind::NotFound => format!("{PARSER} is not installed (Debian: the package apparmor)"),
         _ => describe("start", error),
     })?;
+
     let features = if Path::new(FEATURES).is_file() { format!("abi \"{FEATURES}\",\n") } else { String::new() };
     // The profile fits in the pipe's buffer, so this does not wait for the parser.
     let written = child.stdin.take().map_or(Ok(()), |mut stdin| write!(stdin, "{features}{DEFAULT_TEXT}"));
@@ -183,6 +188,7 @@ fn load() -> Result<(), String> {
         }
         std::thread::sleep(Duration::from_millis(5));
     }
+
     let output = child.wait_with_output().map_err(|error| describe("wait for", error))?;
     match written {
         Ok(()) if output.status.success() => Ok(()),
@@ -246,6 +252,7 @@ mod tests {
                     Ok(name) => assert_eq!(name, wanted, "{what}"),
                     Err(error) => assert!(error.to_string().contains(wanted) && !wanted.is_empty(), "{what}: {error}"),
                 }
+
                 // With an older supervisor a container starts without the default profile, but not without a requested
                 // one.
                 let old = profile(&pod, container, node, false);
@@ -273,6 +280,7 @@ mod tests {
             assert_eq!(refusal(&pod, &Support::None).is_some(), refused, "{of_pod:?} {own:?}");
             assert_eq!(refusal(&pod, &enabled), None);
         }
+
         let mut debugged = pod("", "", false);
         let context = SecurityContext { app_armor_profile: named("RuntimeDefault"), ..SecurityContext::default() };
         let debug = EphemeralContainer { security_context: Some(Box::new(context)), ..EphemeralContainer::default() };
@@ -293,6 +301,7 @@ mod tests {
         ] {
             assert_eq!(is_listed(list, name), listed, "{name}");
         }
+
         assert!(DEFAULT_TEXT.contains(&format!("profile {DEFAULT_PROFILE} flags")));
     }
 }

@@ -114,6 +114,7 @@ mod tests {
             let refuses = |known: &Architecture| known.number(name).map(|it| answer(&on_amd64, known, it) == REFUSED);
             AMD64.architectures.iter().find_map(refuses) == Some(true)
         };
+
         let refused: Vec<&str> = syscalls::aarch64::Sysno::iter()
             .filter(|call| answer(&on_arm64, &ARM64.architectures[0], call.id().cast_unsigned()) == REFUSED)
             .map(|call| call.name())
@@ -131,6 +132,7 @@ mod tests {
         let set_tls = 0xf_0005;
         let cacheflush = 0xf_0002;
         let usr26 = 0xf_0003;
+
         for (number, wanted) in [
             (read, libc::SECCOMP_RET_ALLOW),
             (mount, REFUSED),

@@ -177,6 +177,7 @@ impl Code {
             }
             self.returns.remove(index);
         }
+
         let label = self.push(RETURN, 0, 0, action.value());
         self.returns.push((action, label));
         label
@@ -214,12 +215,14 @@ impl Code {
             begin_range(&mut ranges, number, rules);
             begin_range(&mut ranges, number + 1, &otherwise);
         }
+
         begin_range(&mut ranges, table.newest + 1, &unknown);
         // 32-bit ARM has some calls far above its regular table.
         for (&number, rules) in table.calls.range(table.newest + 1..) {
             begin_range(&mut ranges, number, rules);
             begin_range(&mut ranges, number + 1, &unknown);
         }
+
         let root = self.tree(&ranges, table.otherwise);
         // The `LOAD` below runs first and falls through to the instruction that was written last. If that is not the
         // tree's root, a jump has to lead there.
@@ -227,6 +230,7 @@ impl Code {
         if distance > 0 {
             self.push(JUMP, 0, 0, u32::try_from(distance).unwrap_or(u32::MAX));
         }
+
         self.push(LOAD, 0, 0, NUMBER)
     }
 
@@ -252,6 +256,7 @@ impl Code {
             Some(index) => self.return_label(rules[index].action),
             None => self.return_label(otherwise),
         };
+
         for rule in rules[..first_unconditional.unwrap_or(rules.len())].iter().rev() {
             let on_mismatch = next;
             next = self.return_label(rule.action);
@@ -259,6 +264,7 @@ impl Code {
                 next = self.condition(*condition, next, on_mismatch);
             }
         }
+
         next
     }
 
@@ -267,6 +273,7 @@ impl Code {
         if yes == no {
             return yes;
         }
+
         let Condition { argument, comparison, value } = condition;
         // All architectures with a table are little endian, so the lower half comes first.
         let low = ARGUMENTS + 8 * u32::from(argument);
@@ -274,6 +281,7 @@ impl Code {
         #[allow(clippy::cast_possible_truncation)]
         let halves = |value: u64| (value as u32, (value >> 32) as u32);
         let (low_value, high_value) = halves(value);
+
         match comparison {
             Comparison::NotEqual => self.condition(Condition { comparison: Comparison::Equal, ..condition }, no, yes),
             Comparison::Less => self.condition(Condition { comparison: Comparison::NotLess, ..condition }, no, yes),
@@ -340,6 +348,7 @@ pub(super) mod tests {
                 (code, bytes[2].into(), bytes[3].into(), k)
             })
             .collect();
+
         let load = |offset: u32| match offset {
             NUMBER => number,
             ARCHITECTURE => architecture,
@@ -348,6 +357,7 @@ pub(super) mod tests {
                 if offset % 8 == 0 { argument as u32 } else { (argument >> 32) as u32 }
             }
         };
+
         let mut at = 0;
         let mut accumulator = 0;
         let mut steps = 0;
@@ -384,9 +394,11 @@ pub(super) mod tests {
                 Comparison::EqualUnder(mask) => argument & mask == condition.value,
             }
         };
+
         if number > table.newest {
             return table.unknown;
         }
+
         let rules = table.calls.get(&number).map_or(&[][..], Vec::as_slice);
         let rule = rules.iter().find(|rule| rule.conditions.iter().all(holds));
         rule.map_or(table.otherwise, |rule| rule.action)
@@ -437,6 +449,7 @@ pub(super) mod tests {
             // Some tables are too long for a filter.
             let Ok(filter) = compile(&tables, Action::KillProcess) else { continue };
             assert!(filter.len() <= MAX_INSTRUCTIONS * 8);
+
             for number in (0..520).chain([0x4000_0000, 0x4000_0001, u32::MAX]) {
                 let architecture = random.u32(1..=3);
                 let arguments = [0; 6].map(|_: u64| *random.choice(&values).expect("some"));
@@ -446,6 +459,7 @@ pub(super) mod tests {
                 compared += 1;
             }
         }
+
         assert!(compared > 10_000, "only {compared} calls were compared");
     }
 

@@ -104,6 +104,7 @@ pub fn profile() -> Profile {
         action: "SCMP_ACT_ALLOW".to_owned(),
         ..Entry::default()
     };
+
     let argument =
         |op: &str, value: u64, value_two: u64| vec![Argument { index: 0, value, value_two, op: op.to_owned() }];
     let admin = || Requirements { caps: vec!["SYS_ADMIN".to_owned()], ..Requirements::default() };
@@ -115,15 +116,18 @@ pub fn profile() -> Profile {
     for personality in PERSONALITIES {
         syscalls.push(Entry { args: argument("SCMP_CMP_EQ", personality, 0), ..allow(&["personality"]) });
     }
+
     for family in [AF_ALG, AF_VSOCK] {
         // The kernel reads only the lower 32 bits. With a plain comparison, a program could set one of the upper bits
         // to get past the filter.
         let args = argument("SCMP_CMP_MASKED_EQ", u32::MAX.into(), family);
         syscalls.push(Entry { args, action: "SCMP_ACT_ERRNO".to_owned(), ..allow(&["socket"]) });
     }
+
     syscalls.push(allow(&["socket"]));
     let no_namespaces = argument("SCMP_CMP_MASKED_EQ", NEW_NAMESPACES, 0);
     syscalls.push(Entry { args: no_namespaces, excludes: admin(), ..allow(&["clone"]) });
+
     // The flags of clone3 are in memory, where a filter cannot read them. After ENOSYS the C library uses clone
     // instead.
     let action = "SCMP_ACT_ERRNO".to_owned();

@@ -44,6 +44,7 @@ pub fn choice(pod: &Pod, container: &Container, node_default: bool) -> Choice {
     if own.is_some_and(is_privileged) {
         return Choice::Unconfined;
     }
+
     let of_pod = || pod.spec.as_ref()?.security_context.as_ref()?.seccomp_profile.as_ref();
     let requested: Option<&SeccompProfile> = own.and_then(|context| context.seccomp_profile.as_ref()).or_else(of_pod);
     match requested {
@@ -121,6 +122,7 @@ impl Profiles {
                 if name.is_empty() || !path.components().all(|part| matches!(part, Component::Normal(_))) {
                     return Err(SeccompError::Name(name.clone()));
                 }
+
                 let path = self.dir.join(path);
                 let text =
                     read(&path).map_err(|error| SeccompError::Read { path: path.clone(), why: error.to_string() })?;
@@ -186,6 +188,7 @@ mod tests {
         let admin = of(&["SYS_ADMIN"]);
         let refused = |errno: i32| libc::SECCOMP_RET_ERRNO | errno.cast_unsigned();
         let allowed = libc::SECCOMP_RET_ALLOW;
+
         for (call, first, wanted) in [
             (libc::SYS_read, 0, allowed),
             (libc::SYS_execve, 0, allowed),
@@ -210,11 +213,14 @@ mod tests {
         ] {
             assert_eq!(answer(&plain, call, first), wanted, "system call {call} with {first:#x}");
         }
+
         for (call, first) in [(libc::SYS_mount, 0), (libc::SYS_clone, 17 | 0x1000_0000), (libc::SYS_clone3, 0)] {
             assert_eq!(answer(&admin, call, first), allowed);
         }
+
         assert_eq!(answer(&of(&["SYS_CHROOT"]), libc::SYS_chroot, 0), allowed);
         assert_eq!(run(&plain, 0x1234, 0, [0; 6]).0, libc::SECCOMP_RET_KILL_PROCESS);
+
         // Each call needs about a dozen instructions, whatever its number.
         let most = (0..470).map(|number| run(&plain, HERE, number, [0; 6]).1).max().expect("some");
         assert!(most <= 25, "{most} steps");
@@ -230,11 +236,13 @@ mod tests {
             r#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [{"names": ["mkdir"], "action": "SCMP_ACT_ERRNO"}]}"#;
         std::fs::write(dir.path().join("team/a.json"), text).expect("write");
         std::fs::write(dir.path().join("bad.json"), "{}").expect("write");
+
         let of = |name: &str| profiles.filter(&Choice::Localhost(name.to_owned()), 0);
         let filter = of("team/a.json").expect("a filter");
         assert_eq!(answer(&filter, libc::SYS_read, 0), libc::SECCOMP_RET_ALLOW);
         #[cfg(target_arch = "x86_64")]
         assert_eq!(answer(&filter, libc::SYS_mkdir, 0), libc::SECCOMP_RET_ERRNO | 1);
+
         for (name, part) in [
             ("../a.json", "without \"..\""),
             ("", "want a relative path"),
@@ -262,6 +270,7 @@ mod tests {
         assert_eq!(made(None, None, false, true), Choice::RuntimeDefault);
         assert_eq!(made(None, None, false, false), Choice::Unconfined);
         assert_eq!(made(profile("Unconfined", ""), None, false, true), Choice::Unconfined);
+
         let own = made(profile("Unconfined", ""), profile("Localhost", "a"), false, true);
         assert_eq!(own, Choice::Localhost("a".to_owned()));
         assert_eq!(made(profile("Localhost", "a"), profile("RuntimeDefault", ""), true, true), Choice::Unconfined);

@@ -159,6 +159,7 @@ impl Profile {
         if let Some(flag) = self.flags.iter().find(is_unsupported) {
             return Err(invalid("flags", flag, "no flag but SECCOMP_FILTER_FLAG_TSYNC"));
         }
+
         must_have_number("defaultErrno", &self.default_errno, self.default_errno_ret)?;
         let otherwise = action("defaultAction", &self.default_action, self.default_errno_ret)?;
         let mut tables = Vec::new();
@@ -171,6 +172,7 @@ impl Profile {
                 if !entry.applies(facts)? {
                     continue;
                 }
+
                 let rule = entry.rule()?;
                 let is_restriction = !matches!(rule.action, Action::Allow | Action::Log);
                 let must_know_names = otherwise == Action::Allow || (otherwise == Action::Log && is_restriction);
@@ -189,6 +191,7 @@ impl Profile {
             }
             tables.push(Table { architecture: known.audit, calls, otherwise, newest: known.newest, unknown });
         }
+
         Ok(tables)
     }
 
@@ -202,6 +205,7 @@ impl Profile {
             let own = self.arch_map.iter().find(|family| family.architecture == own_name);
             return own.is_some_and(|family| family.sub_architectures.iter().any(|sub| sub == architecture));
         }
+
         self.architectures.is_empty() || self.architectures.iter().any(|name| name == architecture)
     }
 }
@@ -214,6 +218,7 @@ impl Entry {
             let bit = bit.ok_or_else(|| invalid("caps", name, wanted))?;
             Ok(facts.capabilities & bit != 0)
         };
+
         let new_enough = |version: &String| {
             let parts = version.split_once('.');
             let numbers = parts.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
@@ -221,6 +226,7 @@ impl Entry {
                 numbers.ok_or_else(|| invalid("minKernel", version, "major.minor such as 4.8"))?;
             Ok::<bool, ProfileError>(facts.kernel >= min_version)
         };
+
         let includes = &self.includes;
         let excludes = &self.excludes;
         for capability in &includes.caps {
@@ -228,11 +234,13 @@ impl Entry {
                 return Ok(false);
             }
         }
+
         for capability in &excludes.caps {
             if has_capability(capability)? {
                 return Ok(false);
             }
         }
+
         let has_node_arch = |names: &[String]| names.iter().any(|name| name == facts.processor.name);
         let right_kernel = includes.min_kernel.as_ref().map_or(Ok(true), new_enough)?;
         let wrong_kernel = excludes.min_kernel.as_ref().map_or(Ok(false), new_enough)?;
@@ -253,6 +261,7 @@ fn condition(argument: &Argument) -> Result<Condition, ProfileError> {
     if argument.index > 5 {
         return Err(invalid("args.index", &argument.index.to_string(), "0 to 5"));
     }
+
     let plain = |comparison| Condition { argument: argument.index, comparison, value: argument.value };
     Ok(match argument.op.as_str() {
         "SCMP_CMP_NE" => plain(Comparison::NotEqual),
@@ -337,6 +346,7 @@ mod tests {
         assert_eq!((of("chroot"), of("ptrace")), (vec![Action::Errno(38)], vec![Action::Allow]));
         assert_eq!((of("bpf"), of("mount")), (vec![], vec![]));
         assert_eq!((table.otherwise, table.unknown), (Action::Errno(1), Action::Errno(38)));
+
         let able = Facts { capabilities: capability_bit("SYS_CHROOT").expect("known"), kernel: (4, 7), ..NONE };
         let table = first(text, able).expect("a profile");
         assert_eq!((rules(&table, "chroot"), rules(&table, "ptrace")), (vec![Action::Allow], vec![]));

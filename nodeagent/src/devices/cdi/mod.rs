@@ -25,6 +25,7 @@ pub(super) fn resolve(dirs: &[PathBuf], names: &[String], edits: &mut Edits) -> 
     if names.is_empty() {
         return Ok(());
     }
+
     let specs = Specs::read(dirs);
     let mut used_names = BTreeSet::new();
     let mut used_files = BTreeSet::new();
@@ -38,6 +39,7 @@ pub(super) fn resolve(dirs: &[PathBuf], names: &[String], edits: &mut Edits) -> 
             of_device.add_to(edits).map_err(in_file)?;
         }
     }
+
     Ok(())
 }
 
@@ -66,6 +68,7 @@ impl<'a> Specs<'a> {
                 Err(problem) => specs.problems.push(format!("; {} is unusable: {problem}", path.display())),
             }
         }
+
         specs
     }
 
@@ -80,6 +83,7 @@ impl<'a> Specs<'a> {
             };
             return Err(format!("no spec in {:?} has it{}{advice}", self.dirs, self.problems.concat()));
         };
+
         match found.next() {
             Some((other, _)) if other.path.parent() == file.path.parent() => {
                 Err(format!("both {} and {} have it; remove one", file.path.display(), other.path.display()))

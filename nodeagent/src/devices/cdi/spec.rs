@@ -80,9 +80,11 @@ impl ContainerEdits {
                 "containerEdits has {field:?}: want env, deviceNodes, mounts, hooks or additionalGids"
             ));
         }
+
         if let Some(pair) = self.env.iter().find(|pair| pair.find('=').is_none_or(|position| position == 0)) {
             return Err(format!("env {pair:?}: want NAME=VALUE"));
         }
+
         edits.env.extend(self.env.iter().cloned());
         // CDI never adds root's group.
         edits.groups.extend(self.additional_gids.iter().filter(|group| **group != 0));
@@ -95,6 +97,7 @@ impl ContainerEdits {
         for hook in &self.hooks {
             edits.hooks.push(hook.convert()?);
         }
+
         Ok(())
     }
 }
@@ -107,9 +110,11 @@ impl DeviceNode {
             "b" => Some(true),
             other => return Err(format!("deviceNodes.type {other:?}: want b, c or u")),
         };
+
         if !self.permissions.chars().all(|letter| "rwm".contains(letter)) {
             return Err(format!("deviceNodes.permissions {:?}: want some of the letters rwm", self.permissions));
         }
+
         let number = is_block.map(|is_block| DeviceNumber { is_block, major: self.major, minor: self.minor });
         let host_path = if self.host_path.is_empty() { &self.path } else { &self.host_path };
         Ok(protocol::Device {
@@ -133,6 +138,7 @@ impl Mount {
             "tmpfs" => mount.set_kind(MountKind::Tmpfs),
             other => return Err(format!("mounts.type {other:?}: want bind or tmpfs")),
         }
+
         let mut of_file_system = Vec::new();
         for option in &self.options {
             match option.as_str() {
@@ -147,6 +153,7 @@ impl Mount {
                 other => return Err(format!("mounts.options has {other:?}: want options such as ro, rbind or nosuid")),
             }
         }
+
         Ok(protocol::Mount { options: of_file_system.join(","), ..mount })
     }
 }
@@ -156,6 +163,7 @@ impl Hook {
         if self.hook_name != "createContainer" {
             return Err(format!("hooks.hookName {:?}: want createContainer, minipod runs no others", self.hook_name));
         }
+
         Ok(protocol::Hook {
             path: absolute("hooks.path", &self.path)?,
             args: self.args.clone(),

@@ -23,9 +23,11 @@ pub(super) fn append(dir: &Path, lines: &[u8], limit_bytes: u64) -> io::Result<(
     if fs::metadata(&path).is_ok_and(|file| file.len() >= limit_bytes) {
         fs::rename(&path, dir.join("access.log.1"))?;
     }
+
     fs::create_dir_all(dir)?;
     let mut file = OpenOptions::new().create(true).append(true).mode(0o640).open(path)?;
     let former_bytes = file.metadata()?.len();
+
     // Neither a gateway that ends nor a full disk may leave half a line.
     let end = lines.iter().rposition(|byte| *byte == b'\n').map_or(0, |last| last + 1);
     file.write_all(&lines[..end]).inspect_err(|_| drop(file.set_len(former_bytes)))

@@ -80,6 +80,7 @@ impl Launcher {
             problems.extend(problems.is_empty().then(|| "a Service has the ports 80 and 443".to_owned()));
             return Err(problems.join("; "));
         }
+
         problems.extend(self.ensure(network, &wanted).err());
         let problem = problems.join("; ");
         let (Some(ports), Some(address)) = (self.held_ports(), network.address(GATEWAY_UID)) else {
@@ -129,6 +130,7 @@ impl Launcher {
             Some(address) => address,
             None => network.reserve(GATEWAY_UID, &self.policies.listed_addresses(network))?,
         };
+
         let is_for_traces = |(name, _): &(OsString, OsString)| name.as_encoded_bytes().starts_with(b"OTEL_");
         let variables: Vec<_> = std::env::vars_os().filter(is_for_traces).collect();
         let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(&variables);
@@ -136,11 +138,13 @@ impl Launcher {
         if self.resident.runs_with(&settings)? {
             return Ok(());
         }
+
         let netns = self.connect(network, address)?;
         let limits =
             Limits { memory_limit_bytes: Some(MEMORY_LIMIT_BYTES), pids_limit: Some(MAX_THREADS), ..Limits::default() };
         let cgroup = self.cgroup()?;
         cgroup.create(&limits)?;
+
         let mut command = Resident::command(process::FLAG);
         command.envs(variables).arg(&self.dir).arg(ports::to_text(ports));
         command.arg(format!("/proc/{}/fd/{}", std::process::id(), netns.as_fd().as_raw_fd()));
@@ -167,6 +171,7 @@ impl Launcher {
         if attached.is_none() && !lock.exists() {
             return Ok(());
         }
+
         // The cgroup also has the former gateways that still serve connections.
         let cgroup = self.cgroup()?;
         cgroup.kill_until_empty()?;
@@ -179,6 +184,7 @@ impl Launcher {
         if lock.exists() {
             fs::remove_file(lock)?;
         }
+
         self.failure = None;
         Ok(())
     }

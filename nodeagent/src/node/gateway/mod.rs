@@ -100,6 +100,7 @@ impl NodeGateway {
                     let lines = ask(&paths, &serde_json::to_vec(&Question::LogLines)?).unwrap_or_default();
                     access_log::append(&dir, &lines, access_log::FILE_BYTES).map(|()| !lines.is_empty())
                 };
+
                 match tokio::task::spawn_blocking(copy).await {
                     Ok(Err(error)) if !std::mem::replace(&mut has_failed, true) => {
                         tracing::warn!(%error, "the gateway's access log loses lines");
@@ -128,6 +129,7 @@ impl NodeGateway {
             };
             Some(outcome.unwrap_or_else(not_running))
         };
+
         // An error means that the agent is ending.
         tokio::task::spawn_blocking(follow).await.unwrap_or_default()
     }
@@ -172,6 +174,7 @@ pub fn check_host_port(paths: &Paths, network: &Network, mapping: &PortMapping) 
             "hostPort {port}: WireGuard has this UDP port: use another one, or change the agent's --wireguard-port"
         ));
     }
+
     let is_held = resident::last_holder(&lock_file(paths)).is_some_and(|gateway| ports_of(&gateway).contains(&port));
     if is_held && mapping.is_public_tcp() && !network.forwards_tcp(port) {
         return Err(format!(
@@ -179,6 +182,7 @@ pub fn check_host_port(paths: &Paths, network: &Network, mapping: &PortMapping) 
              setting node-label"
         ));
     }
+
     Ok(())
 }
 

@@ -68,6 +68,7 @@ fn bind(port: u16) -> nix::Result<OwnedFd> {
         }
         Err(_) => (open(AddressFamily::Inet)?, SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, port).into()),
     };
+
     socket::setsockopt(&socket, sockopt::ReuseAddr, &true)?;
     socket::bind(socket.as_raw_fd(), &SockaddrStorage::from(address))?;
     Ok(socket)

@@ -121,12 +121,14 @@ fn start_traces(dir: &Path) -> Outcome<Option<Runtime>> {
     if std::env::vars_os().next().is_none() {
         return Ok(None);
     }
+
     let etc = dir.join("etc");
     files::create(&etc)?;
     files::replace(&etc.join("resolv.conf"), format!("nameserver {NAMESERVER}\n").as_bytes())?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     telemetry::set_program_name("minipod-gateway");
     runtime.block_on(async { telemetry::init() })?;
+
     // The first span opens /dev/urandom for all later ones. The gateway's directory has no such file.
     drop(trace::Span::first("gateway start", ""));
     Ok(Some(runtime))

@@ -67,11 +67,13 @@ impl Table {
         if message.is_complete {
             self.waiting.clear();
         }
+
         let has_more = message.has_more;
         self.waiting.push(message);
         if has_more {
             return false;
         }
+
         for part in mem::take(&mut self.waiting) {
             if part.is_complete {
                 self.rows.clear();
@@ -79,11 +81,13 @@ impl Table {
             for key in &part.removed_rows {
                 self.rows.remove(key);
             }
+
             // A copy, because a decoded row keeps the buffer of its whole message.
             self.rows.extend(part.rows.into_iter().map(|(key, json)| (key, Bytes::copy_from_slice(&json))));
             let allowed = [part.has_http.then_some(HTTP_PORT), part.has_https.then_some(HTTPS_PORT)];
             self.ports = allowed.into_iter().flatten().collect();
         }
+
         self.version += 1;
         true
     }

@@ -41,6 +41,7 @@ async fn ask(plan: &MovingAddresses) -> Result<bool, Box<dyn Error>> {
     stream
         .write_all(format!("GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").as_bytes())
         .await?;
+
     let mut start = [0; 12];
     stream.read_exact(&mut start).await?;
     Ok(&start == b"HTTP/1.1 200")

@@ -80,10 +80,12 @@ impl NodeAddresses {
         loop {
             let this = Arc::clone(self);
             let is_connected = is_connected();
+
             // An error means that the agent is ending.
             let status = tokio::task::spawn_blocking(move || this.follow(is_connected)).await.unwrap_or_default();
             let is_needed = status.is_some();
             report(status);
+
             // Both arms are cancel safe: `Notify` keeps a wake-up.
             tokio::select! {
                 () = self.changed.notified() => {}
@@ -103,6 +105,7 @@ impl NodeAddresses {
             let problem = format!("remove {}: {error}", dir.display());
             return Some(NodeMovingAddresses { problem, ..NodeMovingAddresses::default() });
         }
+
         let written = known.map_or(Ok(()), |mut plan| {
             let unserved =
                 plan.of_services.extract_if(.., |key, address| !self.services.serves(key, address, &self.node));

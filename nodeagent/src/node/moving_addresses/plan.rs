@@ -89,6 +89,7 @@ impl Contact {
             }
             self.seen_ms = now_ms;
         }
+
         if now_ms >= self.seen_ms + SETTLE_MS {
             Standing::Outdated
         } else if now_ms <= self.seen_ms + GAP_MS && self.seen_ms >= self.began_ms + SETTLE_MS {
@@ -120,6 +121,7 @@ mod tests {
                 changes.push((second, standing));
             }
         }
+
         use Standing::{Current, Outdated, Unsettled};
         let want = [(0, Unsettled), (30, Current), (55, Unsettled), (79, Outdated), (100, Unsettled), (130, Current)];
         assert_eq!(changes, want);
@@ -136,6 +138,7 @@ mod tests {
             spared_nodes: vec!["b".into()],
             ..MovingAddresses::default()
         };
+
         for (node, ports, want) in [
             ("a", 2, &[(1, 0, 0), (2, 0, 0), (3, 0, 1)][..]),
             ("b", 1, &[(1, 1, 0), (2, 1, 0), (3, 0, 1)]),

@@ -41,6 +41,7 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
     let first = plan::read(dir).ok_or_else(|| io::Error::other("it has no plan"))?;
     let voter = Voter::open(node, &first.key);
     let mut voter = voter.map_err(|error| io::Error::new(error.kind(), format!("open UDP port {PORT}: {error}")))?;
+
     // The first round must know this. Otherwise it would give up the API's address of the former process.
     let is_api_ready = watch::Sender::new(api_check::is_api_ready(&first).await);
     let plan = watch::Sender::new(first);
@@ -49,6 +50,7 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
         let ports = resident::running(gateway_lock).map_or(0, |running| gateway::ports_of(&running).len());
         plan::served(plan, node, ports, *is_api_ready.borrow())
     };
+
     resident::announce(None);
     tokio::select! {
         // Never returns.
@@ -56,6 +58,7 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
         ended = vote(&mut voter, dir, &plan, served) => ended?,
         () = replaced => {}
     }
+
     // A successor goes on with the addresses.
     if plan::read(dir).is_some() { Ok(()) } else { voter.act(&BTreeMap::new(), Standing::Outdated, boot_ms()) }
 }
@@ -78,6 +81,7 @@ async fn vote(
             _ = beats.tick() => true,
             _ = socket.async_io(Interest::READABLE, || voter.socket().peek(&mut [0])) => false,
         };
+
         let standing = contact.standing(plan::stamp(dir), boot_ms());
         if voter.listen(standing, boot_ms()) || is_due {
             let Some(newest) = plan::read(dir).filter(|newest| newest.key == plan.borrow().key) else { return Ok(()) };

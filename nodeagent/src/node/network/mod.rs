@@ -190,6 +190,7 @@ impl NodeNetwork {
                 ));
             }
         }
+
         drop(next);
         let mut receiver = self.now.subscribe();
         let known = tokio::time::timeout(POD_CIDR_TIMEOUT, receiver.wait_for(Option::is_some)).await;
@@ -248,6 +249,7 @@ impl NodeNetwork {
             }
             _ => true,
         };
+
         if is_new {
             let config = NetConfig {
                 pod_cidr: ranges.node,
@@ -256,6 +258,7 @@ impl NodeNetwork {
                 stage: *lock(&self.stage),
                 ..self.config.clone()
             };
+
             let old = self.now();
             let open = move || {
                 old.iter().for_each(|old| old.close());
@@ -270,6 +273,7 @@ impl NodeNetwork {
             self.now.send_replace(Some((ranges.node, network)));
             self.apply_routes().await;
         }
+
         *next = None;
         if self.saved_ranges() != Some(ranges)
             && let Err(error) = self.save(ranges)
@@ -277,6 +281,7 @@ impl NodeNetwork {
             // The network works without this file, so a full disk must not prevent it.
             tracing::warn!(file = %self.file.display(), %error, "the pod CIDR is not kept for the next start");
         }
+
         Ok(())
     }
 
@@ -347,6 +352,7 @@ impl NodeNetwork {
     async fn apply_routes(&self) {
         let others = lock(&self.nodes).clone();
         let (Some(network), Some(others)) = (self.now(), others) else { return };
+
         // A registration may have brought a newer stage than the routes.
         let stage = others.stage.and(*lock(&self.stage));
         let node_ip = *lock(&self.node_ip);
@@ -379,6 +385,7 @@ impl NodeNetwork {
         if let Some(trouble) = trouble {
             return Reachability::Broken(trouble);
         }
+
         let is_plain = self.wanted_stage() < Stage::Sending;
         let addresses = lock(&self.node_ip).zip(*lock(&self.seen_address));
         match (lock(&self.reach).clone(), addresses) {

@@ -104,11 +104,13 @@ fn routes_come_back_with_their_link() {
             let config = config_of_test(dir.path());
             let network = NodeNetwork::new(config, dir.path().join("pod-cidr"));
             network.use_ranges(Ranges::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges")).await.expect("taken");
+
             let pod_cidr = "10.99.2.0/24".parse().expect("a range");
             let nodes = vec![OtherNode { name: "b".into(), pod_cidr, address: Some([192, 168, 77, 2].into()) }];
             network.use_routes(OtherNodes { nodes, ..OtherNodes::default() }).await;
             let has_route = || ip(&["route"]).contains("10.99.2.0/24 via 192.168.77.2");
             assert!(has_route());
+
             let flap = async {
                 ip(&["link", "set", "up0", "down"]);
                 assert!(!has_route());
@@ -138,6 +140,7 @@ fn changes_of_links_do_not_postpone_the_repair() {
             let network = NodeNetwork::new(config_of_test(dir.path()), dir.path().join("pod-cidr"));
             let ranges = Ranges::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges");
             network.use_ranges(ranges).await.expect("taken");
+
             let nft = |command| std::process::Command::new("nft").arg(command).output().expect("run nft").status;
             assert!(nft("delete table ip minipod_mptest0").success());
             let is_back = || {
@@ -167,6 +170,7 @@ fn a_node_that_encrypts_restores_deleted_rules_before_the_next_repair() {
             network.note_encryption(EncryptionReport { wanted: Stage::On, ..EncryptionReport::default() });
             let nft = |command| std::process::Command::new("nft").arg(command).output().expect("run nft").status;
             assert!(nft("flush ruleset").success());
+
             tokio::select! {
                 () = network.keep_rules() => {}
                 () = until("the table is back", || nft("list table ip minipod_mptest0").success()) => {}

@@ -48,6 +48,7 @@ impl NodeNetwork {
     pub(super) async fn observe(&self, network: Arc<Network>) {
         let _in_order = self.observing.lock().await;
         let read = tokio::task::spawn_blocking(move || (network.reachability(), network.encryption())).await;
+
         // An error means that the agent is ending.
         let Ok((reach, report)) = read else { return };
         self.note_encryption(report);
@@ -65,14 +66,17 @@ impl NodeNetwork {
     pub(super) fn note_encryption(&self, report: EncryptionReport) {
         let is_needed = report.wanted >= Stage::Sending;
         self.is_encrypted.send_replace(is_needed);
+
         // A success in a plain cluster would make the first failure count only after some time.
         if is_needed || self.problems.fails(Part::Encryption) {
             self.problems.note(Part::Encryption, report.problem.clone().filter(|_| is_needed).map_or(Ok(()), Err));
         }
+
         let mut reports = lock(&self.encryption);
         if report.problem.is_some() && reports.latest.problem.is_none() {
             self.config.paths_changed.notify_one();
         }
+
         match reports.note(report) {
             ReportUrgency::Now if reports.show_latest() => self.changed.notify_one(),
             ReportUrgency::Later => self.paths_waiting.notify_one(),
@@ -97,6 +101,7 @@ impl NodeNetwork {
                     () = self.config.paths_changed.notified() => sleep(SETTLE).await,
                     () = sleep(RETRY_EVERY), if has_problem => {}
                 }
+
                 let Some(network) = self.now() else { continue };
                 if ask(&network, Network::needs_update).await {
                     self.perform(network, Network::restore_routes).await;
@@ -105,6 +110,7 @@ impl NodeNetwork {
                 }
             }
         };
+
         let status = async {
             loop {
                 self.paths_waiting.notified().await;
@@ -160,6 +166,7 @@ impl NodeNetwork {
                     Err(()) => std::future::pending().await,
                 }
             };
+
             // The deadline is fixed, so that changes of links cannot postpone the repair.
             let due = repaired + if self.problems.fails(Part::Firewall) { RETRY_EVERY } else { interval };
             if let Ok(outcome) = timeout_at(due, change).await {
@@ -172,6 +179,7 @@ impl NodeNetwork {
                     changes.skip();
                 }
             }
+
             if Instant::now() >= due {
                 self.repair().await;
                 repaired = Instant::now();
@@ -228,6 +236,7 @@ impl NodeNetwork {
         if before != now {
             self.changed.notify_one();
         }
+
         match (before == now, now.is_empty()) {
             (true, _) => {}
             (false, true) => tracing::info!("the pods of all other nodes have a route again"),

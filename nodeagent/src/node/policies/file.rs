@@ -54,6 +54,7 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> Knowledge {
     };
     let mut rest = bytes.as_slice();
     let mut last = None;
+
     // The last record may be cut. Then the kernel has not got its change either.
     while let Ok(mut record) = Record::decode_length_delimited(&mut rest)
         && let Some(rules) = record.rules.take()
@@ -61,6 +62,7 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> Knowledge {
         known.take(rules);
         last = Some(record);
     }
+
     let Some(last) = last else { return Knowledge::Lost };
     let mut kept: BTreeMap<String, Isolation> = BTreeMap::new();
     for uid in last.kept_ingress {
@@ -69,6 +71,7 @@ pub(super) fn read(paths: &Paths, known: &mut KnownPolicies) -> Knowledge {
     for uid in last.kept_egress {
         kept.entry(uid).or_default().egress = true;
     }
+
     known.restore(&kept);
     Knowledge::Complete
 }
@@ -123,6 +126,7 @@ impl Writer {
             Write::Whole(bytes) => replace(&self.path, &draft, bytes, ReadableBy::Umask, Fsync::Nothing)
                 .map(|()| bytes.len().max(MIN_CHANGES_BYTES)),
         };
+
         if let Err(error) = &room {
             if !self.has_failed {
                 tracing::warn!(%error, "the NetworkPolicies are not saved: after a restart, new pods need an API server");
@@ -131,6 +135,7 @@ impl Writer {
             let _ = fs::remove_file(&draft);
             let _ = fs::write(&self.path, []);
         }
+
         self.has_failed = room.is_err();
         self.room = room.ok();
     }

@@ -74,6 +74,7 @@ impl NodePolicies {
         for pod in &adopted {
             known.note_pod(pod);
         }
+
         let knowledge = file::read(paths, &mut known);
         Self {
             network,
@@ -96,13 +97,16 @@ impl NodePolicies {
         if own == NetworkRules::default() {
             return;
         }
+
         let mut state = self.state();
         if own.is_complete {
             state.knowledge = Knowledge::Complete;
         }
+
         state.known.take(own.clone());
         let record = file::record(own, &state.known);
         state.unsaved.extend(record);
+
         // The kernel gets this change together with the next message.
         if !state.known.awaits_pods() {
             self.changed.notify_one();
@@ -175,6 +179,7 @@ impl NodePolicies {
         if !state.known.place(pod, address) {
             return Ok(());
         }
+
         drop(state);
         if is_new {
             PolicyRules::forget_connections(&BTreeSet::from([address]));
@@ -219,6 +224,7 @@ impl NodePolicies {
             }
             this.follow(&network)
         };
+
         // `follow` has noted its own error. Another error means that the agent is ending.
         let _ = tokio::task::spawn_blocking(work).await;
     }
@@ -226,11 +232,13 @@ impl NodePolicies {
     fn follow(&self, network: &Network) -> Result<(), String> {
         let range = network.ranges().0;
         let mut rules = lock(&self.rules);
+
         // The file comes first, so that it is never older than the kernel's rules.
         let Some(plan) = self.write_file(|known| known.plan(range)) else {
             // Without the policies, the kernel's rules are the best that the node has.
             return Ok(());
         };
+
         let outcome = rules.apply(plan).map_err(|error| error.to_string());
         self.network.problems.note(Part::Policies, outcome.clone());
         outcome
@@ -244,6 +252,7 @@ impl NodePolicies {
         if state.knowledge != Knowledge::Complete {
             return None;
         }
+
         let write = file.prepare(mem::take(&mut state.unsaved), &state.known);
         let derived = derive(&mut state.known);
         drop(state);
@@ -263,6 +272,7 @@ impl NodePolicies {
                 }
             }
         }
+
         state
     }
 }
@@ -281,6 +291,7 @@ mod tests {
         let network = Arc::new(NodeNetwork::new(config_of_test(dir.path()), paths.pod_cidr()));
         let load = || Arc::new(NodePolicies::load(network.clone(), &paths, PolicyRules::new("mptest0"), Vec::new()));
         let first = load();
+
         for (key, is_complete) in [("n/a", true), ("n/b", false)] {
             let policies = vec![SelectingPolicy { key: key.to_owned(), ..SelectingPolicy::default() }];
             let policy_changes = Some(PolicyChanges { policies, is_complete, ..PolicyChanges::default() });

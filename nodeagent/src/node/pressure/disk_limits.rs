@@ -44,6 +44,7 @@ pub fn is_limited(pod: &Pod) -> bool {
     if spec.priority.unwrap_or(0) >= CRITICAL_PRIORITY {
         return false;
     }
+
     let sized = |volume: &Volume| {
         is_disk(volume) && volume.empty_dir.as_ref().is_some_and(|source| !source.size_limit.is_empty())
     };
@@ -74,11 +75,13 @@ fn exceeded_limit(spec: &PodSpec, usage: &DiskUse) -> Option<String> {
             return Some(format!("Usage of EmptyDir volume \"{}\" exceeds the limit \"{limit}\". ", volume.name));
         }
     }
+
     let limit = pod_limit(spec, EPHEMERAL_STORAGE);
     if limit > 0 && i128::from(usage.total_bytes()) > i128::from(limit) {
         let limit = amount_text(EPHEMERAL_STORAGE, limit);
         return Some(format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. "));
     }
+
     for container in spec.all_containers() {
         let limits = container.resources.as_ref().map(|resources| &resources.limits);
         let limit = limits.and_then(|limits| limits.get(EPHEMERAL_STORAGE)?.parse::<Quantity>().ok());
@@ -88,6 +91,7 @@ fn exceeded_limit(spec: &PodSpec, usage: &DiskUse) -> Option<String> {
             return Some(format!("Container {name} exceeded its local ephemeral storage limit \"{limit}\". "));
         }
     }
+
     None
 }
 
@@ -103,6 +107,7 @@ mod tests {
             let resources = Some(ResourceRequirements { limits, ..ResourceRequirements::default() });
             Container { name: (*name).into(), resources, ..Container::default() }
         };
+
         let volume = |(name, medium, limit): &(&str, &str, &str)| Volume {
             name: (*name).into(),
             empty_dir: Some(EmptyDirVolumeSource { medium: (*medium).into(), size_limit: (*limit).into() }),
@@ -154,10 +159,12 @@ mod tests {
             let got = judge(&limited, &usage(containers, volumes));
             assert_eq!(got.unwrap_or_default(), want, "{containers:?} {volumes:?}");
         }
+
         assert!(is_limited(&limited) && is_limited(&pod(&[], &[("v", "", "1Mi")])));
         let mut critical = limited;
         critical.spec_mut().priority = Some(CRITICAL_PRIORITY);
         assert!(!is_limited(&critical));
+
         let free = pod(&[("a", "")], &[("v", "", ""), ("m", "Memory", "1Mi")]);
         assert!(!is_limited(&free));
         assert_eq!(judge(&free, &usage(&[("a", u64::MAX)], &[("v", u64::MAX)])), None);

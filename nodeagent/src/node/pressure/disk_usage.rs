@@ -64,6 +64,7 @@ impl Walk {
             if stat.st_dev != self.device {
                 continue;
             }
+
             self.count(&stat);
             if is_dir(&stat) && depth < MAX_DEPTH {
                 let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
@@ -89,14 +90,17 @@ mod tests {
         let path_of = |name: &str| dir.path().join(name);
         let empty = measure(dir.path());
         assert_eq!(empty.inodes, 1);
+
         std::fs::create_dir_all(path_of("a/b")).expect("mkdir");
         std::fs::write(path_of("a/b/file"), vec![7; 300_000]).expect("write");
         std::fs::hard_link(path_of("a/b/file"), path_of("a/again")).expect("link");
         std::os::unix::fs::symlink("/usr", path_of("out")).expect("symlink");
+
         // A sparse file uses no blocks.
         std::fs::File::create(path_of("hole")).and_then(|file| file.set_len(1 << 30)).expect("hole");
         let full = measure(dir.path());
         assert_eq!(full.inodes, 6, "the directory, a, b, file, out, hole");
+
         let grown = full.bytes - empty.bytes;
         assert!((300_000..400_000).contains(&grown), "{grown}");
         assert_eq!(measure(&path_of("nothing")), Usage::default());

@@ -204,10 +204,12 @@ pub fn observe(
             due.push(CrossedThreshold { threshold: *threshold, value: measured });
         }
     }
+
     let last = |shortage| history.last_crossed_ms.get(&shortage);
     let is_set = |shortage| last(shortage).is_some_and(|at_ms| now_ms - at_ms < rules.transition_ms.max(1));
     let conditions =
         Conditions { memory: is_set(Resource::Memory), disk: is_set(Resource::Disk), pids: is_set(Resource::Pids) };
+
     // Memory comes first. For the same signal the hard threshold comes before the soft one.
     due.sort_by_key(|crossed| (crossed.threshold.signal, crossed.threshold.grace_ms.is_some()));
     (conditions, due.into_iter().next())
@@ -223,6 +225,7 @@ pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, Po
         Signal::NodefsInodesFree | Signal::ImagefsInodesFree => Use { used: pod.inodes, requested: 0 },
         Signal::PidAvailable => Use { used: pod.tasks, requested: 0 },
     };
+
     let mut candidates: Vec<(&Uid, &PodUse)> =
         pods.iter().filter(|(_, pod)| pod.priority < CRITICAL_PRIORITY).collect();
     candidates.sort_by_key(|(_, pod)| {
@@ -232,6 +235,7 @@ pub fn choose(rules: &Rules, crossed: &CrossedThreshold, pods: &BTreeMap<Uid, Po
         let is_within_request = used <= requested && !matches!(signal.resource(), "inodes" | "pids");
         (is_within_request, pod.priority, std::cmp::Reverse(i128::from(used) - i128::from(requested)), &pod.name)
     });
+
     let (uid, pod) = candidates.first()?;
     let grace_ms = match crossed.threshold.grace_ms {
         None => 0,
@@ -252,12 +256,14 @@ fn message(crossed: &CrossedThreshold, pod: &PodUse) -> String {
     let left = text(value.available);
     let mut message =
         format!("The node was low on resource: {resource}. Threshold quantity: {limit}, available: {left}. ");
+
     for (name, memory, disk) in &pod.containers {
         let Use { used, requested } = match resource {
             "memory" => *memory,
             "ephemeral-storage" => *disk,
             _ => continue,
         };
+
         if used > requested {
             let used = text(used);
             let requested = text(requested);
@@ -266,6 +272,7 @@ fn message(crossed: &CrossedThreshold, pod: &PodUse) -> String {
             ));
         }
     }
+
     message
 }
 
@@ -290,6 +297,7 @@ mod tests {
     fn conditions_hold_and_soft_thresholds_wait() {
         let rules = rules("memory.available<100,nodefs.available<10%", "memory.available<300", "memory.available=60s");
         let mut history = ThresholdHistory::default();
+
         // Each row has the time in seconds, the free memory and the free disk space. The expected results follow:
         // MemoryPressure, DiskPressure, and the threshold to act on.
         for (at_s, free, disk, memory_pressure, disk_pressure, acts) in [
@@ -359,6 +367,7 @@ mod tests {
             threshold: Threshold { signal, amount: Amount::Units(900), grace_ms: None },
             value: SignalValue { available: 5, capacity: 1000 },
         };
+
         let pods: BTreeMap<Uid, PodUse> = [
             pod("within-low", -5, (10, 50), (70, 80), 9),
             pod("over-high", 10, (80, 50), (10, 80), 1),
@@ -396,6 +405,7 @@ mod tests {
              request is 1Mi, has larger consumption of memory. "
         );
         assert_eq!(eviction.grace_ms, 20_000, "a soft threshold leaves the pod its grace, up to the node's");
+
         rules.thresholds[0].grace_ms = None;
         let (_, crossed) = observe(&rules, &mut ThresholdHistory::default(), &values(50, 500), 0);
         assert_eq!(choose(&rules, &crossed.expect("short"), &pods).map(|eviction| eviction.grace_ms), Some(0));
@@ -408,14 +418,17 @@ mod tests {
         // later, without a grace period.
         let mut ending = PendingEvictions::default();
         assert!(!ending.is_awaited(0, |_| true));
+
         for (uid, grace_ms) in [("slow", 60_000), ("fast", 0)] {
             let eviction = Eviction { uid: Uid(uid.into()), message: String::new(), grace_ms };
             ending.note(&eviction, if uid == "slow" { 0 } else { 1000 });
         }
+
         let mut is_awaited_at =
             |at_s: u64, remaining: &str| ending.is_awaited(at_s * 1000, |uid| remaining.contains(&uid.0));
         assert!(is_awaited_at(2, "slow fast") && is_awaited_at(30, "fast"), "any of them");
         assert!(!is_awaited_at(31, "fast"), "30 s beyond its grace are enough");
+
         let mut slow = PendingEvictions::default();
         slow.note(&Eviction { uid: Uid("slow".into()), message: String::new(), grace_ms: 60_000 }, 0);
         assert!(slow.is_awaited(89_999, |_| true) && !slow.is_awaited(90_000, |_| true));

@@ -120,11 +120,13 @@ impl FromStr for Limits {
             if all.iter().any(|(known, _)| *known == signal) {
                 return Err(format!("{signal} is there twice"));
             }
+
             // A threshold of 0 can never be crossed, so it is left out, as in the kubelet.
             if amount.of(u64::MAX) > 0 {
                 all.push((signal, amount));
             }
         }
+
         Ok(Self(all))
     }
 }
@@ -139,6 +141,7 @@ fn parse_amount(text: &str) -> Result<Amount, String> {
         // The result is between 0 and 100,000, so the conversion is safe.
         return Ok(Amount::MilliPercent((share * 1000.0).round() as u64));
     }
+
     let quantity: Quantity = text.parse().map_err(|_| format_error())?;
     u64::try_from(quantity.value_ceil()).map(Amount::Units).map_err(|_| format_error())
 }
@@ -210,6 +213,7 @@ mod tests {
         assert_eq!(limits.0[1].1.of(8_000), 1_000);
         assert_eq!("".parse(), Ok(Limits::default()));
         assert_eq!("imagefs.available<0%".parse(), Ok(Limits::default()), "nothing is never short");
+
         for bad in [
             "memory.available",
             "memory<1Gi",
@@ -229,6 +233,7 @@ mod tests {
         let graces: Graces = "memory.available=1m30s".parse().expect("good");
         let all = thresholds(&hard, &soft, &graces).expect("complete");
         assert_eq!(all.iter().map(|one| one.grace_ms).collect::<Vec<_>>(), [None, Some(90_000)]);
+
         let error = thresholds(&hard, &soft, &Graces::default()).expect_err("incomplete");
         assert!(error.contains("memory.available is missing"), "{error}");
         for bad in ["memory.available", "memory.available=", "memory.available=1m5", "x=5s", "memory.available=5y"] {

@@ -45,6 +45,7 @@ pub fn resolve<'a>(pods: impl Iterator<Item = (Ipv4Addr, &'a Ignoring)>, groups:
         let clients = clients.iter().flat_map(|client| members(client)).map(|it| it..=it).chain(ranges).collect();
         traffic.pods.insert(address, NoUse { ports: ports.clone(), clients, gateway_ports: IGNORED_SOURCE_PORTS });
     }
+
     if !traffic.pods.is_empty() {
         traffic.gateways.extend(members(GATEWAYS));
     }
@@ -66,6 +67,7 @@ mod tests {
             .map(|(name, address)| (name.to_owned(), Members::new([Member::at(address.into()).pack()].into())));
         let pod = Ipv4Addr::new(10, 0, 0, 5);
         let traffic = resolve([(pod, &ignoring)].into_iter(), &groups.into());
+
         for (from, port, is_ignored) in [
             ("10.1.255.255:40000", 80, true),
             ("10.1.0.2:40000", 80, false),

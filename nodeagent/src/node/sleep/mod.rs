@@ -181,6 +181,7 @@ impl NodeSleep {
                 }
                 () = self.waiting_changed.notified() => {}
             }
+
             let asks = std::mem::take(&mut *lock(&self.asks));
             for Ask { service, caller, is_node } in asks {
                 let client = caller.address.to_string();
@@ -202,18 +203,21 @@ impl NodeSleep {
         if let Ok(Err(error)) = spawn_blocking(move || lock(&this.rules).remove_old()).await {
             tracing::warn!(%error, "the packet rules for the sleeping pods of the last agent stay");
         }
+
         loop {
             let look_at = {
                 let sleepers = lock(&self.sleepers);
                 let check_at = (!sleepers.is_empty()).then(|| Instant::now() + CHECK_EVERY);
                 check_at.into_iter().chain(sleepers.next_look()).min()
             };
+
             // Both arms are cancel safe: `Notify` keeps a wake-up.
             tokio::select! {
                 () = self.sleepers_changed.notified() => {}
                 () = tokio::time::sleep_until(look_at.unwrap_or_else(Instant::now).into()), if look_at.is_some() => {}
             }
             tokio::time::sleep(SETTLE).await;
+
             let this = Arc::clone(self);
             // An error means that the agent is ending.
             if let Ok(Err(error)) = spawn_blocking(move || this.round()).await {
@@ -236,10 +240,12 @@ impl NodeSleep {
             drop(frozen);
             self.open_queue()?;
         }
+
         let follow = |rules: &mut SleepRules| {
             let watched = lock(&self.sleepers).watched();
             rules.apply(&watched)
         };
+
         let mut unused = Vec::new();
         // A pod that is due in the second look too becomes drowsy there, and rests in the next round.
         for _ in 0..2 {
@@ -252,12 +258,14 @@ impl NodeSleep {
             let looks = rules.look(&due)?;
             unused = lock(&self.sleepers).judge(&looks, now);
         }
+
         for (uid, depth) in unused {
             let frozen = (depth == Depth::Freeze).then(|| self.freezer.freeze(std::slice::from_ref(&uid)));
             let frozen = frozen.transpose().map_err(|error| chain(&error));
             let needless = lock(&self.sleepers).rest(&uid, frozen, Instant::now());
             drop(needless);
         }
+
         follow(&mut rules)
     }
 
@@ -292,10 +300,12 @@ impl NodeSleep {
             self.perform(effects);
             return self.waiting_changed.notify_one();
         }
+
         let woken = lock(&self.sleepers).wake_address(*packet.to.ip(), *packet.from.ip(), Instant::now());
         if let Some(frozen) = woken {
             self.thaw(frozen);
         }
+
         // The kernel completes a connection and keeps its data also for a process that is still frozen.
         self.perform(Effects { verdicts: vec![(packet.id, Verdict::Pass)], asks: Vec::new() });
     }

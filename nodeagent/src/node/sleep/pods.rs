@@ -214,6 +214,7 @@ impl Sleepers {
                 _ => pod.phase = Phase::Drowsy,
             }
         }
+
         confirmed
     }
 
@@ -223,6 +224,7 @@ impl Sleepers {
         else {
             return frozen.ok().flatten();
         };
+
         match frozen {
             Ok(frozen) => {
                 pod.phase = Phase::Resting(frozen);
@@ -274,6 +276,7 @@ mod tests {
         assert_eq!((sleepers.next_look(), sleepers.watched().resting.len()), (Some(now), 0));
         assert_eq!((look(&mut sleepers, AFTER, now), sleepers.watched().resting.len()), (0, 1));
         assert_eq!(look(&mut sleepers, AFTER, now), 1);
+
         sleepers.rest("a", Ok(None), now);
         assert_eq!((&rest.borrow().state, sleepers.next_look()), (&RestState::Resting(Depth::Stop), None));
         assert!(sleepers.wake_address(POD, CLIENT, now).is_some());

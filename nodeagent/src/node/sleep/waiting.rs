@@ -110,6 +110,7 @@ impl Waiting {
             // The workload may stop again before the next tick.
             line.asked.retain(|_, asked| asked.denial.is_some() || !line.held.is_empty());
         }
+
         moved.sort_by_key(|held| held.since);
         let mut effects = Effects::default();
         for held in moved {
@@ -137,6 +138,7 @@ impl Waiting {
             let late = line.held.extract_if(.., |(_, to), held| now >= held.since + timeout(*to));
             effects.verdicts.extend(late.map(|(_, held)| (held.packet.id, Verdict::Pass)));
             line.asked.retain(|_, asked| now < asked.at + ASK_EVERY);
+
             // The oldest first, so that a flood of new callers does not keep one from its turn.
             let mut held: Vec<(Instant, Packet)> = line.held.values().map(|it| (it.since, it.packet)).collect();
             held.sort_by_key(|(since, _)| *since);
@@ -144,6 +146,7 @@ impl Waiting {
                 effects.asks.extend(line.ask(service, &self.ports, packet, now));
             }
         }
+
         self.lines.retain(|_, line| !line.held.is_empty() || !line.asked.is_empty());
         effects
     }
@@ -159,6 +162,7 @@ impl Waiting {
         let line = self.lines.entry(Arc::clone(&service)).or_default();
         let asked = caller_of(&self.ports, flow).and_then(|caller| line.asked.get(&caller));
         let denial = asked.and_then(|asked| asked.denial);
+
         // A repeated packet replaces the first one, which the kernel may have dropped.
         if let Some(first) = line.held.remove(&flow) {
             held.since = held.since.min(first.since);
@@ -168,6 +172,7 @@ impl Waiting {
             effects.asks.extend(line.ask(&service, &self.ports, packet, now));
             return effects.verdicts.push((packet.id, denial.unwrap_or(Verdict::Drop)));
         }
+
         line.held.insert(flow, held);
         effects.asks.extend(line.ask(&service, &self.ports, packet, now));
         if self.lines.values().map(|line| line.held.len()).sum::<usize>() > MAX_HELD {

@@ -51,6 +51,7 @@ pub(super) fn page(pages: &Pages, reader: &mut Reader, only_cpu_and_memory: bool
         measured = Measured::now(pages, reader);
         measured.update(&mut rates);
     }
+
     let mut summary = cpu_and_memory(&pages.host.node.name, &measured, &rates);
     drop(rates);
     if !only_cpu_and_memory {
@@ -63,6 +64,7 @@ pub(super) fn page(pages: &Pages, reader: &mut Reader, only_cpu_and_memory: bool
             machine::tasks().map(|(maxpid, curproc)| types::Rlimit { time: time(wall_ms()), maxpid, curproc });
         storage::add(&mut summary, pages, &measured.pods);
     }
+
     serde_json::to_string(&summary)
 }
 
@@ -82,6 +84,7 @@ fn cpu_and_memory(node_name: &str, measured: &Measured, rates: &CpuRates) -> typ
         cgroup: cgroup(&stats.cgroup, rates),
         ..types::Pod::default()
     };
+
     let node = types::Node {
         node_name: node_name.to_owned(),
         system_containers: measured.all_pods.iter().map(|stats| container("pods", stats)).collect(),

@@ -56,6 +56,7 @@ pub(super) fn add(summary: &mut Summary, pages: &Pages, pods: &[PodStats]) {
             [shown.rootfs, shown.logs] =
                 of_container(paths, pod, &container.run_name).map(|dir| used_by(dir).map(part));
         }
+
         for volume in &pod.pod.spec().volumes {
             let pvc_ref = ClaimName::of(&pod.pod, volume);
             let fs = match &pvc_ref {

@@ -55,11 +55,13 @@ pub fn environment(
     for (name, value) in &facts.device_variables {
         set(name, value.clone());
     }
+
     let addresses = service_links::variables(&facts.services, facts.api);
     for (name, value) in addresses.into_iter().chain(from_sources(container, &facts.sources)?) {
         set(&name, value.clone());
         out.own.insert(name, value);
     }
+
     for var in &container.env {
         let value = match &var.value_from {
             Some(source) => match resolve_value_from(pod, container, &var.name, source, facts)? {
@@ -72,6 +74,7 @@ pub fn environment(
         out.own.insert(var.name.clone(), value.clone());
         set(&var.name, value);
     }
+
     Ok(out)
 }
 
@@ -87,6 +90,7 @@ fn resolve_value_from(
             .map(Some)
             .ok_or_else(|| ConfigError::UnknownField { variable: name.to_owned(), path: field.field_path.clone() });
     }
+
     if let Some(field) = &source.resource_field_ref {
         let other =
             if field.container_name.is_empty() { Some(container) } else { pod.spec().container(&field.container_name) };
@@ -97,9 +101,11 @@ fn resolve_value_from(
             .map(Some)
             .ok_or_else(|| ConfigError::UnknownField { variable: name.to_owned(), path: field.resource.clone() });
     }
+
     if let Some(file) = &source.file_key_ref {
         return from_file(name, file, facts);
     }
+
     let (kind, reference, object, key, optional) = match (&source.config_map_key_ref, &source.secret_key_ref) {
         (Some(map), _) => ("configmap", Reference::ConfigMap(map.name.clone()), &map.name, &map.key, map.optional),
         (None, Some(secret)) => {
@@ -107,6 +113,7 @@ fn resolve_value_from(
         }
         (None, None) => return Err(ConfigError::Unsupported(format!("env[{name}].valueFrom"))),
     };
+
     let found = match facts.sources.get(&reference) {
         None => Err(ConfigError::SourceNotFound { kind, name: object.clone() }),
         Some(content) => {
@@ -160,6 +167,7 @@ fn from_sources(container: &Container, sources: &KnownObjects) -> Result<Vec<(St
             }
             return Err(ConfigError::SourceNotFound { kind, name: object.clone() });
         };
+
         for (key, bytes) in &content.data {
             let name = format!("{}{key}", from.prefix);
             // Kubernetes allows all printable characters except `=` since version 1.34. The API server already refuses
@@ -170,6 +178,7 @@ fn from_sources(container: &Container, sources: &KnownObjects) -> Result<Vec<(St
             out.push((name.clone(), text(&name, bytes)?));
         }
     }
+
     Ok(out)
 }
 
@@ -254,6 +263,7 @@ mod tests {
             ("envFrom: [{secretRef: {name: none}}]", Err("secret \"none\" not found")),
             ("envFrom: [{secretRef: {name: none, optional: true}}]", Ok(&[])),
         ];
+
         for (text, expected) in table {
             let fields = text.strip_prefix('{').and_then(|text| text.strip_suffix('}')).unwrap_or(text);
             let found = from_yaml(&format!("{{name: c, image: x, {fields}}}"));
@@ -321,6 +331,7 @@ mod tests {
         ] {
             assert_eq!(built(vec![field(path)], &[]).expect(path), [format!("V={expected}")]);
         }
+
         let error = built(vec![field("spec.nonsense")], &[]).expect_err("unknown");
         assert_eq!(error.to_string(), "env V refers to unknown field spec.nonsense");
     }
@@ -339,6 +350,7 @@ mod tests {
         assert_eq!(built(resource("limits.memory", "1Mi", ""), &[]).expect("builds"), ["V=64"]);
         assert_eq!(built(resource("limits.cpu", "1", ""), &[]).expect("builds"), ["V=2"]);
         assert!(built(resource("limits.memory", "1Mi", "other"), &[]).is_err());
+
         let env = vec![EnvVar { name: "V".into(), value_from: Some(EnvVarSource::default()), ..EnvVar::default() }];
         assert!(built(env, &[]).expect_err("unsupported").to_string().contains("env[V].valueFrom"));
     }
@@ -357,6 +369,7 @@ mod tests {
             let built = environment(&pod(), &container, &[], &facts);
             built.map(|all| all.own.get("F").cloned()).map_err(|error| error.to_string())
         };
+
         let wrong = |path: &str, why: &str| Err(format!("env F: file {path:?} of volume \"v\": {why}"));
         // `$(V)` is not expanded in values from files.
         assert_eq!(value("env", "A", None), Ok(Some("a $(V)".to_owned())));

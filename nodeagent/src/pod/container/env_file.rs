@@ -40,10 +40,12 @@ pub fn read(volume: &Path, path: &str) -> Result<Option<BTreeMap<String, String>
             Err(Errno::EXDEV) => return Err("it leads out of the volume".to_owned()),
             Err(errno) => return Err(failed(errno)),
         };
+
     let unreadable = |error: io::Error| format!("read it: {error}");
     if !path_fd.metadata().map_err(unreadable)?.is_file() {
         return Err("it is not a regular file".to_owned());
     }
+
     // Opens exactly the file that was checked. By now another file may have its name.
     let path = format!("/proc/self/fd/{}", path_fd.as_raw_fd());
     let flags = OFlag::O_RDONLY | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
@@ -53,6 +55,7 @@ pub fn read(volume: &Path, path: &str) -> Result<Option<BTreeMap<String, String>
     if bytes.len() as u64 > MAX_BYTES {
         return Err(format!("it has more than {MAX_BYTES} bytes"));
     }
+
     let text = String::from_utf8(bytes).map_err(|_| "it is not UTF-8 text".to_owned())?;
     parse(&text).map(Some)
 }
@@ -69,17 +72,20 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
         if rest.is_empty() {
             return Ok(values);
         }
+
         let end = rest.find('\n').unwrap_or(rest.len());
         if rest.starts_with('#') {
             rest = &rest[end..];
             continue;
         }
+
         let (name, value) = rest[..end].split_once('=').ok_or_else(|| format!("line {line}: want NAME='value'"))?;
         let name = name.trim_end_matches([' ', '\t']);
         let is_name_char = |c: char| c.is_ascii_graphic() && !matches!(c, '\'' | '"' | '`' | '$' | '\\');
         if name.is_empty() || !name.chars().all(is_name_char) {
             return Err(format!("line {line}: want a name before =, found {name:?}"));
         }
+
         let value_at = end - value.trim_start_matches([' ', '\t']).len();
         let quoted = rest[value_at..].strip_prefix('\'');
         let quoted = quoted.ok_or_else(|| format!("line {line}: want the value of {name} in single quotes"))?;
@@ -128,6 +134,7 @@ mod tests {
             ("$(x)='a'", Err("line 1: want a name before =, found \"$(x)\"")),
             ("ü='a'", Err("line 1: want a name before =, found \"ü\"")),
         ];
+
         for (text, expected) in table {
             let own = |pairs: Values<'_>| {
                 pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
@@ -148,11 +155,13 @@ mod tests {
         symlink(dir.path().join("outside"), volume.join("far")).expect("linked");
         symlink("loop", volume.join("loop")).expect("linked");
         nix::unistd::mkfifo(&volume.join("pipe"), Mode::S_IRUSR).expect("made");
+
         // No driver has this device number, so opening the device would fail.
         mknod(&volume.join("device"), SFlag::S_IFCHR, Mode::S_IRUSR, 0).expect("made (needs root)");
         std::fs::write(volume.join("large"), "x".repeat((1 << 20) + 1)).expect("written");
         std::fs::write(volume.join("bytes"), [0xff]).expect("written");
         let a = || Ok(Some([("A".to_owned(), "a".to_owned())].into()));
+
         for (path, expected) in [
             ("deep/file", a()),
             ("link", a()),
@@ -168,6 +177,7 @@ mod tests {
         ] {
             assert_eq!(read(&volume, path), expected.map_err(str::to_owned), "{path}");
         }
+
         assert!(read(&volume, "loop").is_err_and(|why| why.starts_with("open it: ")));
         assert!(read(&dir.path().join("gone"), "x").is_err());
     }

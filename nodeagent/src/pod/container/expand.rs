@@ -22,6 +22,7 @@ pub fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a str>) -> Strin
             rest = after;
         }
     }
+
     out.push_str(rest);
     out
 }
@@ -38,6 +39,7 @@ mod tests {
             "NESTED" => Some("$(A)"),
             _ => None,
         };
+
         for (text, expected) in [
             ("", ""),
             ("plain", "plain"),

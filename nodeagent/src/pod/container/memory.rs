@@ -23,9 +23,11 @@ pub fn oom_score_adj(spec: &PodSpec, stored_class: &str, container: &Container, 
     if spec.priority_class_name == NODE_CRITICAL && spec.priority.unwrap_or(0) >= CRITICAL_PRIORITY {
         return GUARANTEED_OOM_SCORE_ADJ;
     }
+
     // A pod keeps the class in its status when its helpers change.
     let classes = [QosClass::Guaranteed, QosClass::Burstable, QosClass::BestEffort];
     let stored = classes.into_iter().find(|class| class.as_str() == stored_class);
+
     // A helper without limits must not get the protection of a Guaranteed app.
     let stored = stored.filter(|_| spec.helper_run_as(&container.name).is_none());
     match stored.or_else(|| pod_resources::qos_class(spec).ok()).unwrap_or(QosClass::BestEffort) {
@@ -155,6 +157,7 @@ mod tests {
             if !of_pod.is_empty() {
                 spec.resources = Some(Box::new(requirements(&[("memory", of_pod)], &[])));
             }
+
             for (index, word) in containers.split(' ').enumerate() {
                 let (kind, amount) = word.split_once(':').expect("KIND:REQUEST");
                 let amounts = [("memory", amount.trim_start_matches('=')), ("cpu", "1")];
@@ -163,15 +166,18 @@ mod tests {
                     _ if amount.starts_with('=') => Some(requirements(&amounts, &amounts)),
                     _ => Some(requirements(&amounts[..1], &[])),
                 };
+
                 let always = ["sidecar", "always"].contains(&kind);
                 let restart_policy = if always { "Always" } else { "" }.to_owned();
                 let name = format!("c{index}");
                 let container = Container { name, restart_policy, resources, ..Container::default() };
                 made.push(container.clone());
+
                 let list =
                     if ["sidecar", "init"].contains(&kind) { &mut spec.init_containers } else { &mut spec.containers };
                 list.push(container);
             }
+
             let score = |container| oom_score_adj(&spec, "", container, 8 << 30).to_string();
             assert_eq!(made.iter().map(score).collect::<Vec<_>>().join(" "), scores, "{containers} of {of_pod:?}");
         }

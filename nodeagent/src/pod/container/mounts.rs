@@ -70,15 +70,18 @@ pub(super) fn all(
         devices: privileged,
         ..Mount::default()
     };
+
     let shm = match input.memory {
         SharedMemory::Sandbox => kernel(MountKind::SharedMemory, SHM, false, true),
         SharedMemory::Node => bind_shared_memory(Path::new(SHM)),
         SharedMemory::Mounted => bind_shared_memory(&paths.shm()),
     };
+
     let termination = match container.termination_message_path.as_str() {
         "" => TERMINATION_LOG.to_owned(),
         path => plain(path),
     };
+
     let own = paths.container(&container.name, input.attempt);
     let etc = paths.etc();
     let mut kernels = vec![
@@ -88,6 +91,7 @@ pub(super) fn all(
         kernel(MountKind::Sysfs, "/sys", !privileged, true),
         kernel(MountKind::Cgroup, "/sys/fs/cgroup", !privileged, true),
     ];
+
     let mut others = vec![
         shm,
         bind(&etc.join("hosts"), "/etc/hosts", readonly_root),
@@ -95,6 +99,7 @@ pub(super) fn all(
         bind(&etc.join("resolv.conf"), "/etc/resolv.conf", readonly_root),
         bind(&own.termination_log, &termination, false),
     ];
+
     let mut volumes = Vec::new();
     for mount in &container.volume_mounts {
         let volume = pod.spec().volumes.iter().find(|volume| volume.name == mount.name);
@@ -105,27 +110,32 @@ pub(super) fn all(
             // The mount at the token's path follows below, if the container gets a token.
             _ => continue,
         };
+
         let on_machine = |path: &str| input.facts.kubelet_dirs.on_machine(Path::new(path));
         let dir = volume.host_path.as_ref().map_or(dir, |source| on_machine(&source.path));
         let made = volume_mount(volume, mount, &dir, environment)?;
         let made = Mount { devices: privileged, ..made };
+
         // A mount from the manifest replaces the agent's own mount at the same path. It also replaces the kernel's file
         // systems at or below that path.
         kernels.retain(|other| !Path::new(&other.target).starts_with(&made.target));
         others.retain(|other| other.target != made.target);
         volumes.push(made);
     }
+
     others.extend(volumes);
     let files = pod.spec().helper_run_as(&container.name).into_iter().flat_map(|helper| helper.files.keys());
     for (index, target) in files.enumerate() {
         others.retain(|other| other.target != *target);
         others.push(bind(&paths.helper_files(&container.name).join(index.to_string()), target, true));
     }
+
     if let Some(dir) = &input.facts.account_volume
         && !others.iter().any(is_in_way_of_token)
     {
         others.push(Mount { idmapped: false, ..bind(dir, TOKEN_PATH, true) });
     }
+
     // Outer mounts come first, whatever the order in the manifest, as in other container runtimes. An outer mount that
     // came later would hide the inner one.
     others.sort_by_key(|mount| mount.target.split('/').count());
@@ -170,6 +180,7 @@ fn volume_mount(
         "Bidirectional" => Propagation::Bidirectional,
         _ => Propagation::None,
     };
+
     let readonly = mount.read_only || is_read_only(volume) || is_projection(volume) || volume.image.is_some();
     Ok(Mount {
         recursive: true,
@@ -188,6 +199,7 @@ fn sub_path(mount: &VolumeMount, environment: &Environment) -> Result<String, Co
     if mount.sub_path_expr.is_empty() {
         return Ok(mount.sub_path.clone());
     }
+
     let unknown = std::cell::Cell::new(None);
     let path = expand(&mount.sub_path_expr, |name| {
         let value = environment.own.get(name).map(String::as_str);
@@ -196,10 +208,12 @@ fn sub_path(mount: &VolumeMount, environment: &Environment) -> Result<String, Co
         }
         value
     });
+
     let wrong = |why: String| ConfigError::SubPathExpr { expression: mount.sub_path_expr.clone(), why };
     if let Some(name) = unknown.take() {
         return Err(wrong(format!("the container has no variable {name:?} in its env")));
     }
+
     let inside = |part: Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);
     if path.is_empty() || !Path::new(&path).components().all(inside) {
         return Err(wrong("with the variables' values, want a relative path without \"..\"".to_owned()));
@@ -246,6 +260,7 @@ mod tests {
             "/dev/termination-log /var/m/pods/u/containers/web/3/termination-log",
         ];
         assert_eq!(mount_table(&made(|_| {}).expect("made")), base);
+
         let volumes = made(|pod| {
             own(pod).volume_mounts = vec![
                 volume_mount("a", "/data/inner", false),
@@ -257,6 +272,7 @@ mod tests {
         assert!(!table.contains(&base[6].to_owned()));
         assert_eq!(table[5], "/data /var/m/pods/u/volumes/b ro");
         assert_eq!(table[10..], ["/data/inner /var/m/pods/u/volumes/a", "/etc/hosts /var/m/pods/u/volumes/a"]);
+
         let shared = made(|pod| {
             pod.spec_mut().host_ipc = true;
             context(pod).read_only_root_filesystem = Some(true);
@@ -266,6 +282,7 @@ mod tests {
         for line in ["/dev/shm /dev/shm nosuid nodev noexec", "/etc/hosts /var/m/pods/u/etc/hosts ro"] {
             assert!(table.iter().any(|other| other == line), "{line} is not in {table:#?}");
         }
+
         assert!(table.iter().any(|line| line.starts_with("/tmp/last ")));
     }
 
@@ -327,6 +344,7 @@ mod tests {
         let spec = spec.expect("made");
         assert!(spec.masked_paths.is_empty() && spec.readonly_paths.is_empty() && !spec.no_new_privs);
         assert_eq!(spec.capabilities.expect("capabilities").effective, (1 << 41) - 1);
+
         let devices: Vec<&str> =
             spec.mounts.iter().filter(|mount| mount.devices).map(|mount| mount.target.as_str()).collect();
         assert_eq!(devices, ["/dev", "/data"]);
@@ -361,10 +379,12 @@ mod tests {
         assert_eq!((plain.source.as_str(), plain.sub_path.as_str()), ("/srv/data", ""));
         assert!(plain.readonly && plain.recursive && plain.shallow_readonly);
         assert_eq!(plain.propagation(), Propagation::None);
+
         let all = mounts(&|mount| mount.recursive_read_only = "Enabled".into()).expect("made");
         assert!(all.readonly && !all.shallow_readonly);
         let slave = mounts(&|mount| mount.mount_propagation = "HostToContainer".into()).expect("made");
         assert_eq!(slave.propagation(), Propagation::HostToContainer);
+
         let part = |expression: &str| mounts(&|mount| mount.sub_path_expr = expression.into());
         assert_eq!(mounts(&|mount| mount.sub_path = "a/b".into()).expect("made").sub_path, "a/b");
         assert_eq!(part("logs/$(NAME)").expect("made").sub_path, "logs/web-0");

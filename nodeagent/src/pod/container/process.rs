@@ -45,6 +45,7 @@ pub fn arguments(
     } else if container.command.is_empty() {
         argv.extend(image.cmd.iter().cloned());
     }
+
     if argv.first().is_none_or(String::is_empty) {
         return Err(ConfigError::NoCommand(container.name.clone()));
     }
@@ -72,23 +73,27 @@ pub fn user(
             out.groups.clear();
         }
     }
+
     if let Some(gid) = gid {
         out.gid = gid;
     }
     if pod.is_some_and(|pod| pod.supplemental_groups_policy == "Strict") {
         out.groups.clear();
     }
+
     let pod_groups = pod.into_iter().flat_map(|pod| pod.supplemental_groups.iter().copied().chain(pod.fs_group));
     for group in pod_groups.filter_map(|group| u32::try_from(group).ok()) {
         if !out.groups.contains(&group) {
             out.groups.push(group);
         }
     }
+
     // The primary group must also be a supplementary group. Otherwise a set-gid program could give it up, and could
     // then open files that deny access to members of this group (CVE-2023-25173).
     if !out.groups.contains(&out.gid) {
         out.groups.insert(0, out.gid);
     }
+
     let not_root = container.and_then(|c| c.run_as_non_root).or(pod.and_then(|p| p.run_as_non_root));
     if not_root == Some(true) && out.uid == 0 {
         return Err(ConfigError::WouldBeRoot);
@@ -109,6 +114,7 @@ pub fn capabilities(context: Option<&SecurityContext>) -> Result<u64, ConfigErro
     if context.is_some_and(is_privileged) {
         return Ok(ALL_CAPABILITIES);
     }
+
     let Some(change) = context.and_then(|context| context.capabilities.as_ref()) else { return Ok(set) };
     // ALL is applied first, then the single names. So "drop ALL, add CHOWN" gives only CHOWN, and "add ALL, drop MKNOD"
     // gives all but MKNOD.
@@ -125,6 +131,7 @@ pub fn capabilities(context: Option<&SecurityContext>) -> Result<u64, ConfigErro
     for name in change.drop.iter().filter(|name| !is_all(name)) {
         set &= !bit(name)?;
     }
+
     Ok(set)
 }
 
@@ -155,10 +162,12 @@ fn parse_signal(text: &str) -> Option<i32> {
     if let Ok(number) = text.parse::<i32>() {
         return (1..=64).contains(&number).then_some(number);
     }
+
     let name = if text.starts_with("SIG") { text.clone() } else { format!("SIG{text}") };
     if let Ok(signal) = name.parse::<Signal>() {
         return Some(signal as i32);
     }
+
     let offset = |prefix: &str, base: i32, sign: i32| {
         let rest = name.strip_prefix(prefix)?;
         let number = if rest.is_empty() { 0 } else { rest.get(1..)?.parse::<i32>().ok()? };
@@ -192,6 +201,7 @@ mod tests {
             let image = ImageConfig { entrypoint: texts(entrypoint), cmd: texts(cmd), ..ImageConfig::default() };
             assert_eq!(arguments(&container, &image, &environment).expect("argv"), expected);
         }
+
         assert!(arguments(&Container::default(), &ImageConfig::default(), &environment).is_err());
     }
 
@@ -205,13 +215,16 @@ mod tests {
             fs_group: Some(8),
             ..PodSecurityContext::default()
         };
+
         let ids = |user: ResolvedUser| (user.uid, user.gid, user.groups);
         assert_eq!(ids(user(None, None, &image).expect("user")), (100, 101, vec![101, 5]));
         assert_eq!(ids(user(None, Some(&pod(Some(9))), &image).expect("user")), (9, 0, vec![0, 7, 8]));
+
         let both = user(Some(&own(Some(3), Some(4))), Some(&pod(Some(9))), &image);
         assert_eq!(ids(both.expect("user")), (3, 4, vec![4, 7, 8]));
         let strict = PodSecurityContext { supplemental_groups_policy: "Strict".into(), ..pod(None) };
         assert_eq!(ids(user(None, Some(&strict), &image).expect("user")), (100, 101, vec![101, 7, 8]));
+
         let member = user(Some(&own(None, Some(8))), Some(&pod(None)), &image);
         assert_eq!(ids(member.expect("user")), (100, 8, vec![5, 7, 8]), "once is enough");
         let root = ResolvedUser { uid: 0, gid: 0, groups: vec![], home: "/".into() };
@@ -226,9 +239,11 @@ mod tests {
             let capabilities = Some(Capabilities { add: texts(add), drop: texts(drop) });
             capabilities_of(&SecurityContext { capabilities, ..SecurityContext::default() })
         };
+
         fn capabilities_of(context: &SecurityContext) -> Result<u64, ConfigError> {
             capabilities(Some(context))
         }
+
         // /proc/self/status shows this default set as 00000000a80425fb.
         assert_eq!(capabilities(None).expect("set"), 0xa804_25fb);
         assert_eq!(set(&["NET_ADMIN"], &[]).expect("set"), 0xa804_25fb | 1 << 12);

@@ -27,6 +27,7 @@ fn of_service(service: &ServiceRoute) -> Vec<(String, String)> {
     let Some(first) = service.ports.first().filter(|_| !matches!(host.as_str(), "" | "None")) else {
         return Vec::new();
     };
+
     let upper = |name: &str| name.to_ascii_uppercase().replace('-', "_");
     let prefix = upper(service.key.rsplit('/').next().unwrap_or_default());
     let mut all = Vec::new();
@@ -36,6 +37,7 @@ fn of_service(service: &ServiceRoute) -> Vec<(String, String)> {
     for port in service.ports.iter().filter(|port| !port.name.is_empty()) {
         add(&format!("SERVICE_PORT_{}", upper(&port.name)), port.port.to_string());
     }
+
     // The other variables have the form of Docker's links.
     for (index, port) in service.ports.iter().enumerate() {
         let protocol = port.protocol.to_ascii_lowercase();
@@ -43,12 +45,14 @@ fn of_service(service: &ServiceRoute) -> Vec<(String, String)> {
         if index == 0 {
             add("PORT", url.clone());
         }
+
         let stem = format!("PORT_{}_{}", port.port, port.protocol);
         add(&stem, url);
         add(&format!("{stem}_PROTO"), protocol);
         add(&format!("{stem}_PORT"), port.port.to_string());
         add(&format!("{stem}_ADDR"), host.clone());
     }
+
     all
 }
 

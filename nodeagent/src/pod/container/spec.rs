@@ -131,6 +131,7 @@ pub fn sandbox(
         SharedMemory::Sandbox => root_owns(SHARED_MEMORY, users),
         SharedMemory::Node | SharedMemory::Mounted => String::new(),
     };
+
     let own = spec.security_context.iter().flat_map(|context| &context.sysctls);
     let own = own.map(|sysctl| Sysctl { name: sysctl.name.clone(), value: sysctl.value.clone() });
     SandboxSpec {
@@ -177,12 +178,14 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
     let environment = environment(pod, container, &input.image.env, input.facts)?;
     let user = user(context, spec.security_context.as_ref(), input.image_user)?;
     check_ids_in_namespace(input.users, &user)?;
+
     let set = capabilities(context)?;
     let privileged = context.is_some_and(is_privileged);
     let unmasked = context.is_some_and(|context| context.proc_mount == "Unmasked");
     let unless_unmasked = |paths: &[&str]| -> Vec<String> {
         if privileged || unmasked { Vec::new() } else { paths.iter().map(|path| (*path).to_owned()).collect() }
     };
+
     let resources = Resources::of_cgroup(spec, container);
     let readonly_root = context.and_then(|context| context.read_only_root_filesystem).unwrap_or(false);
     let argv = arguments(container, input.image, &environment)?;
@@ -191,6 +194,7 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
     if !environment.all.iter().any(|(name, _)| name == "HOME") {
         env.push(format!("HOME={}", user.home));
     }
+
     Ok(ContainerSpec {
         name: container.name.clone(),
         attempt: input.attempt,
@@ -305,6 +309,7 @@ pub(super) mod tests {
             resources: resources(&[("memory", "64Mi"), ("cpu", "500m")]),
             ..Container::default()
         };
+
         let volume = |name: &str| Volume {
             name: name.into(),
             empty_dir: Some(EmptyDirVolumeSource::default()),
@@ -352,10 +357,12 @@ pub(super) mod tests {
         let spec = made(|_| {}).expect("made");
         assert_eq!((spec.argv, spec.cwd, spec.attempt), (vec!["serve".to_owned()], "/srv".to_owned(), 3));
         assert!(spec.env.contains(&"HOME=/root".to_owned()) && spec.env.iter().any(|pair| pair.starts_with("PATH=")));
+
         let set = 0xa804_25fb;
         let wanted = Capabilities { bounding: set, permitted: set, effective: set, inheritable: 0, ambient: 0 };
         assert_eq!((spec.capabilities, spec.no_new_privs), (Some(wanted), true));
         assert_eq!(spec.oom_score_adj, -997, "limits alone make it Guaranteed");
+
         let limits = spec.limits.expect("limits");
         assert_eq!((limits.memory_limit_bytes, limits.cpu_quota_us), (Some(64 << 20), Some(50_000)));
         let root = spec.root.expect("root");
@@ -408,11 +415,13 @@ pub(super) mod tests {
         });
         let spec = spec.expect("made");
         assert!(spec.masked_paths.is_empty() && spec.readonly_paths.is_empty() && spec.no_new_privs);
+
         let masked = made(|pod| pod.spec_mut().host_users = Some(false)).expect("made");
         assert_eq!(
             (masked.masked_paths.len(), masked.readonly_paths.len()),
             (MASKED_PATHS.len(), READONLY_PATHS.len())
         );
+
         let range = IdRange { first: 7 << 16, count: 65_536 };
         assert_eq!(sandbox(&pod(), "p", 1, (SharedMemory::Sandbox, Some(range)), None).users, Some(range));
     }
@@ -426,6 +435,7 @@ pub(super) mod tests {
         };
         assert_eq!(limit(|_| {}), Some(64 << 20));
         assert_eq!(limit(|pod| pod.spec_mut().containers.push(Container::default())), None);
+
         let with_init = |pod: &mut Pod| {
             let init = Container { resources: resources(&[("memory", "1Gi")]), ..Container::default() };
             pod.spec_mut().init_containers.push(init);
@@ -462,6 +472,7 @@ pub(super) mod tests {
         assert_eq!(values(|_| {}), ["0", "0 2147483647"]);
         assert_eq!(values(|spec| spec.host_network = true), [""; 0]);
         assert_eq!(values(|spec| spec.host_users = Some(false)), ["0"]);
+
         let own = values(|spec| {
             let name = "net.ipv4.ip_unprivileged_port_start".to_owned();
             let sysctls = vec![minipod_proto::v1::Sysctl { name, value: "80".to_owned() }];
@@ -475,14 +486,17 @@ pub(super) mod tests {
         let image = ImageConfig { user: "web:7".into(), ..ImageConfig::default() };
         let mut pod = pod();
         assert_eq!(user_text(&pod, &pod.spec().containers[0].clone(), &image), "web:7");
+
         let container = pod.spec().containers[0].clone();
         for (name, user) in [("another-container", "web:7"), (container.name.as_str(), "db:staff")] {
             pod.meta_mut().annotations.insert(format!("{USER_ANNOTATION_PREFIX}{name}"), "db:staff".into());
             assert_eq!(user_text(&pod, &container, &image), user);
         }
+
         let of_pod = PodSecurityContext { run_as_user: Some(5), ..PodSecurityContext::default() };
         pod.spec_mut().security_context = Some(of_pod);
         assert_eq!(user_text(&pod, &pod.spec().containers[0].clone(), &image), "5");
+
         context(&mut pod).run_as_user = Some(6);
         assert_eq!(user_text(&pod, &pod.spec().containers[0].clone(), &image), "6");
     }

@@ -58,6 +58,7 @@ pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
         let both = ["/", "/var/"].map(|prefix| Path::new(TOKEN_PATH.trim_start_matches(prefix)));
         dirs.extend(both.into_iter().flat_map(Path::ancestors));
     }
+
     for dir in dirs.into_iter().map(|name| top.join(name)) {
         std::fs::create_dir_all(&dir)?;
         permit(&dir, 0o755)?;
@@ -66,6 +67,7 @@ pub fn make_mount_points(top: &Path, has_token: bool) -> std::io::Result<()> {
         std::fs::write(&file, b"")?;
         permit(&file, 0o644)?;
     }
+
     Ok(())
 }
 
@@ -84,6 +86,7 @@ pub(super) fn prepare_run(
         Some(debug) => debug.volume_mounts.iter().any(|mount| pod_spec.is_token_volume(&mount.name)),
         None => pod_spec.helper_run_as(name).is_none_or(|helper| helper.service_account_token),
     };
+
     let has_links = pod_spec.additions.as_ref().is_some_and(|additions| additions.service_links);
     let facts = PodFacts {
         account_volume: volumes::account::find(&job.paths()).filter(|_| gets_token),
@@ -94,10 +97,12 @@ pub(super) fn prepare_run(
         volumes: volumes::empty_dirs(&job.pod, &job.paths()),
         ..job.host.facts(&job.pod)
     };
+
     let images = &job.host.images.store;
     let user = images
         .resolve_user(image, &spec::user_text(&job.pod, &container, &image.config))
         .map_err(|error: ImageError| StepError::Config(crate::report::chain(&error)))?;
+
     let pod_paths = job.paths();
     let log = job.host.paths.log_file(&job.pod, &job.uid, name, attempt);
     let choice = seccomp::choice(&job.pod, &container, job.host.security.seccomp_default);
@@ -109,6 +114,7 @@ pub(super) fn prepare_run(
     if !profile.is_empty() {
         apparmor::check_loaded(&profile).map_err(ConfigError::from)?;
     }
+
     let input = spec::Input {
         pod: &job.pod,
         container: &container,
@@ -135,6 +141,7 @@ pub(super) fn prepare_run(
         let has_token = spec.mounts.iter().any(|mount| mount.target == TOKEN_PATH);
         root.lowers.push(job.host.paths.mount_points(has_token).to_string_lossy().into_owned());
     }
+
     devices.apply(&mut spec, &job.host.kubelet_dirs)?;
     if let Some(debug) = job.pod.spec().ephemeral_container(name) {
         spec.pid_of.clone_from(&debug.target_container_name);
@@ -142,6 +149,7 @@ pub(super) fn prepare_run(
     for missing in volumes::missing_parts(&job.pod, &pod_paths, &spec.mounts) {
         job.warn(name, "SubPathMissing", missing);
     }
+
     let paths = pod_paths.container(name, attempt);
     make_run_dirs(job, name, attempt)?;
     job.host.kubelet_dirs.link_log(&log);
@@ -149,6 +157,7 @@ pub(super) fn prepare_run(
     std::fs::write(&paths.termination_log, b"").map_err(file_error("create", &paths.termination_log))?;
     set_mode(&paths.termination_log, 0o666)?;
     volumes::nested::prepare(&job.pod, &pod_paths, &spec.mounts, &job.host.sources.writing)?;
+
     let user = spec.user.clone().unwrap_or_default();
     let stop_signal = stop_signal(&container, Some(image));
     let process = Box::new(ProcessSettings { uid: user.uid, gid: user.gid, groups: user.groups, stop_signal });
@@ -174,6 +183,7 @@ pub(super) async fn start_container(
     if let Some(helper) = job.pod.spec().helper_run_as(name) {
         Box::pin(super::helpers::prepare_network(&job, helper)).await?;
     }
+
     let container_name = name.to_owned();
     let ready = threads::run(move || {
         let (spec, process) = prepare_run(&job, &container_name, attempt, &devices.unwrap_or_default())?;
@@ -181,6 +191,7 @@ pub(super) async fn start_container(
     });
     let (job, spec, process) = ready.await?;
     failpoint("start-container:before-request");
+
     let argument_count = spec.argv.len();
     let started = shim(&job)?.start(spec).await;
     let written = container(&job, name)?;
@@ -197,6 +208,7 @@ pub(super) async fn start_container(
     if attempt > 0 {
         forget_old_attempts(&job, name, attempt);
     }
+
     let Job { host, uid, pod, record, sandbox, .. } = job;
     // The start does not wait for the note.
     tokio::task::spawn_blocking(move || gone::note(&host, &uid, &pod, &record));
@@ -268,6 +280,7 @@ pub(super) async fn resize(job: &Job, runs: &[(String, u32)]) -> Result<StepOutp
         containers.push(ResizeContainer { name: name.clone(), attempt: *attempt, limits });
         applied.push((name.clone(), *attempt, resources));
     }
+
     let pod = Resources::of_pod(job.pod.spec());
     shim(job)?.resize(Resize { pod: Some(pod.parent_limits()), containers }).await?;
     Ok(StepOutput::Resized { pod, runs: applied })
@@ -283,6 +296,7 @@ mod tests {
         for name in ["0.log", "0.log.1", "1.log", "10.log", "x.log", "2"] {
             std::fs::write(dir.path().join(name), b"").expect("write");
         }
+
         let old = |attempt| {
             let paths = older_than(dir.path(), attempt);
             let mut names: Vec<String> =

@@ -16,17 +16,21 @@ pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
     // run can get the number of an old one. The new run must not start with the files of that old run.
     remove_tree(&paths.roots())?;
     job.host.kept_logs.forget_logs(&job.uid.0);
+
     // Somebody may have emptied /var/log. If the logs depend on this directory, the loop below reports a failure.
     let _ = std::fs::create_dir_all(job.host.kubelet_dirs.pod_logs());
     for dir in [&paths.run, &paths.data, &paths.etc(), &job.host.paths.logs_of(&job.pod, &job.uid)] {
         std::fs::create_dir_all(dir).map_err(file_error("create", dir))?;
     }
+
     // Only root may enter these directories. Containers reach the pod's data through mounts.
     for dir in [&paths.run, &paths.data] {
         set_mode(dir, 0o700)?;
     }
+
     job.record.save(&paths.run)?;
     failpoint("ensure-pod-dir:before-spec");
+
     // The spec is written last, because a restarted agent takes over a pod whose directory has a spec. If the agent
     // dies before this, the next agent removes the directory, and the pod starts from the beginning. If the spec came
     // before the record, the next agent could take over the pod without its history.

@@ -29,6 +29,7 @@ pub(super) fn write(job: &Job) -> Result<(), StepError> {
         let ip = job.record.pod_ip.parse().map_err(|_| StepError::NodeNetwork("the pod has no address".to_owned()))?;
         files::etc_hosts(ip, &names, &aliases)
     };
+
     let etc = job.paths().etc();
     let files = [("hosts", hosts), ("hostname", format!("{}\n", names.uts)), ("resolv.conf", resolv_conf(job))];
     for (name, content) in files {
@@ -38,6 +39,7 @@ pub(super) fn write(job: &Job) -> Result<(), StepError> {
         std::fs::write(&path, content).map_err(file_error("write", &path))?;
         set_mode(&path, 0o644)?;
     }
+
     Ok(())
 }
 
@@ -67,5 +69,6 @@ fn resolv_conf(job: &Job) -> String {
     for warning in resolv.warnings.into_iter().chain(unreadable) {
         job.warn("", "DNSConfigForming", warning);
     }
+
     resolv.text
 }

@@ -39,6 +39,7 @@ pub(super) async fn mount_missing(job: &Job, name: &str) -> Result<(), StepError
             Box::pin(mount_with_warning(job, volume.name.clone())).await?;
         }
     }
+
     for volume in job.host.mounter.lost_mounts(&job.uid.0) {
         Box::pin(mount_with_warning(job, volume)).await?;
     }
@@ -71,6 +72,7 @@ async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
         Err(MountError::GivenUp) => return Err(StepError::GivenUp),
         Err(source) => return Err(VolumeError::Mount { volume, source: Box::new(source) }.into()),
     };
+
     let link = job.paths().volume(&volume);
     let stop = Arc::new(AtomicBool::new(false));
     let work = tokio::task::spawn_blocking({
@@ -100,6 +102,7 @@ pub(super) async fn unmount(job: &Job) -> Result<(), StepError> {
     if !job.host.mounter.has_mounts(&job.uid.0) {
         return Ok(());
     }
+
     // The unmount may take any time, and other pods need the devices and the disk space.
     let ended = job.clone();
     blocking(move || super::directories::free_resources(&ended)).await?;

@@ -31,11 +31,13 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
             }
         }
     }
+
     for volume in volumes_to_fill(&job.pod, FillSource::Image) {
         for (container, path) in whole_mounts(&job.pod, &volume.name) {
             if !lacks_content(job, volume).await? {
                 break;
             }
+
             let obtained = obtain_image(job, &container.image, &container.image_pull_policy, &container.name);
             let (image, _) = unless_given_up(job, Box::pin(obtained)).await?;
             let layers = job.host.images.store.lower_dirs(&image);
@@ -54,6 +56,7 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
             }
         }
     }
+
     Ok(())
 }
 
@@ -87,5 +90,6 @@ async fn run(job: &Job, volume: &Volume, work: VolumeWork) -> Result<bool, StepE
         stop.store(true, Ordering::Relaxed);
         let _ = task.await;
     }
+
     Ok(ended?.map_err(|source| VolumeError::Fill { volume: volume.name.clone(), source })?)
 }

@@ -49,6 +49,7 @@ pub(super) async fn prepare(job: &Job, helper: &PodHelper) -> Result<StepOutput,
             error => error,
         })?;
     }
+
     let job = Job { image: Some(image.clone()), ..job.clone() };
     let checked = tokio::task::spawn_blocking(move || {
         let Some(helper) = job.pod.spec().helper_run_as(&name) else { return Ok(false) };
@@ -70,9 +71,11 @@ async fn obtain_pinned_image(
     let tag = &container.image;
     let policy = container.image_pull_policy.as_str();
     let cluster = &job.host.images.cluster;
+
     // A webhook may have given this pod another image than the others.
     let pin = helper.pinned_image.clone().filter(|pin| pin.name == *tag);
     let pin = pin.or_else(|| job.record.containers.get(&helper.run_name)?.helper_image());
+
     // A digest in the spec counts more than the report of another node.
     let pin = pin.filter(|_| !tag.contains("sha256:"));
     let (reference, policy) = match (&pin, Reference::parse(tag)) {
@@ -84,6 +87,7 @@ async fn obtain_pinned_image(
         _ => (tag.clone(), policy),
     };
     let (image, origin) = obtain_image(job, &reference, policy, &helper.run_name).await?;
+
     // On another architecture, the cluster gives the version that was loaded together with the pinned one.
     let is_other =
         |pin: &PinnedImage| pin.id != image.id.as_str() && cluster.id_of(&pin.id).as_ref() != Some(&image.id);
@@ -96,6 +100,7 @@ async fn obtain_pinned_image(
             image.id.as_str()
         )));
     }
+
     let pulled_as = image.pulled_as(&reference).unwrap_or_default();
     Ok((image, origin, pulled_as))
 }
@@ -132,10 +137,12 @@ pub(super) async fn prepare_network(job: &Job, helper: &PodHelper) -> Result<(),
     if spec.host_network || helper.role() != Role::Current {
         return Ok(());
     }
+
     let mut netns = None;
     if helper.overlaps && spec.helper_from(&helper.source, Role::Predecessor).is_some() {
         netns = Some(sandbox_netns(job).await?);
     }
+
     let job = job.clone();
     let name = helper.run_name.clone();
     let work = move || {
@@ -166,6 +173,7 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
         Ok(()) | Err(ShimError::TooOld { .. }) => {}
         Err(error) => return Err(StepError::Shim(error)),
     }
+
     blocking(move || {
         let spec = job.pod.spec();
         let paths = job.paths();
@@ -183,6 +191,7 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
         for dir in logs.chain([paths.attempts(&name)]) {
             remove_tree(&dir)?;
         }
+
         job.host.kubelet_dirs.prune_log_links(Some(&job.host.paths.logs_of(&job.pod, &job.uid)));
         forward_ports(&job).map(drop)
     })

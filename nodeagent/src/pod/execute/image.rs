@@ -81,6 +81,7 @@ pub(super) async fn obtain_image(
     let objects = job.host.sources.of_pod(&job.pod);
     let data_of = |name: &str| objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
     let (mut keys, mut problems) = secrets::credentials(&job.pod, data_of);
+
     for key in job.pod.spec().helper_run_as(name).iter().flat_map(|helper| &helper.image_pull_secrets) {
         let (namespace, secret) = key.split_once('/').unwrap_or_default();
         let content = job.host.sources.get(namespace, &Source::Secret(secret.to_owned()));
@@ -89,6 +90,7 @@ pub(super) async fn obtain_image(
             Err(why) => problems.push(format!("imagePullSecrets: secret {key:?}: {why}")),
         }
     }
+
     for problem in problems {
         job.warn("", "FailedToRetrieveImagePullSecret", problem);
     }
@@ -98,6 +100,7 @@ pub(super) async fn obtain_image(
     if let Some(found) = find_image(&job.host.images, image, policy, &keys).await? {
         return Ok(found);
     }
+
     job.add_event(name, "Pulling", format!("Pulling image \"{image}\""));
     let began_ms = boot_ms();
     let progress = Progress::default();
@@ -110,6 +113,7 @@ pub(super) async fn obtain_image(
         Some(_) if policy == "Always" => StepError::RegistryBeforeCluster { image: image.to_owned(), source },
         _ => StepError::Pull { image: image.to_owned(), source },
     })?;
+
     job.host.images.note_loaded();
     // `get_for_use` marks the image as used now. The image may have been on the node before, under another name, and
     // unused for a long time.
@@ -127,6 +131,7 @@ async fn obtain_version(
     if let Some(record) = images.cluster.get_for_use(&wanted) {
         return Ok((record, ImageOrigin::Present));
     }
+
     job.add_event(name, "Pulling", format!("Pulling image \"{image}\" from the cluster"));
     let began_ms = boot_ms();
     let progress = Progress::default();
@@ -155,6 +160,7 @@ pub async fn find_image(
         Some(reference) => record.access.allows(&record.id, &reference.repository, pod_credentials),
         None => record.access.allows_in_any_repository(&record.id, pod_credentials),
     };
+
     match (policy, images.get_for_use(image)) {
         ("Never", None) => return Err(StepError::ImageAbsent { image: image.to_owned() }),
         ("Never" | "IfNotPresent", Some(record)) if may_use(&record) => {
@@ -166,6 +172,7 @@ pub async fn find_image(
             let unconfirmed = |source| {
                 if must_ask { pull_error(source) } else { StepError::Unconfirmed { image: image.to_owned(), source } }
             };
+
             // Looks up the image again, because it may have been removed in the meantime. In that case the agent pulls
             // it.
             if Box::pin(puller.confirm(image, keys, &record, must_ask)).await.map_err(unconfirmed)?
@@ -176,6 +183,7 @@ pub async fn find_image(
         }
         (_, None) => {}
     }
+
     Ok(None)
 }
 

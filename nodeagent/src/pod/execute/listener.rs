@@ -29,6 +29,7 @@ pub(super) async fn wait(job: &Job, name: &str, attempt: u32) -> Result<StepOutp
         }
         return Ok(StepOutput::Listens);
     }
+
     let of_pod = Cgroups::detect()?.pod(job.host.cgroup_root(), &job.uid.0);
     for pause_ms in PAUSES_MS {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
@@ -41,6 +42,7 @@ pub(super) async fn wait(job: &Job, name: &str, attempt: u32) -> Result<StepOutp
             return Ok(StepOutput::Listens);
         }
     }
+
     Ok(StepOutput::Nothing)
 }
 

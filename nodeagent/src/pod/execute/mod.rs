@@ -154,6 +154,7 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
         }
         _ => None,
     };
+
     // Permits limit the number of running steps. The agent also waits for steps with a permit before it exits or starts
     // a spare supervisor. Hooks and image pulls take no permit, because they can last any time and leave nothing half
     // done when they are interrupted. `PrepareVolumes` takes its permit after it has fetched all images.
@@ -162,8 +163,10 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
         Step::AwaitListener { .. } => None,
         _ => Some(host.steps.acquire(step).await.ok_or(StepError::Interrupted)?),
     };
+
     failpoint(before(step));
     let began = std::time::Instant::now();
+
     // The future is large. In a box it takes its memory only now, and not while the step waits for its permit.
     let outcome = Box::pin(perform_now(job, step, devices)).await;
     let failed = outcome.as_ref().is_err_and(|error| !matches!(error, StepError::GivenUp));
@@ -249,6 +252,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
     let volumes: Vec<_> = volumes_of(job.pod.spec(), job.pod.spec().helper_run_as(owner)).collect();
     let needs_tokens = owner.is_empty() || volumes.iter().any(|volume| volume.projected.is_some());
     let external = Box::pin(external_volumes::mount(&job, &volumes)).await?;
+
     for volume in volumes {
         let Some(source) = &volume.image else { continue };
         let obtained = Box::pin(obtain_image(&job, &source.reference, &source.pull_policy, owner));
@@ -259,9 +263,11 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
         lowers.insert(volume.name.clone(), job.host.images.store.lower_dirs(&image));
         images.insert(volume.name.clone(), image.id.as_str().to_owned());
     }
+
     if needs_tokens {
         unless_given_up(&job, Box::pin(fetch_tokens(&job))).await?;
     }
+
     let owner = owner.to_owned();
     let host = job.host.clone();
     let _permit = host.steps.acquire(&Step::PrepareVolumes).await.ok_or(StepError::Interrupted)?;
@@ -275,6 +281,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
             external: &external,
             users: host.security.hold_users(&job.pod, &job.uid)?,
         };
+
         let paths = job.paths();
         match job.pod.spec().helper_run_as(&owner) {
             None => volumes::prepare(&job.pod, &paths, &inputs),

@@ -29,11 +29,13 @@ pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput
     if let Some(handler) = runtime::missing_handler(job.pod.spec()).filter(|name| !nvidia::HANDLERS.contains(name)) {
         return Err(StepError::NoHandler(handler.to_owned()));
     }
+
     let names = hostnames(job)?;
     let users = job.host.security.hold_users(&job.pod, &job.uid)?;
     let mut spec =
         spec::sandbox(&job.pod, &names.uts, attempt, (shared_memory(job), users), job.host.settings.pids_limit);
     spec.has_deadline = job.host.leases.is_needed_by(&job.pod);
+
     let shim = shim(job)?;
     let prepared_netns = shim.take_network().filter(|_| users.is_none() && !spec.host_network).map(Arc::new);
     let attach = async {
@@ -51,6 +53,7 @@ pub(super) async fn create_sandbox(job: &Job, attempt: u32) -> Result<StepOutput
         // follows and reports its own error.
         return Ok(StepOutput::Sandbox { network: None, timing });
     };
+
     // The network counts as attached only if the sandbox really uses the prepared namespace. If an earlier attempt of
     // this step created the sandbox, it may have a different namespace, and then the step `AttachNetwork` follows. The
     // check also fails if the infra container has already ended, which the supervisor reports as an event.
@@ -95,12 +98,14 @@ async fn attach_network_to(job: &Job, netns: Arc<Netns>) -> Result<PodNetwork, S
     let uid = job.uid.0.clone();
     let network = job.host.network.for_pod(&uid).await.map_err(StepError::NodeNetwork)?;
     let mappings = port_mappings(&job.pod).map_err(StepError::Config)?;
+
     // After a reboot, the gateway may be faster than a pod that had the port before. It then gives way.
     let has_run =
         job.pod.status().container_statuses.iter().any(|it| !it.container_id.is_empty() || it.restart_count > 0);
     for mapping in mappings.iter().filter(|_| !has_run) {
         check_host_port(&job.host.paths, &network, mapping).map_err(StepError::NodeNetwork)?;
     }
+
     let policies = Arc::clone(&job.host.policies);
     let pod = Arc::clone(&job.pod);
     let attach = move || {
@@ -134,6 +139,7 @@ pub(super) fn hostnames(job: &Job) -> Result<Hostnames, StepError> {
         let name = &spec.hostname_override;
         return Ok(Hostnames { hostname: name.clone(), domain: String::new(), uts: name.clone() });
     }
+
     files::hostnames(&HostnameInput {
         pod_name: job.pod.name(),
         namespace: job.pod.namespace(),

@@ -104,6 +104,7 @@ impl Watches {
         self.versions.retain(|name, _| asked().any(|helper| helper.run_name == *name));
         self.blamed_runs.retain(|name, _| moment.spec.container(name).is_some());
         let mut has_changed = count != self.versions.len();
+
         for helper in asked() {
             let known = self.versions.get(&helper.run_name);
             let mut watch = match known {
@@ -115,6 +116,7 @@ impl Watches {
             has_changed |= known != Some(&watch);
             self.versions.insert(helper.run_name.clone(), watch);
         }
+
         has_changed
     }
 
@@ -125,6 +127,7 @@ impl Watches {
         if let Some(report) = stored.filter(|report| report.passed || !report.harm.is_empty()) {
             return Watch { stage: Stage::Over, report, ..Watch::default() };
         }
+
         let mut watch = Watch::default();
         let is_new = observed.shim != Shim::Up || !apps_ran(spec, observed);
         watch.report.was_new = is_new;
@@ -134,6 +137,7 @@ impl Watches {
             let is_on_trial = self.versions.get(name).is_some_and(|other| !other.report.passed);
             let starts = *name == helper.run_name || (is_new && is_app);
             let state = observed.container(name);
+
             if starts || (state.is_ready(container.gates) && state.pending_kill.is_none() && !is_on_trial) {
                 let mut subject = Subject::new(container.public_name(), pod.spec().container(name), !starts);
                 if !starts {
@@ -145,6 +149,7 @@ impl Watches {
                 watch.report.was_sick |= is_app;
             }
         }
+
         watch
     }
 
@@ -155,6 +160,7 @@ impl Watches {
         let crash = recent_crash(state, moment.now_wall_ms).filter(|_| !was_harmed);
         let has_liveness =
             moment.pod.spec().container(name).is_some_and(|container| container.liveness_probe.is_some());
+
         match crash {
             _ if moment.probes.get(name).is_some_and(Probes::is_failing) => Excuse::Everything,
             Some(crash) if has_liveness && EXIT_CODES_OF_KILL.contains(&crash.exit_code) => Excuse::Everything,
@@ -172,6 +178,7 @@ impl Watches {
             let Some(subject) = watch.subjects.get_mut(container).filter(|it| counts && it.was_ready) else { continue };
             has_counted = true;
             let Some(harm) = subject.count(probed) else { continue };
+
             match subject.excuse {
                 Excuse::Everything if !subject.fails_since_change() => watch.drop_as_sick(container),
                 // If it hangs for its own reasons, the restart cures it.
@@ -179,6 +186,7 @@ impl Watches {
                 _ => watch.end_with(harm),
             }
         }
+
         has_counted
     }
 
@@ -187,6 +195,7 @@ impl Watches {
         for (version, watch) in self.versions.iter_mut().filter(|(_, watch)| watch.stage != Stage::Before) {
             let Some(subject) = watch.subjects.get_mut(container) else { continue };
             subject.start_again();
+
             // The version's own crash has a field of its own in the status.
             let Some(crash) = crash.filter(|_| version != container) else { continue };
             if subject.excuse != Excuse::Nothing {
@@ -195,6 +204,7 @@ impl Watches {
                 }
                 continue;
             }
+
             let harm = format!("container {} has ended: {crash}", subject.name);
             watch.report.app_restarts = watch.report.app_restarts.saturating_add(1);
             let is_starting = watch.report.was_new && watch.report.app_restarts <= RESTARTS_OF_A_START.into();
@@ -246,6 +256,7 @@ impl Watch {
         if !matches!(self.stage, Stage::Alone { .. }) {
             return;
         }
+
         let mut unready = None;
         self.subjects.retain(|name, subject| {
             let Some(container) = spec.container(name).filter(|it| is_meant_to_run(it, observed)) else { return false };
@@ -254,6 +265,7 @@ impl Watch {
                 self.report.was_sick = true;
                 return false;
             }
+
             if observed.container(name).is_ready(container.gates) {
                 subject.was_ready = true;
             } else {
@@ -261,6 +273,7 @@ impl Watch {
             }
             true
         });
+
         let failing = self.subjects.values().find_map(Subject::failing);
         let has_passed = unready.is_none() && self.subjects.values().all(Subject::has_passed);
         if has_passed {
@@ -268,6 +281,7 @@ impl Watch {
         } else if self.report.passed {
             self.end_ms = give_up_ms;
         }
+
         (self.report.passed, self.report.failing) = (has_passed, failing.clone().unwrap_or_default());
         if now_ms >= self.end_ms {
             // A probe that could not run in all that time says nothing against the version.

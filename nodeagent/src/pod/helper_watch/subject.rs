@@ -100,6 +100,7 @@ impl Subject {
         if series.count == 0 || series.is_success != failure.is_none() {
             (series.is_success, series.count, series.since_ms) = (failure.is_none(), 0, began_ms);
         }
+
         series.worked_only_before &= !series.is_success;
         series.count = series.threshold.min(series.count.saturating_add(1));
         let lasted_ms = began_ms.saturating_sub(series.since_ms);
@@ -108,6 +109,7 @@ impl Subject {
         if series.has_passed {
             series.failing = None;
         }
+
         let text = format!("container {} fails its {} probe: {}", self.name, kind.as_str().to_lowercase(), failure?);
         series.failing.get_or_insert_with(|| text.clone());
         (is_complete && lasted_ms >= SHORTEST_HARM_MS).then_some(text)

@@ -68,6 +68,7 @@ impl Timeline {
             let [period_seconds, failure_threshold] = [period, threshold].map(|it| it.parse().expect("a number"));
             Box::new(Probe { period_seconds, failure_threshold, ..Probe::default() })
         });
+
         let mut pod = Pod::default();
         let liveness_probe = readiness_probe.clone().filter(|_| probe.ends_with("live"));
         let app = Container { name: "app".into(), readiness_probe, liveness_probe, ..Container::default() };
@@ -86,6 +87,7 @@ impl Timeline {
                 ..PodHelper::default()
             });
         }
+
         use_run_names(&mut pod);
         let observed = ObservedPod { shim: Shim::Up, ..ObservedPod::default() };
         Self { spec: Some(pod_spec_view(&pod)), pod, observed, ..Self::default() }
@@ -115,12 +117,14 @@ impl Timeline {
             if behaviour == "unknown" {
                 return probes.skip(kind);
             }
+
             // Each failure has another text, which must not lead to another report.
             let text = self.now_ms.to_string();
             let fails = behaviour == "fails"
                 || (behaviour == "unready" && kind == probe::Kind::Readiness)
                 || (behaviour == "flaps" && self.now_ms % 20_000 >= 10_000);
             self.watches.note_probe("app", Probed { kind, began_ms: self.now_ms, failure: fails.then_some(&*text) });
+
             let outcome = if fails { Outcome::Failure(text) } else { Outcome::Success(text) };
             if let (Some(Verdict::Ready(ready)), _) = probes.take(kind, &outcome) {
                 self.observed.containers.get_mut("app").expect("the app").health.ready = ready;
@@ -161,6 +165,7 @@ fn reports_of(probe: &str, events: &str) -> String {
     let mut last = Default::default();
     let mut reports = Vec::new();
     let events = format!("0 v1, {} app, 103 v2, 105 alone, {events}", if events.contains("late") { 106 } else { 0 });
+
     for second in 0..330 {
         timeline.now_ms = second * 1000;
         let prefix = format!("{second} ");
@@ -177,6 +182,7 @@ fn reports_of(probe: &str, events: &str) -> String {
                 _ => behaviour = event,
             }
         }
+
         timeline.follow();
         timeline.probe(behaviour);
         timeline.follow();
@@ -185,6 +191,7 @@ fn reports_of(probe: &str, events: &str) -> String {
             let saved = serde_json::to_vec(&timeline.watches).expect("JSON");
             timeline.watches = serde_json::from_slice(&saved).expect("the watches");
         }
+
         let report = timeline.watches.report("v2").unwrap_or_default();
         let is_over = timeline.watches.end_ms().is_none() && (second >= 105 || !report.harm.is_empty());
         let now = (report, is_over);
@@ -193,6 +200,7 @@ fn reports_of(probe: &str, events: &str) -> String {
             last = now;
         }
     }
+
     reports.join(", ")
 }
 

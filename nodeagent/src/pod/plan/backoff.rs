@@ -54,12 +54,14 @@ pub fn note_started(observed: &mut ObservedContainer, attempt: u32, sandbox: u32
     if observed.run.as_ref().is_some_and(|run| run.attempt >= attempt) {
         return false;
     }
+
     if let Some(Run { state: RunState::Ended(ended), .. }) = observed.run.take() {
         if let Some(helper) = observed.helper.as_mut().filter(|_| ended.reason == REPLACED) {
             helper.returns += 1;
         }
         observed.previous = Some(ended);
     }
+
     observed.run = Some(Run { attempt, sandbox, started_wall_ms, state: RunState::Running });
     observed.kill_at_ms = None;
     (observed.health, observed.pre_stopped, observed.pending_kill) = Default::default();
@@ -79,10 +81,12 @@ pub fn note_ended(
         Some(run) if run.attempt == attempt && !run.is_running() => return false,
         _ => {}
     }
+
     let known = observed.run.as_ref().is_some_and(|run| run.attempt == attempt);
     if !known {
         note_started(observed, attempt, sandbox, ended.started_wall_ms);
     }
+
     let began = if ended.started_wall_ms == 0 { ended.finished_wall_ms } else { ended.started_wall_ms };
     let delay = observed.backoff.ended(ended.finished_wall_ms.saturating_sub(began), max_backoff_ms);
     observed.backoff_ms = delay;
@@ -92,6 +96,7 @@ pub fn note_ended(
     if let Some(run) = &mut observed.run {
         run.state = RunState::Ended(ended);
     }
+
     true
 }
 

@@ -221,8 +221,10 @@ impl Planner<'_> {
             let step = Step::AwaitListener { name: version.container.name.clone(), attempt };
             self.emit(step, "its predecessor may answer its probes");
         }
+
         let dropped =
             observed.containers.iter().filter(|(name, it)| it.helper.is_some() && spec.container(name).is_none());
+
         // The change of the cgroup counts as a helper's only while the version is known.
         let is_shrinking = pod_differs(spec, observed) && observed.resize_error.is_empty();
         for (name, state) in dropped {

@@ -76,6 +76,7 @@ pub fn plan(spec: &PodSpecView, observed: &ObservedPod, now_ms: u64) -> Plan {
     if observed.terminal.is_none() {
         planner.out.terminal.clone_from(&terminal);
     }
+
     let drained_ms = spec.deletion.map(|deletion| deletion.since_ms.saturating_add(deletion.drain_ms));
     if let Some(drained_ms) = drained_ms.filter(|drained_ms| now_ms < *drained_ms && terminal.is_none()) {
         planner.wake_at(drained_ms);
@@ -92,6 +93,7 @@ pub fn plan(spec: &PodSpecView, observed: &ObservedPod, now_ms: u64) -> Plan {
     } else {
         planner.keep_running();
     }
+
     let mut out = planner.out;
     out.view = view::pod_view(spec, observed, terminal.as_ref(), now_ms);
     out
@@ -179,10 +181,12 @@ impl Planner<'_> {
             let evicted_for = terminal(false, EVICTED, &evicted.message);
             return evicted_for.map(|terminal| Terminal { grace_ms: Some(evicted.grace_ms), ..terminal });
         }
+
         let never_ran = self.observed.containers.values().all(|container| container.run.is_none());
         if let Some(refusal) = self.spec.refusal.as_ref().filter(|_| never_ran) {
             return terminal(false, refusal.reason, &format!("{REJECTED}{}", refusal.message));
         }
+
         if let Some(deadline_ms) = self.spec.deadline_ms {
             if deadline_ms <= self.now_ms {
                 let message = "Pod was active on the node longer than the specified deadline";
@@ -190,30 +194,36 @@ impl Planner<'_> {
             }
             self.wake_at(deadline_ms);
         }
+
         if sandbox_restart::cause(self.spec, self.observed).is_some() {
             return None;
         }
+
         let ended = |container: &ContainerSpecView| self.observed.container(&container.name).run.as_ref()?.ended();
         let of_kind = |kind| self.spec.containers.iter().filter(move |container| container.kind == kind);
         let failed_init =
             of_kind(Kind::Init).any(|init| ended(init).is_some_and(|run| run.exit_code != 0 && !init.restarts(run)));
+
         // A pod that the machine's shutdown has ended has not finished its work, whatever its exit codes are.
         let is_cut_short = shutdown::has_cut_short(self.spec, self.observed);
         let terminated = || terminal(false, shutdown::TERMINATED.0, shutdown::TERMINATED.1);
         if failed_init {
             return if is_cut_short { terminated() } else { terminal(false, "", "") };
         }
+
         let mut apps = of_kind(Kind::App).peekable();
         let all_done = apps.peek().is_some() && apps.all(|app| ended(app).is_some_and(|run| !app.restarts(run)));
         if all_done {
             let succeeded = of_kind(Kind::App).all(|app| ended(app).is_some_and(|run| run.exit_code == 0));
             return if is_cut_short { terminated() } else { terminal(succeeded, "", "") };
         }
+
         // With restartPolicy Never, the containers that died with their sandbox do not start again, so the pod has
         // failed. But an app container can have its own restart policy, which lets it start again.
         let is_sandbox_lost = self.observed.sandbox_attempt > 0
             && (self.observed.sandbox == SandboxState::Ended || self.observed.shim != Shim::Up)
             && self.observed.containers.values().any(|container| container.run.is_some());
+
         // A pod with a lease is an exception too. An expired lease ends the sandbox, and the pod must start again when
         // the lease is renewed.
         let restarts = self.observed.lease_until_ms.is_some()
@@ -224,6 +234,7 @@ impl Planner<'_> {
             }
             return terminal(false, "", "the pod's sandbox ended and restartPolicy is Never");
         }
+
         None
     }
 
@@ -257,6 +268,7 @@ impl Planner<'_> {
             self.emit(Step::EnsurePodDir, "the pod is new here");
             return;
         }
+
         match self.observed.shim {
             Shim::Dead => self.clean_up("the pod's supervisor died"),
             Shim::Absent => {
@@ -281,6 +293,7 @@ impl Planner<'_> {
         if !self.observed.volumes {
             self.emit(Step::PrepareVolumes, "volumes are missing");
         }
+
         for container in &self.spec.containers {
             let observed = self.observed.container(&container.name);
             let is_over = |run: &model::Run| !self.observed.runs_again(container, run);
@@ -290,6 +303,7 @@ impl Planner<'_> {
             {
                 continue;
             }
+
             let step = Step::PrepareImage { name: container.name.clone(), image: container.image.clone() };
             match &observed.image {
                 Image::Ready => {}
@@ -326,6 +340,7 @@ impl Planner<'_> {
                 return false;
             }
         }
+
         if self.observed.network_attempt != attempt && !self.spec.host_network {
             self.emit(Step::AttachNetwork { attempt }, "the sandbox has no network");
             return false;
@@ -333,6 +348,7 @@ impl Planner<'_> {
         if self.observed.etc_attempt != attempt {
             self.emit(Step::WriteEtcFiles { attempt }, "the sandbox has no hosts, hostname and resolv.conf");
         }
+
         self.observed.etc_attempt == attempt && self.observed.volumes
     }
 
@@ -384,6 +400,7 @@ impl Planner<'_> {
                 self.start(debug, "a user has added it");
             }
         }
+
         let init_list: Vec<&ContainerSpecView> =
             self.spec.containers.iter().filter(|container| container.kind.is_of_init_list()).collect();
         for (index, container) in init_list.iter().enumerate() {
@@ -397,6 +414,7 @@ impl Planner<'_> {
                 return;
             }
         }
+
         for app in self.spec.containers.iter().filter(|container| container.kind == Kind::App) {
             self.drive_app(app);
             if self.blocks_later_containers(app) {
@@ -430,6 +448,7 @@ impl Planner<'_> {
                 Some(_) => {}
             },
         }
+
         false
     }
 

@@ -83,6 +83,7 @@ fn random_pod(random: &mut Random) -> PodSpecView {
             helper: None,
         });
     }
+
     for index in 0..=random.below(3) {
         containers.push(ContainerSpecView {
             name: format!("a{index}"),
@@ -96,6 +97,7 @@ fn random_pod(random: &mut Random) -> PodSpecView {
             helper: None,
         });
     }
+
     PodSpecView {
         display_name: "default/p".into(),
         containers,
@@ -140,6 +142,7 @@ impl World {
             plan = super::plan(&self.spec, &self.observed, self.now_ms);
             assert!(!plan.begins_round, "one end is one beginning");
         }
+
         if plan.terminal.is_some() {
             self.observed.terminal.clone_from(&plan.terminal);
         }
@@ -150,6 +153,7 @@ impl World {
             self.trace.push(format!("{} plan {:?} ({})", self.now_ms, planned.step, planned.why));
             assert!(self.observed.in_flight.insert(planned.step.clone()), "{:?} asked for twice", planned.step);
         }
+
         plan
     }
 
@@ -159,6 +163,7 @@ impl World {
         if code == 0 {
             self.init_done.push((process.sandbox, process.name.clone()));
         }
+
         let container = self.observed.containers.entry(process.name.clone()).or_default();
         let began = container.run.as_ref().map_or(0, |run| run.started_wall_ms);
         let ended =
@@ -186,6 +191,7 @@ impl World {
                 assert!(done, "{name} starts before {} is done", before.name);
             }
         }
+
         assert!(self.observed.network_attempt == sandbox || self.spec.host_network, "start without network");
     }
 
@@ -211,6 +217,7 @@ impl World {
             }
             return;
         }
+
         self.observed.blocked.remove(&step.without_grace());
         self.perform(step);
     }
@@ -299,6 +306,7 @@ impl World {
             self.complete(&step);
             return;
         }
+
         match self.random.below(if deleting { 3 } else { 12 }) {
             0..=1 => {
                 let step_ms = [1, 500, 5_000, 11_000, 400_000][self.random.below(5)];
@@ -355,6 +363,7 @@ fn whatever_happens_order_holds_and_deletion_ends_with_nothing() {
             world.plan();
             world.apply_random_event(false);
         }
+
         let grace_ms = [0, 2_000, 30_000][world.random.below(3)];
         world.spec.deletion = Some(Deletion { since_ms: world.now_ms, grace_ms, drain_ms: 0 });
         let mut finished = false;
@@ -369,6 +378,7 @@ fn whatever_happens_order_holds_and_deletion_ends_with_nothing() {
             }
             world.apply_random_event(true);
         }
+
         let is_nothing_left = world.processes.is_empty() && !world.pause && !world.shim && !world.observed.dir;
         if !finished || !is_nothing_left {
             world.fail(seed, "the deletion did not end with nothing");
@@ -393,10 +403,12 @@ fn without_trouble_every_pod_comes_up() {
             world.observed.in_flight.remove(&step);
             world.perform(&step);
         }
+
         let expected = world.spec.containers.iter().filter(|container| container.kind != Kind::Init).count();
         if world.processes.len() != expected {
             world.fail(seed, "not everything runs");
         }
+
         let view = plan(&world.spec, &world.observed, world.now_ms).view;
         assert_eq!(view.phase.as_str(), "Running", "seed {seed}");
         assert!(view.conditions.iter().all(|condition| condition.status), "seed {seed}: {:?}", view.conditions);

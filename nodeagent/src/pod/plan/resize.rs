@@ -26,6 +26,7 @@ pub fn change(container: &ContainerSpecView, observed: &ObservedContainer) -> Ch
     let cpu_differs = cpu(current) != cpu(desired);
     let memory_differs = memory(current) != memory(desired);
     let policy = container.resize;
+
     if (cpu_differs && policy.cpu_restarts) || (memory_differs && policy.memory_restarts) {
         Change::Restart
     } else if current != desired {
@@ -108,6 +109,7 @@ impl Planner<'_> {
         if is_under_way || waits_for_old_run(self.spec, self.observed) {
             return;
         }
+
         let runs: Vec<(String, u32)> = self
             .spec
             .containers

@@ -57,6 +57,7 @@ mod tests {
             resize: ResizePolicy { cpu_restarts: true, memory_restarts: false },
             helper: None,
         };
+
         let run = |state| Some(Run { attempt: 0, sandbox: 1, started_wall_ms: 1, state });
         let observed = |from: &str| ObservedContainer {
             run: run(RunState::Running),
@@ -64,6 +65,7 @@ mod tests {
             applied: Some(Resources::default()),
             ..ObservedContainer::default()
         };
+
         let cases = [
             (Kind::App, "a:1", "a:1", None),
             (Kind::App, "a:2", "a:1", Some(RestartReason::Image)),
@@ -76,6 +78,7 @@ mod tests {
         for (kind, wanted, from, expected) in cases {
             assert_eq!(restart_reason(&spec(kind, wanted), &observed(from)), expected, "{kind:?} {wanted} {from}");
         }
+
         let ended = ObservedContainer { run: run(RunState::Ended(Default::default())), ..observed("a:1") };
         assert_eq!(restart_reason(&spec(Kind::App, "a:2"), &ended), None, "what has ended");
         let cpu = Resources { cpu_request_milli: Some(5), ..Resources::default() };

@@ -61,6 +61,7 @@ impl Planner<'_> {
         if cause(self.spec, self.observed).is_none() {
             return false;
         }
+
         let mut live = false;
         for container in self.spec.containers.iter().filter(|container| container.kind != Kind::Debug) {
             let observed = self.observed.container(&container.name);
@@ -71,6 +72,7 @@ impl Planner<'_> {
                 self.emit(kill, "all containers of the pod are restarted");
             }
         }
+
         self.out.begins_round = !live;
         true
     }

@@ -34,6 +34,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
         host_network: false,
         resources: Resources::default(),
     };
+
     for word in &words[1..] {
         if let Some((kind, name)) = word.split_once(':') {
             let (name, options) = name.split_once('+').unwrap_or((name, ""));
@@ -61,6 +62,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
             });
             continue;
         }
+
         match word.split_once('=').unwrap_or((word, "")) {
             ("delete", times) => {
                 let (since, grace) = times.split_once('/').expect("delete=SINCE/GRACE");
@@ -84,6 +86,7 @@ fn parse_pod(words: &[&str]) -> PodSpecView {
             other => panic!("unknown word {other:?}"),
         }
     }
+
     spec
 }
 
@@ -227,6 +230,7 @@ fn parse_run(observed: &mut ObservedPod, words: &[&str]) {
         finished_wall_ms: 2,
         ..Ended::default()
     };
+
     let mut run = Run { attempt: 0, sandbox, started_wall_ms: 1, state: RunState::Running };
     for word in &words[1..] {
         match word.split_once(['=', ':']).unwrap_or((word, "")) {
@@ -269,6 +273,7 @@ fn parse_run(observed: &mut ObservedPod, words: &[&str]) {
             other => panic!("unknown word {other:?}"),
         }
     }
+
     container.run = Some(run);
 }
 
@@ -297,6 +302,7 @@ fn run_case(input: &str) -> String {
             other => panic!("unknown line {other}"),
         }
     }
+
     render(&plan(&spec.expect("a pod line"), &observed, now_ms))
 }
 
@@ -320,6 +326,7 @@ fn render(plan: &Plan) -> String {
     if plan.finished {
         out.push_str("finished\n");
     }
+
     let flags: Vec<String> = plan
         .view
         .conditions
@@ -334,6 +341,7 @@ fn render(plan: &Plan) -> String {
     for container in &plan.view.containers {
         let _ = writeln!(out, "{}", container_text(container));
     }
+
     out.lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
@@ -373,6 +381,7 @@ fn decisions_are_those_of_the_tables() {
         std::fs::read_dir(&dir).expect("testdata/plan").map(|entry| entry.expect("entry").path()).collect();
     files.sort();
     assert!(!files.is_empty());
+
     let update = std::env::var_os("UPDATE_TESTDATA").is_some();
     let mut failures = String::new();
     for file in files {
@@ -387,9 +396,11 @@ fn decisions_are_those_of_the_tables() {
             }
             rewritten.push(format!("{input}\n----\n{}", got.trim_end()));
         }
+
         if update {
             std::fs::write(&file, rewritten.join("\n\n") + "\n").expect("write");
         }
     }
+
     assert!(failures.is_empty(), "{failures}");
 }

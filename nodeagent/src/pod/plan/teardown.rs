@@ -16,6 +16,7 @@ impl Planner<'_> {
             self.emit(Step::DetachNetwork, "the sandbox is gone");
             return;
         }
+
         match (remove, self.observed.dir || self.observed.data || self.observed.logs, self.observed.data) {
             (true, true, _) => self.emit(Step::RemovePodDir, "the pod is removed"),
             (true, false, _) => self.out.finished = self.observed.in_flight.is_empty(),
@@ -29,6 +30,7 @@ impl Planner<'_> {
         // If the machine shuts down, its deadline also shortens the grace period of a pod that was already ending.
         let deadline_ms = self.spec.shutdown_ms.map_or(deadline_ms, |shutdown_ms| shutdown_ms.min(deadline_ms));
         self.cancel_fetches(|_| true);
+
         // Running steps that create something end within milliseconds. The sandbox ends only after them, so that
         // everything they create is removed too.
         let is_creating = self.observed.in_flight.iter().any(Step::makes_something);
@@ -46,6 +48,7 @@ impl Planner<'_> {
             self.emit(Step::StopSandbox, "no container is left in it");
             return false;
         }
+
         true
     }
 
@@ -61,16 +64,19 @@ impl Planner<'_> {
             apps_live |= container.kind == Kind::App && self.observed.is_live(&container.name);
             self.kill(container, deadline_ms, "the pod ends");
         }
+
         if self.now_ms >= deadline_ms {
             for sidecar in sidecars {
                 self.kill(sidecar, deadline_ms, "the pod's grace period is over");
             }
             return;
         }
+
         // The preStop hooks of all sidecars run at the same time, but the stop signals come one by one.
         for sidecar in &sidecars {
             self.plan_pre_stop(sidecar, deadline_ms);
         }
+
         if let Some(last) = sidecars.iter().rfind(|sidecar| self.observed.is_live(&sidecar.name)) {
             self.wake_at(deadline_ms);
             if !apps_live {
@@ -91,6 +97,7 @@ impl Planner<'_> {
         {
             return false;
         }
+
         let step = Step::PreStop { name: container.name.clone(), attempt: run.attempt };
         self.emit(step, "its end is due");
         self.wake_at(deadline_ms);
@@ -107,10 +114,12 @@ impl Planner<'_> {
         if self.plan_pre_stop(container, deadline_ms) {
             return;
         }
+
         let grace_ms = deadline_ms.saturating_sub(self.now_ms).max(MINIMUM_GRACE_MS);
         if observed.kill_at_ms.is_some_and(|at_ms| at_ms <= self.now_ms.saturating_add(grace_ms)) {
             return;
         }
+
         let name = &container.name;
         let kills_container = |step: &Step| matches!(step, Step::KillContainer { name: other, .. } if other == name);
         if self.observed.in_flight.iter().any(kills_container) {

@@ -124,6 +124,7 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     let ending = spec.deletion.is_some() || terminal.is_some();
     let mut containers: Vec<ContainerView> =
         spec.containers.iter().map(|container| container_view(spec, container, observed, (ending, now_ms))).collect();
+
     // If the pod's supervisor process has died, containers may run on until the agent has cleaned up. So they count as
     // live.
     let live = observed.shim == Shim::Dead || spec.containers.iter().any(|container| observed.is_live(&container.name));
@@ -143,10 +144,12 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
             other => other,
         },
     };
+
     let (reason, message) = match terminal {
         Some(terminal) if !live => (terminal.reason.clone(), terminal.message.clone()),
         _ => Default::default(),
     };
+
     let version_of = |view: &ContainerView| Version::of(spec.container(&view.name)?, spec, observed);
     let mut helpers = Vec::new();
     if Version::all(spec, observed).next().is_some() {
@@ -154,6 +157,7 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
             .extend(containers.iter().filter_map(|view| Some(helper_status(version_of(view)?, view, spec, observed))));
         containers.retain(|view| version_of(view).is_none_or(Version::is_shown));
     }
+
     let mut conditions = conditions(spec, observed, phase, &containers);
     if terminal.is_some_and(|terminal| terminal.message.starts_with(super::REJECTED)) {
         // The node has refused this pod. So the pod gets no condition DisruptionTarget, and no container state which
@@ -163,9 +167,11 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
         let message = evicted.message.clone();
         conditions.push(ConditionView { message, ..true_condition("DisruptionTarget", "TerminationByKubelet") });
     }
+
     if spec.shutdown_ms.is_some() && !ending {
         note_shutdown(&mut conditions, spec, observed);
     }
+
     let applied = observed.pod_applied.filter(|_| observed.sandbox == SandboxState::Up);
     PodView { phase, reason, message, conditions, containers, helpers, applied }
 }
@@ -200,6 +206,7 @@ fn helper_status(
             Image::Ready => (CREATING, "the node starts it"),
         },
     };
+
     let number = |count: u32| i32::try_from(count).unwrap_or(i32::MAX);
     PodHelperStatus {
         run_name: view.name.clone(),
@@ -253,6 +260,7 @@ fn container_view(
         applied: state.applied.filter(|_| running),
         image: if running && !state.started_from.is_empty() { &state.started_from } else { &container.image }.clone(),
     };
+
     match &state.run {
         Some(Run { state: RunState::Running, started_wall_ms, .. }) => {
             view.state = StateView::Running { started_wall_ms: *started_wall_ms };
@@ -278,6 +286,7 @@ fn container_view(
         None if spec.shutdown_ms.is_some() && !ending => view.state = waiting_for_boot(),
         None => view.state = state_before_first_run(spec, container, state, observed),
     }
+
     view
 }
 
@@ -301,6 +310,7 @@ fn state_before_first_run(
     if !joins && waits_for_init_list(spec, container, observed) {
         return waiting("PodInitializing", "");
     }
+
     match (&state.image, &observed.volume_image) {
         (Image::Failed { reason, message, .. }, _) => waiting(reason, message),
         (_, (reason, message)) if !reason.is_empty() => waiting(reason, message),
@@ -329,6 +339,7 @@ fn state_between_runs(
     if let Image::Failed { reason, message, .. } = &state.image {
         return Some(waiting(reason, message));
     }
+
     // The back-off stays visible while the agent looks for the image after the delay.
     if state.retry_ms > now_ms || (state.backoff_ms > 0 && !is_of_earlier_sandbox(run, observed)) {
         if ended.reason == "StartError" {
@@ -340,6 +351,7 @@ fn state_between_runs(
         let message = format!("back-off {delay_s}s restarting failed container={name} pod={pod}");
         return Some(waiting("CrashLoopBackOff", &message));
     }
+
     is_of_earlier_sandbox(run, observed).then(|| waiting("PodInitializing", ""))
 }
 
@@ -382,6 +394,7 @@ fn phase(spec: &PodSpecView, containers: &[ContainerView], is_terminal: bool) ->
                     (StateView::Waiting { .. }, Some(last)) => Some(last),
                     _ => None,
                 };
+
                 match end {
                     None => counts.pending_init += 1,
                     Some(ended) if ended.exit_code != 0 && !container.restarts(ended) => {
@@ -402,6 +415,7 @@ fn phase(spec: &PodSpecView, containers: &[ContainerView], is_terminal: bool) ->
             Kind::Debug => {}
         }
     }
+
     phase_from_counts(&counts, apps_have_started(containers), is_terminal)
 }
 
@@ -425,6 +439,7 @@ fn count_app(counts: &mut StateCounts, container: &ContainerSpecView, view: &Con
             return;
         }
     };
+
     counts.stopped += 1;
     counts.succeeded += usize::from(end.exit_code == 0);
     counts.restarting += usize::from(container.restarts(end));
@@ -440,6 +455,7 @@ fn phase_from_counts(counts: &StateCounts, apps_have_started: bool, is_terminal:
             Phase::Failed
         };
     }
+
     if is_terminal && counts.running == 0 {
         return Phase::Failed;
     }
@@ -449,6 +465,7 @@ fn phase_from_counts(counts: &StateCounts, apps_have_started: bool, is_terminal:
     if counts.running > 0 {
         return Phase::Running;
     }
+
     match (counts.stopped, counts.restarting) {
         (0, _) => Phase::Pending,
         (_, 1..) => Phase::Running,
@@ -475,10 +492,12 @@ fn conditions(
         Phase::Failed => Some("PodFailed"),
         _ => None,
     };
+
     let sandbox = observed.shim == Shim::Up
         && observed.sandbox == SandboxState::Up
         && (spec.host_network || observed.network_attempt == observed.sandbox_attempt)
         && !observed.in_flight.contains(&Step::StopSandbox);
+
     let apps_ran = apps_ran(spec, observed);
     let incomplete: Vec<&str> = spec
         .containers
@@ -487,6 +506,7 @@ fn conditions(
         .filter(|container| !(container.kind == Kind::Sidecar && apps_ran))
         .map(ContainerSpecView::public_name)
         .collect();
+
     let unready: Vec<&str> = containers
         .iter()
         .filter(|view| !matches!(view.kind, Kind::Init | Kind::Debug) && !view.ready)
@@ -494,11 +514,13 @@ fn conditions(
         .filter(|container| Version::of(container, spec, observed).is_none_or(Version::holds_back_readiness))
         .map(ContainerSpecView::public_name)
         .collect();
+
     let initialized = if phase == Phase::Succeeded || incomplete.is_empty() {
         true_condition("Initialized", if phase == Phase::Succeeded { "PodCompleted" } else { "" })
     } else {
         false_condition("Initialized", "ContainersNotInitialized", containers_message("incomplete", &incomplete))
     };
+
     let readiness_condition = |kind| match terminal_reason {
         Some(reason) => false_condition(kind, reason, String::new()),
         None if unready.is_empty() && sandbox => true_condition(kind, ""),
@@ -514,6 +536,7 @@ fn conditions(
         readiness_condition("Ready"),
         readiness_condition("ContainersReady"),
     ];
+
     if terminal_reason.is_none()
         && spec.deletion.is_none()
         && let Some(cause) = super::sandbox_restart::cause(spec, observed)
@@ -522,6 +545,7 @@ fn conditions(
         let message = super::sandbox_restart::message(cause);
         all.push(ConditionView { kind: super::sandbox_restart::RESTARTING, status: true, reason, message });
     }
+
     if terminal_reason.is_none() && spec.deletion.is_none() && super::resize::is_in_progress(spec, observed) {
         let reason = if observed.resize_error.is_empty() { "" } else { "Error" };
         let message = observed.resize_error.clone();

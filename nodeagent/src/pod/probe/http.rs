@@ -62,6 +62,7 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<Answer, String> {
     for (name, value) in [(USER_AGENT, PROBE_USER_AGENT), (ACCEPT, "*/*"), (CONNECTION, "close")] {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
+
     let host = url.host_str().unwrap_or_default();
     let port = url.port_or_known_default().unwrap_or(80);
     let failed = |error: &(dyn std::error::Error + 'static)| format!("get {url}: {}", crate::report::chain(error));
@@ -69,6 +70,7 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<Answer, String> {
     if !headers.contains_key(HOST) {
         headers.insert(HOST, HeaderValue::from_str(&own).map_err(|error| failed(&error))?);
     }
+
     let path = url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path()));
     let mut request = http::Request::get(path).body(String::new()).map_err(|error| failed(&error))?;
     *request.headers_mut() = headers;
@@ -98,6 +100,7 @@ async fn exchange(
             if head.status.is_redirection() && next.is_none() { beginning_of(body).await } else { String::new() };
         Ok::<_, hyper::Error>(Answer { status: head.status, body, next })
     };
+
     // If the connection fails, `send_request` returns the error.
     match select(pin!(talk), pin!(connection)).await {
         Either::Left((answer, _)) => answer,
@@ -120,6 +123,7 @@ async fn beginning_of(mut body: Incoming) -> String {
             bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
     };
+
     // After the timeout, the part that has arrived is enough.
     let _ = tokio::time::timeout(BODY_PATIENCE, read).await;
     bytes.truncate(MAX_BODY_BYTES);
@@ -203,6 +207,7 @@ mod tests {
                     }
                 }
             });
+
             for round in 0..100 {
                 assert_eq!(
                     get(&url, &HeaderMap::new()).await.map(|it| it.status),
@@ -221,9 +226,11 @@ mod tests {
             let url = url.clone();
             async move { get(&url, &HeaderMap::new()).await }
         });
+
         drop(listener.accept().await.expect("a connection"));
         let why = asked.await.expect("an answer").expect_err("no answer");
         assert!(why.starts_with(&format!("get {url}: ")), "{why}");
+
         drop(listener);
         let why = get(&url, &HeaderMap::new()).await.expect_err("nobody listens");
         assert!(why.contains("refused"), "{why}");

@@ -144,6 +144,7 @@ impl Probes {
             .into_iter()
             .filter_map(|kind| kind.of(container).map(|probe| ProbeState::new(kind, probe, started_ms)))
             .collect();
+
         let startup_passed = startup_passed || container.startup_probe.is_none();
         (!probes.is_empty()).then_some(Self {
             attempt,
@@ -208,6 +209,7 @@ impl Probes {
                 due.push(probe.kind);
             }
         }
+
         due
     }
 
@@ -238,16 +240,19 @@ impl Probes {
                 return (None, probe.unknown_streak);
             }
         };
+
         probe.unknown_streak = 0;
         let count = match probe.streak {
             Some((same, count)) if same == is_success => count.saturating_add(1),
             _ => 1,
         };
         probe.streak = Some((is_success, count));
+
         let threshold = if is_success { probe.thresholds.0 } else { probe.thresholds.1 };
         if count < threshold || probe.is_done {
             return (None, count);
         }
+
         let verdict = match (kind, is_success) {
             (Kind::Readiness, ready) => Verdict::Ready(ready),
             (Kind::Liveness, true) => return (None, count),

@@ -70,6 +70,7 @@ pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), Str
             Outcome::Failure(why) | Outcome::Unknown(why) => Err(why),
         };
     }
+
     if let Some(action) = &handler.http_get {
         // As in Kubernetes, an answer with any status is a success.
         return get(target, action).await.map(drop);
@@ -78,6 +79,7 @@ pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), Str
         tokio::time::sleep(Duration::from_secs(u64::try_from(sleep.seconds).unwrap_or(0))).await;
         return Ok(());
     }
+
     Err("the hook says nothing that can be done, want exec, httpGet or sleep".to_owned())
 }
 
@@ -97,6 +99,7 @@ async fn exec(target: &Target, action: &ExecAction, is_probe: bool) -> Outcome {
         Ok(process) => process,
         Err(error) => return Outcome::Unknown(crate::report::chain(&error)),
     };
+
     let mut output = Vec::new();
     loop {
         match process.next().await {
@@ -136,12 +139,14 @@ async fn get(target: &Target, action: &HttpGetAction) -> Result<Answer, String> 
     let slash = if action.path.starts_with('/') { "" } else { "/" };
     let url = format!("{scheme}://{host}:{port}{slash}{}", action.path);
     let mut headers = HeaderMap::new();
+
     for header in &action.http_headers {
         let wrong = |error: String| format!("header {:?}: {error}", header.name);
         let name = HeaderName::from_bytes(header.name.as_bytes()).map_err(|error| wrong(error.to_string()))?;
         let value = HeaderValue::from_str(&header.value).map_err(|error| wrong(error.to_string()))?;
         headers.append(name, value);
     }
+
     super::http::get(&url, &headers).await
 }
 
@@ -164,6 +169,7 @@ async fn grpc(target: &Target, action: &GrpcAction) -> Outcome {
         Ok(endpoint) => endpoint,
         Err(error) => return failure(&error),
     };
+
     let connector = tower::service_fn(|url: http::Uri| async move {
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
         nobody::connect(host, url.port_u16().unwrap_or_default()).await.map(TokioIo::new)
@@ -172,6 +178,7 @@ async fn grpc(target: &Target, action: &GrpcAction) -> Outcome {
         Ok(channel) => channel,
         Err(error) => return failure(&error),
     };
+
     let request = HealthCheckRequest { service: action.service.clone().unwrap_or_default() };
     match HealthClient::new(channel).check(request).await {
         Ok(answer) if answer.get_ref().status() == ServingStatus::Serving => Outcome::Success(String::new()),

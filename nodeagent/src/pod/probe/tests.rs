@@ -18,6 +18,7 @@ fn run_case(input: &str) -> String {
     let mut ending_s = u64::MAX;
     let mut post_started_s = 0;
     let mut passed = false;
+
     for line in input.lines().skip(1) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let kind = match words[0] {
@@ -42,6 +43,7 @@ fn run_case(input: &str) -> String {
             }
             other => panic!("unknown line {other}"),
         };
+
         let mut probe = Probe::default();
         for word in &words[2..] {
             match word.split_once('=').expect("KEY=VALUE") {
@@ -53,6 +55,7 @@ fn run_case(input: &str) -> String {
                 other => panic!("unknown word {other:?}"),
             }
         }
+
         outcomes.insert(kind, words[1].chars().rev().collect());
         match kind {
             Kind::Startup => container.startup_probe = Some(Box::new(probe)),
@@ -60,6 +63,7 @@ fn run_case(input: &str) -> String {
             Kind::Readiness => container.readiness_probe = Some(Box::new(probe)),
         }
     }
+
     let mut probes = Probes::of(&container, 0, 0, passed).expect("a probe");
     let mut out = String::new();
     let mut is_kill_pending = false;
@@ -83,6 +87,7 @@ fn run_case(input: &str) -> String {
             out.push('\n');
         }
     }
+
     out
 }
 
@@ -93,6 +98,7 @@ fn timelines_are_those_of_the_tables() {
     let update = std::env::var_os("UPDATE_TESTDATA").is_some();
     let mut rewritten = Vec::new();
     let mut failures = String::new();
+
     for case in text.trim_end().split("\n\n") {
         let (input, expected) = case.split_once("\n----").unwrap_or((case, ""));
         let got = run_case(input);
@@ -101,6 +107,7 @@ fn timelines_are_those_of_the_tables() {
         }
         rewritten.push(format!("{input}\n----\n{}", got.trim_end()));
     }
+
     if update {
         std::fs::write(&file, rewritten.join("\n\n") + "\n").expect("write");
     }
@@ -114,12 +121,14 @@ fn extra_probes_come_before_the_initial_delay_and_leave_the_regular_times_alone(
     let gate = Gate { post_started: true, ending: false };
     let mut probes = Probes::of(&container, 0, 0, false).expect("probes");
     assert_eq!(probes.due(gate, 0), []);
+
     probes.hurry(true);
     for (now_ms, next_ms) in [(0, 2), (800, 900), (20_000, 21_000)] {
         assert_eq!((probes.due(gate, now_ms), probes.is_extra(Kind::Readiness)), (vec![Kind::Readiness], true));
         probes.skip(Kind::Readiness);
         assert_eq!(probes.wake_at_ms(gate), Some(next_ms));
     }
+
     assert_eq!(probes.due(gate, 21_000), [Kind::Readiness]);
     assert_eq!(probes.take(Kind::Readiness, &Outcome::Success(String::new())).0, Some(Verdict::Ready(true)));
     assert_eq!(probes.wake_at_ms(gate), Some(30_000));

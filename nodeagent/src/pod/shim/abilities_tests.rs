@@ -48,6 +48,7 @@ impl FakeSupervisor {
                     requests.lock().expect("lock").push(request);
                     ResponseKind::Refused(Refused { step: "reached".to_owned(), ..Refused::default() })
                 };
+
                 let mut frame = Vec::new();
                 put_frame(&Response { id, kind: Some(response) }, &mut frame).expect("short");
                 stream.write_all(&frame).await.expect("answered");
@@ -112,6 +113,7 @@ async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
         ("forgetting", 9),
         ("devices", 10),
     ];
+
     let newest = SINCE.iter().map(|(_, since)| *since).max();
     assert_eq!(newest, Some(FEATURE_LEVEL), "a new ability needs a line here");
     for feature_level in 0..=FEATURE_LEVEL {
@@ -120,6 +122,7 @@ async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
             Shim::connect(supervisor.dir.path().join(protocol::files::SOCKET)).await.expect("it answers");
         assert_eq!(sandbox_state(&state), SandboxState::None);
         assert_eq!(shim.knows_apparmor(), feature_level >= 7);
+
         for (feature, since) in SINCE {
             supervisor.requests.lock().expect("lock").clear();
             let error = error_of(&shim, feature).await;

@@ -67,6 +67,7 @@ impl ShimError {
     pub fn without_values(self, container: &Container, argument_count: usize) -> Self {
         let Self::Refused(mut refused) = self else { return self };
         let mounts = &container.volume_mounts;
+
         // With more arguments, the program is the image's entrypoint.
         let is_own_program = container.command.len() + container.args.len() == argument_count;
         if refused.step == "run the program" && is_own_program {
@@ -75,6 +76,7 @@ impl ShimError {
             let expressions = mounts.iter().map(|mount| mount.sub_path_expr.as_str()).filter(|text| !text.is_empty());
             refused.object = expressions.collect::<Vec<_>>().join(" or ");
         }
+
         Self::Refused(refused)
     }
 
@@ -105,6 +107,7 @@ fn refusal(refused: &Refused) -> String {
         text.push_str(": ");
         text.push_str(&refused.detail);
     }
+
     text
 }
 
@@ -121,6 +124,7 @@ mod tests {
             volume_mounts: vec![VolumeMount { sub_path_expr: "x/$(A)".to_owned(), ..VolumeMount::default() }],
             ..Container::default()
         };
+
         for (step, object, argument_count, expected) in [
             ("run the program", "sesame", 1, "run the program $(A)"),
             ("run the program", "/entrypoint", 2, "run the program /entrypoint"),
@@ -144,10 +148,12 @@ mod tests {
         assert_eq!(error.to_string(), "run the program /bin/nonsense: No such file or directory");
         assert!(error.is_containers_fault());
         assert!(!ShimError::Gone(String::new()).is_containers_fault());
+
         let code = |step: &str, errno, fault: Fault| {
             let refused = Refused { step: step.into(), errno, fault: fault.into(), ..Refused::default() };
             ShimError::Refused(refused).shells_code()
         };
+
         assert_eq!(error.shells_code(), Some(127));
         assert_eq!(code("run the program", libc::EACCES, Fault::Container), Some(126));
         assert_eq!(code("run the program", libc::ENOEXEC, Fault::Container), Some(126));

@@ -59,6 +59,7 @@ impl ExecProcess {
         let mut bytes = Vec::new();
         put_frame(&Request { id: 1, kind: Some(request) }, &mut bytes)?;
         writer.write_all(&bytes).await.map_err(gone)?;
+
         let mut frames = Frames::new(reader);
         let answer = frames.next().await?.and_then(|response| response.kind);
         match answer {
@@ -89,6 +90,7 @@ impl ExecProcess {
                 Some(ResponseKind::Done(_)) => return Some(ExecOutput::InputWritten),
                 _ => continue,
             };
+
             match output.output? {
                 Output::Stdout(data) => return Some(ExecOutput::Stdout(data)),
                 Output::Stderr(data) => return Some(ExecOutput::Stderr(data)),
@@ -117,6 +119,7 @@ async fn write_inputs(
             Input::Stdin(data) => data.chunks(MAX_DATA_BYTES).for_each(|piece| put(Input::Stdin(piece.to_vec()))),
             other => put(other),
         }
+
         tokio::select! {
             // Not cancel safe. That does not matter here, because the function returns if the other branch completes
             // first.
@@ -128,6 +131,7 @@ async fn write_inputs(
             _ = &mut reader_gone => return,
         }
     }
+
     // Dropping the writer would shut down the socket's writing side. The supervisor would think that the agent is gone.
     writer.forget();
 }

@@ -161,6 +161,7 @@ impl Shim {
                 tracing::error!(dir = %paths.run.display(), error, "a pod's supervisor lives and does not answer");
                 return FoundShim::Dead;
             }
+
             // The supervisor may be shutting down at this moment, so the agent looks again.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -172,6 +173,7 @@ impl Shim {
         let (acknowledged, acks) = watch::channel(0);
         let (sender, events) = mpsc::channel(EVENT_QUEUE);
         connection::serve(stream, queue, acks, sender);
+
         let shim = Self(Arc::new(Inner {
             launch_socket: socket,
             calls,
@@ -414,6 +416,7 @@ pub fn lacks_deadline(dir: &Path, wait_until: Instant) -> bool {
         if let Some(state) = cleanup::saved_state(dir).filter(|state| state.version > 0) {
             return state.version < DEADLINE_SINCE || (state.sandbox > 0 && !state.has_deadline);
         }
+
         // A supervisor saves its state before it serves a request. So one that has died without it has started nothing.
         if matches!(cleanup::presence(dir), Ok(Presence::Never | Presence::Dead)) {
             return false;

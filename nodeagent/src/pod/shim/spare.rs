@@ -105,6 +105,7 @@ async fn start(podshim: &Program, pods: &Path) -> std::io::Result<ReadySpare> {
         .stderr(Stdio::inherit())
         .spawn()?;
     let pid = child.id();
+
     // The runtime reaps the process when it ends. Dropping the handle does not kill it.
     drop(child);
     let wait_task = tokio::task::spawn_blocking(move || {

@@ -40,6 +40,7 @@ pub(super) async fn ensure(supervisors: &Supervisors, uid: &Uid, dir: &Path) -> 
     let path = dir.join(files::LOCK);
     let open = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
     let file = open.map_err(file_error("create", &path))?;
+
     // The lock ends only when the last descriptor of the open file is closed. So the supervisor's copy keeps it after
     // this function has closed `file`.
     match file.try_lock() {
@@ -47,6 +48,7 @@ pub(super) async fn ensure(supervisors: &Supervisors, uid: &Uid, dir: &Path) -> 
         Err(TryLockError::WouldBlock) => return Ok(None),
         Err(TryLockError::Error(source)) => return Err(file_error("lock", &path)(source).into()),
     }
+
     let listener = listen_at(&dir.join(files::SOCKET))?;
     let log = dir.join(ERROR_LOG);
     let error_log = OpenOptions::new().create(true).append(true).open(&log).map_err(file_error("create", &log))?;
@@ -55,6 +57,7 @@ pub(super) async fn ensure(supervisors: &Supervisors, uid: &Uid, dir: &Path) -> 
     if let Some(spare) = supervisors.spare.assign(&arguments, shim_files) {
         return Ok(spare.network);
     }
+
     // Uses only options that posix_spawn supports. With other options, such as another working directory, Rust would
     // fork, and that copies the agent's page tables.
     let child = tokio::process::Command::new(supervisors.podshim.executable())
@@ -65,6 +68,7 @@ pub(super) async fn ensure(supervisors: &Supervisors, uid: &Uid, dir: &Path) -> 
         .stdout(Stdio::from(file))
         .stderr(Stdio::from(error_log))
         .spawn();
+
     // The runtime reaps the process when it ends. Dropping the handle does not kill it.
     child.map_err(file_error("start", supervisors.podshim.name()))?;
     Ok(None)

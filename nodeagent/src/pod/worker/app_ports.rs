@@ -27,6 +27,7 @@ fn awaited(spec: &PodSpec, of_services: &[u16]) -> Vec<Listener> {
     if !has_sidecar && spec.containers.len() == 1 {
         return Vec::new();
     }
+
     let has_probe = |app: &Container| app.readiness_probe.is_some() || app.startup_probe.is_some();
     let listener = |app: &Container| {
         let ports = Some(declared_ports(app)).filter(|ports| !ports.is_empty() && !has_probe(app))?;
@@ -37,6 +38,7 @@ fn awaited(spec: &PodSpec, of_services: &[u16]) -> Vec<Listener> {
         let containers = spec.containers.iter().map(|app| app.name.clone()).collect();
         all.push(Listener { containers, ports: Vec::new() });
     }
+
     all
 }
 
@@ -47,6 +49,7 @@ impl Worker {
         for name in listeners.iter_mut().flat_map(|listener| &mut listener.containers) {
             *name = format!("{name}.{}", self.observed.container(name).run.as_ref().map_or(0, |run| run.attempt));
         }
+
         let host = self.host.clone();
         let uid = self.uid.clone();
         async move {

@@ -47,12 +47,14 @@ impl Worker {
         if changed {
             self.retry_with_new_spec();
         }
+
         self.compare_reported();
         let now_ms = boot_ms();
         let now_wall_ms = wall_ms();
         self.adopt_terminal_phase((now_ms, now_wall_ms));
         let old = std::mem::replace(&mut self.spec, pod_spec_view(&self.pod));
         self.forget_old_images(&old);
+
         let deletion = deletion_of(&self.pod, desired.is_deleted, now_ms).map(|mut deletion| {
             if old.deletion.is_none() && self.host.services.is_endpoint(&self.pod.status().pod_ip, true) {
                 deletion.drain_ms = drain_ms(0, deletion.grace_ms);
@@ -64,9 +66,11 @@ impl Worker {
             let message = desired.evicted.as_ref().map(|evicted| evicted.message.clone()).unwrap_or_default();
             self.pod_event(Severity::Warning, EVICTED, message);
         }
+
         self.spec.evicted = desired.evicted;
         self.spec.shutdown_ms = old.shutdown_ms.or_else(|| Some(self.begin_shutdown(desired.shutdown_ms?, now_ms)));
         self.spec.refusal = self.refusal();
+
         // The deadline is computed once, on the boot clock, so that a later change of the wall clock does not move it.
         let deadline_ms = || {
             let seconds = deadline_s.and_then(|seconds| u64::try_from(seconds).ok())?;
@@ -75,12 +79,14 @@ impl Worker {
             Some(now_ms.saturating_add(end_wall_ms).saturating_sub(now_wall_ms))
         };
         self.spec.deadline_ms = old.deadline_ms.filter(|_| same_deadline).or_else(deadline_ms);
+
         if changed && self.observed.dir && !self.observed.in_flight.contains(&Step::RemovePodDir) {
             let dir = self.host.paths.pod(&self.uid).run;
             if let Err(error) = record::save_spec(&dir, &self.pod) {
                 self.warn("keep the pod's spec", &error);
             }
         }
+
         self.note_helpers();
         self.note_new_resources(&old, is_pod_resized);
         self.note_sleep_settings(false);
@@ -104,6 +110,7 @@ impl Worker {
         if self.is_ending() {
             return deadline_ms;
         }
+
         let grace_ms = deadline_ms.saturating_sub(now_ms).min(self.spec.grace_ms);
         let message = if self.spec.containers.iter().any(|container| self.observed.is_live(&container.name)) {
             format!("the node shuts down: the pod's containers have {} s to end", grace_ms.div_ceil(1000))
@@ -121,6 +128,7 @@ impl Worker {
             let message = apparmor::refusal(&self.pod, &security.apparmor)?.to_owned();
             Some(Refusal { reason: apparmor::REFUSAL_REASON, message })
         };
+
         let forbids_sysctl = || sysctls::refusal(&self.pod, &security.allowed_sysctls);
         let has_other_system = || {
             let system = minipod_proto::runtime::other_system(self.pod.spec())?;
@@ -168,6 +176,7 @@ impl Worker {
                 Image::Unknown | Image::Ready => {}
             }
         }
+
         if self.observed.volume_image.0.is_empty() {
             self.observed.blocked.remove(&Step::PrepareVolumes);
         }

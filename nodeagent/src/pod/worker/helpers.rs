@@ -79,6 +79,7 @@ impl Worker {
             facts.volumes = volumes_of(spec, Some(helper)).map(|volume| volume.name.clone()).collect();
             facts.earlier_logs.extend(Some(helper.previous_run_name.clone()).filter(|name| !name.is_empty()));
         }
+
         if !spec.helpers.is_empty() {
             self.save();
         }
@@ -89,6 +90,7 @@ impl Worker {
         if self.is_stopping() {
             return None;
         }
+
         self.follow_drains(now_ms);
         self.end_relieved_helpers(now_ms);
         let Self { pod, spec, observed, probes, record, .. } = self;
@@ -96,6 +98,7 @@ impl Worker {
         if record.watches.follow(moment) {
             self.save();
         }
+
         self.drains.first().map(|_| now_ms + DRAIN_CHECK_MS).into_iter().chain(self.record.watches.end_ms()).min()
     }
 
@@ -107,6 +110,7 @@ impl Worker {
             if ports.is_empty() {
                 continue;
             }
+
             let known = known.iter().find(|drain| drain.run_name == run_name);
             let since_ms = known.map_or(now_ms, |drain| drain.since_ms);
             let length_ms = match known {

@@ -33,10 +33,12 @@ impl Worker {
         if self.lease.0.is_none() && !self.host.leases.is_needed_by(&self.pod) {
             return;
         }
+
         let dir = self.host.paths.pod(&self.uid).run;
         if shutdown::is_stopped(&self.spec, &self.observed) {
             return self.give_up_lease(&dir);
         }
+
         let deadlines = self.lease.0.get_or_insert_with(|| {
             let saved = Deadline::load(&dir);
             self.observed.lease_until_ms = Some(saved.term_at_ms);
@@ -44,6 +46,7 @@ impl Worker {
         });
         let newest = *deadlines.borrow_and_update();
         let has_dir = self.observed.dir && !self.observed.in_flight.contains(&Step::RemovePodDir);
+
         if has_dir && self.observed.lease_until_ms != Some(newest.term_at_ms) {
             match newest.save(&dir) {
                 Ok(()) => self.observed.lease_until_ms = Some(newest.term_at_ms),
@@ -59,6 +62,7 @@ impl Worker {
         if self.observed.lease_until_ms == Some(0) {
             return;
         }
+
         match if self.observed.dir { Deadline::default().save(dir) } else { Ok(()) } {
             Ok(()) => self.observed.lease_until_ms = Some(0),
             Err(error) => {

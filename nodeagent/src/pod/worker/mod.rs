@@ -180,6 +180,7 @@ impl Worker {
             // If the container waits for its next start, its status shows the run that has just ended as its last
             // state.
             let previous = if waits(name) { Some(run.attempt) } else { run.attempt.checked_sub(1) };
+
             // Another version of the helper has run since then.
             let has_returned = !waits(name) && observed.previous.as_ref().is_some_and(|it| it.reason == REPLACED);
             let previous = previous.filter(|_| !has_returned);
@@ -232,6 +233,7 @@ impl Worker {
         self.observed.data = paths.data.exists();
         self.observed.logs = self.host.paths.logs_of(&self.pod, &self.uid).exists();
         self.observed.network_held = self.observed.dir || self.observed.data || self.observed.logs;
+
         if self.observed.dir {
             self.reports.arrived_at = None;
             self.load_record(&paths.run);
@@ -243,24 +245,29 @@ impl Worker {
             record::adopt_from_api(&self.pod, &mut self.observed, (boot_ms(), wall_ms()));
             self.restore_restarts();
             self.reports.was_terminal_on_arrival = self.observed.terminal.is_some();
+
             // Puts the restart counts from the API server into the record, which the first step saves. Otherwise, if
             // the agent died right after that step, the next agent would count the restarts from 0.
             self.record.note(&self.observed);
             self.record.keep_ids_of(&self.pod);
+
             // A pod with a start time has been on this node before, for example before a reboot. So this is not its
             // first start.
             if self.pod.status().start_time.is_none() {
                 self.record.stages = Stages::new(wall_us());
             }
+
             // The worker checks this only once, when the pod arrives. So the node keeps the pod even if it comes under
             // pressure while the pod's images are pulled.
             self.refused_on_arrival = admission::refusal(&self.pod, self.host.node.conditions());
         }
+
         if self.record.start_wall_ms == 0 {
             let stored = self.pod.status.as_ref().and_then(|status| status.start_time);
             self.record.start_wall_ms =
                 stored.and_then(|time| u64::try_from(time.unix_ms()).ok()).filter(|ms| *ms > 0).unwrap_or_else(wall_ms);
         }
+
         self.apply_desired();
         self.note_sleep_settings(self.reports.arrived_at.is_some());
     }
@@ -272,6 +279,7 @@ impl Worker {
         if self.record.has_inherited_limits {
             return;
         }
+
         let saved = record::load_spec(dir);
         if self.record.assume_inherited_limits(saved.as_ref().unwrap_or(&self.pod).spec())
             && let Err(error) = self.record.save(dir)
@@ -289,8 +297,10 @@ impl Worker {
             self.follow_resize();
             self.end_outdated_runs();
             self.end_needless_backoffs();
+
             let mut plan = self.plan(now_ms);
             self.follow_sleep(&mut plan, now_ms);
+
             // This comes first, because a client may ask for an exec as soon as the report is out.
             self.publish_state(&plan.view);
             self.report(&plan);
@@ -298,6 +308,7 @@ impl Worker {
             if plan.finished {
                 return true;
             }
+
             self.cancel_fetches(&plan.given_up);
             self.begin_steps(&plan, now_ms);
             self.save_and_publish();
@@ -322,6 +333,7 @@ impl Worker {
             self.save();
             planned = plan(&self.spec, &self.observed, now_ms);
         }
+
         if let Some(terminal) = &planned.terminal {
             if let Some(refusal) = self.spec.refusal.as_ref().filter(|refusal| refusal.reason == terminal.reason) {
                 self.pod_event(Severity::Warning, refusal.reason, refusal.message.clone());
@@ -332,6 +344,7 @@ impl Worker {
             self.observed.terminal = Some(terminal.clone());
             self.save();
         }
+
         planned
     }
 
@@ -348,6 +361,7 @@ impl Worker {
                 None => std::future::pending().await,
             }
         };
+
         let waits_for_inputs = self.observed.blocked.contains_key(&Step::PrepareVolumes)
             || self.observed.containers.values().any(|observed| matches!(observed.image, Image::Failed { .. }));
         tokio::select! {
@@ -379,6 +393,7 @@ impl Worker {
             // The next round of `Self::work` checks what has changed.
             Event::PlanAgain => {}
         }
+
         true
     }
 

@@ -50,11 +50,13 @@ impl Worker {
         // Whether the supervisor died during `StopSandbox`. A lost connection is expected during that step, so the
         // worker has ignored it and has to handle it now.
         let died = step == Step::StopSandbox && outcome.is_err() && self.supervisor.events.is_none();
+
         // A supervisor that does not answer would block the pod's end forever. So the worker connects again, and treats
         // the supervisor as dead if it still does not answer.
         let hangs = self.is_stopping()
             && self.observed.shim == ShimState::Up
             && matches!(outcome, Err(StepError::Shim(ShimError::Silent { .. })));
+
         self.apply_outcome(step, outcome);
         if died || hangs {
             self.handle_lost_connection().await;
@@ -70,6 +72,7 @@ impl Worker {
             // The container's spec names a different image by now, so this result is useless.
             return;
         }
+
         self.note_outcome_in_stage(&step, &outcome);
         match outcome {
             Ok(output) => {
@@ -135,6 +138,7 @@ impl Worker {
             (step, StepOutput::Hooked(outcome)) => self.handle_hook_result(step, outcome),
             (step, _) => tracing::error!(?step, "a step answered something else than it is for"),
         }
+
         match step {
             // These results are saved before a container starts. If the agent dies earlier, the next one finds them on
             // the node or repeats the step.
@@ -183,13 +187,16 @@ impl Worker {
         let observed = self.observed.containers.entry(name.to_owned()).or_default();
         let is_newest_run = !is_ending && observed.run.as_ref().is_some_and(|run| run.attempt == attempt);
         let spec = self.spec.container(name).filter(|_| is_newest_run);
+
         // Whether the run no longer fits the container's image or resources. Then the container starts again, even if
         // this agent has not ended the run: the agent may have ended it because of the change before its own restart.
         let changed = spec.is_some_and(|container| restart_reason(container, observed).is_some());
+
         // A container that was ended because of a failed probe has not finished its work, even if it exits with 0. It
         // starts again unless its policy is `Never`, as with the kubelet.
         let is_cut_short = observed.pending_kill.is_some()
             && spec.is_some_and(|container| container.restart != RestartPolicy::Never && !container.restarts(&ended));
+
         // The supervisor ends a pod whose lease (the API server's permission to run) has expired. This is not the
         // container's fault, so the container starts again whatever its restart policy is, as it would on another node.
         let is_expired = !is_ending && ended.reason == LEASE_EXPIRED;
@@ -198,6 +205,7 @@ impl Worker {
         if stopped.is_some() {
             SHUTDOWN.clone_into(&mut ended.reason);
         }
+
         let resumes = stopped.is_some_and(|container| shutdown::restarts(container, is_movable(&self.pod)));
         ended.restart = changed || is_cut_short || is_expired || resumes;
         let is_news =
@@ -206,6 +214,7 @@ impl Worker {
             // The kill was meant for an earlier run.
             observed.pending_kill = None;
         }
+
         let is_replaced = is_news && !is_ending && super::helpers::note_end(observed, &mut ended);
         ended.is_stopped = changed || is_replaced || (observed.kill_at_ms.is_some() && observed.pending_kill.is_none());
         ended.is_unhealthy = observed.run.as_ref().is_some_and(|run| run.attempt == attempt)
@@ -216,6 +225,7 @@ impl Worker {
             let crash = super::helpers::crash_of(observed, &ended).filter(|_| !changed && !is_done);
             self.record.watches.note_end(name, attempt, crash.as_deref());
         }
+
         let times = (boot_ms(), self.host.settings.max_restart_backoff_ms);
         if !note_ended(observed, (attempt, sandbox), ended, times) {
             return;
@@ -223,12 +233,14 @@ impl Worker {
         if is_expired || changed || is_by_shutdown || is_replaced {
             forget(observed);
         }
+
         let backs_off = observed.backoff_ms > 0;
         self.count_end(name);
         if is_expired {
             let message = format!("container {name} was ended, because no API server confirmed the node's heartbeats");
             return self.container_event(name, Severity::Warning, LEASE_EXPIRED, message);
         }
+
         if backs_off && !is_ending {
             let message = format!("Back-off restarting failed container {name} in pod {}", self.spec.display_name);
             let ended = self.observed.container(name).run.as_ref().and_then(Run::ended);
@@ -283,6 +295,7 @@ impl Worker {
             }
             return;
         }
+
         if let (Step::StartContainer { name, attempt }, StepError::NotStarted { .. }) = (&step, error) {
             let finished_wall_ms = wall_ms();
             let reason = "StartError".to_owned();
@@ -292,14 +305,17 @@ impl Worker {
             self.save();
             return;
         }
+
         if let Step::KillContainer { name, .. } = &step
             && let Some(observed) = self.observed.containers.get_mut(name)
         {
             observed.kill_at_ms = None;
         }
+
         if matches!(step, Step::Resize { .. }) {
             self.observed.resize_error.clone_from(&text);
         }
+
         let (failures, delay_ms) = match (&step, error.waiting_reason()) {
             // An image of a volume is missing. It has the same back-off as a container's image, so that the registry
             // does not get more requests.
@@ -319,11 +335,13 @@ impl Worker {
                 (*failures, step_delay_ms(*failures))
             }
         };
+
         // A volume waits for one thing after the other, and `minictl why` shows the newest event.
         let has_new_reason = matches!(error, StepError::Volume(_)) && self.failures.volume_error != text;
         if has_new_reason {
             self.failures.volume_error.clone_from(&text);
         }
+
         if (failures.is_power_of_two() || has_new_reason) && !matches!(error, StepError::NoSandbox) {
             let reason = match &step {
                 Step::PrepareVolumes => "FailedMount",
@@ -336,6 +354,7 @@ impl Worker {
             };
             self.pod_event(Severity::Warning, reason, step_failure(reason, text));
         }
+
         self.observed.blocked.insert(step.without_grace(), now_ms + delay_ms);
     }
 

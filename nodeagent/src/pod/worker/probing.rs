@@ -46,10 +46,12 @@ impl Worker {
         if self.sleep.is_frozen() {
             return None;
         }
+
         // With cgroup version 1, the program of a probe would not be frozen.
         if self.host.freezer.has_disturbed(&self.uid.0) {
             return Some(boot_ms() + FROZEN_PAUSE_MS);
         }
+
         let now_ms = boot_ms();
         let is_stopping = self.is_stopping();
         let mut wake_at_ms = None;
@@ -59,6 +61,7 @@ impl Worker {
                 self.probes.containers.remove(&spec.name);
                 continue;
             };
+
             let Some(container) = self.pod.spec().container(&spec.name) else { continue };
             if self.probes.containers.get(&spec.name).is_none_or(|probes| probes.attempt != run.attempt) {
                 let started_ms = now_ms.saturating_sub(wall_ms().saturating_sub(run.started_wall_ms));
@@ -66,6 +69,7 @@ impl Worker {
                 let Some(probes) = Probes::of(container, run.attempt, started_ms, passed) else { continue };
                 self.probes.containers.insert(spec.name.clone(), probes);
             }
+
             let address = self.address();
             let Some(probes) = self.probes.containers.get_mut(&spec.name) else { continue };
             let awaits_listener = Version::of(&spec, &self.spec, &self.observed).is_some_and(Version::awaits_listener);
@@ -73,6 +77,7 @@ impl Worker {
                 post_started: (observed.health.post_started || !spec.gates.post_start) && !awaits_listener,
                 ending: is_stopping || observed.pending_kill.is_some(),
             };
+
             probes.hurry(self.sleep.is_awaited());
             probes.watch(!is_stopping && self.record.watches.awaits(&spec.name));
             for kind in probes.due(gate, now_ms) {
@@ -92,6 +97,7 @@ impl Worker {
             }
             wake_at_ms = [wake_at_ms, probes.wake_at_ms(gate)].into_iter().flatten().min();
         }
+
         wake_at_ms
     }
 
@@ -104,9 +110,11 @@ impl Worker {
         if !matches!(outcome, Outcome::Success(_)) && is_excused() {
             return probes.skip(*kind);
         }
+
         let (verdict, count) = probes.take(*kind, outcome);
         self.count_probe(result);
         let kind = kind.as_str();
+
         // A probe that always fails must not create events without end. So in a series of equal results, only the 1st,
         // 2nd, 3rd, 4th, 8th, 16th and so on get an event.
         let has_event = count <= 3 || count.is_power_of_two();
@@ -128,6 +136,7 @@ impl Worker {
             }
             _ => {}
         }
+
         match verdict {
             Some(Verdict::Kill { grace_ms }) => {
                 let why = format!("Container {name} failed {} probe", kind.to_lowercase());
@@ -137,6 +146,7 @@ impl Worker {
             Some(Verdict::Ready(ready)) => self.health_mut(name).ready = ready,
             None => return,
         }
+
         self.save();
     }
 
@@ -146,12 +156,14 @@ impl Worker {
         let Some(probes) = self.probes.containers.get(name).filter(|it| is_watched && it.attempt == *attempt) else {
             return;
         };
+
         let is_excused = || probes.is_early(*kind) || self.host.freezer.has_disturbed(&self.uid.0);
         let failure = match outcome {
             Outcome::Success(_) => None,
             Outcome::Failure(why) if !is_excused() => Some(quote(why)),
             Outcome::Failure(_) | Outcome::Unknown(_) => return,
         };
+
         let began_ms = boot_ms().saturating_sub(u64::try_from(took.as_millis()).unwrap_or(u64::MAX));
         if self.record.watches.note_probe(name, Probed { kind: *kind, began_ms, failure }) {
             self.save();
@@ -191,6 +203,7 @@ impl Worker {
         if self.is_stopping() {
             return;
         }
+
         let due = self.spec.containers.iter().filter_map(|container| {
             let observed = self.observed.container(&container.name);
             let reason = restart_reason(container, observed).filter(|_| observed.pending_kill.is_none())?;
@@ -207,6 +220,7 @@ impl Worker {
         if !observed.run.as_ref().is_some_and(|run| run.attempt == *attempt && run.is_running()) {
             return;
         }
+
         match (step, outcome) {
             (Step::PostStart { .. }, Ok(())) => observed.health.post_started = true,
             (Step::PostStart { .. }, Err(why)) => {

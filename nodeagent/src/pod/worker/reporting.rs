@@ -76,6 +76,7 @@ impl Worker {
         // of date. `compare_reported` runs again when the API server sends the new status.
         let is_correction_due = self.reports.correction_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_some()
             && !self.host.outbox.has_report(&self.uid);
+
         if plan.view.phase == Phase::Running
             && let Some(arrived_at) = self.reports.arrived_at.take()
         {
@@ -83,18 +84,21 @@ impl Worker {
             self.host.metrics.pod_started(took);
             tracing::debug!(pod = %self.spec.display_name, took_us = took.as_micros(), "the pod runs");
         }
+
         if self.desired.borrow().is_deleted {
             // The API server has deleted the pod, so the agent drops its pending reports.
             self.host.outbox.forget(&self.uid);
             self.reports.minor_at_ms = None;
             return;
         }
+
         if !self.reports.is_from_server && !plan.finished {
             // Until the API server sends the pod, the worker knows it only from the agent's own files. These files lack
             // the conditions that others have set in the meantime, and the times of the last transitions. So the worker
             // reports nothing yet.
             return;
         }
+
         let status = self.status(plan);
         let due = self.reports.minor_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
         let is_ending = self.spec.shutdown_ms.is_some() || self.spec.deletion.is_some();
@@ -124,11 +128,13 @@ impl Worker {
             }
             _ => {}
         }
+
         if plan.finished && (self.desired.borrow().is_wanted() || self.pod.spec.is_none()) {
             // The agent could not read the pod's spec, and has removed what was left of the pod. The pod now gets a new
             // worker, which runs the pod again or reports that nothing of it is left.
             return;
         }
+
         (self.reports.minor_at_ms, self.reports.correction_at_ms) = (None, None);
         (self.reports.last, self.reports.last_at_ms) = (Some(status.clone()), now_ms);
         let report = PodStatusReport {
@@ -148,12 +154,14 @@ impl Worker {
         if self.reports.was_terminal_on_arrival {
             return self.pod.status.clone().unwrap_or_default();
         }
+
         let facts = StatusFacts {
             host_ip: self.host.node.ip().to_string(),
             pod_ip: self.address(),
             start_wall_ms: self.record.start_wall_ms,
             containers: self.record.containers.iter().map(|(name, record)| (name.as_str(), &**record)).collect(),
         };
+
         let empty = PodStatus::default();
         let previous = self.reports.last.as_ref().or(self.pod.status.as_ref()).unwrap_or(&empty);
         let mut status = pod_status(&self.pod, &plan.view, &facts, previous, wall_ms());
@@ -161,6 +169,7 @@ impl Worker {
         for helper in &mut status.helpers {
             helper.watch = self.record.watches.report(&helper.run_name);
         }
+
         status
     }
 
@@ -273,6 +282,7 @@ mod tests {
             let conditions = conditions.split_whitespace().map(one).collect();
             PodStatus { phase: phase.into(), conditions, ..PodStatus::default() }
         };
+
         for (stored, expected) in [
             ("Running Ready=True Initialized=True", false),
             ("Running Initialized=True Ready=True PodScheduled=True DisruptionTarget=True example.com/up=False", false),

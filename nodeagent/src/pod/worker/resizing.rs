@@ -17,6 +17,7 @@ impl Worker {
         if pending(&self.pod).is_some_and(|old| old.reason == condition.reason && old.message == condition.message) {
             return;
         }
+
         let (reason, words) = if condition.reason == INFEASIBLE {
             ("ResizeInfeasible", "Pod resize infeasible")
         } else {
@@ -33,10 +34,12 @@ impl Worker {
         if old.resources == self.spec.resources && !self.spec.containers.iter().any(has_changed) {
             return;
         }
+
         // The error and its delay belong to the previous change.
         self.observed.resize_error.clear();
         self.observed.blocked.retain(|step, _| !matches!(step, Step::Resize { .. }));
         self.failures.steps.retain(|step, _| !matches!(step, Step::Resize { .. }));
+
         // The planner would take this change for one that the pod's helpers cause.
         if is_pod_resized && pod_differs(&self.spec, &self.observed) {
             self.set_resizing(true);

@@ -113,6 +113,7 @@ impl Worker {
             .iter()
             .filter(|(_, observed)| failed(&observed.image))
             .map(|(name, _)| name.clone());
+
         for name in names.collect::<Vec<_>>() {
             let Some(before) = self.retry_inputs.get(&name) else { continue };
             let now = self.retry_inputs_of(&name);
@@ -123,6 +124,7 @@ impl Worker {
                 *retry_ms = 0;
             }
         }
+
         if self.observed.blocked.contains_key(&Step::PrepareVolumes)
             && let Some(before) = self.retry_inputs.get("")
             && before.differ(&self.retry_inputs_of(""), &self.observed.volume_image.0)
@@ -154,6 +156,7 @@ mod tests {
             let content = Arc::new(Content { data, ..Content::default() });
             [(Reference::Secret("s".to_owned()), content)].into()
         };
+
         let image = |text: &str| vec![Digest::parse(&format!("sha256:{}", text.repeat(64)))];
         let before =
             RetryInputs { images: image("a"), sources: known("1"), credentials: known("1"), ..RetryInputs::default() };
@@ -187,6 +190,7 @@ mod tests {
         let worker = &mut fixture.worker;
         let start = Step::StartContainer { name: "app".into(), attempt: 0 };
         let mut waits = Vec::new();
+
         for secret_arrives in [false, true] {
             worker.note_retry_inputs(&start);
             if secret_arrives {
@@ -198,6 +202,7 @@ mod tests {
             let Image::Failed { retry_ms, .. } = worker.observed.container("app").image else { panic!("it failed") };
             waits.push(retry_ms > 0);
         }
+
         assert_eq!(waits, [true, false]);
     }
 }

@@ -106,6 +106,7 @@ impl Worker {
             }
             return;
         };
+
         let state = self.sleep.0.get_or_insert_default();
         if is_new {
             state.start = Some(Start { began: Instant::now(), listening: JoinSet::new(), is_listening: false });
@@ -113,6 +114,7 @@ impl Worker {
         if let Some(start) = state.start.as_mut().filter(|_| state.settings.ports != settings.ports) {
             start.listening = JoinSet::new();
         }
+
         state.settings = settings;
     }
 
@@ -121,6 +123,7 @@ impl Worker {
         if self.sleep.0.is_none() {
             return;
         }
+
         self.await_ports(plan);
         let is_ready = plan.view.conditions.iter().any(|it| it.kind == "Ready" && it.status);
         let held_until_ms = self.held_by_helpers_until_ms(now_ms);
@@ -139,6 +142,7 @@ impl Worker {
         if let Some(wish) = wish.filter(|_| state.allowed.is_none()) {
             state.allowed = Some((wish.clone(), self.host.sleep.allow(&self.uid.0, wish)));
         }
+
         let rest = state.allowed.as_mut().map(|(_, rest)| rest.borrow_and_update().clone()).unwrap_or_default();
         if std::mem::replace(&mut state.rest, rest.clone()) != rest
             && let RestState::Failed(problem) = rest.state
@@ -157,6 +161,7 @@ impl Worker {
         if state.versions != versions {
             (state.versions, state.changed_ms) = (versions, now_ms);
         }
+
         let limit_ms = self.spec.grace_ms.saturating_add(2 * helpers.iter().map(deadline_ms).max()?);
         let is_changing = !Version::all(&self.spec, &self.observed).all(Version::is_settled);
         let of_change = is_changing.then(|| state.changed_ms.saturating_add(limit_ms));
@@ -171,12 +176,14 @@ impl Worker {
         let apps = (ready.is_some() && start.listening.is_empty()).then(|| self.until_apps_listen(&settings.ports));
         let Some(State { settings, start, .. }) = self.sleep.0.as_deref_mut() else { return };
         start.take_if(|start| ready.is_some() && (start.is_listening || settings.ports.is_empty()));
+
         let Some(start) = start else { return };
         let Some(ready) = ready else {
             // The task may look at a run that has ended.
             start.listening = JoinSet::new();
             return;
         };
+
         if let Some(apps) = apps {
             let ports = until_listening(self.record.pod_ip.clone(), settings.ports.clone());
             start.listening.spawn(async {
@@ -184,9 +191,11 @@ impl Worker {
                 apps.await;
             });
         }
+
         if settings.depth == Depth::Freeze {
             return;
         }
+
         let ports: Vec<String> = settings.ports.iter().map(u16::to_string).collect();
         ready.status = false;
         ready.reason = "NotListening";
@@ -205,9 +214,11 @@ async fn until_listening(address: String, mut ports: Vec<u16>) {
                 _ => ports.push(port),
             }
         }
+
         if ports.is_empty() {
             return;
         }
+
         let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         tokio::time::sleep(Duration::from_millis(hurried_pause_ms(waited_ms))).await;
     }

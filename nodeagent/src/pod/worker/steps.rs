@@ -39,6 +39,7 @@ impl Worker {
             self.observed.blocked.remove(&step.without_grace());
             self.note_retry_inputs(&step);
             self.record.stages.step_began(&step, &self.spec, wall_us());
+
             match &step {
                 // These flags are set before the step ends, because a step that fails can leave some of the
                 // directories.
@@ -62,6 +63,7 @@ impl Worker {
                 }
                 _ => {}
             }
+
             let job = self.job(&step);
             self.steps.tasks.spawn(async move {
                 let outcome = perform(job, &step).await;
@@ -77,6 +79,7 @@ impl Worker {
         if step.fetches() {
             self.steps.fetching.insert(step.clone(), Arc::clone(&given_up));
         }
+
         Job {
             host: self.host.clone(),
             uid: self.uid.clone(),

@@ -53,6 +53,7 @@ impl Worker {
             EventKind::Ended(run) => self.record_reported_end(&run),
             EventKind::SandboxEnded(ended) => self.record_sandbox_end(ended.sandbox, ended.message),
         }
+
         self.save();
         // The event is in the saved record, so the supervisor can drop it.
         if let Some(shim) = &self.supervisor.shim {
@@ -78,10 +79,12 @@ impl Worker {
         if sandbox < self.observed.sandbox_attempt {
             return;
         }
+
         (self.observed.sandbox, self.observed.sandbox_attempt) = (SandboxState::Ended, sandbox);
         if self.is_stopping() {
             return;
         }
+
         tracing::warn!(pod = %self.spec.display_name, sandbox, error = message, "a sandbox ended");
         self.forget_steps_in(sandbox);
         let mut runs = self.observed.containers.values().filter_map(|observed| observed.run.as_ref());
@@ -89,12 +92,14 @@ impl Worker {
             self.failures.sandboxes = 0;
             return;
         }
+
         self.count_failed_start();
         self.failures.sandboxes += 1;
         if self.failures.sandboxes.is_power_of_two() {
             let reason = "FailedCreatePodSandBox";
             self.pod_event(Severity::Warning, reason, step_failure(reason, message));
         }
+
         let next = Step::CreateSandbox { attempt: sandbox + 1 };
         self.observed.blocked.insert(next, boot_ms() + step_delay_ms(self.failures.sandboxes));
     }
@@ -119,6 +124,7 @@ impl Worker {
         let log = self.host.paths.log_file(&self.pod, &self.uid, name, attempt);
         let policy = &container.termination_message_policy;
         let message = termination::message(&paths.termination_log, &log, policy, ended.exit_code);
+
         if !message.is_empty() {
             ended.message = message;
         } else if ended.reason == "OOMKilled"
@@ -190,6 +196,7 @@ impl Worker {
                 Some((name.clone(), run.attempt, run.sandbox, run.started_wall_ms))
             })
             .collect();
+
         for (name, attempt, sandbox, started_wall_ms) in running {
             let ended = Ended {
                 exit_code: 137,

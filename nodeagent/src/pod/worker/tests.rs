@@ -36,6 +36,7 @@ impl Fixture {
         let spec = PodSpec { containers, ..PodSpec::default() };
         let mut pod = Pod { metadata: Some(metadata), spec: Some(spec), ..Pod::default() };
         change(&mut pod);
+
         let first = Desired::from_server(Arc::new(pod));
         let (desired, wanted) = watch::channel(first);
         let worker = Worker::new(host.clone(), uid, wanted);
@@ -96,6 +97,7 @@ impl Fixture {
                 }
             }
         }
+
         reasons
     }
 }
@@ -111,12 +113,14 @@ async fn sandboxes_in_which_nothing_runs_are_made_ever_less_often() {
         assert!(!fixture.steps(began_ms + wait_ms - 1).contains(&next), "{next:?} is too early");
         assert!(fixture.steps(boot_ms() + wait_ms).contains(&next), "{next:?} is too late");
     }
+
     // If a container ran in the sandbox, the next sandbox is created at once.
     fixture.make_sandbox(5).await;
     fixture.worker.record_run_start("app", 0, 5, 1);
     fixture.worker.record_run_end("app", (0, 5), Ended { exit_code: 137, ..Ended::default() });
     fixture.end_sandbox(5);
     assert!(fixture.steps(boot_ms()).contains(&Step::CreateSandbox { attempt: 6 }));
+
     let failed = "FailedCreatePodSandBox";
     assert_eq!(fixture.events().await, [failed, failed, failed, "Created", "Started"]);
 }
@@ -132,6 +136,7 @@ async fn a_sandbox_has_ended_also_when_that_is_heard_before_it_was_made() {
             fixture.make_sandbox(1).await;
             fixture.end_sandbox(1);
         }
+
         let observed = &fixture.worker.observed;
         assert_eq!(
             (observed.sandbox, observed.sandbox_attempt),
@@ -152,6 +157,7 @@ async fn who_cannot_be_told_to_end_is_told_again_ever_less_often() {
         steps.iter().any(|step| matches!(step, Step::KillContainer { .. }))
     };
     assert!(plans_kill(&fixture, boot_ms()));
+
     for (grace_ms, wait_ms) in [(30_000, 250), (29_700, 500), (29_100, 1_000)] {
         let began_ms = boot_ms();
         let kill = Step::KillContainer { name: "app".to_owned(), grace_ms };
@@ -159,6 +165,7 @@ async fn who_cannot_be_told_to_end_is_told_again_ever_less_often() {
         assert!(!plans_kill(&fixture, began_ms + wait_ms - 1), "{wait_ms} ms are to pass");
         assert!(plans_kill(&fixture, boot_ms() + wait_ms), "{wait_ms} ms are enough");
     }
+
     assert_eq!(fixture.events().await, ["Created", "Started", "FailedKillPod", "FailedKillPod"]);
 }
 
@@ -203,6 +210,7 @@ async fn a_pod_that_somebody_declares_failed_is_ended() {
         let status = pod.status_mut();
         (status.phase, status.reason) = ("Failed".to_owned(), "Unwanted".to_owned());
     });
+
     let terminal = fixture.worker.observed.terminal.clone().expect("it is over");
     assert_eq!((terminal.succeeded, terminal.reason.as_str()), (false, "Unwanted"));
     let kill = Step::KillContainer { name: "app".to_owned(), grace_ms: fixture.worker.spec.grace_ms };
@@ -217,13 +225,16 @@ async fn what_others_write_in_the_nodes_place_is_put_right() {
     let first = fixture.report().expect("a report");
     fixture.update_pod(|pod| pod.status = Some(first.clone()));
     assert_eq!(fixture.report(), None, "it is as it was told");
+
     let overwrite = |pod: &mut Pod| {
         pod.status_mut().set_condition("Ready", "True", "Wished", "", Time::default());
     };
+
     // In the future, so that the test also passes on a slow machine.
     fixture.worker.reports.last_at_ms = boot_ms() + 60_000;
     fixture.update_pod(overwrite);
     assert_eq!(fixture.report(), None, "that may be from before the report");
+
     fixture.worker.reports.last_at_ms = 0;
     fixture.update_pod(overwrite);
     let again = fixture.report().expect("another report");
@@ -262,6 +273,7 @@ async fn what_probes_say_again_and_again_is_told_ever_less_often() {
             });
         }
     }
+
     // For each kind of result: the first three, the fourth and the eighth.
     assert_eq!(fixture.events().await, [["ProbeWarning"; 5], ["Unhealthy"; 5]].concat());
 }
@@ -274,10 +286,12 @@ async fn a_clock_that_is_set_moves_no_deadline() {
     fixture.update_pod(|_| {});
     let deadline_ms = fixture.worker.spec.deadline_ms;
     assert!(deadline_ms.is_some_and(|at_ms| at_ms > boot_ms()));
+
     // As if the clock had been set an hour ahead: the pod then seems to have started an hour earlier.
     fixture.worker.record.start_wall_ms -= 3_600_000;
     fixture.update_pod(|_| {});
     assert_eq!(fixture.worker.spec.deadline_ms, deadline_ms);
+
     fixture.update_pod(seconds(3_600));
     assert!(fixture.worker.spec.deadline_ms < deadline_ms, "another deadline is reckoned anew");
     fixture.worker.record.start_wall_ms += 86_400_000;
@@ -375,6 +389,7 @@ async fn a_run_of_an_earlier_agent_changes_only_with_the_limit_of_its_pod() {
         record::save_spec(&dir, &fixture.worker.pod).expect("saved");
         std::fs::write(dir.join("record"), r#"{"containers": {"app": {"applied": {}}}}"#).expect("written");
         set_pod_limit(Arc::make_mut(&mut fixture.worker.pod), memory);
+
         let wanted = Some(pod_spec_view(&fixture.worker.pod).containers[0].resources);
         // The second agent finds the newer spec.
         for _ in 0..2 {
@@ -398,6 +413,7 @@ async fn each_end_of_a_container_and_each_start_with_a_user_namespace_counts_onc
             let ended = Ended { exit_code: 139, reason: "Error".to_owned(), ..Ended::default() };
             fixture.worker.record_run_end("app", (0, 1), ended);
         }
+
         let counts = fixture.host.metrics.counts();
         assert_eq!((counts.starts_with_users, counts.failed_starts_with_users), (starts, starts));
         assert_eq!(counts.container_ends, BTreeMap::from([(("container", 139, "Error".to_owned()), 1)]));
@@ -411,9 +427,11 @@ async fn what_a_pod_ran_from_is_in_use_until_only_its_logs_are_left() {
     worker.observed.data = true;
     let image = "sha256:1".to_owned();
     worker.record.containers.entry("app".to_owned()).or_default().image_id.clone_from(&image);
+
     let (reason, message) = Default::default();
     worker.observed.terminal = Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None });
     assert_eq!(worker.images_in_use(), BTreeSet::from([image]));
+
     worker.handle_outcome(Step::RemovePodData, Ok(StepOutput::Nothing)).await;
     assert_eq!(worker.images_in_use(), BTreeSet::new());
 }
@@ -442,6 +460,7 @@ async fn a_supervisor_that_says_nothing_holds_up_no_end() {
         if is_deleted {
             fixture.update_pod(|pod| pod.metadata.get_or_insert_default().deletion_timestamp = Some(Time::default()));
         }
+
         // No process holds the lock of this supervisor, so it counts as dead at once.
         let lock = fixture.host.paths.pod(&fixture.worker.uid).run.join(minipod_podshim::protocol::files::LOCK);
         std::fs::write(lock, b"").expect("written");
@@ -459,6 +478,7 @@ async fn what_is_known_of_a_pod_that_is_done_is_not_told_again() {
     fixture.worker.observed.terminal = Some(Terminal { succeeded: true, reason, message, since_ms: 0, grace_ms: None });
     fixture.update_pod(|_| {});
     let done = fixture.report().expect("a report");
+
     // Like a new agent, which has not reported anything yet.
     fixture.worker.reports.last = None;
     fixture.update_pod(|pod| {
@@ -466,6 +486,7 @@ async fn what_is_known_of_a_pod_that_is_done_is_not_told_again() {
         status.set_condition("PodScheduled", "True", "", "", Time::default());
     });
     assert_eq!(fixture.report(), None);
+
     fixture.update_pod(|pod| pod.status_mut().host_ip = "192.0.2.1".to_owned());
     fixture.worker.reports.last = None;
     assert!(fixture.report().is_some(), "something of it is other than it was");

@@ -59,6 +59,7 @@ impl Worker {
         if self.has_unsaved_changes && self.observed.in_flight.iter().all(Step::fetches) {
             self.save();
         }
+
         self.state.send_if_modified(|state| {
             if state.stages != self.record.stages {
                 state.stages = self.record.stages.clone();
@@ -73,6 +74,7 @@ impl Worker {
         if traceparent.is_empty() || !trace::is_on() {
             return;
         }
+
         let (name, of_supervisor) = match stage.kind() {
             Kind::Received => ("receive", ""),
             Kind::Volumes => ("volumes", ""),
@@ -83,12 +85,14 @@ impl Worker {
             Kind::Ready => ("ready", ""),
             Kind::Unknown => return,
         };
+
         let pod = PodName { namespace: self.pod.namespace(), name: self.pod.name(), uid: self.pod.uid() };
         let mut attributes = Vec::from(pod.attributes());
         attributes.extend([
             (trace::NODE, self.pod.node_name().unwrap_or_default()),
             (trace::CONTAINER, stage.container.as_str()),
         ]);
+
         let common = attributes.len();
         let failures = if stage.failures > 0 { stage.failures.to_string() } else { String::new() };
         attributes.extend([("minipod.detail", stage.detail.as_str()), ("minipod.failures", failures.as_str())]);
@@ -101,6 +105,7 @@ impl Worker {
             error: if stage.is_aborted { "the pod ended during this stage" } else { "" },
         };
         let parent = span.send(traceparent);
+
         if let Some((began_us, ended_us)) = stage.supervisor_us {
             let began = system_time(began_us);
             let ended = system_time(ended_us);

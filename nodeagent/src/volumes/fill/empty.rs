@@ -119,6 +119,7 @@ fn settle(top: &File) -> io::Result<()> {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(()),
         work => work?,
     };
+
     // Another node may be writing to a shared volume. After this, it cannot call the rest of its content complete.
     let _ = fs::renameat(&work, NEW, &work, GONE);
     let mut lacks_mark = false;
@@ -135,6 +136,7 @@ fn settle(top: &File) -> io::Result<()> {
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => {}
         Err(errno) => return Err(errno.into()),
     }
+
     minipod_fs::remove::content(&work.into())?;
     fs::unlinkat(top, WORK, AtFlags::REMOVEDIR)?;
     if lacks_mark && !has_data(top)? {
@@ -167,18 +169,21 @@ impl EmptyVolume {
         if fs::fstatvfs(&top)?.f_flag.contains(StatVfsMountFlags::RDONLY) {
             return Ok(None);
         }
+
         loop {
             // An app may lock its own directory, so a volume with data is not locked. The order of the two looks
             // matters: entries that are moving up count as data.
             if is_filled(&top)? && open_child(&top, WORK).is_err() {
                 return Ok(None);
             }
+
             match top.try_lock() {
                 Ok(()) => break,
                 Err(TryLockError::WouldBlock) if !stop.load(Ordering::Relaxed) => std::thread::sleep(LOCK_PAUSE),
                 Err(error) => return Err(error.into()),
             }
         }
+
         settle(&top)?;
         Ok((!is_filled(&top)?).then_some(Self { top, group }))
     }
@@ -220,10 +225,12 @@ impl EmptyVolume {
                 result => result?,
             }
         }
+
         fs::syncfs(&new)?;
         if has_data(&self.top)? {
             return Ok(false);
         }
+
         fs::renameat(&work, NEW, &work, WHOLE)?;
         work.sync_all().map(|()| true)
     }

@@ -93,10 +93,12 @@ fn copy_tree(
     while let Some(entry) = walker.next() {
         go_on()?;
         let mut entry = entry.map_err(io::Error::other)?;
+
         // A device file would give the pod a device of the node.
         if matches!(entry.kind, FileKind::CharDevice(_) | FileKind::BlockDevice(_)) {
             continue;
         }
+
         let attributes = &mut entry.attributes;
         (attributes.uid, attributes.gid) = (stored_id(users, attributes.uid), stored_id(users, attributes.gid));
         attributes.xattrs.retain(|(name, _)| keeps_attributes && name == b"security.capability");
@@ -108,5 +110,6 @@ fn copy_tree(
         }
         copy.finish().map_err(io::Error::other)?;
     }
+
     builder.finish().map_err(io::Error::other)
 }

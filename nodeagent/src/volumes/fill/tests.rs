@@ -55,6 +55,7 @@ fn only_own_writable_volumes_are_filled() {
         serde_json::from_value(json!({"metadata": {"annotations": {fill::ANNOTATION: wanted}}, "spec": spec}))
             .expect("a pod")
     };
+
     for (wanted, from_image, uploaded) in [
         (r#"{"dir": "Image", "claim": "Upload"}"#, "dir", "claim"),
         (r#"{"read": "Image", "host": "Upload", "none": "Upload"}"#, "", ""),
@@ -65,6 +66,7 @@ fn only_own_writable_volumes_are_filled() {
         let of = |source| volumes_to_fill(&pod, source).iter().map(|volume| volume.name.as_str()).collect::<String>();
         assert_eq!([of(FillSource::Image), of(FillSource::Upload)], [from_image, uploaded], "{wanted}");
     }
+
     let pod = pod("{}");
     assert_eq!(whole_mounts(&pod, "dir").iter().map(|(_, path)| *path).collect::<Vec<_>>(), ["/app", "/tool"]);
 }
@@ -134,10 +136,12 @@ fn an_empty_upload_counts_also_in_a_copy_of_the_volume() {
     let before = owner(dir.path());
     assert!(open(dir.path()).expect("empty").fill(|_| Ok(())).expect("filled"));
     assert_eq!((names(dir.path()), owner(dir.path())), (String::new(), before));
+
     let mut builder = minipod_tree_copy::Builder::new(copy.path()).expect("empty");
     for entry in minipod_tree_copy::Walker::new(dir.path()).expect("opened") {
         builder.add(&entry.expect("read")).expect("added");
     }
+
     builder.finish().expect("built");
     assert!(open(dir.path()).is_none() && open(copy.path()).is_none());
 }

@@ -116,6 +116,7 @@ mod tests {
             let info = NodeDriver { name: "d".into(), node_id: path.into(), ..NodeDriver::default() };
             registry.insert(Socket { made: None, inode, path: path.into() }, Registered { driver, info });
         }
+
         for removes in [true, false] {
             assert_eq!(registry.driver("d").await.expect("registered").socket, Path::new("/new"));
             assert_eq!(registry.infos().into_iter().map(|info| info.node_id).collect::<Vec<_>>(), ["/new"]);

@@ -99,6 +99,7 @@ mod tests {
             pod_attributes: [("pod".into(), "own".into())].into(),
             ..DriverVolume::default()
         };
+
         let record = Record { fs_group: Some(7), ..Record::default() };
         for (mode, capabilities, expected, group) in [
             (ONE_POD, &[][..], AccessMode::OneNode, ""),

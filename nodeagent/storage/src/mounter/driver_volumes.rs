@@ -94,6 +94,7 @@ impl Mounter {
             }
             self.confirmed().insert(staging.to_owned());
         }
+
         // The driver makes the target itself, as a directory or as a file.
         self.prepare_path(record.target.parent().unwrap_or(&record.target), &record.target, requests).await?;
         if let Err(error) = driver.publish(requests.publish()).await {
@@ -102,12 +103,14 @@ impl Mounter {
             }
             return Err(error);
         }
+
         if self.lacks_mount(record) {
             return Err(MountError::Unfit(format!(
                 "the volume's mount is gone, and the driver {} does not make it again: delete the pod",
                 driver.name
             )));
         }
+
         let is_mount_point = mount_points::is_mounted(&(self.on_machine)(&record.target))?;
         self.records.save(&Record { progress: Progress::Mounted, is_mount_point, ..record.clone() }).await?;
         self.confirmed().insert(record.target.clone());
@@ -179,6 +182,7 @@ impl Mounter {
                 self.remove_mount_point(staging).await?;
             }
         }
+
         self.records.remove(record).await?;
         self.report_due.notify_one();
         Ok(())
@@ -193,6 +197,7 @@ impl Mounter {
         if !has_grown && !csi.requires_republish {
             return Ok(());
         }
+
         let driver = self.registry.driver(&csi.driver).await?;
         let capabilities = driver.capabilities().await?;
         let requests = Requests { volume: &volume, csi, record, capabilities: &capabilities };
@@ -203,6 +208,7 @@ impl Mounter {
                 self.renew_group(record).await?;
             }
         }
+
         if has_grown {
             self.expand(&driver, &requests).await?;
             let csi = Some(CsiRecord { size_bytes: csi.size_bytes, ..known.clone() });
@@ -232,6 +238,7 @@ impl Mounter {
             }
             false => Ok(()),
         };
+
         if requests.csi.awaits_expansion {
             let is_infeasible = matches!(
                 expanded,
@@ -247,6 +254,7 @@ impl Mounter {
             };
             self.api.report_expansion(report).await?;
         }
+
         expanded
     }
 }

@@ -48,6 +48,7 @@ impl Mounter {
                 () = self.growth.is_due.notified() => {}
                 () = tokio::time::sleep(RETRY_PAUSE), if repeats => {}
             }
+
             let waiting = std::mem::take(&mut *lock(&self.growth.waiting));
             for name in waiting.into_values() {
                 if !is_gone(&name.uid)
@@ -80,6 +81,7 @@ impl Mounter {
                 // The next mount grows the file system.
                 return Ok(());
             }
+
             let _volume = self.volume_locks.of(&disk.to_string_lossy()).lock_owned().await;
             let fs_type = file_systems::type_of(&disk).await?;
             let command = file_systems::growth_command(&fs_type, &disk, &mount_point);
@@ -92,6 +94,7 @@ impl Mounter {
                 ))),
             };
         }
+
         let report = ExpansionReport {
             node: self.api.node.clone(),
             volume: Some(name.clone()),

@@ -60,6 +60,7 @@ impl Mounter {
                 let _ = std::fs::remove_dir((self.on_machine)(dir));
             }
         }
+
         Ok(())
     }
 }

@@ -133,6 +133,7 @@ impl Mounter {
         if !(self.on_machine)(Path::new(layout::REGISTRY)).exists() {
             self.knows_drivers.send_replace(true);
         }
+
         let in_use = async {
             if self.records.pods().is_empty() {
                 plugin_dirs_exist.await;
@@ -164,6 +165,7 @@ impl Mounter {
             boot_id: self.boot_id.clone(),
             ..Record::default()
         };
+
         if let Some(other) = earlier.filter(|other| other.claim != record.claim) {
             return Err(MountError::Unfit(format!(
                 "the volume {:?} has the same path on the node, because an inline volume and a PersistentVolume are \
@@ -171,6 +173,7 @@ impl Mounter {
                 other.volume, volume.name
             )));
         }
+
         match (&volume.host_path, &volume.csi) {
             (Some(source), _) => Ok(Mounted::HostPath(source.clone())),
             (_, Some(csi)) => self.mount_by_driver(record, &volume, csi, given_up).await,
@@ -209,6 +212,7 @@ impl Mounter {
             }
             source = kind;
         }
+
         self.records.save(&record).await?;
         let path = (self.on_machine)(&record.target);
         unless(given_up, file_systems::mount(source, volume, &path)).await?;
@@ -253,6 +257,7 @@ impl Mounter {
         if let Some(csi) = &record.csi {
             return self.unmount_by_driver(record, csi).await;
         }
+
         file_systems::unmount(&(self.on_machine)(&record.target)).await?;
         self.remove_mount_point(&record.target).await?;
         self.records.remove(record).await
@@ -299,9 +304,11 @@ async fn find_local(volume: &VolumeDescription) -> Result<(PathBuf, Source), Mou
             }
             _ => unfit(&format!("cannot be read: {error}")),
         };
+
         if !stated.starts_with('/') {
             return Err(unfit("is relative: want one that begins with /"));
         }
+
         let path = Path::new(&stated).canonicalize().map_err(unreadable)?;
         match path.metadata().map_err(unreadable)?.file_type() {
             kind if kind.is_block_device() => Ok((path, Source::Disk)),

@@ -26,6 +26,7 @@ impl Mounter {
     pub(super) async fn keep_registered(self: &Arc<Self>) {
         let dir = (self.on_machine)(Path::new(layout::REGISTRY));
         let began = Instant::now();
+
         // Each socket has its own task, so that a driver which hangs holds up no other.
         let mut tasks: BTreeMap<Socket, JoinHandle<()>> = BTreeMap::new();
         loop {
@@ -73,6 +74,7 @@ impl Mounter {
         if let Some(refusal) = registry::refusal(&plugin) {
             return Err(refusal);
         }
+
         let endpoint = match plugin.endpoint.trim_start_matches("unix://") {
             "" => socket.path.clone(),
             path => (self.on_machine)(Path::new(path)),
@@ -80,6 +82,7 @@ impl Mounter {
         let driver = Driver { name: plugin.name.clone(), socket: endpoint };
         let info = driver.node_info().await.map_err(|error| error.to_string())?;
         self.registry.insert(socket.clone(), Registered { driver, info });
+
         // Without an API server the driver stays registered, so that pods can end. The report follows later.
         let mut answer = self.report().await.unwrap_or_default();
         self.report_due.notify_one();
@@ -87,6 +90,7 @@ impl Mounter {
             self.registry.retain(|other| other != socket);
             return Err(refusal);
         }
+
         tracing::info!(driver = plugin.name, "a CSI driver has registered");
         Ok(())
     }

@@ -35,6 +35,7 @@ impl Mounter {
                     Some(retry_pause.map_or(RETRY_PAUSE, |pause: Duration| REPEAT_EVERY.min(pause * 2)))
                 }
             };
+
             let repeats = retry_pause.is_some() || !self.registry.infos().is_empty();
             tokio::select! {
                 _ = session.changed() => {}

@@ -32,6 +32,7 @@ impl Mounter {
                 if records.is_empty() {
                     continue;
                 }
+
                 let mounter = Arc::clone(self);
                 tokio::spawn(async move {
                     if is_gone {

@@ -61,11 +61,13 @@ impl Planner {
         if let Some(node) = self.core.decide(pod) {
             return Some(node);
         }
+
         let priority = self.core.pod(pod)?.needs.priority;
         let suspended = self.core.suspend_promises(priority);
         if suspended.is_empty() {
             return None;
         }
+
         let node = self.core.decide(pod);
         self.restore_promises(suspended, |promised_node| Some(promised_node) == node);
         node
@@ -79,6 +81,7 @@ impl Planner {
                 self.core.promise(other, promised_node);
                 continue;
             }
+
             let Some(info) = self.core.pod(other) else { continue };
             // A pod of another scheduler has no claim here. Its scheduler will see the binding and decide again.
             let uid = Arc::clone(&info.uid);
@@ -96,10 +99,12 @@ impl Planner {
         if self.restore_claim(pod, now_ms) {
             return PreemptionResult::Waits;
         }
+
         let Some(class) = self.core.class_of(pod) else { return PreemptionResult::No };
         if self.waiting.get(&class).is_some_and(|waiting| waiting.preempt_at_ms > now_ms) {
             return PreemptionResult::No;
         }
+
         let Some(preemption) = self.core.preempt(pod) else { return PreemptionResult::No };
         let victims = self.uids_of(preemption.victims.iter().copied());
         let Some(info) = self.core.pod(pod) else { return PreemptionResult::No };
@@ -107,6 +112,7 @@ impl Planner {
         let node = self.core.node_name(preemption.node);
         let message = format!("{} pods of lower priority are ended on {node} to make room", victims.len());
         let nominee = self.nominate(pod, preemption.node, &victims, &message.into(), now_ms);
+
         // A victim may still wait for its own binding and have no process yet. The API server ends it like the others.
         PreemptionResult::Evict(self.eviction(preemptor, nominee.into_iter().collect(), preemption.victims))
     }
@@ -129,6 +135,7 @@ impl Planner {
             node: self.core.node_name(node).to_owned(),
             seen: info.nominated.as_deref().unwrap_or_default().to_owned(),
         };
+
         let uid = Arc::clone(&info.uid);
         self.claims.insert(Arc::clone(&uid), Claim::new(victims.clone(), now_ms));
         self.queue_message(uid, message);
@@ -157,6 +164,7 @@ impl Planner {
     pub(super) fn restore_claim(&mut self, pod: PodId, now_ms: i64) -> bool {
         let Some(info) = self.core.pod(pod) else { return false };
         let node = info.nominated.as_ref().and_then(|name| self.core.node_id(name));
+
         // The pod gets no claim on a node that no longer admits it. That node's agent may be unreachable, and then the
         // victims would never end.
         let Some(node) = node.filter(|node| self.core.is_allowed(pod, *node)) else { return false };
@@ -164,6 +172,7 @@ impl Planner {
         if victims.is_empty() {
             return false;
         }
+
         let uid = Arc::clone(&info.uid);
         let message =
             format!("{} pods of lower priority end on {} to make room", victims.len(), self.core.node_name(node));
@@ -220,6 +229,7 @@ impl Planner {
         let lost = |uid: &str| !self.core.pod_id(uid).is_some_and(has_place);
         let expired = self.claims.iter().filter(|(uid, claim)| claim.until_ms <= now_ms || lost(uid));
         let mut expired: Vec<Arc<str>> = expired.map(|(uid, _)| Arc::clone(uid)).collect();
+
         // The members of a gang are placed together, so all their claims end together.
         let gangs: BTreeSet<GangKey> = expired.iter().filter_map(|uid| self.gang_of(uid)).collect();
         if !gangs.is_empty() {
@@ -241,6 +251,7 @@ impl Planner {
                 Arc::clone(uid)
             })
             .collect();
+
         for uid in due {
             let Some(pod) = self.core.pod_id(&uid) else { continue };
             // Only a pod whose nomination is stored in the API may give up its claim. If the other node is full again
@@ -249,6 +260,7 @@ impl Planner {
             let Some(node) = self.core.node_of(pod).filter(|_| self.core.pod(pod).is_some_and(may_move)) else {
                 continue;
             };
+
             self.core.forget(pod);
             let has_room = self.core.decide(pod).is_some();
             self.core.promise(pod, node);

@@ -161,28 +161,34 @@ impl Planner {
         for position in &gang.pending {
             self.ready.remove(position);
         }
+
         let missing = gang.missing();
         let complete = gang.is_complete();
         let confirmed = gang.placed.iter().filter(|uid| !self.in_flight.contains_key(*uid)).count();
+
         // The bindings of the minimum count are proposed, but the API server may still refuse them. So additional
         // members wait for the confirmation.
         if missing == 0 && confirmed < gang.min_count() {
             gang.waits_since_ms = gang.waits_since_ms.or(Some(now_ms));
             return None;
         }
+
         // An explanation checks all nodes, so the planner computes one only when it is time for a report.
         let is_report_due = gang.is_report_due(now_ms);
         let binds_minimum_only = gang.binds_minimum_only;
         let mut pending: Vec<QueuePosition> = gang.pending.iter().cloned().collect();
+
         // A gang waits until all its victims have ended. Members beyond the minimum wait only for their own victims.
         let waits = |uid: &str| self.claims.get(uid).is_some_and(|claim| !claim.victims.is_empty());
         if missing > 0 && pending.iter().any(|(_, _, uid)| waits(uid)) {
             return None;
         }
+
         pending.retain(|(_, _, uid)| !waits(uid));
         for (_, _, uid) in &pending {
             self.release_claim(uid);
         }
+
         let pods: Vec<PodId> = pending.iter().filter_map(|(_, _, uid)| self.core.pod_id(uid)).collect();
         let (mut placed, refused) =
             if complete { self.try_gang(&pods, missing, is_report_due) } else { (Vec::new(), None) };
@@ -196,9 +202,11 @@ impl Planner {
                     (None, why) => why,
                 }
             });
+
             for (pod, _) in &placed {
                 self.core.forget(*pod);
             }
+
             if complete {
                 // Victims from before a restart of this scheduler may still be ending.
                 let restored_claims = pods.iter().filter(|pod| self.restore_claim(**pod, now_ms)).count();
@@ -208,6 +216,7 @@ impl Planner {
                     return Some(step);
                 }
             }
+
             let message = is_report_due.then(|| match why {
                 Some(why) => {
                     format!("{} of the {missing} pods that group {} needs can be placed; {why}", placed.len(), key.1)
@@ -217,14 +226,17 @@ impl Planner {
             self.keep_waiting(key, message, now_ms);
             return None;
         }
+
         let postponed = if binds_minimum_only && missing > 0 { placed.split_off(missing) } else { Vec::new() };
         for (pod, _) in &postponed {
             self.core.forget(*pod);
         }
+
         let mut bindings = Vec::new();
         for (pod, node) in placed {
             bindings.extend(self.propose(pod, node, now_ms));
         }
+
         match refused {
             // The minimum count is placed, but this member fits nowhere. The remaining members will be bound one by
             // one.
@@ -239,6 +251,7 @@ impl Planner {
                 }
             }
         }
+
         if missing == 0 {
             singles.append(&mut bindings);
             return refused.and_then(|_| self.preempt_for_member(key, &pods, now_ms));
@@ -252,6 +265,7 @@ impl Planner {
         if !self.may_preempt_now(key, now_ms) {
             return None;
         }
+
         // If preemption does not help one member, it does not help the other members of that class either.
         let mut unhelpful = BTreeSet::new();
         for pod in pods {
@@ -265,6 +279,7 @@ impl Planner {
                 PreemptionResult::No => drop(unhelpful.insert(class)),
             }
         }
+
         None
     }
 
@@ -288,6 +303,7 @@ impl Planner {
         for uid in uids {
             self.resolve(uid, Outcome::Refused, now_ms);
         }
+
         let first = uids.first().and_then(|uid| self.core.pod_by_uid(uid));
         let Some(key) = first.and_then(key) else { return };
         let Some(gang) = self.gangs.get_mut(&key) else { return };
@@ -295,6 +311,7 @@ impl Planner {
             gang.binds_minimum_only = true;
             return;
         }
+
         let message = gang.is_report_due(now_ms).then(|| format!("group {} cannot be bound: {why}", key.1));
         self.report_on_gang(&key, message, now_ms);
     }
@@ -318,6 +335,7 @@ impl Planner {
         if suspended.is_empty() {
             return (placed, refused);
         }
+
         let rest: Vec<PodId> = pods.iter().copied().filter(|pod| self.core.node_of(*pod).is_none()).collect();
         let (more, refused) = self.assume_all(&rest, pods, min_placed.saturating_sub(placed.len()));
         let used_nodes: Vec<NodeId> = more.iter().map(|(_, node)| *node).collect();
@@ -359,11 +377,13 @@ impl Planner {
         if all.len() < 2 {
             return None;
         }
+
         let mut requests: BTreeMap<&str, i64> = BTreeMap::new();
         for (resource, amount) in all.iter().flat_map(|one| &one.needs.requests) {
             let sum = requests.entry(resource).or_default();
             *sum = sum.saturating_add(*amount).min(AMOUNT_LIMIT);
         }
+
         let requests = requests.into_iter().map(|(resource, amount)| (resource.to_owned(), amount)).collect();
         // Search a node for a temporary pod that requests as much as all these members together.
         let needs = Arc::new(Needs { requests, ..Needs::clone(&info.needs) });
@@ -371,6 +391,7 @@ impl Planner {
         let stand_in = PodInfo { uid: Arc::clone(&uid), needs, ..info.clone() };
         let node = self.core.upsert_pod(stand_in).and_then(|stand_in| self.core.decide(stand_in));
         self.core.remove_pod(&uid);
+
         // The temporary pod may have added a class, and then the core may have rebuilt its indexes.
         self.renumber_classes();
         node
@@ -400,15 +421,18 @@ impl Planner {
                     None if self.core.has_pod_rules(pod) => second_pass.push(pod),
                     None => unplaceable += 1,
                 }
+
                 if pods.len() - unplaceable < min_placed {
                     break;
                 }
             }
+
             if second_pass.is_empty() || placed.len() == before || pods.len() - unplaceable < min_placed {
                 break;
             }
             left = second_pass;
         }
+
         let refused = pods.iter().copied().find(|pod| self.core.node_of(*pod).is_none());
         (placed, refused)
     }
@@ -420,6 +444,7 @@ impl Planner {
         if !self.may_preempt_now(key, now_ms) {
             return None;
         }
+
         let (mut places, _) = self.assume_all(pods, pods, 0);
         let rest: Vec<PodId> = pods.iter().copied().filter(|pod| self.core.node_of(*pod).is_none()).collect();
         let second_pass: Vec<PodId> = rest.iter().copied().filter(|pod| self.core.has_pod_rules(*pod)).collect();
@@ -431,6 +456,7 @@ impl Planner {
             if self.core.node_of(pod).is_some() {
                 continue;
             }
+
             let node = match self.place_member(pod, pods) {
                 Some(node) => node,
                 None => {
@@ -447,6 +473,7 @@ impl Planner {
             self.core.promise(pod, node);
             places.push((pod, node));
         }
+
         for one in &removed {
             self.core.undo_removal(one);
         }
@@ -456,6 +483,7 @@ impl Planner {
         if places.len() < missing || removed.is_empty() {
             return None;
         }
+
         let victims = self.uids_of(removed.iter().map(|victim| victim.pod));
         let message = format!("{} pods of lower priority are ended to make room for group {}", victims.len(), key.1);
         let message: Arc<str> = message.into();
@@ -467,6 +495,7 @@ impl Planner {
             gang.waits_since_ms = gang.waits_since_ms.or(Some(now_ms));
             gang.message = Arc::clone(&message);
         }
+
         // All schedulers nominate in this order. So if two race, the one that nominates the first pod nominates all
         // pods.
         nominees.sort_by(|a, b| a.uid.cmp(&b.uid));
@@ -489,6 +518,7 @@ impl Planner {
             gang.message = message.into();
             gang.explain_at_ms = explain_at_ms;
         }
+
         // Members with a claim keep the message about their victims.
         let others = gang.pending.iter().filter(|(_, _, uid)| !self.claims.contains_key(uid));
         let (message, uids): (Arc<str>, Vec<Arc<str>>) =

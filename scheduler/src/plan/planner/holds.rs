@@ -24,6 +24,7 @@ impl Planner {
         if now_ms < self.hold_check_ms {
             return;
         }
+
         self.hold_check_ms = now_ms + HOLD_CHECK_MS;
         let holders: Vec<Arc<str>> = self.core.holders().to_vec();
         if !holders.is_empty() {
@@ -35,25 +36,30 @@ impl Planner {
                 self.move_hold(now_ms);
                 return;
             }
+
             // Reset the former holder's waiting time, so that other pods and gangs get the next hold.
             self.requeue_gangs(&holders, now_ms);
             for uid in holders {
                 self.waits_since.entry(uid).and_modify(|since| *since = now_ms);
             }
+
             self.core.release_hold();
             self.changed = true;
         }
+
         let waiters = self.long_waiters(now_ms);
         // The next search begins after these candidates, so that candidates that no hold can help do not block the
         // rest.
         let last = waiters.get(CANDIDATES - 1).and_then(|pods| pods.first());
         self.hold_search_cursor = last.and_then(|pod| self.core.pod(*pod)).map(queue_position);
+
         let mut node_checks = 0;
         for pods in waiters {
             // Preemption is already making room for these pods.
             if pods.iter().any(|pod| self.core.node_of(*pod).is_some()) {
                 continue;
             }
+
             if self.core.hold_for(&pods) {
                 self.hold_until_ms = now_ms + HOLD_MS;
                 (self.hold_progress, self.hold_progress_ms) = (self.core.hold_progress(), now_ms);
@@ -64,6 +70,7 @@ impl Planner {
             }
             node_checks += pods.len() * self.core.node_count();
         }
+
         self.hold_check_ms += (node_checks / NODE_CHECKS_PER_MS) as i64;
     }
 
@@ -75,11 +82,13 @@ impl Planner {
             self.hold_free_ms = None;
             return false;
         }
+
         let Some(since_ms) = self.hold_free_ms else {
             // The planner tries the holders again before it ends the hold.
             (self.hold_free_ms, self.changed) = (Some(now_ms), true);
             return false;
         };
+
         let awaits_trial = |uid: &Arc<str>| {
             let delayed = self.delayed.get(uid).is_some_and(|delayed| delayed.until_ms != i64::MAX);
             let info = self.core.pod_by_uid(uid);
@@ -113,6 +122,7 @@ impl Planner {
             let first = waiting.queue.first()?;
             has_waited_long(*self.waits_since.get(&first.2)?).then(|| (first, vec![first]))
         });
+
         let is_next =
             |position: &QueuePosition| self.hold_search_cursor.as_ref().is_none_or(|cursor| position > cursor);
         let mut all: Vec<_> = gangs.chain(singles).filter(|(position, _)| is_next(position)).collect();

@@ -226,6 +226,7 @@ impl Planner {
             }
             other => self.core.apply(other),
         }
+
         self.renumber_classes();
     }
 
@@ -234,6 +235,7 @@ impl Planner {
         if self.generation == self.core.generation() {
             return;
         }
+
         self.generation = self.core.generation();
         for (_, old) in std::mem::take(&mut self.waiting) {
             let first = old.queue.first().and_then(|(_, _, uid)| self.core.pod_id(uid));
@@ -249,6 +251,7 @@ impl Planner {
         if let Some(before) = known.and_then(|pod| self.core.pod(pod)) {
             info.arrival = before.arrival;
         }
+
         let mine = self.is_mine(&info) && info.node.is_none() && !info.terminal && !info.terminating;
         if !mine {
             // If a proposed pod was deleted before its binding, free its resources now: the API server will refuse the
@@ -257,27 +260,33 @@ impl Planner {
             if let Some(pod) = proposed.filter(|_| info.node.is_none()) {
                 self.core.forget(pod);
             }
+
             self.drop_pod(&uid);
             match (info.terminal, info.node.is_some()) {
                 (false, true) => self.add_to_gang(&info, true),
                 _ => self.remove_from_gang(&info),
             }
+
             let terminal = info.terminal;
             self.core.apply(Event::Pod(info));
             if terminal {
                 self.victim_gone(&uid);
             }
+
             self.apply_nomination(&uid);
             return;
         }
+
         let before = known.and_then(|pod| self.core.pod(pod));
         let same = before.is_some_and(|before| {
             (&before.needs, &before.gates, &before.group) == (&info.needs, &info.gates, &info.group)
         });
+
         if before.is_some_and(|before| before.needs_generation != info.needs_generation) {
             // The pod's condition says which generation the scheduler has judged, so an equal message is news too.
             self.reported.remove(&uid);
         }
+
         let before = before.filter(|_| !same).cloned();
         let placed = known.is_some_and(|pod| self.core.node_of(pod).is_some());
         if !same {
@@ -286,6 +295,7 @@ impl Planner {
         if let Some(before) = before {
             self.remove_from_gang(&before);
         }
+
         let gated = !info.gates.is_empty();
         if gated {
             // The component that set the gate explains why the pod waits. Once the gate is removed, the planner reports
@@ -295,12 +305,15 @@ impl Planner {
             // A gated pod also loses the node that preemption had reserved for it.
             self.release_claim(&uid);
         }
+
         let position = queue_position(&info);
         self.core.apply(Event::Pod(info));
+
         // The planner's own reports come back as events with unchanged needs. They are no reason to try the pod again.
         if same || gated {
             return;
         }
+
         // A pod with a claim still waits for its victims, and so does its gang.
         let claim = self.claims.get(&uid);
         let has_turn = claim.map_or(!placed, |claim| claim.victims.is_empty());
@@ -354,6 +367,7 @@ impl Planner {
         let (Some(info), Some(class)) = (self.core.pod(pod), self.core.class_of(pod)) else { return };
         let position = queue_position(info);
         self.ready.remove(&position);
+
         if let Some(waiting) = self.waiting.get_mut(&class) {
             waiting.queue.remove(&position);
             if waiting.queue.is_empty() {
@@ -370,8 +384,10 @@ impl Planner {
         self.search_other_nodes(now_ms);
         self.manage_hold(now_ms);
         self.wake(now_ms);
+
         let mut bindings = Vec::new();
         let mut steps = Vec::new();
+
         // Pods that fit nowhere count too, because each decision takes time, and the caller must read new events in
         // between.
         for _ in 0..max_decisions {
@@ -381,11 +397,13 @@ impl Planner {
                 steps.extend(self.place_gang(&gang, now_ms, &mut bindings));
                 continue;
             }
+
             self.release_claim(&uid);
             // The pod got a gate after it became ready. It becomes ready again when the gate is removed.
             if self.is_gated(pod) {
                 continue;
             }
+
             match self.find_place(pod) {
                 Some(node) => bindings.extend(self.propose(pod, node, now_ms)),
                 None => match self.try_preempt(pod, now_ms) {
@@ -395,12 +413,14 @@ impl Planner {
                 },
             }
         }
+
         self.waiting.retain(|_, waiting| !waiting.queue.is_empty());
         steps.extend(bindings.chunks(BATCH).map(|chunk| Step::Bind(chunk.to_vec())));
         let reports = self.reports(now_ms);
         if !reports.is_empty() {
             steps.push(Step::Report(reports));
         }
+
         steps
     }
 
@@ -433,13 +453,16 @@ impl Planner {
             revision: info.revision,
             node: self.core.node_name(node).to_owned(),
         };
+
         if info.group.is_some() {
             let info = info.clone();
             self.add_to_gang(&info, true);
         }
+
         self.track_proposal(Arc::clone(&binding.uid), now_ms + CONFIRM_MS);
         self.waits_since.remove(&binding.uid);
         self.unsent_messages.remove(&binding.uid);
+
         // This pod has a node, so the next pod of its class may fit too.
         if let Some(class) = self.core.class_of(pod) {
             self.wake_one(class, now_ms);
@@ -459,10 +482,12 @@ impl Planner {
         let waiting =
             self.waiting.entry(class).or_insert_with(|| Waiting { explain_at_ms: now_ms, ..Waiting::default() });
         waiting.has_unreported_pods |= self.reported.get(&position.2) != Some(&waiting.message);
+
         // A pod that joins the class does not delay the class's next preemption.
         if waiting.preempt_at_ms <= now_ms {
             waiting.preempt_at_ms = now_ms + PREEMPT_MS;
         }
+
         self.waits_since.entry(Arc::clone(&position.2)).or_insert(now_ms);
         waiting.queue.insert(position);
     }
@@ -493,6 +518,7 @@ impl Planner {
         if let Some(position) = waiting.queue.pop_first() {
             self.ready.insert(position);
         }
+
         if waiting.queue.is_empty() {
             // The empty entry stays until the end of `plan`. So if the pod must wait again, the class keeps its
             // message.
@@ -505,6 +531,7 @@ impl Planner {
         if !self.in_flight.contains_key(uid) {
             return;
         }
+
         match outcome {
             // The proposal stays in flight until its event comes. Without the event the planner tries it again.
             Outcome::Bound => {
@@ -548,10 +575,12 @@ impl Planner {
         if self.core.node_of(pod).is_some() {
             return;
         }
+
         let member = self.core.pod(pod).filter(|info| info.group.is_some() && info.gates.is_empty());
         if let Some(info) = member.cloned() {
             self.add_to_gang(&info, false);
         }
+
         let failures = self.delayed.get(uid).map_or(0, |delayed| delayed.failures);
         let delay = RETRY_DELAY_MS.0.checked_shl(failures.min(20)).unwrap_or(RETRY_DELAY_MS.1).min(RETRY_DELAY_MS.1);
         self.delayed.insert(uid.into(), Delayed { until_ms: now_ms + delay, failures: failures + 1 });
@@ -566,6 +595,7 @@ impl Planner {
             }
             self.next_expiry_ms = self.in_flight.values().copied().min().unwrap_or(i64::MAX);
         }
+
         // An expired entry stays in `delayed`, because it keeps the number of failures until the pod is bound.
         for (uid, delayed) in &mut self.delayed {
             if delayed.until_ms <= now_ms {
@@ -619,9 +649,11 @@ impl Planner {
             self.stale_nominations.remove(uid);
             return String::new();
         };
+
         if self.claims.contains_key(uid) {
             return String::new();
         }
+
         match self.stale_nominations.insert(Arc::clone(uid), Some(Arc::clone(&nominated))) {
             Some(None) => nominated.to_string(),
             Some(Some(before)) if before == nominated => nominated.to_string(),
@@ -652,6 +684,7 @@ impl Planner {
         for uid in unsent {
             messages.extend(self.unsent_messages.remove_entry(&uid));
         }
+
         let explained = self.to_explain(now_ms);
         let explain_at_ms = now_ms + self.explain_pause_ms();
         for (class, waiting) in &mut self.waiting {
@@ -659,18 +692,21 @@ impl Planner {
             if messages.len() >= MAX_REPORTS || !(due || (waiting.has_unreported_pods && !waiting.message.is_empty())) {
                 continue;
             }
+
             let first = waiting.queue.first().and_then(|(_, _, uid)| self.core.pod_id(uid));
             let Some(first) = first else { continue };
             if due {
                 waiting.message = self.core.explain(first).condition_message().into();
                 waiting.explain_at_ms = explain_at_ms;
             }
+
             waiting.has_unreported_pods = false;
             let nominated = |uid: &str| self.core.pod_by_uid(uid).is_some_and(|info| info.nominated.is_some());
             let unreported = waiting
                 .queue
                 .iter()
                 .filter(|(_, _, uid)| self.reported.get(uid) != Some(&waiting.message) || (due && nominated(uid)));
+
             for (_, _, uid) in unreported {
                 if messages.len() >= MAX_REPORTS {
                     waiting.has_unreported_pods = true;
@@ -679,6 +715,7 @@ impl Planner {
                 messages.push((Arc::clone(uid), Arc::clone(&waiting.message)));
             }
         }
+
         // The API server writes reports in parallel, so a batch must not have two reports for one pod. Keep the later
         // one.
         let last: HashMap<Arc<str>, usize> =

@@ -84,6 +84,7 @@ impl Planner {
         if let Some(placed) = self.placed(pod, info) {
             return Progress::Done(Some(placed));
         }
+
         let stage = match stage {
             Stage::Reasons { mut nodes, mut reasons } => {
                 let slice = nodes.by_ref().take(SLICE_NODES);
@@ -101,6 +102,7 @@ impl Planner {
                     remedies.push(remedy);
                     trials.extend(trial);
                 }
+
                 if remedies.len() < why.nodes.len() {
                     Stage::Remedies { why, remedies, trials }
                 } else {
@@ -119,6 +121,7 @@ impl Planner {
                         self.core.find_victims(pod, &trial, remedy);
                     }
                 }
+
                 if trials.len() == 0 {
                     let note = self.gang_message(info);
                     return Progress::Done(Some(PodState::Waits(Diagnosis { why, remedies, tried, note })));

@@ -28,6 +28,7 @@ impl<'a> Table<'a> {
         let columns: Vec<&str> = lines.next().map(|(_, line)| cells(line)).unwrap_or_default();
         let mut rows = Vec::new();
         let mut problems = Vec::new();
+
         for (line, text) in lines {
             let row = cells(text);
             if row.len() == columns.len() {
@@ -37,6 +38,7 @@ impl<'a> Table<'a> {
                 problems.push(Problem { line, field: "row".into(), value, want: "as many cells as the header has" });
             }
         }
+
         Table { columns, rows, problems }
     }
 
@@ -108,6 +110,7 @@ pub fn nodes(text: &str) -> Result<Nodes, ReadError> {
     };
     let factors = [unit, 1.0, 1000.0];
     let mut nodes = Vec::new();
+
     for (line, row) in &table.rows {
         let amount = |at: usize, problems: &mut Vec<Problem>| match columns[at] {
             Some(column) => (column.number(*line, row, None, problems) * factors[at]) as i64,
@@ -115,6 +118,7 @@ pub fn nodes(text: &str) -> Result<Nodes, ReadError> {
         };
         nodes.push(Amounts([amount(0, problems), amount(1, problems), amount(2, problems)]));
     }
+
     unless(std::mem::take(problems), Nodes { nodes, has_memory: columns[1].is_some() })
 }
 
@@ -130,6 +134,7 @@ pub fn pods(text: &str) -> Result<Vec<Job>, ReadError> {
     let shared = table.find(["cpu_milli", "memory_mib", "num_gpu", "gpu_milli"]);
     let whole = table.find(["cpu_request", "memory_request", "gpu_request"]);
     let mut all = Vec::new();
+
     for (line, row) in &table.rows {
         let amounts = match (shared, whole) {
             (Some([cpu, memory, count, each]), _) => {
@@ -147,6 +152,7 @@ pub fn pods(text: &str) -> Result<Vec<Job>, ReadError> {
                 ));
             }
         };
+
         let [from, to] = times.map_or([0.0, f64::INFINITY], |[from, to]| {
             [from.number(*line, row, Some(0.0), problems), to.number(*line, row, Some(f64::INFINITY), problems)]
         });
@@ -161,6 +167,7 @@ pub fn pods(text: &str) -> Result<Vec<Job>, ReadError> {
         }
         all.push((from, to, Amounts(amounts.map(|amount| amount.ceil() as i64))));
     }
+
     let ends = all.iter().map(|(from, to, _)| if to.is_finite() { *to } else { *from });
     let last_s = ends.fold(1.0, f64::max);
     all.sort_by(|(one, ..), (other, ..)| one.total_cmp(other));
@@ -209,6 +216,7 @@ mod tests {
                 .map(|job| (job.submit_us / SECOND_US, job.duration_us / SECOND_US, job.unit().0, job.service));
             told.collect()
         };
+
         let want = vec![(10, 80, [100, 5, 0], true), (30, 60, [6000, 12288, 920], false)];
         assert_eq!(told(pods(shared).unwrap()), want);
         let whole = "instance,cpu_request,gpu_request,memory_request,creation_time,deletion_time\ni-0,12,1,1.5,,\n";
@@ -228,6 +236,7 @@ mod tests {
              line 5: cpu_milli: \"-1\": want a number from 0\n\
              line 5: gpu_milli: \"\": want a number from 0"
         );
+
         for (text, value) in [("a,b\n1,2\n", "\"a,b\""), ("", "\"\"")] {
             let problem = nodes(text).unwrap_err().to_string();
             assert!(problem.starts_with(&format!("line 1: header: {value}: want cpu_milli")), "{problem}");

@@ -90,6 +90,7 @@ pub fn swf(text: &str) -> Result<Swf, ReadError> {
             }
         }
     }
+
     unless(problems, Swf { processors: processors.or(nodes), records })
 }
 
@@ -99,6 +100,7 @@ fn record(line: usize, text: &str) -> Result<Record, Vec<Problem>> {
         let value = format!("{} fields", words.len());
         return Err(vec![Problem { line, field: "record".into(), value, want: "18 fields, -1 for what is not known" }]);
     }
+
     let mut problems = Vec::new();
     let fields = std::array::from_fn(|at| {
         let number = words[at].parse::<f64>().ok().filter(|number| number.is_finite() && number.abs() < 1e12);
@@ -167,6 +169,7 @@ mod tests {
              line 3: field 13 (group): \"x\": want a number, or -1 if it is not known\n\
              line 3: field 18 (think time): \"NaN\": want a number, or -1 if it is not known"
         );
+
         let many = swf(&"a\n".repeat(30)).unwrap_err().to_string();
         assert!(
             many.ends_with("line 10: record: \"1 fields\": want 18 fields, -1 for what is not known\nand 20 more"),

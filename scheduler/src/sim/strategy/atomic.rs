@@ -60,9 +60,11 @@ impl Atomic {
                 }
                 continue;
             }
+
             if self.order == Order::Strict {
                 return;
             }
+
             failed.entry(unit).and_modify(|least| *least = (*least).min(open)).or_insert(open);
             index += 1;
         }
@@ -76,6 +78,7 @@ impl Atomic {
         if !spec.unit().times(missing as i64).fits(&world.free_total()) {
             return false;
         }
+
         let open: Vec<u32> = world.open_units(job).map(|(unit, ..)| unit).collect();
         let mut template: Option<PodInfo> = None;
         let mut placed: Vec<(u32, PodId, u32)> = Vec::new();
@@ -94,12 +97,14 @@ impl Atomic {
                 }
             }
         }
+
         if placed.len() < missing {
             for (unit, ..) in placed {
                 self.core.remove_pod(&format!("{job}-{unit}"));
             }
             return false;
         }
+
         let cost_us = self.time.of(spec.service, placed.len());
         world.decisions.spend(0, cost_us);
         world.decisions.transactions += 1;
@@ -108,12 +113,14 @@ impl Atomic {
             let claimed = world.claim_unit(job, unit, node);
             debug_assert_eq!(claimed, Ok(()));
         }
+
         if cost_us == 0 {
             world.settle(job);
         } else {
             self.binding = Some(job);
             world.set_timer(world.now_us() + cost_us, 0);
         }
+
         true
     }
 }
@@ -136,6 +143,7 @@ impl Strategy for Atomic {
                 }
             }
         }
+
         self.place_waiting(world);
     }
 }

@@ -133,12 +133,14 @@ impl Hoarding {
             if !oldest_first {
                 world.rng.shuffle(&mut order);
             }
+
             let mut any = false;
             for job in order {
                 let mut offerable_nodes = self.offerable_nodes(world);
                 if offerable_nodes.is_empty() {
                     return;
                 }
+
                 world.rng.shuffle(&mut offerable_nodes);
                 for node in offerable_nodes {
                     if self.offer_node(job, node, world) {
@@ -150,6 +152,7 @@ impl Hoarding {
                     }
                 }
             }
+
             if !any {
                 return;
             }
@@ -172,6 +175,7 @@ impl Hoarding {
             if place.is_some_and(|place| place != node) {
                 continue;
             }
+
             let mut count = 0;
             for part in &parts[claimed_parts..] {
                 if !part.fits(&free) {
@@ -180,19 +184,23 @@ impl Hoarding {
                 free -= *part;
                 count += 1;
             }
+
             if count == 0 {
                 break;
             }
             wanted.push((unit, count));
         }
+
         for (unit, count) in &wanted {
             // The claim cannot fail: the loop above has counted only parts that fit.
             let claimed = world.claim(job, *unit, node, *count);
             debug_assert_eq!(claimed, Ok(()));
         }
+
         if wanted.is_empty() {
             return false;
         }
+
         let now_us = world.now_us();
         let first = !framework.holds_room;
         if let Some(framework) = self.waiting.get_mut(&job) {
@@ -202,6 +210,7 @@ impl Hoarding {
         if let (Patience::Timeout(after_us), true) = (self.patience, first) {
             self.set_alarm(Alarm::Timeout(job, framework.failures), now_us + after_us, world);
         }
+
         let cost_us = self.time.of(world.job(job).service, wanted.len());
         world.decisions.spend(0, cost_us);
         world.decisions.transactions += 1;
@@ -214,6 +223,7 @@ impl Hoarding {
             self.offered.insert(node);
             self.set_alarm(Alarm::Answer(job, node), now_us + cost_us, world);
         }
+
         true
     }
 }
@@ -239,6 +249,7 @@ impl Strategy for Hoarding {
                 }
             }
         }
+
         if !self.offer_is_due {
             self.offer_is_due = true;
             self.set_alarm(Alarm::Offer, world.now_us(), world);

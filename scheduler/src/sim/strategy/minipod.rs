@@ -70,6 +70,7 @@ impl Minipod {
             for (node, amounts) in workload.nodes.iter().enumerate() {
                 planner.observe(Event::Node(node_info(node as u32, *amounts)));
             }
+
             let inbox = Vec::new();
             let proposals = Vec::new();
             Scheduler { planner, inbox, proposals, due_us: None, waiting: 0, last_job: None, is_turn_scheduled: false }
@@ -106,6 +107,7 @@ impl Minipod {
         for event in scheduler.inbox.drain(..) {
             scheduler.planner.observe(event);
         }
+
         let now_ms = (world.now_us() / 1000) as i64;
         let mut cost_us = 0;
         loop {
@@ -115,22 +117,27 @@ impl Minipod {
                     Step::BindAll(bindings) => (bindings, true),
                     Step::Evict(_) | Step::Report(_) => continue,
                 };
+
                 let first = bindings.first().and_then(|binding| unit_of(&binding.uid));
                 let service = first.is_some_and(|(job, _)| world.job(job).service);
+
                 // The planner returns the pods of a job one after the other. The per-job decision time is charged only
                 // for the first of them.
                 let job = first.map(|(job, _)| job);
                 let is_same_job = scheduler.last_job == job;
                 scheduler.last_job = job;
+
                 let full_cost_us = self.time.of(service, bindings.len());
                 cost_us += if is_same_job { full_cost_us - self.time.of(service, 0) } else { full_cost_us };
                 scheduler.proposals.push(Proposal { bindings, together, cost_us });
             }
+
             // Pods that fit nowhere take no virtual time, so the scheduler goes on to the next pod.
             if !scheduler.proposals.is_empty() || scheduler.planner.due_ms(now_ms).is_none_or(|due| due > now_ms) {
                 break;
             }
         }
+
         world.decisions.spend(index, cost_us);
         if !scheduler.proposals.is_empty() {
             self.set_wakeup(index, world.now_us() + cost_us, world);
@@ -159,12 +166,14 @@ impl Minipod {
             let jobs = proposal.bindings.iter().filter_map(|binding| unit_of(&binding.uid));
             let mut jobs: Vec<JobId> = jobs.map(|(job, _)| job).collect();
             jobs.dedup();
+
             let service = jobs.first().is_some_and(|job| world.job(*job).service);
             let decisions = &mut world.decisions;
             decisions.transactions += 1;
             decisions.conflicts[usize::from(service)] += u64::from(refused > 0);
             decisions.refused_units += refused;
             decisions.lost_us += if refused == outcomes.len() as u64 { proposal.cost_us } else { 0 };
+
             let now_ms = (world.now_us() / 1000) as i64;
             for (binding, bound) in proposal.bindings.iter().zip(outcomes) {
                 let outcome = if bound { Outcome::Bound } else { Outcome::Refused };
@@ -173,6 +182,7 @@ impl Minipod {
                     self.confirm(index, binding);
                 }
             }
+
             for job in jobs {
                 world.settle(job);
             }
@@ -202,12 +212,14 @@ fn transact(proposal: &Proposal, world: &mut World) -> Vec<bool> {
         world.claim_unit(job, unit, node).ok().map(|()| job)
     });
     let claims: Vec<Option<JobId>> = claims.collect();
+
     if proposal.together && claims.iter().any(Option::is_none) {
         for job in claims.iter().flatten() {
             world.give_back(*job);
         }
         return vec![false; claims.len()];
     }
+
     claims.iter().map(Option::is_some).collect()
 }
 
@@ -238,6 +250,7 @@ impl Strategy for Minipod {
                 }
             }
         }
+
         for (index, scheduler) in self.schedulers.iter_mut().enumerate() {
             if !scheduler.is_turn_scheduled && scheduler.proposals.is_empty() {
                 scheduler.is_turn_scheduled = true;

@@ -43,6 +43,7 @@ pub fn pod_info(id: JobId, job: &Job, unit: u32, scheduler: &str, template: Opti
     if let Some(template) = template {
         return PodInfo { uid: Arc::clone(&name), name, ..template.clone() };
     }
+
     let mut object = Pod::default();
     let meta = object.meta_mut();
     (meta.name, meta.namespace, meta.uid) = (name.to_string(), "sim".into(), name.to_string());
@@ -53,6 +54,7 @@ pub fn pod_info(id: JobId, job: &Job, unit: u32, scheduler: &str, template: Opti
         Container { name: format!("part-{index}"), resources, ..Default::default() }
     };
     object.spec_mut().containers = job.parts.iter().enumerate().map(container).collect();
+
     let mut info = PodInfo::new(&object).expect("a pod made of integers has needs");
     (info.created_ms, info.started_ms) = ((job.submit_us / 1000) as i64, (job.submit_us / 1000) as i64);
     info.group = (job.min_count > 1).then(|| Group { name: format!("job-{id}"), min_count: job.min_count });

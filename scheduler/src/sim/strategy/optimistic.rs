@@ -98,15 +98,18 @@ impl Optimistic {
                 Commit::AllOrNothing => open.len(),
                 Commit::Incremental => 1,
             };
+
             // This check takes no decision time.
             if !unit.times(needed as i64).fits(&world.free_total()) {
                 self.schedulers[index].parked.push(job);
                 continue;
             }
+
             let mut proposals = place_somewhere(unit, &open, world);
             if proposals.len() < needed {
                 proposals.clear();
             }
+
             let cost_us = self.time.of(world.job(job).service, open.len());
             world.decisions.spend(index, cost_us);
             self.schedulers[index].attempt = Some(Attempt { job, proposals, cost_us, ended_units: self.ended_units });
@@ -119,6 +122,7 @@ impl Optimistic {
         let Some(attempt) = self.schedulers[index].attempt.take() else { return };
         let job = attempt.job;
         let is_stale = |node: u32, version: u64| self.conflict == Conflict::Sequence && world.version(node) != version;
+
         // All versions are compared first, because the claims below change them.
         let mut fresh = attempt.proposals.clone();
         fresh.retain(|&(_, node, version)| !is_stale(node, version));
@@ -126,6 +130,7 @@ impl Optimistic {
         if conflicts > 0 && self.commit == Commit::AllOrNothing {
             fresh.clear();
         }
+
         let mut accepted = 0;
         for (unit, node, _) in fresh {
             match world.claim_unit(job, unit, node) {
@@ -133,11 +138,13 @@ impl Optimistic {
                 Err(_) => conflicts += 1,
             }
         }
+
         if conflicts > 0 && self.commit == Commit::AllOrNothing {
             // The units held these resources for zero time, so nothing counts as wasted.
             world.give_back(job);
             accepted = 0;
         }
+
         let service = usize::from(world.job(job).service);
         let decisions = &mut world.decisions;
         decisions.transactions += u64::from(!attempt.proposals.is_empty());
@@ -147,6 +154,7 @@ impl Optimistic {
         if world.settle(job) || world.open_units(job).next().is_none() {
             return;
         }
+
         let scheduler = &mut self.schedulers[index];
         if conflicts > 0 || attempt.ended_units != self.ended_units {
             scheduler.queue.push_front(job);
@@ -171,6 +179,7 @@ fn place_somewhere(amounts: Amounts, units: &[u32], world: &mut World) -> Vec<(u
         let version = world.version(node as u32);
         proposals.extend(left[..times].iter().map(|unit| (*unit, node as u32, version)));
     }
+
     proposals
 }
 
@@ -180,6 +189,7 @@ impl Strategy for Optimistic {
             Conflict::Fit => "fit",
             Conflict::Sequence => "seq",
         };
+
         let commit = match self.commit {
             Commit::AllOrNothing => "all",
             Commit::Incremental => "inc",

@@ -107,6 +107,7 @@ impl Class {
         if kind <= self.serial {
             return 1;
         }
+
         let (from, to) = if rng.unit() <= self.u_prob { (self.u_low, self.u_med) } else { (self.u_med, self.u_hi) };
         let mut log2 = rng.between(from, to);
         if kind <= self.serial + self.power_of_two {
@@ -168,6 +169,7 @@ impl Arrivals {
             self.slot = (self.slot + 1) % SLOTS;
             self.slot_begin_s += SLOT_S;
         }
+
         self.slot_begin_s + SLOT_S * self.used_weight / self.weights[self.slot]
     }
 }
@@ -181,6 +183,7 @@ pub fn rigid(nodes: u32, jobs: usize, seed: u64) -> Workload {
     let mut next: [f64; 2] = std::array::from_fn(|index| classes[index].next(&mut rng));
     let node = Amounts([1000, 1024, 0]);
     let mut all = Vec::with_capacity(jobs);
+
     while all.len() < jobs {
         let index = usize::from(next[1] < next[0]);
         let submit_s = next[index];
@@ -196,6 +199,7 @@ pub fn rigid(nodes: u32, jobs: usize, seed: u64) -> Workload {
             min_count: size,
         });
     }
+
     Workload { name: format!("{jobs} rigid jobs, {nodes} nodes"), nodes: vec![node; nodes as usize], jobs: all }
 }
 
@@ -207,14 +211,17 @@ mod tests {
     fn the_model_has_its_published_features() {
         let workload = rigid(256, 20_000, 3);
         let count = |test: fn(&Job) -> bool| workload.jobs.iter().filter(|job| test(job)).count() as f64 / 20_000.0;
+
         // The mix must lie between the published shares of the two classes: 0.15 to 0.29 for jobs with one unit, and
         // 0.78 to 0.97 for sizes that are powers of two (including 1).
         let serial = count(|job| job.count == 1);
         assert!((0.15..0.30).contains(&serial), "{serial}");
+
         let powers = count(|job| job.count.is_power_of_two());
         assert!((0.75..0.98).contains(&powers), "{powers}");
         assert!(workload.jobs.iter().all(|job| (1..=256).contains(&job.count)));
         assert!(workload.jobs.is_sorted_by_key(|job| job.submit_us));
+
         // Large jobs run longer.
         let mean = |low: u32, high: u32| {
             let some: Vec<f64> = workload
@@ -226,6 +233,7 @@ mod tests {
             some.iter().sum::<f64>() / some.len() as f64
         };
         assert!(mean(65, 256) > 1.2 * mean(1, 4), "{} {}", mean(65, 256), mean(1, 4));
+
         // More jobs arrive in the afternoon than in the early morning.
         let hour = |from: u64, to: u64| {
             workload.jobs.iter().filter(|job| (from..to).contains(&(job.submit_us / SECOND_US % 86_400 / 3600))).count()

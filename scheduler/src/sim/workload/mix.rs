@@ -35,6 +35,7 @@ pub fn mix(nodes: u32, jobs: usize, seed: u64) -> Workload {
             true => (SERVICE_RUN, LONGEST.1, SERVICE_UNITS),
             false => (BATCH_RUN, LONGEST.0, BATCH_UNITS),
         };
+
         let cpu = rng.lognormal(if service { 1500.0 } else { 700.0 }, 0.7).clamp(100.0, 8_000.0);
         // A unit has 1 to 8 GiB for each CPU.
         let memory = (cpu / 1000.0 * 1024.0 * 2.0f64.powf(rng.between(0.0, 3.0))).clamp(64.0, f64::from(32 << 10));
@@ -47,6 +48,7 @@ pub fn mix(nodes: u32, jobs: usize, seed: u64) -> Workload {
             min_count: 1,
         });
     }
+
     Workload {
         name: format!("{jobs} jobs, services and batch, {nodes} nodes"),
         nodes: vec![NODE; nodes as usize],
@@ -65,10 +67,12 @@ mod tests {
             let jobs = workload.jobs.iter().filter(|job| job.service == service);
             jobs.map(|job| job.unit().0[0] as f64 * f64::from(job.count) * job.duration_us as f64).sum()
         };
+
         let services = workload.jobs.iter().filter(|job| job.service).count();
         assert!((1_000..1_500).contains(&services), "{services}");
         let share = work(true) / (work(true) + work(false));
         assert!((0.55..0.95).contains(&share), "{share}");
+
         // The number of units is heavy-tailed: the largest hundredth of the batch jobs has more than a tenth of all
         // units.
         let mut counts: Vec<u32> = workload.jobs.iter().filter(|job| !job.service).map(|job| job.count).collect();

@@ -39,11 +39,13 @@ impl Fanout {
         let received = Rc::new(Cell::new(0));
         let mut tasks = Vec::new();
         let mut create = Vec::new();
+
         // A `WatchCreateRequest` for all keys with the prefix `fan/`. The numbers are fields of etcd's rpc.proto.
         put_nested(&mut create, 1, |create| {
             put_bytes(create, 1, b"fan/");
             put_bytes(create, 2, b"fan0");
         });
+
         let mut connection = Connection::open(address).await?;
         for number in 0..watchers {
             if number > 0 && number % STREAMS_PER_CONNECTION == 0 {
@@ -56,6 +58,7 @@ impl Fanout {
             }
             tasks.push(tokio::task::spawn_local(count(stream, Rc::clone(&received))));
         }
+
         Ok(Self { address, watchers, received, tasks })
     }
 
@@ -68,6 +71,7 @@ impl Fanout {
         let sent = Rc::new(Cell::new(0));
         let max_puts = MAX_EVENTS / self.watchers.max(1) as u64;
         let mut writers = Vec::new();
+
         for number in 0..WRITERS {
             let mut put = Connection::open(self.address).await?.method("/etcdserverpb.KV/Put")?;
             let sent = Rc::clone(&sent);
@@ -80,9 +84,11 @@ impl Fanout {
                 Ok::<_, Error>(())
             }));
         }
+
         for writer in writers {
             writer.await??;
         }
+
         let expected = sent.get() * self.watchers as u64;
         let delivery_deadline = Instant::now() + DELIVERY_TIMEOUT;
         while self.received.get() < expected {
@@ -91,6 +97,7 @@ impl Fanout {
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         #[expect(clippy::cast_precision_loss, reason = "a count of events")]
         let events = expected as f64;
         Ok(events / begun.elapsed().as_secs_f64())

@@ -110,10 +110,12 @@ impl Stream {
                     return Ok(Some(self.buffer.split_to(len).freeze()));
                 }
             }
+
             let Some(data) = self.receive.data().await else {
                 let trailers = self.receive.trailers().await?;
                 return trailers.map_or(Ok(()), |trailers| check_status(&trailers)).map(|()| None);
             };
+
             let data = data?;
             self.receive.flow_control().release_capacity(data.len())?;
             self.buffer.extend_from_slice(&data);
@@ -143,6 +145,7 @@ impl Fields<'_> {
                 return Some(value);
             }
         }
+
         None
     }
 

@@ -102,6 +102,7 @@ impl Load {
             }
             methods.push(connection.method(workload.path())?);
         }
+
         let mut revisions = Vec::new();
         let mut get = connection.method(Workload::Get.path())?;
         for number in 0..if workload == Workload::Cas { clients } else { 0 } {
@@ -109,6 +110,7 @@ impl Load {
             put_bytes(&mut message, 1, own_key(number).as_bytes());
             revisions.push(Cell::new(mod_revision(&get.call(&message).await?)));
         }
+
         let value_bytes = args.value_bytes;
         Ok(Self { workload, methods, value_bytes, revisions: Rc::new(revisions), next: Rc::default() })
     }
@@ -120,6 +122,7 @@ impl Load {
         let begun = Instant::now();
         let deadline = begun + duration;
         let mut tasks = Vec::new();
+
         for (number, method) in self.methods.iter().enumerate() {
             let client = Client {
                 workload: self.workload,
@@ -132,10 +135,12 @@ impl Load {
             };
             tasks.push(tokio::task::spawn_local(client.run(deadline)));
         }
+
         let mut latencies = Vec::new();
         for task in tasks {
             latencies.extend(task.await??);
         }
+
         let took = begun.elapsed();
         let mut measured = summarize(latencies, took);
         let server = (cluster.cpu()? - server_before).as_secs_f64();
@@ -164,6 +169,7 @@ fn summarize(mut latencies: Vec<Duration>, took: Duration) -> Measured {
         let index = (latencies.len() * per_mille / 1_000).min(latencies.len().saturating_sub(1));
         latencies.get(index).map_or(0.0, |latency| latency.as_secs_f64() * 1e3)
     };
+
     #[expect(clippy::cast_precision_loss, reason = "a count of operations")]
     let count = latencies.len() as f64;
     Measured {
@@ -222,6 +228,7 @@ impl Client {
                 put_int(&mut message, 3, i64::try_from(RANGE_KEYS).unwrap_or(i64::MAX));
             }
         }
+
         message
     }
 
@@ -264,6 +271,7 @@ pub async fn fill(address: SocketAddr, count: u64, value_bytes: usize) -> Result
             }));
         }
     }
+
     for task in tasks {
         task.await??;
     }

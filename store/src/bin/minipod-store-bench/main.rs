@@ -145,6 +145,7 @@ async fn measure_calls(
             for (_, cluster) in clusters {
                 loads.push(Load::new(cluster.leader, workload, *clients, args).await?);
             }
+
             for _ in 0..args.slices {
                 let mut rates = Vec::new();
                 for ((kind, cluster), load) in clusters.iter().zip(&loads) {
@@ -159,6 +160,7 @@ async fn measure_calls(
             figures.print();
         }
     }
+
     Ok(())
 }
 
@@ -174,6 +176,7 @@ async fn measure_watches(
         for (_, cluster) in clusters {
             fanouts.push(fanout::Fanout::new(cluster.leader, *watchers).await?);
         }
+
         for _ in 0..args.slices {
             let mut rates = Vec::new();
             for ((kind, _), fanout) in clusters.iter().zip(&fanouts) {
@@ -187,6 +190,7 @@ async fn measure_watches(
         }
         figures.print();
     }
+
     Ok(())
 }
 
@@ -202,11 +206,13 @@ async fn run(args: &Args) -> Result<(), Error> {
             load::fill(cluster.leader, load::KEYS, args.value_bytes).await?;
             clusters.push((*kind, cluster));
         }
+
         measure_calls(args, &clusters, prefix, &mut figures).await?;
         if args.wants("watch") {
             measure_watches(args, &clusters, prefix, &mut figures).await?;
         }
     }
+
     if args.wants("state") {
         state::measure(args, kinds, &mut figures).await?;
         figures.print();
@@ -215,6 +221,7 @@ async fn run(args: &Args) -> Result<(), Error> {
         state::measure_start(args, kinds, &mut figures).await?;
         figures.print();
     }
+
     println!("generator_core_percent {:.0}", figures.generator_core_percent);
     Ok(())
 }

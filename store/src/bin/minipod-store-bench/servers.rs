@@ -81,6 +81,7 @@ impl Cluster {
         for (index, peer) in peers.iter().enumerate() {
             running.push(start(args, kind, index, *peer, &members.join(","))?);
         }
+
         let mut cluster = Self { leader: running.first().map(|first| first.client).ok_or("no replicas")?, running };
         cluster.wait_for_leader(Duration::from_millis(50)).await?;
         Ok(cluster)
@@ -104,10 +105,12 @@ impl Cluster {
             server.child.kill()?;
             server.child.wait()?;
         }
+
         let begun = Instant::now();
         for server in &mut self.running {
             server.child = server.command.spawn()?;
         }
+
         self.wait_for_leader(Duration::from_millis(10)).await?;
         // A server answers a linearizable read only after it has applied all earlier writes. The request reads the key
         // "-", which need not exist.
@@ -136,6 +139,7 @@ impl Cluster {
                 }
             }
         }
+
         false
     }
 
@@ -178,6 +182,7 @@ fn start(args: &Args, kind: Kind, index: usize, peer: SocketAddr, members: &str)
         }
     };
     command.args(["--name", &name, "--initial-cluster", members]).arg("--data-dir").arg(&dir);
+
     // etcd logs a lot about its elections, even at the log level `error`, so its output is dropped.
     let stderr = if kind == Kind::Etcd { Stdio::null() } else { Stdio::inherit() };
     let child = command.stdout(Stdio::null()).stderr(stderr).spawn();

@@ -20,6 +20,7 @@ pub async fn measure(args: &Args, kinds: &[Kind], figures: &mut Figures) -> Resu
         note_memory(args, *kind, "memory", &cluster, empty_mib, figures);
         clusters.push((*kind, cluster, empty_mib));
     }
+
     measure_puts_during_snapshot(args, &clusters, figures).await?;
     for (kind, cluster, empty_mib) in &clusters {
         fill(cluster.leader, args.memory_keys, args.value_bytes).await?;
@@ -27,6 +28,7 @@ pub async fn measure(args: &Args, kinds: &[Kind], figures: &mut Figures) -> Resu
         wait_for_stable_memory(cluster).await;
         note_memory(args, *kind, "memory_compacted", cluster, *empty_mib, figures);
     }
+
     Ok(())
 }
 
@@ -43,6 +45,7 @@ pub async fn measure_start(args: &Args, kinds: &[Kind], figures: &mut Figures) -
         let (all, _) = cluster.memory_mib();
         figures.note(*kind, "start_memory_mib", all);
     }
+
     Ok(())
 }
 
@@ -83,6 +86,7 @@ async fn measure_puts_during_snapshot(
     for (_, cluster, _) in clusters {
         loads.push(Load::new(cluster.leader, Workload::Put, 64, args).await?);
     }
+
     for _ in 0..args.slices {
         for ((kind, cluster, _), load) in clusters.iter().zip(&loads) {
             let quiet = load.slice(cluster, args.slice()).await?;
@@ -92,12 +96,14 @@ async fn measure_puts_during_snapshot(
             if !was_read {
                 return Err(format!("{kind:?} gave no snapshot").into());
             }
+
             figures.note(*kind, "snapshot_without_p99_ms", quiet.p99_ms);
             figures.note(*kind, "snapshot_put_64_p99_ms", busy.p99_ms);
             figures.note(*kind, "snapshot_put_64_ops_s", busy.ops_s);
             figures.note(*kind, "snapshot_p99_factor", busy.p99_ms / quiet.p99_ms.max(1e-6));
         }
     }
+
     Ok(())
 }
 

@@ -120,6 +120,7 @@ impl Round {
             );
             heard[index] = now;
         }
+
         for (index, request) in requests.iter().enumerate() {
             let has_news = news_in(&requests[..=index]).len() > news_in(&requests[..index]).len();
             assert!(has_news, "a message has no news: {}", request.body);

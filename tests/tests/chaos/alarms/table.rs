@@ -49,6 +49,7 @@ fn each_fault_has_a_round_or_a_reason() {
         };
         assert!(is_right, "this row of faults.txt has a wrong form, or no test plays it: {row:?}");
     }
+
     let words = include_str!("../faults/mod.rs").split([' ', '_']);
     let is_fault = |word: &&str| word.strip_prefix('f').is_some_and(|number| number.parse::<u8>().is_ok());
     let listed = BTreeSet::from_iter(rows().map(|row| row[0]).filter(is_fault));

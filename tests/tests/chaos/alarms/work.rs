@@ -76,6 +76,7 @@ async fn protect_data(run: &Run) -> PersistentVolumeClaim {
     run.apply(&[STANDBY_CLAIM.to_owned()]).await;
     WITH_DATA.start(run).await;
     run.minictl(&["backup", "destination", "default", &format!("--directory=node-a:{}", backups.display())]).await;
+
     let claim = wait::until("a standby copy", || async {
         let claim = run.client().get::<PersistentVolumeClaim>("default", "files").await;
         let claim = claim.map_err(|error| error.to_string())?;

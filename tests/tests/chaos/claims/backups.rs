@@ -47,16 +47,19 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
             stops.add(run, plan.step, &plan.name);
             plan.begin(run, &writers).await;
         }
+
         stops.until_reached(run).await;
         // A prune that did not wait would delete the snapshots that have no manifest yet.
         let saved = BackupName { destination: "saved".into(), namespace: "default".into(), name: String::new() };
         let pruned = tokio::time::timeout(Duration::from_secs(2), run.client().prune_backups(&saved)).await;
         assert!(!matches!(pruned, Ok(Ok(_))), "L: a prune has run beside a backup: {pruned:?}");
+
         let first_fails = async |run: &Run| assert_eq!(plans[0].end(run).await.phase, Phase::Failed);
         route.strike(run, victim, stops, first_fails).await;
         for plan in plans {
             completed.push(plan.complete(run, &writers).await);
         }
+
         // No pod stays frozen.
         writers.until_all_write(run, &route.sender).await;
     }
@@ -140,6 +143,7 @@ fn check_with_restic(run: &Run, writers: &Writers, step: &str, password: &str, b
         let mut restic = Command::new("restic");
         restic.env("RESTIC_REPOSITORY", backups_dir(run).join(step).join("namespaces/default"));
         restic.env("RESTIC_PASSWORD", password).args(["restore", "--no-cache", "--no-lock", &saved.snapshot]);
+
         let done = restic.arg("--target").arg(target.path()).output().expect("restic starts: run `cargo xtask setup`");
         assert!(done.status.success(), "{what} does not restore: {}", text(&done.stderr));
         let write = writers.witness(claim, |witness| witness.last_write_before(saved.time_ms).cloned());
@@ -147,6 +151,7 @@ fn check_with_restic(run: &Run, writers: &Writers, step: &str, password: &str, b
         let is_complete = writers.ballast().is_copy_with(&target.path().join("claims").join(&claim.name), &write);
         assert!(is_complete, "{what} is partial, or lacks {write:?}");
     }
+
     run.journal.note(format_args!("restic has restored {}", backup.name));
 }
 
@@ -164,6 +169,7 @@ async fn restore(run: &Run, writers: &Writers, step: &str, backup: &BackupSummar
             ..RestoreSpec::default()
         };
         create(run, new_object(Kind::VolumeRestore, &named(name), &spec)).await;
+
         let status = |object: &Object| VolumeRestore::read(object).map(|it| (it.status.phase, it.status));
         let end = end_of(run, Kind::VolumeRestore, name, status).await;
         assert_eq!(end.phase, Phase::Succeeded, "L: the restore of {name}: {}", end.message);

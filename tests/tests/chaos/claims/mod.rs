@@ -38,6 +38,7 @@ pub async fn full_disks(run: &mut Run) {
         run.strike(&Strike::PowerOff(node.clone()));
         SmallDisk::mount(&run.slot().node_data_dir(run.machine(&node)));
     }
+
     run.heal();
     let mut disks = vec![Victim::ReceiverDisk, Victim::SenderDisk];
     disks.truncate(victims::rounds_wanted(1));

@@ -53,6 +53,7 @@ async fn rounds_with(run: &mut Run, claims: Vec<Claim>, victims: &[Victim]) {
         bring(run, &failed, &route.receiver).await;
         writers.until_all_write(run, &route.receiver).await;
     }
+
     writers.remove(run).await;
 }
 

@@ -45,6 +45,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
         if victim == Victim::Nobody {
             let_return(run, &route.sender).await;
         }
+
         // A promotion need not fail on a full disk, because the standby copy has its room already.
         route.strike(run, victim, stops, async |_| ()).await;
         if victim != Victim::Nobody {
@@ -54,11 +55,13 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
             }
             let_return(run, &route.sender).await;
         }
+
         // The API server repeats a failed failover, so the writes alone would hide a minute of downtime.
         for claim in &automatic {
             let failures = wait::until("the events", || messages_of(run, claim, "MoveFailed")).await;
             assert!(failures.is_empty(), "C: the failover of {} has failed: {failures:?}", claim.name);
         }
+
         moves::bring(run, &writers.claims, &route.receiver).await;
         writers.until_all_write(run, &route.receiver).await;
         for claim in &writers.claims {
@@ -68,6 +71,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
             }
         }
     }
+
     writers.remove(run).await;
 }
 
@@ -86,6 +90,7 @@ async fn lose_sender(run: &Run, writers: &Writers, route: &Route) {
     for claim in &writers.claims {
         time_of_copy(claim).await;
     }
+
     run.journal.note(format_args!("STRIKE {} is cut off", route.sender));
     run.cluster.cut_link(&route.sender, true);
     until_silent(run, &route.sender).await;
@@ -119,6 +124,7 @@ async fn until_reported(run: &Run, claim: &Claim, loss: &Loss) {
         let words = message.split(' ').map(|word| word.trim_matches(|letter: char| !letter.is_alphanumeric()));
         words.filter_map(|word| word.parse().ok()).any(is_right)
     };
+
     let first = Time::from_unix_ms(loss.first.time_ms);
     wait::until(&format!("F: an event about the writes that {} lacks since {first}", claim.name), || async {
         let messages = messages_of(run, claim, "Promoted").await?;

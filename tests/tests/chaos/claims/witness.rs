@@ -70,6 +70,7 @@ impl Witness {
                 _ => panic!("a pod has recorded {line:?}"),
             }
         }
+
         Ok(())
     }
 
@@ -85,14 +86,17 @@ impl Witness {
     fn start(&mut self, run: &str, last: u64, last_run: &str) -> Result<(), String> {
         let lost = self.writes.split_off(self.writes.partition_point(|write| write.number <= last));
         let position = |run: &str| self.runs.iter().position(|known| known == run);
+
         // A run that is killed may have written one line more than it has recorded.
         let is_same_history = self.writes.last().is_none_or(|kept| {
             kept.run == last_run || (kept.number < last && position(last_run) > position(&kept.run))
         });
+
         self.runs.push(run.to_owned());
         if !is_same_history {
             return Err(format!("F: {run} has started on a copy that was given up, with line {last} of {last_run}"));
         }
+
         let Some((first, newest)) = lost.first().zip(lost.last()) else { return Ok(()) };
         let lack = format!("F: {run} has started on an older copy, with {last} of {} lines", newest.number);
         match self.announced_ms.take() {
@@ -102,6 +106,7 @@ impl Witness {
             }
             Some(_) => self.losses.push(Loss { first: first.clone(), last: newest.clone() }),
         }
+
         Ok(())
     }
 }

@@ -229,6 +229,7 @@ impl Writers {
                 .await;
             }
         }
+
         let Evidence { dir, node_dirs, uids, .. } = &*self.evidence;
         wait::until("O: the copies of deleted claims to be gone", || async {
             let left: Vec<PathBuf> = uids.values().flat_map(|uid| copies::places(node_dirs, uid)).collect();

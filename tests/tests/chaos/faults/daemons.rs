@@ -60,10 +60,12 @@ pub async fn kill_agent(run: &mut Run) {
     for name in ["deleted", "forced"] {
         pods.push(run.launch(&Template::new(name).on(&node)).await);
     }
+
     run.strike(&Strike::Kill(node.clone()));
     run.delete("deleted", None).await;
     run.delete("forced", Some(0)).await;
     assert!(pods.iter().all(|pod| kernel::containers(pod.uid()).contains_key("app")), "A: containers need no agent");
+
     run.heal();
     run.until_served(&node).await;
 }
@@ -82,6 +84,7 @@ pub async fn kill_agent_between_steps(run: &mut Run) {
         "start-container",
     ];
     run.rng.shuffle(&mut steps);
+
     for step in steps {
         let node = run.any_node();
         let side = if run.rng.bool() { "before" } else { "after" };
@@ -90,6 +93,7 @@ pub async fn kill_agent_between_steps(run: &mut Run) {
         run.daemon(&node).launch().environment = vec![("FAILPOINTS".to_owned(), failpoint)];
         run.restart(&node);
         run.create(&Template::new(step).bound_to(&node)).await;
+
         let (_, log) = run.until_ended(&node).await;
         assert!(log.contains("the agent kills itself"), "{log}");
         run.daemon(&node).launch().environment.clear();
@@ -97,6 +101,7 @@ pub async fn kill_agent_between_steps(run: &mut Run) {
         let pod = run.cluster.until_phase(step, "Running").await;
         assert!(run.marks(&pod).starts_with(&ONE_START.map(str::to_owned)), "I: {step}: {:?}", run.marks(&pod));
     }
+
     assert_eq!(*lock(&run.load.silences), [""; 0], "C: an agent was away for a moment, and its node was not ready");
 }
 
@@ -155,6 +160,7 @@ pub async fn many_schedulers(run: &mut Run) {
         if wave == 1 {
             run.schedulers.clone().into_iter().skip(2).for_each(|scheduler| run.strike(&Strike::Kill(scheduler)));
         }
+
         let mut requests = JoinSet::new();
         for index in 0..24 {
             let large = Template {
@@ -167,8 +173,10 @@ pub async fn many_schedulers(run: &mut Run) {
             // The API server refuses a pod that names a full node.
             requests.spawn(async move { client.create(pod).await.is_ok() });
         }
+
         let created = requests.join_all().await.into_iter().filter(|is_created| *is_created).count();
         run.journal.note(format_args!("{created} pods with one CPU each are created"));
+
         // Each deletion makes room, for which the schedulers compete again.
         let of_wave =
             async || run.pods().await.into_iter().filter(|pod| pod.name().starts_with("wave-")).collect::<Vec<_>>();

@@ -110,6 +110,7 @@ pub fn give_small_disk(run: &mut Run, node: &str) -> PathBuf {
     ] {
         run.daemon(node).launch().set_flag(flag, Some(value));
     }
+
     dir
 }
 

@@ -42,10 +42,12 @@ pub async fn bad_registry(run: &mut Run) {
     let mut faults = [(HANGS, "timed out"), (TRUNCATES, "body"), (LIES, "but the content is sha256:")];
     run.rng.shuffle(&mut faults);
     let registry = BadRegistry::start(run, &[HANGS, TRUNCATES, LIES]).await;
+
     // Each pod has a node of its own, because the pulls of one node share their layers.
     for ((name, _), node) in faults.iter().zip(&run.nodes) {
         run.create(&Template { image: registry.image(name), ..Template::new(name) }.on(node)).await;
     }
+
     for (name, word) in faults {
         let message = wait::until(&format!("the pull of {name} to fail"), || async {
             let pod = run.cluster.pod(name).await?;
@@ -59,6 +61,7 @@ pub async fn bad_registry(run: &mut Run) {
         assert!(message.contains(word), "the status must say why: {message}");
         assert_no_image(run, name).await;
     }
+
     assert!(registry.spoiled() < 100, "B: the nodes asked {} times without a pause", registry.spoiled());
     registry.mend();
     for (name, _) in faults {

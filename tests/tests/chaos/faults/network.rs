@@ -22,6 +22,7 @@ fn any_way(run: &mut Run) -> Way {
 pub async fn lose_node(run: &mut Run, node: &str, strike: &Strike) {
     let mover = run.baseline.mover_on(node);
     run.baseline.out_of_contact.insert(node.to_owned());
+
     // The phase of the node's heartbeats differs with the seed.
     tokio::time::sleep(Duration::from_millis(run.rng.u64(0..5_000))).await;
     run.strike(strike);
@@ -32,6 +33,7 @@ pub async fn lose_node(run: &mut Run, node: &str, strike: &Strike) {
     })
     .await;
     assert_eq!(kernel::processes_in_cgroup(mover.uid()), [], "S: the replaced {} still runs", mover.name());
+
     let keeper = run.pod(&keeper_of(node)).await;
     assert!(!keeper.condition_true("Ready") && !keeper.is_terminating(), "{:?}", keeper.status());
     assert_eq!(*lock(&run.load.silences), [node], "C: only this node is not ready");

@@ -59,6 +59,7 @@ pub fn end_each_relay(world: &mut World) {
     let path = paths.iter().find(|path| path.node == Site::Mobile.name()).expect("a relayed path");
     let mut relays = RELAYS;
     relays.sort_by_key(|relay| relay.name() != path.relay);
+
     for relay in relays {
         let others = members_except(world, relay);
         world.internet().cut(relay, true);

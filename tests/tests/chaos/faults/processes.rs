@@ -73,6 +73,7 @@ pub async fn kill_during_init(run: &mut Run) {
     if run.rng.bool() {
         run.strike(&Strike::Kill(node));
     }
+
     run.journal.note("STRIKE SIGKILL for the second init container");
     kernel::kill(killed.expect("it waits"));
     run.heal();

@@ -41,12 +41,14 @@ pub async fn cut_minority(run: &mut Run) {
     let mut watch = alone.watch::<Namespace>(&minipod_client::Query::all(), 0).await.expect("a watch");
     run.strike(&Strike::CutFromStore(server.clone()));
     assert_refuses(&alone).await;
+
     let end = async {
         while watch.next().await?.is_some() {}
         Ok(())
     };
     let end = tokio::time::timeout(wait::PATIENCE, end).await;
     assert!(matches!(end, Ok(Err(ClientError::Unavailable { .. }))), "the watch at {server}: {end:?}");
+
     for node in run.nodes.clone() {
         run.until_served(&node).await;
     }
@@ -60,6 +62,7 @@ pub async fn lose_majority(run: &mut Run) {
         let strike = if run.rng.bool() { Strike::Kill(server) } else { Strike::Cut(server) };
         run.strike(&strike);
     }
+
     assert_refuses(&run.client_of(&survivor)).await;
     for mover in run.nodes.iter().map(|node| run.baseline.mover_on(node)) {
         wait::until_true("the mover to end", || kernel::containers(mover.uid()).is_empty()).await;

@@ -26,10 +26,12 @@ pub async fn kill_between_steps(run: &mut Run) {
     for node in [&node, &other] {
         driver.start_on(&run.cluster, node).await;
     }
+
     let all = || IN_MOUNT.into_iter().chain(IN_UNMOUNT);
     for point in all() {
         driver.create_volume(&run.cluster, point, "", "").await;
     }
+
     run.allow_lost_leases();
     for victim in [Victim::Agent, Victim::Driver, Victim::Machine] {
         for point in all() {
@@ -43,20 +45,24 @@ pub async fn kill_between_steps(run: &mut Run) {
         for point in all() {
             driver.until_reached(point, point).await;
         }
+
         run.journal.note(format_args!("all volumes wait, and the victim is the {victim:?}"));
         match victim {
             Victim::Agent => run.strike(&Strike::Kill(node.clone())),
             Victim::Driver => driver.kill_on(&run.cluster, &node).await,
             Victim::Machine => run.strike(&Strike::PowerOff(node.clone())),
         }
+
         for point in FORCED {
             run.delete(point, Some(0)).await;
         }
+
         let moves = |point: &&str| IN_UNMOUNT.contains(point) || FORCED.contains(point);
         let user = |point: &str| if moves(&point) { format!("next-{point}") } else { point.to_owned() };
         for point in all().filter(moves) {
             run.cluster.create(pod_with_claim(&user(point), &other, point)).await;
         }
+
         all().for_each(|point| driver.clear(point, point));
         run.heal();
         for point in all() {
@@ -69,6 +75,7 @@ pub async fn kill_between_steps(run: &mut Run) {
         }
         driver.until_all_free(&run.cluster).await;
     }
+
     for node in [&node, &other] {
         run.delete(&format!("driver-{node}"), None).await;
     }

@@ -45,6 +45,7 @@ impl App {
             volumes += &format!("{{name: {claim}, persistentVolumeClaim: {{claimName: {claim}}}}}, ");
             mounts += &format!("{{name: {claim}, mountPath: /data/{claim}}}, ");
         }
+
         (claims + &file("app.yaml"))
             .replace("<name>", self.name)
             .replace("<kind>", self.kind.name())

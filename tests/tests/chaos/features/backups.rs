@@ -49,12 +49,14 @@ impl Plan {
         if end.phase == Phase::Failed {
             end = Plan::begin(run, user, again.clone()).await.remove(run, user).await;
         }
+
         assert_eq!(end.phase, Phase::Succeeded, "C: a backup after the healing: {}", end.message);
         let repository =
             BackupName { destination: DESTINATION.into(), namespace: NAMESPACE.into(), name: String::new() };
         let mut listed = wait::until("the list of backups", || run.client().list_backups(&repository)).await;
         listed.retain(|it| it.is_complete() && (it.plan.ends_with(&self.name) || it.plan.ends_with(&again)));
         assert!(listed.iter().any(|it| it.name == end.last_backup), "L: {} is not listed as complete", end.last_backup);
+
         listed.sort_by_key(|backup| -backup.time_ms);
         listed
     }
@@ -83,6 +85,7 @@ pub async fn restore(run: &mut Run, shop: &Shop, backup: &BackupSummary, complet
     let restored = shop.user.once(&format!("backup restore {name} --overwrite {claims}")).await;
     restored.unwrap_or_else(|error| panic!("L: {error}"));
     let after_the_backup = complete_ms..now_ms();
+
     // A pod is ready a moment before the gateways know it.
     until_asleep(run).await;
     for answer in shop.visit_once(run).await {
@@ -95,6 +98,7 @@ pub async fn restore(run: &mut Run, shop: &Shop, backup: &BackupSummary, complet
             assert!(may_lack_it || notes.contains(&backup.plan), "L: {claim} in {name} lacks the note of its hook");
         }
     }
+
     let newer = lock(&shop.visitors.notes).iter().find(|note| after_the_backup.contains(&note.sent_ms)).cloned();
     assert!(newer.is_none(), "L: {newer:?} has outlived the restore of {name}");
     run.journal.note(format_args!("the backup {name} is restored"));

@@ -62,6 +62,7 @@ impl Chore {
             finished_moves(run).await;
             judge(user.once(&line).await).await.unwrap_or_else(|error| panic!("C: after the healing, {error}"));
         }
+
         if let Some(node) = &drained {
             user.run(&format!("uncordon {node}")).await;
         }

@@ -54,6 +54,7 @@ async fn all_rounds(run: &mut Run) {
     shop.until_served(run, &version).await;
     releases::end(run).await;
     shop::until_asleep(run).await;
+
     let mut rounds = Rounds::of(run);
     let mut seeds = run.rng.fork();
     while let Some(number) = rounds.next(run) {
@@ -63,6 +64,7 @@ async fn all_rounds(run: &mut Run) {
         shop::until_asleep(run).await;
         run.settle().await;
     }
+
     shop.close(run).await;
 }
 

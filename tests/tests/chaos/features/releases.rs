@@ -43,6 +43,7 @@ impl Release {
             user.run("rollout restart sidecar/proxy").await;
             status = end(run).await;
         }
+
         let wanted = if is_good { Phase::Complete } else { Phase::RolledBack };
         assert_eq!(status.phase, wanted, "H: the release of {}: {}", self.version, status.message);
         let shown = format!("{wanted:?}");

@@ -71,6 +71,7 @@ impl Shop {
         let keeper = pods::keeper_of(&run.any_node());
         let call = |app: App| format!("timeout 1 wget -qO- http://{}.{NAMESPACE}/ & ", app.name);
         let fetch = async |calls: String| run.cluster.exec(&keeper, "app", &["sh", "-c", &(calls + "wait")]).await;
+
         // A late packet from the time of the faults may wake an app, so a look may have to be repeated.
         wait::until("T: sleeping apps that are shown so", || async {
             let before = asleep(run).await?;
@@ -82,10 +83,12 @@ impl Shop {
                 self.user.reads(&format!("why {argument}"), &["sleeping since", "wakes it"]).await?;
                 self.user.reads(&format!("why ingress/{}", app.name), &["No step is wrong"]).await?;
             }
+
             let checked = self.user.once("check").await?;
             if checked.contains("cannot wake") {
                 return Err(checked);
             }
+
             let now = asleep(run).await?;
             if now == before { Ok(()) } else { Err(format!("{before:?} became {now:?} without a visit")) }
         })
@@ -118,6 +121,7 @@ impl Shop {
             self.user.reads("check", &["cannot wake", "wiki"]).await
         })
         .await;
+
         let answer = self.visitors.visit(WIKI, self.visitors.any_door(&mut run.rng), BRIEFLY).await;
         assert!(answer.is_err(), "T: the wiki is shown as down, and answers {answer:?}");
         self.user.apply(&WIKI.manifest()).await;
@@ -138,6 +142,7 @@ async fn asleep(run: &Run) -> Result<Vec<Sleeping>, String> {
             Some(sleeping) if sleeping.state.is_asleep() => conditions.push(sleeping),
             other => return Err(format!("{name} is {other:?}")),
         }
+
         let query = Query::namespace(NAMESPACE).with_labels(format!("app={name}"));
         let mut pods = run.client().list::<Pod>(&query).await.map_err(|error| error.to_string())?.items;
         pods.retain(|pod| !pod.is_terminal());
@@ -146,5 +151,6 @@ async fn asleep(run: &Run) -> Result<Vec<Sleeping>, String> {
             return Err(format!("{name} sleeps with the pods {:?}", Vec::from_iter(pods.iter().map(|pod| pod.name()))));
         }
     }
+
     Ok(conditions)
 }

@@ -67,6 +67,7 @@ impl User {
         let mut lines: Vec<String> = tables.split(' ').map(|kind| format!("get {kind} -o wide")).collect();
         lines.extend(APPS.map(|app| format!("why {}", app.argument())));
         lines.extend(["volume list", "why sidecar/proxy", "rollout history sidecar/proxy"].map(str::to_owned));
+
         let mut state = String::new();
         for line in lines {
             let Ok(Ok(said) | Err(said)) = tokio::time::timeout(STATE_PATIENCE, self.once(&line)).await else { break };

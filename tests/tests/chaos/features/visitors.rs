@@ -75,6 +75,7 @@ impl Visitors {
                 }
             });
         }
+
         tasks
     }
 

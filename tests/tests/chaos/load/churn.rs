@@ -97,6 +97,7 @@ async fn resize(load: &Load, name: &str, memory_mi: u32) {
         containers: vec![resize_request::Container { name: "app".to_owned(), resources: Some(resources) }],
         ..ResizeRequest::default()
     };
+
     lock(&load.promises).resized.remove(name);
     if load.client.resize(request).await.is_ok() {
         lock(&load.promises).resized.insert(name.to_owned(), memory);
@@ -116,5 +117,6 @@ async fn delete(load: &Load, names: &[String], is_forced: bool) -> bool {
             Err(_) => {}
         }
     }
+
     true
 }

@@ -170,6 +170,7 @@ fn contradictions_about_the_counter_are_found() {
     };
     assert_eq!(counter().watched(0, 12, 2), Ok(()));
     assert_eq!(counter().read(15, 15, 3), Ok(()));
+
     for (found, part) in [
         (counter().watched(0, 15, 3), "without 12"),
         (counter().watched(0, 9, 0), "after that of 10"),

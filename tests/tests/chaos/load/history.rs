@@ -43,6 +43,7 @@ impl PodHistory {
         if let Some(before) = before.as_ref().filter(|before| pod.node_name() != Some(before)) {
             return Err(format!("R: the pod {name} was bound to {before}, and to {:?} at {revision}", pod.node_name()));
         }
+
         let Some(node) = pod.node_name() else { return Ok(()) };
         self.nodes.insert(uid.to_owned(), node.to_owned());
         if let Some(gang) = gang_of(pod).filter(|_| before.is_none())
@@ -51,10 +52,12 @@ impl PodHistory {
         {
             return Err(format!("R: the gang {gang} was bound in parts, at revisions {first} and {revision}"));
         }
+
         if pod.is_terminal() {
             self.millicores.remove(uid);
             return Ok(());
         }
+
         self.millicores.insert(uid.to_owned(), resources::pod_requests(pod.spec()).expect("valid").get("cpu"));
         let used: i64 = self.millicores.iter().filter(|(uid, _)| self.nodes[*uid] == node).map(|(_, cpu)| cpu).sum();
         if used > NODE_MILLICORES {
@@ -62,6 +65,7 @@ impl PodHistory {
                 "R: the pods of {node} request {used}m of {NODE_MILLICORES}m CPU at revision {revision}"
             ));
         }
+
         Ok(())
     }
 
@@ -133,6 +137,7 @@ fn wrong_bindings_are_found() {
         [bound("p", "a", 3, 5), bound("g1", "b", 1, 6), pod].iter().try_for_each(|pod| history.written(pod))
     };
     assert_eq!(after_two(bound("g2", "a", 1, 6)), Ok(()));
+
     for (pod, part) in [
         (bound("p", "b", 3, 7), "was bound to a"),
         (bound("q", "a", 2, 7), "request 5000m"),

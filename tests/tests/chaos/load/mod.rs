@@ -83,12 +83,14 @@ impl Load {
         if has_pods {
             load.spawn(churn::run(Arc::clone(&load), rng.fork()));
         }
+
         load.spawn(history::watch_pods(Arc::clone(&load), rng.fork()));
         load.spawn(history::watch_nodes(Arc::clone(&load), rng.fork()));
         if has_pods {
             // This client takes no number from `rng`, so the strikes of a seed do not depend on it.
             load.spawn(releases::run(Arc::clone(&load), Rng::with_seed(!rng.get_seed())));
         }
+
         load
     }
 
@@ -129,6 +131,7 @@ impl Load {
                     take(Seen::List(list.items, list.revision));
                     return Ok(());
                 };
+
                 let mut watch = server.watch::<K>(&query, *revision).await?;
                 for _ in 0..rng.u32(1..=events * 2) {
                     // A server that is cut off from the store has no news, so the watcher leaves a silent one.
@@ -137,6 +140,7 @@ impl Load {
                     if next < *revision {
                         self.journal.violated(format!("D: a watch went back from revision {revision} to {next}"));
                     }
+
                     *revision = next;
                     match kind {
                         ChangeKind::Added(object) | ChangeKind::Modified(object) => take(Seen::Written(object)),
@@ -146,6 +150,7 @@ impl Load {
                 }
                 Ok::<(), minipod_client::ClientError>(())
             };
+
             if let Err(error) = visit().await {
                 if error.is_expired() {
                     self.journal.note(format_args!("a watcher lists again: {error}"));

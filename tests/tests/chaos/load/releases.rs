@@ -48,6 +48,7 @@ pub(super) async fn run(load: Arc<Load>, mut rng: Rng) {
         if load.client.patch_object(Kind::Sidecar, "default", HELPER, &patch.to_string()).await.is_ok() {
             load.journal.note(format_args!("the release of version {version} begins, with {handover:?}"));
         }
+
         drop(working);
         // Without this wait, each release on a slow machine would replace the one before it, and none would complete.
         while read(&load.client).await.is_ok_and(|sidecar| sidecar.status.phase == Phase::Progressing) {

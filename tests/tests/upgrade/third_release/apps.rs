@@ -43,6 +43,7 @@ impl Apps<'_> {
         for workload in ["deployment/site", "daemonset/visitor", "sidecar/helper"] {
             user.old(&format!("rollout status {workload}"));
         }
+
         apps.await_sleep();
         user.await_output("get pods -l app=wiki -o name", str::is_empty);
         user.apply("default", include_str!("late.yaml"));
@@ -83,12 +84,14 @@ impl Apps<'_> {
         let helpers =
             |app| user.old(&format!("get pods -l app={app} -o jsonpath={{.items[*].spec.initContainers[*].name}}"));
         assert_eq!(helpers("visitor"), "halfway halfway");
+
         user.old("delete daemonset visitor");
         let fetch = |address: &str| format!("exec deployment/site -c main -- wget -qO- http://{address}/");
         self.await_sleep();
         for (app, _) in SLEEPERS {
             assert_eq!(user.old(&fetch(app)), app);
         }
+
         assert_eq!(["wiki", "site"].map(helpers), ["late", "helper"]);
         let container = "get pods -l app=site -o jsonpath={.items[*].status.containerStatuses[0].state}";
         let before = user.old(container);
@@ -96,6 +99,7 @@ impl Apps<'_> {
         user.await_output(&fetch("main-minipod"), |answer| answer == "released");
         user.old("rollout status sidecar/helper");
         assert_eq!(user.old(container), before);
+
         let id =
             |list| user.old(&format!("get pods -l app=site -o jsonpath={{.items[0].status.{list}[0].containerID}}"));
         let [app, helper] = ["containerStatuses", "initContainerStatuses"].map(id);

@@ -43,6 +43,7 @@ impl Backups<'_> {
         for _ in 0..REPLACED_COPIES {
             user.old("-n data backup restore latest --claim plain --overwrite");
         }
+
         until("the replaced copies", || {
             let spares = claims::record(user, "plain").spares;
             let kept = spares.iter().filter(|spare| Path::new(&spare.path).exists());
@@ -51,6 +52,7 @@ impl Backups<'_> {
         user.apply("data", &planted::secret("login"));
         user.apply("data", BOUNDLESS_PLAN);
         user.run(&["backup", "create", "seldom", "--cluster", "--schedule", SELDOM]);
+
         let mut backups = Backups { user, directory, expendable, saved: Vec::new() };
         backups.add("old");
         backups
@@ -153,6 +155,7 @@ impl Backups<'_> {
             assert!(Path::new(&spare.path).exists(), "{spare:?} is gone");
             assert!(spare.remaining_seconds > Some(3_600), "{spare:?} does not count running time");
         }
+
         self.user.old("-n data volume discard plain");
     }
 

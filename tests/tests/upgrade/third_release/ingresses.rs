@@ -23,6 +23,7 @@ pub fn store(user: &OldUser) {
             json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": spec});
         user.apply("default", &ingress.to_string());
     }
+
     user.await_output("why ingress/beside", |steps| steps.contains("leads to"));
 }
 
@@ -38,5 +39,6 @@ pub fn write_again(user: &OldUser) {
         user.old(&format!("annotate ingress {name} reviewed=yes --overwrite"));
         user.await_output(&why, |steps| steps.contains(effect));
     }
+
     assert!(!user.current("check -o json").contains("Ingress default/"));
 }

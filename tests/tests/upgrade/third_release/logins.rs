@@ -23,6 +23,7 @@ pub fn assert_expired_one_is_renewed(data: &Path) {
     let own = login.certificate.as_mut().expect("a certificate");
     let key = data.join("agent-0.key");
     fs::write(&key, &own.key).expect("written");
+
     let signing_request =
         run(Command::new("openssl").args(["req", "-new", "-subj", "/CN=node", "-key"]).arg(key)).expect("a request");
     let name = Certificate::from_pem(&own.certificate).expect("PEM").user.name;

@@ -31,6 +31,7 @@ fn a_rolling_upgrade_keeps_apps_copies_and_backups() {
     for name in SERVERS.into_iter().chain([scheduler.as_str()]).chain(NODES) {
         user.upgrade(&mut daemons, name);
         claims::await_standby_round(&user);
+
         // With two old agents, with one, and with none.
         if !SERVERS.contains(&name) {
             backups.add(name);
@@ -39,6 +40,7 @@ fn a_rolling_upgrade_keeps_apps_copies_and_backups() {
         if name == NODES[0] {
             encryption::assert_refused(&user, NODES[1]);
         }
+
         apps.assert_served(name);
         assert_same(&before, &state(), name);
     }

@@ -24,6 +24,7 @@ pub fn run(cluster: &Cluster, shared: &Shared, seed: u64) {
         if shared.is_over.load(Ordering::Relaxed) {
             return;
         }
+
         let existing: Vec<String> = names(&lock(&shared.promises), Promise::Exists);
         let (name, promise, outcome) = if existing.len() < OBJECTS {
             let (name, manifest) = object(number, random.below(5));
@@ -59,6 +60,7 @@ fn object(number: u64, choice: usize) -> (String, String) {
         1 | 2 => (format!("{MOVABLE}{number}"), "minipod.dev/on-node-loss: Move"),
         _ => (format!("stay-{number}"), ""),
     };
+
     let image = "image: minipod.local/busybox, imagePullPolicy: IfNotPresent";
     // The init container has the pull policy `Always`, so every start of a pod needs the registry.
     let manifest = format!(
@@ -91,5 +93,6 @@ pub fn list(cluster: &Cluster) -> Result<BTreeMap<String, Listed>, String> {
             all.insert(format!("{kind}/{name}"), object);
         }
     }
+
     Ok(all)
 }

@@ -61,6 +61,7 @@ pub fn run(flags: &[&str]) -> Result<(), String> {
     if outcome.is_err() {
         save_logs(&cluster);
     }
+
     let removed = down();
     daemon.stop();
     outcome.and(removed)
@@ -78,6 +79,7 @@ impl Options {
                     return Err(format!("compose chaos: unknown flag {flag}: only --minutes N and --seed S are known"));
                 }
             };
+
             let value = words.next().unwrap_or_default();
             *field = value.parse().ok().filter(|number| range.contains(number)).ok_or_else(|| {
                 format!(
@@ -87,6 +89,7 @@ impl Options {
                 )
             })?;
         }
+
         Ok(options)
     }
 }
@@ -122,11 +125,13 @@ fn under_load(cluster: &Cluster, options: &Options) -> Result<(), String> {
         shared.is_over.store(true, Ordering::Relaxed);
         outcome
     });
+
     let count = |promise| load::names(&lock(&shared.promises), promise).len();
     let rounds = outcome.map_err(|problem| {
         let again = format!("cargo xtask compose chaos --minutes {minutes} --seed {seed}");
         format!("seed {seed} failed\n{}\n{problem}\nthe same faults again: {again}", lock(&shared.timeline).join("\n"))
     })?;
+
     let kept = count(Promise::Exists);
     let deleted = count(Promise::Deleted);
     let unanswered = count(Promise::Nothing);
@@ -144,6 +149,7 @@ fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize
     })?;
     let containers = run::output(cluster.compose().args(["ps", "--quiet"]))?;
     settle(cluster, shared)?;
+
     let end = Instant::now() + Duration::from_secs(options.minutes * 60);
     let mut count = 0;
     for fault in plan::faults(options.seed).take_while(|_| Instant::now() < end) {
@@ -152,6 +158,7 @@ fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize
         shared.note(&format!("round {count}: {fault}; {} apps run", before.len()));
         suffer(shared, &fault)?;
         let settled = settle(cluster, shared);
+
         // The apps are read first. If the promises were read first, the load could delete a pod in between, and its end
         // would look like a violation.
         let after = processes::apps();
@@ -164,6 +171,7 @@ fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize
         }
         shared.note("all invariants hold");
     }
+
     Ok(count)
 }
 
@@ -176,12 +184,14 @@ fn suffer(shared: &Shared, fault: &Fault) -> Result<(), String> {
         }
         std::thread::sleep(fault.length);
     }
+
     begun.and(inject::heal(fault))?;
     shared.note("healed");
     if fault.action == Action::Pause {
         std::thread::sleep(THAW);
         lock(&shared.frozen).clear();
     }
+
     Ok(())
 }
 
@@ -204,6 +214,7 @@ fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
     if !lost.is_empty() {
         return Err(lost.join("\n"));
     }
+
     cluster.check_invariants()?;
     // Deletes the objects for which a call got no answer. The load never deletes them, so they would pile up. Their
     // promise stays `Nothing`, because their creation may still arrive.
@@ -211,6 +222,7 @@ fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
     for name in load::names(&before, Promise::Nothing).iter().filter(|name| listed.contains_key(*name)) {
         cluster.minictl(&["delete", name, "--wait=false", "--ignore-not-found"])?;
     }
+
     Ok(())
 }
 
@@ -220,6 +232,7 @@ fn search_twins(shared: &Shared) {
         let frozen = lock(&shared.frozen).clone();
         let mut apps = processes::apps();
         apps.retain(|app| !frozen.contains(&app.node.as_str()));
+
         // Reading all processes takes a while, so two apps in the list may never have run at the same time. If both are
         // still alive now, they have.
         let is_proven = |(one, other): &(&_, &_)| processes::is_alive(one) && processes::is_alive(other);

@@ -26,6 +26,7 @@ pub fn disk(kernel: &Kernel, work: &Path, boot: impl FnOnce(&Path) -> Result<(),
     if image.is_file() {
         return Ok(image);
     }
+
     setup::install(setup::DEBOOTSTRAP)?;
     run::step("make a clean Debian for arm64 with debootstrap");
     let root = disk::tree(work);
@@ -38,6 +39,7 @@ pub fn disk(kernel: &Kernel, work: &Path, boot: impl FnOnce(&Path) -> Result<(),
     images::make_dir(&root.join("etc/systemd/system"))?;
     images::write(&root.join("etc/systemd/system/arm-test.service"), UNIT)?;
     images::write(&root.join("etc/hostname"), "board\n")?;
+
     let draft = work.join("debian.img");
     disk::format(&root, &draft, SIZE, false)?;
     boot(&draft)?;

@@ -31,6 +31,7 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
         ["--release", dir] => Some(Path::new(dir)),
         _ => return Err(format!("arm-test {}: want no argument, or --release DIR", arguments.join(" "))),
     };
+
     PLATFORM.prepare()?;
     setup::install(setup::MACHINE)?;
     setup::install(setup::ARM_MACHINE)?;
@@ -50,12 +51,14 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     let debian = debian::disk(&kernel, &work.0, |draft| boot(Disk::Plain(draft), None, ""))?;
     let files = work.0.join("files");
     let settings = gather(release, &files, &work.0)?;
+
     for (script, kernel_arguments) in BOOTS {
         images::write(&files.join("test.sh"), &[&settings, include_str!("common.sh"), script].concat())?;
         let second_disk = work.0.join("files.img");
         disk::format(&files, &second_disk, FILES_DISK, false)?;
         boot(Disk::Lossy(&disk::overlay(&debian, &work.0)?), Some(&second_disk), kernel_arguments)?;
     }
+
     println!("{} passed, 0 failed", BOOTS.len());
     Ok(())
 }
@@ -67,8 +70,10 @@ fn gather(release: Option<&Path>, files: &Path, work: &Path) -> Result<String, S
     packages::Foreign::open("armhf")?.unpack(&["busybox-static"], &work.join("armhf-packages"), &armhf)?;
     images::copy(&armhf.join("bin/busybox"), &files.join("armhf/busybox"))?;
     run::step("build the node's tests for arm64");
+
     let tests = programs::build_node_tests(PLATFORM, release.is_none())?;
     run::output(PLATFORM.binutil("strip").arg("-o").arg(files.join("node-tests")).arg(&tests))?;
+
     // Cargo's programs are beside the directory `deps`, which has the tests.
     let built = tests.ancestors().nth(2).unwrap_or(&tests);
     let to = files.join("release");
@@ -85,6 +90,7 @@ fn gather(release: Option<&Path>, files: &Path, work: &Path) -> Result<String, S
             &to.to_string_lossy(),
         ])?,
     }
+
     let agent = built.join("minipod-nodeagent");
     let now = run::output(Command::new("date").arg("+%s"))?;
     Ok(format!("agent_of_tests={}\nnow={now}", quoted(&agent.to_string_lossy())))

@@ -37,14 +37,17 @@ impl<'a> ObservedPod<'a> {
         if pod.is_terminating() || is_disrupted || shuts_down || node_loss::has_stale_status(pod) {
             return None;
         }
+
         let node_since = match pod.node_name() {
             Some(node) => node_ready_since(node, context.view)?,
             None => Time::default(),
         };
+
         let created = pod.metadata.as_ref().and_then(|meta| meta.creation_timestamp);
         let times = [created, ready.and_then(|ready| ready.last_transition_time), Some(node_since)];
         let since_ms = times.into_iter().flatten().filter(|time| !context.is_ahead(*time)).map(|time| time.unix_ms());
         let (mut stage, container, mut why) = stage_of(pod, allowed_exits)?;
+
         // If a volume lacks its source, the node says so only in an event.
         if stage == PodStage::Starting
             && pod.node_name().is_some()
@@ -53,6 +56,7 @@ impl<'a> ObservedPod<'a> {
         {
             (stage, why) = (PodStage::Misconfigured, lack);
         }
+
         Some(ObservedPod { pod, stage, container, why, since_ms: since_ms.max().unwrap_or(0) })
     }
 

@@ -55,12 +55,14 @@ impl<'a> ReleaseFacts<'a> {
         if self.find(&record.verdict.stable).is_none() {
             record.verdict.stable.clear();
         }
+
         // A Deployment without replicas has proved nothing, so the watch comes with its next pods.
         let lacks_proof =
             record.verdict.phase == ReleasePhase::Released && record.is_on_trial(&wanted) && self.replicas() > 0;
         if record.verdict.set != wanted || lacks_proof {
             record = ReleaseRecord::begin(wanted, record.verdict.stable, self.context.now);
         }
+
         record.progress.correct_times(self.context);
         let mut is_judged = false;
         match record.verdict.phase {
@@ -71,6 +73,7 @@ impl<'a> ReleaseFacts<'a> {
             ReleasePhase::GoingBack | ReleasePhase::Waiting => self.go_back(&mut record, plan),
             ReleasePhase::RolledBack => {}
         }
+
         (record, is_judged)
     }
 
@@ -100,6 +103,7 @@ impl<'a> ReleaseFacts<'a> {
         if finished.is_some() {
             self.enter(ReleasePhase::Released, &mut record);
         }
+
         record
     }
 
@@ -141,6 +145,7 @@ impl<'a> ReleaseFacts<'a> {
             }
             None => context.last_refusal,
         };
+
         let stable = self.find(&record.verdict.stable);
         let rules = Rules {
             subject: "the revision",
@@ -179,6 +184,7 @@ impl<'a> ReleaseFacts<'a> {
             let trial = self.trial(&name, &owned, record.progress.forgiven_exits.max(of_start), record);
             let ready = count(trial.ready());
             record.progress.proved = record.progress.proved.min(ready);
+
             match trial.run(&mut record.progress, plan) {
                 TrialResult::Failed(fault) => {
                     (record.verdict.cause, record.verdict.failed_pod) = (fault.cause, fault.pod);
@@ -192,6 +198,7 @@ impl<'a> ReleaseFacts<'a> {
                 }
             }
         }
+
         let is_full = found.is_some_and(|(_, counts)| counts.available >= self.replicas());
         if is_full && self.is_alone(&name) && (!needs_proof || record.progress.proved >= self.replicas()) {
             if needs_proof {
@@ -199,6 +206,7 @@ impl<'a> ReleaseFacts<'a> {
             }
             self.enter(ReleasePhase::Released, record);
         }
+
         is_judged
     }
 
@@ -209,14 +217,17 @@ impl<'a> ReleaseFacts<'a> {
         if phase != record.verdict.phase {
             return self.enter(phase, record);
         }
+
         let owned = self.pods_of(&name, record);
         let mut trial = self.trial(&name, &owned, i64::MAX, record);
+
         // Only the watch matters here: the release has failed already.
         trial.pods.retain(|seen| seen.stage == PodStage::Ready);
         trial.refusal = None;
         if !record.progress.could_not_start {
             trial.rules.pause_s = trial.rules.pause_s.max(RECOVERY_S);
         }
+
         let ready = count(&trial.pods);
         record.progress.proved = record.progress.proved.min(ready);
         let is_full = ready > 0 && self.find(&name).is_some_and(|(set, _)| ready >= set.spec().replicas);
@@ -256,6 +267,7 @@ impl<'a> ReleaseFacts<'a> {
         trial.pods.retain(|seen| !pods::is_ready(seen.pod));
         let deadline_s = trial.rules.deadline_s;
         let has_unready_pod = !trial.pods.is_empty();
+
         match trial.run(&mut record.progress, plan) {
             // The failed revision must first give up the pods that it no longer needs.
             TrialResult::Failed(fault) if !self.is_shrinking(record) => Some(fault),

@@ -52,6 +52,7 @@ impl GuardedRelease {
             _ => "False",
         };
         conditions.set(CONDITION, status, phase.reason(), &message);
+
         match phase {
             _ if !self.is_news() => {}
             ReleasePhase::Watching => {}

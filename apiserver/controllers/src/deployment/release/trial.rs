@@ -82,6 +82,7 @@ impl SetTrial<'_> {
         let rules = &self.rules;
         let now = self.context.now;
         self.note_changes(progress);
+
         // A pod without room holds no step, because the end of the step makes room.
         let placed = self.pods.iter().filter(|seen| seen.stage != PodStage::NoRoom);
         let evidence: Vec<Evidence> = placed.map(|seen| self.evidence(seen, progress, plan)).collect();
@@ -91,8 +92,10 @@ impl SetTrial<'_> {
             let detail = culprit.filter(|seen| seen.stage == PodStage::Ended).map(|seen| format!(": {}", seen.why));
             return TrialResult::Failed(ReleaseFault::new(&(cause + &detail.unwrap_or_default()), culprit));
         }
+
         let wait = release_judge::wait(&evidence, rules, now);
         wait.and_then(|wait| wait.until).into_iter().for_each(|until| plan.wake_at(until));
+
         // The judge leaves a long pause to its caller.
         let watch_s = self.ready().map(|seen| seen.seconds_to_be_killed().max(rules.watch_s())).max();
         let end = watch_s.map(|watch_s| timer_start(progress.ready_since_ms, self.context).plus_seconds(watch_s));
@@ -103,6 +106,7 @@ impl SetTrial<'_> {
             }
             return TrialResult::Open;
         }
+
         self.blockade(progress, plan).map_or(TrialResult::Passed, TrialResult::Failed)
     }
 
@@ -114,6 +118,7 @@ impl SetTrial<'_> {
         if ready_pods != progress.ready_pods {
             (progress.ready_pods, progress.ready_since_ms) = (ready_pods, now_ms);
         }
+
         let awaits_upload = self.pods.iter().any(|seen| seen.stage == PodStage::AwaitsUpload);
         if std::mem::replace(&mut progress.awaits_upload, awaits_upload) && !awaits_upload {
             progress.since_ms = now_ms;
@@ -130,6 +135,7 @@ impl SetTrial<'_> {
         let why = seen.why.clone();
         let since = timer_start(seen.since_ms.max(progress.since_ms), context);
         let mut has_lasted = |seconds: i64| context.has_come(since.plus_seconds(seconds), plan);
+
         // The first release has no pods to protect, so it does not wait for a readiness probe that has just passed.
         let (before, probes) =
             if self.rules.has_predecessor { (Before::Well, Probes::Unreported) } else { (Before::New, Probes::Passed) };
@@ -168,11 +174,13 @@ impl SetTrial<'_> {
                 return None;
             }
         };
+
         // Each proved step lets old pods end.
         if self.frees_room || count(self.ready()) > progress.proved {
             progress.blocked_since_ms = None;
             return None;
         }
+
         let since_ms = *progress.blocked_since_ms.get_or_insert(self.context.now.unix_ms());
         let limit_s = if is_final { OBSTACLE_S.min(self.rules.deadline_s) } else { self.rules.deadline_s };
         let is_over = self.context.has_come(timer_start(since_ms, self.context).plus_seconds(limit_s), plan);

@@ -27,6 +27,7 @@ impl WatchedSets {
             let deployment = after?;
             self.deployments.extend(watched_sets(deployment).map(|set| (set, deployment.key())));
         }
+
         let pod = after.or(before).filter(|_| kind == Kind::Pod && !self.deployments.is_empty())?.meta();
         let deployment = self.deployments.get(&format!("{}/{}", pod.namespace, pod.controller()?.name))?;
         Some(ControllerTask::Control(Kind::Deployment, deployment.clone()))

@@ -31,6 +31,7 @@ fn slow_report(pod: &mut Pod, now: Time) {
             (report.ready, report.attempt) = (age >= HAND_OVER_S, Some(0));
             report.image = Some(PinnedImage { name: image.into(), ..PinnedImage::default() });
             report.crash.extend((is_harmed && image.ends_with("crash")).then_some("exit code 1"));
+
             let mut watch = PodHelperWatch { passed: age >= PASSED_S && !is_harmed, ..PodHelperWatch::default() };
             watch.failing.extend((image == "wrong-upstream" && age >= 10).then_some("status 502"));
             watch.harm.extend(is_harmed.then_some(image));
@@ -43,6 +44,7 @@ fn slow_report(pod: &mut Pod, now: Time) {
         }
         reports.push(report);
     }
+
     pod.status_mut().helpers = reports;
     pod.status_mut().observed_generation = pod.meta().generation;
     pod.status_mut().container_statuses.resize(1, ContainerStatus::default());
@@ -61,6 +63,7 @@ impl World {
                 world.pods.push(pod);
             }
         }
+
         world.run(9);
         world
     }
@@ -88,6 +91,7 @@ fn no_release_takes_an_app_down() {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) as usize % sides
         };
+
         let harm = HARMS.get(seed % 4);
         let replicas = 1 + roll(9);
         let mut world = World::with_apps(&[("a", 4), ("b", replicas)]);
@@ -99,6 +103,7 @@ fn no_release_takes_an_app_down() {
         for pod in &mut world.pods {
             pod.meta_mut().labels.extend((roll(3) == 0).then(|| ("old-agent".into(), String::new())));
         }
+
         world.sidecar.spec.handover = [Handover::Restart, Handover::Overlap][roll(2)];
         world.sidecar.spec.rollout.steps.drain(..roll(3));
         let mut other = (Sidecar { status: Default::default(), ..world.sidecar.clone() }, ReleaseMemory::default());
@@ -107,6 +112,7 @@ fn no_release_takes_an_app_down() {
         other.0.spec.rollout.auto_rollback = false;
         record_spec(&mut other.0, None, world.now);
         world.release(harm.map_or("better", |(image, _)| image));
+
         let want = if harm.is_some() { Phase::RolledBack } else { Phase::Complete };
         let end = world.now.seconds + 2000;
         while world.sidecar.status.phase != want {
@@ -119,11 +125,13 @@ fn no_release_takes_an_app_down() {
                 std::mem::swap(&mut world.sidecar, &mut other.0);
                 std::mem::swap(&mut world.memory, &mut other.1);
             }
+
             if roll(40) == 0 {
                 world.memory = ReleaseMemory::default();
             }
             world.now = world.now.plus_seconds([3, 6, 9][roll(3)]);
         }
+
         assert_eq!(world.with_image(harm.map_or("better", |_| "good")).len(), 4 + replicas, "seed {seed}");
         assert!(world.pods.iter().all(|pod| pod.spec().helper("helper").is_some_and(|it| !it.on_trial)), "seed {seed}");
     }
@@ -148,11 +156,13 @@ fn a_budget_delays_only_its_own_workload_and_says_so() {
     world.set_budget("a", 2);
     world.release("better");
     assert_eq!((world.run(300), world.with_image("better")), (Phase::Progressing, vec!["b0", "b1"]));
+
     let status = &world.sidecar.status;
     assert_eq!((status.waiting_pods, status.problems[0].reason.as_str()), (2, "DisruptionBudget"));
     assert_eq!(status.problems[0].message, "the disruption budget a needs 2 healthy pods and has 2 currently");
     assert!(!world.pods.iter().any(is_on_trial), "a release that waits must hold no eviction");
     assert_eq!(status.stable_revision, 1);
+
     world.now = world.now.plus_seconds(600);
     assert_eq!((world.run(15), world.sidecar.status.stable_revision), (Phase::Progressing, 2));
     world.set_budget("a", 1);
@@ -166,10 +176,12 @@ fn a_rollback_is_immediate_only_for_pods_that_do_not_serve() {
     world.release("better");
     world.run(105);
     assert_eq!(world.with_image("better").len(), 4);
+
     world.pods[1].spec_mut().containers[0].image = "bad".into();
     world.release("good");
     world.run(15);
     assert_eq!(world.with_image("good"), ["a1"], "the unready pod");
+
     world.run(6);
     assert_eq!(world.with_image("good"), ["a1", "a3"], "the pod on trial waits only for a short time");
     world.pods[1].spec_mut().containers[0].image = "good".into();
@@ -185,6 +197,7 @@ fn a_pod_on_trial_serves_while_an_earlier_one_recovers_but_not_for_long() {
         world.release(LATE_HARM.0);
         world.run(LATE_HARM.1);
         assert_eq!(world.with_image(LATE_HARM.0), ["a0", "a1"]);
+
         world.pods[0].spec_mut().containers[0].image = app.into();
         let ready = (0..seconds / world.tick_s).map(|_| {
             world.run(world.tick_s);
@@ -263,6 +276,7 @@ fn an_evicted_pod_counts_even_if_no_plan_has_seen_it() {
     world.memory.note_pod(Object::from(pod).into());
     assert_eq!((world.run(3), &world.counts[..]), (Phase::RolledBack, &[0, 1, 0][..]));
     assert!(world.sidecar.status.message.ends_with("in pod n/a0, the node has evicted the pod: full"));
+
     world.run(3);
     assert!(world.memory.is_empty());
 }

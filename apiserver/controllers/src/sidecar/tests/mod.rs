@@ -42,6 +42,7 @@ impl World {
         let mut sidecar = Sidecar::read(&document).expect("a Sidecar");
         let now = Time::from_unix(1_800_000_000, 0);
         record_spec(&mut sidecar, None, now);
+
         let mut node = Node::default();
         node.meta_mut().name = "node".into();
         node.status_mut().set_condition("Ready", "True", "", "", now);
@@ -134,11 +135,13 @@ impl World {
             let refusal = (image_of(&trial.with) == "refused").then(|| "no".to_owned());
             self.memory.templates.note(trial, refusal);
         }
+
         if let [PlannedWrite::Status(written)] = &plan.writes[..] {
             self.sidecar = written.as_document().and_then(Sidecar::read).expect("a Sidecar");
             self.counts.push(self.sidecar.status.updated_pods);
             self.counts.dedup();
         }
+
         for (target, change) in &changes {
             let pod = self.pods.iter_mut().find(|pod| pod.key() == target.key).expect("a pod");
             if self.cramped.contains(&pod.name()) {
@@ -150,6 +153,7 @@ impl World {
                 *pod = change.apply(pod, self.now).expect("the helper fits");
             }
         }
+
         !is_idle
     }
 
@@ -184,6 +188,7 @@ fn report(pod: &mut Pod, now: Time) {
     if image_of(pod) == "kills" {
         pod.status_mut().phase = "Failed".into();
     }
+
     let is_ready = pod.spec().containers[0].image == "good" && image_of(pod) != "harms";
     pod.status_mut().set_condition("Ready", if is_ready { "True" } else { "False" }, "", "", now);
 }
@@ -198,6 +203,7 @@ fn a_release_goes_in_steps_and_new_pods_get_the_stable_revision() {
     assert_eq!(world.run(1), Phase::Complete, "the last step is watched like the others");
     assert!(world.has_only("better"));
     assert_eq!(image_of(&world.new_pod("new")), "better");
+
     let unpinned = world.pods.iter().filter(|pod| pod.spec().helpers[0].pinned_image.is_none());
     assert_eq!(unpinned.count(), 1, "only the first pod has looked the tag up");
 }
@@ -216,6 +222,7 @@ fn a_broken_release_stops_at_its_first_step_and_goes_back_in_time() {
         assert_eq!(world.counts, [0, 1, 0], "{image}");
         assert!(world.sidecar.status.message.contains(why), "{}", world.sidecar.status.message);
         assert!(world.has_only("good") && image_of(&world.new_pod("new")) == "good", "{image}");
+
         let before = world.pods.clone();
         world.release("good");
         assert_eq!((world.run(1), world.sidecar.status.revision), (Phase::Complete, 1));
@@ -341,6 +348,7 @@ fn a_release_waits_for_room_and_for_nodes() {
         (|world| world.node.status_mut().declared_features.clear(), "NodeTooOld", 0),
         (|world| world.node.status_mut().conditions.clear(), "NodeNotReady", 0),
     ];
+
     for (hinder, reason, updated) in cases {
         let mut world = World::new(3);
         let healthy = world.node.clone();
@@ -363,6 +371,7 @@ fn a_step_does_not_grow_when_a_node_falls_silent_and_comes_back() {
         world.run(1);
         world.sidecar.status.step = 2;
         world.run(1);
+
         let (new, old): (Vec<usize>, Vec<usize>) = (0..30).partition(|&at| image_of(&world.pods[at]) == "better");
         let there = [&new[..updated_there], &old[..6]].concat();
         for node in ["silent", "node"] {
@@ -372,6 +381,7 @@ fn a_step_does_not_grow_when_a_node_falls_silent_and_comes_back() {
             }
             assert_eq!((world.run(5), world.sidecar.status.updated_pods), (Phase::Progressing, updated), "{node}");
         }
+
         world.pods.iter_mut().for_each(|pod| report(pod, world.now));
         world.edit(|spec| spec.rollout.pause_seconds = 0);
         assert!(world.run(5) == Phase::Complete && world.has_only("better"));
@@ -396,9 +406,11 @@ fn the_ledger_counts_both_versions_only_for_an_overlap() {
             spec.handover = handover;
             spec.template.container.resources.get_or_insert_default().requests.insert("cpu".into(), cpu.into());
         });
+
         let requests = |world: &World| resize::bound_requests(&world.pods[0]).expect("a sum");
         world.step();
         assert_eq!(requests(&world).cpu_milli, wanted);
+
         world.run(1);
         assert_eq!(requests(&world).to_map()["cpu"], cpu);
     }

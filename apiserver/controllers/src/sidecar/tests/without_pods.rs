@@ -54,6 +54,7 @@ fn admission_and_fit_are_tried_on_templates() {
         (|it| it.name = "app".into(), "no pod can get it; the pods of StatefulSet n/a would be skipped"),
         (|it| _ = it.resources.get_or_insert_default().requests.insert("cpu".into(), "3".into()), "than any node has"),
     ];
+
     for (edit, why) in cases {
         let mut world = World::after_proof();
         world.node.status_mut().allocatable = [("cpu".into(), "2".into()), ("pods".into(), "9".into())].into();
@@ -63,6 +64,7 @@ fn admission_and_fit_are_tried_on_templates() {
         while world.step() {
             assert_eq!(world.new_pod("new"), before, "{why}");
         }
+
         assert_eq!(world.sidecar.status.phase, Phase::RolledBack, "{why}");
         assert!(world.sidecar.status.message.contains(why), "{}", world.sidecar.status.message);
     }
@@ -93,6 +95,7 @@ fn an_app_that_wakes_while_a_config_map_is_missing_keeps_the_stable_revision() {
         world.set_workload("Waking");
         world.pods.push(world.new_replica("a", 0));
         assert_eq!((world.run(110), &world.counts[..]), (Phase::Progressing, &[0][..]));
+
         world.put(Kind::ConfigMap, json!({"metadata": {"name": name, "namespace": "n"}}));
         assert_eq!((world.run(25), world.pods[0].spec().helpers[0].revision), (phase, revision));
     }
@@ -147,6 +150,7 @@ fn pods_that_are_left_out_show_and_allow_a_trial() {
             assert_eq!((world.run(1), world.sidecar.status.left_out_pods), (Phase::RolledBack, 0));
             continue;
         }
+
         assert_eq!((world.run(1), world.sidecar.status.left_out_pods), (Phase::Complete, 1));
         assert_eq!(world.conditions(), ["Ready=False PodsLeftOut"]);
         world.edit(|spec| spec.attach = Attach::Running);

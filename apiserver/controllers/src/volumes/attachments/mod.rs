@@ -69,6 +69,7 @@ pub fn plan(handle: &str, index: &StorageIndex, view: &dyn ClusterView) -> Attac
     let keys: BTreeSet<&str> = of_volumes.chain(index.keys(StorageQuery::AttachmentsOfHandle, handle)).collect();
     let mut attachments = read_attachments(keys, view);
     attachments.retain(|csi, _| csi.volume_handle == handle);
+
     let volumes: Vec<Volume> = names.iter().filter_map(|name| volume_by_name(view, name)).collect();
     let mut plan = AttachmentPlan::default();
     let mut needed = BTreeSet::new();
@@ -83,6 +84,7 @@ pub fn plan(handle: &str, index: &StorageIndex, view: &dyn ClusterView) -> Attac
             }
         }
     }
+
     for (csi, all) in &attachments {
         let unneeded = all.iter().filter(|attachment| !needed.contains(&attachment.meta.name));
         for Attachment { meta, node, .. } in unneeded.filter(|attachment| attachment.is_ours_and_wanted(csi)) {
@@ -94,6 +96,7 @@ pub fn plan(handle: &str, index: &StorageIndex, view: &dyn ClusterView) -> Attac
             }
         }
     }
+
     plan
 }
 
@@ -109,6 +112,7 @@ pub fn attached_volumes(node: &str, index: &StorageIndex, view: &dyn ClusterView
             next.push(AttachedVolume { name: name_in_status(&csi), ..Default::default() });
         }
     }
+
     (next != *stored).then_some(next)
 }
 
@@ -186,6 +190,7 @@ fn users_of(volume: &Volume, index: &StorageIndex, view: &dyn ClusterView) -> Ve
         let has_claim = |pod: &Pod| claims::all_of_pod(pod).contains(claim.name());
         users.extend(pods.filter(|pod| pod.as_pod().is_some_and(|pod| has_claim(pod) && is_user(pod))));
     }
+
     users
 }
 

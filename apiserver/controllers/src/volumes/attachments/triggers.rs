@@ -39,6 +39,7 @@ pub fn attachment_tasks_after(
         }
         _ => before.into_iter().chain(after).for_each(|state| found.state(state)),
     }
+
     found.tasks
 }
 
@@ -102,11 +103,13 @@ impl Found<'_> {
             let attachments = attachments.filter_map(|key| view.get(Kind::VolumeAttachment, key));
             pods.chain(attachments).for_each(|object| self.state(&object));
         }
+
         let statuses = [before, after].map(|node| node.map(Node::status));
         let [old, new] =
             statuses.map(|status| BTreeSet::from_iter(status.into_iter().flat_map(|status| &status.volumes_in_use)));
         let handles = old.symmetric_difference(&new).filter_map(|name| name.split_once('^'));
         self.tasks.extend(handles.map(|(_, handle)| AttachmentTask::Handle(handle.to_owned())));
+
         let [old, new] = statuses.map(|status| status.map_or(&[][..], |status| &status.volumes_attached));
         if old != new {
             self.tasks.insert(AttachmentTask::Node(name.to_owned()));

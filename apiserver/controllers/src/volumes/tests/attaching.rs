@@ -57,11 +57,13 @@ fn two_volumes_with_one_handle_share_their_attachment() {
         cluster.add_node(name);
         cluster.add_disk(name, "same");
     }
+
     cluster.add_user("first", "b", "b");
     assert_eq!(cluster.attached_nodes(), "b");
     cluster.add_user("second", "a", "a");
     assert_eq!(cluster.attached_nodes(), "b");
     assert!(cluster.messages()[0].contains("Multi-Attach"), "{:?}", cluster.messages());
+
     cluster.remove_user("first");
     assert_eq!(cluster.attached_nodes(), "a");
     assert!(cluster.messages().is_empty(), "{:?}", cluster.messages());

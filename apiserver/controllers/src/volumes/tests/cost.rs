@@ -17,6 +17,7 @@ fn cluster_with(count: usize) -> Cluster {
         cluster.add(Kind::PersistentVolume, &format!("free-{number}"), "storageClassName: a");
         cluster.add(Kind::PersistentVolume, &format!("tiny-{number}"), "storageClassName: a, capacity: {storage: 1Mi}");
     }
+
     cluster.run();
     cluster.confirm_attachments();
     cluster.run();
@@ -45,6 +46,7 @@ fn with_ten_times_the_volumes_a_change_reads_at_most_twice_as_many_objects() {
         ("a claim goes", |cluster| cluster.remove_claim("new")),
         ("a node goes", |cluster| drop(cluster.objects.remove(&(Kind::Node, "node-0".into())))),
     ];
+
     let mut clusters = [DISKS_OF_NODE, 10 * DISKS_OF_NODE].map(cluster_with);
     for (name, change) in changes {
         clusters.iter_mut().for_each(change);

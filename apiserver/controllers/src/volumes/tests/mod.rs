@@ -68,10 +68,12 @@ impl Cluster {
             _ => "{accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}",
         };
         json["spec"] = manifest::parse_value(valid).expect("YAML");
+
         let changes = manifest::parse_value(&format!("{{{spec}}}")).expect("YAML");
         for (field, value) in changes.as_object().expect("a map") {
             json["spec"][field] = value.clone();
         }
+
         let mut object = manifest::from_value(kind, json).unwrap_or_else(|problems| panic!("{problems}"));
         minipod_proto::defaults::apply(&mut object);
         self.create(object);
@@ -110,6 +112,7 @@ impl Cluster {
         for (before, after) in &changes {
             self.index.change(*before, *after);
         }
+
         let mut tasks = Vec::new();
         for change in changes {
             tasks.extend(binding_tasks_after(change, &self.index, self).into_iter().map(Task::Bind));
@@ -160,10 +163,12 @@ impl Cluster {
                     }
                 }
             }
+
             if has_steps {
                 self.note_changes();
             }
         }
+
         let reads = self.reads.get();
         self.check_nothing_is_missed();
         reads
@@ -179,12 +184,14 @@ impl Cluster {
                 Kind::Node => vec![Task::Attach(AttachmentTask::Node(key.clone()))],
                 _ => Vec::new(),
             };
+
             let csi = read(object).and_then(|volume| volume.csi());
             tasks.extend(csi.map(|csi| Task::Attach(AttachmentTask::Handle(csi.volume_handle))));
             for task in tasks {
                 let last_notices = self.notices.get(&task).cloned().unwrap_or_default();
                 assert_eq!(self.plan(&task), (Vec::new(), last_notices), "{task:?}");
             }
+
             if let Some(claim) = object.as_claim().filter(|claim| !claim.is_directory()) {
                 let of_batch = inventory_for([claim].into_iter(), &self.index, self);
                 for part in [of_batch, notices::deciding_storage(claim, &self.index, self)] {
@@ -248,10 +255,12 @@ fn claims_take_the_smallest_volumes_and_are_lost_without_them() {
     for name in ["a", "b"] {
         cluster.add(Kind::PersistentVolumeClaim, name, "storageClassName: ''");
     }
+
     assert_eq!(cluster.settle(), "a>small:Bound b>middle:Bound large:Available middle:Bound small:Bound");
     for name in ["large", "small"] {
         cluster.volume(name).meta_mut().expect("metadata").deletion_timestamp = Some(Time::from_unix(1, 0));
     }
+
     cluster.objects.remove(&(Kind::PersistentVolume, "middle".to_owned()));
     assert_eq!(cluster.settle(), "a>small:Bound b>middle:Lost small:Bound");
     cluster.remove_claim("a");
@@ -285,9 +294,11 @@ fn a_volume_of_an_earlier_release_has_no_effect() {
     let claim = claim.as_claim().expect("a claim");
     cluster.note_changes();
     assert_eq!(reserved_for(claim, &cluster.index, &cluster).as_deref(), Some("v"));
+
     cluster.volume("v").meta_mut().expect("metadata").annotations.clear();
     cluster.note_changes();
     assert_eq!(reserved_for(claim, &cluster.index, &cluster), None);
+
     let before = cluster.objects.clone();
     cluster.run();
     assert_eq!(cluster.objects, before);
@@ -318,6 +329,7 @@ fn with_directory(policy_of_class: &str) -> (Cluster, PersistentVolumeClaim) {
     );
     cluster.put(manifest::parse(&class).expect("a class").remove(0));
     cluster.add(Kind::PersistentVolumeClaim, "c", "");
+
     let stored = cluster.get(Kind::PersistentVolumeClaim, "default/c").expect("a claim");
     let mut claim = stored.as_claim().expect("a claim").clone();
     claim.bind("node-a");
@@ -366,11 +378,13 @@ fn a_retained_directory_can_be_claimed_again_and_is_then_never_deleted() {
     cluster.add(Kind::PersistentVolumeClaim, "next", "volumeName: pvc-uid-c");
     assert_eq!(cluster.settle(), "next>pvc-uid-c:Pending pvc-uid-c:Released");
     assert!(cluster.messages()[0].contains("spec.claimRef"));
+
     let mut volume = read(cluster.volume("pvc-uid-c")).expect("a volume");
     volume.spec.claim_ref = None;
     volume.spec.persistent_volume_reclaim_policy = ReclaimPolicy::Delete;
     cluster.put(to_object(&volume));
     assert_eq!(cluster.settle(), "next>pvc-uid-c:Bound pvc-uid-c:Bound");
+
     cluster.remove_claim("next");
     assert_eq!(cluster.settle(), "pvc-uid-c:Failed");
 }
@@ -384,10 +398,12 @@ fn a_selected_node_that_cannot_have_a_volume_is_given_back() {
             "{{apiVersion: v1, kind: Node, metadata: {{name: a}}}}\n---\n{{apiVersion: storage.k8s.io/v1, kind: \
              StorageClass, metadata: {{name: a}}, provisioner: {provisioner}, volumeBindingMode: WaitForFirstConsumer}}"
         );
+
         let mut cluster = Cluster::default();
         for object in manifest::parse(&text).expect("objects") {
             cluster.put(object);
         }
+
         cluster.add(Kind::PersistentVolumeClaim, "c", "storageClassName: a");
         let stored = |cluster: &Cluster| cluster.get(Kind::PersistentVolumeClaim, "default/c")?.as_claim().cloned();
         let mut claim = stored(&cluster).expect("a claim");
@@ -406,6 +422,7 @@ fn a_waiting_claim_follows_the_changes_of_its_class_its_node_and_other_volumes()
              volumeBindingMode: WaitForFirstConsumer}}"
         )
     };
+
     let mut cluster = Cluster::default();
     cluster.add(Kind::PersistentVolumeClaim, "c", "storageClassName: a");
     let expect = |cluster: &mut Cluster, text: &str| {
@@ -422,6 +439,7 @@ fn a_waiting_claim_follows_the_changes_of_its_class_its_node_and_other_volumes()
     cluster.add_text(&class("p"));
     expect(&mut cluster, "with its first pod");
     cluster.add_text("{apiVersion: v1, kind: Node, metadata: {name: a}}");
+
     let mut claim = cluster.objects[&(Kind::PersistentVolumeClaim, "default/c".into())].as_claim().unwrap().clone();
     claim.select_node("a");
     cluster.put(claim.into());

@@ -26,6 +26,7 @@ fn broken(kind: ProblemKind) -> Option<Scene> {
     let of_plan = |spec, status, claim| {
         Scene::new([plan(Kind::BackupPlan, spec, status), destination("", &Default::default()), claim])
     };
+
     let of_care = |care| Scene::new([destination("", &CareRecord { cared_at: Some(ago(0)), ..care })]);
     let of_operation = |kind, fields| Scene::new([object(kind, "shop", fields)]);
     let member = |absence| StoreMemberFacts { name: "b".into(), is_voter: true, absence };

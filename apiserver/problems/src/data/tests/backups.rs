@@ -74,10 +74,12 @@ fn a_schedule_that_makes_no_backups_is_named() {
     ] {
         with_plan(spec, status).put(claim("", |_| {})).lists(want);
     }
+
     with_plan("", "").put(destination("namespaces: [bank]", &CareRecord::default())).lists("other namespaces");
     let mut never = plan(Kind::BackupPlan, "schedule: '0 3 30 2 *'", "observedGeneration: 1");
     never.meta_mut().expect("metadata").generation = 1;
     with_plan("", "").put(never).lists("has no next time");
+
     // A manifest may have the plan before its destination.
     Scene::new([aged(plan(Kind::BackupPlan, "", ""), 0)]).lists("").pass(300).lists("BackupBlocked");
 }
@@ -99,6 +101,7 @@ fn a_care_with_a_bad_result_or_time_is_named() {
         let spec = format!("directory: {{node: {node}, path: /b}}");
         Scene::new([destination(&spec, &care)]).lists(want).put(destination(&spec, &days_ago(0))).lists("");
     }
+
     with_plan("", "phase: Failed, failures: 1, dueAt: @9000").put(destination("", &failed)).lists("BackupFailed");
 }
 
@@ -120,6 +123,7 @@ fn an_operation_that_fails_or_waits_long_is_named() {
         let mut scene = Scene::new([aged(object(kind, "shop", fields), age_s)]);
         scene.lists(want).put(object(kind, "shop", "status: {phase: Succeeded}")).lists("");
     }
+
     let hanging = object(VolumeMove, "shop", "status: {phase: Switching, doneBytes: 7}");
     Scene::new([hanging]).lists("").pass(600).lists("MoveStuck");
 }

@@ -70,9 +70,11 @@ fn a_standby_copy_that_stays_old_or_missing_is_named() {
             .put(with_standby("a", Some(("b", 1)), ""))
             .lists("");
     }
+
     for (copy, want) in [(None, "is missing"), (Some(("b", -3_600)), "in the future")] {
         Scene::new([with_standby("a", copy, "")]).lists("").pass(300).lists(want);
     }
+
     let mut scene = Scene::new([with_standby("a", Some(("lost", 900)), "no answer")]);
     scene.lists("").put(with_standby("a", Some(("b", 900)), "no answer")).lists("").pass(180).lists("ClaimCopyOld");
     let moved = object(Kind::VolumeMove, "shop", "spec: {claim: data}, status: {phase: Succeeded, finishedAt: @10}");
@@ -93,6 +95,7 @@ fn a_lost_claim_has_one_problem_with_its_way_back() {
     ] {
         Scene::new([lost(&healthy)]).lists(want).put(claim("a", |_| {})).lists("");
     }
+
     let automatic = claim("gone", |data| {
         give_standby(data, Some(("b", 20)));
         data.policy.iter_mut().flat_map(|policy| &mut policy.standby).for_each(|policy| policy.is_automatic = true);
@@ -149,6 +152,7 @@ fn a_full_claim_or_disk_is_one_problem() {
         let file_systems = vec![FullFileSystem { claim, path, below_percent, since, lacks_inodes: false }];
         node(name, NodeWarnings { file_systems, ..NodeWarnings::default() })
     };
+
     for (nodes, want) in [
         (vec![full("a", "shop/data", 10, 299)], ""),
         (vec![full("a", "shop/data", 10, 300)], "warning ClaimNearlyFull*free space has fallen below 10 %"),
@@ -162,5 +166,6 @@ fn a_full_claim_or_disk_is_one_problem() {
         let mut scene = Scene::new(nodes.into_iter().chain([claim("a", |_| {})]));
         scene.lists(want).put(node("a", NodeWarnings::default())).put(node("b", NodeWarnings::default())).lists("");
     }
+
     Scene::new([full("a", "shop/data", 10, -9_000), claim("a", |_| {})]).lists("").pass(300).lists("ClaimNearlyFull");
 }

@@ -44,6 +44,7 @@ fn the_store_says_how_many_members_it_can_spare() {
             is_voter: sign != 'l',
             absence: failure(age_s).filter(|_| sign != '+'),
         });
+
         let unreachable = failure(age_s).filter(|_| !is_reachable);
         let store = StoreFacts { members: members.collect(), unreachable, ..StoreFacts::default() };
         let mut scene = Scene::with_facts(DataFacts { store, servers: vec![server("own")], ..DataFacts::default() });
@@ -98,6 +99,7 @@ fn all_clocks_that_differ_are_one_problem() {
         // An agent whose clock is ahead also takes its login for old.
         node(name, NodeWarnings { clock, login_end: Some(ago(0)), ..NodeWarnings::default() })
     };
+
     for (nodes, want) in [
         (vec![off("a", 600, 299)], ""),
         (vec![off("a", 600, -9_000)], ""),
@@ -108,6 +110,7 @@ fn all_clocks_that_differ_are_one_problem() {
         let mut scene = Scene::new(nodes);
         scene.lists(want).put(node("a", NodeWarnings::default())).put(node("b", NodeWarnings::default())).lists("");
     }
+
     let mut scene = Scene::new([off("a", 600, 900)]);
     scene.facts.servers = vec![server("own"), ApiServerFacts { clock: Some((600, ago(900))), ..server("other") }];
     scene.lists("the clock of the API server at other is 10m ahead*node a");
@@ -120,6 +123,7 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
         host: "shop.example".into(),
         ingresses: ingresses.split_whitespace().map(str::to_owned).collect(),
     };
+
     let own = || CertificateRole::OfUser("shop/tls".into());
     // The life and the rest of it are in days.
     for (role, life, is_self_signed, failure, want) in [
@@ -146,12 +150,14 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
             end_s: NOW_S + rest * DAY_S,
             is_self_signed,
         });
+
         // Two hosts of an Ingress share their problem.
         let certificates = vec![CertificateFacts { role, life, failure }; 2];
         let mut scene = Scene::with_facts(DataFacts { certificates, ..DataFacts::default() });
         scene.lists(want).facts.certificates.clear();
         scene.lists("");
     }
+
     for (name, want) in [("a", "CertificateExpiring/Node//a*has not renewed the node's login"), ("lost", "")] {
         let warnings = NodeWarnings { login_end: Some(ago(-7 * DAY_S)), ..NodeWarnings::default() };
         Scene::new([node(name, warnings)]).lists(want).put(node(name, NodeWarnings::default())).lists("");

@@ -33,6 +33,7 @@ fn object(kind: Kind, namespace: &str, fields: &str) -> Object {
             part.split_at(part.find(|letter: char| letter != '-' && !letter.is_ascii_digit()).unwrap_or(part.len()));
         fields += &format!("'{}'{rest}", ago(number.parse().expect("seconds")));
     }
+
     let text = format!("{{apiVersion: minipod.dev/v1, kind: {kind}, metadata: {{name: a}}, {fields}}}");
     let mut object = Object::from_json(kind, manifest::parse_value(&text).expect("YAML")).expect("an object");
     object.meta_mut().expect("metadata").namespace = namespace.to_owned();
@@ -55,6 +56,7 @@ fn node(name: &str, warnings: NodeWarnings) -> Object {
     if name == "lost" {
         node_loss::set_unreachable(&mut node, ago(3_600));
     }
+
     node.into()
 }
 

@@ -36,6 +36,7 @@ pub(super) async fn exchange(request: RequestBuilder, upload_bytes: u64) -> io::
         }
         body.extend_from_slice(&chunk);
     }
+
     let region = response.headers().get("x-amz-bucket-region").and_then(|value| value.to_str().ok()).map(str::to_owned);
     Ok(Answer { status: response.status(), region, body: body.into() })
 }

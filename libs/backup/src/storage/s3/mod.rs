@@ -61,6 +61,7 @@ pub fn s3(settings: &S3, runtime: Handle) -> Result<Shared, Error> {
     let bucket = Bucket::new(endpoint, style, settings.bucket.clone(), region.to_owned()).context(operation)?;
     let prefix = settings.prefix.trim_matches('/').to_owned();
     names::check_relative_dir(&prefix).context("use the prefix in the bucket")?;
+
     let client = client(bucket.base_url(), &settings.ca_pem)?;
     // The signer ignores an empty token.
     let credentials = Credentials::new_with_token(&settings.access_key, &settings.secret_key, &settings.session_token);
@@ -76,8 +77,10 @@ fn client(endpoint: &Url, ca_pem: &str) -> Result<Client, Error> {
     };
     let mut tls = Arc::unwrap_or_clone(tls::client(&trust, None).context("set up TLS for S3")?);
     tls.alpn_protocols = vec![b"http/1.1".to_vec()];
+
     let client = Client::builder().tls_backend_preconfigured(tls);
     let client = client.redirect(redirect::Policy::none()).connect_timeout(CONNECT_TIMEOUT);
+
     // The proxy of HTTPS_PROXY cannot reach a server on this machine's loopback.
     let client = match endpoint.host_str().unwrap_or_default() {
         "localhost" | "127.0.0.1" | "[::1]" => client.no_proxy(),
@@ -138,6 +141,7 @@ impl Objects {
             if let Some(token) = token.clone() {
                 action.with_continuation_token(token);
             }
+
             let mut page = self.send(0, || self.client.get(action.sign(SIGNATURE_LIFETIME)))?.into_page()?;
             let next = page.next_continuation_token.take();
             take(page)?;
@@ -182,6 +186,7 @@ impl Storage for Objects {
         let key = self.key(name)?;
         let url = self.bucket.get_object(Some(&self.credentials), &key).sign(SIGNATURE_LIFETIME);
         let Some(range) = range else { return self.send(0, || self.client.get(url.clone()))?.into_body() };
+
         // HTTP has no empty range.
         let bytes = format!("bytes={}-{}", range.start, range.end.saturating_sub(1).max(range.start));
         let answer = self.send(0, || self.client.get(url.clone()).header(header::RANGE, &bytes))?;
@@ -191,6 +196,7 @@ impl Storage for Objects {
             // A server may ignore the range and send the whole file.
             _ => 0,
         };
+
         let body = answer.into_body()?;
         let place = |offset: u64| (offset.max(range.start) - skipped).min(body.len() as u64) as usize;
         Ok(body.slice(place(range.start)..place(range.end)))

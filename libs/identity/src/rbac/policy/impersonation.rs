@@ -132,6 +132,7 @@ mod tests {
             objects.cluster.roles = vec![source, aggregated];
             objects.cluster.bindings.push(ClusterRoleBinding::new("b", way, eve));
         }
+
         Policy::new(&objects)
     }
 
@@ -142,6 +143,7 @@ mod tests {
             "impersonate:serviceaccount authentication.k8s.io serviceaccounts -",
             "get,impersonate-on:serviceaccount:list - pods -",
         ];
+
         for way in ["source", "aggregated", "namespaced"] {
             for is_marked in [false, true] {
                 let policy = policy(way, &rules, is_marked);

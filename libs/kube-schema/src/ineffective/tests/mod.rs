@@ -51,6 +51,7 @@ fn verdicts() -> Vec<Verdict> {
             (word, argument) = line.split_once(' ').unwrap_or((line, ""));
             continue;
         };
+
         let (messages, fields) = entry.split_once(' ').expect("messages and fields");
         for message in messages.split(',') {
             for field in fields.split(' ') {
@@ -59,6 +60,7 @@ fn verdicts() -> Vec<Verdict> {
             }
         }
     }
+
     verdicts
 }
 
@@ -113,6 +115,7 @@ fn every_field_has_a_verdict_and_every_verdict_a_field() {
     let judged = keys_with(&["read", "write", "refused", "foreign", "reported", "pod", "data", "warned", "noted"]);
     let without_verdict: Vec<_> = fields.keys().filter(|key| !judged.contains(*key)).collect();
     let mut without_field: Vec<_> = verdicts().iter().map(Verdict::key).collect();
+
     // The schema lacks the Gateway API.
     without_field.retain(|key| !fields.contains_key(key) && !key.starts_with("gateway."));
     assert!(
@@ -148,6 +151,7 @@ fn each_verdict_has_its_evidence() {
             }
         }
     }
+
     assert!(failures.is_empty(), "testdata/fields.txt is wrong about:\n{}", failures.join("\n"));
 }
 
@@ -158,20 +162,24 @@ fn the_readers_of_a_field_name_its_allowed_values() {
     let read_fields = keys_with(&["read"]);
     let excused = keys_with(&["refused", "reported", "data", "warned"]);
     let mut failures = Vec::new();
+
     for (key, field) in fields_to_judge() {
         if field.facts.allowed.is_empty() || !read_fields.contains(&key) || excused.contains(&key) {
             continue;
         }
+
         let mut unnamed: Vec<&str> = field.facts.allowed.split(',').filter(|value| !value.is_empty()).collect();
         for reader in readers.iter().filter(|reader| reader.key() == key) {
             let names = SourceNames::of(&read(reader.argument));
             unnamed.retain(|value| !names.mentions(value));
         }
+
         // One value can be the case that remains.
         if unnamed.len() > 1 {
             failures.push(format!("{key}: {unnamed:?}"));
         }
     }
+
     assert!(failures.is_empty(), "no file in testdata/fields.txt names these values:\n{}", failures.join("\n"));
 }
 
@@ -239,6 +247,7 @@ fn a_typed_kind_has_each_field_of_kubernetes_or_refuses_it_with_a_reason() {
             refused.insert(key);
         }
     }
+
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     assert_eq!(refused, keys_with(&["foreign"]));
 }
@@ -250,6 +259,7 @@ fn the_warnings_are_about_the_fields_with_that_verdict() {
         for path in row.paths {
             let mut message = Message::of(row.kind);
             let mut last = String::new();
+
             // The fields of metadata and the keys of a map have no verdicts.
             for name in path.split('.').take_while(|name| *name != "metadata") {
                 let parent = message.unwrap_or_else(|| panic!("{path} is too long"));
@@ -262,6 +272,7 @@ fn the_warnings_are_about_the_fields_with_that_verdict() {
             warned.insert(last);
         }
     }
+
     assert_eq!(warned, keys_with(&["warned"]));
 }
 
@@ -276,12 +287,14 @@ fn only_a_value_that_asks_for_something_gets_a_warning() {
         let mut object = manifest::parse_value(&format!("{{{fields}}}")).unwrap_or_else(|_| panic!("YAML: {line}"));
         let pod = (kind == Kind::Pod).then(|| serde_json::from_value::<Pod>(object.clone()).expect("a pod"));
         defaults::apply_to_json(kind, &mut Default::default(), &mut object);
+
         let found = warnings(kind, &object);
         let paths: Vec<_> = found.iter().filter_map(|warning| warning.split(' ').next()).collect();
         assert_eq!(paths.join(" "), want.trim(), "{line}");
         assert!(concerns(kind, pod.as_ref()), "{line}");
         seen.extend(want.split_whitespace().map(|path| (kind, path)));
     }
+
     for row in ROWS {
         let cases = row.paths.iter().filter(|path| seen.contains(&(row.kind, **path))).count();
         // Only a case shows that `may_ask` knows a path.

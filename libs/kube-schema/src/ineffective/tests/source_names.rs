@@ -62,6 +62,7 @@ fn tokens(mut rest: &str) -> Vec<&str> {
         }
         rest = after;
     }
+
     tokens
 }
 
@@ -99,6 +100,7 @@ fn fields_of_patterns<'a>(tokens: &[&'a str]) -> Vec<&'a str> {
         if *token == "{" {
             open_braces.push(position);
         }
+
         let Some(start) = open_braces.pop_if(|_| *token == "}") else { continue };
         let has_type = tokens[..start].last().is_some_and(|name| name.starts_with(char::is_uppercase));
         let mut after = tokens[position + 1..].iter().copied().filter(|token| *token != ")");
@@ -111,6 +113,7 @@ fn fields_of_patterns<'a>(tokens: &[&'a str]) -> Vec<&'a str> {
             fields.extend(named.map(|pair| pair[1]));
         }
     }
+
     fields
 }
 
@@ -140,6 +143,7 @@ fn only_product_code_reads_a_field() {
     ] {
         assert_eq!(SourceNames::of(&format!("a; {code}; b;")).reads("podIP"), is_read, "{code}");
     }
+
     let names = SourceNames::of("a; x.r#type; x.values(); NO_EXECUTE; \"Never\"; // Always\n b;");
     assert!(names.reads("type") && !names.reads("values"));
     assert!(names.mentions("NoExecute") && names.mentions("Never") && !names.mentions("Always"));

@@ -61,6 +61,7 @@ fn pod(name: &str, node: &str, address: &str) -> (Pod, PodRemains) {
         },
         "status": {"phase": "Running", "podIP": address},
     }));
+
     let status = |name: &str, state| ContainerStatus { name: name.into(), state, ..ContainerStatus::default() };
     pod.status_mut().start_time = Some(at(0));
     pod.status_mut().init_container_statuses = vec![status("init", ended(0, 1, 2)), status("side", running(3))];
@@ -92,6 +93,7 @@ fn healthy() -> Facts {
             NodeInspection { pods: vec![remains], descriptors: 30, descriptor_limit: 1024, memory_bytes: 1 << 24 };
         facts.kernels.insert(node.into(), Ok(kernel));
     }
+
     let listed = [(Kind::Node, "a", 5), (Kind::Node, "b", 5), (Kind::Pod, "ns/p", 9), (Kind::Pod, "ns/q", 9)];
     facts.lists.insert("s".into(), Ok(listed.map(|(kind, key, revision)| ((kind, key.to_owned()), revision)).into()));
     let member =
@@ -218,6 +220,7 @@ fn check(cases: &[Case]) {
         for gap in &judgement.gaps {
             got.push((std::iter::once('?').chain(gap.invariants.iter().map(|one| one.words().0)).collect(), &gap.text));
         }
+
         let is_found = |wanted: &&str| {
             let (letters, part) = wanted.split_once(' ').expect("letters and text");
             got.iter().any(|(found, text)| found == letters && text.contains(part))

@@ -126,6 +126,7 @@ async fn restore_store(
     if journal.stage == RecoveryStage::Nothing && store.admin_login().exists() {
         return Err(CliError::usage("this machine has the API server of a cluster already", begin_anew(&store)));
     }
+
     journal.reach(journal.stage)?;
     let snapshot = journal.snapshot();
     let backup = options.source.fetch(StoreChoice::of(&options.backup, StoreChoice::Newest), &snapshot).await?;
@@ -133,11 +134,13 @@ async fn restore_store(
     print_progress!("the cluster's objects come from backup {} of {time}", text::line(&backup.name));
     journal.backup = backup.name;
     journal.time = Some(time);
+
     let restored = confirm_that_old_is_off(options)
         .and_then(|()| journal.reach(RecoveryStage::Fetched))
         .and_then(|()| Service::Scheduler.stop())
         .and_then(|()| init::restore(&snapshot, server_options))
         .and_then(|()| journal.reach(RecoveryStage::StoreRestored));
+
     // The next run fetches both files again if it needs them.
     let _ = [snapshot.with_added_extension("keys"), snapshot].map(fs::remove_file);
     restored
@@ -165,8 +168,10 @@ async fn point_destination(
         let path = path.canonicalize().map_err(CliError::file("read", path))?.display().to_string();
         spec.directory = Some(DirectorySpec { node: node.to_owned(), path });
     }
+
     let all = connection.client.list_objects(Kind::BackupDestination, &Query::all()).await?.items;
     let mut all = Vec::from_iter(all.iter().filter_map(BackupDestination::read));
+
     // Several destinations may have one password.
     all.sort_by_key(|stored| (path_of(&stored.spec) != path_of(&spec), stored.spec.s3.is_some() != spec.s3.is_some()));
     for stored in all {
@@ -178,6 +183,7 @@ async fn point_destination(
             return Ok(name);
         }
     }
+
     let hint = "name the password file of the first run, or add the place: minictl backup destination --help";
     Err(CliError::failed("no destination of the restored cluster has this password", hint))
 }
@@ -203,6 +209,7 @@ async fn await_machines(
         print_stderr!("waiting for node {name}");
         waiting::until(connection, Kind::Node, ("", name), |node| node?.as_node()?.is_ready().then_some(())).await?;
     }
+
     if !absent.is_empty() && !options.yes {
         workloads::warn_of_absent_images(connection, &workloads::list(connection, "").await?).await;
         if !(std::io::stdin().is_terminal() && confirm("Restore the claims on the machines that have joined? [y/N]")) {
@@ -210,5 +217,6 @@ async fn await_machines(
             return Err(CliError::usage("the cluster runs, but no further claim was restored", hint));
         }
     }
+
     nodes::welcome(connection, journal).await
 }

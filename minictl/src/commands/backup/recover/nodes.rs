@@ -35,16 +35,19 @@ pub async fn remove_old(connection: &Connection, journal: &mut RecoveryJournal) 
         journal.lost_pods = bare.map(|pod| crate::objects::json(&pod.clone().into()).to_string()).collect();
         journal.reach(RecoveryStage::NodesNoted)?;
     }
+
     // An operation that was under way would begin again, and could overwrite the data of a machine that has survived.
     for kind in [Kind::VolumeMove, Kind::VolumeRestore] {
         for operation in client.list_objects(kind, &Query::all()).await?.items {
             operations::delete(connection, kind, operation.meta()).await?;
         }
     }
+
     for node in &journal.absent_nodes {
         operations::delete(connection, Kind::Node, node.meta()).await?;
         print_progress!("the old node {} is removed", node.name());
     }
+
     // A machine that joins under an old name must find neither that node's pods nor its claims as they were.
     for pod in &pods {
         let at_once = DeleteOptions { grace_seconds: Some(0), uid: pod.uid().to_owned(), ..DeleteOptions::default() };
@@ -53,6 +56,7 @@ pub async fn remove_old(connection: &Connection, journal: &mut RecoveryJournal) 
             Err(error) => return Err(error.into()),
         }
     }
+
     let deadline = waiting::deadline(LOST_TIMEOUT);
     for claim in client.list::<PersistentVolumeClaim>(&Query::all()).await?.items {
         let key = (claim.namespace(), claim.name());
@@ -61,6 +65,7 @@ pub async fn remove_old(connection: &Connection, journal: &mut RecoveryJournal) 
         });
         lost.await?;
     }
+
     journal.reach(RecoveryStage::NodesRemoved)
 }
 
@@ -77,6 +82,7 @@ pub async fn welcome(connection: &Connection, journal: &mut RecoveryJournal) -> 
         waiting::despite_conflicts(update).await?;
         journal.reach(journal.stage)?;
     }
+
     Ok(())
 }
 
@@ -85,12 +91,14 @@ fn with_settings_of(mut node: Node, old: &Node) -> Node {
     for (key, value) in old.meta().labels.iter().filter(|(key, _)| is_of_user(key) && *key != CONTROL_PLANE) {
         node.meta_mut().labels.entry(key.clone()).or_insert_with(|| value.clone());
     }
+
     let taints = &mut node.spec_mut().taints;
     for taint in old.spec().taints.iter().filter(|taint| is_of_user(&taint.key)) {
         if taints.iter().all(|own| own.key != taint.key || own.effect != taint.effect) {
             taints.push(taint.clone());
         }
     }
+
     node
 }
 

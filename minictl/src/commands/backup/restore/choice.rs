@@ -60,6 +60,7 @@ pub fn claim_step(facts: ClaimFacts<'_>) -> ClaimStep {
     if saved.or(existing).is_some_and(is_ephemeral) {
         return ClaimStep::Ephemeral;
     }
+
     match (existing, saved) {
         (Some(claim), _) if has_data && (needs_data(claim) || overwrites) => ClaimStep::Fill,
         (Some(claim), _) if needs_data(claim) => ClaimStep::LacksData,
@@ -108,6 +109,7 @@ pub fn is_wanted(object: &Object) -> bool {
     if (meta.controller().is_some() && !has_own_content) || meta.deletion_timestamp.is_some() {
         return false;
     }
+
     match object.kind_of() {
         // The copy belongs to a ReplicaSet, and would have no owner to go with.
         _ if SourceName::of_copy(object).is_some() && !meta.owner_references.is_empty() => false,
@@ -173,6 +175,7 @@ mod tests {
         let meta = if matches!(state, "Pod" | "StatefulSet") { owner(state) } else { String::new() };
         let fields = if state == "csi" { "spec: {volumeName: disk}" } else { "spec: {}" };
         let mut claim = saved(Kind::PersistentVolumeClaim, &meta, fields).as_claim()?.clone();
+
         match state {
             "none" => return None,
             "awaiting" => claim.change_data(|data| data.awaits_restore = true),
@@ -182,6 +185,7 @@ mod tests {
             }
             _ => {}
         }
+
         Some(claim)
     }
 

@@ -90,9 +90,11 @@ impl<'a> NamespaceClaims<'a> {
                 }
             }
         }
+
         for claim in decided.iter().filter(|claim| claim.filled_from().is_some()) {
             others.remove(claim.wanted.name);
         }
+
         let filled = Vec::from_iter(decided.iter().filter_map(DecidedClaim::filled_from));
         let mixed = sources::mixed(&filled, &others);
         let mut groups = BTreeMap::new();
@@ -110,6 +112,7 @@ impl<'a> NamespaceClaims<'a> {
                 prepared.kept.insert(name.to_owned());
             }
         }
+
         PreparedClaims { fills: groups.into_values().collect(), ..prepared }
     }
 
@@ -148,6 +151,7 @@ impl<'a> NamespaceClaims<'a> {
             print_warning!("{message}");
             wanted.source = None;
         }
+
         let saved = if existing.is_none() { self.saved(wanted).await } else { None };
         let has_failed = self.base.is_some_and(|(backup, _)| sources::was_meant_to_have(backup, wanted.name));
         let has_copy = self.all.iter().flat_map(|backup| &backup.claims).any(|copy| copy.name == wanted.name);
@@ -170,6 +174,7 @@ impl<'a> NamespaceClaims<'a> {
             let backup = self.run.backup_name(self.from, &source.backup.name);
             own = objects::read_quietly(self.run.connection, &backup).await;
         }
+
         let name = wanted.source.map_or(wanted.name, |source| &source.copy.name);
         let objects = own.iter().chain(self.base.into_iter().flat_map(|(_, objects)| objects));
         objects.filter_map(Object::as_claim).find(|claim| claim.name() == name).cloned()
@@ -202,6 +207,7 @@ impl<'a> NamespaceClaims<'a> {
                 format!("if that machine is off for good, run `minictl node remove {node}`, and restore again"),
             ));
         };
+
         let deadline = waiting::deadline(NOTICE_TIMEOUT);
         let noticed = waiting::within(connection, kind, (self.target, wanted.name), deadline, |object| {
             object?.as_claim().filter(|claim| claim.is_lost() == is_lost).cloned()
@@ -221,9 +227,11 @@ impl<'a> NamespaceClaims<'a> {
             }
             print_warning!("claim {key}: {why}");
         }
+
         if let Some(source) = claim.filled_from() {
             self.warn_of_source(&key, source, claim.existing.as_ref());
         }
+
         match (step, saved) {
             (ClaimStep::Fill, _) => {}
             (ClaimStep::Keep, _) if wanted.source.is_some() => {
@@ -238,6 +246,7 @@ impl<'a> NamespaceClaims<'a> {
             }
             (_, Some(saved)) => self.create(saved, wanted.name, *step).await?,
         }
+
         Ok(())
     }
 
@@ -294,6 +303,7 @@ impl<'a> NamespaceClaims<'a> {
         let has_data = step == ClaimStep::CreateAndFill;
         let mut claim = cleaning::claim(saved, name, has_data);
         self.target.clone_into(&mut claim.meta_mut().namespace);
+
         let spec = claim.spec.get_or_insert_default();
         if self.is_rehearsal() && !has_data && !saved.is_directory() {
             rehearsal::use_directory(spec);
@@ -304,11 +314,13 @@ impl<'a> NamespaceClaims<'a> {
         } else if step == ClaimStep::CreateExcluded {
             print_warning!("claim {key} will be empty, because the plan has left out its data");
         }
+
         let created = connection.client.create(claim).await?;
         if created.is_directory() || !has_data {
             print_progress!("claim {key} created");
             return Ok(());
         }
+
         // No restore could fill this claim, and a driver might give it an empty volume.
         operations::delete(connection, Kind::PersistentVolumeClaim, created.meta()).await?;
         Err(CliError::failed(
@@ -333,6 +345,7 @@ impl<'a> NamespaceClaims<'a> {
                 "no backup has such data; bring that volume back or create the claim, and restore again",
             ));
         };
+
         if volume.spec.claim_ref.is_some_and(|former| !former.uid.is_empty()) {
             let patch = json!({
                 "metadata": {"resourceVersion": volume.meta.resource_version},
@@ -340,6 +353,7 @@ impl<'a> NamespaceClaims<'a> {
             });
             connection.client.patch_object(Kind::PersistentVolume, "", name, &patch.to_string()).await?;
         }
+
         Ok(())
     }
 }

@@ -46,12 +46,14 @@ pub fn object(saved: &Object) -> Object {
         pod.spec_mut().helpers.clear();
         pod.status = None;
     }
+
     // The status of a custom resource may be an ordinary field.
     match (kind, object.as_document_mut()) {
         (Some(Kind::Service), Some(service)) => clean_service(service),
         (Some(kind), Some(document)) => clean_content(kind, document),
         _ => {}
     }
+
     if let Some(meta) = object.meta_mut() {
         clean_meta(meta);
     }
@@ -63,10 +65,12 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
     let mut claim = PersistentVolumeClaim { status: None, ..saved.clone() };
     let spec = claim.spec.get_or_insert_default();
     spec.volume_name.clear();
+
     // The saved claim may have asked for a size that its disk never got.
     if let Some((resources, capacity)) = spec.resources.as_mut().zip(saved.capacity()) {
         resources.requests.insert(claims::STORAGE.to_owned(), capacity);
     }
+
     let meta = claim.meta_mut();
     clean_meta(meta);
     meta.finalizers.retain(|finalizer| finalizer != claims::PROTECTION);
@@ -77,6 +81,7 @@ pub fn claim(saved: &PersistentVolumeClaim, name: &str, awaits_restore: bool) ->
     if awaits_restore {
         meta.annotations.insert(claim_data::AWAIT_RESTORE.to_owned(), "true".to_owned());
     }
+
     claim
 }
 
@@ -109,6 +114,7 @@ fn clean_content(kind: Kind, document: &mut Document) {
             document.meta_mut().labels.remove(label);
         }
     }
+
     document.set_content(json);
 }
 
@@ -158,6 +164,7 @@ pub mod tests {
         let job = "spec: {selector: {matchLabels: {controller-uid: gone}}, template: {metadata: {labels: \
                    {controller-uid: gone, app: stays}}}}";
         let owner = "ownerReferences: [{kind: A, name: gone, uid: gone}], resourceVersion: gone, labels: {a: stays}";
+
         for (kind, meta, fields) in [
             (Kind::ConfigMap, owner, ""),
             (Kind::Pod, "", token),

@@ -31,14 +31,17 @@ impl RestoreRun<'_> {
             Some(name) => self.announce(repository::find(&of_cluster, name)?),
             None => print_stderr!("restoring each claim from its newest good copy"),
         }
+
         // The images come first, because the restore of a claim prefers a node that can get them.
         for error in self.images().await {
             tally.count::<()>(Err(error));
         }
+
         let existing = self.lasting_claims().await?;
         // All runs of a recovery are one restore.
         let earlier = existing.iter().filter(|_| were_ready.is_none()).map(|claim| claim.data().changed_by).collect();
         let directories = existing.iter().filter(|claim| claim.is_directory());
+
         // Only a warning needs this list, which an earlier API server or agent cannot give.
         let stored = self.connection.client.backup_usage(&self.backup_name("", "")).await.unwrap_or_default();
         let saved = stored.iter().map(|repository| repository.namespace.as_str()).filter(|name| !name.is_empty());
@@ -47,6 +50,7 @@ impl RestoreRun<'_> {
         let mut fills = Vec::new();
         let mut filled = BTreeSet::new();
         let mut missing = BTreeSet::new();
+
         for namespace in namespaces {
             let own = directories.clone().filter(|claim| claim.namespace() == namespace);
             let listed = self.backups(namespace).await;
@@ -54,6 +58,7 @@ impl RestoreRun<'_> {
             let Some(all) = listed else { continue };
             let wanted: Vec<_> = own.map(|claim| self.wanted(&all, claim)).collect();
             warn_of_unknown_claims(namespace, &all, &wanted);
+
             let claims = NamespaceClaims { run: self, from: namespace, target: namespace, all: &all, base: None };
             let prepared = claims.prepare(wanted, tally).await;
             missing.extend(prepared.missing.iter().map(|name| format!("{namespace}/{name}")));
@@ -61,6 +66,7 @@ impl RestoreRun<'_> {
             fills.extend(prepared.fills);
             lists.insert(namespace, all);
         }
+
         self.fill(&fills, tally).await;
         startup::check(self, &WatchedApps::Cluster { claims: filled, were_ready }, tally).await?;
         let shown = self.print_table(&lists, &missing, &earlier, tally).await?;
@@ -94,11 +100,13 @@ impl RestoreRun<'_> {
         let moves = client.list_objects(Kind::VolumeMove, &Query::all()).await?.items;
         let mut shown = BTreeSet::new();
         let mut table = Table::new(&["NAMESPACE", "CLAIM", "DATA", "NODE", "BACKUP", "AGE"]);
+
         for claim in self.lasting_claims().await? {
             // A promotion takes along only those claims of a pod that have a standby copy.
             if claim.is_directory() && choice::needs_data(&claim) && tally.result().is_ok() {
                 tally.fail(format!("claim {} has no data yet", claim.key()), "run the same command again");
             }
+
             let changed_by = Some(claim.data().changed_by).filter(|uid| !earlier.contains(uid)).unwrap_or_default();
             let restore = restores.iter().find(|object| object.meta().uid == changed_by).and_then(VolumeRestore::read);
             let moved = moves.iter().find(|object| object.meta().uid == changed_by).and_then(VolumeMove::read);
@@ -119,10 +127,12 @@ impl RestoreRun<'_> {
             let time = time.or(promotion.and_then(|moved| moved.status.data_time));
             let age = time.map(|time| age::since(Some(time), minipod_clock::now().into()));
             shown.extend(backup.map(str::to_owned));
+
             let details = [node, backup, age.as_deref()];
             let cells = [claim.namespace(), claim.name(), state].into_iter();
             table.row(cells.chain(details.map(|cell| cell.unwrap_or("-"))).map(str::to_owned));
         }
+
         if !table.is_empty() {
             print(&table.render(true))?;
         }

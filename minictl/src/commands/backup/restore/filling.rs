@@ -30,6 +30,7 @@ impl RestoreRun<'_> {
         for fill in fills {
             started.extend(tally.count(self.start(fill).await).map(|meta| (fill, meta)));
         }
+
         let mut succeeded = 0;
         for (GroupFill { namespace, spec, time }, meta) in started {
             let ended = operations::follow(self.connection, Kind::VolumeRestore, &meta, self.limit).await;
@@ -40,6 +41,7 @@ impl RestoreRun<'_> {
                 succeeded += usize::from(tally.count(self.promote(namespace, claim).await).is_some());
                 continue;
             }
+
             let Some(ended) = tally.count(ended) else { continue };
             let claims = Vec::from_iter(spec.claims.iter().map(|claim| format!("{namespace}/{}", claim.name)));
             let line = format!(
@@ -51,6 +53,7 @@ impl RestoreRun<'_> {
             print_progress!("{}", text::line(&line));
             succeeded += 1;
         }
+
         succeeded == fills.len()
     }
 
@@ -67,6 +70,7 @@ impl RestoreRun<'_> {
         if restore.is_some_and(|restore| !operations::progress(&restore).phase.is_finished()) {
             return Ok(false);
         }
+
         let found = operations::find(self.connection, Kind::PersistentVolumeClaim, claim).await?;
         let Some(empty) = found.filter(|found| found.as_claim().is_some_and(|it| it.data().awaits_restore)) else {
             return Ok(false);
@@ -94,6 +98,7 @@ impl RestoreRun<'_> {
                 format!("wait for its end, or stop it: minictl delete volumerestore {} -n {namespace}", meta.name),
             ));
         }
+
         Ok(running.meta().clone())
     }
 }

@@ -15,6 +15,7 @@ impl RestoreRun<'_> {
         if loaded_images::visible(client).await.is_empty() {
             return Vec::new();
         }
+
         let mut errors = Vec::new();
         let restored = client.restore_images(self.destination, |image| match (image.name, image.error) {
             (name, error) if error.is_empty() => print_stderr!("image {} restored", text::line(&name)),
@@ -28,6 +29,7 @@ impl RestoreRun<'_> {
             Err(error @ (ClientError::Unsupported { .. } | ClientError::Denied { .. })) => print_warning!("{error}"),
             Err(error) => errors.push(error.into()),
         }
+
         errors
     }
 }

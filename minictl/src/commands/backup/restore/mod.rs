@@ -147,6 +147,7 @@ pub async fn run(connection: &Connection, options: &RestoreArgs) -> Result<(), C
     if let Some(node) = &options.node {
         operations::check_node(connection, node).await?;
     }
+
     let destination = options.repository.resolve(connection).await?.destination;
     let run = RestoreRun {
         backup: Some(options.backup.as_str()).filter(|name| *name != LATEST),
@@ -156,6 +157,7 @@ pub async fn run(connection: &Connection, options: &RestoreArgs) -> Result<(), C
         promotes: options.repository.cluster && options.backup == LATEST,
         ..RestoreRun::new(connection, &destination, &options.common)
     };
+
     let target = options.into_namespace.as_deref().unwrap_or(&connection.namespace);
     let mut tally = Tally::default();
     let backups = match (options.repository.cluster, chosen.is_empty()) {
@@ -163,6 +165,7 @@ pub async fn run(connection: &Connection, options: &RestoreArgs) -> Result<(), C
         (false, true) => run.namespace(target, &mut tally).await?,
         (false, false) => run.chosen_claims(target, &chosen, options.into.as_deref(), &mut tally).await?,
     };
+
     tally.result()?;
     match Vec::from_iter(backups).as_slice() {
         [] => print_escaped("no claim needs a backup's data\n"),

@@ -101,6 +101,7 @@ impl RestoreRun<'_> {
             let source = self.source(&all, name).ok_or_else(|| no_copy(&all, named, name))?;
             wanted.push(WantedClaim { name: new_name.unwrap_or(name), source: Some(source) });
         }
+
         let sources: Vec<ClaimSource<'_>> = wanted.iter().filter_map(|claim| claim.source).collect();
         for source in sources.iter().filter(|_| new_name.is_none() && !self.allows_mixed) {
             for name in source.group().map(|copy| copy.name.as_str()) {
@@ -110,6 +111,7 @@ impl RestoreRun<'_> {
                 }
             }
         }
+
         let base = sources::since_whole(&all).first().filter(|backup| backup.damage.is_empty());
         let saved = match base {
             Some(backup) => objects::read_quietly(self.connection, &self.backup_name(from, &backup.name)).await,
@@ -119,6 +121,7 @@ impl RestoreRun<'_> {
         if target != from {
             namespace = Rehearsal { from, to: target }.namespace(namespace);
         }
+
         objects::ensure_namespace(self.connection, namespace).await?;
         let base = base.map(|backup| (backup, saved.as_slice()));
         let prepared = NamespaceClaims { run: self, from, target, all: &all, base }.prepare(wanted, tally).await;
@@ -126,6 +129,7 @@ impl RestoreRun<'_> {
             let hint = "add --overwrite to replace its data, or give --into a name that no claim has";
             tally.fail(format!("claim {name} exists, and is not restored"), hint);
         }
+
         if !self.fill(&prepared.fills, tally).await
             && let Some(name) = new_name
         {
@@ -137,6 +141,7 @@ impl RestoreRun<'_> {
                 print_stderr!("to give it up: minictl delete pvc {name} -n {target}");
             }
         }
+
         startup::check(self, &WatchedApps::Of { namespace: target, objects: &[], claims: prepared.filled() }, tally)
             .await?;
         Ok(filling::backups(&prepared.fills).collect())

@@ -49,6 +49,7 @@ pub async fn read(connection: &Connection, backup: &BackupName, tally: &mut Tall
             objects.extend(tally.count(parse(&saved.json)));
         }
     }
+
     if !withheld.is_empty() {
         let kinds = Vec::from_iter(withheld).join(", ");
         print_warning!("the objects of these kinds are withheld, as you may not list them: {kinds}");
@@ -99,6 +100,7 @@ pub fn require_lasting(existing: &Object) -> Result<(), CliError> {
 pub async fn create(connection: &Connection, catalog: &mut Catalog, saved: &Object) -> Result<(), CliError> {
     let object = cleaning::object(saved);
     let meta = object.meta();
+
     // The API server may refuse an object before it notices that the name is taken. So a refusal is followed by a read.
     let refusal = match object.kind_of() {
         Some(kind) => match connection.client.create_object(object.clone(), false).await {

@@ -22,6 +22,7 @@ pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> 
     let restorer = client.who_am_i().await.ok().map(|answer| answer.user);
     let (spec, mut reasons) = restored_spec(&plan, restorer.as_deref(), is_whole);
     let object = cleaning::object(&new_object(Kind::BackupPlan, &plan.metadata, &spec));
+
     if operations::find(connection, Kind::BackupPlan, &plan.metadata).await?.is_some() {
         reasons.clear();
     } else if spec.suspend {
@@ -31,6 +32,7 @@ pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> 
             return Err(CliError::failed(message, "upgrade all API servers, and restore again"));
         }
     }
+
     objects::create(connection, &mut Catalog::default(), &object).await?;
     if !reasons.is_empty() {
         print_warning!(
@@ -40,6 +42,7 @@ pub async fn create(connection: &Connection, saved: &Object, is_whole: bool) -> 
             plan.metadata.namespace
         );
     }
+
     Ok(())
 }
 
@@ -54,6 +57,7 @@ fn restored_spec(plan: &BackupPlan, restorer: Option<&str>, is_whole: bool) -> (
         Some(author) => reasons.push(format!("its author was {}", author.name)),
         None => reasons.push("its author is not known".to_owned()),
     }
+
     if !is_whole {
         reasons.push("it would in time delete the backups of the parts that are not back".to_owned());
     }
@@ -61,6 +65,7 @@ fn restored_spec(plan: &BackupPlan, restorer: Option<&str>, is_whole: bool) -> (
         reasons.push(format!("it has only the first {MAX_HOOKS} of its {} hooks", spec.hooks.len()));
         spec.hooks.truncate(MAX_HOOKS);
     }
+
     let own = [("keep", &mut spec.keep, MAX_KEEP), ("maxPauseSeconds", &mut spec.max_pause_seconds, MAX_PAUSE_SECONDS)];
     let of_hooks = spec.hooks.iter_mut().map(|hook| ("timeoutSeconds", &mut hook.timeout_seconds, MAX_HOOK_SECONDS));
     for (field, value, limit) in own.into_iter().chain(of_hooks) {
@@ -69,6 +74,7 @@ fn restored_spec(plan: &BackupPlan, restorer: Option<&str>, is_whole: bool) -> (
             *value = Some(limit);
         }
     }
+
     reasons.dedup();
     spec.suspend |= !reasons.is_empty();
     (spec, reasons)

@@ -51,15 +51,18 @@ pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
         if !has_gone_back(phase) {
             continue;
         }
+
         print_note!("the release of {} had gone back; a restore takes its last good revision", objects::name(object));
         let mut deployment = Deployment::of(object);
         deployment.spec.template = ReplicaSet::of(good).spec.template;
         if !deployment.spec.selector().match_labels.contains_key(HASH) {
             objects::remove_field(&mut deployment.spec.template, &["metadata", "labels", HASH]);
         }
+
         *object = deployment.to_document(object.meta().clone()).into();
         copies.extend(release::changed_sources(good.meta(), failed.meta()));
     }
+
     for (source, copy) in copies {
         let is_source =
             |object: &&mut Object| object.kind_of() == Some(source.kind) && object.meta().name == source.name;
@@ -90,10 +93,12 @@ pub fn keep_image_versions(created: &mut [Object], saved: &[Object], loaded: &[C
         let restored = find(&stable).filter(|_| has_gone_back(phase)).unwrap_or(newest);
         let name = objects::name(object);
         let changed = release::changed_images(restored.meta(), newest.meta());
+
         for (image, id) in pinned_images(restored.meta()) {
             if loaded.iter().flat_map(|kept| kept.named_by(image)).any(|version| version.id == id) {
                 continue;
             }
+
             let pinned = format!("{image}@{id}");
             let short = short_digest(id);
             if is_kept(loaded, &pinned) {
@@ -146,6 +151,7 @@ mod tests {
             let nodes = vec!["n".to_owned()];
             image.status.versions.push(ImageVersion { id: id.clone(), current, nodes, ..Default::default() });
         }
+
         for (phase, stable, is_pinned) in
             [("RolledBack", &good, true), ("RolledBack", &gone, false), ("Held", &good, false)]
         {
@@ -153,6 +159,7 @@ mod tests {
                 "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true', \
                  minipod.dev/release-record: '{{\"phase\": \"{phase}\", \"set\": \"a-2\", \"stable\": \"a-1\"}}'"
             );
+
             let spec = "spec: {template: {spec: {containers: [{name: c, image: 'web:1'}]}}}";
             let set = |name: &str, id: &str| {
                 named(name, Kind::ReplicaSet, &format!("minipod.dev/images: 'web:1={id}'"), spec)

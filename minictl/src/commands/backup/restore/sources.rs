@@ -70,6 +70,7 @@ pub fn mixed<'a>(filled: &[ClaimSource<'a>], others: &BTreeSet<&str>) -> BTreeMa
             torn.extend(apart.map(|other| (other.instant(), source.copy.name.as_str())));
         }
     }
+
     filled.iter().filter_map(|source| Some((source.copy.name.as_str(), *torn.get(&source.instant())?))).collect()
 }
 
@@ -95,6 +96,7 @@ mod tests {
             }
             all.push(backup);
         }
+
         all
     }
 

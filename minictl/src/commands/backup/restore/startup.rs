@@ -75,6 +75,7 @@ impl WatchedApps<'_> {
             let counts = |obstacle: &Obstacle| is_recovery && matches!(obstacle, Obstacle::NoImage { .. });
             found.extend(obstacles_of(pod).into_iter().filter(|obstacle| counts(obstacle) || self.has(apps, pod)));
         }
+
         found
     }
 
@@ -101,6 +102,7 @@ fn obstacles_of(pod: &Pod) -> Vec<Obstacle> {
     if is_working || pod.condition_true("Ready") || pod.condition_true(sleep::POD_CONDITION) {
         return Vec::new();
     }
+
     let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
     let mut found = Vec::from_iter(statuses.filter_map(|status| {
         waiting_state(status).filter(|waiting| NO_IMAGE.contains(&waiting.reason.as_str()))?;
@@ -111,6 +113,7 @@ fn obstacles_of(pod: &Pod) -> Vec<Obstacle> {
         let status = pod_status::summary(pod).status;
         found.push(Obstacle::NotReady { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), status });
     }
+
     found
 }
 
@@ -123,12 +126,14 @@ pub async fn check(run: &RestoreRun<'_>, watched: &WatchedApps<'_>, tally: &mut 
         |obstacle: &Obstacle| matches!(obstacle, Obstacle::NoImage { image, .. } if !images::is_kept(&kept, image));
     let begun = Instant::now();
     let deadline = run.limit.deadline_or(START_TIMEOUT);
+
     // Pods may wait for each other. So after any lasting failure, the wait only collects the further ones.
     let mut last_hope = begun;
     let mut obstacles = watched.look(run.connection, &apps).await?;
     if !obstacles.is_empty() {
         print_stderr!("waiting until the pods are ready");
     }
+
     while !obstacles.is_empty() && Instant::now() < deadline.min(last_hope + REACTION_TIMEOUT) {
         tokio::time::sleep((begun.elapsed() / 10).clamp(MIN_PAUSE, REACTION_TIMEOUT / 5)).await;
         obstacles = watched.look(run.connection, &apps).await?;
@@ -136,6 +141,7 @@ pub async fn check(run: &RestoreRun<'_>, watched: &WatchedApps<'_>, tally: &mut 
             last_hope = Instant::now();
         }
     }
+
     workloads::warn_of_absent_images(run.connection, &apps).await;
     for obstacle in obstacles {
         match obstacle {
@@ -154,6 +160,7 @@ pub async fn check(run: &RestoreRun<'_>, watched: &WatchedApps<'_>, tally: &mut 
             ),
         }
     }
+
     Ok(())
 }
 

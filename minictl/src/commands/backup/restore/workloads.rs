@@ -86,6 +86,7 @@ pub async fn warn_of_absent_images(connection: &Connection, applications: &[Appl
     if applications.is_empty() {
         return;
     }
+
     let Ok(listed) = connection.client.list_images(Vec::new()).await else { return };
     let present = listed.nodes.iter().flat_map(|node| &node.images);
     let present = present.flat_map(|image| image.names.iter().chain([&image.digest]));
@@ -94,6 +95,7 @@ pub async fn warn_of_absent_images(connection: &Connection, applications: &[Appl
     let kept = loaded_images::visible(&connection.client).await;
     let is_absent = |name: &&str| !present.contains(&images::key(name)) && !is_kept(&kept, name);
     let absent = Vec::from_iter(needed.into_iter().filter(is_absent));
+
     if !absent.is_empty() {
         print_warning!(
             "no node has these images: {}. Load those that no registry has: minictl image load FILE",

@@ -39,6 +39,7 @@ fn only_a_port_that_answers_has_an_address() {
     let none = json!([]);
     let conflict = |reason| json!([{"type": "PortConflict", "status": "True", "reason": reason, "message": "busy"}]);
     let url = |warning: Option<&str>| Ok(("http://192.0.2.1:8080/".to_owned(), warning.map(str::to_owned)));
+
     for (ingress, conditions, expected) in [
         (&listed, none.clone(), url(None)),
         (&listed, conflict("PortTakenOnSomeNodes"), url(Some("busy"))),
@@ -49,6 +50,7 @@ fn only_a_port_that_answers_has_an_address() {
         let status = json!({"status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}});
         assert_eq!(checked_address(&plan.services[0].entrances[0], &patched(&service, &status), "n"), expected);
     }
+
     let stored = [patched(&service, &json!({"status": {"loadBalancer": {"ingress": listed}}}))];
     for (ports, expected) in [("8080:81", false), ("8081:80", true), ("8080:80/udp", true)] {
         let planned = named(&stored_by(&[&ONE_PORT.replace("8080:80", ports)]), "service/web-published");
@@ -64,11 +66,13 @@ fn a_blocked_job_fails_after_30_s_with_its_cause() {
         let patch = json!({"metadata": {"uid": "p", "ownerReferences": owners}, "status": {"phase": "Pending"}});
         patched(&pod("migrate", ("Job", "migrate"), &json!({"waiting": {"reason": reason}})), &patch)
     };
+
     let event = |uid: &str, kind: &str, version: &str| {
         let metadata = json!({"name": version, "resourceVersion": version});
         let json = json!({"metadata": metadata, "involvedObject": {"uid": uid}, "type": kind, "message": "the cause"});
         Object::from_json(Kind::Event, json).expect("an event")
     };
+
     let no_room = json!([{"type": "PodScheduled", "status": "False", "message": "no room"}]);
     let no_node = json!({"spec": {"nodeName": null}, "status": {"containerStatuses": null, "conditions": no_room}});
     let starts = waits("ContainerCreating");
@@ -104,6 +108,7 @@ fn a_build_follows_the_builds_of_its_contexts() {
     let c = "c: {build: ., image: base}";
     let circle = on("c", "a");
     let shared = "b: {image: base}";
+
     // The services to build, and those whose images this machine lacks besides.
     for (services, wanted, missing, expected) in [
         (&[a.as_str(), &b, c][..], "abc", "", "c b a"),

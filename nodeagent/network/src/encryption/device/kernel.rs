@@ -71,6 +71,7 @@ impl KernelControl {
             request_bytes += entry.buffer_len();
             request.push(entry);
         }
+
         self.set(vec![WireguardAttribute::Peers(request)])
     }
 
@@ -87,6 +88,7 @@ impl KernelControl {
                 }
             }
         }
+
         Ok(peers)
     }
 
@@ -119,6 +121,7 @@ where
     let mut bytes = vec![0; request.buffer_len()];
     request.serialize(&mut bytes);
     socket.send(&bytes, 0)?;
+
     let mut answers = Vec::new();
     let mut datagram = Vec::with_capacity(ANSWER_BYTES);
     loop {
@@ -177,6 +180,7 @@ fn read_entry(entry: WireguardPeer) -> PeerState {
             _ => {}
         }
     }
+
     peer
 }
 
@@ -191,5 +195,6 @@ fn read_range(ip: &WireguardAllowedIp) -> Option<Cidr> {
             _ => {}
         }
     }
+
     Some(Cidr::around(base?, prefix?))
 }

@@ -115,6 +115,7 @@ fn updates_for(changes: &[PeerChange]) -> Vec<PeerUpdate<'_>> {
             PeerChange::Remove(key) => updates.push(PeerUpdate::removal(key)),
         }
     }
+
     updates
 }
 
@@ -161,6 +162,7 @@ impl Device {
         if let Some(link) = found.take_if(|link| !link.is_kernel && UserspaceControl::of(&name).is_lost()) {
             delete(netlink, &link)?;
         }
+
         let link = if let Some(link) = found {
             link
         } else {

@@ -197,12 +197,14 @@ fn a_range_moves_without_a_lost_packet_or_a_handshake() {
         socket.set_read_timeout(Some(Duration::from_millis(1))).expect("a timeout");
         socket
     });
+
     sender.forbid_handshakes();
     let socket = sender.machine.run(|| UdpSocket::bind((sender.inner, 0))).expect("a socket");
     socket.connect((target, 9)).expect("a route");
     let others = many_ranges(300);
     let moved = [Cidr::around(target, 32)];
     sender.device.apply(&[allow(relay.key.public(), &moved)]).expect("the first owner");
+
     for (owner, node) in [&direct, &relay].into_iter().enumerate().cycle().take(10) {
         let key = node.key.public();
         let changes = [allow(key, &moved), allow(key, &others), PeerChange::Disallow(others.clone())];
@@ -236,6 +238,7 @@ fn a_taken_port_is_named_and_used_when_it_is_free() {
             let error = Device::ensure(&key, PORT, BRIDGE).expect_err("the port is taken").to_string();
             assert!(error.contains("UDP port 7657") && error.contains("--wireguard-port"), "{error}");
         }
+
         drop(taken);
         // A child of another test may have a copy of the socket until its program starts.
         wait_until("the device takes the port", || Device::ensure(&key, PORT, BRIDGE).is_ok());
@@ -253,9 +256,11 @@ fn a_new_key_replaces_the_device() {
     let device = node.machine.run(|| Device::ensure(&key, PORT, BRIDGE)).expect("a device with the same port");
     assert_eq!(device.name(), format!("mpw{}", &hex::encode(key.public().0)[..8]));
     assert!(!ip(&node.machine.netns, "link").contains(node.device.name()));
+
     node.device.peers().expect_err("the former device is gone");
     node.machine.run(|| remove("another0")).expect("nothing to remove");
     assert_eq!(node.find().expect("the new device").index(), device.index());
+
     node.remove();
     assert!(!ip(&node.machine.netns, "link").contains("mpw"));
 }
@@ -309,6 +314,7 @@ fn random_answer(random: &mut fastrand::Rng) -> (UapiAnswer, String) {
         text.extend(peer.allowed.iter().map(|(base, prefix)| format!("allowed_ip={base}/{prefix}\n")));
         answer.peers.push(peer);
     }
+
     (answer, text + "errno=0\n")
 }
 
@@ -318,6 +324,7 @@ fn an_answer_is_read_whole_or_not_at_all() {
         let random = &mut fastrand::Rng::with_seed(seed);
         let (answer, mut text) = random_answer(random);
         assert_eq!(parse_answer(&text).expect(&text), answer, "seed {seed}");
+
         let place = random.usize(..text.len());
         assert!(parse_answer(&text[..place]).is_err(), "seed {seed}: a cut answer passes");
         text.replace_range(place..=place, ["", "\n", "=", "/", "-", "ä", "99999"][random.usize(..7)]);
@@ -326,5 +333,6 @@ fn an_answer_is_read_whole_or_not_at_all() {
             Err(error) => assert!(!error.to_string().contains("5e5e"), "seed {seed}: the error has the key"),
         }
     }
+
     assert!(is_errno(&parse_answer("errno=-98\n").expect_err("a refusal"), Errno::EADDRINUSE));
 }

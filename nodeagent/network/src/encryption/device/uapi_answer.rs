@@ -45,6 +45,7 @@ pub fn parse_answer(text: &str) -> io::Result<UapiAnswer> {
             (name, value) => read_field(&mut answer, name, value).ok_or_else(malformed)?,
         }
     }
+
     Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the answer of wireguard-go is incomplete"))
 }
 
@@ -67,5 +68,6 @@ fn read_field(answer: &mut UapiAnswer, name: &str, value: &str) -> Option<()> {
         "tx_bytes" => peer?.tx_bytes = value.parse().ok()?,
         _ => {}
     }
+
     Some(())
 }

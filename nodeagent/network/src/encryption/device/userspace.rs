@@ -36,11 +36,13 @@ pub(super) fn start(name: &str) -> io::Result<()> {
                     the package wireguard-go";
         return Err(io::Error::new(io::ErrorKind::Unsupported, lack));
     };
+
     let control = UserspaceControl::of(name);
     // The process of a link that somebody has just deleted would take the new socket with it.
     control.wait_for_end();
     let mut command = Command::new(&program);
     command.arg(name).current_dir("/").process_group(0);
+
     // With one of these variables, the daemon would keep the pipes of `output` open.
     command.env_remove("LOG_LEVEL").env_remove("WG_PROCESS_FOREGROUND");
     let failed = |error: io::Error| io::Error::new(error.kind(), format!("start {program}: {error}"));
@@ -51,6 +53,7 @@ pub(super) fn start(name: &str) -> io::Result<()> {
         let reason = log.lines().last().map_or_else(|| output.status.to_string(), str::to_owned);
         return Err(failed(io::Error::other(reason)));
     }
+
     control.get().map(drop).map_err(failed)
 }
 
@@ -113,6 +116,7 @@ impl UserspaceControl {
         if !stream.read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
             return;
         }
+
         for process in processes_of(&self.name) {
             // Each error means that the process or its socket is gone.
             let _ = kill(process, Signal::SIGKILL);
@@ -131,12 +135,14 @@ impl UserspaceControl {
         set_up()?;
         let deadline = Instant::now() + PATIENCE;
         let mut state = self.get()?;
+
         // The program reports a taken port only after it has noticed that its link is up. A new device shows that
         // moment by taking a random port.
         while !state.has_key && state.port == 0 && Instant::now() < deadline {
             thread::sleep(Duration::from_millis(5));
             state = self.get()?;
         }
+
         // The program would close and open its sockets even for the same port.
         if state.has_key && state.port == port {
             return Ok(());
@@ -194,6 +200,7 @@ fn write_update(request: &mut String, update: &PeerUpdate<'_>) -> std::fmt::Resu
     if let Some(seconds) = update.keepalive_s {
         writeln!(request, "persistent_keepalive_interval={seconds}")?;
     }
+
     update.allow.iter().try_for_each(|range| writeln!(request, "allowed_ip={range}"))
 }
 

@@ -114,6 +114,7 @@ impl Endpoints {
         if candidates.iter().all(|endpoint| self.tried.contains(endpoint)) {
             self.tried.clear();
         }
+
         let next = candidates.into_iter().find(|endpoint| !self.tried.contains(endpoint))?;
         self.tried.push(next);
         self.present = Some(next);

@@ -54,6 +54,7 @@ impl Hello {
             Message::Use(ticket) => (5, ticket),
             Message::Using(ticket) => (6, ticket),
         };
+
         let (leg, node, seen) = match self.leg {
             Leg::Direct => (1, Ipv4Addr::UNSPECIFIED, None),
             Leg::ToRelay { to } => (2, to, None),
@@ -86,6 +87,7 @@ impl Hello {
             6 => Message::Using(ticket),
             _ => return None,
         };
+
         let seen = (port != 0).then(|| SocketAddr::new(Ipv6Addr::from(*ip).to_canonical(), port));
         let leg = match leg {
             1 => Leg::Direct,

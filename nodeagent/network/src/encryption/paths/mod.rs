@@ -185,6 +185,7 @@ impl Paths {
             self.surroundings = surroundings;
             self.pairs.values_mut().for_each(Pair::hurry);
         }
+
         let step = Step { now, surroundings: &self.surroundings, actions: &mut self.actions };
         let mut before = std::mem::take(&mut self.pairs);
         for ((peer, range_set), _) in admitted {
@@ -202,6 +203,7 @@ impl Paths {
             }
             self.pairs.insert(pair.link_address(), pair);
         }
+
         self.actions.changes.extend(device.changes_for(&self.pairs, &self.surroundings));
         self.next_tick = now;
     }
@@ -221,6 +223,7 @@ impl Paths {
         if states.is_some() {
             (self.last_look, self.link_packets) = (now, link_packets);
         }
+
         let states: BTreeMap<PublicKey, &PeerState> = states.iter().flatten().map(|state| (state.key, state)).collect();
         let step = &mut Step { now, surroundings: &self.surroundings, actions: &mut self.actions };
         let mut probes = 0;
@@ -235,6 +238,7 @@ impl Paths {
                     step.actions.changes.extend(endpoint.is_some().then_some(change));
                 }
             }
+
             pair.tick(step);
             if !pair.can_wait() {
                 pair.probe(step);
@@ -243,6 +247,7 @@ impl Paths {
             }
             next = next.min(pair.next_work(now));
         }
+
         (self.last_tick, self.next_tick) = (now, next.max(now + TICK));
     }
 
@@ -262,6 +267,7 @@ impl Paths {
                 return;
             }
         };
+
         let is_allowed = self.surroundings.allows(via) && via != Via::Relay(from);
         let Some(pair) = self.pairs.get_mut(&from).filter(|_| is_allowed) else { return };
         pair.endpoints.seen.extend(seen.map(|seen| (sender, seen)));

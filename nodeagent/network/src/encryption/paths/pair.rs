@@ -93,6 +93,7 @@ impl Pair {
     pub(super) fn new(peer: Peer, via: Via, ticket: u32, step: &Step<'_>) -> Self {
         let Step { now, surroundings, .. } = *step;
         let is_leader = surroundings.link_address < link_address(peer.pod_cidr);
+
         // Two handshakes that cross cancel each other for 5 s. So one end waits, and it is not the end behind NAT.
         let waits = (surroundings.is_behind_nat, is_leader) < (peer.is_behind_nat, !is_leader);
         Self {
@@ -143,10 +144,12 @@ impl Pair {
             self.health.probe_now(now);
             self.hurry();
         }
+
         if self.width.full() != surroundings.device_mtu {
             self.width.renew(surroundings.device_mtu);
             self.health.probe_now(now);
         }
+
         self.endpoints.seen.retain(|relay, _| surroundings.allows(Via::Relay(*relay)));
         if let Choice::Collecting { best: offer, .. } | Choice::Insisting { offer, .. } = self.choice
             && !surroundings.allows(offer.via)
@@ -154,6 +157,7 @@ impl Pair {
             self.choice = Choice::Settled;
             self.health.probe_now(now);
         }
+
         // This is the only change without the other end. A relay without permission must get no more packets.
         if !surroundings.allows(self.via) {
             (self.via, self.health) = (Via::Direct, Health::new(now));
@@ -212,6 +216,7 @@ impl Pair {
             Choice::Insisting { offer, .. } => self.send(offer.via, Message::Use(offer.ticket), step),
             Choice::Settled | Choice::Collecting { .. } => {}
         }
+
         if self.next_upgrade().is_some_and(|next| now >= next) {
             self.upgrades.record(now, MAX_PAUSE_RELAYED);
             if !self.health.is_failing(now) {
@@ -219,10 +224,12 @@ impl Pair {
                 self.send(self.via, Message::Ping, step);
             }
         }
+
         if self.trial_echoes > 0 {
             self.trial_echoes -= 1;
             self.send_echoes(vec![SMALL_BYTES], step);
         }
+
         let sizes = self.width.end_round(now);
         self.send_echoes(sizes, step);
     }
@@ -236,6 +243,7 @@ impl Pair {
             }
             return true;
         }
+
         let sizes =
             if self.health.is_silent() { Vec::new() } else { self.width.check(step.now, self.via != Via::Direct) };
         let is_checked = !sizes.is_empty();
@@ -316,10 +324,12 @@ impl Pair {
             let sizes = self.width.go_on(step.now);
             return self.send_echoes(sizes, step);
         }
+
         if self.via != via {
             if self.via == Via::Direct {
                 self.upgrades = Attempts::from(step.now);
             }
+
             self.via = via;
             self.width.renew(step.surroundings.device_mtu);
             let owner = step.surroundings.relay(via).map_or(self.peer.key, |relay| relay.key);
@@ -330,6 +340,7 @@ impl Pair {
                 PeerChange::Set { key: self.peer.key, endpoint: None, keepalive_s: Some(keepalive_s), allow: vec![] },
             ]);
         }
+
         self.is_agreed_in_vain = true;
         if self.health.is_silent() {
             // The pauses stay long, because this path may be as useless as the last one.

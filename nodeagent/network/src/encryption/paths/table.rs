@@ -51,6 +51,7 @@ impl<'a> DevicePeers<'a> {
             *keys.entry(peer.key).or_default() += 1;
             *addresses.entry(link_address(peer.pod_cidr)).or_default() += 1;
         }
+
         let admitted = peers.iter().map(|peer| {
             let address = link_address(peer.pod_cidr);
             let is_unique = keys[&peer.key] == 1 && addresses[&address] == 1;
@@ -67,10 +68,12 @@ impl<'a> DevicePeers<'a> {
             owners.extend(pair.range_set.iter().map(|range| (*range, owner)));
             owners.insert(Cidr::around(*address, 32), pair.peer.key);
         }
+
         let mut gains: BTreeMap<PublicKey, Vec<Cidr>> = BTreeMap::new();
         for (range, owner) in owners.iter().filter(|(range, owner)| self.owners.get(range) != Some(owner)) {
             gains.entry(*owner).or_default().push(*range);
         }
+
         let mut changes = Vec::new();
         for pair in pairs.values() {
             let key = pair.peer.key;
@@ -83,6 +86,7 @@ impl<'a> DevicePeers<'a> {
                 changes.push(PeerChange::Set { key, endpoint, keepalive_s, allow });
             }
         }
+
         let keys: BTreeSet<PublicKey> = pairs.values().map(|pair| pair.peer.key).collect();
         let unwanted = self.owners.iter().filter(|(range, owner)| !owners.contains_key(range) && keys.contains(owner));
         let unwanted: Vec<Cidr> = unwanted.map(|(range, _)| *range).collect();

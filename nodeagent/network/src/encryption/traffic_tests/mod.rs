@@ -79,6 +79,7 @@ impl Node {
             is_behind_nat: false,
             moving_addresses: Vec::new(),
         };
+
         let network = machine.run(|| Network::open(config.clone())).expect("a network");
         let pod = netns();
         let pod_ip = machine.run(|| network.attach("pod", &pod, &[])).expect("a pod").ip;
@@ -178,11 +179,14 @@ impl Connection {
         let client = TcpStream::from(client.expect("a socket"));
         client.set_write_timeout(Some(PATIENCE)).expect("a timeout");
         socket::bind(client.as_raw_fd(), &SockaddrIn::from(SocketAddrV4::new(source, 0))).expect("bind");
+
         let connected = uninterrupted(|| socket::connect(client.as_raw_fd(), &SockaddrIn::from(target)));
         connected.unwrap_or_else(|error| panic!("to {target}: {error}"));
         let server = listener.accept().expect("accept").0;
+
         // A child process that another thread starts just now has a copy of the socket, so closing it is not enough.
         socket::shutdown(listener.as_raw_fd(), socket::Shutdown::Both).expect("the port is free again");
+
         // A closed socket must send nothing more, because a test's boot would not end it.
         for end in [&client, &server] {
             rustix::net::sockopt::set_socket_linger(end, Some(Duration::ZERO)).expect("an option");
@@ -227,6 +231,7 @@ fn echo_by_udp(clients: &[(&Netns, SocketAddrV4)], to: &Netns) {
         socket
     };
     let server = bind(to, BACKEND_PORT);
+
     for &(from, target) in clients {
         let client = bind(from, 0);
         client.connect(target).and_then(|()| client.send(MARKER)).expect("sent");
@@ -257,6 +262,7 @@ impl Capture {
         let secret = ["10.42.0.0/15", "169.254.0.0/16", "240.0.0.0/4"].map(range);
         let mut buffer = vec![0; 1 << 16];
         let mut leaks = Vec::new();
+
         loop {
             let length = uninterrupted(|| socket::recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty()));
             let packet = &buffer[..length.expect("the last packet")];
@@ -264,6 +270,7 @@ impl Capture {
             if has(end.as_bytes()) {
                 return leaks;
             }
+
             let address = |at: usize| Ipv4Addr::new(packet[at], packet[at + 1], packet[at + 2], packet[at + 3]);
             let ends = if packet[0] == 0x45 { vec![address(12), address(16)] } else { Vec::new() };
             if has(MARKER) || ends.iter().any(|ip| secret.iter().any(|range| range.contains(*ip))) {

@@ -26,6 +26,7 @@ pub(super) fn connections(a: &Node, b: &Node, client: &Netns) -> Vec<(String, Co
             all.push((format!("{who} to {target}"), Connection::open_from(from, source, target, to), seen));
         }
     }
+
     all
 }
 
@@ -146,12 +147,14 @@ fn packets_for_a_moving_address_are_encrypted_for_its_holder() {
     let [a, b, c] = [1, 2, 3].map(|number| Node::new(&mut internet, number, Uplink::Public));
     let all = [&a, &b, &c];
     let capture = Capture::start(&internet);
+
     // The internet routes this address to the site of `b`, so a plain packet would show in the capture.
     let address = Ipv4Addr::new(198, 18, 2, 200);
     let tell_holder = |holder: &str| {
         all.iter().for_each(|node| node.network.set_moving_addresses([(address, holder.to_owned())].into()));
         tell_all(Stage::On, &all);
     };
+
     for holder in [&b, &c, &a, &b] {
         ip(&holder.machine.netns, &format!("addr add {address}/32 dev eth0"));
         tell_holder(&holder.peer.name);
@@ -160,10 +163,12 @@ fn packets_for_a_moving_address_are_encrypted_for_its_holder() {
             connection.carry(MARKER, &format!("from {} to {}", node.peer.name, holder.peer.name));
             assert_eq!(connection.sender(), node.pod_ip);
         }
+
         ip(&holder.machine.netns, &format!("addr del {address}/32 dev eth0"));
         all.iter().for_each(|node| send(&node.pod, ANY, address, MARKER));
         capture.assert_clean(&a, &format!("while and after {} holds the address", holder.peer.name));
     }
+
     tell_holder("");
     nft(&a.machine.netns, "flush ruleset\n");
     send(&a.pod, ANY, address, MARKER);
@@ -314,17 +319,20 @@ fn pods_call_the_api_on_the_way_of_their_agent() {
     a.filter_reverse_paths_loosely();
     a.serve(&[]);
     a.tell(Stage::On, &[&a, &b]);
+
     let service = "10.43.0.1:443".parse().expect("a port");
     let server = SocketAddrV4::new(b.address(), BACKEND_PORT);
     let call = |is_way_of_agent| {
         a.machine.run(|| a.network.set_api(Some(ApiForward { service, server, is_way_of_agent }))).expect("rules");
         [&a.pod, &a.machine.netns].map(|from| Connection::open_from(from, ANY, service, &b.machine.netns))
     };
+
     // The machine of the API server has no device yet.
     let plain = call(true);
     b.tell(Stage::On, &[&a, &b]);
     let encrypted = call(false);
     assert_eq!([plain[0].sender(), encrypted[0].sender()], [a.address(), a.config.pod_cidr.gateway()]);
+
     call(true);
     plain.iter().chain(&encrypted).for_each(|connection| connection.carry(MARKER, "each call keeps its way"));
 }

@@ -18,6 +18,7 @@ fn open_connections_survive_each_step_to_on_and_back() {
     let b = Node::new(&mut internet, 2, Uplink::OneToOneNat);
     let cloud = "chain forward { type filter hook forward priority 0; ip saddr 10.42.0.0/16 drop; }";
     nft(&internet.netns, &format!("table ip cloud {{ {cloud}; }}\n"));
+
     // A strict filter does no harm in a plain network.
     a.machine.run(|| std::fs::write("/proc/sys/net/ipv4/conf/eth0/rp_filter", "1")).expect("a parameter");
     a.serve(&[b.pod_ip, b.address()]);
@@ -27,6 +28,7 @@ fn open_connections_survive_each_step_to_on_and_back() {
     let any = Ipv4Addr::UNSPECIFIED;
     let mut open = Vec::new();
     tell_all(Off, &[&a, &b]);
+
     for stage in [Prepared, Sending, On, Sending, Prepared, Off] {
         if matches!(a.network.encryption().stage, Off | On) {
             let cluster_ip = SocketAddrV4::new([10, 43, 0, 2].into(), 80);
@@ -39,6 +41,7 @@ fn open_connections_survive_each_step_to_on_and_back() {
                 Connection::open_from(&a.machine.netns, any, cluster_ip, &b.machine.netns),
             ]);
         }
+
         for node in [&a, &b] {
             node.tell(stage, &[&a, &b]);
             for (number, connection) in open.iter().enumerate() {
@@ -46,6 +49,7 @@ fn open_connections_survive_each_step_to_on_and_back() {
             }
         }
     }
+
     // A new connection is plain and has the node's address, although the frozen device is still there.
     assert_ne!(a.network.encryption().implementation, "");
     assert_eq!(Connection::open(&a.pod, b.address(), &b.machine.netns).sender(), a.address());
@@ -59,6 +63,7 @@ fn a_node_that_has_never_sent_leaves_nothing_in_the_stage_off() {
     let plain = kernel_state(&a);
     let file = a.machine.dir().join(VIEW_FILE);
     assert!(!plain.contains("mpw") && !file.exists() && a.network.own_ports().0 == [7659], "{plain}");
+
     a.tell(Stage::Prepared, &[&a, &b]);
     assert!(kernel_state(&a).contains("mpw") && file.exists() && a.network.own_ports().0 == [7657, 7659]);
     a.tell(Stage::Off, &[&a, &b]);
@@ -76,6 +81,7 @@ fn a_failing_disk_keeps_a_node_from_no_stage_that_is_safe() {
     a.tell(Stage::Off, &[&a, &b]);
     a.try_tell(Stage::Sending, &[&a, &b]).expect("routes");
     assert!(a.network.encryption().problem.is_some_and(|problem| problem.contains(VIEW_FILE)));
+
     std::fs::remove_dir(&file).expect("removed");
     a.tell(Stage::Sending, &[&a, &b]);
     std::fs::create_dir(file.with_extension("draft")).expect("no room for a draft");
@@ -114,6 +120,7 @@ fn a_node_with_a_new_pod_cidr_stays_encrypted() {
     a.reopen();
     b.tell(Stage::On, &[&a, &b]);
     assert_eq!(Connection::open(&a.pod, b.address(), &b.machine.netns).sender(), a.pod_ip);
+
     wait_until("the path works", || a.network.reachability() == Reachability::Complete);
     assert!(!a.network.needs_update(), "an ordinary path changes no route");
     let state = kernel_state(&a);
@@ -136,6 +143,7 @@ fn two_agents_of_one_machine_reach_each_other_and_keep_their_own_rules() {
     let sibling = OtherNode { name: "n2".to_owned(), pod_cidr: config.pod_cidr, address: a.peer.address };
     let second = a.machine.run(|| Network::open(config)).expect("a network");
     let pod = netns();
+
     // The test removes the second device before it judges, because wireguard-go would outlive a failure.
     let outcome = thread::scope(|scope| {
         let talk = || {
@@ -146,6 +154,7 @@ fn two_agents_of_one_machine_reach_each_other_and_keep_their_own_rules() {
         };
         scope.spawn(|| a.machine.run(talk)).join()
     });
+
     drop(second);
     a.machine.run(|| crate::remove_from_machine("mptest1")).expect("removed");
     assert_eq!(outcome.expect("the pods talk").matches("1093:").count(), 2);

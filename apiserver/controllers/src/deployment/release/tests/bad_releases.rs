@@ -76,15 +76,18 @@ fn goes_back(is_killed: bool) {
             assert_ne!(kubectl_succeeds(cluster), Some(true), "{cause}");
             assert!(!helm_succeeds(cluster, 3), "{cause}");
             let owned = cluster.context().view.list(Kind::Pod, "");
+
             // The surge limits the sizes of the ReplicaSets, so a lost deletion leaves a further pod for a moment.
             let active = pods::pods(&owned).filter(|(_, pod)| pods::is_active(pod)).count();
             assert!(is_killed || active <= 4, "{cause}");
+
             let sizes = cluster.column("ReplicaSet", "/spec/replicas");
             assert!(sizes.split(' ').filter_map(|size| size.parse::<u32>().ok()).sum::<u32>() <= 4, "{cause}: {sizes}");
             if is_killed {
                 restart_at_each_step(cluster, &mut last_step);
             }
         }));
+
         let seconds =
             world.patch(&format!("spec: {{template: {{spec: {{{fields}}}}}}}")).run_until(ReleasePhase::RolledBack);
         let verdict = world.verdict();
@@ -94,6 +97,7 @@ fn goes_back(is_killed: bool) {
         assert_eq!((verdict.stable, world.fewest_good), (stable, 3), "{cause}");
         assert_eq!(world.images().replace("evicted ", ""), "good good good", "{cause}");
         assert_eq!(kubectl_succeeds(&world.cluster), Some(false), "{cause}");
+
         // The spec stays, and is not tried again.
         assert!(world.cluster.column("Deployment", "/spec/template/spec/containers/0/image") != "good");
         let writes = world.cluster.writes();
@@ -123,9 +127,11 @@ fn a_wrong_config_map_goes_back() {
         if is_killed {
             world.cluster.after_writes = Some(Box::new(move |cluster| restart_at_each_step(cluster, &mut last_step)));
         }
+
         world.cluster.patch("ConfigMap settings", "data: {acts: exits}");
         world.run_until(ReleasePhase::RolledBack);
         assert!(world.verdict().cause.contains("exited with code 1"), "{:?}", world.verdict());
+
         world.cluster.patch("ConfigMap settings", "data: {acts: good-again}");
         world.run_until(ReleasePhase::Released);
         assert!(helm_succeeds(&world.cluster, 3) && world.cluster.all("ReplicaSet").len() == 1);
@@ -148,9 +154,11 @@ fn each_strategy_hides_an_unproved_release_and_keeps_its_bounds() {
         world.cluster.after_writes = Some(Box::new(move |cluster| {
             assert!(kubectl_succeeds(cluster) != Some(true) && !helm_succeeds(cluster, for_helm), "{spec}");
         }));
+
         let is_stepwise = spec.contains("maxSurge: 0") || spec.contains("Limit");
         world.release(if is_stepwise { "good-but-the-third" } else { "exits" }).run_until(ReleasePhase::RolledBack);
         assert_eq!((world.images(), world.fewest_good), (before, least), "{spec}");
+
         world.cluster.after_writes = None;
         world.release("good-2").run_until(ReleasePhase::Released);
         assert!(kubectl_succeeds(&world.cluster) == Some(true) && helm_succeeds(&world.cluster, for_helm), "{spec}");

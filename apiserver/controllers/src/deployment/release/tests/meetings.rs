@@ -19,10 +19,12 @@ fn undo_ends_a_failure_without_a_new_pod_and_restart_tries_again() {
     world.release("exits").run_until(RolledBack);
     world.patch("spec: {template: {metadata: {annotations: {kubectl.kubernetes.io/restartedAt: now}}}}");
     assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Watching, None));
+
     world.run_until(RolledBack);
     world.patch("spec: {template: {metadata: {annotations: null}}}").release("good");
     assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Released, Some(true)));
     assert_eq!(world.cluster.names("Pod"), pods);
+
     // `undo` copies the annotations of a ReplicaSet to the Deployment.
     assert_eq!(
         world.cluster.column("ReplicaSet", "/metadata/annotations/minipod.dev~1release"),
@@ -58,15 +60,19 @@ fn scaling_works_in_each_phase() {
     let mut world = World::released("replicas: 3");
     world.release("never-ready").run(2).patch("spec: {replicas: 6}").run_until(RolledBack);
     assert_eq!(world.images(), ["good"; 6].join(" "));
+
     for (replicas, images) in [(2, "good good"), (0, ""), (1, "good")] {
         world.patch(&format!("spec: {{replicas: {replicas}}}")).run(1);
         assert_eq!((world.images().as_str(), world.verdict().phase), (images, RolledBack));
     }
+
     // A template that has had no pods is watched when it gets some.
     world.patch("spec: {replicas: 0, revisionHistoryLimit: 0}").release("exits");
     assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Released, Some(true)));
+
     world.patch("spec: {replicas: 2}").run_until(RolledBack);
     assert_eq!(world.images(), "good good");
+
     // More pods of a released revision are no release.
     world.release("good").patch("spec: {replicas: 4}");
     assert_eq!(world.verdict().phase, Released);
@@ -116,6 +122,7 @@ fn a_release_goes_on_when_the_registry_is_back() {
             (Waiting, Some(false))
         );
         assert!(world.condition("Released")["message"].to_string().contains("does not start either"));
+
         world.is_registry_away = false;
         world.run_until(end);
         assert_eq!(world.images(), images);
@@ -138,6 +145,7 @@ fn a_lost_or_drained_node_fails_no_release() {
         (world.run(2 * DEADLINE_S).verdict().phase, world.images().as_str()),
         (Watching, "good good good good-2")
     );
+
     world.cluster.delete(&lost);
     let drained = new_pod(world.run(3));
     world.cluster.delete(&drained);
@@ -167,10 +175,12 @@ fn the_guard_comes_and_goes_without_a_new_pod() {
     let pods = world.run(1).cluster.names("Pod");
     assert!(world.condition("Released").is_null(), "an earlier release has stored the annotation");
     assert_eq!(world.patch(&format!("metadata: {{annotations: {{{GUARD}}}}}")).verdict().phase, Released);
+
     let plain = "metadata: {annotations: {minipod.dev/release: null}}";
     assert!(world.patch(plain).condition("Released").is_null() && verdict_in(&world.cluster).is_none());
     assert!(!world.cluster.all("Deployment")[0].to_string().contains("release-record"));
     assert_eq!(world.cluster.names("Pod"), pods);
+
     // The guard may come together with a bad template. Without it, Kubernetes' rollout goes on.
     let template = "spec: {template: {spec: {containers: [{name: c, image: exits}]}}}";
     world.patch(&format!("{{metadata: {{annotations: {{{GUARD}}}}}, {template}}}")).run_until(RolledBack);
@@ -196,21 +206,25 @@ fn a_workload_sleeps_only_while_it_is_released() {
         rest(&mut world.cluster, depth).pass(3);
         assert_eq!(world.condition("Sleeping")["reason"], asleep);
         assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Released, Some(true)));
+
         if changes_source {
             world.cluster.patch("ConfigMap settings", "data: {acts: exits}");
         } else {
             world.release("exits");
         }
+
         world.run_until(RolledBack);
         assert!(
             world.run(3).pods().iter().all(|pod| pod.condition_true("Ready")),
             "they have woken with the old content"
         );
+
         rest(&mut world.cluster, depth).pass(3);
         assert_eq!(
             (world.images().as_str(), &world.condition("Sleeping")["reason"]),
             ("good good", &"RollingOut".into())
         );
+
         world.release("good-2").run_until(Released);
         rest(&mut world.cluster, depth).pass(3);
         assert_eq!(world.condition("Sleeping")["reason"], asleep);
@@ -227,6 +241,7 @@ fn a_watch_begins_again_after_a_restart_or_a_step_of_the_clock() {
         } else {
             world.cluster.set_clock_back(86_400).restart();
         }
+
         assert_eq!(world.cluster.pass(0).pass(6).names("Pod").split(' ').count(), 2);
         world.cluster.pass(1);
         assert_eq!(world.verdict().phase, Released);
@@ -242,11 +257,13 @@ fn the_repair_of_a_config_map_ends_the_failure_at_once_and_the_history_keeps_it(
         world.cluster.patch("ConfigMap settings", "data: {acts: exits}");
         world.run_until(RolledBack);
         assert_eq!(kubectl_succeeds(&world.cluster), Some(false));
+
         world.cluster.patch("ConfigMap settings", repair);
         assert_eq!(kubectl_succeeds(&world.cluster), None, "{repair}");
         world.run(3);
         let marks = world.cluster.column("ReplicaSet", "/metadata/annotations/minipod.dev~1release-failed-as");
         assert!(repair.ends_with("good}") || marks.trim() == "RolledBack", "{marks}");
+
         world.run_until(Released);
         assert_eq!(kubectl_succeeds(&world.cluster), Some(true), "{repair}");
     }

@@ -125,6 +125,7 @@ impl World {
         if pod.is_terminal() || !node.is_some_and(|node| node.as_node().is_some_and(|node| node.is_ready())) {
             return;
         }
+
         let mut behaviour = self.behaviour(pod);
         let is_known = |(name, _): &(String, i64)| name == pod.name();
         if !self.started.iter().any(is_known) {
@@ -142,9 +143,11 @@ impl World {
                 self.started.extend(is_last.then(|| (format!("{} fails", pod.name()), 0)));
             }
         }
+
         if self.started.iter().any(|(name, _)| *name == format!("{} fails", pod.name())) {
             behaviour = "exits".to_owned();
         }
+
         let start = self.started.iter().find(|entry| is_known(entry)).map_or(now.seconds, |(_, start)| *start);
         let status = status_of(&behaviour, pod, Time::from_unix(start, 0), now);
         self.store(pod, &json!({"spec": {"nodeName": pod.node_name().unwrap_or(self.node)}, "status": status}));
@@ -167,6 +170,7 @@ fn status_of(behaviour: &str, pod: &Pod, start: Time, now: Time) -> Json {
         json!({"name": name, "restartCount": restarts, "state": {"waiting": {"reason": "CrashLoopBackOff"}},
             "lastState": {"terminated": {"reason": reason, "exitCode": code, "message": "a secret of the log"}}})
     };
+
     // The first restart is immediate, and the second one comes after 10 s.
     let restarts = |since_s: i64| (age_s - since_s).min(1) + i64::from(age_s - since_s > 10);
     let mut inits = Vec::new();
@@ -224,6 +228,7 @@ pub fn kubectl_succeeds(cluster: &Cluster) -> Option<bool> {
     } else if condition_of(deployment, "Progressing")["reason"] == "ProgressDeadlineExceeded" {
         return Some(false);
     }
+
     let updated = number("updatedReplicas");
     let is_updated = Some(updated) >= deployment["spec"]["replicas"].as_i64() && number("replicas") <= updated;
     (is_updated && number("availableReplicas") >= updated).then_some(true)

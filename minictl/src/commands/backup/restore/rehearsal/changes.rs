@@ -65,6 +65,7 @@ impl Rehearsal<'_> {
         if let Some((_, pointer)) = pod_spec {
             edit(&mut json, pointer, |spec| change_pod(spec, &mut changes))?;
         }
+
         match kind {
             Kind::Job | Kind::CronJob | Kind::BackupPlan => {
                 json["spec"]["suspend"] = true.into();
@@ -99,6 +100,7 @@ impl Rehearsal<'_> {
             _ if pod_spec.is_some() => {}
             _ => return Err(Omission::UnknownEffect),
         }
+
         json["metadata"]["namespace"] = self.to.into();
         changes.dedup();
         Ok((Object::from_json(kind, json)?, changes))
@@ -117,6 +119,7 @@ impl Rehearsal<'_> {
         } else {
             return false;
         }
+
         true
     }
 
@@ -133,8 +136,10 @@ impl Rehearsal<'_> {
         if !std::mem::take(&mut spec.egress).is_empty() {
             changes.push("has no rules for egress".to_owned());
         }
+
         let mut labels = original.labels.clone();
         labels.insert(NAME_LABEL.to_owned(), self.from.to_owned());
+
         // The new namespace lacks the labels by which the original admits its own pods.
         for rule in &mut spec.ingress {
             for peer in rule.from.clone() {
@@ -146,6 +151,7 @@ impl Rehearsal<'_> {
                 }
             }
         }
+
         Ok(())
     }
 }
@@ -186,12 +192,14 @@ fn change_pod(spec: &mut PodSpec, changes: &mut Vec<String>) {
     for (field, is_set) in shared {
         changes.extend(std::mem::take(is_set).then(|| format!("has no {field}")));
     }
+
     // With a high priority, a copy would preempt other pods.
     if !std::mem::take(&mut spec.priority_class_name).is_empty() {
         spec.priority = None;
         spec.preemption_policy.clear();
         changes.push("has no priority class".to_owned());
     }
+
     for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
         change_container(container, changes);
     }
@@ -205,6 +213,7 @@ fn change_container(container: &mut Container, changes: &mut Vec<String>) {
         changes.push(format!("has no hostPort {}", std::mem::take(&mut port.host_port)));
         port.host_ip.clear();
     }
+
     // The node makes these calls, so no policy stops them.
     let probes = [&mut container.liveness_probe, &mut container.readiness_probe, &mut container.startup_probe];
     let probes = probes.into_iter().flatten().map(|probe| (probe.http_get.as_mut(), probe.tcp_socket.as_mut()));
@@ -230,6 +239,7 @@ fn change_service(spec: &mut ServiceSpec, changes: &mut Vec<String>) -> Result<(
     if spec.r#type == ServiceType::ExternalName {
         return Err(Omission::LeadsOut);
     }
+
     // These fields matter only outside of the cluster.
     let inside = ServiceSpec {
         r#type: ServiceType::ClusterIP,
@@ -247,6 +257,7 @@ fn change_service(spec: &mut ServiceSpec, changes: &mut Vec<String>) -> Result<(
         spec.ports.iter_mut().for_each(|port| port.node_port = 0);
         changes.push("has only a cluster IP".to_owned());
     }
+
     Ok(())
 }
 
@@ -311,6 +322,7 @@ mod tests {
                       {matchLabels: {team: a}}}]}]}";
         let labels = "labels: {team: a, pod-security.kubernetes.io/enforce: baseline}";
         let namespace = saved(Kind::Namespace, labels, "").meta().clone();
+
         for (kind, meta, fields, want) in [
             (Kind::Pod, "", pod.as_str(), "stays"),
             (Kind::Deployment, "", &workload, "emptyDir"),
@@ -331,6 +343,7 @@ mod tests {
             assert!(text.contains(want) && !TAKEN.iter().any(|word| text.contains(word)), "{text}");
             assert!(copy.meta().namespace == "copy" && !changes.is_empty(), "{text}");
         }
+
         let namespace = REHEARSAL.namespace(namespace);
         assert_eq!(Vec::from_iter(namespace.labels.values()), ["baseline"]);
         for (level, want) in [("privileged", Some("baseline")), ("baseline", None), ("restricted", None)] {

@@ -44,11 +44,13 @@ impl Rehearsal<'_> {
             let hint = format!("minictl label --overwrite namespace {to} {}={level}", changes::ENFORCE_LABEL);
             return Err(CliError::failed(message, hint));
         }
+
         objects::ensure_namespace(connection, namespace).await?;
         self.isolate(connection).await?;
         print_stderr!("rehearsal: namespace/{to} lacks the original's labels, apart from its pod security");
         print_stderr!("rehearsal: networkpolicy/{POLICY} lets pods reach only namespace {to} and their own node");
         let mut copies = Vec::new();
+
         for object in wanted {
             let name = crate::objects::name(&object);
             match self.copy(object, &original) {
@@ -61,6 +63,7 @@ impl Rehearsal<'_> {
                 Err(why) => print_stderr!("rehearsal: {name} is left out, because {}", text::line(&why.to_string())),
             }
         }
+
         Ok(copies)
     }
 
@@ -71,6 +74,7 @@ impl Rehearsal<'_> {
         if let Some(open) = policies.iter().find(|policy| changes::opens_egress(policy)) {
             return Err(self.refusal(open, "lets pods out"));
         }
+
         match policies.iter().find(|policy| policy.meta().name == POLICY) {
             Some(policy) if policy.meta().annotations.get(ORIGINAL).is_some_and(|from| from == self.from) => {
                 return Ok(());
@@ -78,11 +82,13 @@ impl Rehearsal<'_> {
             Some(policy) => return Err(self.refusal(policy, "belongs to the rehearsal of another namespace")),
             None => {}
         }
+
         for kind in workloads::POD_SPECS.map(|(kind, _)| kind).into_iter().chain([Kind::PersistentVolumeClaim]) {
             if let Some(object) = workloads::visible(connection, kind, self.to).await?.first() {
                 return Err(self.refusal(object, "shows that the namespace is in use"));
             }
         }
+
         client.create_object(self.policy(), false).await?;
         Ok(())
     }

@@ -74,6 +74,7 @@ impl Node {
                 self.device.send(now, inner)
             };
         }
+
         let answer = |content| Inner { from: inner.to, to: inner.from, bytes: inner.bytes, content };
         match (&inner.content, &mut self.agent) {
             (Content::Hello(packet), Some(agent)) => agent.on_hello(now, inner.from, packet),
@@ -201,6 +202,7 @@ impl Cluster {
             );
             (0..5).for_each(|_| self.step());
         }
+
         self.has_traffic = had_traffic;
     }
 
@@ -238,11 +240,13 @@ impl Cluster {
         while let Some(due) = self.flights.first_entry().filter(|due| *due.key() <= now) {
             due.remove().into_iter().for_each(|flight| self.land(flight));
         }
+
         for sender in 0..self.nodes.len() {
             if self.has_traffic && now >= self.nodes[sender].next_requests {
                 self.send_requests(sender);
             }
         }
+
         for (sender, node) in self.nodes.iter_mut().enumerate() {
             if let Some(agent) = node.agent.as_mut().filter(|agent| agent.next_tick().is_some_and(|at| at <= now)) {
                 agent.tick(now, node.device.link_packets, || {
@@ -250,6 +254,7 @@ impl Cluster {
                     Some(node.device.peers())
                 });
             }
+
             node.perform(now);
             for (key, target, packet) in node.device.output(now) {
                 node.sent_packets += 1;
@@ -279,6 +284,7 @@ impl Cluster {
         let Some(number) = self.nodes.iter().position(|node| node.public_addresses.contains(&target.ip())) else {
             return;
         };
+
         let node = &mut self.nodes[number];
         let is_lost = node.is_down || packet.bytes() > node.mtu + 32 || self.blocked.contains(&(sender, number));
         if !is_lost
@@ -295,6 +301,7 @@ fn node(number: u16, uplink: Uplink, is_relay: bool) -> Node {
     let ipv4 = peer(number).endpoints[0].ip();
     let ipv6 = IpAddr::from(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, number));
     let private = IpAddr::from([192, 168, 1, 10]);
+
     // The second list has the addresses that the API server knows.
     let (public_addresses, known) = match uplink {
         Uplink::Public => (vec![ipv4, ipv6], vec![ipv4, ipv6]),

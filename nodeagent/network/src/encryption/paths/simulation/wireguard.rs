@@ -119,9 +119,11 @@ impl Session {
             self.last_traffic = now;
             return self.initiate(now, now + REKEY_ATTEMPT_TIME);
         };
+
         if inner.is_some() {
             self.new_handshake.get_or_insert(now + KEEPALIVE_TIMEOUT + REKEY_TIMEOUT);
         }
+
         self.emit(now, Outer::Data(session, inner));
         if is_initiator && now >= session + REKEY_AFTER_TIME {
             self.initiate(now, now + REKEY_ATTEMPT_TIME);
@@ -144,6 +146,7 @@ impl Session {
             Outer::Data(session, _) if !self.accepted.contains(&session) => return None,
             _ => {}
         }
+
         self.state.rx_bytes += u64::from(packet.bytes());
         (self.state.endpoint, self.last_traffic, self.new_handshake) = (Some(source), now, None);
         if let Outer::Initiation(session) | Outer::Response(session) = packet {
@@ -151,6 +154,7 @@ impl Session {
             self.pending = None;
             self.accepted.push(session);
         }
+
         match packet {
             Outer::Initiation(session) => self.emit(now, Outer::Response(session)),
             Outer::Response(session) => self.begin(now, session, true),
@@ -163,6 +167,7 @@ impl Session {
                 return self.allows(inner.from).then_some(inner);
             }
         }
+
         None
     }
 
@@ -172,9 +177,11 @@ impl Session {
             Some(_) => self.staged.clear(),
             None => {}
         }
+
         if self.new_handshake.take_if(|at| now >= *at).is_some() {
             self.initiate(now, now + REKEY_ATTEMPT_TIME);
         }
+
         let pause = Duration::from_secs(self.state.keepalive_s.into());
         let is_passive_due = self.passive_keepalive.take_if(|at| now >= *at).is_some();
         if is_passive_due || (!pause.is_zero() && now >= self.last_traffic + pause) {
@@ -211,6 +218,7 @@ impl SimulatedDevice {
                     peer.state.allowed.retain(|range| !ranges.contains(range));
                 }
             }
+
             match change {
                 PeerChange::Set { key, endpoint, keepalive_s, allow } => {
                     let peer = self.peers.entry(*key).or_insert_with(|| Session::new(*key));

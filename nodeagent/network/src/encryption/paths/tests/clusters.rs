@@ -79,9 +79,11 @@ fn a_peer_that_is_down_costs_little_and_is_noticed_when_it_returns() {
     (cluster.nodes[3].is_down, cluster.nodes[3].agent) = (true, None);
     cluster.run(600);
     assert!([0, 1, 2, 4].iter().all(|node| cluster.path(*node, 3) == Some((PathState::Broken, None))));
+
     let more = sent_packets(&mut cluster, 600).saturating_sub(idle);
     // Most of these are the handshakes that WireGuard repeats.
     assert!(more / 4 < 600 / 5, "each node sends {} more packets in 600 s", more / 4);
+
     cluster.reboot(3);
     cluster.run(10);
     assert!(is_best(&cluster));
@@ -96,6 +98,7 @@ fn a_relay_is_replaced() {
         ("loses its permission", 5, |cluster| cluster.nodes[0].peer.is_relay = false),
         ("is removed", 5, |cluster| cluster.nodes[0].is_removed = true),
     ];
+
     for (seed, (what, seconds, event)) in (0..4).flat_map(|seed| events.map(|event| (seed, event))) {
         let mut cluster = settled(seed, &RELAYED, &[0, 1]);
         assert_eq!(cluster.relay(2, 3), Some(0), "the first by name");
@@ -244,6 +247,7 @@ fn both_ends_agree_after_any_events() {
         let mut uplinks = [(); 5].map(|()| kinds[random.usize(..kinds.len())]);
         let relays = [random.usize(..2), random.usize(2..5)];
         relays.iter().for_each(|relay| uplinks[*relay] = Public);
+
         let mut cluster = Cluster::new(seed, &uplinks, &relays);
         (cluster.loss, cluster.max_delay_ms) = (random.f64() * 0.3, random.u64(..2_000));
         for _ in 0..10 {
@@ -259,9 +263,11 @@ fn both_ends_agree_after_any_events() {
                 6 => cluster.has_traffic ^= true,
                 _ => drop(cluster.blocked.insert((node, other))),
             }
+
             cluster.tell_all();
             cluster.run(random.u64(..8));
         }
+
         (cluster.loss, cluster.max_delay_ms) = (0.0, 100);
         cluster.blocked.clear();
         for node in 0..uplinks.len() {
@@ -270,6 +276,7 @@ fn both_ends_agree_after_any_events() {
                 cluster.start_agent(node);
             }
         }
+
         cluster.expect_within(30, &format!("traffic, seed {seed}"), |_| true);
         cluster.expect_within(60, &format!("the best paths, seed {seed}"), is_best);
     }

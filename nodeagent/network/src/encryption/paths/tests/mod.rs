@@ -96,6 +96,7 @@ fn a_join_among_a_thousand_peers_is_one_change() {
     let mut peers: Vec<Peer> = (6..1_006).map(peer).collect();
     let mut agent = Agent::with(&peers);
     assert_eq!(agent.set_peers(&peers), []);
+
     peers.push(peer(2));
     let allow = ["10.0.2.0/24", "198.18.0.2/32", "250.0.2.0/32", "250.0.2.1/32"];
     let allow = allow.map(|range| range.parse().expect("a range")).to_vec();
@@ -103,6 +104,7 @@ fn a_join_among_a_thousand_peers_is_one_change() {
     let endpoint = Some(peer(2).endpoints[0]);
     assert_eq!(agent.set_peers(&peers), [PeerChange::Set { key, endpoint, keepalive_s: Some(0), allow }]);
     assert_eq!(agent.set_peers(&peers[1..]), [PeerChange::Remove(peers[0].key)]);
+
     agent.paths.tick(Duration::ZERO, 0, || None);
     assert_eq!(agent.perform().echoes.len(), PROBES_AT_A_TIME);
 }
@@ -118,6 +120,7 @@ fn the_echoes_of_an_idle_node_do_not_grow_with_the_cluster() {
             idle_echoes += usize::from(now.as_secs() >= 60);
         }
     }
+
     assert!((200..=PROBES_AT_A_TIME * 960 / 120).contains(&idle_echoes), "{idle_echoes} echoes");
 }
 
@@ -132,10 +135,12 @@ fn only_an_allowed_relay_speaks_for_another_node() {
     for (sender, from) in [(2, 1), (9, 1), (3, 9), (3, 3)] {
         assert_eq!(agent.hear(sender, Message::Use(Agent::TICKET), passed_from(from)), [], "{sender} for {from}");
     }
+
     assert_eq!(agent.owner(1), Some(1));
     agent.hear(3, Message::Use(Agent::TICKET), passed_from(1));
     assert_eq!(agent.owner(1), Some(3));
     assert_eq!(agent.device.owner_of(link(1)), Some(peer(1).key));
+
     agent.set_peers(&[peer(1), peer(2), peer(3)]);
     assert_eq!(agent.owner(1), Some(1), "the relay has lost its permission");
 }
@@ -197,6 +202,7 @@ fn a_node_gets_no_packets_of_others_by_its_address() {
         let claimant = Peer { address: Some(address.parse().expect("an address")), ..peer(1) };
         assert_eq!(carried_addresses(&own_node(5), &[claimant, peer(2)])[0].is_some(), is_carried, "{address}");
     }
+
     let claimant = Peer { address: Some(peer(2).pod_cidr.gateway().into()), ..peer(1) };
     assert_eq!(carried_addresses(&OwnNode { cluster_cidr: None, ..own_node(5) }, &[claimant, peer(2)])[0], None);
 }
@@ -241,6 +247,7 @@ fn a_hello_survives_its_encoding_and_any_packet_is_read_without_a_panic() {
         let hello = Hello { message, leg };
         let mut packet = hello.encode();
         assert_eq!(Hello::parse(&packet[..random.usize(..packet.len())]), None);
+
         packet.extend((0..random.usize(..4)).map(|_| random.u8(..)));
         assert_eq!(Hello::parse(&packet), Some(hello));
         let at = random.usize(..packet.len());
