@@ -2,7 +2,7 @@
 
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::{Storage, keys, ledger::Ledger};
-use minipod_apiserver_write::registry::{Registry, Verdict, decode_ledger};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision, decode_ledger};
 use minipod_component_base::metrics;
 use minipod_proto::{
     Kind,
@@ -24,7 +24,7 @@ async fn a_server_with_an_outdated_ledger_takes_back_the_change_of_another() {
         Registry::new(storage.clone(), Cache::new(config(&etcd).limits, &metrics), &metrics)
     });
     let write = async |registry: &Registry, node: &Node| {
-        let put = |_: &Object| Ok(Verdict::Put(Box::new(node.clone().into())));
+        let put = |_: &Object| Ok(UpdateDecision::Put(Box::new(node.clone().into())));
         registry.modify_without_admission(Kind::Node, "n", put).await.expect("written");
         let stored = storage.get(keys::ledger("n")).await.expect("read").0.expect("a ledger");
         assert_eq!(decode_ledger("n", &stored).expect("decoded"), Ledger::of_node(node).expect("valid"));

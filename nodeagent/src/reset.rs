@@ -13,7 +13,7 @@ use minipod_podshim::process::Pidfd;
 use crate::agent::lock_dir;
 use crate::config::{Config, ResetExtent};
 use crate::kubelet_dirs::{KubeletDirs, PLUGIN_DIRS};
-use crate::node::{gateway, moving_addresses, resident};
+use crate::node::{daemon, gateway, moving_addresses};
 use crate::paths::Paths;
 use crate::pod::shim::find::running_supervisors;
 use crate::volumes::removal::{remove_tree, unmount_below};
@@ -40,7 +40,7 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     // Taking the lock fails if an agent is running.
     let _lock = config.run_dir.join(LOCK_FILE).is_file().then(|| lock_dir(&config.run_dir)).transpose()?;
     kill_pods(&paths, &config.cgroup_root)?;
-    resident::stop(&paths.dns_lock())?;
+    daemon::stop(&paths.dns_lock())?;
     gateway::kill(&paths)?;
     moving_addresses::kill(&paths)?;
     net::remove_from_machine(&config.bridge)?;

@@ -25,7 +25,7 @@ use tokio_rustls::{TlsAcceptor, rustls::ServerConfig};
 use tonic::transport::server::Connected;
 
 use crate::caller::{Login, Peer};
-use crate::plain_door;
+use crate::plaintext_listener;
 
 /// Time limit for the TLS handshake of a client.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -143,7 +143,7 @@ impl Door {
         let (config, clients) = match self {
             Door::Plain(PlainRule::Everybody) => return plain(stream, Login::Root),
             Door::Plain(PlainRule::LocalRoot) => {
-                let login = match plain_door::admits(&stream).await {
+                let login = match plaintext_listener::admits(&stream).await {
                     Ok(()) => Login::Root,
                     Err(refused) => Login::Refused(refused.to_string().into()),
                 };

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use minipod_apiserver_tunnels::{Party, Tunnel, Tunnels, frame};
+use minipod_apiserver_tunnels::{Tenant, Tunnel, Tunnels, frame};
 use minipod_component_base::blocking_pipe::{Reader, Writer};
 use minipod_proto::{
     claim_work::{self, CopyName, FRAME_BYTES, Inspection, Order, Report, Work},
@@ -146,7 +146,7 @@ impl Agent {
 
 /// Nodes and servers limit the tunnels of each party. The short works of a promotion count for no namespace, so that
 /// the namespace's other jobs cannot keep it waiting.
-fn party_of(work: &Work) -> Party {
+fn party_of(work: &Work) -> Tenant {
     let claim = match work {
         Work::Promote { .. }
         | Work::Inspect { measure_ms: 0, .. }
@@ -170,7 +170,7 @@ fn party_of(work: &Work) -> Party {
         | Work::Grow { claim }
         | Work::Revive { claim, .. } => Some(claim),
     };
-    claim.map_or(Party::SERVER, |claim| Party::claims(&claim.namespace))
+    claim.map_or(Tenant::SERVER, |claim| Tenant::claims(&claim.namespace))
 }
 
 /// The agents of all releases refuse a tunnel beyond a party's share in these words, and with the code of a full disk.

@@ -13,7 +13,7 @@ use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError,
 use minipod_apiserver_tunnels::{Tunnels, sessions::Sessions};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{ATTEMPTS, Registry, Verdict, encode},
+    registry::{ATTEMPTS, Registry, UpdateDecision, encode},
 };
 use minipod_identity::User;
 use minipod_proto::{
@@ -234,7 +234,7 @@ impl Cluster {
             if let Some(document) = next.as_document_mut().filter(|it| it.meta().uid == meta.uid) {
                 minipod_apiserver_kinds::set_status(document, status.clone());
             }
-            Ok(if next == *stored { Verdict::Keep } else { Verdict::put(next) })
+            Ok(if next == *stored { UpdateDecision::Keep } else { UpdateDecision::put(next) })
         });
         match written.await {
             Ok(written) => Ok(self.cache().reach(written.revision).await?),

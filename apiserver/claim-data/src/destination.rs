@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use minipod_apiserver_storage::keys;
-use minipod_apiserver_write::registry::Verdict;
+use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_backup::{
     CLUSTER_REPOSITORY, Manifest, Pace, Repository, S3, Shared, namespace_password, namespace_repository,
 };
@@ -241,7 +241,7 @@ impl Destination {
         let note = |stored: &Object| {
             let mut next = stored.clone();
             let before = next.meta_mut().and_then(|meta| meta.annotations.insert(USED_PLACE.into(), place.into()));
-            Ok(if before.as_deref() == Some(place) { Verdict::Keep } else { Verdict::put(next) })
+            Ok(if before.as_deref() == Some(place) { UpdateDecision::Keep } else { UpdateDecision::put(next) })
         };
         cluster.registry().modify_without_admission(Kind::BackupDestination, name, note).await?;
         Ok(())

@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use minipod_api_types::ClusterView;
 use minipod_apiserver_storage::keys;
-use minipod_apiserver_write::registry::Verdict;
+use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_backup::Manifest;
 use minipod_component_base::lock;
 use minipod_proto::{
@@ -167,7 +167,7 @@ pub async fn change_record(
         if let Some(meta) = next.meta_mut() {
             meta.annotations.insert(CARE.to_owned(), serde_json::json!(record).to_string());
         }
-        Ok(Verdict::put(next))
+        Ok(UpdateDecision::put(next))
     };
     let written = cluster.registry().modify_without_admission(Kind::BackupDestination, destination, write).await?;
     Ok(cluster.cache().reach(written.revision).await?)

@@ -8,7 +8,7 @@ use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::{
     events::PendingEvent,
-    registry::{Registry, Verdict},
+    registry::{Registry, UpdateDecision},
     request::{Operation, WriteRequest},
 };
 use minipod_clock::Timers;
@@ -249,7 +249,7 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
         let note = |object: &minipod_proto::v1::Object| {
             let mut next = object.as_claim().cloned().unwrap_or_default();
             next.change_data(|data| data.standby_problem.clone_from(&refusal));
-            Ok(if next.copy_id() == claim.copy_id() { Verdict::put(next) } else { Verdict::Keep })
+            Ok(if next.copy_id() == claim.copy_id() { UpdateDecision::put(next) } else { UpdateDecision::Keep })
         };
         cluster.registry().modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), note).await?;
     }

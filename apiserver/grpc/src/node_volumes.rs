@@ -8,7 +8,7 @@ use minipod_apiserver_nodes::volumes::{
     drivers, expansion,
 };
 use minipod_apiserver_storage::keys;
-use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
+use minipod_apiserver_write::{chain::WriteChain, registry::UpdateDecision};
 use minipod_component_base::grpc_service;
 use minipod_decisions::volumes;
 use minipod_proto::{
@@ -108,10 +108,10 @@ impl NodeVolumesApi {
         registry.catch_up().await?;
         let mut refused_drivers = BTreeMap::new();
         let decide = |object: &Object| {
-            let Some(stored) = object.as_node() else { return Ok(Verdict::Keep) };
+            let Some(stored) = object.as_node() else { return Ok(UpdateDecision::Keep) };
             let recorded = drivers::record(stored, &report);
             refused_drivers = recorded.refused;
-            Ok(if recorded.node == *stored { Verdict::Keep } else { Verdict::put(recorded.node) })
+            Ok(if recorded.node == *stored { UpdateDecision::Keep } else { UpdateDecision::put(recorded.node) })
         };
         let written = registry.modify_without_admission(Kind::Node, &key, decide).await?.object;
         for (driver, reason) in &refused_drivers {
@@ -143,7 +143,7 @@ impl NodeVolumesApi {
             let both = object.as_claim().zip(persistent);
             let next =
                 both.and_then(|(claim, persistent)| expansion::record(claim, &persistent, &report, registry.now()));
-            Ok(next.map_or(Verdict::Keep, Verdict::put))
+            Ok(next.map_or(UpdateDecision::Keep, UpdateDecision::put))
         };
         let claim = registry.modify_without_admission(Kind::PersistentVolumeClaim, &key, decide).await?.object;
         let subject = format!("for volume {:?} on node {}", volume.name, report.node);

@@ -7,7 +7,7 @@ use minipod_apiserver_auth::Caller;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{Verdict, delete::DeleteOptions},
+    registry::{UpdateDecision, delete::DeleteOptions},
     request::{Operation, WriteRequest},
 };
 use minipod_component_base::grpc_service;
@@ -77,12 +77,12 @@ impl SchedulingApi {
         let mut has_changed = false;
         let written = self.chain.registry.modify_without_admission(Kind::Pod, &key, |object| {
             has_changed = false;
-            let Some(pod) = object.as_pod() else { return Ok(Verdict::Keep) };
+            let Some(pod) = object.as_pod() else { return Ok(UpdateDecision::Keep) };
 
             // The report is outdated if the pod has been bound, has ended, or has been replaced by another one of the
             // same name.
             if object.meta().uid != item.uid || pod.node_name().is_some() || pod.is_terminal() {
-                return Ok(Verdict::Keep);
+                return Ok(UpdateDecision::Keep);
             }
 
             let mut pod = pod.clone();
@@ -93,7 +93,7 @@ impl SchedulingApi {
 
             has_changed = !has_same_text(&pod);
             let needs_write = pod.set_condition("PodScheduled", "False", reason, &message, now) || outdated;
-            Ok(if needs_write { Verdict::put(pod) } else { Verdict::Keep })
+            Ok(if needs_write { UpdateDecision::put(pod) } else { UpdateDecision::Keep })
         });
 
         match written.await {

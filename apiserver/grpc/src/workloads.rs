@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_component_base::grpc_service;
 use minipod_decisions::sleep::kept_awake;
 use minipod_proto::{
@@ -37,7 +37,8 @@ impl WorkloadsApi {
             purpose => format!("{} for {purpose}", user.name),
         };
         let written = self.0.modify_without_admission(kind, &key, |workload| {
-            Ok(kept_awake(workload, &by, request.hold_seconds, self.0.now()).map_or(Verdict::Keep, Verdict::put))
+            Ok(kept_awake(workload, &by, request.hold_seconds, self.0.now())
+                .map_or(UpdateDecision::Keep, UpdateDecision::put))
         });
         Ok(Response::new(written.await?.object))
     }

@@ -8,7 +8,7 @@ use std::{
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
-use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_decisions::cluster_images::{KeeperState, KeeperStates};
 use minipod_proto::{Kind, v1::Object};
@@ -100,11 +100,11 @@ impl ImageKeepers {
             edited = old.clone();
             change(&mut edited);
             Ok(if edited == old {
-                Verdict::Keep
+                UpdateDecision::Keep
             } else if edited.status.versions.is_empty() && edited.metadata.finalizers.is_empty() {
-                Verdict::Remove
+                UpdateDecision::Remove
             } else {
-                Verdict::put(edited.to_object())
+                UpdateDecision::put(edited.to_object())
             })
         };
         let written = self.registry.modify_without_admission(Kind::ClusterImage, name, decide).await?;

@@ -10,7 +10,7 @@ use futures_util::{
     StreamExt,
     stream::{self, BoxStream},
 };
-use minipod_apiserver_tunnels::{Party, Tunnel, frame};
+use minipod_apiserver_tunnels::{Tenant, Tunnel, frame};
 use minipod_cluster_images::{BLOB_FRAME_BYTES, ImageAnswer, ImageBlob, ImageVersion, ImageWork};
 use minipod_proto::v1::tunnel_frame::Frame;
 use tonic::{Code, Status};
@@ -149,7 +149,7 @@ impl BlobReader {
             Some(tunnel) => tunnel,
             none => {
                 let request = ImageWork::Send(vec![self.blob.clone()]).to_request();
-                none.insert(self.keepers.tunnels.open_for(Party::blobs(), node, request, "").await?)
+                none.insert(self.keepers.tunnels.open_for(Tenant::blobs(), node, request, "").await?)
             }
         };
 

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_tunnels::{Party, Tunnel, Tunnels, streams::Output};
+use minipod_apiserver_tunnels::{Tenant, Tunnel, Tunnels, streams::Output};
 use minipod_apiserver_write::registry::Registry;
 use minipod_identity::User;
 use minipod_proto::{
@@ -47,7 +47,7 @@ impl GonePods {
     /// # Errors
     /// When the request is invalid, its namespace does not exist, or the store cannot be read.
     pub fn find(&self, user: &User, request: FindGonePodsRequest) -> BoxFuture<'_, Result<GonePodList, ApiError>> {
-        let party = Party::user(user);
+        let party = Tenant::user(user);
         Box::pin(async move {
             let question = self.question(&request.namespace, Question::Find(request.clone())).await?;
             let nodes = self.registry.cache.all(Kind::Node);
@@ -78,7 +78,7 @@ impl GonePods {
         keys::object_key(Kind::Pod, &logs.namespace, &logs.pod)?;
         let node = keys::object_key(Kind::Node, "", &request.node)?;
         let question = self.question(&logs.namespace, Question::Logs(request)).await?;
-        Ok(log_chunks(self.open(Party::user(user), &node, question).await?))
+        Ok(log_chunks(self.open(Tenant::user(user), &node, question).await?))
     }
 
     /// Adds the uid that the namespace has now. So a new namespace of the same name gets nothing of the old one.
@@ -96,14 +96,14 @@ impl GonePods {
         Ok(KeptLogsQuestion { namespace_uid: found.outline.uid.to_string(), question: Some(question) })
     }
 
-    async fn open(&self, party: Party, node: &str, question: KeptLogsQuestion) -> Result<Tunnel, ApiError> {
+    async fn open(&self, party: Tenant, node: &str, question: KeptLogsQuestion) -> Result<Tunnel, ApiError> {
         self.tunnels.open_for(party, node, open_stream::Request::KeptLogs(question), "").await
     }
 
     /// Returns the node's name with its answer, or with the reason why there is none.
     async fn ask(
         &self,
-        party: Party,
+        party: Tenant,
         node: String,
         question: KeptLogsQuestion,
         deadline: Instant,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::{
-    Party, Tunnel, Tunnels,
+    Tenant, Tunnel, Tunnels,
     streams::{Input, Output, READY, connect, connect_with_end, pump_data},
 };
 use minipod_apiserver_write::{
@@ -170,7 +170,7 @@ impl PodStreams {
 
         let (pod, node, container) = self.find(&request.namespace, &request.pod, &request.container).await?;
         request.container = container;
-        let tunnel = self.tunnels.open_for(Party::user(user), &node, RequestKind::Logs(request), pod.uid()).await?;
+        let tunnel = self.tunnels.open_for(Tenant::user(user), &node, RequestKind::Logs(request), pod.uid()).await?;
         Ok(log_chunks(tunnel))
     }
 
@@ -193,7 +193,7 @@ impl PodStreams {
         let connect = WriteRequest::by_client(user, Operation::Connect, Kind::Pod)
             .with_subresource(Subresource::Action(subresource));
         self.chain.admit_action(&connect, &pod.key(), &options).await?;
-        self.tunnels.open_for(Party::user(user), node, request, pod.uid()).await
+        self.tunnels.open_for(Tenant::user(user), node, request, pod.uid()).await
     }
 
     /// Finds a pod, and returns it with the names of its node and of the container. `container` may be empty if the pod

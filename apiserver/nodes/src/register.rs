@@ -11,7 +11,7 @@ use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError,
 use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{Registry, Verdict},
+    registry::{Registry, UpdateDecision},
     settings::ClusterCidr,
 };
 use minipod_proto::{
@@ -197,7 +197,7 @@ impl Registrar {
         let mut silent_seconds = None;
         let mut was_shut_down = false;
         let written = self.registry.modify_without_admission(Kind::Node, name, |old| {
-            let Some(old_node) = old.as_node() else { return Ok(Verdict::Keep) };
+            let Some(old_node) = old.as_node() else { return Ok(UpdateDecision::Keep) };
             silent_seconds = outage::end(old_node, now);
             was_shut_down = minipod_proto::node_loss::is_shut_down(old_node);
             let mut node = old_node.clone();
@@ -219,7 +219,7 @@ impl Registrar {
 
             let object = Object::from(self.with_role(node));
             kinds::validate(Some(&old.clone().into()), &object.clone().into(), Subresource::None)?;
-            Ok(Verdict::put(object))
+            Ok(UpdateDecision::put(object))
         });
         let object = written.await?.object;
         outage::tell_end(&self.chain.recorder, object.meta(), silent_seconds);

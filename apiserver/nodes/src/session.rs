@@ -33,7 +33,7 @@ use minipod_apiserver_tunnels::{
 };
 use minipod_apiserver_write::{
     events::Recorder,
-    registry::{Registry, UsualReport, Verdict, delete, returns_after_eviction, successor},
+    registry::{Registry, UpdateDecision, UsualReport, delete, returns_after_eviction, successor},
 };
 use minipod_component_base::{backoff::Backoff, lock};
 use minipod_proto::{
@@ -621,7 +621,7 @@ impl Session<'_> {
         let mut was_shut_down = false;
         let written =
             self.shared.registry.modify_without_admission_while(Kind::Node, self.node, Some(self.guard), |object| {
-                let Some(old) = object.as_node() else { return Ok(Verdict::Keep) };
+                let Some(old) = object.as_node() else { return Ok(UpdateDecision::Keep) };
                 silent_seconds = outage::end(old, now);
                 was_shut_down = minipod_proto::node_loss::is_shut_down(old);
                 let mut node = old.clone();
@@ -641,13 +641,13 @@ impl Session<'_> {
                     }
                 };
                 if same_but_for_heartbeats(&status, old.status()) {
-                    return Ok(Verdict::Keep);
+                    return Ok(UpdateDecision::Keep);
                 }
 
                 node.status = Some(status);
                 minipod_proto::node_loss::clear_unreachable(&mut node);
                 follow_pressure(&mut node, now);
-                Ok(Verdict::put(node))
+                Ok(UpdateDecision::put(node))
             });
         let node = written.await?.object;
         outage::tell_end(&self.shared.recorder, node.meta(), silent_seconds);
@@ -702,9 +702,9 @@ impl Session<'_> {
                 is_stopped = is_stopped_by_shutdown(&status);
                 let status = merge_report(pod, status);
                 Ok(if pod.status.as_ref() == Some(&status) {
-                    Verdict::Keep
+                    UpdateDecision::Keep
                 } else {
-                    Verdict::put(with_status(pod, status))
+                    UpdateDecision::put(with_status(pod, status))
                 })
             });
             self.until_sent(written.await?.revision).await;
@@ -724,9 +724,9 @@ impl Session<'_> {
         let removed = registry.modify_without_admission_while(Kind::Pod, key, Some(self.guard), |object| {
             let pod = self.reported_pod(object, report)?;
             Ok(match pod.is_terminating() {
-                true if returns_after_eviction(pod) => Verdict::put(successor(pod, registry.now())?.0),
+                true if returns_after_eviction(pod) => UpdateDecision::put(successor(pod, registry.now())?.0),
                 true => delete::give_up(object, None, registry.now()),
-                false => Verdict::Keep,
+                false => UpdateDecision::Keep,
             })
         });
         removed.await.map(drop)

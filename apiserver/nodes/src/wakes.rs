@@ -1,7 +1,7 @@
 //! Wakes the stopped workloads for which a node holds connections. The session's own server writes the new state, so a
 //! wake does not wait for the leader of the controllers.
 
-use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_decisions::sleep::{self, Wake};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Object, ServerMessage, Time, WakeRequest, server_message::Message};
@@ -49,8 +49,9 @@ async fn write(
             continue;
         }
 
-        let written = registry
-            .modify_without_admission(kind, &key, |workload| Ok(changed(workload).map_or(Verdict::Keep, Verdict::put)));
+        let written = registry.modify_without_admission(kind, &key, |workload| {
+            Ok(changed(workload).map_or(UpdateDecision::Keep, UpdateDecision::put))
+        });
 
         // Boxed, so that no session keeps memory for this rare write.
         if let Err(error) = Box::pin(written).await {

@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use hyper::body::{Body as _, Incoming};
 use minipod_api_types::{APIService, APIServiceSpec, ServiceReference};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_tunnels::Party;
+use minipod_apiserver_tunnels::Tenant;
 use minipod_identity::{User, tls::Trust, user::MASTERS};
 use minipod_proto::Kind;
 use serde_json::Value as Json;
@@ -141,7 +141,7 @@ impl Outbound {
                 Outgoing::Once(request)
             };
             let tls = dial::TlsSettings { host: &host, trust, own: Some(own) };
-            self.send_to_service(Party::user(user), service, tls, request).await
+            self.send_to_service(Tenant::user(user), service, tls, request).await
         })
     }
 }

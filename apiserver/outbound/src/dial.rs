@@ -8,7 +8,7 @@ use hyper::{body::Incoming, client::conn::http1};
 use hyper_util::rt::TokioIo;
 use minipod_api_types::ServiceReference;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_tunnels::Party;
+use minipod_apiserver_tunnels::Tenant;
 use minipod_identity::tls::{self, OwnCertificate, Trust};
 use minipod_proto::{Kind, Resource, base64};
 use serde_json::Value as Json;
@@ -106,7 +106,7 @@ impl Outbound {
 
     pub(crate) async fn send_to_service(
         &self,
-        party: Party,
+        party: Tenant,
         service: &ServiceReference,
         tls: TlsSettings<'_>,
         request: Outgoing,

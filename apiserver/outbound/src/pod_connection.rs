@@ -14,7 +14,7 @@ use minipod_api_types::{IntOrString, ParsedContent, Service, ServicePort, Servic
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::{
-    Party,
+    Tenant,
     streams::{Output, connect},
 };
 use minipod_proto::{
@@ -89,7 +89,7 @@ impl Outbound {
     /// When the pod lacks the port, or its node cannot be reached.
     pub fn to_pod<'a>(
         &'a self,
-        party: Party,
+        party: Tenant,
         pod: &'a Pod,
         port: &'a str,
     ) -> BoxFuture<'a, Result<PodConnection, ApiError>> {

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::{body::Incoming, client::conn::http1};
 use hyper_util::rt::TokioIo;
-use minipod_apiserver_tunnels::Party;
+use minipod_apiserver_tunnels::Tenant;
 use minipod_identity::tls::Trust;
 use tokio::sync::oneshot;
 use tonic::{
@@ -37,7 +37,7 @@ pub(crate) struct Peer {
     pub port: String,
     /// The uid of the pod, and the party whose tunnel leads there. `None` for a URL. Only connections of users show the
     /// front proxy's certificate, so the party also keeps these apart from those of webhooks.
-    pub tunnel: Option<(String, Party)>,
+    pub tunnel: Option<(String, Tenant)>,
     pub trust: Trust,
 }
 
@@ -152,7 +152,7 @@ mod tests {
     }
 
     fn peer(pod: usize, trust: Trust) -> Peer {
-        Peer { host: "a".into(), port: "1".into(), tunnel: Some((pod.to_string(), Party::SERVER)), trust }
+        Peer { host: "a".into(), port: "1".into(), tunnel: Some((pod.to_string(), Tenant::SERVER)), trust }
     }
 
     /// Returns the number of new connections.

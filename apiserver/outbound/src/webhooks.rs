@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use minipod_api_types::WebhookClientConfig;
 use minipod_apiserver_http::answer::JSON;
-use minipod_apiserver_tunnels::Party;
+use minipod_apiserver_tunnels::Tenant;
 use minipod_apiserver_write::extensions::{SendError, WebhookSender};
 use serde_json::Value as Json;
 use tonic::codegen::http::{Request, Uri, header};
@@ -35,7 +35,7 @@ impl WebhookSender for Outbound {
             let answer = match &config.service {
                 None => self.send_to_host(url.port_u16().unwrap_or(443), tls, request).await?,
                 Some(service) => {
-                    self.send_to_service(Party::webhook(&service.namespace, &service.name), service, tls, request)
+                    self.send_to_service(Tenant::webhook(&service.namespace, &service.name), service, tls, request)
                         .await?
                 }
             };

@@ -32,13 +32,13 @@ const PROBED_WITHIN_MS: i64 = 45_000;
 
 /// The pods that suffer from one problem of the cluster.
 #[derive(Default)]
-pub(crate) struct Toll {
+pub(crate) struct Impact {
     /// Their numbers by namespace.
     pods: BTreeMap<String, u32>,
     workloads: BTreeSet<ProblemObject>,
 }
 
-impl Toll {
+impl Impact {
     /// Counts a pod of this workload. A stopped workload has no pod, and counts as one.
     pub fn add(&mut self, workload: &ProblemObject) {
         *self.pods.entry(workload.namespace.clone()).or_default() += 1;
@@ -104,14 +104,14 @@ pub(crate) fn is_lost(view: &dyn ClusterView, name: &str) -> bool {
 /// The suspect nodes during one look, and the pods that suffer from them.
 pub(crate) struct SuspectNodes<'a> {
     view: &'a dyn ClusterView,
-    nodes: BTreeMap<&'a str, (SharedObject, Toll)>,
+    nodes: BTreeMap<&'a str, (SharedObject, Impact)>,
     /// The results of [`SuspectNodes::ready_since_ms`].
     ready_since_ms: BTreeMap<&'a str, Option<i64>>,
 }
 
 impl<'a> SuspectNodes<'a> {
     pub fn read(names: &'a BTreeSet<String>, view: &'a dyn ClusterView) -> SuspectNodes<'a> {
-        let nodes = names.iter().filter_map(|name| Some((&**name, (view.get(Kind::Node, name)?, Toll::default()))));
+        let nodes = names.iter().filter_map(|name| Some((&**name, (view.get(Kind::Node, name)?, Impact::default()))));
         SuspectNodes { view, nodes: nodes.collect(), ready_since_ms: BTreeMap::new() }
     }
 
@@ -227,7 +227,7 @@ fn id_of(node: &Node, kind: ProblemKind) -> ProblemId {
     ProblemId { object: ProblemObject::of(Kind::Node, node.meta()), kind }
 }
 
-fn report_pressures(node: &Node, toll: &Toll, look: &mut Look) {
+fn report_pressures(node: &Node, toll: &Impact, look: &mut Look) {
     for (name, kind, resource) in PRESSURES {
         if let Some(pressure) = condition_if_true(node, name) {
             let cause = format!("the node is short of {resource}, and takes no new pods: {}", pressure.message);
@@ -244,7 +244,7 @@ fn without_grace(message: &str) -> String {
     parts.map_or_else(|| message.to_owned(), |(head, tail)| format!("{head}{tail}"))
 }
 
-fn report_unready(node: &Node, toll: &Toll, claims: usize, look: &mut Look) {
+fn report_unready(node: &Node, toll: &Impact, claims: usize, look: &mut Look) {
     let ready = node.condition("Ready");
     let (message, changed) = ready.map_or(("", None), |ready| (&ready.message, ready.last_transition_time));
     let (kind, cause, since) = match node_loss::unreachable(node) {
@@ -274,7 +274,7 @@ fn report_unready(node: &Node, toll: &Toll, claims: usize, look: &mut Look) {
 }
 
 /// Reports the scheduler if it is not connected, or if it has not looked at the pods of `toll` since `since_ms`.
-pub(crate) fn report_scheduler(toll: &Toll, since_ms: Option<i64>, look: &mut Look) {
+pub(crate) fn report_scheduler(toll: &Impact, since_ms: Option<i64>, look: &mut Look) {
     // A cluster without nodes may serve only the API.
     let is_absent = look.facts.has_scheduler == Some(false) && !look.view.list(Kind::Node, "").is_empty();
     let cause = match since_ms {

@@ -12,7 +12,7 @@ use minipod_apiserver_cache::{entry::CachedObject, uid_digest};
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{Registry, Verdict, addresses::API_SERVICE},
+    registry::{Registry, UpdateDecision, addresses::API_SERVICE},
     request::{Operation, WriteRequest},
     settings::{ServiceRange, Settings},
 };
@@ -139,7 +139,7 @@ async fn create_unless_cached(chain: &WriteChain, object: Object) -> Result<(), 
 async fn update_service_cidr(registry: &Registry, services: ServiceRange) -> Result<(), ApiError> {
     let written = registry.modify_without_admission(Kind::ServiceCIDR, DEFAULT_SERVICE_CIDR, |old| {
         let new = built_in::ready_service_cidr(old, services, registry.now());
-        Ok(if new == *old { Verdict::Keep } else { Verdict::put(new) })
+        Ok(if new == *old { UpdateDecision::Keep } else { UpdateDecision::put(new) })
     });
     written.await.map(drop)
 }

@@ -22,7 +22,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::{servers::second_addresses, sessions::Sessions};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{Registry, Verdict, addresses::API_SERVICE},
+    registry::{Registry, UpdateDecision, addresses::API_SERVICE},
     request::{Operation, WriteRequest},
 };
 use minipod_proto::{
@@ -174,7 +174,7 @@ async fn label_nodes(registry: &Registry, servers: &[String]) -> Result<(), ApiE
     let labelled = |object: &Object| control_plane::labelled(object.as_node()?, servers, &registry.cache);
     for entry in registry.cache.all(Kind::Node) {
         if labelled(&entry.object.peek()).is_some() {
-            let decide = |stored: &Object| Ok(labelled(stored).map_or(Verdict::Keep, Verdict::put));
+            let decide = |stored: &Object| Ok(labelled(stored).map_or(UpdateDecision::Keep, UpdateDecision::put));
             registry.modify_without_admission(Kind::Node, &entry.key, decide).await?;
         }
         tokio::task::coop::consume_budget().await;

@@ -12,7 +12,7 @@ use std::{
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_storage::error::{ApiError, unless_gone};
-use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_component_base::lock;
 use minipod_proto::{
     Kind,
@@ -98,15 +98,15 @@ async fn update_status(registry: &Registry, entry: &CachedObject) -> Result<(), 
 
     let now = registry.now();
     let written = registry.modify_without_admission(Kind::PodDisruptionBudget, &entry.key, |object| {
-        let Some(budget) = object.as_budget() else { return Ok(Verdict::Keep) };
+        let Some(budget) = object.as_budget() else { return Ok(UpdateDecision::Keep) };
         // Every attempt counts again, because an eviction that caused the retry has changed the pods too.
         let counts = present_counts(&registry.cache, entry, budget);
         if stored_counts(budget) == Some(counts) {
-            return Ok(Verdict::Keep);
+            return Ok(UpdateDecision::Keep);
         }
         let mut budget = budget.clone();
         budget.status = Some(counts.status(&budget, now));
-        Ok(Verdict::put(budget))
+        Ok(UpdateDecision::put(budget))
     });
     unless_gone(written.await)
 }

@@ -10,7 +10,7 @@ use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_claim_data::remove_spares_of_deleted;
 use minipod_apiserver_storage::error::{ApiError, unless_gone};
 use minipod_apiserver_tunnels::Tunnels;
-use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_controllers::volumes::{self, StorageQuery};
 use minipod_decisions::users;
 use minipod_proto::{
@@ -128,7 +128,7 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
 
         // A copy that was recorded meanwhile is deleted in the next pass, which that write has queued.
         let has_same_data = stored.as_claim().is_some_and(|stored| stored.data() == claim.data());
-        Ok(if is_this && has_same_data { Verdict::Remove } else { Verdict::Keep })
+        Ok(if is_this && has_same_data { UpdateDecision::Remove } else { UpdateDecision::Keep })
     };
     registry.modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), decide).await.map(drop)
 }

@@ -18,7 +18,7 @@ use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{Ending, SessionLocation, Sessions};
 use minipod_apiserver_write::{
     events::Recorder,
-    registry::{Registry, Verdict, delete::ORPHAN_GRACE},
+    registry::{Registry, UpdateDecision, delete::ORPHAN_GRACE},
 };
 use minipod_clock::Timers;
 use minipod_component_base::shutdown::Shutdown;
@@ -261,14 +261,14 @@ impl ContactTask {
             let silent = |node: &&Node| lacks_mark(node) && sessions.silence(name, Instant::now()) >= grace;
             let silent = object.as_node().filter(silent);
             is_marked = silent.is_some();
-            Ok(silent.map_or(Verdict::Keep, |node| {
+            Ok(silent.map_or(UpdateDecision::Keep, |node| {
                 let mut node = node.clone();
                 // A node that is not ready for another reason keeps that reason.
                 if may_be_used(&node) {
                     node.status_mut().set_condition("Ready", "Unknown", "NodeSilent", &message, registry.now());
                 }
                 node_loss::set_unreachable(&mut node, registry.now());
-                Verdict::put(node)
+                UpdateDecision::put(node)
             }))
         });
 
@@ -300,13 +300,13 @@ impl ContactTask {
         let written = registry.modify_without_admission(Kind::Node, name, |object| {
             let marked = object.as_node().filter(|node| self.has_outdated_mark(name, node));
             silent_seconds = marked.and_then(|node| outage::end(node, registry.now()));
-            Ok(marked.map_or(Verdict::Keep, |node| {
+            Ok(marked.map_or(UpdateDecision::Keep, |node| {
                 let mut node = node.clone();
                 if is_marked_silent(&node) {
                     node.status_mut().set_condition("Ready", "True", CONNECTED.0, CONNECTED.1, registry.now());
                 }
                 node_loss::clear_unreachable(&mut node);
-                Verdict::put(node)
+                UpdateDecision::put(node)
             }))
         });
         match written.await {
@@ -333,14 +333,16 @@ impl ContactTask {
                 &entry.key,
                 Some(no_new_session),
                 |object: &Object| {
-                    let Some(pod) = object.as_pod().filter(|pod| !pod.is_terminal()) else { return Ok(Verdict::Keep) };
+                    let Some(pod) = object.as_pod().filter(|pod| !pod.is_terminal()) else {
+                        return Ok(UpdateDecision::Keep);
+                    };
                     if sessions.silence(node, Instant::now()) < self.grace {
-                        return Ok(Verdict::Keep);
+                        return Ok(UpdateDecision::Keep);
                     }
                     let mut pod = pod.clone();
                     let message = format!("node {node} is silent");
                     let changed = pod.set_condition("Ready", "False", NODE_NOT_READY, &message, registry.now());
-                    Ok(if changed { Verdict::put(pod) } else { Verdict::Keep })
+                    Ok(if changed { UpdateDecision::put(pod) } else { UpdateDecision::Keep })
                 },
             );
             match marked.await {

@@ -14,7 +14,7 @@ use std::{
 use minipod_api_types::{ClusterView as _, Job, PodReplacementPolicy};
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys, planted::Bug};
-use minipod_apiserver_write::registry::{Registry, Verdict, delete::ORPHAN_GRACE};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision, delete::ORPHAN_GRACE};
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind, Resource,
@@ -129,16 +129,16 @@ impl<'a> Remover<'a> {
         };
 
         match written {
-            Verdict::Put(new) if new.meta().uid != old.uid => {
+            UpdateDecision::Put(new) if new.meta().uid != old.uid => {
                 tracing::warn!(pod = pod.key, node, "the pod is made anew, because its node {why}");
                 let message = format!("node {node} {why}: this pod replaces the one with the uid {}", old.uid);
                 self.task.recorder.of_pod(new.meta(), ("Warning", "Moved", message));
             }
-            Verdict::Remove => {
+            UpdateDecision::Remove => {
                 let message = format!("node {node} {why}: the pod is removed without the node's report");
                 self.task.recorder.of_pod(old, ("Normal", "Removed", message));
             }
-            Verdict::Put(_) | Verdict::Keep => {}
+            UpdateDecision::Put(_) | UpdateDecision::Keep => {}
         }
 
         Ok(())

@@ -10,7 +10,7 @@ use std::{
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_pki::{Pki, PkiSlot};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
+use minipod_apiserver_write::{chain::WriteChain, registry::UpdateDecision};
 use minipod_component_base::lock;
 use minipod_controllers::address_pool;
 use minipod_decisions::{exposure, service_ranges::further_cluster_ips};
@@ -100,7 +100,7 @@ impl Controller for AddressController {
         self.send(MovingAddresses { spared_nodes, ..list_of(&pool, is_usable, &pki, self.api_port) });
         let next = address_pool::next(&stored, cache, is_usable, registry.now());
         if next != stored && settings.has_controllers {
-            write_unless_changed(registry, next.into(), Verdict::put).await?;
+            write_unless_changed(registry, next.into(), UpdateDecision::put).await?;
         }
 
         Ok(TaskOutcome::Waiting)

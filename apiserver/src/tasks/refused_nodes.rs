@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_auth::Access;
-use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_proto::{
     Kind, node_loss,
     v1::{Node, Object},
@@ -18,7 +18,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub async fn run(registry: Arc<Registry>, access: Arc<Access>) {
     loop {
         for (node, refusal) in access.next_refusals().await {
-            let decide = |object: &Object| Ok(with_refusal(object, &refusal).map_or(Verdict::Keep, Verdict::put));
+            let decide =
+                |object: &Object| Ok(with_refusal(object, &refusal).map_or(UpdateDecision::Keep, UpdateDecision::put));
             if let Err(error) = registry.modify_without_admission(Kind::Node, &node, decide).await {
                 tracing::debug!(node, %error, "the node's status lacks its last refusal");
             }

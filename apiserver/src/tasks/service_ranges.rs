@@ -9,7 +9,7 @@ use futures_util::{
 };
 use minipod_api_types::Service;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_decisions::service_ranges::{self, RangeStep};
 use minipod_proto::Kind;
 
@@ -64,8 +64,10 @@ impl Controller for ServiceRangeController {
         for entry in registry.cache.all(Kind::ServiceCIDR) {
             let is_current =
                 match service_ranges::next_step(&entry.key, &*registry.cache, pods, services, registry.now()) {
-                    Some(RangeStep::Put(next)) => write_unless_changed(registry, next, Verdict::put).await?,
-                    Some(RangeStep::Remove(last)) => write_unless_changed(registry, last, |_| Verdict::Remove).await?,
+                    Some(RangeStep::Put(next)) => write_unless_changed(registry, next, UpdateDecision::put).await?,
+                    Some(RangeStep::Remove(last)) => {
+                        write_unless_changed(registry, last, |_| UpdateDecision::Remove).await?
+                    }
                     None => true,
                 };
             if !is_current {

@@ -7,7 +7,7 @@ use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{Guard, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{Verdict, delete},
+    registry::{UpdateDecision, delete},
     request::{Operation, WriteRequest},
 };
 use minipod_clock::Timers;
@@ -117,7 +117,7 @@ async fn evict_if_due(
     let same_node = Guard::new(keys::object(Kind::Node, &node_entry.key), node_entry.revision);
     // A finalizer may keep a pod that is given up already.
     let written = if is_stranded(pod, node)
-        && !matches!(delete::give_up(&pod_entry.object, None, registry.now()), Verdict::Keep)
+        && !matches!(delete::give_up(&pod_entry.object, None, registry.now()), UpdateDecision::Keep)
     {
         registry.give_up_pod(pod_entry, &[same_node]).await?
     } else {
@@ -132,13 +132,18 @@ async fn evict_if_due(
     };
     match written {
         // The transaction has failed, because the cache was behind.
-        Verdict::Keep => registry.catch_up().await.map(|()| TaskOutcome::Outdated),
+        UpdateDecision::Keep => registry.catch_up().await.map(|()| TaskOutcome::Outdated),
         _ => Ok(TaskOutcome::DONE),
     }
 }
 
 /// Deletes a pod, and records the result as an event.
-async fn evict(chain: &WriteChain, pod: &Arc<CachedObject>, taint: &Taint, node: Guard) -> Result<Verdict, ApiError> {
+async fn evict(
+    chain: &WriteChain,
+    pod: &Arc<CachedObject>,
+    taint: &Taint,
+    node: Guard,
+) -> Result<UpdateDecision, ApiError> {
     let message = format!("the taint {}:NoExecute of node {} ends the pod", taint.key, pod.node());
     let deleted = async {
         let request = WriteRequest::by_controller(Operation::Delete, Kind::Pod);
@@ -148,7 +153,7 @@ async fn evict(chain: &WriteChain, pod: &Arc<CachedObject>, taint: &Taint, node:
     let deleted = deleted.await;
 
     match &deleted {
-        Ok(Verdict::Keep) | Err(ApiError::NotFound { .. }) => {}
+        Ok(UpdateDecision::Keep) | Err(ApiError::NotFound { .. }) => {}
         Ok(_) => {
             let message = format!("Marking for deletion Pod {} - {message}", pod.key);
             chain.recorder.of_pod(pod.object.meta(), ("Normal", "TaintManagerEviction", message));

@@ -1,7 +1,7 @@
 //! The write of a task that has decided from the cache.
 
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_proto::v1::Object;
 
 /// Performs `verdict(object)` without admission, and waits until the cache shows the result. Returns false if the
@@ -9,13 +9,13 @@ use minipod_proto::v1::Object;
 pub(super) async fn write_unless_changed(
     registry: &Registry,
     object: Object,
-    verdict: fn(Object) -> Verdict,
+    verdict: fn(Object) -> UpdateDecision,
 ) -> Result<bool, ApiError> {
     let (Some(kind), key) = (object.kind_of(), object.key()) else { return Ok(false) };
     let mut is_unchanged = false;
     let written = registry.modify_without_admission(kind, &key, |stored| {
         is_unchanged = stored.meta().resource_version == object.meta().resource_version;
-        Ok(if is_unchanged { verdict(object.clone()) } else { Verdict::Keep })
+        Ok(if is_unchanged { verdict(object.clone()) } else { UpdateDecision::Keep })
     });
     match written.await {
         Ok(written) => registry.cache.reach(written.revision).await.map(|()| is_unchanged),

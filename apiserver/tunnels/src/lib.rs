@@ -6,11 +6,11 @@
 //! node's session, this server relays the request to that server ([`relay`]).
 #![forbid(unsafe_code)]
 
-mod party;
 pub mod relay;
 pub mod servers;
 pub mod sessions;
 pub mod streams;
+mod tenant;
 mod usage;
 
 use std::{
@@ -32,8 +32,8 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use crate::sessions::{Identity, SessionLocation, Sessions};
-pub use party::Party;
 use relay::{Dialer, RelayError};
+pub use tenant::Tenant;
 
 /// Time limit for an agent to open its stream.
 const ARRIVAL: Duration = Duration::from_secs(10);
@@ -107,12 +107,12 @@ impl Tunnels {
         self.sessions.identity()
     }
 
-    /// Opens a tunnel for [`Party::SERVER`]. A tunnel that a user can keep open needs [`Tunnels::open_for`].
+    /// Opens a tunnel for [`Tenant::SERVER`]. A tunnel that a user can keep open needs [`Tunnels::open_for`].
     ///
     /// # Errors
     /// As [`Tunnels::open_for`].
     pub async fn open(&self, node: &str, request: open_stream::Request, pod_uid: &str) -> Result<Tunnel, ApiError> {
-        self.open_for(Party::SERVER, node, request, pod_uid).await
+        self.open_for(Tenant::SERVER, node, request, pod_uid).await
     }
 
     /// Opens a tunnel to a node, whichever API server holds the node's session. If the node has no session at the
@@ -122,7 +122,7 @@ impl Tunnels {
     /// When the node has no session anywhere, or does not open a stream.
     pub fn open_for<'a>(
         &'a self,
-        party: Party,
+        party: Tenant,
         node: &'a str,
         request: open_stream::Request,
         pod_uid: &'a str,

@@ -9,7 +9,7 @@
 //! - [`PolicyRules`] makes those for NetworkPolicies, from [`KnownPolicies`].
 //! - [`sleep`] sees the use of pods, and holds packets while a workload wakes.
 //! - [`Changes`] reports that somebody has changed the node's links, addresses or routes.
-//! - [`moving`] elects the holders of the addresses that move between the nodes.
+//! - [`virtual_ip`] elects the holders of the addresses that move between the nodes.
 //! - [`files`] makes a pod's `hosts`, `hostname` and `resolv.conf`.
 //! - [`remove_from_machine`] removes the network of a stopped agent.
 //! - [`Netns`] runs code in another network namespace.
@@ -38,7 +38,6 @@ mod inspect;
 mod ipam;
 mod links;
 mod machine_rules;
-pub mod moving;
 mod netlink;
 mod netns;
 mod network;
@@ -57,6 +56,7 @@ mod services;
 pub mod sleep;
 mod sysctls;
 mod uplink;
+pub mod virtual_ip;
 
 pub use changes::Changes;
 pub use cidr::{Cidr, mac_of};

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use minipod_nodeagent_dns::{Server, Settings, Sockets};
 use nix::sys::socket::{SockType, getsockopt, sockopt};
 
-use super::resident::{self, Resident};
+use super::daemon::{self, NodeDaemon};
 use crate::net::{DNS_PORT, files};
 use crate::paths::Paths;
 
@@ -22,14 +22,14 @@ pub const FLAG: &str = "--serve-dns";
 pub struct DnsProcess {
     paths: Paths,
     resolv_conf: PathBuf,
-    resident: Resident,
+    resident: NodeDaemon,
 }
 
 impl DnsProcess {
     /// Starts nothing yet. `resolv_conf` is the file that lists the machine's nameservers.
     #[must_use]
     pub fn new(paths: Paths, resolv_conf: PathBuf) -> Self {
-        Self { resident: Resident::new(paths.dns_lock()), paths, resolv_conf }
+        Self { resident: NodeDaemon::new(paths.dns_lock()), paths, resolv_conf }
     }
 
     /// Starts the server at this address, unless it already runs with the same program and arguments. Replaces a server
@@ -49,7 +49,7 @@ impl DnsProcess {
             return Ok(());
         }
 
-        let mut command = Resident::command(FLAG);
+        let mut command = NodeDaemon::command(FLAG);
         command.args(arguments);
         let started = self.resident.start(command, &settings);
         started.map_err(|error| io::Error::new(error.kind(), format!("start the DNS server: {error}")))
@@ -94,11 +94,11 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
     let lock = Path::new(lock);
-    let replaced = resident::until_replaced(lock);
-    let sockets = resident::take_sockets(lock, |files| find_sockets(files, address), || Sockets::bind(address));
+    let replaced = daemon::until_replaced(lock);
+    let sockets = daemon::take_sockets(lock, |files| find_sockets(files, address), || Sockets::bind(address));
     let server = runtime.block_on(async { Server::new(settings, sockets?) });
     let server = server.map_err(|error| format!("listen at {address}: {error}"));
-    resident::announce(server.as_ref().err().map(String::as_str));
+    daemon::announce(server.as_ref().err().map(String::as_str));
     runtime.block_on(server?.run(replaced));
     Ok(())
 }

@@ -3,6 +3,7 @@
 pub mod address;
 pub mod admission;
 pub mod allocatable;
+pub mod daemon;
 pub mod dns;
 pub mod encryption;
 pub mod gateway;
@@ -16,7 +17,6 @@ pub mod policies;
 pub mod pressure;
 pub mod problems;
 pub mod requirements;
-pub mod resident;
 mod server_addresses;
 pub mod services;
 pub mod sleep;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use minipod_api_types::ClusterView;
-use minipod_apiserver_write::registry::Verdict;
+use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_decisions::sleep::kept_awake;
 use minipod_proto::{
     Kind, Resource,
@@ -52,7 +52,8 @@ async fn wake_and_renew(run: &Run, stand_in: &Pod, renewal: &mut JoinSet<()>) ->
 async fn hold(cluster: &Cluster, kind: Kind, key: &str) -> Attempt<()> {
     let now = cluster.registry().now();
     let change = |workload: &Object| {
-        Ok(kept_awake(workload, "the hook of a backup", DEFAULT_HOLD_S, now).map_or(Verdict::Keep, Verdict::put))
+        Ok(kept_awake(workload, "the hook of a backup", DEFAULT_HOLD_S, now)
+            .map_or(UpdateDecision::Keep, UpdateDecision::put))
     };
     let written = cluster.registry().modify_without_admission(kind, key, change).await?;
     Ok(cluster.cache().reach(written.revision).await?)

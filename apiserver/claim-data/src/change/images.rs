@@ -1,6 +1,6 @@
 //! Brings the images of some pods to the node that gets their data.
 
-use minipod_apiserver_tunnels::Party;
+use minipod_apiserver_tunnels::Tenant;
 use minipod_proto::{
     claim_work::{self, WantedImage, Work},
     images,
@@ -89,7 +89,7 @@ impl ImageSupply<'_> {
 
     /// Waits for the end of a request, and returns the agent's error.
     async fn refusal(&self, node: &str, request: Request) -> Attempt<Option<Status>> {
-        let tunnel = self.cluster.tunnels.open_for(Party::claims(self.namespace), node, request, "").await?;
+        let tunnel = self.cluster.tunnels.open_for(Tenant::claims(self.namespace), node, request, "").await?;
         Ok(tunnel.last_answer(|_| Some(())).await.err())
     }
 }

@@ -1,7 +1,7 @@
 //! Warns when a move or a restore has left claims on the node that stores their backups.
 
 use minipod_apiserver_storage::keys;
-use minipod_apiserver_write::registry::Verdict;
+use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{Kind, Resource, data_kinds::PLACEMENT_WARNING, v1::Object};
 
 use super::status::Status;
@@ -27,10 +27,10 @@ pub async fn warn_of_shared_node(cluster: &Cluster, status: &Status) -> Attempt<
     Ok(())
 }
 
-fn with_warning(stored: &Object, uid: &str, warning: &str) -> Verdict {
+fn with_warning(stored: &Object, uid: &str, warning: &str) -> UpdateDecision {
     let mut next = stored.clone();
-    let Some(meta) = next.meta_mut().filter(|meta| meta.uid == uid) else { return Verdict::Keep };
+    let Some(meta) = next.meta_mut().filter(|meta| meta.uid == uid) else { return UpdateDecision::Keep };
 
     meta.annotations.insert(PLACEMENT_WARNING.to_owned(), warning.to_owned());
-    Verdict::put(next)
+    UpdateDecision::put(next)
 }

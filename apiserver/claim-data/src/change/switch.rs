@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use minipod_apiserver_storage::{Guard, error::ApiError, planted::Bug};
-use minipod_apiserver_write::registry::Verdict;
+use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{
     Kind, Resource,
     claim_data::{Hold, Role, copy_id},
@@ -298,7 +298,7 @@ impl Switch<'_> {
         if self.change.ended.is_some() {
             for pod in present.bound_pods() {
                 let Some(entry) = cluster.cache().get(Kind::Pod, &pod.key()) else { continue };
-                if matches!(cluster.registry().move_pod(&entry, self.guards()).await?, Verdict::Keep) {
+                if matches!(cluster.registry().move_pod(&entry, self.guards()).await?, UpdateDecision::Keep) {
                     return Err(Setback::Wait(format!("pod {} or its node has changed", pod.name())));
                 }
             }

@@ -17,7 +17,7 @@ use minipod_apiserver_outbound::{
     dial::{self, Connection},
 };
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_tunnels::Party;
+use minipod_apiserver_tunnels::Tenant;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
 use minipod_proto::{Kind, v1::Pod};
 use tonic::{
@@ -64,7 +64,7 @@ impl KubernetesApi {
             Ok(pod) => (Box::new(pod), port.to_owned()),
             Err(_) => self.outbound.pod_of_service(&call.namespace, name, port).await.map_err(ApiError::from)?,
         };
-        let connection = self.outbound.to_pod(Party::user(&user), &pod, &port).await?;
+        let connection = self.outbound.to_pod(Tenant::user(&user), &pod, &port).await?;
         let path = format!("/{}", call.rest.strip_prefix('/').unwrap_or_default());
         let own_path = HeaderValue::try_from(request.uri().path());
         let mut request = for_pod(request, &path)?;

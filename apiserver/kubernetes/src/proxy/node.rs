@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use minipod_apiserver_auth::Recheck;
 use minipod_apiserver_http::{Answer, Call, Failure, answer};
-use minipod_apiserver_tunnels::{Party, Tunnel};
+use minipod_apiserver_tunnels::{Tenant, Tunnel};
 use minipod_proto::{
     Resource,
     node_pages::{KUBELET_PORT, Page},
@@ -38,7 +38,7 @@ impl KubernetesApi {
 
         let query = request.uri().query().unwrap_or_default().to_owned();
         let opening = open_stream::Request::Page(NodePageRequest { path: page.path().to_owned(), query });
-        let party = Party::user(&*user(&request)?);
+        let party = Tenant::user(&*user(&request)?);
         let mut tunnel = self.tunnels.open_for(party, node.name(), opening, "").await?;
 
         // The HTTP code depends on the first frame, which may be the agent's refusal.

@@ -16,7 +16,7 @@ use crate::{
     ProblemId, ProblemKind, ProblemObject,
     findings::{Finding, PodCounts},
     look::Look,
-    nodes::{self, SuspectNodes, Toll},
+    nodes::{self, Impact, SuspectNodes},
     pods::{self, SuspectPod, Symptom},
     tracker::Suspects,
 };
@@ -95,7 +95,7 @@ fn collect_pods<'a>(
 ) -> BTreeMap<ProblemObject, Case<'a>> {
     let mut cases: BTreeMap<ProblemObject, Case> = BTreeMap::new();
     let mut tops: BTreeMap<&ProblemObject, ProblemObject> = BTreeMap::new();
-    let mut unseen = Toll::default();
+    let mut unseen = Impact::default();
     let mut unseen_since_ms = None::<i64>;
     for (key, pod) in &suspects.pods {
         let top = &*tops.entry(&pod.owner).or_insert_with(|| top_of(&pod.owner, look.view));

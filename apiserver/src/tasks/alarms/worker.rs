@@ -11,7 +11,7 @@ use minipod_apiserver_alarms::{
 };
 use minipod_apiserver_kinds::set_status;
 use minipod_apiserver_nodes::last_lines;
-use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_proto::{
     Kind,
     alarms::{AlarmFormat, AlarmTarget, AlarmTargetStatus},
@@ -153,7 +153,7 @@ async fn save(registry: &Registry, target: &AlarmTarget, status: &AlarmTargetSta
         set_status(document, serde_json::json!(status));
     }
 
-    match write_unless_changed(registry, object, Verdict::put).await {
+    match write_unless_changed(registry, object, UpdateDecision::put).await {
         Ok(true) => SaveOutcome::Stored,
         Ok(false) => SaveOutcome::Overtaken,
         Err(error) => {

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::registry::Verdict;
+use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{
     Kind, Resource,
     claims::{self, Directory},
@@ -116,7 +116,7 @@ impl DirectoryController {
         finding: DirectoryFinding<'_>,
     ) -> Result<(), ApiError> {
         let is_same_phase = seen.is_lost() == next.is_lost();
-        if !write_unless_changed(&self.chain.registry, next.into(), Verdict::put).await? || is_same_phase {
+        if !write_unless_changed(&self.chain.registry, next.into(), UpdateDecision::put).await? || is_same_phase {
             return Ok(());
         }
 

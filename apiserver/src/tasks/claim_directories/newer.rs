@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::registry::Verdict;
+use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{Kind, Resource, claim_data::split_copy_id};
 
 use super::{DirectoryController, decide::with_newer_copy};
@@ -32,7 +32,7 @@ impl DirectoryController {
             let written = registry.modify_without_admission(CLAIM, &key, |stored| {
                 let next = stored.as_claim().and_then(|claim| with_newer_copy(claim, node, &id, &path));
                 is_written = next.is_some();
-                Ok(next.map_or(Verdict::Keep, Verdict::put))
+                Ok(next.map_or(UpdateDecision::Keep, UpdateDecision::put))
             });
             written.await?;
 

@@ -11,7 +11,7 @@ use minipod_apiserver_ingress::{hosts::HostRecords, objects::data_of, ports};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::Verdict,
+    registry::UpdateDecision,
     request::{Operation, WriteRequest},
 };
 use minipod_decisions::exposure::{self, Place, Port};
@@ -89,11 +89,11 @@ impl StoredHosts {
         let written = chain.registry.modify_without_admission(Kind::ConfigMap, &key, |stored| {
             is_current = stored.meta().resource_version == version;
             if !is_current {
-                return Ok(Verdict::Keep);
+                return Ok(UpdateDecision::Keep);
             }
             let mut new = Object::from(with(stored.meta().clone()));
             new.set_type();
-            Ok(Verdict::put(new))
+            Ok(UpdateDecision::put(new))
         });
         let revision = written.await?.revision;
         Ok(is_current.then_some(revision))

@@ -23,7 +23,7 @@ use minipod_apiserver_storage::error::{ApiError, unless_gone};
 use minipod_apiserver_write::{
     chain::WriteChain,
     mark_old_namespaces,
-    registry::Verdict,
+    registry::UpdateDecision,
     request::{Operation, WriteRequest},
 };
 use minipod_component_base::lock;
@@ -217,11 +217,11 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
     let now = chain.registry.now();
     let written = chain.registry.modify_without_admission(kind, &marked.key, |object| {
         Ok(if object.meta().uid != marked.object.meta().uid {
-            Verdict::Keep
+            UpdateDecision::Keep
         } else if !is_in_use && object.meta().finalizers.is_empty() && !waits_for_finalizers(object) {
-            Verdict::Remove
+            UpdateDecision::Remove
         } else {
-            remains.written_into(object, now).map_or(Verdict::Keep, Verdict::put)
+            remains.written_into(object, now).map_or(UpdateDecision::Keep, UpdateDecision::put)
         })
     });
     unless_gone(written.await).and(deleted).map(|()| outcome)

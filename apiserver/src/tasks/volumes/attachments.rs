@@ -12,7 +12,7 @@ use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{Registry, Verdict, concerns_storage, encode},
+    registry::{Registry, UpdateDecision, concerns_storage, encode},
 };
 use minipod_component_base::lock;
 use minipod_controllers::volumes::attachments::{self, AttachmentPlan, AttachmentTask, Detach};
@@ -179,11 +179,11 @@ async fn detach(registry: &Registry, step: Detach) -> Result<(), ApiError> {
     let decide = |stored: &Object| {
         let mut next = stored.clone();
         let Some(meta) = next.meta_mut().filter(|meta| meta.resource_version == step.meta.resource_version) else {
-            return Ok(Verdict::Keep);
+            return Ok(UpdateDecision::Keep);
         };
         meta.deletion_timestamp = Some(registry.now());
         meta.deletion_grace_period_seconds = Some(0);
-        Ok(if meta.finalizers.is_empty() { Verdict::Remove } else { Verdict::put(next) })
+        Ok(if meta.finalizers.is_empty() { UpdateDecision::Remove } else { UpdateDecision::put(next) })
     };
     let name = &step.meta.name;
     registry.modify_without_admission_while(Kind::VolumeAttachment, name, Some(&same_node), decide).await.map(drop)
@@ -192,10 +192,10 @@ async fn detach(registry: &Registry, step: Detach) -> Result<(), ApiError> {
 async fn write_status(registry: &Registry, node: &str, attached: Vec<AttachedVolume>) -> Result<(), ApiError> {
     let decide = |stored: &Object| {
         let Some(mut node) = stored.as_node().filter(|node| node.status().volumes_attached != attached).cloned() else {
-            return Ok(Verdict::Keep);
+            return Ok(UpdateDecision::Keep);
         };
         node.status_mut().volumes_attached.clone_from(&attached);
-        Ok(Verdict::put(node))
+        Ok(UpdateDecision::put(node))
     };
     registry.modify_without_admission(Kind::Node, node, decide).await.map(drop)
 }

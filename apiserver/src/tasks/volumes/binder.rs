@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
+use minipod_apiserver_write::{chain::WriteChain, registry::UpdateDecision};
 use minipod_controllers::volumes::{self, BindingPlan, BindingStep};
 use minipod_proto::Kind;
 
@@ -84,9 +84,9 @@ impl Controller for VolumeBindingController {
                 self.chain.create_if_missing(volume).await?;
                 registry.catch_up().await?;
             }
-            Some(BindingStep::Put(object)) => _ = write_unless_changed(registry, object, Verdict::put).await?,
+            Some(BindingStep::Put(object)) => _ = write_unless_changed(registry, object, UpdateDecision::put).await?,
             Some(BindingStep::Remove(volume)) => {
-                _ = write_unless_changed(registry, volume, |_| Verdict::Remove).await?
+                _ = write_unless_changed(registry, volume, |_| UpdateDecision::Remove).await?
             }
             None => {}
         }

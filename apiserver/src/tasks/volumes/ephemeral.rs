@@ -6,7 +6,7 @@ use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::Verdict,
+    registry::UpdateDecision,
     request::{Operation, WriteRequest},
 };
 use minipod_controllers::volumes::{
@@ -90,7 +90,7 @@ impl Controller for EphemeralClaimController {
                 let written = match step {
                     EphemeralStep::Create(claim) => self.create(claim.into()).await,
                     EphemeralStep::Put(claim) => {
-                        write_unless_changed(registry, claim.into(), Verdict::put).await.map(drop)
+                        write_unless_changed(registry, claim.into(), UpdateDecision::put).await.map(drop)
                     }
                     // Only a change of the claim can end the conflict, so the task needs no retry.
                     EphemeralStep::Conflict(why) => {

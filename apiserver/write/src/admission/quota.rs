@@ -6,7 +6,7 @@ use minipod_apiserver_storage::error::{ApiError, unless_gone};
 use minipod_decisions::quota;
 use minipod_proto::{Kind, v1::Object};
 
-use crate::registry::{Registry, Verdict};
+use crate::registry::{Registry, UpdateDecision};
 
 /// The quotas that may limit the objects of a kind in a namespace.
 pub fn quotas_for(cache: &Cache, kind: Kind, namespace: &str) -> Vec<SharedObject> {
@@ -33,11 +33,11 @@ pub async fn charge(
         |quota: &Object| quota::charge(quota, (counted, new), &*registry.cache).map_err(ApiError::Forbidden);
     let with_charge = |quota: &Object| {
         let (Some(status), Some(quota)) = (charged_status(quota)?, quota.as_document()) else {
-            return Ok(Verdict::Keep);
+            return Ok(UpdateDecision::Keep);
         };
         let mut quota = quota.clone();
         minipod_apiserver_kinds::set_status(&mut quota, status);
-        Ok(Verdict::put(quota))
+        Ok(UpdateDecision::put(quota))
     };
 
     // All quotas are asked first, so that none is charged for an object that another one refuses.

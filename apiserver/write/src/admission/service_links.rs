@@ -11,7 +11,7 @@ use minipod_apiserver_storage::{
 };
 use minipod_proto::{Kind, Resource as _, names, v1::Pod};
 
-use crate::registry::{Registry, Verdict};
+use crate::registry::{Registry, UpdateDecision};
 
 const ANNOTATION: &str = "minipod.dev/service-links";
 const OFF: &str = "off";
@@ -66,13 +66,13 @@ async fn mark_once(registry: &Registry) -> Result<(), ApiError> {
 async fn mark(registry: &Registry, name: String) -> Result<(), ApiError> {
     let written = registry.modify_without_admission(Kind::Namespace, &name, |stored| {
         if stored.meta().annotations.contains_key(ANNOTATION) {
-            return Ok(Verdict::Keep);
+            return Ok(UpdateDecision::Keep);
         }
         let mut marked = stored.clone();
         if let Some(meta) = marked.meta_mut() {
             meta.annotations.insert(ANNOTATION.to_owned(), OFF.to_owned());
         }
-        Ok(Verdict::put(marked))
+        Ok(UpdateDecision::put(marked))
     });
     unless_gone(written.await)
 }

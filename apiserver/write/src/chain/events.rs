@@ -7,7 +7,7 @@ use minipod_proto::{
 };
 
 use super::WriteChain;
-use crate::{events::PendingEvent, registry::Verdict};
+use crate::{events::PendingEvent, registry::UpdateDecision};
 
 /// Longest message, in characters; longer ones are cut.
 const MESSAGE_LIMIT: usize = 1_024;
@@ -27,7 +27,7 @@ impl WriteChain {
                 event.count = event.count.saturating_add(1);
                 event.last_timestamp = Some(now);
             }
-            Ok(Verdict::put(object))
+            Ok(UpdateDecision::put(object))
         };
 
         let key = format!("{}/{name}", report.namespace);

@@ -22,7 +22,7 @@ use minipod_proto::{
 use super::{WriteChain, run_steps::Admission};
 use crate::{
     admission::quota,
-    registry::Verdict,
+    registry::UpdateDecision,
     request::{Operation, Origin, WriteRequest},
 };
 
@@ -79,7 +79,7 @@ impl WriteChain {
             let written = if change.begins_trial() {
                 registry.disrupt(pod.namespace(), &target.key, changed).await
             } else {
-                let decide = |stored: &Object| Ok(changed(stored)?.map_or(Verdict::Keep, Verdict::put));
+                let decide = |stored: &Object| Ok(changed(stored)?.map_or(UpdateDecision::Keep, UpdateDecision::put));
                 registry.modify_without_admission(Kind::Pod, &target.key, decide).await.map(drop)
             };
             unless_gone(written).map_err(|error| setback(obstacle_of(&error)))

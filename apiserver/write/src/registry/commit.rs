@@ -18,7 +18,7 @@ use minipod_proto::{Kind, Resource as _, resize, v1::Object};
 use prost::Message;
 use tokio::sync::OwnedMutexGuard;
 
-use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses::AddressChange};
+use super::{ATTEMPTS, Registry, Stored, UpdateDecision, Written, addresses::AddressChange};
 
 /// Largest encoded object, in bytes. Together with a ledger it stays below etcd's default limit for a request, 1.5 MiB.
 pub(crate) const OBJECT_LIMIT_BYTES: usize = 1_400_000;
@@ -77,7 +77,7 @@ impl Registry {
     /// The error of `decide` for the state in the store, and errors of the store.
     pub async fn modify_without_admission<F>(&self, kind: Kind, key: &str, decide: F) -> Result<Written, ApiError>
     where
-        F: FnMut(&Object) -> Result<Verdict, ApiError>,
+        F: FnMut(&Object) -> Result<UpdateDecision, ApiError>,
     {
         self.modify_without_admission_while(kind, key, None, decide).await
     }
@@ -95,7 +95,7 @@ impl Registry {
         mut decide: F,
     ) -> Result<Written, ApiError>
     where
-        F: FnMut(&Object) -> Result<Verdict, ApiError>,
+        F: FnMut(&Object) -> Result<UpdateDecision, ApiError>,
     {
         let missing = || ApiError::NotFound { kind, key: key.to_owned() };
         let mut known = self.cache.get(kind, key);
@@ -111,15 +111,15 @@ impl Registry {
             let verdict = match decide(&entry.object) {
                 // These results write nothing, so no guard would detect a stale cache. Decide again with the store's
                 // state.
-                Ok(Verdict::Keep) | Err(_) if is_cached => continue,
+                Ok(UpdateDecision::Keep) | Err(_) if is_cached => continue,
                 verdict => verdict?,
             };
             let mut new = match verdict {
-                Verdict::Keep => {
+                UpdateDecision::Keep => {
                     return Ok(Written { object: entry.object.clone(), revision: entry.revision, gone: false });
                 }
-                Verdict::Put(object) => Some(object),
-                Verdict::Remove => None,
+                UpdateDecision::Put(object) => Some(object),
+                UpdateDecision::Remove => None,
             };
 
             // Without this, `encode` would copy the object.

@@ -17,7 +17,7 @@ use minipod_proto::{
     v1::{DeleteResponse, Object, Time},
 };
 
-use super::{ATTEMPTS, Registry, Verdict, Written, check_preconditions};
+use super::{ATTEMPTS, Registry, UpdateDecision, Written, check_preconditions};
 
 /// A pod is removed this long after its Node object was deleted. Kubernetes' pod garbage collector waits as long.
 pub const ORPHAN_GRACE: std::time::Duration = std::time::Duration::from_secs(40);
@@ -56,15 +56,15 @@ impl Registry {
             let grace = if lacks_node { Some(0) } else { options.grace_period_seconds };
             Ok(match (decide(&with_policy, grace, now)?, with_policy) {
                 // The object is marked already, and only its policy changes.
-                (Verdict::Keep, Cow::Owned(changed)) => Verdict::put(changed),
+                (UpdateDecision::Keep, Cow::Owned(changed)) => UpdateDecision::put(changed),
                 (verdict, _) => verdict,
             })
         };
         let (object, gone) = if dry_run {
             let object = self.get_by_key(kind, key).await?;
             match decide_deletion(&object, false)? {
-                Verdict::Put(marked) => (*marked, false),
-                verdict => (object, matches!(verdict, Verdict::Remove)),
+                UpdateDecision::Put(marked) => (*marked, false),
+                verdict => (object, matches!(verdict, UpdateDecision::Remove)),
             }
         } else {
             let Written { object, gone, .. } = self.end(kind, key, decide_deletion).await?;
@@ -81,7 +81,7 @@ impl Registry {
         let now = self.now();
         let decide_deletion = |object: &Object, lacks_node: bool| {
             let is_the_same = lacks_node && object.meta().uid == pod.object.meta().uid;
-            Ok(if is_the_same { give_up(object, Some("its node was deleted"), now) } else { Verdict::Keep })
+            Ok(if is_the_same { give_up(object, Some("its node was deleted"), now) } else { UpdateDecision::Keep })
         };
         unless_gone(self.end(Kind::Pod, &pod.key, decide_deletion).await)
     }
@@ -96,7 +96,7 @@ impl Registry {
     /// As [`Registry::modify_without_admission`].
     pub(super) async fn end<F>(&self, kind: Kind, key: &str, mut decide: F) -> Result<Written, ApiError>
     where
-        F: FnMut(&Object, bool) -> Result<Verdict, ApiError>,
+        F: FnMut(&Object, bool) -> Result<UpdateDecision, ApiError>,
     {
         let mut absent_node: Option<String> = None;
         for _ in 0..ATTEMPTS {
@@ -160,7 +160,7 @@ fn with_propagation<'a>(object: &'a Object, options: &DeleteOptions) -> Cow<'a, 
 }
 
 /// Decides what a deletion does. `grace` is the requested grace period in seconds, which only a pod can have.
-pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<Verdict, ApiError> {
+pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<UpdateDecision, ApiError> {
     let mut must_wait = kinds::needs_cleanup(object);
     let mut grace_seconds = 0;
     if let Some(pod) = object.as_pod().filter(|_| must_wait) {
@@ -170,11 +170,11 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<V
     }
 
     if !must_wait && object.meta().finalizers.is_empty() {
-        return Ok(Verdict::Remove);
+        return Ok(UpdateDecision::Remove);
     }
 
     let mut verdict = mark(object, grace_seconds, now);
-    if let Verdict::Put(marked) = &mut verdict {
+    if let UpdateDecision::Put(marked) = &mut verdict {
         kinds::prepare_delete(marked)?;
     }
     Ok(verdict)
@@ -183,9 +183,9 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<V
 /// Decides to remove a pod without waiting for its node. If a finalizer keeps the pod, a pod that has not ended gets
 /// the phase `Failed`, so that its owner can count it. `disruption` is the message of the `DisruptionTarget` condition,
 /// if something outside the pod has caused its end.
-pub fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> Verdict {
+pub fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> UpdateDecision {
     let Some(mut pod) = object.as_pod().filter(|_| !object.meta().finalizers.is_empty()).cloned() else {
-        return Verdict::Remove;
+        return UpdateDecision::Remove;
     };
     if !pod.is_terminal() {
         pod.status_mut().phase = Phase::Failed.as_str().to_owned();
@@ -196,15 +196,15 @@ pub fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> Verdict 
 
     pod.meta_mut().deletion_timestamp.get_or_insert(now);
     pod.meta_mut().deletion_grace_period_seconds = Some(0);
-    if object.as_pod() == Some(&pod) { Verdict::Keep } else { Verdict::put(pod) }
+    if object.as_pod() == Some(&pod) { UpdateDecision::Keep } else { UpdateDecision::put(pod) }
 }
 
 /// Marks an object for deletion. If the object is marked already, its deadline can only move earlier.
-fn mark(object: &Object, grace: i64, now: Time) -> Verdict {
+fn mark(object: &Object, grace: i64, now: Time) -> UpdateDecision {
     let deadline = now.plus_seconds(grace);
     let old_deadline = object.meta().deletion_timestamp;
     if old_deadline.is_some_and(|old_deadline| old_deadline.unix_ms() <= deadline.unix_ms()) {
-        return Verdict::Keep;
+        return UpdateDecision::Keep;
     }
 
     let mut object = object.clone();
@@ -214,7 +214,7 @@ fn mark(object: &Object, grace: i64, now: Time) -> Verdict {
         meta.generation = meta.generation.saturating_add(i64::from(meta.generation > 0));
     }
 
-    Verdict::put(object)
+    UpdateDecision::put(object)
 }
 
 #[cfg(test)]
@@ -278,9 +278,9 @@ mod tests {
             (pod("n", "Running", Some(1_010)), Some(0), "remove"),
         ] {
             let shown = match decide(&object, grace, now).expect("allowed") {
-                Verdict::Keep => "keep".to_owned(),
-                Verdict::Remove => "remove".to_owned(),
-                Verdict::Put(object) => {
+                UpdateDecision::Keep => "keep".to_owned(),
+                UpdateDecision::Remove => "remove".to_owned(),
+                UpdateDecision::Put(object) => {
                     let meta = object.meta();
                     assert_eq!(meta.generation, 2);
                     format!(

@@ -18,7 +18,7 @@ use minipod_proto::{
     v1::{DeleteResponse, EvictRequest, Object, Pod, Time, preempt_request::Nominee},
 };
 
-use super::{ATTEMPTS, Registry, Verdict, check_preconditions, commit::stamp, delete};
+use super::{ATTEMPTS, Registry, UpdateDecision, check_preconditions, commit::stamp, delete};
 
 /// Reason and message of the condition of an evicted pod.
 pub(crate) const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evicted through the API");
@@ -27,7 +27,7 @@ pub(crate) const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evic
 #[derive(Debug)]
 struct Disruption {
     /// The write to the pod.
-    verdict: Verdict,
+    verdict: UpdateDecision,
     charge: Charge,
 }
 
@@ -69,11 +69,11 @@ impl Registry {
     ) -> Result<(), ApiError> {
         let decide = |old: &Object, budgets: &[Budgeted]| {
             let Some(new) = change(old)? else {
-                return Ok(Disruption { verdict: Verdict::Keep, charge: Charge::default() });
+                return Ok(Disruption { verdict: UpdateDecision::Keep, charge: Charge::default() });
             };
             let healthy = old.as_pod().filter(|pod| disruption::is_healthy(pod));
             let charge = healthy.map(|pod| charge(pod, budgets, self.now())).transpose()?.unwrap_or_default();
-            Ok(Disruption { verdict: Verdict::put(new), charge })
+            Ok(Disruption { verdict: UpdateDecision::put(new), charge })
         };
         self.write_with_budgets(namespace, key, false, decide).await.map(drop)
     }
@@ -93,9 +93,9 @@ impl Registry {
             let (budgets, old) = self.cache.budgeted(namespace, key);
             let old = old.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.to_owned() })?;
             let Disruption { verdict, charge } = decide(&old.object, &budgets)?;
-            let gone = matches!(verdict, Verdict::Remove);
-            let writes = !dry_run && !matches!(verdict, Verdict::Keep);
-            let mut pod = if let Verdict::Put(new) = verdict { *new } else { Object::clone(&old.object) };
+            let gone = matches!(verdict, UpdateDecision::Remove);
+            let writes = !dry_run && !matches!(verdict, UpdateDecision::Keep);
+            let mut pod = if let UpdateDecision::Put(new) = verdict { *new } else { Object::clone(&old.object) };
             if !writes {
                 return Ok(DeleteResponse { object: Some(pod), gone });
             }
@@ -135,7 +135,7 @@ impl Registry {
         let decide = |object: &Object, lacks_node: bool| {
             ended = object.meta().uid == uid && object.meta().deletion_timestamp.is_none();
             if !ended {
-                return Ok(Verdict::Keep);
+                return Ok(UpdateDecision::Keep);
             }
             delete_with_reason(object, lacks_node.then_some(0), ("PreemptionByScheduler", message), now)
         };
@@ -174,7 +174,7 @@ impl Registry {
 
             let mut pod = pod.clone();
             pod.status_mut().nominated_node_name.clone_from(&nominee.node);
-            Ok(Verdict::put(pod))
+            Ok(UpdateDecision::put(pod))
         };
         self.modify_without_admission(Kind::Pod, &key, decide).await.map(drop)
     }
@@ -187,9 +187,9 @@ pub(super) fn delete_with_reason(
     grace: Option<i64>,
     why: (&str, &str),
     now: Time,
-) -> Result<Verdict, ApiError> {
+) -> Result<UpdateDecision, ApiError> {
     let mut verdict = delete::decide(pod, grace, now)?;
-    if let Verdict::Put(marked) = &mut verdict
+    if let UpdateDecision::Put(marked) = &mut verdict
         && let Some(pod) = marked.as_pod_mut()
     {
         pod.set_condition(disruption::DISRUPTION_TARGET, "True", why.0, why.1, now);
@@ -348,9 +348,9 @@ mod tests {
                     .collect();
 
                 let verdict = match plan.verdict {
-                    Verdict::Keep => "kept".to_owned(),
-                    Verdict::Remove => "removed".to_owned(),
-                    Verdict::Put(object) => {
+                    UpdateDecision::Keep => "kept".to_owned(),
+                    UpdateDecision::Remove => "removed".to_owned(),
+                    UpdateDecision::Put(object) => {
                         let pod = object.as_pod().expect("a pod");
                         assert!(pod.condition_true("DisruptionTarget"), "{name}");
                         format!("at {}", object.meta().deletion_timestamp.map_or(0, |at| at.seconds))

@@ -1,5 +1,5 @@
 //! Removes pods from nodes that are lost (silent for too long) or tainted. Each call makes one attempt. If the pod or a
-//! key in the caller's guards has changed meanwhile, the call writes nothing and returns [`Verdict::Keep`].
+//! key in the caller's guards has changed meanwhile, the call writes nothing and returns [`UpdateDecision::Keep`].
 
 use std::sync::Arc;
 
@@ -14,20 +14,20 @@ use minipod_proto::{
     v1::{Object, Pod, Time},
 };
 
-use super::{Registry, Verdict, delete, evict};
+use super::{Registry, UpdateDecision, delete, evict};
 
 impl Registry {
     /// Replaces a pod with a new one that has no node, and frees its resources on the old node. A pod that is being
     /// deleted gets no successor, unless [`returns_after_eviction`].
     /// Returns the change that was written.
-    pub async fn move_pod(&self, entry: &Arc<CachedObject>, guards: &[Guard]) -> Result<Verdict, ApiError> {
+    pub async fn move_pod(&self, entry: &Arc<CachedObject>, guards: &[Guard]) -> Result<UpdateDecision, ApiError> {
         let Some(pod) = entry.object.as_pod().filter(|pod| !pod.is_terminating() || returns_after_eviction(pod)) else {
             return self.attempt(entry, delete::decide(&entry.object, Some(0), self.now())?, guards).await;
         };
         let (new, span) = successor(pod, self.now())?;
-        let written = self.attempt(entry, Verdict::put(new), guards).await;
+        let written = self.attempt(entry, UpdateDecision::put(new), guards).await;
         match &written {
-            Ok(Verdict::Keep) => span.fail(&"the pod or its node has changed meanwhile"),
+            Ok(UpdateDecision::Keep) => span.fail(&"the pod or its node has changed meanwhile"),
             Ok(_) => {}
             Err(error) => span.fail(error),
         }
@@ -36,7 +36,7 @@ impl Registry {
     }
 
     /// Removes a pod of a lost node, so that its controller makes another one. Returns what was written.
-    pub async fn give_up_pod(&self, entry: &Arc<CachedObject>, guards: &[Guard]) -> Result<Verdict, ApiError> {
+    pub async fn give_up_pod(&self, entry: &Arc<CachedObject>, guards: &[Guard]) -> Result<UpdateDecision, ApiError> {
         self.attempt(entry, delete::give_up(&entry.object, Some("its node is lost"), self.now()), guards).await
     }
 
@@ -46,22 +46,27 @@ impl Registry {
         entry: &Arc<CachedObject>,
         message: &str,
         node: Guard,
-    ) -> Result<Verdict, ApiError> {
+    ) -> Result<UpdateDecision, ApiError> {
         let verdict = evict::delete_with_reason(&entry.object, None, ("DeletionByTaintManager", message), self.now())?;
         self.attempt(entry, verdict, &[node]).await
     }
 
-    async fn attempt(&self, entry: &CachedObject, verdict: Verdict, guards: &[Guard]) -> Result<Verdict, ApiError> {
+    async fn attempt(
+        &self,
+        entry: &CachedObject,
+        verdict: UpdateDecision,
+        guards: &[Guard],
+    ) -> Result<UpdateDecision, ApiError> {
         let new = match &verdict {
-            Verdict::Keep => return Ok(verdict),
-            Verdict::Put(object) => Some(&**object),
-            Verdict::Remove => None,
+            UpdateDecision::Keep => return Ok(verdict),
+            UpdateDecision::Put(object) => Some(&**object),
+            UpdateDecision::Remove => None,
         };
         let mut transaction = self.transaction(Kind::Pod, &entry.key, Some(entry), new, None, None).await?;
         transaction.part.guards.extend_from_slice(guards);
         Ok(match transaction.run(self).await? {
             CommitOutcome::Done { .. } => verdict,
-            CommitOutcome::Lost { .. } => Verdict::Keep,
+            CommitOutcome::Lost { .. } => UpdateDecision::Keep,
         })
     }
 }

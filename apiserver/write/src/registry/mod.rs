@@ -3,9 +3,9 @@
 //! node's report, come here directly.
 //!
 //! The caller passes a function that looks at the current state of an object and decides what happens to it
-//! ([`Verdict`]). [`commit`] writes the result. The same transaction updates the affected *ledger*, the record of a
+//! ([`UpdateDecision`]). [`commit`] writes the result. The same transaction updates the affected *ledger*, the record of a
 //! node's allocatable and used resources. If the object has changed meanwhile, the function decides again. The first
-//! attempt uses the state in the cache, which may lag. So if that attempt returns an error or [`Verdict::Keep`], the
+//! attempt uses the state in the cache, which may lag. So if that attempt returns an error or [`UpdateDecision::Keep`], the
 //! function decides again with the state in the store. The usual status report of a node takes a shorter way
 //! (`report`).
 
@@ -51,7 +51,7 @@ pub const ATTEMPTS: u32 = 32;
 
 /// The decision on an object.
 #[derive(Debug)]
-pub enum Verdict {
+pub enum UpdateDecision {
     /// The object stays as it is.
     Keep,
     /// Replaces the object with this one.
@@ -60,10 +60,10 @@ pub enum Verdict {
     Remove,
 }
 
-impl Verdict {
+impl UpdateDecision {
     /// Replaces the object with this one.
-    pub fn put(object: impl Into<Object>) -> Verdict {
-        Verdict::Put(Box::new(object.into()))
+    pub fn put(object: impl Into<Object>) -> UpdateDecision {
+        UpdateDecision::Put(Box::new(object.into()))
     }
 }
 

@@ -11,7 +11,7 @@ use minipod_proto::{
     v1::{Object, Pod, Time},
 };
 
-use super::{Registry, Verdict};
+use super::{Registry, UpdateDecision};
 
 impl Registry {
     /// As [`Registry::replace`], for a pod with new resources. It writes the decision into the status of `new`. If the
@@ -60,11 +60,11 @@ impl Registry {
         Box::pin(async move {
             let granted = self.modify_without_admission(Kind::Pod, key, |old| {
                 let Some(pod) = old.as_pod().filter(|pod| resize::is_deferred(pod) && !pod.is_terminal()) else {
-                    return Ok(Verdict::Keep);
+                    return Ok(UpdateDecision::Keep);
                 };
                 let mut pod = pod.clone();
                 allocate(&mut pod, self.now());
-                Ok(Verdict::put(pod))
+                Ok(UpdateDecision::put(pod))
             });
             match granted.await {
                 Ok(_) | Err(ApiError::NotFound { .. }) => Ok(true),

@@ -18,9 +18,9 @@ use super::table::Table;
 use super::{files, process};
 use crate::clock::boot_ms;
 use crate::net::{Netns, Network};
+use crate::node::daemon::{self, NodeDaemon};
 use crate::node::lock;
 use crate::node::policies::{GATEWAY_UID, NodePolicies, gateway_pod};
-use crate::node::resident::{self, Resident};
 use crate::paths::Paths;
 use crate::report::chain;
 
@@ -33,7 +33,7 @@ const RETRY_MS: u64 = 5_000;
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
 /// The node's ports at which a gateway listens.
-pub(in crate::node) fn ports_of(gateway: &resident::Running) -> Vec<u16> {
+pub(in crate::node) fn ports_of(gateway: &daemon::Running) -> Vec<u16> {
     ports::parse(gateway.settings.split(' ').next().unwrap_or_default())
 }
 
@@ -43,7 +43,7 @@ pub struct Launcher {
     dir: PathBuf,
     cgroup_root: String,
     policies: Arc<NodePolicies>,
-    resident: Resident,
+    resident: NodeDaemon,
     ports: Ports,
     /// The version of the table that the files have.
     saved: u64,
@@ -56,7 +56,7 @@ impl Launcher {
     #[must_use]
     pub fn new(paths: &Paths, cgroup_root: String, policies: Arc<NodePolicies>) -> Self {
         let dir = paths.gateway();
-        let resident = Resident::new(dir.join(files::LOCK));
+        let resident = NodeDaemon::new(dir.join(files::LOCK));
         Self { dir, cgroup_root, policies, resident, ports: Ports::default(), saved: 0, failure: None }
     }
 
@@ -112,7 +112,7 @@ impl Launcher {
 
     /// The ports of the running gateway; `None` if none runs.
     fn held_ports(&self) -> Option<Vec<u16>> {
-        resident::running(&self.dir.join(files::LOCK)).as_ref().map(ports_of)
+        daemon::running(&self.dir.join(files::LOCK)).as_ref().map(ports_of)
     }
 
     fn ensure(&mut self, network: &Network, ports: &[u16]) -> Result<(), String> {
@@ -145,7 +145,7 @@ impl Launcher {
         let cgroup = self.cgroup()?;
         cgroup.create(&limits)?;
 
-        let mut command = Resident::command(process::FLAG);
+        let mut command = NodeDaemon::command(process::FLAG);
         command.envs(variables).arg(&self.dir).arg(ports::to_text(ports));
         command.arg(format!("/proc/{}/fd/{}", std::process::id(), netns.as_fd().as_raw_fd()));
         command.args(cgroup.directories().into_iter().map(|(_, dir)| dir));
@@ -156,7 +156,7 @@ impl Launcher {
 
     /// The gateway's network namespace. A new gateway shares that of the former one, whose connections go on.
     fn connect(&self, network: &Network, address: Ipv4Addr) -> Outcome<Netns> {
-        let former = resident::running(&self.dir.join(files::LOCK)).and_then(|former| Netns::of_pid(former.pid).ok());
+        let former = daemon::running(&self.dir.join(files::LOCK)).and_then(|former| Netns::of_pid(former.pid).ok());
         // The id of a process that has just ended may belong to another one. That has no such address.
         let former = former.filter(|netns| network.addresses_in(netns).is_ok_and(|found| found == [address]));
         let netns = former.map_or_else(Netns::create, Ok)?;

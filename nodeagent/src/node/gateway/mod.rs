@@ -28,9 +28,9 @@ use tokio::sync::Notify;
 pub use self::launch::Launcher;
 pub(super) use self::launch::ports_of;
 use self::table::Table;
+use super::daemon;
 use super::lock;
 use super::network::NodeNetwork;
-use super::resident;
 use crate::kubelet_dirs::KubeletDirs;
 use crate::net::{Network, PortMapping};
 use crate::paths::Paths;
@@ -155,7 +155,7 @@ fn not_running(problem: String) -> v1::NodeGateway {
 /// # Errors
 /// When it does not end.
 pub fn kill(paths: &Paths) -> io::Result<()> {
-    resident::stop(&lock_file(paths))
+    daemon::stop(&lock_file(paths))
 }
 
 /// The file that the gateway has locked while it runs.
@@ -175,7 +175,7 @@ pub fn check_host_port(paths: &Paths, network: &Network, mapping: &PortMapping) 
         ));
     }
 
-    let is_held = resident::last_holder(&lock_file(paths)).is_some_and(|gateway| ports_of(&gateway).contains(&port));
+    let is_held = daemon::last_holder(&lock_file(paths)).is_some_and(|gateway| ports_of(&gateway).contains(&port));
     if is_held && mapping.is_public_tcp() && !network.forwards_tcp(port) {
         return Err(format!(
             "hostPort {port}: the gateway has this port: use an Ingress, or keep the gateway off this node with its \

@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 
 use super::{files, ports};
 use crate::net::NAMESERVER;
-use crate::node::resident;
+use crate::node::daemon;
 use crate::report::chain;
 
 /// With this first argument, the agent's program runs as the gateway.
@@ -41,7 +41,7 @@ type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     let [dir, ports, netns, cgroups @ ..] = arguments else { return Err(format!("only the agent uses {FLAG}")) };
     let served = run(dir.as_ref(), &ports::parse(&ports.to_string_lossy()), netns.as_ref(), cgroups);
-    served.map_err(|error| chain(&*error)).inspect_err(|problem| resident::announce(Some(problem)))
+    served.map_err(|error| chain(&*error)).inspect_err(|problem| daemon::announce(Some(problem)))
 }
 
 fn run(dir: &Path, ports: &[u16], netns: &Path, cgroups: &[OsString]) -> Outcome {
@@ -76,8 +76,8 @@ fn run(dir: &Path, ports: &[u16], netns: &Path, cgroups: &[OsString]) -> Outcome
         limits: Limits::default(),
         tracer,
     };
-    let replaced = resident::until_replaced(&root.join(files::LOCK));
-    minipod_nodeagent_gateway::run(config, || resident::announce(None), replaced)?;
+    let replaced = daemon::until_replaced(&root.join(files::LOCK));
+    minipod_nodeagent_gateway::run(config, || daemon::announce(None), replaced)?;
     telemetry::flush();
     Ok(())
 }
@@ -85,16 +85,16 @@ fn run(dir: &Path, ports: &[u16], netns: &Path, cgroups: &[OsString]) -> Outcome
 fn take_listener(dir: &Path, port: u16) -> Result<TcpListener, String> {
     let listens = |socket: &TcpListener| listening_port(socket) == Some(port);
     let copy = |files: &mut dyn Iterator<Item = OwnedFd>| files.map(TcpListener::from).find(listens);
-    resident::take_sockets(&dir.join(files::LOCK), copy, || ports::listen(port))
+    daemon::take_sockets(&dir.join(files::LOCK), copy, || ports::listen(port))
         .map_err(|error| format!("listen at port {port}: {error}"))
 }
 
 /// Copies the former gateway's sockets for Gateways and for its own Service, if they are in this network namespace.
 fn inner_listeners(dir: &Path, netns: &Path) -> Vec<TcpListener> {
     let inode = |path: &Path| fs::metadata(path).ok().map(|file| file.ino());
-    let former = resident::running(&dir.join(files::LOCK));
+    let former = daemon::running(&dir.join(files::LOCK));
     let former = former.filter(|former| inode(format!("/proc/{}/ns/net", former.pid).as_ref()) == inode(netns));
-    let sockets = former.and_then(|former| resident::files_of(former.pid)).into_iter().flatten().map(TcpListener::from);
+    let sockets = former.and_then(|former| daemon::files_of(former.pid)).into_iter().flatten().map(TcpListener::from);
     let is_inner = |port| INNER_PORTS.contains(&port) || SERVICE_PORTS.contains(&port);
     sockets.filter(|socket| listening_port(socket).is_some_and(is_inner)).collect()
 }

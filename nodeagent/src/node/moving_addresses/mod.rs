@@ -21,10 +21,10 @@ use std::time::Duration;
 use minipod_proto::v1::{MovingAddresses, NodeMovingAddresses};
 use tokio::sync::Notify;
 
+use super::daemon::{self, NodeDaemon};
 use super::lock;
-use super::resident::{self, Resident};
 use super::services::NodeServices;
-use crate::net::moving::Links;
+use crate::net::virtual_ip::Links;
 use crate::paths::Paths;
 
 /// How often the agent brings the plan up to date. A pod that ends serves for 2 s more.
@@ -41,7 +41,7 @@ pub struct NodeAddresses {
     services: Arc<NodeServices>,
     /// `None` until an API server has sent the list. The resident goes on with its plan until then.
     list: Mutex<Option<MovingAddresses>>,
-    resident: Mutex<Resident>,
+    resident: Mutex<NodeDaemon>,
     has_withdrawn: AtomicBool,
     changed: Notify,
 }
@@ -50,7 +50,7 @@ impl NodeAddresses {
     /// Changes nothing yet.
     #[must_use]
     pub fn new(node: String, paths: Paths, services: Arc<NodeServices>) -> Self {
-        let resident = Mutex::new(Resident::new(paths.moving_addresses().join(LOCK)));
+        let resident = Mutex::new(NodeDaemon::new(paths.moving_addresses().join(LOCK)));
         Self {
             node,
             paths,
@@ -124,7 +124,7 @@ impl NodeAddresses {
         if resident.runs_with(&self.node)? {
             return Ok(());
         }
-        let mut command = Resident::command(process::FLAG);
+        let mut command = NodeDaemon::command(process::FLAG);
         command.arg(self.paths.moving_addresses()).arg(&self.node).arg(super::gateway::lock_file(&self.paths));
         let started = resident.start(command, &self.node);
         started.map_err(|error| io::Error::new(error.kind(), format!("start the process for addresses: {error}")))
@@ -136,5 +136,5 @@ impl NodeAddresses {
 /// # Errors
 /// When it does not end.
 pub fn kill(paths: &Paths) -> io::Result<()> {
-    resident::stop(&paths.moving_addresses().join(LOCK))
+    daemon::stop(&paths.moving_addresses().join(LOCK))
 }

@@ -13,7 +13,7 @@ use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_proto::v1::MovingAddresses;
 use prost::Message as _;
 
-use crate::net::moving::{Drawbacks, Standing};
+use crate::net::virtual_ip::{Drawbacks, Standing};
 
 const FILE: &str = "plan";
 /// A longer time without a sign of the agent interrupts its contact with the API servers.

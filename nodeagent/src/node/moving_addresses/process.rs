@@ -15,8 +15,8 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::plan::{self, Contact};
 use super::{LOCK, api_check};
 use crate::clock::boot_ms;
-use crate::net::moving::{BEAT_MS, Drawbacks, PORT, Standing, Voter};
-use crate::node::{gateway, resident};
+use crate::net::virtual_ip::{BEAT_MS, Drawbacks, PORT, Standing, Voter};
+use crate::node::{daemon, gateway};
 
 /// With this first argument, the agent's program runs as this process.
 pub const FLAG: &str = "--hold-addresses";
@@ -34,7 +34,7 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
     let _ = rustix::process::setpriority_process(None, NICE);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let served = runtime.and_then(|it| it.block_on(run(dir.as_ref(), &node.to_string_lossy(), gateway_lock.as_ref())));
-    served.map_err(|error| error.to_string()).inspect_err(|problem| resident::announce(Some(problem)))
+    served.map_err(|error| error.to_string()).inspect_err(|problem| daemon::announce(Some(problem)))
 }
 
 async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
@@ -45,13 +45,13 @@ async fn run(dir: &Path, node: &str, gateway_lock: &Path) -> io::Result<()> {
     // The first round must know this. Otherwise it would give up the API's address of the former process.
     let is_api_ready = watch::Sender::new(api_check::is_api_ready(&first).await);
     let plan = watch::Sender::new(first);
-    let replaced = resident::until_replaced(&dir.join(LOCK));
+    let replaced = daemon::until_replaced(&dir.join(LOCK));
     let served = |plan: &MovingAddresses| {
-        let ports = resident::running(gateway_lock).map_or(0, |running| gateway::ports_of(&running).len());
+        let ports = daemon::running(gateway_lock).map_or(0, |running| gateway::ports_of(&running).len());
         plan::served(plan, node, ports, *is_api_ready.borrow())
     };
 
-    resident::announce(None);
+    daemon::announce(None);
     tokio::select! {
         // Never returns.
         () = api_check::keep(&plan, &is_api_ready) => {}

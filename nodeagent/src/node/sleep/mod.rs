@@ -24,7 +24,7 @@ use tokio::task::spawn_blocking;
 
 pub use self::ignored::{Groups, Ignoring};
 use self::pods::Sleepers;
-pub use self::pods::{Rest, RestState, Wish};
+pub use self::pods::{Rest, RestState, SleepConfig};
 use self::waiting::{ASK_EVERY, Ask, Caller, Effects, Waiting};
 use super::lock;
 use crate::freezer::{Freezer, Frozen};
@@ -90,7 +90,7 @@ impl NodeSleep {
     }
 
     /// Lets a pod rest when nobody uses it, until [`NodeSleep::keep_awake`].
-    pub fn allow(&self, uid: &str, wish: Wish) -> watch::Receiver<Rest> {
+    pub fn allow(&self, uid: &str, wish: SleepConfig) -> watch::Receiver<Rest> {
         let rest = lock(&self.sleepers).add(uid, wish, Instant::now());
         self.sleepers_changed.notify_one();
         rest

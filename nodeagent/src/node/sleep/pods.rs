@@ -20,7 +20,7 @@ const LAST_ANSWERS: Duration = Duration::from_secs(3);
 
 /// The settings of a pod that is ready and has nothing else to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Wish {
+pub struct SleepConfig {
     /// The pod's address.
     pub address: Ipv4Addr,
     /// The time without use after which the pod rests.
@@ -66,7 +66,7 @@ enum Phase {
 
 #[derive(Debug)]
 struct Sleeper {
-    wish: Wish,
+    wish: SleepConfig,
     added: Instant,
     phase: Phase,
     rest: watch::Sender<Rest>,
@@ -106,7 +106,7 @@ pub struct Sleepers {
 
 impl Sleepers {
     /// Adds a pod, whose time begins now.
-    pub fn add(&mut self, uid: &str, wish: Wish, now: Instant) -> watch::Receiver<Rest> {
+    pub fn add(&mut self, uid: &str, wish: SleepConfig, now: Instant) -> watch::Receiver<Rest> {
         let (rest, receiver) = watch::channel(Rest::default());
         self.pods.insert(uid.to_owned(), Sleeper { phase: Phase::Awake(now + wish.after), wish, added: now, rest });
         receiver
@@ -258,7 +258,8 @@ mod tests {
     fn one_pod() -> (Sleepers, watch::Receiver<Rest>, Instant) {
         let mut sleepers = Sleepers::default();
         let start = Instant::now();
-        let rest = sleepers.add("a", Wish { address: POD, after: AFTER, depth: Depth::Stop, ignored: None }, start);
+        let rest =
+            sleepers.add("a", SleepConfig { address: POD, after: AFTER, depth: Depth::Stop, ignored: None }, start);
         (sleepers, rest, start + AFTER)
     }
 
@@ -288,7 +289,8 @@ mod tests {
     fn an_ignored_connection_delays_the_freeze_only_for_its_last_answer() {
         let mut sleepers = Sleepers::default();
         let start = Instant::now();
-        let rest = sleepers.add("a", Wish { address: POD, after: AFTER, depth: Depth::Freeze, ignored: None }, start);
+        let rest =
+            sleepers.add("a", SleepConfig { address: POD, after: AFTER, depth: Depth::Freeze, ignored: None }, start);
         assert_eq!([(); 3].map(|()| look(&mut sleepers, AFTER, start + AFTER)), [0; 3]);
         let end = start + AFTER + LAST_ANSWERS;
         assert_eq!((sleepers.next_look(), sleepers.watched().frozen.len()), (Some(end), 1));

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::Worker;
 use crate::api::events::Severity;
 use crate::api::time;
-use crate::node::sleep::{Ignoring, Rest, RestState, Wish};
+use crate::node::sleep::{Ignoring, Rest, RestState, SleepConfig};
 use crate::pod::helper_watch::deadline_ms;
 use crate::pod::plan::Plan;
 use crate::pod::plan::handover::Version;
@@ -34,7 +34,7 @@ pub(super) struct PodRest(Option<Box<State>>);
 struct State {
     settings: PodSleep,
     /// Set while the node may let the pod rest.
-    allowed: Option<(Wish, watch::Receiver<Rest>)>,
+    allowed: Option<(SleepConfig, watch::Receiver<Rest>)>,
     /// The last state that the node has published.
     rest: Rest,
     /// Set from the arrival of the pod until it is ready and listens. A frozen app could not finish its start.
@@ -134,7 +134,7 @@ impl Worker {
         let wish = state.settings.after_seconds.filter(|_| is_calm && state.start.is_none()).and_then(|after_s| {
             let after = Duration::from_secs(after_s.into());
             let ignored = Ignoring::of(&state.settings.ignored, &self.pod);
-            Some(Wish { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth, ignored })
+            Some(SleepConfig { address: self.record.pod_ip.parse().ok()?, after, depth: state.settings.depth, ignored })
         });
         if state.allowed.take_if(|(allowed, _)| Some(&*allowed) != wish.as_ref()).is_some() {
             self.host.sleep.keep_awake(&self.uid.0);

@@ -5,33 +5,33 @@ use minipod_identity::user::{SERVICE_ACCOUNT, User};
 
 /// The party for which a tunnel is opened, in the words of error messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Party(pub(super) String);
+pub struct Tenant(pub(super) String);
 
-impl Party {
+impl Tenant {
     /// The API server itself, which measures and inspects nodes and manages their images and claims.
-    pub const SERVER: Party = Party(String::new());
+    pub const SERVER: Tenant = Tenant(String::new());
 
     /// All service accounts of a namespace are one party, because a user with the role `edit` can make any number.
-    pub fn user(user: &User) -> Party {
+    pub fn user(user: &User) -> Tenant {
         match user.name.strip_prefix(SERVICE_ACCOUNT).and_then(|rest| rest.split_once(':')) {
-            Some((namespace, _)) => Party(format!("the service accounts of namespace {namespace:?}")),
-            None => Party(format!("user {:?}", user.name)),
+            Some((namespace, _)) => Tenant(format!("the service accounts of namespace {namespace:?}")),
+            None => Tenant(format!("user {:?}", user.name)),
         }
     }
 
     /// The moves, backups and standby copies of a namespace.
-    pub fn claims(namespace: &str) -> Party {
-        Party(format!("the claims of namespace {namespace:?}"))
+    pub fn claims(namespace: &str) -> Tenant {
+        Tenant(format!("the claims of namespace {namespace:?}"))
     }
 
     /// The nodes that read the blobs of loaded images from a keeper.
-    pub fn blobs() -> Party {
-        Party("the nodes that fetch images".to_owned())
+    pub fn blobs() -> Tenant {
+        Tenant("the nodes that fetch images".to_owned())
     }
 
     /// The calls of the API server to the webhooks behind one Service.
-    pub fn webhook(namespace: &str, service: &str) -> Party {
-        Party(format!("the webhooks of service {:?}", format!("{namespace}/{service}")))
+    pub fn webhook(namespace: &str, service: &str) -> Tenant {
+        Tenant(format!("the webhooks of service {:?}", format!("{namespace}/{service}")))
     }
 }
 
@@ -41,19 +41,19 @@ mod tests {
 
     #[test]
     fn more_service_accounts_make_no_more_parties() {
-        let account = |namespace, name| Party::user(&User::service_account(namespace, name));
+        let account = |namespace, name| Tenant::user(&User::service_account(namespace, name));
         assert_eq!(account("shop", "a"), account("shop", "b"));
-        let person = |name: &str| Party::user(&User::new(name, []));
+        let person = |name: &str| Tenant::user(&User::new(name, []));
         let all = [
             account("shop", "a"),
             account("blog", "a"),
             person("ann"),
             person("bob"),
             person(""),
-            Party::webhook("shop", "a"),
-            Party::claims("shop"),
-            Party::blobs(),
-            Party::SERVER,
+            Tenant::webhook("shop", "a"),
+            Tenant::claims("shop"),
+            Tenant::blobs(),
+            Tenant::SERVER,
         ];
         for party in &all {
             assert_eq!(all.iter().filter(|other| *other == party).count(), 1, "{party:?}");

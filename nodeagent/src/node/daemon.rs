@@ -27,7 +27,7 @@ const OWN_PROGRAM: &str = "/proc/self/exe";
 
 /// The agent's side of a resident.
 #[derive(Debug)]
-pub(super) struct Resident {
+pub(super) struct NodeDaemon {
     lock: PathBuf,
     /// The processes that this agent has started, until it has collected their exit codes.
     children: Vec<Child>,
@@ -41,7 +41,7 @@ pub(super) struct Running {
     pub settings: String,
 }
 
-impl Resident {
+impl NodeDaemon {
     pub fn new(lock: PathBuf) -> Self {
         Self { lock, children: Vec::new() }
     }
