@@ -38,7 +38,7 @@ pub fn result(code: Code, message: impl Into<String>) -> BindResult {
 ///
 /// # Errors
 /// The refusal to send to the scheduler, if the pod may not be bound.
-pub fn judge_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodNeeds, Box<BindResult>> {
+pub fn check_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodNeeds, Box<BindResult>> {
     let refuse = |code, message: String| Err(Box::new(result(code, message)));
     let Some((entry, pod)) = entry.and_then(|entry| Some((entry, entry.object.as_pod()?))) else {
         return refuse(Code::PodGone, format!("pod {}/{} does not exist", item.namespace, item.pod));

@@ -143,7 +143,7 @@ impl Binder {
         let mut done = Results::new();
         let mut to_reread = Vec::new();
         for (index, ((item, key), cached)) in items.iter().zip(keys).zip(cached).enumerate() {
-            match (decide::judge_pod(item, cached.as_deref()), cached) {
+            match (decide::check_pod(item, cached.as_deref()), cached) {
                 (Ok(needs), Some(pod)) => candidates.push(candidate(index, item, pod, needs)),
                 (Err(result), _) if decide::is_final(&result) => done.push((index, *result)),
                 (_, cached) => to_reread.push((index, item, key, cached)),
@@ -155,7 +155,7 @@ impl Binder {
         for ((index, item, key, cached), read) in to_reread.into_iter().zip(reads) {
             let read = read.map(|read| CachedObject::decode(Kind::Pod, key, &read.value, read.revision)).transpose()?;
             let fresh = read.map(|read| Arc::new(with_known_spec_revision(read, cached.as_deref())));
-            match (decide::judge_pod(item, fresh.as_deref()), fresh) {
+            match (decide::check_pod(item, fresh.as_deref()), fresh) {
                 (Ok(needs), Some(pod)) => candidates.push(candidate(index, item, pod, needs)),
                 (Err(result), _) => done.push((index, *result)),
                 (Ok(_), None) => {}
@@ -525,7 +525,7 @@ fn recheck_pods(
     let mut refusals = BTreeMap::new();
     for (position, pod) in newer {
         let Some(candidate) = batch.get_mut(position) else { continue };
-        match (decide::judge_pod(&candidate.item, pod.as_deref()), pod) {
+        match (decide::check_pod(&candidate.item, pod.as_deref()), pod) {
             (Ok(needs), Some(pod)) => (candidate.needs, candidate.pod) = (needs, pod),
             (Err(result), _) => _ = refusals.insert(candidate.index, *result),
             (Ok(_), None) => {}

@@ -46,7 +46,7 @@ pub struct Agent {
 
 impl Agent {
     pub async fn start(tunnels: &Tunnels, node: &str, work: &Work) -> Attempt<Agent> {
-        let tunnel = tunnels.open_for(party_of(work), node, Request::ClaimWork(claim_work::encode(work)), "").await?;
+        let tunnel = tunnels.open_for(tenant_of(work), node, Request::ClaimWork(claim_work::encode(work)), "").await?;
         let (data_sender, data) = mpsc::channel(QUEUED_FRAMES);
         let (report_sender, reports) = mpsc::channel(QUEUED_REPORTS);
         let progress = Arc::<AtomicU64>::default();
@@ -146,7 +146,7 @@ impl Agent {
 
 /// Nodes and servers limit the tunnels of each party. The short works of a promotion count for no namespace, so that
 /// the namespace's other jobs cannot keep it waiting.
-fn party_of(work: &Work) -> Tenant {
+fn tenant_of(work: &Work) -> Tenant {
     let claim = match work {
         Work::Promote { .. }
         | Work::Inspect { measure_ms: 0, .. }

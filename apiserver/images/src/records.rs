@@ -102,7 +102,7 @@ impl ImageKeepers {
             Ok(if edited == old {
                 UpdateDecision::Keep
             } else if edited.status.versions.is_empty() && edited.metadata.finalizers.is_empty() {
-                UpdateDecision::Remove
+                UpdateDecision::Delete
             } else {
                 UpdateDecision::put(edited.to_object())
             })

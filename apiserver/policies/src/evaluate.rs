@@ -53,7 +53,7 @@ impl<'a> Input<'a> {
 
 /// The result of the policies for one request.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
+pub struct AdmissionDecision {
     /// The first denial.
     pub denial: Option<Denial>,
     /// Warnings for the client.
@@ -82,7 +82,7 @@ struct Failure {
     message: String,
 }
 
-impl Verdict {
+impl AdmissionDecision {
     /// Adds the result of a policy with one binding and one parameter. `params` is null if there is none.
     pub fn evaluate(&mut self, policy: &Policy, binding: &Binding, params: &Json, input: &Input) {
         let Policy { spec, expressions, .. } = policy;

@@ -1,5 +1,5 @@
 //! The decisions of admission policies and their bindings. The crate does no I/O: the caller supplies the request, the
-//! parameters and the namespace, and carries out the [`Verdict`] or the [`Patch`].
+//! parameters and the namespace, and carries out the [`AdmissionDecision`] or the [`Patch`].
 //!
 //! | file | what it does |
 //! |---|---|
@@ -24,7 +24,7 @@ mod typing;
 mod validation;
 mod webhook_validation;
 
-pub use evaluate::{AUDIT_KEY, Denial, Input, Verdict};
+pub use evaluate::{AUDIT_KEY, AdmissionDecision, Denial, Input};
 pub use mutate::Patch;
 pub use rules::{Attributes, Labels, RequestFilter};
 pub use types::{Binding, MutatingPolicy, Policy, Webhook};

@@ -16,13 +16,13 @@ fn document(kind: Kind, spec: &str) -> Json {
     document
 }
 
-fn verdict(policy: &str, actions: &str) -> Verdict {
+fn verdict(policy: &str, actions: &str) -> AdmissionDecision {
     let policy = Policy::read(&object("p", policy)).expect("a policy");
     let binding = Binding::read(&object("b", &format!("validationActions: [{actions}]"))).expect("a binding");
     let request = json!({"object": {"size": 7}, "oldObject": null, "requestResource": {"resource": "pods"}});
     let authorize =
         |it: &AccessRequest| Decision { allowed: it.resource == "pods" && it.verb == "get", reason: String::new() };
-    let mut verdict = Verdict::default();
+    let mut verdict = AdmissionDecision::default();
     let evaluate = || {
         let input = Input { request: &request, namespace: &json!({"team": "a"}), authorize: &authorize };
         verdict.evaluate(&policy, &binding, &json!({"max": 5}), &input);
@@ -66,7 +66,7 @@ fn warn_and_audit_deny_nothing() {
     let audited = json!({
         "message": "big", "policy": "p", "binding": "b", "expressionIndex": 1, "validationActions": ["Warn", "Audit"],
     });
-    let want = Verdict {
+    let want = AdmissionDecision {
         denial: None,
         warnings: vec!["Validation failed for ValidatingAdmissionPolicy 'p' with binding 'b': big".into()],
         audited: vec![audited],

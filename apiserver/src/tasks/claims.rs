@@ -128,7 +128,7 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
 
         // A copy that was recorded meanwhile is deleted in the next pass, which that write has queued.
         let has_same_data = stored.as_claim().is_some_and(|stored| stored.data() == claim.data());
-        Ok(if is_this && has_same_data { UpdateDecision::Remove } else { UpdateDecision::Keep })
+        Ok(if is_this && has_same_data { UpdateDecision::Delete } else { UpdateDecision::Keep })
     };
     registry.modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), decide).await.map(drop)
 }

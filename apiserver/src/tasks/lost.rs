@@ -134,7 +134,7 @@ impl<'a> Remover<'a> {
                 let message = format!("node {node} {why}: this pod replaces the one with the uid {}", old.uid);
                 self.task.recorder.of_pod(new.meta(), ("Warning", "Moved", message));
             }
-            UpdateDecision::Remove => {
+            UpdateDecision::Delete => {
                 let message = format!("node {node} {why}: the pod is removed without the node's report");
                 self.task.recorder.of_pod(old, ("Normal", "Removed", message));
             }

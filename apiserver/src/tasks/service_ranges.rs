@@ -66,7 +66,7 @@ impl Controller for ServiceRangeController {
                 match service_ranges::next_step(&entry.key, &*registry.cache, pods, services, registry.now()) {
                     Some(RangeStep::Put(next)) => write_unless_changed(registry, next, UpdateDecision::put).await?,
                     Some(RangeStep::Remove(last)) => {
-                        write_unless_changed(registry, last, |_| UpdateDecision::Remove).await?
+                        write_unless_changed(registry, last, |_| UpdateDecision::Delete).await?
                     }
                     None => true,
                 };

@@ -219,7 +219,7 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
         Ok(if object.meta().uid != marked.object.meta().uid {
             UpdateDecision::Keep
         } else if !is_in_use && object.meta().finalizers.is_empty() && !waits_for_finalizers(object) {
-            UpdateDecision::Remove
+            UpdateDecision::Delete
         } else {
             remains.written_into(object, now).map_or(UpdateDecision::Keep, UpdateDecision::put)
         })

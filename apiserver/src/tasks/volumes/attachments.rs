@@ -183,7 +183,7 @@ async fn detach(registry: &Registry, step: Detach) -> Result<(), ApiError> {
         };
         meta.deletion_timestamp = Some(registry.now());
         meta.deletion_grace_period_seconds = Some(0);
-        Ok(if meta.finalizers.is_empty() { UpdateDecision::Remove } else { UpdateDecision::put(next) })
+        Ok(if meta.finalizers.is_empty() { UpdateDecision::Delete } else { UpdateDecision::put(next) })
     };
     let name = &step.meta.name;
     registry.modify_without_admission_while(Kind::VolumeAttachment, name, Some(&same_node), decide).await.map(drop)

@@ -86,7 +86,7 @@ impl Controller for VolumeBindingController {
             }
             Some(BindingStep::Put(object)) => _ = write_unless_changed(registry, object, UpdateDecision::put).await?,
             Some(BindingStep::Remove(volume)) => {
-                _ = write_unless_changed(registry, volume, |_| UpdateDecision::Remove).await?
+                _ = write_unless_changed(registry, volume, |_| UpdateDecision::Delete).await?
             }
             None => {}
         }

@@ -9,7 +9,9 @@ use minipod_api_types::{
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_cel::{AccessRequest, Decision, on_large_stack};
 use minipod_apiserver_http::notes;
-use minipod_apiserver_policies::{AUDIT_KEY, Binding, Denial, Input, Labels, MutatingPolicy, Policy, Verdict};
+use minipod_apiserver_policies::{
+    AUDIT_KEY, AdmissionDecision, Binding, Denial, Input, Labels, MutatingPolicy, Policy,
+};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_identity::{User, rbac, user};
 use minipod_proto::{
@@ -311,8 +313,8 @@ fn evaluate(
     namespace: &Json,
     authorize: &dyn Fn(&AccessRequest) -> Decision,
     mut budget: PolicyBudget,
-) -> (Verdict, PolicyBudget) {
-    let mut verdict = Verdict::default();
+) -> (AdmissionDecision, PolicyBudget) {
+    let mut verdict = AdmissionDecision::default();
     for Evaluation { bound: BoundPolicy { policy, binding, .. }, request, params } in evaluations {
         let input = Input { request, namespace, authorize };
         if let Err(why) = params {
@@ -339,8 +341,8 @@ fn evaluate(
 }
 
 /// Passes the warnings to the client and the annotations to the audit log, and turns a denial into the error.
-fn carry_out(verdict: Verdict, request: &WriteRequest, name: &str) -> Result<(), ApiError> {
-    let Verdict { denial, warnings, audited, mut annotations } = verdict;
+fn carry_out(verdict: AdmissionDecision, request: &WriteRequest, name: &str) -> Result<(), ApiError> {
+    let AdmissionDecision { denial, warnings, audited, mut annotations } = verdict;
     if !audited.is_empty() {
         annotations.push((AUDIT_KEY.to_owned(), Json::Array(audited).to_string()));
     }

@@ -119,7 +119,7 @@ impl Registry {
                     return Ok(Written { object: entry.object.clone(), revision: entry.revision, gone: false });
                 }
                 UpdateDecision::Put(object) => Some(object),
-                UpdateDecision::Remove => None,
+                UpdateDecision::Delete => None,
             };
 
             // Without this, `encode` would copy the object.

@@ -64,7 +64,7 @@ impl Registry {
             let object = self.get_by_key(kind, key).await?;
             match decide_deletion(&object, false)? {
                 UpdateDecision::Put(marked) => (*marked, false),
-                verdict => (object, matches!(verdict, UpdateDecision::Remove)),
+                verdict => (object, matches!(verdict, UpdateDecision::Delete)),
             }
         } else {
             let Written { object, gone, .. } = self.end(kind, key, decide_deletion).await?;
@@ -170,7 +170,7 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<U
     }
 
     if !must_wait && object.meta().finalizers.is_empty() {
-        return Ok(UpdateDecision::Remove);
+        return Ok(UpdateDecision::Delete);
     }
 
     let mut verdict = mark(object, grace_seconds, now);
@@ -185,7 +185,7 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<U
 /// if something outside the pod has caused its end.
 pub fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> UpdateDecision {
     let Some(mut pod) = object.as_pod().filter(|_| !object.meta().finalizers.is_empty()).cloned() else {
-        return UpdateDecision::Remove;
+        return UpdateDecision::Delete;
     };
     if !pod.is_terminal() {
         pod.status_mut().phase = Phase::Failed.as_str().to_owned();
@@ -279,7 +279,7 @@ mod tests {
         ] {
             let shown = match decide(&object, grace, now).expect("allowed") {
                 UpdateDecision::Keep => "keep".to_owned(),
-                UpdateDecision::Remove => "remove".to_owned(),
+                UpdateDecision::Delete => "remove".to_owned(),
                 UpdateDecision::Put(object) => {
                     let meta = object.meta();
                     assert_eq!(meta.generation, 2);

@@ -93,7 +93,7 @@ impl Registry {
             let (budgets, old) = self.cache.budgeted(namespace, key);
             let old = old.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.to_owned() })?;
             let Disruption { verdict, charge } = decide(&old.object, &budgets)?;
-            let gone = matches!(verdict, UpdateDecision::Remove);
+            let gone = matches!(verdict, UpdateDecision::Delete);
             let writes = !dry_run && !matches!(verdict, UpdateDecision::Keep);
             let mut pod = if let UpdateDecision::Put(new) = verdict { *new } else { Object::clone(&old.object) };
             if !writes {
@@ -349,7 +349,7 @@ mod tests {
 
                 let verdict = match plan.verdict {
                     UpdateDecision::Keep => "kept".to_owned(),
-                    UpdateDecision::Remove => "removed".to_owned(),
+                    UpdateDecision::Delete => "removed".to_owned(),
                     UpdateDecision::Put(object) => {
                         let pod = object.as_pod().expect("a pod");
                         assert!(pod.condition_true("DisruptionTarget"), "{name}");

@@ -60,7 +60,7 @@ impl Registry {
         let new = match &verdict {
             UpdateDecision::Keep => return Ok(verdict),
             UpdateDecision::Put(object) => Some(&**object),
-            UpdateDecision::Remove => None,
+            UpdateDecision::Delete => None,
         };
         let mut transaction = self.transaction(Kind::Pod, &entry.key, Some(entry), new, None, None).await?;
         transaction.part.guards.extend_from_slice(guards);

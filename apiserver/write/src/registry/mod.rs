@@ -57,7 +57,7 @@ pub enum UpdateDecision {
     /// Replaces the object with this one.
     Put(Box<Object>),
     /// The object is removed.
-    Remove,
+    Delete,
 }
 
 impl UpdateDecision {
