@@ -9,7 +9,6 @@ use std::io::Write as _;
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use libfuzzer_sys::fuzz_target;
 use minipod_nodeagent_image::LoadKind;
-use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 use tar::{EntryType, Header};
 
 /// Parts of file names with a special meaning. The fuzzer would rarely find them by itself. `.wh.` marks a deleted file
@@ -116,7 +115,7 @@ impl Packing {
                 packed.write_all(&bytes).expect("in memory");
                 packed.finish().expect("in memory")
             }
-            Self::Zstd => compress_to_vec(bytes.as_slice(), CompressionLevel::Fastest),
+            Self::Zstd => zstd::encode_all(bytes.as_slice(), 1).expect("in memory"),
         }
     }
 }

@@ -98,7 +98,9 @@ pub(super) fn oci(layers: &[Vec<u8>], change: impl Fn(&str, &mut Vec<u8>)) -> Ve
             let mut out = Vec::new();
             match layer.first() {
                 Some(0x1f) => std::io::copy(&mut flate2::read::GzDecoder::new(layer.as_slice()), &mut out),
-                Some(0x28 | 0x50) => std::io::copy(&mut zstd::Decoder::new(layer.as_slice()), &mut out),
+                Some(0x28 | 0x50) => {
+                    std::io::copy(&mut crate::zstd::Decoder::new(layer.as_slice()).expect("a decoder"), &mut out)
+                }
                 _ => return sha(layer),
             }
             .expect("inflate");
