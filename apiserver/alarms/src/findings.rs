@@ -2,13 +2,14 @@
 
 use std::collections::{HashMap, HashSet};
 
+use minipod_component_base::hash::fnv1a;
 use minipod_proto::{
     Kind,
     alarms::{Alarm, AlarmTarget, MinSeverity},
     v1::{Problem, Time},
 };
 
-use crate::{clipped, fnv};
+use crate::clipped;
 
 pub(crate) const CRITICAL: &str = "critical";
 /// The most bytes of a cause and of a command. They bound the size of a target's status.
@@ -116,5 +117,5 @@ impl Findings {
 
 /// `team` is the namespace that hears of a problem of the whole cluster, and otherwise empty.
 fn alarm_id(problem_id: &str, team: &str) -> String {
-    format!("{:016x}", fnv(problem_id.bytes().chain([0]).chain(team.bytes())))
+    format!("{:016x}", fnv1a(problem_id.bytes().chain([0]).chain(team.bytes())))
 }

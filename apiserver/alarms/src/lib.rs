@@ -40,11 +40,6 @@ pub struct Moment {
     pub wall: Time,
 }
 
-/// FNV-1a with 64 bits. The result is the same in every build, and Alertmanager's fingerprints use it.
-fn fnv(bytes: impl IntoIterator<Item = u8>) -> u64 {
-    bytes.into_iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
-}
-
 /// The start of a text, with at most `limit_bytes` bytes. A text that is cut ends with `…`.
 fn clipped(text: &str, limit_bytes: usize) -> String {
     match text.len() <= limit_bytes {

@@ -4,6 +4,7 @@
 use std::sync::OnceLock;
 
 use minipod_api_types::WorkloadFields;
+use minipod_component_base::hash::fnv1a;
 use minipod_proto::{
     Kind,
     selector::LabelSelector,
@@ -229,10 +230,7 @@ pub fn creation_order(object: &Object, context: &PlanContext) -> (bool, i64) {
 /// is the same in all builds.
 pub fn hash_for_name(text: &str, length: usize) -> String {
     const LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
-    // FNV-1a.
-    let mut hash = text
-        .bytes()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
+    let mut hash = fnv1a(text.bytes());
     let mut next = || {
         let letter = LETTERS[(hash % LETTERS.len() as u64) as usize];
         hash /= LETTERS.len() as u64;

@@ -15,6 +15,7 @@ pub mod coalesce;
 pub mod data_mark;
 pub mod exposition;
 pub mod grpc;
+pub mod hash;
 pub mod http;
 pub mod ip;
 pub mod log_line;

@@ -16,6 +16,7 @@ use super::{Log, Revision, Store, Version};
 use crate::lease::Lease;
 use crate::wire::{self, KeyValue};
 use bytes::Bytes;
+use minipod_component_base::hash::fnv1a;
 use sha2::{Digest, Sha256};
 use std::cell::Cell;
 
@@ -79,14 +80,14 @@ fn meta(id: u64, root: u64, pages: u64, txid: u64) -> Vec<u8> {
         body.extend(number.to_le_bytes());
     }
 
-    let sum = fnv(&body);
+    let sum = meta_checksum(&body);
     body.extend(sum.to_le_bytes());
     page(id, META, 0, &body)
 }
 
 /// FNV-1a, the checksum of bbolt's meta pages.
-fn fnv(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+fn meta_checksum(bytes: &[u8]) -> u64 {
+    fnv1a(bytes.iter().copied())
 }
 
 /// etcd's key of a version: the revision, `_`, the order within it, and `t` for a tombstone.
@@ -392,7 +393,7 @@ fn read_meta(page: &[u8]) -> Result<(u64, u64, usize), ImportError> {
     if u32_at(body, 0)? != MAGIC || u32_at(body, 4)? != VERSION {
         return invalid("it does not begin as a bbolt database of version 2");
     }
-    if fnv(body.get(..56).unwrap_or_default()) != u64_at(body, 56)? {
+    if meta_checksum(body.get(..56).unwrap_or_default()) != u64_at(body, 56)? {
         return invalid("the checksum of a meta page is wrong");
     }
     Ok((u64_at(body, 48)?, u64_at(body, 16)?, u32_at(body, 8)? as usize))

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use minipod_component_base::hash::fnv1a;
 use minipod_proto::alarms::Alarm;
 use serde::Serialize;
 
 use super::{AlarmMessage, text};
-use crate::fnv;
 
 /// Go's zero time, which Alertmanager sends as the end of an open alert.
 const NO_END: &str = "0001-01-01T00:00:00Z";
@@ -71,7 +71,7 @@ fn alert(message: &AlarmMessage, alarm: &Alarm) -> Alert {
 
     // Prometheus hashes the sorted names and values, each followed by the byte 255.
     let words = labels.iter().flat_map(|(name, value)| [*name, value.as_str()]);
-    let fingerprint = format!("{:016x}", fnv(words.flat_map(|word| word.bytes().chain([255]))));
+    let fingerprint = format!("{:016x}", fnv1a(words.flat_map(|word| word.bytes().chain([255]))));
     let since = since.unwrap_or_default();
 
     // Alertmanager accepts no end before the start, which a jump of the clock could give.

@@ -16,6 +16,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use minipod_component_base::hash::fnv1a;
 use minipod_proto::{
     rules::{Labels, Who},
     selector::LabelSelector,
@@ -81,10 +82,7 @@ impl Announcement {
     /// The announcement's conflict key, as a set with one bit. The hash function is FNV-1a, which gives the same result
     /// in every server and every build.
     pub fn conflict_key(&self) -> ConflictKeys {
-        let bytes = self.encode_to_vec();
-        let hash = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-            (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
-        });
+        let hash = fnv1a(self.encode_to_vec());
         // The last step of murmur3. Without it, texts that differ only at their end would map to only a few keys.
         let mixed = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
         1 << ((mixed ^ (mixed >> 33)) % CONFLICT_KEYS as u64)

@@ -1,6 +1,7 @@
 //! Writes one event. Equal events are counted in one object.
 
 use minipod_apiserver_storage::error::ApiError;
+use minipod_component_base::hash::fnv1a;
 use minipod_proto::{
     Kind,
     v1::{Event, EventSource, Object, ObjectReference, object},
@@ -73,10 +74,7 @@ fn name_of(pending: &PendingEvent) -> String {
 
     // FNV-1a gives the same result after restarts and in other builds, which the standard hasher does not promise. A
     // collision only merges the counts of two events.
-    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
-    for byte in parts.into_iter().flat_map(|part| part.bytes().chain([0])) {
-        hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    }
+    let hash = fnv1a(parts.into_iter().flat_map(|part| part.bytes().chain([0])));
 
     let stem: String = report.pod.chars().take(200).collect();
     format!("{}.{hash:016x}", stem.trim_end_matches(['.', '-']))

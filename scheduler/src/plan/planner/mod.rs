@@ -21,6 +21,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use minipod_component_base::hash::fnv1a;
 use minipod_proto::v1::{PreemptRequest, report_unschedulable_request};
 
 mod claims;
@@ -740,8 +741,6 @@ fn shard_of(info: &PodInfo, shards: u32) -> u32 {
 /// The number of the shard for a text. The hash is FNV-1a, which gives the same result in every scheduler and every
 /// build.
 fn shard(text: &str, shards: u32) -> u32 {
-    let hash = text
-        .bytes()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3));
+    let hash = fnv1a(text.bytes());
     (hash % u64::from(shards)) as u32
 }
