@@ -165,7 +165,7 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
         let coding = if head.starts_with(&GZIP) {
             Compression::Gzip(Box::new(MultiGzDecoder::new(reader)), Sha256::new())
         } else if zstd::is_begin(head) {
-            Compression::Zstd(Box::new(zstd::Decoder::new(reader)?), Sha256::new())
+            Compression::Zstd(Box::new(zstd::Decoder::new(reader).map_err(from_io)?), Sha256::new())
         } else {
             Compression::Plain(reader)
         };
