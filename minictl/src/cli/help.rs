@@ -52,8 +52,7 @@ pub(super) fn with_groups(root: Command) -> Command {
     let mut lists = String::new();
     for (title, names) in GROUPS {
         // A dummy command with only these subcommands lets clap align the list, and wrap it at the terminal's width.
-        let about = |name| root.find_subcommand(name).and_then(Command::get_about).cloned().unwrap_or_default();
-        let entries = names.split(' ').map(|name| Command::new(name).about(about(name)));
+        let entries = names.split(' ').map(|name| list_entry(&root, name));
         let mut group =
             Command::new("group").disable_help_subcommand(true).subcommands(entries).help_template("{subcommands}");
         lists += &format!("{title_style}{title}:{title_style:#}\n{}\n", group.render_help().ansi());
@@ -61,4 +60,15 @@ pub(super) fn with_groups(root: Command) -> Command {
 
     let options = format!("{title_style}Options of all commands:{title_style:#}\n{{options}}");
     root.help_template(format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{lists}{options}{{after-help}}"))
+}
+
+/// A copy of the subcommand `name` with only what the command list shows: its summary and its aliases.
+fn list_entry(root: &Command, name: &'static str) -> Command {
+    let Some(command) = root.find_subcommand(name) else { return Command::new(name) };
+
+    let mut summary = command.get_about().map(ToString::to_string).unwrap_or_default();
+    for alias in command.get_visible_aliases() {
+        summary += &format!(" [alias: {alias}]");
+    }
+    Command::new(name).about(summary)
 }

@@ -92,11 +92,12 @@ enum Command {
     /// Show what is wrong in the cluster: since when, why, and the command that helps.
     Problems(problems::ProblemsArgs),
     /// Send a message to a webhook, Slack or ntfy when a problem begins and when it ends, or call a heartbeat.
-    #[command(subcommand)]
+    #[command(subcommand, visible_alias = "alerts")]
     Alarms(alarms::AlarmsCommand),
     /// Say why a pod, a workload, a Service, a Sidecar or a URL does not work, and where the data of a claim is.
     Why(why::WhyArgs),
     /// Serve a page for your browser that shows the cluster, its apps and its problems. It only reads.
+    #[command(visible_alias = "dashboard")]
     Ui(ui::UiArgs),
     /// Show how long each stage of a pod's start took, in milliseconds.
     Timeline(timeline::TimelineArgs),
@@ -108,6 +109,7 @@ enum Command {
     /// Change CPU and memory of a running pod or its container, without a restart unless a resizePolicy asks for one.
     Resize(resize::ResizeArgs),
     /// Delete objects.
+    #[command(visible_alias = "rm", alias = "remove")]
     Delete(delete::DeleteArgs),
     /// Print the logs of a container, or the requests for an Ingress or a route.
     Logs(logs::LogsArgs),

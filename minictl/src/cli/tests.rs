@@ -124,3 +124,28 @@ fn the_help_has_each_command_in_one_group() {
     }
     assert!(help.contains("Find a fault:") && help.contains("Exit codes:") && help.contains("--kubeconfig"), "{help}");
 }
+
+#[test]
+fn a_command_that_accepts_one_synonym_accepts_them_all() {
+    const SYNONYMS: [&[&str]; 4] =
+        [&["rm", "remove", "delete"], &["ls", "list"], &["alarms", "alerts"], &["ui", "dashboard"]];
+
+    let root = Cli::command();
+    let mut parents = vec![&root];
+    let mut checked = 0;
+    while let Some(parent) = parents.pop() {
+        for command in parent.get_subcommands() {
+            parents.push(command);
+
+            let name = command.get_name();
+            let Some(synonyms) = SYNONYMS.iter().find(|synonyms| synonyms.contains(&name)) else { continue };
+            for synonym in *synonyms {
+                let resolved = parent.find_subcommand(synonym).map(clap::Command::get_name);
+                assert_eq!(resolved, Some(name), "{} {synonym}", parent.get_name());
+            }
+            checked += 1;
+        }
+    }
+
+    assert!(checked >= 17, "only {checked} commands have synonyms");
+}

@@ -3,8 +3,7 @@
 use clap::error::{ContextKind, ContextValue};
 
 /// An unknown command, and the tip for it.
-const TIPS: [(&str, &str); 2] =
-    [("ps", "to list pods: minictl get pods"), ("rm", "to remove a pod: minictl delete pod NAME")];
+const TIPS: [(&str, &str); 1] = [("ps", "to list pods: minictl get pods")];
 
 /// If the error is about an unknown command that is in `TIPS`, replaces clap's suggestion by the tip.
 pub(super) fn add(error: &mut clap::Error) {

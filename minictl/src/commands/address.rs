@@ -24,7 +24,7 @@ const NONE: &str = "none";
 #[derive(Debug, Subcommand)]
 pub enum AddressCommand {
     /// List the moving addresses, and the node that holds each.
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List,
     /// Name free addresses of the nodes' network. The value none removes a setting.
     Set(SetArgs),

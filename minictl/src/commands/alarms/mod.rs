@@ -26,7 +26,7 @@ pub enum AlarmsCommand {
     /// Send a test message to a URL, and make it a target if it takes the message. This replaces a target of that name.
     Add(add::AddAlarmArgs),
     /// List the targets, with their last delivery and their failures.
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List,
     /// Make the API server send a test message, and show the receiver's answer.
     Test {
@@ -34,7 +34,7 @@ pub enum AlarmsCommand {
         target: String,
     },
     /// Delete a target and its URL. The receiver gets no message about the end of open problems.
-    #[command(alias = "rm", alias = "delete")]
+    #[command(visible_aliases = ["rm", "delete"])]
     Remove {
         /// The name of the target.
         target: String,

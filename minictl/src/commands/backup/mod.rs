@@ -39,7 +39,7 @@ pub enum BackupCommand {
     /// Let a suspended plan go on. It then has your rights.
     Resume(suspend::ResumeArgs),
     /// List the backups, the oldest first.
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Bring back the claims and objects of a backup. Objects that exist stay as they are.
     Restore(restore::RestoreArgs),
@@ -48,6 +48,7 @@ pub enum BackupCommand {
     /// Read the backups, and name those that cannot be restored. The exit code is 1 if there are any.
     Verify(care::VerifyArgs),
     /// Delete a backup, and free the space that no other backup needs.
+    #[command(visible_alias = "rm", alias = "remove")]
     Delete(DeleteArgs),
     /// Free the space that no backup needs. It also works on a full disk.
     Prune(RepositoryArgs),

@@ -34,12 +34,12 @@ pub enum ImageCommand {
     Save(SaveArgs),
     /// Remove names of images; an image without a name is deleted unless a pod uses it. Without --node, the
     /// copies of a loaded image go too.
-    #[command(name = "rm", alias = "remove")]
+    #[command(name = "rm", visible_alias = "delete", alias = "remove")]
     Remove(RemoveArgs),
     /// Remove images that no pod of their node uses and whose names have moved to newer ones.
     Prune(PruneArgs),
     /// List the images of the nodes, and the copies that the cluster keeps.
-    #[command(alias = "list")]
+    #[command(visible_alias = "list")]
     Ls(ListArgs),
 }
 

@@ -16,7 +16,7 @@ use crate::targets::{SelectArgs, TargetArgs};
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
     /// The same as `get nodes`.
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List {
         /// How to print them, as with get [default: a table].
         #[arg(short, long, value_name = "FORMAT")]
@@ -30,6 +30,7 @@ pub enum NodeCommand {
     ///
     /// Drains the node if it is ready, deletes it, and removes the store's member of the same name. Refused if the
     /// cluster would stop. The data of volume claims stays on the machine's disk.
+    #[command(visible_aliases = ["rm", "delete"])]
     Remove(remove::RemoveArgs),
     /// Let a node join this cluster although it still has pods of another one. The node ends the pods that this cluster
     /// does not have.

@@ -23,7 +23,7 @@ pub enum MemberCommand {
     /// Remove a member for good, such as one whose disk is lost.
     ///
     /// Refused when the members that are left would have no quorum.
-    #[command(visible_alias = "rm")]
+    #[command(visible_aliases = ["rm", "delete"])]
     Remove(MemberArgs),
 }
 

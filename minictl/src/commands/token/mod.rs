@@ -20,9 +20,10 @@ pub enum TokenCommand {
     /// Make a token with which a machine joins the cluster, and print it.
     Create(CreateTokenArgs),
     /// List the tokens, without their secrets.
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List,
     /// Delete a token. Machines that have used it stay in the cluster.
+    #[command(visible_alias = "rm", alias = "remove")]
     Delete {
         /// The token's id: the part before the dot.
         id: String,

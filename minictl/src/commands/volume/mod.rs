@@ -21,7 +21,7 @@ use undo::UndoArgs;
 #[derive(Debug, Subcommand)]
 pub enum VolumeCommand {
     /// List the claims with their nodes, the size of their data, and the age of their standby copy and last backup.
-    #[command(alias = "ls")]
+    #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Take a claim to another node, with its pods and all their claims. The pods stop only for the last changes.
     Move(MoveArgs),
