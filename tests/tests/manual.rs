@@ -1,6 +1,7 @@
 //! Runs the commands of the guides in `PAGES` on a real cluster, as they stand on the pages.
 
 mod backups;
+mod pods;
 pub mod shell;
 mod sidecars;
 
@@ -18,8 +19,11 @@ const PAGES: [&str; 4] = [
 
 /// Commands that run elsewhere. install/main.rs pulls `nginx`, because its nodes have a mirror of Docker Hub.
 /// Fluent Bit needs its image from a registry.
-const NOT_RUN: [&str; 3] =
-    ["minictl apply -f deploy/extensions/fluent-bit.yaml", "minictl logs -n logging", "minictl image pull nginx"];
+const NOT_RUN: [&str; 3] = [
+    "minictl apply -f /usr/share/minipod/extensions/fluent-bit.yaml",
+    "minictl logs -n logging",
+    "minictl image pull nginx",
+];
 
 /// Stands in for `docker save IMAGE`, which needs Docker's daemon. skopeo writes the same format.
 const DOCKER_SAVE: &str = "skopeo --insecure-policy copy --quiet oci-archive:target/images/busybox.oci.tar \
