@@ -29,6 +29,7 @@ pub mod e2e;
 pub mod faults;
 pub mod hollow;
 pub mod kernel;
+pub mod manual;
 pub mod netns;
 pub mod plane;
 pub mod podman;

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use minictl::local::{NodeOptions, Options};
 use minipod_proto::Resource;
 use minipod_tests::cluster::{Cluster, bin_dir, pod, text};
+use minipod_tests::manual::with_checkout_paths;
 use minipod_tests::wait;
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{TraceService, TraceServiceServer};
 use opentelemetry_proto::tonic::collector::trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse};
@@ -149,7 +150,10 @@ fn write_starters(dir: &Path) {
 /// Runs a shell command that must succeed, and returns its output and its errors.
 fn shell(cluster: &Cluster, script: &str) -> String {
     let mut shell = Command::new("bash");
-    shell.args(["-c", script]).current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("..")).stdin(Stdio::null());
+    shell
+        .args(["-c", &with_checkout_paths(script)])
+        .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))
+        .stdin(Stdio::null());
     shell.env_clear().env("PATH", format!("{}:/usr/bin:/bin", bin_dir().display()));
     let output = shell.env("MINIPOD_SERVER", cluster.local.server()).output().expect("a shell");
     let printed = text(&output.stdout) + &text(&output.stderr);

@@ -40,7 +40,7 @@ fn a_pod_calls_the_api_with_exactly_the_rights_of_its_role() {
         cluster.leave_server();
         cluster.join();
         let commands = include_str!("../../../docs/guides/service-accounts.md").split("```").nth(1).expect("commands");
-        assert!(cluster.ok(commands).contains("Running"));
+        assert!(cluster.ok(&commands.replace("/usr/share/minipod", "deploy")).contains("Running"));
 
         cluster.run_client("on-host", "hostNetwork: true");
         for pod in ["reader", "on-host"] {

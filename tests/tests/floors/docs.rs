@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
 
+use minipod_tests::manual::with_checkout_paths;
+
 use super::root;
 
 const DOCS: &str = "docs/";
@@ -48,6 +50,47 @@ fn broken_links_and_forgotten_pages_are_found() {
         "src/lib.rs: @a.md does not exist",
     ];
     assert_eq!(faults(&files), expected.map(|fault| fault.replace('@', DOCS)));
+}
+
+/// Messages, help texts and systemd units of released binaries point to these pages and headings.
+#[test]
+fn the_links_in_released_binaries_resolve() {
+    let files = files_of_checkout();
+    for target in [
+        "docs/guides/compose.md",
+        "docs/guides/install.md",
+        "docs/guides/restore.md",
+        "docs/guides/restore.md#from-a-remaining-member",
+        "docs/guides/restore.md#restore-the-store",
+        "docs/guides/service-accounts.md",
+        "docs/reference/compose.md",
+        "docs/reference/kubernetes-differences.md",
+        "docs/reference/problems.md",
+        "docs/reference/scheduling-strategies.md",
+        "docs/reference/sidecars.md",
+    ] {
+        assert_eq!(Link::new("", target).fault(&files), None);
+    }
+}
+
+#[test]
+fn the_guides_use_only_files_that_an_installation_has() {
+    let files = files_of_checkout();
+    let is_guide = |path: &str| path.starts_with("docs/guides/") || path.starts_with("docs/concepts/");
+
+    let mut checked = 0;
+    for (path, text) in files.iter().filter(|(path, _)| is_guide(path)) {
+        let is_about_checkout = path == "docs/guides/local-cluster.md";
+        assert!(is_about_checkout || !text.contains("-f deploy/"), "{path}: use /usr/share/minipod instead of deploy");
+
+        let words = text.split([' ', '\n', '`']);
+        for manifest in words.filter(|word| word.starts_with("/usr/share/minipod/") && word.ends_with(".yaml")) {
+            assert!(files.contains_key(&with_checkout_paths(manifest)), "{path}: {manifest} does not exist");
+            checked += 1;
+        }
+    }
+
+    assert!(checked > 25, "the scan found only {checked} manifests");
 }
 
 /// The files that git has or would add.

@@ -11,6 +11,7 @@ use std::process::{Command, Stdio};
 
 use minictl::local::{NodeOptions, Options};
 use minipod_tests::cluster::{Cluster, bin_dir, text};
+use minipod_tests::manual::with_checkout_paths;
 use minipod_tests::port::free_port;
 
 /// The pages whose commands must work as they stand.
@@ -129,7 +130,7 @@ async fn the_commands_of_the_pages_work() {
         .iter()
         .flat_map(|page| page.lines())
         .filter(|line| line.starts_with("kubectl ") || line.starts_with("minictl "))
-        .map(|line| format!("$ {line}\n"));
+        .map(|line| format!("$ {}\n", with_checkout_paths(line)));
     let story: String = commands.collect();
     assert!(story.lines().count() > 5, "{story}");
     Shell::start().await.play(&story);

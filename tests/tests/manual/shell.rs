@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use minipod_tests::cluster::{Cluster, bin_dir, image, text};
+use minipod_tests::manual::with_checkout_paths;
 use tempfile::TempDir;
 
 pub struct Shell {
@@ -34,7 +35,11 @@ impl Shell {
     /// Runs a script and returns its standard output. The error has the script and all that it has printed.
     pub fn run(&self, script: &str) -> Result<String, String> {
         let mut shell = Command::new("timeout");
-        shell.args(["90", "bash", "-c", script]).current_dir(&self.home).stdin(Stdio::null()).env_clear();
+        shell
+            .args(["90", "bash", "-c", &with_checkout_paths(script)])
+            .current_dir(&self.home)
+            .stdin(Stdio::null())
+            .env_clear();
         shell.env("PATH", format!("{}:/usr/bin:/bin", bin_dir().display())).env("HOME", self.home.path());
         shell.env("MINIPOD_SERVER", &self.server).env("EDITOR", "sed -i s/blue/green/");
         let output = shell.output().expect("a shell");

@@ -1,0 +1,10 @@
+//! Adapts the commands of the manual, which are written for an installed machine, to a checkout.
+
+/// Replaces the paths of the installed examples by their paths relative to the repository root.
+#[must_use]
+pub fn with_checkout_paths(script: &str) -> String {
+    script
+        .replace("/usr/share/minipod/examples", "deploy/examples")
+        .replace("/usr/share/minipod/extensions", "deploy/extensions")
+        .replace("/usr/share/minipod/images", "target/images")
+}
