@@ -87,6 +87,7 @@ pub fn read_log(
             let _ = sender.send(Err(error)).await;
         }
     });
+
     ReceiverStream::new(receiver)
 }
 
@@ -98,8 +99,11 @@ pub fn exists(path: &Path) -> bool {
 
 /// The numbers of the runs that have a log in a container's directory. A number comes once for each of its files.
 pub fn attempts_in(dir: &Path) -> impl Iterator<Item = u32> + use<> {
-    let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    files.filter_map(|file| file.file_name().to_str()?.split('.').next()?.parse().ok())
+    std::fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|file| file.file_name().to_str()?.split('.').next()?.parse().ok())
 }
 
 type Sender = mpsc::Sender<Result<Chunk, LogError>>;
@@ -112,16 +116,17 @@ async fn read(
 ) -> Result<(), LogError> {
     let follow = options.follow;
     // Start to watch before the first read, so that no change is missed.
-    let changes = if follow { Changes::of(&path) } else { None };
+    let changes = if follow { Changes::new(&path) } else { None };
+
     let mut writer_done = Box::pin(writer_done);
-    let mut ending = false;
+    let mut is_writer_done = false;
     let mut reader = Reader { file: LogFile::new(path, options.tail_lines), lines: Lines::new(&options) };
     let mut last_check = Instant::now();
 
     loop {
         let Some(drained) = reader.drain(sender).await? else { return Ok(()) };
         reader = drained;
-        if !follow || ending {
+        if !follow || is_writer_done {
             break;
         }
 
@@ -138,7 +143,7 @@ async fn read(
             // Cancel safe: the next read finds all changes, whether or not they were reported.
             () = changed(changes.as_ref()) => {}
             // Cancel safe: the future is polled by reference and keeps its state.
-            () = &mut writer_done => ending = true,
+            () = &mut writer_done => is_writer_done = true,
             () = sender.closed() => return Ok(()),
         }
     }
@@ -169,10 +174,11 @@ struct Changes(AsyncFd<OwnedFd>);
 impl Changes {
     /// `None` if there are no reports, for example because the directory does not exist yet. The reader then checks the
     /// file at intervals.
-    fn of(path: &Path) -> Option<Self> {
+    fn new(path: &Path) -> Option<Self> {
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC).ok()?;
         let flags = AddWatchFlags::IN_MODIFY | AddWatchFlags::IN_CREATE | AddWatchFlags::IN_MOVED_TO;
         inotify.add_watch(path.parent()?, flags).ok()?;
+
         // `AsyncFd::new` is deprecated because some types return a descriptor that they do not own. `OwnedFd` owns its
         // descriptor, so the call is safe.
         #[allow(deprecated)]
@@ -181,9 +187,10 @@ impl Changes {
 
     async fn wait(&self) {
         let Ok(mut ready) = self.0.readable().await else { return std::future::pending().await };
+
         // A report only wakes the reader. The reports are read and discarded, to empty the kernel's queue.
-        let mut reports = [0; 4096];
-        let _ = ready.try_io(|fd| Ok(nix::unistd::read(fd.get_ref(), &mut reports)?));
+        let mut events = [0; 4096];
+        let _ = ready.try_io(|fd| Ok(nix::unistd::read(fd.get_ref(), &mut events)?));
     }
 }
 
@@ -202,7 +209,9 @@ impl Reader {
             let Ok((filled, returned)) = step.await else { return Ok(None) };
             reader = returned;
             let (chunk, at_end) = filled?;
-            if chunk != Chunk::default() && sender.send(Ok(chunk)).await.is_err() || reader.lines.is_finished() {
+
+            let is_receiver_closed = chunk != Chunk::default() && sender.send(Ok(chunk)).await.is_err();
+            if is_receiver_closed || reader.lines.is_finished() {
                 return Ok(None);
             }
             if at_end {

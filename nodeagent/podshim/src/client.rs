@@ -101,7 +101,7 @@ impl Client {
     pub fn respond(&mut self, id: u64, kind: ResponseKind) {
         // An error means that the response is too large. Closing the connection informs the client.
         if let Err(error) = put_frame(&Response { id, kind: Some(kind) }, &mut self.outgoing) {
-            complain!("answer request {id}: {error}");
+            log_error!("answer request {id}: {error}");
             self.broken = true;
         }
     }

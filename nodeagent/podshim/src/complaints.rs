@@ -1,7 +1,7 @@
 //! The supervisor's own log. Its lines quote commands and paths of users, which must not begin another line.
 
 /// Like `eprintln!`, but always writes one line.
-macro_rules! complain {
+macro_rules! log_error {
     ($($argument:tt)*) => {
         eprintln!("{}", $crate::complaints::one_line(&format!($($argument)*)))
     };

@@ -48,7 +48,7 @@ impl Journal {
         let framed = put_frame(&event, &mut bytes).is_ok();
         self.file_bytes += bytes.len() as u64;
         if framed && let Err(error) = self.file.write_all(&bytes) {
-            complain!("write event {} to {}: {error}", self.last, self.dir.join(files::EVENTS).display());
+            log_error!("write event {} to {}: {error}", self.last, self.dir.join(files::EVENTS).display());
         }
         self.pending.push_back(event);
     }
@@ -63,7 +63,7 @@ impl Journal {
         if self.pending.is_empty() && self.file_bytes > MAX_FILE_BYTES {
             match fresh_file(&self.dir) {
                 Ok(file) => (self.file, self.file_bytes) = (file, 0),
-                Err(error) => complain!("begin {} anew: {error}", self.dir.join(files::EVENTS).display()),
+                Err(error) => log_error!("begin {} anew: {error}", self.dir.join(files::EVENTS).display()),
             }
         }
     }
@@ -94,7 +94,7 @@ fn fresh_file(dir: &Path) -> io::Result<File> {
 pub fn write_state(dir: &Path, state: &State) {
     let path = dir.join(files::STATE);
     if let Err(error) = replace_by_exchange(&path, &dir.join(files::NEW_STATE), &state.encode_to_vec()) {
-        complain!("write {}: {error}", path.display());
+        log_error!("write {}: {error}", path.display());
     }
 }
 

@@ -85,14 +85,14 @@ fn main() -> ExitCode {
         } else {
             (parse(words.into_iter())?, take_inherited()?, Prepared::default())
         };
-        let mut supervisor = supervisor::Supervisor::begin(args, inherited, prepared)?;
+        let mut supervisor = supervisor::Supervisor::new(args, inherited, prepared)?;
         supervisor.run()
     };
 
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            complain!("minipod-podshim: {error}");
+            log_error!("minipod-podshim: {error}");
             ExitCode::FAILURE
         }
     }

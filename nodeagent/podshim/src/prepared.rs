@@ -89,7 +89,7 @@ pub fn run_within<T>(namespaces: &[(CloneFlags, OwnedFd)], work: impl FnOnce() -
 
     for (kind, own) in &own_namespaces {
         if let Err(errno) = setns(own.as_fd(), *kind) {
-            complain!("return to the own namespaces: {errno}");
+            log_error!("return to the own namespaces: {errno}");
             std::process::abort();
         }
     }
@@ -107,7 +107,7 @@ impl Prepared {
         let mut prepared = Self { cgroups: Cgroups::detect().ok(), ..Self::default() };
         let own_namespaces = OwnNamespaces::open().map_err(|error| format!("open the own namespaces: {error}"))?;
         if let Err(error) = prepared.create_resources() {
-            complain!("a spare supervisor has less in stock: {error}");
+            log_error!("a spare supervisor has less in stock: {error}");
         }
         own_namespaces.enter().map_err(|errno| format!("return to the own namespaces: {errno}"))?;
         // Start the thread last, because a process with several threads cannot enter a mount namespace.

@@ -31,7 +31,7 @@ pub fn is_spare(words: &[String]) -> bool {
 pub fn wait_for_pod(network: Option<BorrowedFd<'_>>) -> Result<Option<(Args, Inherited)>, String> {
     if let Err(error) = set_command_line(&[SPARE.to_owned()]) {
         // The error only makes the blank arguments visible in the list of processes.
-        complain!("hide the place of a pod's command line: {error}");
+        log_error!("hide the place of a pod's command line: {error}");
     }
 
     let socket = take_descriptor(std::io::stdin().as_fd(), "take the agent's socket")?;
@@ -49,7 +49,7 @@ pub fn wait_for_pod(network: Option<BorrowedFd<'_>>) -> Result<Option<(Args, Inh
     let args = parse(words.iter().cloned())?;
     if let Err(error) = set_command_line(&words) {
         // The error only leaves the wrong command line in the list of processes.
-        complain!("show the pod in the list of processes: {error}");
+        log_error!("show the pod in the list of processes: {error}");
     }
 
     Ok(Some((args, Inherited::of(UnixListener::from(listener), File::from(lock))?)))

@@ -19,7 +19,8 @@ use crate::sys;
 /// `DEVPTS_SUPER_MAGIC` from the kernel's linux/magic.h.
 const DEVPTS_MAGIC: i64 = 0x1cd1;
 /// The device number (major, minor) of every `ptmx`.
-const PTMX: (u64, u64) = (5, 2);
+const PTMX_MAJOR: u64 = 5;
+const PTMX_MINOR: u64 = 2;
 
 /// Creates a terminal in the container of the process `pid`. Returns its master side, which does not block, and the
 /// side for programs, which belongs to `owner`.
@@ -56,7 +57,7 @@ fn check_multiplexer(file: &OwnedFd) -> Step<()> {
     let stat = fstat(file).node("look at", "/dev/pts/ptmx")?;
     let is_device = SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits()) == SFlag::S_IFCHR;
     let kind = fstatfs(file).node("look at", "/dev/pts/ptmx")?.filesystem_type().0;
-    if is_device && (major(stat.st_rdev), minor(stat.st_rdev)) == PTMX && kind == DEVPTS_MAGIC {
+    if is_device && major(stat.st_rdev) == PTMX_MAJOR && minor(stat.st_rdev) == PTMX_MINOR && kind == DEVPTS_MAGIC {
         return Ok(());
     }
     let failure = Failure::container("make a terminal", "/dev/pts/ptmx", Errno::ENODEV);

@@ -15,7 +15,7 @@
 
 mod lines;
 
-use std::ffi::CString;
+use std::ffi::{CString, NulError};
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd, FromRawFd as _, IntoRawFd as _, OwnedFd};
@@ -44,7 +44,7 @@ const MAX_FILES: u32 = 100;
 /// After this time without output, the buffers' memory is released.
 const IDLE_MS: u16 = 1_000;
 /// The epoll token of the pipe on which the main thread sends new tasks and taps.
-const NEW_TASKS: u64 = u64::MAX;
+const MESSAGE_TOKEN: u64 = u64::MAX;
 /// The largest number of users who are attached to a container at the same time.
 pub const MAX_TAPS: usize = 8;
 /// How long one piece of output may wait for all attached users together.
@@ -52,6 +52,8 @@ const TAP_TIMEOUT_MS: u64 = 200;
 /// The size of a message to the log thread. A new task is `[address, task id, 0]`. New taps are
 /// `[0, task id, two descriptors of 32 bits]`.
 const MESSAGE_BYTES: usize = 3 * size_of::<usize>();
+/// The stack size of the log thread.
+const STACK_BYTES: usize = 64 << 10;
 
 /// The output of one container.
 #[derive(Debug)]
@@ -105,11 +107,10 @@ impl Task {
     /// If the file cannot be opened or is a symbolic link.
     pub fn open(id: u64, spec: &LogSpec, pipes: Option<[OwnedFd; 2]>) -> io::Result<Box<Self>> {
         let max_files = spec.max_files.clamp(1, MAX_FILES);
-        let name = |number: u32| match number {
-            0 => CString::new(spec.path.as_str()),
-            number => CString::new(format!("{}.{number}", spec.path)),
-        };
-        let names = (0..max_files.max(2)).map(name).collect::<Result<Vec<_>, _>>()?;
+        let names = (0..max_files.max(2))
+            .map(|rotations| rotated_name(&spec.path, rotations))
+            .collect::<Result<Vec<_>, _>>()?;
+
         let file = open_log(names.first().ok_or(Errno::EINVAL)?)?;
         let sink = LogFiles {
             size: file.metadata()?.size(),
@@ -129,6 +130,7 @@ impl Task {
     /// With `blocks_when_full`, the container waits when a pipe is full.
     pub fn keep_for_first_client(&mut self, pipes: [Option<OwnedFd>; 2], blocks_when_full: bool) {
         self.progress.first_client.start_keeping(blocks_when_full);
+
         for (stream, pipe) in self.streams.iter_mut().zip(pipes) {
             if let Some(entry) = stream.taps.first_mut() {
                 *entry = pipe.map(|pipe| Tap::new(pipe.into()));
@@ -148,12 +150,22 @@ impl Task {
     }
 }
 
+/// The name of a log file after this many rotations: `path`, `path.1`, `path.2` and so on.
+fn rotated_name(path: &str, rotations: u32) -> Result<CString, NulError> {
+    match rotations {
+        0 => CString::new(path),
+        _ => CString::new(format!("{path}.{rotations}")),
+    }
+}
+
 // ------------------------------------------------------------------------------------------------- the main thread
 
 /// The main thread's connection to the log thread.
 #[derive(Debug)]
 pub struct Logger {
-    new: File,
+    /// The pipe that carries new tasks and taps to the log thread.
+    messages: File,
+    /// The pipe that carries finished tasks back to the main thread.
     done: File,
 }
 
@@ -163,24 +175,26 @@ impl Logger {
     /// # Errors
     /// If the pipes or the thread cannot be created.
     pub fn start() -> io::Result<Self> {
-        let (new_out, new_in) = pipe2(OFlag::O_CLOEXEC)?;
-        let (done_out, done_in) = pipe2(OFlag::O_CLOEXEC)?;
+        let (message_reader, message_writer) = pipe2(OFlag::O_CLOEXEC)?;
+        let (done_reader, done_writer) = pipe2(OFlag::O_CLOEXEC)?;
+
         let thread = Thread {
             epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?,
-            new: new_out.into(),
-            done: done_in.into(),
+            messages: message_reader.into(),
+            done: done_writer.into(),
             slots: (0..MAX_TASKS).map(|_| None).collect(),
             input: vec![0; READ_BYTES],
             lines: Lines { out: Vec::with_capacity(WRITE_BYTES), complete_lines: 0, clock: Clock::default() },
         };
-        thread.epoll.add(&thread.new, EpollEvent::new(EpollFlags::EPOLLIN, NEW_TASKS))?;
-        std::thread::Builder::new().name("logs".to_owned()).stack_size(64 << 10).spawn(move || thread.run())?;
+        thread.epoll.add(&thread.messages, EpollEvent::new(EpollFlags::EPOLLIN, MESSAGE_TOKEN))?;
+        std::thread::Builder::new().name("logs".to_owned()).stack_size(STACK_BYTES).spawn(move || thread.run())?;
 
-        let mut done: File = done_out.into();
+        let mut done: File = done_reader.into();
         let mut ready = [0; size_of::<usize>()];
         done.read_exact(&mut ready)?;
+
         nix::fcntl::fcntl(done.as_fd(), nix::fcntl::FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-        Ok(Self { new: new_in.into(), done })
+        Ok(Self { messages: message_writer.into(), done })
     }
 
     /// Gives a task to the thread. At most [`MAX_TASKS`] may be open.
@@ -207,7 +221,8 @@ impl Logger {
         for (entry, number) in bytes.chunks_exact_mut(size_of::<usize>()).zip(message) {
             entry.copy_from_slice(&number.to_ne_bytes());
         }
-        self.new.write_all(&bytes)
+
+        self.messages.write_all(&bytes)
     }
 
     /// This file is readable when a task has ended.
@@ -237,8 +252,11 @@ impl Logger {
 
 struct Thread {
     epoll: Epoll,
-    new: File,
+    /// The pipe that carries new tasks and taps to the log thread.
+    messages: File,
+    /// The pipe that carries finished tasks back to the main thread.
     done: File,
+    /// The open tasks. A stream's epoll token is `slot << 1 | stream index`.
     slots: Vec<Option<Box<Task>>>,
     input: Vec<u8>,
     lines: Lines,
@@ -247,19 +265,17 @@ struct Thread {
 impl Thread {
     fn run(mut self) {
         let mut events = [EpollEvent::empty(); 16];
+
         // Tell the main thread that the log thread is ready.
         let _ = self.done.write_all(&0_usize.to_ne_bytes());
+
         let mut timeout = EpollTimeout::NONE;
         loop {
             let count = match self.epoll.wait(&mut events, timeout) {
                 // There was no output for a while. Release the unused memory of the buffers until it is needed
                 // again.
                 Ok(0) => {
-                    sys::release_content(&mut self.input);
-                    sys::release_spare(&mut self.lines.out);
-                    for stream in self.slots.iter_mut().flatten().flat_map(|task| &mut task.streams) {
-                        sys::release_spare(&mut stream.carry);
-                    }
+                    self.release_buffers();
                     timeout = EpollTimeout::NONE;
                     continue;
                 }
@@ -274,23 +290,35 @@ impl Thread {
             for event in events.iter().take(count) {
                 match event.data() {
                     // The main thread closes its end of the pipe only when the supervisor exits.
-                    NEW_TASKS if self.has_message() && !self.receive_message() => return,
-                    NEW_TASKS => {}
-                    data => self.serve(data, event.events().contains(EpollFlags::EPOLLHUP)),
+                    MESSAGE_TOKEN => {
+                        let is_closed = self.has_message() && !self.receive_message();
+                        if is_closed {
+                            return;
+                        }
+                    }
+                    token => self.read_stream(token, event.events().contains(EpollFlags::EPOLLHUP)),
                 }
             }
         }
     }
 
+    fn release_buffers(&mut self) {
+        sys::release_content(&mut self.input);
+        sys::release_spare(&mut self.lines.out);
+        for stream in self.slots.iter_mut().flatten().flat_map(|task| &mut task.streams) {
+            sys::release_spare(&mut stream.carry);
+        }
+    }
+
     /// Whether [`Thread::receive_message`] would return at once.
     fn has_message(&self) -> bool {
-        poll(&mut [PollFd::new(self.new.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
+        poll(&mut [PollFd::new(self.messages.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
     }
 
     /// Receives a message from the main thread. Returns false if the main thread has closed the pipe.
     fn receive_message(&mut self) -> bool {
         let mut bytes = [0; MESSAGE_BYTES];
-        if self.new.read_exact(&mut bytes).is_err() {
+        if self.messages.read_exact(&mut bytes).is_err() {
             return false;
         }
 
@@ -307,17 +335,23 @@ impl Thread {
 
         let pointer = std::ptr::with_exposed_provenance_mut::<Task>(address);
         // SAFETY: the main thread sends each pointer from Box::into_raw once and keeps no copy.
-        let mut task = unsafe { Box::from_raw(pointer) };
+        let task = unsafe { Box::from_raw(pointer) };
+        self.add_task(task);
+        true
+    }
+
+    /// Puts a task into a free slot and registers its streams with epoll. Returns it at once if no slot is free.
+    fn add_task(&mut self, mut task: Box<Task>) {
         let Some(slot) = self.slots.iter().position(Option::is_none) else {
-            self.give_back(task);
-            return true;
+            self.return_task(task);
+            return;
         };
 
-        for (number, stream) in task.streams.iter_mut().enumerate() {
+        for (stream_index, stream) in task.streams.iter_mut().enumerate() {
             let Some(pipe) = &stream.pipe else { continue };
-            let data = (slot as u64) << 1 | number as u64;
-            if self.epoll.add(pipe, EpollEvent::new(EpollFlags::EPOLLIN, data)).is_ok() {
-                task.progress.open.fetch_or(1 << number, Ordering::Relaxed);
+            let token = (slot as u64) << 1 | stream_index as u64;
+            if self.epoll.add(pipe, EpollEvent::new(EpollFlags::EPOLLIN, token)).is_ok() {
+                task.progress.open.fetch_or(1 << stream_index, Ordering::Relaxed);
             } else {
                 stream.pipe = None;
             }
@@ -326,7 +360,6 @@ impl Thread {
         if let Some(entry) = self.slots.get_mut(slot) {
             *entry = Some(task);
         }
-        true
     }
 
     /// Takes ownership of descriptors that were sent as numbers. Adds them to the task `id` as taps. Closes them if the
@@ -335,6 +368,7 @@ impl Thread {
         // SAFETY: `Logger::tap` sends each number once, and gives up the ownership of the descriptor with it.
         let mut pipes = numbers.map(|number| Some(unsafe { File::from_raw_fd(number as i32) }));
         let Some(task) = self.slots.iter_mut().flatten().find(|task| task.id == id) else { return };
+
         for (stream, pipe) in task.streams.iter_mut().zip(&mut pipes) {
             if stream.pipe.is_some()
                 && let Some(entry) = stream.taps.iter_mut().find(|entry| entry.is_none())
@@ -344,21 +378,25 @@ impl Thread {
         }
     }
 
-    fn serve(&mut self, data: u64, hung_up: bool) {
-        let slot = (data >> 1) as usize;
-        let number = (data & 1) as usize;
-        let source = self.slots.get(slot).and_then(|task| task.as_ref()?.streams.get(number)?.pipe.as_ref());
+    /// Reads one chunk from a readable stream, and writes it to the log and to the taps.
+    fn read_stream(&mut self, token: u64, hung_up: bool) {
+        let slot = (token >> 1) as usize;
+        let stream_index = (token & 1) as usize;
+
+        let source = self.slots.get(slot).and_then(|task| task.as_ref()?.streams.get(stream_index)?.pipe.as_ref());
         let Some(read) = source.map(|mut pipe| pipe.read(&mut self.input)) else { return };
 
         // A user may have attached just before this output was written, so the user's taps must be added first.
         while self.has_message() && self.receive_message() {}
+
         let Some(entry) = self.slots.get_mut(slot) else { return };
         let Some(task) = entry else { return };
         let Task { sink, streams, progress, .. } = task.as_mut();
-        let Some(stream) = streams.get_mut(number) else { return };
+        let Some(stream) = streams.get_mut(stream_index) else { return };
         let Some(pipe) = &stream.pipe else { return };
+
         if hung_up {
-            progress.open.fetch_and(!(1 << number), Ordering::Relaxed);
+            progress.open.fetch_and(!(1 << stream_index), Ordering::Relaxed);
         }
 
         match read {
@@ -374,7 +412,7 @@ impl Thread {
             _ => {
                 self.lines.finish(stream.name, &mut stream.carry, sink);
                 let _ = self.epoll.delete(pipe);
-                progress.open.fetch_and(!(1 << number), Ordering::Relaxed);
+                progress.open.fetch_and(!(1 << stream_index), Ordering::Relaxed);
                 stream.pipe = None;
                 stream.taps = [const { None }; MAX_TAPS];
             }
@@ -383,11 +421,12 @@ impl Thread {
         if streams.iter().all(|stream| stream.pipe.is_none())
             && let Some(task) = entry.take()
         {
-            self.give_back(task);
+            self.return_task(task);
         }
     }
 
-    fn give_back(&mut self, task: Box<Task>) {
+    /// Sends a task back to the main thread, which frees it.
+    fn return_task(&mut self, task: Box<Task>) {
         let pointer = Box::into_raw(task).expose_provenance().to_ne_bytes();
         let _ = self.done.write_all(&pointer);
     }
@@ -416,8 +455,10 @@ mod tests {
         let mut logger = Logger::start().expect("start");
         let pipe = || pipe2(OFlag::O_CLOEXEC).expect("pipe");
         for id in 0..500 {
-            let ((from_container, out), (from_tap, tap)) = (pipe(), pipe());
+            let (from_container, out) = pipe();
+            let (from_tap, tap) = pipe();
             logger.add(Task::open(id, &spec, Some([from_container, pipe().0])).expect("open")).expect("add");
+
             let mut out = File::from(out);
             out.write_all(b"before\n").expect("write");
             logger.tap(id, [tap, pipe().1]).expect("tap");
@@ -437,7 +478,8 @@ mod tests {
         let mut writers = Vec::new();
         for id in 0..5 {
             let path = dir.path().join(format!("log-{id}")).to_string_lossy().into_owned();
-            let ((a, out), (b, err)) = (pipe2(OFlag::O_CLOEXEC).expect("pipe"), pipe2(OFlag::O_CLOEXEC).expect("pipe"));
+            let (a, out) = pipe2(OFlag::O_CLOEXEC).expect("pipe");
+            let (b, err) = pipe2(OFlag::O_CLOEXEC).expect("pipe");
             logger
                 .add(Task::open(id, &LogSpec { path, ..LogSpec::default() }, Some([a, b])).expect("open"))
                 .expect("add");

@@ -54,7 +54,8 @@ impl Supervisor {
         &mut self,
         role: Role,
         namespaces: CloneFlags,
-        (mut common, report): (Common, OwnedFd),
+        mut common: Common,
+        report: OwnedFd,
         steps: impl FnOnce(&mut Common) -> Step<std::convert::Infallible>,
     ) -> Step<u32> {
         let cgroup = common.joins.into.take();
@@ -77,7 +78,7 @@ impl Supervisor {
                 let pidfd = Pidfd::from_fd(pidfd);
                 if let Err(errno) = watched {
                     let _ = pidfd.signal(libc::SIGKILL);
-                    complain!("watch a child: {errno}");
+                    log_error!("watch a child: {errno}");
                 }
 
                 self.children.insert(pid, Child { role, pidfd, report: Some(report) });
@@ -150,7 +151,7 @@ impl Supervisor {
         let _ = self.epoll.delete(&report.pipe);
         match child.role.clone() {
             Role::Pause => self.pause_started(report.failed),
-            Role::Container(name) => self.container_started((&name, pid), report.failed, report.warnings),
+            Role::Container(name) => self.container_started(&name, pid, report.failed, report.warnings),
             Role::Exec(client) => self.exec_started(client, report.failed),
         }
     }
@@ -163,7 +164,7 @@ impl Supervisor {
                 Ok(None) | Err(Errno::ECHILD) => return,
                 Err(Errno::EINTR) => continue,
                 Err(errno) => {
-                    complain!("wait for children: {errno}");
+                    log_error!("wait for children: {errno}");
                     return;
                 }
             };
@@ -176,7 +177,7 @@ impl Supervisor {
             let Some(child) = self.children.remove(&pid) else { continue };
             match child.role {
                 Role::Pause => self.pause_ended(code, signal),
-                Role::Container(name) => self.container_ended((&name, pid), code, signal),
+                Role::Container(name) => self.container_ended(&name, pid, code, signal),
                 Role::Exec(client) => self.exec_ended(client, code),
             }
         }

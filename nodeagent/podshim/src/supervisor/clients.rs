@@ -66,7 +66,7 @@ impl Supervisor {
                 }
                 Ok(None) => return,
                 Err(error) => {
-                    complain!("a connection sent what is no request: {error}");
+                    log_error!("a connection sent what is no request: {error}");
                     return;
                 }
             }

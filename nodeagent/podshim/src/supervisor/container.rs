@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use minipod_podshim::cgroup::Group;
+use minipod_podshim::cgroup::{Group, JoinFiles};
 use minipod_podshim::process::{Pidfd, start_ticks};
 use minipod_podshim::protocol::{
     ContainerSpec, Ended, EventKind, Fault, Kill, LogSpec, MountKind, Refused, ResponseKind, Rootfs, Run, SandboxPhase,
@@ -20,7 +20,6 @@ use minipod_podshim::protocol::{
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sched::CloneFlags;
-use nix::sys::epoll::{EpollEvent, EpollFlags};
 
 use super::attach::FirstOutput;
 use super::children::Role;
@@ -46,6 +45,8 @@ const MAX_EXIT_MS: u64 = 2_000;
 const CLIENT_WAIT_AFTER_EXIT_MS: u64 = 1_500;
 /// The size of a container's output pipe. The container can write this many bytes before the log thread must read them.
 pub(super) const PIPE_BYTES: i32 = 256 << 10;
+/// A container name is a DNS label.
+const MAX_NAME_BYTES: usize = 63;
 
 /// The newest run of a container.
 #[derive(Debug)]
@@ -73,7 +74,7 @@ pub struct Container {
     pub first_output: Option<FirstOutput>,
     /// Until the program has started: the socket on which the child sends its terminal, and the log that will read from
     /// the terminal.
-    console: Option<(UnixStream, Option<Box<Task>>)>,
+    console: Option<PendingConsole>,
     /// A handle on the main process.
     init: Option<Pidfd>,
     /// Whether the main process is the first process of its own PID namespace.
@@ -95,10 +96,30 @@ struct NewContainer {
     progress: Option<Arc<Progress>>,
     stdin: Option<OwnedFd>,
     first_output: Option<FirstOutput>,
-    console: Option<(UnixStream, Option<Box<Task>>)>,
+    console: Option<PendingConsole>,
     has_own_pids: bool,
 }
 
+/// A terminal that the child creates inside the container and has yet to hand over to the supervisor.
+#[derive(Debug)]
+struct PendingConsole {
+    /// Receives the terminal's master side.
+    socket: UnixStream,
+    /// The log that will read from the terminal.
+    task: Option<Box<Task>>,
+}
+
+/// Both sides of a new container's standard streams.
+struct ContainerStreams {
+    /// The child's ends.
+    stdio: Stdio,
+    /// The socket on which the child sends its terminal, if the container has one.
+    console: Option<UnixStream>,
+    /// The supervisor's ends.
+    resources: NewContainer,
+}
+
+/// The lifecycle of a run.
 #[derive(Debug)]
 enum Phase {
     /// The process exists but has not executed its program yet.
@@ -147,22 +168,21 @@ impl Container {
 
     /// A handle on the main process.
     pub fn init_fd(&self) -> Result<OwnedFd, Failure> {
-        let gone = || Failure::node("find", "the container's process", Errno::ESRCH);
-        self.init.as_ref().ok_or_else(gone)?.as_fd().try_clone_to_owned().node("copy a descriptor", "")
+        let init = self.init.as_ref().ok_or_else(|| Failure::node("find", "the container's process", Errno::ESRCH))?;
+        init.as_fd().try_clone_to_owned().node("copy a descriptor", "")
     }
 
     /// The next time at which the supervisor must check this container, because one of its time limits ends.
     pub fn deadline_ms(&self) -> Option<u64> {
         let due_ms = match self.phase {
             Phase::Starting | Phase::Running => self.kill_at_ms,
-            Phase::Ending { since_ms, ref drain, .. } => {
-                let leave_ms = since_ms + MAX_EXIT_MS;
-                Some(if self.log.is_some() { drain.deadline_ms() } else { leave_ms })
-            }
+            Phase::Ending { ref drain, .. } if self.log.is_some() => Some(drain.deadline_ms()),
+            Phase::Ending { since_ms, .. } => Some(since_ms + MAX_EXIT_MS),
             Phase::Ended(_) => None,
         };
-        let forget_ms = self.first_output.as_ref().map(|output| output.until_ms);
-        due_ms.into_iter().chain(forget_ms).min()
+
+        let output_expiry_ms = self.first_output.as_ref().map(|output| output.until_ms);
+        due_ms.into_iter().chain(output_expiry_ms).min()
     }
 
     /// The run as part of the supervisor's state. `None` until the program has started.
@@ -173,6 +193,7 @@ impl Container {
             Phase::Ending { ended, .. } => (None, Some(ended.clone())),
             Phase::Ended(ended) => (Some(ended.clone()), None),
         };
+
         Some(Run {
             started: Some(self.started.clone()),
             ended,
@@ -203,7 +224,9 @@ impl Container {
 
     /// Sends SIGTERM to the main process, unless a kill request has already signalled it.
     pub fn terminate(&self) {
-        if let Some(init) = self.init.as_ref().filter(|_| self.kill_at_ms.is_none()) {
+        if self.kill_at_ms.is_none()
+            && let Some(init) = &self.init
+        {
             let _ = init.signal(libc::SIGTERM);
         }
     }
@@ -216,6 +239,7 @@ impl Container {
             let _ = init.signal(libc::SIGKILL);
             self.killed = true;
         }
+
         if self.may_have_processes() {
             self.group.kill();
         }
@@ -223,8 +247,11 @@ impl Container {
 }
 
 impl Supervisor {
+    /// Handles a start request. It is idempotent: a repeated request gets the result of the first one.
     pub(super) fn start(&mut self, request_id: RequestId, spec: ContainerSpec) {
-        if let Some(container) = self.containers.get_mut(&spec.name).filter(|known| known.attempt() == spec.attempt) {
+        if let Some(container) = self.containers.get_mut(&spec.name)
+            && container.attempt() == spec.attempt
+        {
             if matches!(container.phase, Phase::Starting) {
                 container.waiters.push(request_id);
             } else {
@@ -237,19 +264,21 @@ impl Supervisor {
         if let Err(refused) = self.check_start(&spec) {
             return self.refuse(request_id, refused);
         }
+
         if !self.sandbox.has_hostname {
             self.sandbox.waiting.push((request_id, spec));
             return;
         }
+
         if let Err(refused) = self.try_start(request_id, spec) {
             self.refuse(request_id, refused);
         }
     }
 
     fn check_start(&self, spec: &ContainerSpec) -> Result<(), Refused> {
-        let refusal = |why: &str| Err(refused("start container", &spec.name, Fault::Request).because(why));
-        let label = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
-        if spec.name.is_empty() || spec.name.len() > 63 || !spec.name.bytes().all(label) {
+        let refusal = |reason: &str| Err(refused("start container", &spec.name, Fault::Request).because(reason));
+
+        if !is_valid_name(&spec.name) {
             return refusal("a name has 1 to 63 lower case letters, digits and dashes");
         }
         if self.stopping.is_some() {
@@ -269,8 +298,8 @@ impl Supervisor {
         }
 
         match self.containers.get(&spec.name) {
-            Some(known) if known.may_have_processes() => return refusal("another run of it is not over"),
-            Some(known) if known.attempt() > spec.attempt => return refusal("a later run of it is over already"),
+            Some(previous) if previous.may_have_processes() => return refusal("another run of it is not over"),
+            Some(previous) if previous.attempt() > spec.attempt => return refusal("a later run of it is over already"),
             None if self.containers.len() >= MAX_CONTAINERS => return refusal("the pod has too many containers"),
             _ => {}
         }
@@ -281,12 +310,14 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Creates the run's cgroup and forks its main process. `container_started` sends the response later.
     fn try_start(&mut self, request_id: RequestId, spec: ContainerSpec) -> Result<(), Refused> {
         let began_wall_us = wall_us();
         let group = self.pod_group.child(&format!("{}.{}", spec.name, spec.attempt));
 
         // An earlier start with the same number may have failed and left this cgroup. It now belongs to the new start.
         self.leftovers.retain(|leftover| leftover.group != group);
+
         let joins = group
             .create(&spec.limits.clone().unwrap_or_default())
             .and_then(|()| group.join_files())
@@ -294,14 +325,14 @@ impl Supervisor {
 
         // On a busy machine the new process may run before this one goes on. A later time would make its run too short.
         let started_wall_ms = wall_ms();
-        let resources = self.make_container(&spec, &group, joins);
-        let resources = match resources {
+        let resources = match self.make_container(&spec, &group, joins) {
             Ok(resources) => resources,
-            Err(failure) => {
+            Err(Failure(error)) => {
                 let _ = group.remove();
-                return Err(failure.0);
+                return Err(error);
             }
         };
+
         let started = Started {
             name: spec.name.clone(),
             attempt: spec.attempt,
@@ -324,6 +355,7 @@ impl Supervisor {
             argv: Vec::new(),
             ..spec
         };
+
         let container = Container {
             started,
             start_ticks: start_ticks(resources.pid).unwrap_or(0),
@@ -349,11 +381,12 @@ impl Supervisor {
         &mut self,
         spec: &ContainerSpec,
         group: &Group,
-        joins: minipod_podshim::cgroup::JoinFiles,
+        joins: JoinFiles,
     ) -> Result<NewContainer, Failure> {
         let (report, reporter) = crate::pipe().node("make a pipe", "")?;
-        let (stdio, console, mut resources) = self.create_streams(spec)?;
+        let ContainerStreams { stdio, console, mut resources } = self.create_streams(spec)?;
         let pause = self.pause_fd()?;
+
         let mut namespaces = CloneFlags::CLONE_NEWNS;
         let pid_namespace = if self.sandbox.shares_pids() {
             Some(self.pause_fd()?)
@@ -369,21 +402,21 @@ impl Supervisor {
         resources.has_own_pids = namespaces.contains(CloneFlags::CLONE_NEWPID);
         let cgroups: Vec<(String, PathBuf)> = group.directories();
         let shared = self.sandbox.shared_namespaces();
-        let user_namespace = self.sandbox.user_namespace.as_ref().map(OwnedFd::try_clone).transpose();
-        let user_namespace = user_namespace.node("copy a descriptor", "")?;
-        let ids = self.sandbox.id_range();
+        let user_namespace =
+            self.sandbox.user_namespace.as_ref().map(OwnedFd::try_clone).transpose().node("copy a descriptor", "")?;
+        let users = user_namespace
+            .as_ref()
+            .zip(self.sandbox.id_range())
+            .map(|(namespace, range)| Users { namespace: namespace.as_fd(), range });
 
         // Prepared /dev trees have terminals that belong to a group of the node. They do not fit a pod with its own
         // user ids.
         let dev = if user_namespace.is_none() { self.prepared.devs.pop() } else { None };
+
         let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
         let role = Role::Container(spec.name.clone());
-        resources.pid = self.in_pid_namespace_of(pid_namespace, |this| {
-            this.fork(role, namespaces, (common, report), |common| {
-                let users = user_namespace
-                    .as_ref()
-                    .zip(ids)
-                    .map(|(user_namespace, range)| Users { namespace: user_namespace.as_fd(), range });
+        resources.pid = self.in_pid_namespace_of(pid_namespace, |supervisor| {
+            supervisor.fork(role, namespaces, common, report, |common| {
                 let pause = pause.as_fd();
                 let child = ContainerChild { spec, pause, namespaces: shared, users, cgroups, console, dev };
                 child::container(child, common)
@@ -392,64 +425,55 @@ impl Supervisor {
         Ok(resources)
     }
 
-    /// Makes a container's streams. Returns the child's ends, the socket on which the child will send its terminal, and
-    /// the supervisor's ends.
-    fn create_streams(&mut self, spec: &ContainerSpec) -> Result<(Stdio, Option<UnixStream>, NewContainer), Failure> {
-        let io_failure = |error: std::io::Error| Failure::node("make a pipe", "", errno_of(&error));
-        let plain_pipe = || nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(|errno| io_failure(errno.into()));
-        let mut resources = NewContainer::default();
-        let number = self.next_number;
+    /// Creates a container's standard streams and opens its log.
+    fn create_streams(&mut self, spec: &ContainerSpec) -> Result<ContainerStreams, Failure> {
+        let log_id = self.next_number;
         self.next_number += 1;
 
-        let open = |log: &LogSpec, pipes| Task::open(number, log, pipes).node("open log", &log.path);
         if spec.terminal.is_some() {
-            let mut task = spec.log.as_ref().map(|log| open(log, None)).transpose()?;
-            resources.first_output = task.as_mut().and_then(|task| FirstOutput::keep(task, spec));
-            (resources.log, resources.progress) =
-                (task.as_ref().map(|_| number), task.as_ref().map(|task| task.progress()));
-            let (supervisor_end, child_end) = UnixStream::pair().map_err(io_failure)?;
-            resources.console = Some((supervisor_end, task));
-
-            // The child replaces these null devices with its terminal.
-            return Ok((
-                Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false },
-                Some(child_end),
-                resources,
-            ));
+            return create_terminal_streams(spec, log_id);
         }
 
+        let mut resources = NewContainer::default();
         let stdin = if spec.stdin {
-            let (read, write) = plain_pipe()?;
-            fcntl(write.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(|errno| io_failure(errno.into()))?;
+            let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC).node("make a pipe", "")?;
+            fcntl(write.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).node("make a pipe", "")?;
             resources.stdin = Some(write);
             read
         } else {
             null()?
         };
+
         let Some(log) = &spec.log else {
-            return Ok((Stdio { stdin, stdout: null()?, stderr: null()?, terminal: false }, None, resources));
+            let stdio = Stdio { stdin, stdout: null()?, stderr: null()?, terminal: false };
+            return Ok(ContainerStreams { stdio, console: None, resources });
         };
 
         // The log thread's reads must not block, even after epoll has reported data: the container can open the pipes
         // itself (`cat /proc/1/fd/1`) and take the data first.
-        let pipe = || crate::pipe().map_err(io_failure);
-        let ((out, stdout), (err, stderr)) = (pipe()?, pipe()?);
-        crate::sys::widen_pipe(out.as_fd(), PIPE_BYTES);
+        let (stdout_reader, stdout) = crate::pipe().node("make a pipe", "")?;
+        let (stderr_reader, stderr) = crate::pipe().node("make a pipe", "")?;
+        crate::sys::widen_pipe(stdout_reader.as_fd(), PIPE_BYTES);
 
-        let mut task = open(log, Some([out, err]))?;
+        let mut task = open_log_task(log_id, log, Some([stdout_reader, stderr_reader]))?;
         resources.first_output = FirstOutput::keep(&mut task, spec);
-        (resources.log, resources.progress) = (Some(number), Some(task.progress()));
+        resources.log = Some(log_id);
+        resources.progress = Some(task.progress());
         self.add_log(task).node("begin log", &log.path)?;
-        Ok((Stdio { stdin, stdout, stderr, terminal: false }, None, resources))
+
+        let stdio = Stdio { stdin, stdout, stderr, terminal: false };
+        Ok(ContainerStreams { stdio, console: None, resources })
     }
 
     /// Receives the terminal that the child has created, and starts to log its output.
     fn take_console(&mut self, name: &str) -> Result<(), Failure> {
         let Some(container) = self.containers.get_mut(name) else { return Ok(()) };
-        let Some((console, task)) = container.console.take() else { return Ok(()) };
+        let Some(PendingConsole { socket, task }) = container.console.take() else { return Ok(()) };
+
         let io_failure = |error: std::io::Error| Failure::node("take the terminal of", name, errno_of(&error));
-        let master = terminal::receive(&console).map_err(io_failure)?;
+        let master = terminal::receive(&socket).map_err(io_failure)?;
         container.stdin = Some(master.try_clone().map_err(io_failure)?);
+
         if let Some(mut task) = task {
             task.read_terminal(master);
             self.add_log(task).map_err(io_failure)?;
@@ -458,26 +482,33 @@ impl Supervisor {
         Ok(())
     }
 
+    /// The pidfd of the running container whose PID namespace a new container joins.
     fn target_fd(&self, name: &str) -> Result<OwnedFd, Failure> {
-        let target = self.containers.get(name).filter(|container| container.is_running());
-        let gone =
-            || Failure::node("enter the processes of container", name, Errno::ESRCH).because("it is not running");
-        target.ok_or_else(gone)?.init_fd()
+        match self.containers.get(name) {
+            Some(target) if target.is_running() => target.init_fd(),
+            _ => {
+                Err(Failure::node("enter the processes of container", name, Errno::ESRCH).because("it is not running"))
+            }
+        }
     }
 
+    /// The pidfd of the infra container.
     fn pause_fd(&self) -> Result<OwnedFd, Failure> {
-        let gone = || Failure::node("find", "the infra container", Errno::ESRCH);
-        let pause = self.children.get(&self.sandbox.pid).ok_or_else(gone)?;
+        let Some(pause) = self.children.get(&self.sandbox.pid) else {
+            return Err(Failure::node("find", "the infra container", Errno::ESRCH));
+        };
+
         pause.pidfd.as_fd().try_clone_to_owned().node("copy a descriptor", "")
     }
 
+    /// Hands a log to the log thread, which is started on first use.
     fn add_log(&mut self, task: Box<Task>) -> std::io::Result<()> {
         if self.logger.is_none() {
             let logger = self.prepared.logger.take().map_or_else(Logger::start, Ok)?;
-            let event = EpollEvent::new(EpollFlags::EPOLLIN, Token::Logs.pack());
-            self.epoll.add(logger.done(), event)?;
+            self.epoll.add(logger.done(), Token::Logs.readable())?;
             self.logger = Some(logger);
         }
+
         self.logger.as_mut().map_or(Ok(()), |logger| logger.add(task))
     }
 
@@ -490,26 +521,23 @@ impl Supervisor {
     }
 
     /// Called when the container's program has started, or has failed to start.
-    pub(super) fn container_started(
-        &mut self,
-        (name, pid): (&str, u32),
-        failed: Option<Refused>,
-        warnings: Vec<String>,
-    ) {
+    pub(super) fn container_started(&mut self, name: &str, pid: u32, failed: Option<Refused>, warnings: Vec<String>) {
         if failed.is_none()
-            && self.containers.get(name).is_some_and(|known| known.started.pid == pid)
+            && self.containers.get(name).is_some_and(|container| container.pid() == pid)
             && let Err(Failure(refused)) = self.take_console(name)
         {
             // The program is already running, so go on without its output.
-            complain!("{} {}: errno {}", refused.step, refused.object, refused.errno);
+            log_error!("{} {}: errno {}", refused.step, refused.object, refused.errno);
             if let Some(container) = self.containers.get_mut(name) {
-                (container.log, container.progress) = (None, None);
+                container.log = None;
+                container.progress = None;
             }
         }
 
-        let Some(container) = self.containers.get_mut(name).filter(|known| known.started.pid == pid) else { return };
+        let Some(container) = self.containers.get_mut(name).filter(|container| container.pid() == pid) else { return };
         let waiters = std::mem::take(&mut container.waiters);
         container.started.warnings = warnings;
+
         match failed {
             None => {
                 container.phase = Phase::Running;
@@ -517,9 +545,10 @@ impl Supervisor {
                 let started = container.started.clone();
                 self.journal.append(EventKind::Started(started.clone()));
                 self.state_changed = true;
-                waiters
-                    .into_iter()
-                    .for_each(|request_id| self.respond(request_id, ResponseKind::Started(started.clone())));
+
+                for request_id in waiters {
+                    self.respond(request_id, ResponseKind::Started(started.clone()));
+                }
             }
             Some(failed) => {
                 // The start has failed, so the same run number may be used again. The child's exit code will be
@@ -528,15 +557,18 @@ impl Supervisor {
                     self.leftovers.push(Leftover { group: container.group, since_ms: now_ms() });
                     self.check_again_in(FIRST_CHECK_MS);
                 }
-                waiters.into_iter().for_each(|request_id| self.refuse(request_id, failed.clone()));
+
+                for request_id in waiters {
+                    self.refuse(request_id, failed.clone());
+                }
             }
         }
     }
 
     /// Called when the main process of a container has ended.
-    pub(super) fn container_ended(&mut self, (name, pid): (&str, u32), exit_code: i32, signal: i32) {
+    pub(super) fn container_ended(&mut self, name: &str, pid: u32, exit_code: i32, signal: i32) {
         // The process may belong to a failed start, and a newer start may use the same name.
-        let Some(container) = self.containers.get_mut(name).filter(|known| known.started.pid == pid) else { return };
+        let Some(container) = self.containers.get_mut(name).filter(|container| container.pid() == pid) else { return };
 
         // If the container has its own PID namespace, the kernel has already killed the container's other processes. If
         // the cgroup still has processes then, `finish_ended_containers` kills them.
@@ -569,6 +601,7 @@ impl Supervisor {
 
         // This does not close the terminal: the log thread has its own handle and reads the last output from it.
         container.stdin = None;
+
         let now_ms = now_ms();
         let output_state = container.output_state();
         container.phase = Phase::Ending {
@@ -600,6 +633,7 @@ impl Supervisor {
             let is_overdue = *since_ms + MAX_EXIT_MS <= now_ms;
             // The exit code does not matter here: the OOM killer may have killed a process other than the main process.
             ended.oom |= !container.killed && container.group.oom_kills() > 0;
+
             if container.group.remove().is_err() {
                 if !is_overdue {
                     container.group.kill();
@@ -619,29 +653,31 @@ impl Supervisor {
             leftover.group.kill();
             leftover.group.remove().is_err()
         });
-        let pauses = self.leftovers.iter().map(|leftover| check_pause_ms(now_ms.saturating_sub(leftover.since_ms)));
-        if let Some(pause_ms) = pauses.chain(must_check_again.then_some(FIRST_CHECK_MS)).min() {
+
+        let delays = self.leftovers.iter().map(|leftover| check_pause_ms(now_ms.saturating_sub(leftover.since_ms)));
+        if let Some(pause_ms) = delays.chain(must_check_again.then_some(FIRST_CHECK_MS)).min() {
             self.check_again_in(pause_ms);
         }
     }
 
+    /// Handles a kill request: sends its signal, and schedules SIGKILL for the end of the grace period.
     pub(super) fn kill(&mut self, request_id: RequestId, kill: &Kill) {
-        let mut container = self.containers.get_mut(&kill.name).filter(|known| known.attempt() == kill.attempt);
-        if let Some(container) = &mut container {
-            // The container's end must no longer wait for a client.
-            container.end_first_output();
-        }
+        let container = match self.containers.get_mut(&kill.name) {
+            Some(container) if container.attempt() == kill.attempt => container,
+            _ => return self.done(request_id),
+        };
 
-        if let Some(container) = container
-            && matches!(container.phase, Phase::Starting | Phase::Running)
-        {
+        // From here on, do not delay the exit event for a client that might still attach.
+        container.end_first_output();
+
+        if matches!(container.phase, Phase::Starting | Phase::Running) {
             let at_ms = now_ms().saturating_add(kill.grace_ms);
             // Only the first kill request sends the signal, so that the program's signal handler runs once. The agent
             // repeats the request when it has restarted or shortens the grace period.
-            let first = container.kill_at_ms.is_none();
-            container.kill_at_ms = Some(container.kill_at_ms.map_or(at_ms, |known| known.min(at_ms)));
+            let is_first_request = container.kill_at_ms.is_none();
+            container.kill_at_ms = Some(container.kill_at_ms.map_or(at_ms, |scheduled_ms| scheduled_ms.min(at_ms)));
 
-            if first
+            if is_first_request
                 && kill.grace_ms > 0
                 && let Some(init) = &container.init
                 && let Err(error) = init.signal(kill.signal)
@@ -661,6 +697,7 @@ impl Supervisor {
         if self.containers.get(name).is_some_and(Container::may_have_processes) {
             return self.refuse(request_id, refused("forget container", name, Fault::Request).because("it still runs"));
         }
+
         self.state_changed |= self.containers.remove(name).is_some();
         self.done(request_id);
     }
@@ -677,4 +714,32 @@ impl Supervisor {
             }
         }
     }
+}
+
+fn is_valid_name(name: &str) -> bool {
+    !name.is_empty()
+        && name.len() <= MAX_NAME_BYTES
+        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
+}
+
+/// The streams of a container with a terminal. Its log starts only when the child has sent the terminal.
+fn create_terminal_streams(spec: &ContainerSpec, log_id: u64) -> Result<ContainerStreams, Failure> {
+    let mut resources = NewContainer::default();
+    let mut task = spec.log.as_ref().map(|log| open_log_task(log_id, log, None)).transpose()?;
+    if let Some(task) = &mut task {
+        resources.first_output = FirstOutput::keep(task, spec);
+        resources.log = Some(log_id);
+        resources.progress = Some(task.progress());
+    }
+
+    let (supervisor_end, child_end) = UnixStream::pair().node("make a pipe", "")?;
+    resources.console = Some(PendingConsole { socket: supervisor_end, task });
+
+    // The child replaces these null devices with its terminal.
+    let stdio = Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false };
+    Ok(ContainerStreams { stdio, console: Some(child_end), resources })
+}
+
+fn open_log_task(id: u64, log: &LogSpec, pipes: Option<[OwnedFd; 2]>) -> Result<Box<Task>, Failure> {
+    Task::open(id, log, pipes).node("open log", &log.path)
 }

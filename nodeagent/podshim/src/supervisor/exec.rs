@@ -194,7 +194,7 @@ impl Supervisor {
 
         let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
         let pid = self.in_pid_namespace_of(pid_namespace, |this| {
-            this.fork(Role::Exec(request_id.client), CloneFlags::empty(), (common, report), |common| {
+            this.fork(Role::Exec(request_id.client), CloneFlags::empty(), common, report, |common| {
                 let argv = &exec.argv;
                 let env = &env;
                 let is_probe = exec.is_probe;

@@ -52,6 +52,8 @@ const MAX_CHECK_PAUSE_MS: u64 = 1_000;
 const MAX_READER_WAIT_MS: u64 = 2_000;
 /// After this time without an event, the supervisor releases unused memory.
 const IDLE_MS: u64 = 1_000;
+/// The longest single epoll wait while a deadline is pending.
+const MAX_EPOLL_WAIT_MS: u64 = 60_000;
 
 /// Identifies the source of an epoll event. The upper 8 bits of the packed value are the kind, and the lower 56 bits
 /// are a number.
@@ -73,6 +75,13 @@ enum Token {
 }
 
 impl Token {
+    const KIND_SHIFT: u32 = 56;
+
+    /// The epoll registration that reports readability under this token.
+    fn readable(self) -> EpollEvent {
+        EpollEvent::new(EpollFlags::EPOLLIN, self.pack())
+    }
+
     fn pack(self) -> u64 {
         let (kind, number) = match self {
             Self::Listener => (0, 0),
@@ -85,12 +94,13 @@ impl Token {
             Self::Input(client) => (7, client),
             Self::Deadline => (8, 0),
         };
-        kind << 56 | number
+
+        kind << Self::KIND_SHIFT | number
     }
 
     fn unpack(data: u64) -> Option<Self> {
-        let number = data & ((1 << 56) - 1);
-        Some(match data >> 56 {
+        let number = data & ((1 << Self::KIND_SHIFT) - 1);
+        Some(match data >> Self::KIND_SHIFT {
             0 => Self::Listener,
             1 => Self::Child,
             2 => Self::Logs,
@@ -153,33 +163,26 @@ impl Supervisor {
     ///
     /// # Errors
     /// If a part of the setup fails. No client is connected yet, so the error is a text for the pod's error file.
-    pub fn begin(args: Args, inherited: Inherited, prepared: Prepared) -> Result<Self, String> {
-        let io = |operation: &str| {
-            let operation = operation.to_owned();
-            move |error: std::io::Error| format!("{operation}: {error}")
-        };
-
-        let os = |operation: &str| {
-            let operation = operation.to_owned();
-            move |errno: Errno| format!("{operation}: {errno}")
-        };
-
+    pub fn new(args: Args, inherited: Inherited, prepared: Prepared) -> Result<Self, String> {
         let mut signals = SigSet::empty();
         signals.add(Signal::SIGCHLD);
         let child_signal = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
-            .map_err(os("watch for children"))?;
-        let pause = File::open(&args.pause).map_err(io(&format!("open {}", args.pause.display())))?;
-        let own_pid_namespace = File::open("/proc/self/ns/pid").map_err(io("open own PID namespace"))?;
+            .map_err(context("watch for children"))?;
+
+        let pause = File::open(&args.pause).map_err(context(&format!("open {}", args.pause.display())))?;
+        let own_pid_namespace = File::open("/proc/self/ns/pid").map_err(context("open own PID namespace"))?;
+
         let cgroups = match &prepared.cgroups {
-            Some(known) => known.clone(),
+            Some(cgroups) => cgroups.clone(),
             None => Cgroups::detect().map_err(|error| format!("{error}: {}", error.source))?,
         };
         let pod_group = cgroups.pod(&args.cgroup_root, &args.uid);
-        let journal = Journal::begin(&args.dir).map_err(io("begin the journal"))?;
-        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(os("make epoll"))?;
-        let event = |token: Token| EpollEvent::new(EpollFlags::EPOLLIN, token.pack());
-        epoll.add(&inherited.listener, event(Token::Listener)).map_err(os("watch the socket"))?;
-        epoll.add(&child_signal, event(Token::Child)).map_err(os("watch for children"))?;
+
+        let journal = Journal::begin(&args.dir).map_err(context("begin the journal"))?;
+
+        let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(context("make epoll"))?;
+        epoll.add(&inherited.listener, Token::Listener.readable()).map_err(context("watch the socket"))?;
+        epoll.add(&child_signal, Token::Child.readable()).map_err(context("watch for children"))?;
 
         let mut supervisor = Self {
             args,
@@ -218,6 +221,7 @@ impl Supervisor {
     pub fn run(&mut self) -> Result<(), String> {
         let mut events = [EpollEvent::empty(); 32];
         let mut has_released_memory = false;
+
         while !self.ended {
             let timeout = self.timeout(has_released_memory);
             let count = match self.epoll.wait(&mut events, timeout) {
@@ -225,6 +229,7 @@ impl Supervisor {
                 Err(Errno::EINTR) => 0,
                 Err(errno) => return Err(format!("wait for events: {errno}")),
             };
+
             has_released_memory = count == 0 && self.is_idle();
             if has_released_memory {
                 sys::release_memory();
@@ -233,7 +238,7 @@ impl Supervisor {
 
             for event in events.iter().take(count) {
                 if let Some(token) = Token::unpack(event.data()) {
-                    self.serve(token, event.events());
+                    self.handle_event(token, event.events());
                 }
             }
 
@@ -246,7 +251,7 @@ impl Supervisor {
         Ok(())
     }
 
-    fn serve(&mut self, token: Token, events: EpollFlags) {
+    fn handle_event(&mut self, token: Token, events: EpollFlags) {
         match token {
             Token::Listener => self.accept(),
             Token::Child => self.reap(),
@@ -262,11 +267,12 @@ impl Supervisor {
     /// The time until the nearest deadline, or until idle memory should be released if that comes first.
     fn timeout(&self, has_released_memory: bool) -> EpollTimeout {
         let idle_deadline = (!has_released_memory).then(|| now_ms() + IDLE_MS);
-        let nearest = self.nearest_deadline().into_iter().chain(idle_deadline).min();
-        nearest.map_or(EpollTimeout::NONE, |at_ms| {
-            let wait_ms = at_ms.saturating_sub(now_ms()).min(60_000);
-            EpollTimeout::try_from(u32::try_from(wait_ms).unwrap_or(0)).unwrap_or(EpollTimeout::ZERO)
-        })
+        let Some(at_ms) = self.nearest_deadline().into_iter().chain(idle_deadline).min() else {
+            return EpollTimeout::NONE;
+        };
+
+        let wait_ms = at_ms.saturating_sub(now_ms()).min(MAX_EPOLL_WAIT_MS);
+        EpollTimeout::try_from(u32::try_from(wait_ms).unwrap_or(0)).unwrap_or(EpollTimeout::ZERO)
     }
 
     fn nearest_deadline(&self) -> Option<u64> {
@@ -284,6 +290,7 @@ impl Supervisor {
         let now_ms = now_ms();
         self.end_overdue_containers(now_ms);
         self.end_drained_execs(now_ms);
+
         if self.next_check_ms.is_some_and(|at_ms| at_ms <= now_ms) {
             self.next_check_ms = None;
         }
@@ -318,7 +325,7 @@ impl Supervisor {
     /// Schedules the next call of [`Self::finish_ended`], in at most `pause_ms`.
     fn check_again_in(&mut self, pause_ms: u64) {
         let at_ms = now_ms() + pause_ms;
-        self.next_check_ms = Some(self.next_check_ms.map_or(at_ms, |known_ms| known_ms.min(at_ms)));
+        self.next_check_ms = Some(self.next_check_ms.map_or(at_ms, |scheduled_ms| scheduled_ms.min(at_ms)));
     }
 
     /// Reports the ends of containers and of the sandbox, and completes the shutdown. Each of these happens only when
@@ -336,6 +343,7 @@ impl Supervisor {
         // or will repeat its request.
         self.stopping = Some(request_id);
         self.refuse_waiting_starts("the pod is being stopped");
+
         for container in self.containers.values_mut() {
             container.end_first_output();
         }
@@ -352,6 +360,8 @@ impl Supervisor {
         }
     }
 
+    /// Completes a pending stop request once all processes have exited: removes the pod's cgroups and files, responds,
+    /// and makes the event loop return.
     fn finish_stop(&mut self) {
         let Some(request_id) = self.stopping else { return };
         if !self.children.is_empty() || self.containers.values().any(Container::may_have_processes) {
@@ -374,7 +384,7 @@ impl Supervisor {
         }
 
         if let Err(error) = minipod_podshim::cleanup::remove_files(&self.args.dir) {
-            complain!("{error}");
+            log_error!("{error}");
         }
 
         self.push_events(request_id.client);
@@ -389,10 +399,15 @@ impl Supervisor {
     }
 }
 
+/// For `map_err`: prefixes an error with the operation that failed.
+fn context<E: std::fmt::Display>(operation: &str) -> impl FnOnce(E) -> String {
+    move |error| format!("{operation}: {error}")
+}
+
 /// The time in milliseconds since boot (`CLOCK_BOOTTIME`). This clock never jumps back.
 pub fn now_ms() -> u64 {
-    let now = nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME);
-    let now = now.map(std::time::Duration::from).unwrap_or_default();
+    let now =
+        nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).map(std::time::Duration::from).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -443,12 +458,12 @@ mod tests {
 
     #[test]
     fn processes_that_cannot_die_are_looked_at_ever_less_often() {
-        let mut looks = Vec::new();
+        let mut check_times_ms = Vec::new();
         let mut age_ms = 0;
         while age_ms < 4_000 {
-            looks.push(age_ms);
+            check_times_ms.push(age_ms);
             age_ms += check_pause_ms(age_ms);
         }
-        assert_eq!(looks, [0, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 2_024, 3_024]);
+        assert_eq!(check_times_ms, [0, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 2_024, 3_024]);
     }
 }

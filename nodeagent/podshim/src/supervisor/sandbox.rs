@@ -8,13 +8,14 @@ use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
+use minipod_podshim::cgroup::JoinFiles;
 use minipod_podshim::process::start_ticks;
 use minipod_podshim::protocol::{
     ContainerSpec, EventKind, Fault, IdRange, Limits, Refused, ResponseKind, SandboxEnded, SandboxPhase, SandboxSpec,
     SandboxStarted, Timing,
 };
 use nix::fcntl::OFlag;
-use nix::sched::CloneFlags;
+use nix::sched::{CloneFlags, setns};
 
 use super::children::Role;
 use super::container::Container;
@@ -112,8 +113,9 @@ impl Supervisor {
         }
     }
 
+    /// Returns the infra container's PID. Repeating the request for the running sandbox changes nothing.
     fn try_create_sandbox(&mut self, spec: SandboxSpec) -> Result<u32, Refused> {
-        let refusal = |why: &str| refused("create the sandbox", "", Fault::Request).because(why);
+        let refusal = |reason: &str| refused("create the sandbox", "", Fault::Request).because(reason);
         if self.stopping.is_some() {
             return Err(refusal("the pod is being stopped"));
         }
@@ -137,21 +139,13 @@ impl Supervisor {
         if spec.users.is_some() && (spec.host_network || spec.host_ipc || spec.host_pid) {
             return Err(refusal("users of its own have no rights in the node's namespaces"));
         }
+
         if spec.has_deadline {
             self.watch_deadline()?;
         }
 
-        let group = self.pod_group.child(PAUSE_GROUP);
-        let limits = spec.limits.clone().unwrap_or_default();
+        let joins = self.create_sandbox_cgroups(&spec).map_err(|error| cgroup_refused(&error))?;
 
-        // The cgroup of an earlier sandbox still exists, and the pod may have been resized since. Higher limits need
-        // another order of writes than those of a new cgroup.
-        if self.sandbox.attempt() > 0 && !self.pod_group.directories().is_empty() {
-            self.pod_group.replace_limits(&limits).map_err(|error| cgroup_refused(&error))?;
-        }
-
-        let created = self.pod_group.create(&limits).and_then(|()| group.create(&Limits::default()));
-        let joins = created.and_then(|()| group.join_files()).map_err(|error| cgroup_refused(&error))?;
         let mut namespaces = own_namespaces(&spec);
         if spec.share_pid {
             namespaces |= CloneFlags::CLONE_NEWPID;
@@ -160,30 +154,54 @@ impl Supervisor {
             namespaces |= CloneFlags::CLONE_NEWNS;
         }
 
-        // Namespaces that were made in advance belong to the node's user namespace, so a sandbox with its own user
-        // namespace cannot use them.
-        let prebuilt = self.prepared.namespaces.take().filter(|_| spec.users.is_none());
-        let prebuilt =
-            prebuilt.map(|prebuilt| prebuilt.suitable_for(namespaces, &spec.shared_memory)).unwrap_or_default();
-        let (pause, user_namespace) =
-            self.fork_pause(&spec, (namespaces, prebuilt), joins).map_err(|failure| failure.0)?;
+        let prebuilt = self.take_prepared_namespaces(&spec, namespaces);
+        let (pause_pid, user_namespace) =
+            self.fork_pause(&spec, namespaces, prebuilt, joins).map_err(|Failure(error)| error)?;
+
         self.sandbox = Sandbox {
             phase: SandboxPhase::Up,
-            pid: pause,
-            start_ticks: start_ticks(pause).unwrap_or(0),
+            pid: pause_pid,
+            start_ticks: start_ticks(pause_pid).unwrap_or(0),
             spec: Some(spec),
             user_namespace,
             ..Sandbox::default()
         };
         self.state_changed = true;
-        Ok(pause)
+        Ok(pause_pid)
     }
 
+    /// Takes the pre-created namespaces that this sandbox can use, and closes the others.
+    fn take_prepared_namespaces(&mut self, spec: &SandboxSpec, kinds: CloneFlags) -> prepared::Namespaces {
+        match self.prepared.namespaces.take() {
+            // They are owned by the node's user namespace, so a sandbox with its own user namespace cannot use them.
+            Some(namespaces) if spec.users.is_none() => namespaces.suitable_for(kinds, &spec.shared_memory),
+            _ => prepared::Namespaces::default(),
+        }
+    }
+
+    /// Creates the cgroups of the pod and of its infra container, and opens the files needed to join the latter.
+    fn create_sandbox_cgroups(&self, spec: &SandboxSpec) -> Result<JoinFiles, minipod_fs::FileError> {
+        let pause_cgroup = self.pod_group.child(PAUSE_GROUP);
+        let limits = spec.limits.clone().unwrap_or_default();
+
+        // The cgroup of an earlier sandbox still exists, and the pod may have been resized since. Higher limits need
+        // another order of writes than those of a new cgroup.
+        if self.sandbox.attempt() > 0 && !self.pod_group.directories().is_empty() {
+            self.pod_group.replace_limits(&limits)?;
+        }
+
+        self.pod_group.create(&limits)?;
+        pause_cgroup.create(&Limits::default())?;
+        pause_cgroup.join_files()
+    }
+
+    /// Forks the infra container. Returns its PID, and its user namespace if the pod has one.
     fn fork_pause(
         &mut self,
         spec: &SandboxSpec,
-        (mut namespaces, prebuilt): (CloneFlags, prepared::Namespaces),
-        joins: minipod_podshim::cgroup::JoinFiles,
+        mut namespaces: CloneFlags,
+        prebuilt: prepared::Namespaces,
+        joins: JoinFiles,
     ) -> Result<(u32, Option<OwnedFd>), Failure> {
         let (report, reporter) = crate::pipe().node("make a pipe", "")?;
         let stdio = Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false };
@@ -192,7 +210,10 @@ impl Supervisor {
 
         // The child inherits the prepared namespaces (`run_within` below) and does not enter them itself. So it is in
         // the right namespaces as soon as the agent learns its process id.
-        prebuilt.shared.iter().for_each(|(kind, _)| namespaces.remove(*kind));
+        for (kind, _) in &prebuilt.shared {
+            namespaces.remove(*kind);
+        }
+
         let shared_memory = match (prebuilt.memory, spec.shared_memory.as_str()) {
             (_, "") => SharedMemory::None,
             (Some(memory), _) => {
@@ -202,20 +223,23 @@ impl Supervisor {
             // The supervisor creates the tmpfs, because root of a user namespace is not allowed to create it.
             (None, options) => SharedMemory::Unmounted(child::shared_memory::make(options)?),
         };
+
         let Some(range) = spec.users else {
             let child = PauseChild { spec, program: &program, shared_memory, own_users: None };
             let fork_result = prepared::run_within(&prebuilt.shared, || {
-                self.fork(Role::Pause, namespaces, (common, report), |common| child::pause(&child, common))
+                self.fork(Role::Pause, namespaces, common, report, |common| child::pause(&child, common))
             });
-            return Ok((fork_result.node("enter", "the sandbox's namespaces")??, None));
+            let pid = fork_result.node("enter", "the sandbox's namespaces")??;
+            return Ok((pid, None));
         };
 
         let (gate, gate_writer) = nix::unistd::pipe2(OFlag::O_CLOEXEC).node("make a pipe", "")?;
         let proc = crate::sys::new_mount(c"proc", &[], 0).node("make procfs for", "sysctls")?;
         let own_users = Some(OwnUsers { gate, proc });
         let child = PauseChild { spec, program: &program, shared_memory, own_users };
-        let with_users = namespaces | CloneFlags::CLONE_NEWUSER;
-        let pid = self.fork(Role::Pause, with_users, (common, report), |common| {
+
+        let clone_flags = namespaces | CloneFlags::CLONE_NEWUSER;
+        let pid = self.fork(Role::Pause, clone_flags, common, report, |common| {
             // The child must not keep this end of the pipe open. Otherwise it would not notice the supervisor's death.
             crate::sys::close_in_child(&gate_writer);
             child::pause(&child, common)
@@ -248,7 +272,7 @@ impl Supervisor {
             let errno = nix::errno::Errno::from_raw(failed.errno).desc();
             let detail = if failed.detail.is_empty() { String::new() } else { format!(": {}", failed.detail) };
             self.sandbox.message = format!("{} {}: {errno}{detail}", failed.step, failed.object);
-            complain!("the infra container did not start: {}", self.sandbox.message);
+            log_error!("the infra container did not start: {}", self.sandbox.message);
         }
     }
 
@@ -257,17 +281,19 @@ impl Supervisor {
         if self.sandbox.message.is_empty() && self.stopping.is_none() {
             self.sandbox.message = format!("the infra container ended with exit code {code}, signal {signal}");
         }
+
         self.sandbox.phase = SandboxPhase::Ended;
         self.sandbox.pid = 0;
         self.sandbox.ended_ms = now_ms();
         self.state_changed = true;
+
         self.refuse_waiting_starts("the sandbox ended");
         self.kill_all();
     }
 
-    pub(super) fn refuse_waiting_starts(&mut self, why: &str) {
+    pub(super) fn refuse_waiting_starts(&mut self, reason: &str) {
         for (request_id, spec) in std::mem::take(&mut self.sandbox.waiting) {
-            self.refuse(request_id, refused("start container", &spec.name, Fault::Request).because(why));
+            self.refuse(request_id, refused("start container", &spec.name, Fault::Request).because(reason));
         }
     }
 
@@ -285,7 +311,8 @@ impl Supervisor {
         if group.remove().is_err() {
             // The processes were killed but have not left the cgroup yet.
             group.kill();
-            return self.check_again_in(check_pause_ms(now_ms().saturating_sub(self.sandbox.ended_ms)));
+            let killed_for_ms = now_ms().saturating_sub(self.sandbox.ended_ms);
+            return self.check_again_in(check_pause_ms(killed_for_ms));
         }
 
         self.sandbox.end_reported = true;
@@ -303,12 +330,14 @@ impl Supervisor {
         spawn: impl FnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let Some(process) = process else { return spawn(self) };
-        let enter = |namespace: std::os::fd::BorrowedFd<'_>| nix::sched::setns(namespace, CloneFlags::CLONE_NEWPID);
-        enter(process.as_fd()).map_err(|errno| Failure::node("enter the PID namespace", "", errno))?;
+
+        setns(process.as_fd(), CloneFlags::CLONE_NEWPID)
+            .map_err(|errno| Failure::node("enter the PID namespace", "", errno))?;
         let result = spawn(self);
-        if let Err(errno) = enter(self.own_pid_namespace.as_fd()) {
+
+        if let Err(errno) = setns(self.own_pid_namespace.as_fd(), CloneFlags::CLONE_NEWPID) {
             // All later processes would be in the wrong namespace.
-            complain!("return to the own PID namespace: {errno}");
+            log_error!("return to the own PID namespace: {errno}");
             std::process::abort();
         }
 
@@ -328,7 +357,7 @@ fn map_users(pid: u32, range: IdRange, oom_score_adj: i32) -> Result<OwnedFd, Fa
 
     // The node may forbid a lower value. This is not an error.
     if let Err(error) = std::fs::write(dir.join("oom_score_adj"), oom_score_adj.to_string()) {
-        complain!("oom_score_adj {oom_score_adj} of the infra container: {error}");
+        log_error!("oom_score_adj {oom_score_adj} of the infra container: {error}");
     }
 
     let path = dir.join("ns/user");
@@ -351,12 +380,12 @@ pub(super) fn cgroup_refused(error: &minipod_fs::FileError) -> Refused {
 
 /// Adds an explanation to a refusal.
 pub(super) trait Explain {
-    fn because(self, why: &str) -> Self;
+    fn because(self, reason: &str) -> Self;
 }
 
 impl Explain for Refused {
-    fn because(mut self, why: &str) -> Self {
-        why.clone_into(&mut self.detail);
+    fn because(mut self, reason: &str) -> Self {
+        reason.clone_into(&mut self.detail);
         self
     }
 }

@@ -19,8 +19,9 @@ const SCAN_EVERY: Duration = Duration::from_millis(500);
 /// The time that running drivers get after the agent's start, before it reports them as missing.
 const START_GRACE: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause after a failed registration doubles from the first to the second of these.
-const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(30)];
+/// The back-off after a failed registration. It doubles up to `MAX_RETRY_DELAY`.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 impl Mounter {
     pub(super) async fn keep_registered(self: &Arc<Self>) {
@@ -48,7 +49,7 @@ impl Mounter {
     }
 
     async fn register(self: Arc<Self>, socket: Socket) {
-        let [mut pause, longest] = RETRY_PAUSES;
+        let mut pause = FIRST_RETRY_DELAY;
         let mut logged = String::new();
         while let Err(error) = self.shake_hands(&socket).await {
             if error != logged {
@@ -56,7 +57,7 @@ impl Mounter {
                 logged = error;
             }
             tokio::time::sleep(pause).await;
-            pause = longest.min(pause * 2);
+            pause = MAX_RETRY_DELAY.min(pause * 2);
         }
     }
 
