@@ -27,9 +27,10 @@ use crate::{
     reviews::Review, table::needs,
 };
 
-/// Maximum number of warnings in one answer, and of characters in each. Warnings are sent as headers, and some clients
-/// accept only 8 KiB of headers.
-const WARNINGS: (usize, usize) = (4, 1_500);
+/// Maximum number of warnings in one response. They are sent as headers, and some clients accept only 8 KiB of headers.
+const MAX_WARNINGS: usize = 4;
+/// Maximum length of each warning.
+const MAX_WARNING_CHARS: usize = 1_500;
 
 /// A tower layer that puts the guard in front of all services.
 #[derive(Clone)]
@@ -95,14 +96,14 @@ where
         // `self`.
         let clone = self.clone();
         let is_head = request.method() == Method::HEAD;
-        let answer = std::mem::replace(self, clone).answer(request);
+        let answer = std::mem::replace(self, clone).handle(request);
         // hyper would send the body over HTTP/2, which clients take for an error of the protocol.
         Box::pin(answer.map_ok(move |answer| if is_head { answer.map(|_| Body::empty()) } else { answer }))
     }
 }
 
 impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> Guard<S> {
-    async fn answer(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+    async fn handle(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
         let Guard { shared, mut inner } = self;
         let begun = Instant::now();
         let (mut head, mut body) = request.into_parts();
@@ -162,7 +163,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
                 let facts = record.as_ref().map(|record| record.facts.clone());
                 let (Ok(mut answer), notes) = notes::collect(facts, inner.call(Request::from_parts(head, body))).await;
                 if let Some(recheck) = &recheck {
-                    answer = answer.map(|body| recheck.answer(body));
+                    answer = answer.map(|body| recheck.wrap_grpc_response(body));
                 }
                 if let Some(address) = open_port {
                     answer.headers_mut().insert(OPEN_PORT, address.clone());
@@ -195,9 +196,9 @@ async fn answer_own(access: &Access, caller: &Caller, request: Request<Body>) ->
 fn add_warnings(headers: &mut HeaderMap, mut warnings: Vec<String>, is_grpc: bool) {
     warnings.sort_unstable();
     warnings.dedup();
-    for warning in warnings.iter().take(WARNINGS.0) {
+    for warning in warnings.iter().take(MAX_WARNINGS) {
         let text: String =
-            warning.chars().take(WARNINGS.1).map(|c| if c.is_ascii_graphic() { c } else { ' ' }).collect();
+            warning.chars().take(MAX_WARNING_CHARS).map(|c| if c.is_ascii_graphic() { c } else { ' ' }).collect();
         // Kubernetes' clients print the text of the standard header with the code 299.
         let quoted = || format!("299 - \"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
         let (name, text) = if is_grpc { (WARNING, text.clone()) } else { ("warning", quoted()) };

@@ -111,7 +111,7 @@ impl Recheck {
     }
 
     /// Wraps the body of a gRPC answer, so that it ends with the refusal once the caller has lost the right.
-    pub(super) fn answer(&self, body: Body) -> Body {
+    pub(super) fn wrap_grpc_response(&self, body: Body) -> Body {
         self.follow(body, |refusal| {
             let mut trailers = HeaderMap::new();
             refusal.add_header(&mut trailers).map(|()| Frame::trailers(trailers))

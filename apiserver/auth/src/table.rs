@@ -108,6 +108,7 @@ pub fn is_long(path: &str) -> bool {
 
 /// The needs of the call at this path; `None` if there is no such call.
 #[must_use]
+#[expect(clippy::too_many_lines, reason = "a lookup table with one entry for each API call")]
 pub fn needs(path: &str) -> Option<Needs> {
     use Needs::{AnyNode, ApiServer, Login, Node, Rights};
     if let Some(call) = path.strip_prefix("/minipod.v1.") {

@@ -46,6 +46,7 @@ impl Strategy for PodStrategy {
     fn prepare_create(&self, pod: &mut Pod, context: &WriteContext) {
         let qos_class = resources::qos_class(pod.spec()).map(|class| class.as_str().to_owned()).unwrap_or_default();
         pod.status = Some(PodStatus { phase: "Pending".into(), qos_class, ..PodStatus::default() });
+
         if pod.node_name().is_some() {
             pod.set_condition("PodScheduled", "True", "", "", context.now);
         } else if !pod.spec().scheduling_gates.is_empty() {
@@ -56,11 +57,13 @@ impl Strategy for PodStrategy {
         if let Some(seconds @ ..0) = &mut pod.spec_mut().termination_grace_period_seconds {
             *seconds = 1;
         }
+
         node_loss::admit(pod, context.now);
     }
 
     fn prepare_update(&self, old: &Pod, new: &mut Pod, _: &WriteContext) {
         new.status.clone_from(&old.status);
+
         if new.spec().scheduling_gates.is_empty()
             && let Some(status) = &mut new.status
         {
@@ -122,10 +125,12 @@ pub fn as_new(pod: &Pod) -> Pod {
 /// that the node owns. The node's copies of the other conditions, such as readiness gates, may be outdated.
 pub fn merge_report(pod: &Pod, mut reported: PodStatus) -> PodStatus {
     reported.conditions = minipod_proto::conditions::after_report(&pod.status().conditions, reported.conditions);
+
     // As in Kubernetes, the condition of a bound pod has the generation that its node has seen.
     if let Some(scheduled) = reported.conditions.iter_mut().find(|condition| condition.r#type == "PodScheduled") {
         scheduled.observed_generation = scheduled.observed_generation.max(reported.observed_generation);
     }
+
     merge_status(pod, reported)
 }
 
@@ -162,6 +167,7 @@ fn merge_status(pod: &Pod, mut reported: PodStatus) -> PodStatus {
     let movable = minipod_proto::node_loss::MOVABLE;
     reported.conditions.retain(|condition| condition.r#type != movable);
     reported.conditions.extend(pod.condition(movable).cloned());
+
     minipod_proto::resize::keep_decision(pod, &mut reported);
     reported
 }

@@ -94,6 +94,7 @@ impl Pki {
         {
             return Ok(Arc::clone(certificate));
         }
+
         let certificate = OwnCertificate::new(&front_proxy::client(&self.authority, now)?)?;
         *kept = Some((Arc::clone(&certificate), now));
         Ok(certificate)
@@ -104,7 +105,8 @@ impl Pki {
     /// # Errors
     /// When a host is invalid. The old certificate then stays.
     pub fn renew(&self, hosts: Vec<String>) -> Result<(), PkiError> {
-        Ok(self.own.replace(&serving::issue(&self.authority, hosts, minipod_clock::now())?)?)
+        let issued = serving::issue(&self.authority, hosts, minipod_clock::now())?;
+        Ok(self.own.replace(&issued)?)
     }
 }
 
@@ -116,7 +118,8 @@ pub fn tls_certificates(
     authority: &Authority,
     hosts: Vec<String>,
 ) -> Result<(Arc<OwnCertificate>, Arc<ClientCertificates>), PkiError> {
-    let own = OwnCertificate::new(&serving::issue(authority, hosts, minipod_clock::now())?)?;
+    let issued = serving::issue(authority, hosts, minipod_clock::now())?;
+    let own = OwnCertificate::new(&issued)?;
     Ok((own, ClientCertificates::of(authority.certificate())?))
 }
 

@@ -112,7 +112,10 @@ impl Decoder {
             let number = rest.try_get_u32().map_err(|_| SHORT)?;
             match kind {
                 // Skip the 6 bytes before the headers: the associated stream's id, the priority and the slot.
-                SYN_STREAM => return Ok(Some(Frame::Open(number, self.headers(rest.get(6..).ok_or(SHORT)?)?))),
+                SYN_STREAM => {
+                    let compressed = rest.get(6..).ok_or(SHORT)?;
+                    return Ok(Some(Frame::Open(number, self.headers(compressed)?)));
+                }
                 RST_STREAM => return Ok(Some(Frame::Reset(number))),
                 PING => return Ok(Some(Frame::Ping(number))),
                 // These headers are not needed, but the inflater must see them, because later headers may refer to
@@ -137,21 +140,34 @@ impl Decoder {
                 inflater
             }
         };
-        let plain = inflate(inflater, compressed)?;
-        let mut plain = plain.as_slice();
-        let count = plain.try_get_u32().map_err(|_| SHORT)?;
-        let mut text = || {
-            let length = plain.try_get_u32().map_err(|_| SHORT)? as usize;
-            Ok(String::from_utf8_lossy(plain.split_off(..length).ok_or(SHORT)?).into_owned())
-        };
-        (0..count).map(|_| Ok((text()?, text()?))).collect::<Result<_, _>>().map(Headers)
+
+        let inflated = inflate(inflater, compressed)?;
+        let mut unread = inflated.as_slice();
+        let count = unread.try_get_u32().map_err(|_| SHORT)?;
+
+        let mut headers = Vec::new();
+        for _ in 0..count {
+            let name = read_string(&mut unread)?;
+            let value = read_string(&mut unread)?;
+            headers.push((name, value));
+        }
+        Ok(Headers(headers))
     }
+}
+
+/// Reads a length-prefixed string, and advances `bytes` past it.
+fn read_string(bytes: &mut &[u8]) -> Result<String, Broken> {
+    let length = bytes.try_get_u32().map_err(|_| SHORT)? as usize;
+    let string = bytes.split_off(..length).ok_or(SHORT)?;
+    Ok(String::from_utf8_lossy(string).into_owned())
 }
 
 fn inflate(inflater: &mut Decompress, compressed: &[u8]) -> Result<Vec<u8>, Broken> {
     let mut plain = Vec::with_capacity(MAX_HEADER_BYTES);
-    let inflated = inflater.decompress_vec(compressed, &mut plain, FlushDecompress::Sync);
-    inflated.map_err(|_| Broken("headers cannot be decompressed"))?;
+    inflater
+        .decompress_vec(compressed, &mut plain, FlushDecompress::Sync)
+        .map_err(|_| Broken("headers cannot be decompressed"))?;
+
     if plain.len() < MAX_HEADER_BYTES { Ok(plain) } else { Err(Broken("headers are larger than 16 KiB")) }
 }
 
@@ -172,6 +188,7 @@ impl Encoder {
     /// The frame that accepts a stream. It has no headers.
     pub fn reply(&mut self, stream: u32) -> Bytes {
         let head = if std::mem::replace(&mut self.has_sent_headers, true) { &[][..] } else { &ZLIB_HEAD };
+
         // The four zero bytes are the number of headers. The empty block flushes the client's inflater.
         let no_headers = uncompressed_block(&[0; 4]);
         let flush = uncompressed_block(&[]);

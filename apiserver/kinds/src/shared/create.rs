@@ -37,7 +37,8 @@ pub fn prepare_create(new: &mut ObjectDraft, context: &WriteContext) -> Result<(
     meta.creation_timestamp = Some(context.now);
     meta.deletion_timestamp = None;
     meta.deletion_grace_period_seconds = None;
-    meta.generation = i64::from(facts_of(kind).generation != Generation::Absent);
+    meta.generation = if facts_of(kind).generation == Generation::Absent { 0 } else { 1 };
+
     managed_fields::remove_if_empty(meta);
     records::keep(kind, &ObjectMeta::default(), meta, Subresource::None, context);
     if kind.has_status() {

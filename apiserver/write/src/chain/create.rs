@@ -30,11 +30,14 @@ impl WriteChain {
         Box::pin(async move {
             let is_traced = !request.dry_run && request.resource.kind() == Kind::Pod;
             let span = if is_traced { Span::first("create pod", request.traceparent) } else { Span::default() };
-            let traceparent = match (is_traced, span.is_on()) {
-                (false, _) => String::new(),
-                (true, false) => trace::passed_on(request.traceparent),
-                (true, true) => span.traceparent(),
+            let traceparent = if !is_traced {
+                String::new()
+            } else if span.is_on() {
+                span.traceparent()
+            } else {
+                trace::passed_on(request.traceparent)
             };
+
             let stored =
                 self.create_with_retries(request, object, &traceparent).await.inspect_err(|error| span.fail(error))?;
             if span.is_on() {
@@ -57,7 +60,9 @@ impl WriteChain {
                 WriteRequest { origin: Origin::Node, ..WriteRequest::by_server(Operation::Create, Kind::Node) };
             let mut node = Object::from(node);
             Admission::begin(self, &request).await?.run_steps(None, &mut node).await?;
-            self.registry.insert(Kind::Node, &node.key(), node, Some(guard)).await?.object()
+
+            let stored = self.registry.insert(Kind::Node, &node.key(), node, Some(guard)).await?;
+            stored.object()
         })
     }
 
@@ -71,6 +76,7 @@ impl WriteChain {
             let kind = kind_of(&object)?;
             let request = WriteRequest::by_server(Operation::Create, kind).with_dry_run(true);
             Admission::begin(self, &request).await?.run_steps(None, &mut object).await?;
+
             self.registry.namespace_guard(kind, &object.key()).await?;
             Ok(object)
         })
@@ -86,6 +92,7 @@ impl WriteChain {
             let request = WriteRequest::by_controller(Operation::Create, kind_of(&object)?).with_dry_run(true);
             let mut admission = Admission::begin(self, &request).await?;
             admission.skips_quotas = true;
+
             admission.run_steps(None, &mut object).await?;
             Ok(object)
         })
@@ -105,17 +112,8 @@ impl WriteChain {
         let mut taken_key = None;
 
         for _ in 0..ATTEMPTS {
-            let mut new = if may_retry { sent.clone() } else { std::mem::take(&mut sent) };
-            let committed = async {
-                admission.run_steps(None, &mut new).await.map_err(|error| name_sources(error, &new))?;
-                // The field is always overwritten, because a client may send a copy of another pod.
-                if let Some(meta) = new.meta_mut() {
-                    traceparent.clone_into(&mut meta.traceparent);
-                }
-                self.commit_new(request, new, &admission.addresses).await
-            };
-
-            match committed.await {
+            let new = if may_retry { sent.clone() } else { std::mem::take(&mut sent) };
+            match self.try_create(request, &mut admission, new, traceparent).await {
                 Ok(Some(stored)) => return Ok(stored),
                 Ok(None) => {}
                 // A name that comes twice is not random: a webhook has chosen it.
@@ -131,6 +129,24 @@ impl WriteChain {
         )))
     }
 
+    /// Makes one attempt to admit and commit a new object. `None` means that the caller should retry.
+    async fn try_create(
+        &self,
+        request: &WriteRequest<'_>,
+        admission: &mut Admission<'_>,
+        mut new: Object,
+        traceparent: &str,
+    ) -> Result<Option<Stored>, ApiError> {
+        admission.run_steps(None, &mut new).await.map_err(|error| name_sources(error, &new))?;
+
+        // The field is always overwritten, because a client may send a copy of another pod.
+        if let Some(meta) = new.meta_mut() {
+            traceparent.clone_into(&mut meta.traceparent);
+        }
+
+        self.commit_new(request, new, &admission.addresses).await
+    }
+
     /// Returns `None` if an address of a Service was taken meanwhile.
     async fn commit_new(
         &self,
@@ -141,6 +157,7 @@ impl WriteChain {
         let kind = request.resource.kind();
         let key = new.key();
         let dry_run = request.dry_run;
+
         let stored = if new.as_pod().is_some_and(|pod| pod.node_name().is_some()) {
             self.binder.create_on_node(key, &new, dry_run).await?
         } else if dry_run {
@@ -155,6 +172,7 @@ impl WriteChain {
             let span = Span::child("commit", &new.meta().traceparent);
             self.registry.insert(kind, &key, new, None).await.inspect_err(|error| span.fail(error))?
         };
+
         if dry_run && self.registry.read(kind, &stored.key).await?.is_some() {
             return Err(ApiError::Exists { kind, key: stored.key });
         }

@@ -19,7 +19,7 @@ use super::{CONFLICT_TIMEOUT, WriteChain, conflict_timeout};
 use crate::{
     extensions::Payload,
     registry::{
-        EVICTION_REASON, check_preconditions,
+        EVICTION_MESSAGE, EVICTION_REASON, check_preconditions,
         delete::{DeleteOptions, ORPHAN_GRACE},
     },
     request::{Operation, WriteRequest},
@@ -41,21 +41,28 @@ impl WriteChain {
             minipod_apiserver_auth::lingering::warn(&deleted);
             self.warn_of_stopped_holder(&deleted);
             self.until_in_effect(request).await;
-            if let Some(node) =
-                deleted.object.as_ref().and_then(Object::as_node).filter(|_| deleted.gone && !request.dry_run)
+
+            if deleted.gone
+                && !request.dry_run
+                && let Some(node) = deleted.object.as_ref().and_then(Object::as_node)
             {
                 let seconds = ORPHAN_GRACE.as_secs();
                 let message = format!("the Node object was deleted; its pods are removed after {seconds} s");
                 self.recorder.of_node(node.meta(), ("Warning", "NodeDeleted", message));
             }
+
             Ok(deleted)
         })
     }
 
     /// No pod shows that a stopped workload keeps a deleted claim, so the answer says it.
     fn warn_of_stopped_holder(&self, deleted: &DeleteResponse) {
-        let Some(claim) = deleted.object.as_ref().and_then(Object::as_claim).filter(|_| !deleted.gone) else { return };
+        if deleted.gone {
+            return;
+        }
+        let Some(claim) = deleted.object.as_ref().and_then(Object::as_claim) else { return };
         let Some(holder) = users::stopped_holder(&*self.registry.cache, claim) else { return };
+
         let warning = format!(
             "{holder} cannot wake with the deleted claim {}. The claim and its data stay until you \
              delete that workload, scale it to 0, or turn its sleep off",
@@ -85,10 +92,12 @@ impl WriteChain {
     ) -> Result<DeleteResponse, ApiError> {
         let kind = request.resource.kind();
         let deadline = Instant::now() + CONFLICT_TIMEOUT;
+
         while Instant::now() < deadline {
             let Some(resource_version) = self.admit_deletion(request, key, options).await? else {
                 return self.registry.delete(kind, key, options, request.dry_run).await;
             };
+
             let of_reviewed_state = DeleteOptions { resource_version, ..options.clone() };
             match self.registry.delete(kind, key, &of_reviewed_state, request.dry_run).await {
                 Err(ApiError::Stale { .. }) => {}
@@ -114,8 +123,10 @@ impl WriteChain {
             if !self.has_admission_rules(request).await? {
                 return Ok(None);
             }
+
             let old = self.registry.get_by_key(request.resource.kind(), key).await?;
             check_preconditions(&old, &options.uid, &options.resource_version)?;
+
             let old = ObjectDraft::from(old);
             self.run_steps_without_object(request, Payload::Deletion { old: &old, options }).await?;
             Ok(Some(old.meta().resource_version.clone()))
@@ -131,7 +142,8 @@ impl WriteChain {
         user: &'a User,
         eviction: EvictRequest,
     ) -> BoxFuture<'a, Result<DeleteResponse, ApiError>> {
-        Box::pin(self.evict_as(WriteRequest::by_client(user, Operation::Create, Kind::Pod), eviction, EVICTION_REASON))
+        let request = WriteRequest::by_client(user, Operation::Create, Kind::Pod);
+        Box::pin(self.evict_as(request, eviction, (EVICTION_REASON, EVICTION_MESSAGE)))
     }
 
     /// Evicts a pod so that the data of its claims can change. If it has no controller, it is made again.
@@ -151,9 +163,11 @@ impl WriteChain {
     ) -> Result<DeleteResponse, ApiError> {
         let request = request.with_subresource(Subresource::Action("eviction")).with_dry_run(eviction.dry_run);
         let key = keys::object_key(Kind::Pod, &eviction.namespace, &eviction.pod)?;
+
         let metadata = json!({"namespace": eviction.namespace, "name": eviction.pod});
         let body = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata});
         self.admit_action(&request, &key, &body).await?;
+
         self.registry.evict(eviction, why).await
     }
 
@@ -171,6 +185,7 @@ impl WriteChain {
             if !self.has_admission_rules(request).await? {
                 return Ok(());
             }
+
             let target = self.registry.get_by_key(request.resource.kind(), key).await?;
             self.run_steps_without_object(request, Payload::Action { target: &target.into(), body }).await
         })

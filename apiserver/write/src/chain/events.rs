@@ -4,7 +4,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::hash::fnv1a;
 use minipod_proto::{
     Kind,
-    v1::{Event, EventSource, Object, ObjectReference, object},
+    v1::{Event, EventSource, Object, ObjectReference, Time, object},
 };
 
 use super::WriteChain;
@@ -22,23 +22,17 @@ impl WriteChain {
         let report = &pending.report;
         let now = self.registry.now();
         let name = name_of(pending);
-        let count_again = |old: &Object| {
-            let mut object = old.clone();
-            if let Some(object::Kind::Event(event)) = &mut object.kind {
-                event.count = event.count.saturating_add(1);
-                event.last_timestamp = Some(now);
-            }
-            Ok(UpdateDecision::put(object))
-        };
 
         let key = format!("{}/{name}", report.namespace);
-        match self.registry.modify_without_admission(Kind::Event, &key, count_again).await {
+        match self.registry.modify_without_admission(Kind::Event, &key, |old| Ok(count_repetition(old, now))).await {
             Err(ApiError::NotFound { .. }) => {}
             done => return done.map(drop),
         }
 
-        let built_in = || (pending.kind.api_version().to_owned(), pending.kind.name().to_owned());
-        let (api_version, kind) = pending.custom_type.clone().unwrap_or_else(built_in);
+        let (api_version, kind) = match &pending.custom_type {
+            Some(custom_type) => custom_type.clone(),
+            None => (pending.kind.api_version().to_owned(), pending.kind.name().to_owned()),
+        };
         let mut event = Event {
             involved_object: Some(ObjectReference {
                 kind,
@@ -60,11 +54,23 @@ impl WriteChain {
             reporting_instance: pending.host.clone(),
             ..Event::default()
         };
+
         let meta = event.metadata.get_or_insert_default();
         meta.namespace.clone_from(&report.namespace);
         meta.name = name;
+
         self.create_if_missing(event.into()).await
     }
+}
+
+/// Counts another occurrence in an existing Event.
+fn count_repetition(old: &Object, now: Time) -> UpdateDecision {
+    let mut object = old.clone();
+    if let Some(object::Kind::Event(event)) = &mut object.kind {
+        event.count = event.count.saturating_add(1);
+        event.last_timestamp = Some(now);
+    }
+    UpdateDecision::put(object)
 }
 
 /// The name of the Event object. Equal events get the same name, so that they are counted in one object.

@@ -39,51 +39,71 @@ impl WriteChain {
     ) -> BoxFuture<'a, Result<(), Setback>> {
         Box::pin(async move {
             let registry = &*self.registry;
-            let is_target = |pod: &&Pod| pod.meta().uid == target.uid && !pod.is_terminal() && !pod.is_terminating();
+
             let cached = registry.cache.get(Kind::Pod, &target.key);
-            let Some(pod) = cached.as_ref().and_then(|entry| entry.object.as_pod()).filter(is_target) else {
+            let Some(pod) =
+                cached.as_ref().and_then(|entry| entry.object.as_pod()).filter(|pod| is_active_target(pod, target))
+            else {
                 return Ok(());
             };
 
             let revision = change.revision(pod);
-            let setback = |obstacle| Setback { revision, obstacle, blames_revision: false, at: registry.now() };
             if let HelperChange::Install(version) = &mut change {
-                let blamed = |obstacle: Obstacle| Setback {
-                    blames_revision: obstacle.reason == Reason::Refused,
-                    ..setback(obstacle)
-                };
                 match self.admit_version(pod, version).await {
                     Ok(admitted) => **version = admitted,
-                    // A pod may be older than the rule that refuses it. Then the revision is not to blame.
-                    Err(obstacle)
-                        if obstacle.reason == Reason::Refused && self.trial(as_new(pod), "").await.is_err() =>
-                    {
-                        return Err(setback(obstacle));
+                    Err(obstacle) => {
+                        // The pod may predate the rule that rejects it. The revision is to blame only if the pod is
+                        // admitted without it.
+                        let blames_revision =
+                            obstacle.reason == Reason::Refused && self.trial(as_new(pod), "").await.is_ok();
+                        return Err(Setback { revision, obstacle, blames_revision, at: registry.now() });
                     }
-                    Err(obstacle) => return Err(blamed(obstacle)),
                 }
-                self.charge_change(pod, &change, dry_run).await.map_err(blamed)?;
+
+                if let Err(obstacle) = self.charge_change(pod, &change, dry_run).await {
+                    let blames_revision = obstacle.reason == Reason::Refused;
+                    return Err(Setback { revision, obstacle, blames_revision, at: registry.now() });
+                }
             }
 
             if dry_run {
                 return Ok(());
             }
 
-            let changed = |stored: &Object| -> Result<Option<Pod>, ApiError> {
-                // The change was made for the helpers in the cache. If they differ, the next plan decides again.
-                let is_as_planned = |old: &&Pod| change.source_versions(old).eq(change.source_versions(pod));
-                let Some(old) = stored.as_pod().filter(is_target).filter(is_as_planned) else { return Ok(None) };
-                let new = change.apply(old, registry.now()).map_err(|obstacle| ApiError::Invalid(obstacle.message))?;
-                Ok(Some(new).filter(|new| new != old))
-            };
+            let changed = |stored: &Object| self.apply_change(&change, target, pod, stored);
             let written = if change.begins_trial() {
                 registry.disrupt(pod.namespace(), &target.key, changed).await
             } else {
                 let decide = |stored: &Object| Ok(changed(stored)?.map_or(UpdateDecision::Keep, UpdateDecision::put));
                 registry.modify_without_admission(Kind::Pod, &target.key, decide).await.map(drop)
             };
-            unless_gone(written).map_err(|error| setback(obstacle_of(&error)))
+
+            unless_gone(written).map_err(|error| Setback {
+                revision,
+                obstacle: obstacle_of(&error),
+                blames_revision: false,
+                at: registry.now(),
+            })
         })
+    }
+
+    /// Applies a change that was planned for the `cached` pod to the `stored` one. `None` if there is nothing to write.
+    fn apply_change(
+        &self,
+        change: &HelperChange,
+        target: &ObjectRef,
+        cached: &Pod,
+        stored: &Object,
+    ) -> Result<Option<Pod>, ApiError> {
+        let Some(old) = stored.as_pod().filter(|pod| is_active_target(pod, target)) else { return Ok(None) };
+
+        // If the stored sidecars differ from the cached ones, the controller's next plan decides again.
+        if !change.source_versions(old).eq(change.source_versions(cached)) {
+            return Ok(None);
+        }
+
+        let new = change.apply(old, self.registry.now()).map_err(|obstacle| ApiError::Invalid(obstacle.message))?;
+        Ok((new != *old).then_some(new))
     }
 
     /// The refusal of a workload's new pod, if the revision of its helper is to blame.
@@ -91,6 +111,7 @@ impl WriteChain {
         Box::pin(async move {
             let refusal = obstacle_of(&self.try_new_pod(&trial.with).await.err()?);
             let otherwise = self.try_new_pod(&trial.without).await.err().map(|error| obstacle_of(&error).reason);
+
             let is_to_blame = match refusal.reason {
                 Reason::Refused | Reason::Invalid => matches!(otherwise, None | Some(Reason::NoRoom)),
                 Reason::NoRoom => trial.needs_quota && otherwise.is_none(),
@@ -106,6 +127,7 @@ impl WriteChain {
         let mut object = Object::from(as_new(pod));
         let mut admission = Admission::begin(self, &request).await?;
         Box::pin(admission.run_steps(None, &mut object)).await?;
+
         let quotas = quota::quotas_for(&self.registry.cache, Kind::Pod, pod.namespace());
         quota::charge(&self.registry, quotas, None, &object.into(), true).await
     }
@@ -114,8 +136,12 @@ impl WriteChain {
     async fn admit_version(&self, pod: &Pod, version: &PodHelper) -> Result<PodHelper, Obstacle> {
         let candidate = versions::new_pod_with(&as_new(pod), version.clone())?;
         let admitted = self.trial(candidate, &version.source).await.map_err(|error| obstacle_of(&error))?;
-        let admitted = admitted.as_pod().and_then(|pod| pod.spec().helper_from(&version.source, Role::Current));
-        admitted.cloned().ok_or_else(|| Reason::Refused.because("admission has removed the helper"))
+
+        admitted
+            .as_pod()
+            .and_then(|pod| pod.spec().helper_from(&version.source, Role::Current))
+            .cloned()
+            .ok_or_else(|| Reason::Refused.because("admission has removed the helper"))
     }
 
     /// Runs the steps of a creation. Of their changes, only those to the helper from `source` count.
@@ -140,10 +166,16 @@ impl WriteChain {
 
         // Each attempt on a full node would take quota from the apps until the next count.
         self.registry.check_room(&old, &new).await.map_err(|error| obstacle_of(&error))?;
+
         let old = old.into();
         let new = new.into();
         quota::charge(&self.registry, quotas, Some(&old), &new, dry_run).await.map_err(|error| obstacle_of(&error))
     }
+}
+
+/// Whether `pod` is the one that `target` refers to, and has neither finished nor been deleted.
+fn is_active_target(pod: &Pod, target: &ObjectRef) -> bool {
+    pod.meta().uid == target.uid && !pod.is_terminal() && !pod.is_terminating()
 }
 
 fn trial_request() -> WriteRequest<'static> {

@@ -46,6 +46,7 @@ impl WriteChain {
             ..Right::new("create", resource.group(), resource.plural())
         };
         self.access.check(update.user, &[right]).map_err(|status| ApiError::Forbidden(status.message().to_owned()))?;
+
         let request = WriteRequest { operation: Operation::Create, ..update.clone() };
         self.create(&request, manifest::for_creation(new)).await
     }

@@ -86,6 +86,7 @@ impl WriteChain {
         if !steps::of(request).any(|step| matches!(step, Step::Mutation | Step::Policies | Step::ValidatingWebhooks)) {
             return Ok(false);
         }
+
         self.extensions.until_loaded().await?;
         Ok(self.extensions.has_rules_for(request))
     }

@@ -3,7 +3,7 @@
 use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::{kind_of, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_kube_schema::owners::Owners;
+use minipod_kube_schema::owners::{Owners, Writer};
 use minipod_proto::{
     Kind, Resource,
     accounts::DEFAULT_ACCOUNT,
@@ -52,17 +52,10 @@ impl WriteChain {
         let kind = kind_of(&object)?;
         let update = WriteRequest::by_server(Operation::Update, kind);
         let request = WriteRequest { is_apply: true, field_manager: manager, ..update };
+
         let writer = request.field_owner(self.registry.now());
         let fields = serde_json::json!({field: object.to_json()[field]});
-        let applied = |old: &Object| {
-            let mut owners = Owners::parse(&old.meta().managed_fields_json).unwrap_or_default();
-            let merged = owners.apply(managed_fields::schema(kind, None), &old.to_json(), &fields, &writer, true);
-            let mut new = object.clone();
-            if let Some(meta) = new.meta_mut().filter(|_| merged.is_ok()) {
-                meta.managed_fields_json = owners.to_text();
-            }
-            Ok(new)
-        };
+        let applied = |old: &Object| Ok(with_forced_ownership(&object, old, kind, &fields, &writer));
         self.update(&request, &object.key(), &applied).await.map(drop)
     }
 
@@ -97,6 +90,7 @@ impl WriteChain {
         if self.registry.cache.has(Kind::ServiceAccount, &format!("{namespace}/{DEFAULT_ACCOUNT}")) {
             return Ok(());
         }
+
         let meta = ObjectMeta { namespace: namespace.into(), name: DEFAULT_ACCOUNT.into(), ..ObjectMeta::default() };
         self.create_if_missing(Document { metadata: Some(meta), ..Document::empty(Kind::ServiceAccount) }.into()).await
     }
@@ -109,9 +103,30 @@ impl WriteChain {
         let Some(entry) = self.registry.cache.get(Kind::ConfigMap, &wanted.key()) else {
             return self.create_if_missing(wanted.into()).await;
         };
+
         if matches!(&entry.object.kind, Some(object::Kind::ConfigMap(stored)) if stored.data != wanted.data) {
             self.update_as_server(wanted.into()).await?;
         }
         Ok(())
     }
+}
+
+/// A copy of `object` with the `managedFields` that result from a forced apply of `fields` to `old` by `writer`.
+fn with_forced_ownership(
+    object: &Object,
+    old: &Object,
+    kind: Kind,
+    fields: &serde_json::Value,
+    writer: &Writer,
+) -> Object {
+    let mut owners = Owners::parse(&old.meta().managed_fields_json).unwrap_or_default();
+    let merged = owners.apply(managed_fields::schema(kind, None), &old.to_json(), fields, writer, true);
+
+    let mut new = object.clone();
+    if let Some(meta) = new.meta_mut()
+        && merged.is_ok()
+    {
+        meta.managed_fields_json = owners.to_text();
+    }
+    new
 }

@@ -43,6 +43,7 @@ impl PodPreview {
     pub fn end(self, pod: &mut Pod) {
         let PodPreview { sent, shown, status } = self;
         pod.status = status;
+
         let spec = pod.spec_mut();
         if spec.priority_class_name == shown.class {
             spec.priority_class_name = sent.class;

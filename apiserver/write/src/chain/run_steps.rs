@@ -64,6 +64,7 @@ impl<'a> Admission<'a> {
         let old = old.cloned().map(ObjectDraft::from);
         let mut draft = ObjectDraft::from(std::mem::take(new));
         let result = self.run_steps_on_draft(old.as_ref(), &mut draft).await;
+
         *new = draft.into_object();
         if !self.request.is_apply {
             drop_owners_if_too_large(new);
@@ -75,7 +76,6 @@ impl<'a> Admission<'a> {
     async fn run_steps_on_draft(&mut self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) -> Result<(), ApiError> {
         let Admission { chain, request, .. } = *self;
         let registry = &*chain.registry;
-        let extensions = &*chain.extensions;
         let kind = request.resource.kind();
         let subresource = request.subresource;
         let has_spec = matches!(subresource, Subresource::None | Subresource::EphemeralContainers);
@@ -86,8 +86,10 @@ impl<'a> Admission<'a> {
         };
 
         // A webhook's patch goes through JSON, which lacks `spec.helpers`. The pod of a trial brings its own helpers.
-        let tried = new.as_pod().filter(|_| request.origin == Origin::Trial && self.trial.is_none());
-        let mut injected = tried.map(|pod| pod.spec().helpers.clone()).unwrap_or_default();
+        let mut injected = match new.as_pod() {
+            Some(pod) if request.origin == Origin::Trial && self.trial.is_none() => pod.spec().helpers.clone(),
+            _ => Vec::new(),
+        };
         let mut additions = None;
         self.addresses = AddressChange::default();
 
@@ -136,63 +138,81 @@ impl<'a> Admission<'a> {
                     None => kinds::prepare_create(new, &context)?,
                     Some(old) => kinds::prepare_update(old, new, subresource, &context)?,
                 },
-                Step::Validate => self.validate(old, new).await?,
-                Step::Escalation => escalation::check(&chain.access, request.user, old, new)?,
-                Step::ParamRights => extensions.check_param_rights(request.user, old, new)?,
-                Step::Signers if kind == Kind::CertificateSigningRequest => {
-                    signers::admit(&chain.access, request, old, new)?
-                }
-                // An update that changes nothing takes no address.
-                Step::Addresses if kind == Kind::Service && old != Some(&*new) => {
-                    self.addresses = Box::pin(addresses::assign(registry, old, new)).await?;
-                }
-                Step::Addresses if kind == Kind::Namespace => {
-                    exposure::check_balancer_switch(old.map(ObjectDraft::meta), new.meta())?;
-                }
-                Step::LimitBounds if let Some((old, new)) = old.zip(new.as_protobuf_mut()) => {
-                    limit_range::check_update(&registry.cache, old.maybe_without_text(), new)?;
-                }
-                Step::Expansion if let Some((old, new)) = old.zip(new.as_protobuf_mut()) => {
-                    storage_class::check_expansion(registry, old.maybe_without_text(), new).await?;
-                }
-                Step::Resize if subresource == Subresource::Resize => {
-                    if let Some((old, new)) = old.and_then(ObjectDraft::as_pod).zip(new.as_pod()) {
-                        Box::pin(resize::check(registry, old, new)).await?;
-                    }
-                }
-                Step::PodSecurity => match old {
-                    None => pod_security::check_create(registry, new).await?,
-                    Some(old) => pod_security::check_update(registry, old, new)?,
-                },
-                Step::TypeChecking
-                    if kind == Kind::ValidatingAdmissionPolicy
-                        && old.is_none_or(|old| old.meta().generation != new.meta().generation) =>
-                {
-                    Box::pin(extensions.check_types(new)).await?;
-                }
-                Step::IngressAnnotations if kind == Kind::Ingress && subresource == Subresource::None => {
-                    ingress::admit(&registry.cache, new, request.dry_run);
-                }
-                Step::IngressAnnotations if kind == Kind::IngressClass => {
-                    ingress_class::check(&registry.cache, old, new)?
-                }
-                Step::WorkloadAnnotations => {
-                    notes::add(|notes| notes.warnings.extend(kinds::misspelled_sleep_annotations(new)));
-                    notes::add(|notes| notes.warnings.extend(kinds::misspelled_release_annotations(new)));
-                }
-                Step::Policies if self.has_admission_rules => {
-                    Box::pin(extensions.check_policies(request, Payload::Object { old, new })).await?;
-                }
-                Step::ValidatingWebhooks if self.has_admission_rules => {
-                    Box::pin(extensions.ask_validating_webhooks(request, Payload::Object { old, new })).await?;
-                }
-                Step::StorageVersion if let Some(custom) = request.resource.custom() => {
-                    Box::pin(extensions.convert_draft(&custom.storage_version(), new)).await?;
-                }
-                Step::Quota if !self.skips_quotas => self.charge_quotas(old, new).await?,
-                // The step has no work for this object.
-                _ => {}
+                _ => self.run_late_step(step, old, new).await?,
             }
+        }
+
+        Ok(())
+    }
+
+    /// Runs one of the steps from [`Step::Validate`] on, most of which only check the object. Ignores earlier steps.
+    async fn run_late_step(
+        &mut self,
+        step: Step,
+        old: Option<&ObjectDraft>,
+        new: &mut ObjectDraft,
+    ) -> Result<(), ApiError> {
+        let Admission { chain, request, .. } = *self;
+        let registry = &*chain.registry;
+        let extensions = &*chain.extensions;
+        let kind = request.resource.kind();
+        let subresource = request.subresource;
+
+        match step {
+            Step::Validate => self.validate(old, new).await?,
+            Step::Escalation => escalation::check(&chain.access, request.user, old, new)?,
+            Step::ParamRights => extensions.check_param_rights(request.user, old, new)?,
+            Step::Signers if kind == Kind::CertificateSigningRequest => {
+                signers::admit(&chain.access, request, old, new)?
+            }
+            // An update that changes nothing takes no address.
+            Step::Addresses if kind == Kind::Service && old != Some(&*new) => {
+                self.addresses = Box::pin(addresses::assign(registry, old, new)).await?;
+            }
+            Step::Addresses if kind == Kind::Namespace => {
+                exposure::check_balancer_switch(old.map(ObjectDraft::meta), new.meta())?;
+            }
+            Step::LimitBounds if let Some((old, new)) = old.zip(new.as_protobuf_mut()) => {
+                limit_range::check_update(&registry.cache, old.maybe_without_text(), new)?;
+            }
+            Step::Expansion if let Some((old, new)) = old.zip(new.as_protobuf_mut()) => {
+                storage_class::check_expansion(registry, old.maybe_without_text(), new).await?;
+            }
+            Step::Resize if subresource == Subresource::Resize => {
+                if let Some((old, new)) = old.and_then(ObjectDraft::as_pod).zip(new.as_pod()) {
+                    Box::pin(resize::check(registry, old, new)).await?;
+                }
+            }
+            Step::PodSecurity => match old {
+                None => pod_security::check_create(registry, new).await?,
+                Some(old) => pod_security::check_update(registry, old, new)?,
+            },
+            Step::TypeChecking
+                if kind == Kind::ValidatingAdmissionPolicy
+                    && old.is_none_or(|old| old.meta().generation != new.meta().generation) =>
+            {
+                Box::pin(extensions.check_types(new)).await?;
+            }
+            Step::IngressAnnotations if kind == Kind::Ingress && subresource == Subresource::None => {
+                ingress::admit(&registry.cache, new, request.dry_run);
+            }
+            Step::IngressAnnotations if kind == Kind::IngressClass => ingress_class::check(&registry.cache, old, new)?,
+            Step::WorkloadAnnotations => {
+                notes::add(|notes| notes.warnings.extend(kinds::misspelled_sleep_annotations(new)));
+                notes::add(|notes| notes.warnings.extend(kinds::misspelled_release_annotations(new)));
+            }
+            Step::Policies if self.has_admission_rules => {
+                Box::pin(extensions.check_policies(request, Payload::Object { old, new })).await?;
+            }
+            Step::ValidatingWebhooks if self.has_admission_rules => {
+                Box::pin(extensions.ask_validating_webhooks(request, Payload::Object { old, new })).await?;
+            }
+            Step::StorageVersion if let Some(custom) = request.resource.custom() => {
+                Box::pin(extensions.convert_draft(&custom.storage_version(), new)).await?;
+            }
+            Step::Quota if !self.skips_quotas => self.charge_quotas(old, new).await?,
+            // The step has no work for this object.
+            _ => {}
         }
 
         Ok(())
@@ -206,9 +226,14 @@ impl<'a> Admission<'a> {
             Some(custom) => both(checked, Box::pin(validate_custom(custom, old, new)).await)?,
             None => checked?,
         }
-        if let Some(pod) = new.as_pod().filter(|_| old.is_none() && is_from_client) {
+
+        if old.is_none()
+            && is_from_client
+            && let Some(pod) = new.as_pod()
+        {
             kinds::pod::check_pod_of_client(pod).map_err(|problems| ApiError::invalid([problems]))?;
         }
+
         if self.request.resource.kind() == Kind::CustomResourceDefinition {
             self.chain.extensions.accept_names(old, new);
         }
@@ -225,6 +250,7 @@ impl<'a> Admission<'a> {
         };
 
         self.chain.extensions.mutate(self.request, old, new).await?;
+
         if let (Some(preview), Some(pod)) = (preview, new.as_pod_mut()) {
             preview.end(pod);
         }
@@ -237,15 +263,17 @@ impl<'a> Admission<'a> {
         }
 
         let Some((running, source)) = self.trial else {
-            injected.iter_mut().for_each(|version| helpers::take_changes(version, pod));
+            for version in &mut injected {
+                helpers::take_changes(version, pod);
+            }
             return helpers::set(pod, injected);
         };
 
         let mut versions = running.spec().helpers.clone();
-        versions
-            .iter_mut()
-            .filter(|version| version.source == source)
-            .for_each(|version| helpers::take_changes(version, pod));
+        for version in versions.iter_mut().filter(|version| version.source == source) {
+            helpers::take_changes(version, pod);
+        }
+
         pod.clone_from(running);
         helpers::set(pod, versions)
     }
@@ -290,6 +318,7 @@ impl<'a> Admission<'a> {
         let new = decoded(new);
         let counted = self.charged.as_deref().or(stored.as_deref());
         Box::pin(quota::charge(registry, quotas, counted, &new, self.request.dry_run)).await?;
+
         self.charged = Some(new);
         Ok(())
     }

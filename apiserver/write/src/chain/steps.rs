@@ -137,8 +137,10 @@ const STEPS: &[Row] = &[
 /// The steps of a request, in their order.
 pub fn of(request: &WriteRequest) -> impl Iterator<Item = Step> + Send + use<> {
     let WriteRequest { operation, origin, .. } = *request;
-    let rows = STEPS.iter().filter(move |row| row.operations.contains(&operation) && !row.skipped_by.contains(&origin));
-    rows.map(|row| row.step)
+    STEPS
+        .iter()
+        .filter(move |row| row.operations.contains(&operation) && !row.skipped_by.contains(&origin))
+        .map(|row| row.step)
 }
 
 #[cfg(test)]

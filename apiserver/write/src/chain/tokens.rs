@@ -29,15 +29,14 @@ impl WriteChain {
         let account = self.account_id(&request.namespace, &request.name).await?;
         let mut objects = Bound { namespace: request.namespace.clone(), serviceaccount: account, ..Bound::default() };
         if !request.bound_kind.is_empty() {
-            let wrong =
-                || ApiError::Invalid(format!("boundKind: found {:?}: want Pod, Secret or Node", request.bound_kind));
-            let kind = Kind::from_name(&request.bound_kind).ok_or_else(wrong)?;
+            let kind = Kind::from_name(&request.bound_kind).ok_or_else(|| invalid_bound_kind(&request))?;
             let bound_object = match kind {
                 Kind::Pod => &mut objects.pod,
                 Kind::Secret => &mut objects.secret,
                 Kind::Node => &mut objects.node,
-                _ => return Err(wrong()),
+                _ => return Err(invalid_bound_kind(&request)),
             };
+
             let namespace = if kind.namespaced() { request.namespace.as_str() } else { "" };
             *bound_object = Some(self.object_id(kind, namespace, &request.bound_name, &request.bound_uid).await?);
         }
@@ -46,6 +45,7 @@ impl WriteChain {
             .with_subresource(Subresource::Action("token"));
         let key = keys::object_key(Kind::ServiceAccount, &request.namespace, &request.name)?;
         self.admit_action(&admission, &key, &token_request(&request)).await?;
+
         let wanted = WantedToken { objects, audiences: request.audiences, seconds: request.expiration_seconds };
         self.access.make_token(wanted).map_err(|status| ApiError::Relayed(Box::new(status)))
     }
@@ -68,12 +68,14 @@ impl WriteChain {
     /// this uid.
     async fn object_id(&self, kind: Kind, namespace: &str, name: &str, uid: &str) -> Result<ObjectId, ApiError> {
         let key = keys::object_key(kind, namespace, name)?;
+
         // The store may have a new object in the place of a deleted one that the cache still shows.
         let entry = match self.registry.cache.get(kind, &key).filter(|entry| !entry.outline.is_terminating) {
             Some(entry) => Some(entry),
             None => self.registry.read(kind, &key).await?.map(Arc::new),
         };
         let Some(entry) = entry else { return Err(ApiError::NotFound { kind, key }) };
+
         let known = &entry.object.meta().uid;
         if !uid.is_empty() && uid != known {
             return Err(ApiError::Precondition(format!("{kind} {key} has the uid {known}, not {uid}")));
@@ -104,13 +106,23 @@ impl WriteChain {
     }
 }
 
+fn invalid_bound_kind(request: &CreateTokenRequest) -> ApiError {
+    ApiError::Invalid(format!("boundKind: found {:?}: want Pod, Secret or Node", request.bound_kind))
+}
+
 /// Kubernetes' `TokenRequest`, for webhooks and policies.
 fn token_request(request: &CreateTokenRequest) -> Json {
     let life_s = if request.expiration_seconds == 0 { DEFAULT_LIFE_S } else { request.expiration_seconds };
     let mut spec = json!({"audiences": request.audiences, "expirationSeconds": life_s});
     if !request.bound_kind.is_empty() {
-        spec["boundObjectRef"] = json!({"apiVersion": "v1", "kind": request.bound_kind, "name": request.bound_name, "uid": request.bound_uid});
+        spec["boundObjectRef"] = json!({
+            "apiVersion": "v1",
+            "kind": request.bound_kind,
+            "name": request.bound_name,
+            "uid": request.bound_uid,
+        });
     }
+
     let metadata = json!({"namespace": request.namespace, "name": request.name});
     json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "metadata": metadata, "spec": spec})
 }

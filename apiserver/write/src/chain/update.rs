@@ -36,12 +36,14 @@ impl WriteChain {
         edit: Edit<'a>,
     ) -> BoxFuture<'a, Result<Object, ApiError>> {
         Box::pin(async move {
-            let mut update =
-                Update { chain: self, request, key, edit, admission: Admission::begin(self, request).await? };
+            let admission = Admission::begin(self, request).await?;
+            let mut update = Update { chain: self, request, key, edit, admission };
+
             let written = match update.try_cached_state().await? {
                 Some(written) => written,
                 None => Box::pin(update.retry_with_stored_state()).await?,
             };
+
             self.until_in_effect(request).await;
             self.extensions.convert_one(request.resource.custom(), written).await
         })
@@ -64,6 +66,7 @@ impl Update<'_> {
         let cache = &self.chain.registry.cache;
         let kind = self.request.resource.kind();
         let Some(cached) = cache.get(kind, self.key) else { return Ok(None) };
+
         let may_write_nothing = self.request.dry_run || self.request.subresource == Subresource::Resize;
         if may_write_nothing
             || self.admission.has_admission_rules
@@ -88,8 +91,10 @@ impl Update<'_> {
         let mut conflict_lock = None;
 
         while Instant::now() < deadline {
-            let stored = registry.read(kind, self.key).await?;
-            let stored = stored.ok_or_else(|| ApiError::NotFound { kind, key: self.key.to_owned() })?;
+            let stored = registry
+                .read(kind, self.key)
+                .await?
+                .ok_or_else(|| ApiError::NotFound { kind, key: self.key.to_owned() })?;
             let Some(new) = self.admit(&stored).await? else { return Ok(stored.object.into_object()) };
             if let Some(written) = self.commit(&stored, new).await? {
                 return Ok(written);
@@ -147,6 +152,7 @@ impl Update<'_> {
         } else {
             registry.replace(stored, Some(&new)).await?
         };
+
         let Some(revision) = revision else { return Ok(None) };
         registry::stamp(&mut new, revision);
         Ok(Some(new))

@@ -216,6 +216,7 @@ impl Registry {
                 None => self.namespace_guard(kind, key).await?,
             };
             let guarded = extra.is_some();
+
             let outcome = match &object_with_ledger {
                 Some(object) => self.write(kind, key, None, Some(object), extra, ledger_hint.take()).await?,
                 None => {
@@ -248,14 +249,15 @@ impl Registry {
                     }
 
                     // The cache was behind. Before the next attempt it must show the newest revision of the namespace.
-                    match extra_item.filter(|_| guard.is_none()) {
-                        Some(namespace) => self.cache.reach(namespace.revision).await?,
+                    match extra_item {
+                        Some(namespace) if guard.is_none() => self.cache.reach(namespace.revision).await?,
                         None if guarded && guard.is_none() => {
                             let namespace = keys::namespace_of(kind, key).unwrap_or_default();
                             return Err(ApiError::NotFound { kind: Kind::Namespace, key: namespace.to_owned() });
                         }
-                        None => {}
+                        _ => {}
                     }
+
                     ledger_hint = present.next();
                 }
             }

@@ -50,27 +50,21 @@ impl Registry {
         dry_run: bool,
     ) -> Result<DeleteResponse, ApiError> {
         let now = self.now();
-        let decide_deletion = |object: &Object, lacks_node: bool| {
-            check_preconditions(object, &options.uid, &options.resource_version)?;
-            let with_policy = with_propagation(object, options);
-            let grace = if lacks_node { Some(0) } else { options.grace_period_seconds };
-            Ok(match (decide(&with_policy, grace, now)?, with_policy) {
-                // The object is marked already, and only its policy changes.
-                (UpdateDecision::Keep, Cow::Owned(changed)) => UpdateDecision::put(changed),
-                (verdict, _) => verdict,
-            })
-        };
-        let (object, gone) = if dry_run {
-            let object = self.get_by_key(kind, key).await?;
-            match decide_deletion(&object, false)? {
-                UpdateDecision::Put(marked) => (*marked, false),
-                verdict => (object, matches!(verdict, UpdateDecision::Delete)),
-            }
-        } else {
-            let Written { object, gone, .. } = self.end(kind, key, decide_deletion).await?;
-            (object, gone)
-        };
-        Ok(DeleteResponse { object: Some(object), gone })
+        if !dry_run {
+            let written = self
+                .modify_for_deletion(kind, key, |object, lacks_node| {
+                    decide_with_options(object, options, lacks_node, now)
+                })
+                .await?;
+            return Ok(DeleteResponse { object: Some(written.object), gone: written.gone });
+        }
+
+        let object = self.get_by_key(kind, key).await?;
+        Ok(match decide_with_options(&object, options, false, now)? {
+            UpdateDecision::Put(marked) => DeleteResponse { object: Some(*marked), gone: false },
+            UpdateDecision::Keep => DeleteResponse { object: Some(object), gone: false },
+            UpdateDecision::Delete => DeleteResponse { object: Some(object), gone: true },
+        })
     }
 
     /// Removes a pod whose node was deleted. If the node exists again, the pod stays.
@@ -79,11 +73,16 @@ impl Registry {
     /// When the store cannot be read or written.
     pub async fn remove_without_node(&self, pod: &CachedObject) -> Result<(), ApiError> {
         let now = self.now();
-        let decide_deletion = |object: &Object, lacks_node: bool| {
-            let is_the_same = lacks_node && object.meta().uid == pod.object.meta().uid;
-            Ok(if is_the_same { give_up(object, Some("its node was deleted"), now) } else { UpdateDecision::Keep })
-        };
-        unless_gone(self.end(Kind::Pod, &pod.key, decide_deletion).await)
+        let result = self
+            .modify_for_deletion(Kind::Pod, &pod.key, |object, lacks_node| {
+                if lacks_node && object.meta().uid == pod.object.meta().uid {
+                    Ok(give_up(object, Some("its node was deleted"), now))
+                } else {
+                    Ok(UpdateDecision::Keep)
+                }
+            })
+            .await;
+        unless_gone(result)
     }
 
     /// As [`Registry::modify_without_admission`], for the deletion of an object. The second argument of `decide` says
@@ -94,7 +93,7 @@ impl Registry {
     ///
     /// # Errors
     /// As [`Registry::modify_without_admission`].
-    pub(super) async fn end<F>(&self, kind: Kind, key: &str, mut decide: F) -> Result<Written, ApiError>
+    pub(super) async fn modify_for_deletion<F>(&self, kind: Kind, key: &str, mut decide: F) -> Result<Written, ApiError>
     where
         F: FnMut(&Object, bool) -> Result<UpdateDecision, ApiError>,
     {
@@ -102,15 +101,17 @@ impl Registry {
         for _ in 0..ATTEMPTS {
             let mut node_to_check = None;
             let absence_guard = absent_node.as_ref().map(|node| Guard::new(keys::object(Kind::Node, node), 0));
-            let written = self.modify_without_admission_while(kind, key, absence_guard.as_ref(), |object| {
-                let node = self.unknown_node(object);
-                node_to_check = node.clone().filter(|_| node != absent_node);
-                match &node_to_check {
-                    Some(node) => Err(ApiError::Unavailable(format!("whether node {node} is gone is not known"))),
-                    None => decide(object, node.is_some()),
-                }
-            });
-            let written = written.await;
+            let written = self
+                .modify_without_admission_while(kind, key, absence_guard.as_ref(), |object| {
+                    let node = self.unknown_node(object);
+                    node_to_check = if node == absent_node { None } else { node.clone() };
+                    match &node_to_check {
+                        Some(node) => Err(ApiError::Unavailable(format!("whether node {node} is gone is not known"))),
+                        None => decide(object, node.is_some()),
+                    }
+                })
+                .await;
+
             if matches!(written, Err(ApiError::Overtaken(_))) {
                 // The node exists again.
                 absent_node = None;
@@ -130,9 +131,32 @@ impl Registry {
 
     /// The node of a bound pod, if the cache does not have that node.
     pub(super) fn unknown_node(&self, object: &Object) -> Option<String> {
-        let node = object.as_pod().and_then(|pod| pod.node_name());
-        node.filter(|node| self.cache.get(Kind::Node, node).is_none()).map(str::to_owned)
+        object
+            .as_pod()
+            .and_then(|pod| pod.node_name())
+            .filter(|node| self.cache.get(Kind::Node, node).is_none())
+            .map(str::to_owned)
     }
+}
+
+/// Decides what a delete request does to an object. A pod whose node does not exist gets no grace period.
+fn decide_with_options(
+    object: &Object,
+    options: &DeleteOptions,
+    lacks_node: bool,
+    now: Time,
+) -> Result<UpdateDecision, ApiError> {
+    check_preconditions(object, &options.uid, &options.resource_version)?;
+
+    let with_policy = with_propagation(object, options);
+    let grace = if lacks_node { Some(0) } else { options.grace_period_seconds };
+    let decision = decide(&with_policy, grace, now)?;
+
+    Ok(match (decision, with_policy) {
+        // The object is already marked for deletion, and only its propagation policy changes.
+        (UpdateDecision::Keep, Cow::Owned(changed)) => UpdateDecision::put(changed),
+        (decision, _) => decision,
+    })
 }
 
 /// The object with the finalizer that stands for the deletion's policy. As in Kubernetes, the latest policy that a
@@ -163,7 +187,7 @@ fn with_propagation<'a>(object: &'a Object, options: &DeleteOptions) -> Cow<'a, 
 pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<UpdateDecision, ApiError> {
     let mut must_wait = kinds::needs_cleanup(object);
     let mut grace_seconds = 0;
-    if let Some(pod) = object.as_pod().filter(|_| must_wait) {
+    if must_wait && let Some(pod) = object.as_pod() {
         let requested = grace.unwrap_or_else(|| pod.spec().grace_seconds());
         grace_seconds = if requested < 0 { 1 } else { requested };
         must_wait = grace_seconds > 0;
@@ -184,18 +208,23 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<U
 /// the phase `Failed`, so that its owner can count it. `disruption` is the message of the `DisruptionTarget` condition,
 /// if something outside the pod has caused its end.
 pub fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> UpdateDecision {
-    let Some(mut pod) = object.as_pod().filter(|_| !object.meta().finalizers.is_empty()).cloned() else {
+    if object.meta().finalizers.is_empty() {
+        return UpdateDecision::Delete;
+    }
+    let Some(mut pod) = object.as_pod().cloned() else {
         return UpdateDecision::Delete;
     };
+
     if !pod.is_terminal() {
         pod.status_mut().phase = Phase::Failed.as_str().to_owned();
-        disruption.into_iter().for_each(|why| {
-            pod.set_condition(DISRUPTION_TARGET, "True", "DeletionByPodGC", why, now);
-        });
+        if let Some(message) = disruption {
+            pod.set_condition(DISRUPTION_TARGET, "True", "DeletionByPodGC", message, now);
+        }
     }
 
     pod.meta_mut().deletion_timestamp.get_or_insert(now);
     pod.meta_mut().deletion_grace_period_seconds = Some(0);
+
     if object.as_pod() == Some(&pod) { UpdateDecision::Keep } else { UpdateDecision::put(pod) }
 }
 
@@ -211,7 +240,9 @@ fn mark(object: &Object, grace: i64, now: Time) -> UpdateDecision {
     if let Some(meta) = object.meta_mut() {
         meta.deletion_timestamp = Some(deadline);
         meta.deletion_grace_period_seconds = Some(grace);
-        meta.generation = meta.generation.saturating_add(i64::from(meta.generation > 0));
+        if meta.generation > 0 {
+            meta.generation = meta.generation.saturating_add(1);
+        }
     }
 
     UpdateDecision::put(object)

@@ -20,8 +20,10 @@ use minipod_proto::{
 
 use super::{ATTEMPTS, Registry, UpdateDecision, check_preconditions, commit::stamp, delete};
 
-/// Reason and message of the condition of an evicted pod.
-pub(crate) const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evicted through the API");
+/// The reason of an evicted pod's `DisruptionTarget` condition.
+pub(crate) const EVICTION_REASON: &str = "EvictionByEvictionAPI";
+/// The message of that condition.
+pub(crate) const EVICTION_MESSAGE: &str = "evicted through the API";
 
 /// The decision on a disruption.
 #[derive(Debug)]
@@ -139,7 +141,7 @@ impl Registry {
             }
             delete_with_reason(object, lacks_node.then_some(0), ("PreemptionByScheduler", message), now)
         };
-        match self.end(Kind::Pod, &key, decide).await {
+        match self.modify_for_deletion(Kind::Pod, &key, decide).await {
             Ok(_) => Ok(ended),
             Err(ApiError::NotFound { .. }) => Ok(false),
             Err(error) => Err(error),
@@ -331,7 +333,7 @@ mod tests {
                 (Arc::clone(budget), Counted::of(all))
             };
             let budgets: Vec<Budgeted> = budgets.iter().map(counted).collect();
-            let shown = decide(&pod, &budgets, None, EVICTION_REASON, now).map(|plan| {
+            let shown = decide(&pod, &budgets, None, (EVICTION_REASON, EVICTION_MESSAGE), now).map(|plan| {
                 let budget_revisions: Vec<String> =
                     plan.charge.budget_revisions.iter().map(|(key, at)| format!("{key}@{at}")).collect();
                 let allowed = |object: &Object| {

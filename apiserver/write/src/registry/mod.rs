@@ -23,7 +23,7 @@ mod write_batcher;
 
 pub(crate) use commit::{OBJECT_LIMIT_BYTES, stamp};
 pub use commit::{decode_ledger, encode};
-pub(crate) use evict::EVICTION_REASON;
+pub(crate) use evict::{EVICTION_MESSAGE, EVICTION_REASON};
 pub use lost::{returns_after_eviction, successor};
 pub use report::UsualReport;
 pub use storage_index::concerns_storage;
@@ -113,8 +113,12 @@ impl Stored {
     /// Decodes the object.
     pub fn object(&self) -> Result<Object, ApiError> {
         let Stored { kind, key, value, revision, .. } = self;
-        let decoded = Object::decode_inner(*kind, value);
-        let mut object = decoded.map_err(|source| ApiError::Corrupt { kind: kind.name(), key: key.clone(), source })?;
+        let mut object = Object::decode_inner(*kind, value).map_err(|source| ApiError::Corrupt {
+            kind: kind.name(),
+            key: key.clone(),
+            source,
+        })?;
+
         if *revision != 0 {
             commit::stamp(&mut object, *revision);
         }
@@ -176,13 +180,16 @@ impl Registry {
     /// When the object does not exist, or the store cannot be read.
     pub async fn get(&self, request: GetRequest) -> Result<Object, ApiError> {
         let kind = keys::kind(&request.kind)?;
-        self.get_by_key(kind, &keys::object_key(kind, &request.namespace, &request.name)?).await
+        let key = keys::object_key(kind, &request.namespace, &request.name)?;
+        self.get_by_key(kind, &key).await
     }
 
     /// As [`Registry::get`], with the key already built.
     pub async fn get_by_key(&self, kind: Kind, key: &str) -> Result<Object, ApiError> {
-        let entry = self.read(kind, key).await?;
-        entry.map(|entry| entry.object.into_object()).ok_or_else(|| ApiError::NotFound { kind, key: key.to_owned() })
+        match self.read(kind, key).await? {
+            Some(entry) => Ok(entry.object.into_object()),
+            None => Err(ApiError::NotFound { kind, key: key.to_owned() }),
+        }
     }
 
     /// Waits until the cache has all that was written before the call.
@@ -212,6 +219,7 @@ impl Registry {
 pub(crate) fn check_preconditions(object: &Object, uid: &str, revision: &str) -> Result<(), ApiError> {
     let meta = object.meta();
     let kind = object.kind_of().unwrap_or(Kind::Pod);
+
     if !uid.is_empty() && uid != meta.uid {
         return Err(ApiError::Precondition(format!(
             "metadata.uid: {kind} {} has the uid {}, not {uid}: it is another object of the same name",

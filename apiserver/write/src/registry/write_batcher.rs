@@ -61,6 +61,7 @@ impl WriteBatcher {
         let transactions =
             metrics.counter("minipod_write_transactions_total", &[], "Transactions that writes of objects went in.");
         let writes = metrics.counter("minipod_writes_total", &[], "Writes of objects that went to the store.");
+
         Arc::new(WriteBatcher { storage, queue: Mutex::default(), transactions, writes })
     }
 
@@ -77,12 +78,12 @@ impl WriteBatcher {
         }
 
         let (answer, outcome) = oneshot::channel();
-        let free = {
+        let was_idle = {
             let mut queue = lock(&self.queue);
             queue.waiting.push_back(Waiting { part, since: Instant::now(), answer });
             !std::mem::replace(&mut queue.is_running, true)
         };
-        if free {
+        if was_idle {
             // A task of its own, so that the writes of others go on when this caller is dropped.
             tokio::spawn(Arc::clone(self).run());
         }
@@ -107,6 +108,7 @@ impl WriteBatcher {
     fn next(&self) -> Option<Vec<Waiting>> {
         let mut queue = lock(&self.queue);
         let now = Instant::now();
+
         queue.waiting.retain(|waiting| !waiting.answer.is_closed());
         while let Some(late) = queue.waiting.pop_front_if(|oldest| now.duration_since(oldest.since) > QUEUE_TIMEOUT) {
             let detail = format!("the writes before it took longer than {} s", QUEUE_TIMEOUT.as_secs());
@@ -119,21 +121,24 @@ impl WriteBatcher {
             return None;
         }
 
-        let seen = chosen.last().map_or(0, |last| last + 1);
+        let scanned = chosen.last().map_or(0, |last| last + 1);
         let mut chosen = chosen.into_iter().peekable();
         let mut batch = Vec::with_capacity(chosen.len());
         let mut left = Vec::new();
-        for (position, waiting) in queue.waiting.drain(..seen).enumerate() {
+        for (position, waiting) in queue.waiting.drain(..scanned).enumerate() {
             if chosen.next_if_eq(&position).is_some() { batch.push(waiting) } else { left.push(waiting) }
         }
 
-        left.into_iter().rev().for_each(|waiting| queue.waiting.push_front(waiting));
+        for waiting in left.into_iter().rev() {
+            queue.waiting.push_front(waiting);
+        }
         Some(batch)
     }
 
     async fn send_batch(&self, batch: Vec<Waiting>) {
         let (parts, answers): (Vec<Part>, Vec<_>) =
             batch.into_iter().map(|waiting| (waiting.part, waiting.answer)).unzip();
+
         let result = match <[Part; 1]>::try_from(parts) {
             Ok([part]) => self.storage.txn(part.guards, part.writes).await.map(|outcome| vec![outcome]),
             Err(parts) => match self.storage.txn_each(&parts).await {
@@ -145,9 +150,15 @@ impl WriteBatcher {
         match result {
             // `send` fails only if the caller no longer waits.
             Ok(outcomes) => {
-                answers.into_iter().zip(outcomes).for_each(|(answer, outcome)| drop(answer.send(Ok(outcome))));
+                for (answer, outcome) in answers.into_iter().zip(outcomes) {
+                    drop(answer.send(Ok(outcome)));
+                }
             }
-            Err(error) => answers.into_iter().for_each(|answer| drop(answer.send(Err(error.clone())))),
+            Err(error) => {
+                for answer in answers {
+                    drop(answer.send(Err(error.clone())));
+                }
+            }
         }
     }
 
@@ -193,7 +204,8 @@ fn plan<'a>(parts: impl Iterator<Item = &'a Part>, max_ops: usize) -> Vec<usize>
         written.extend(writes());
         compared.extend(guards());
         chosen.push(position);
-        (bytes, largest) = (bytes_with, ops);
+        bytes = bytes_with;
+        largest = ops;
     }
 
     chosen
@@ -206,13 +218,16 @@ fn key(write: &KeyWrite) -> &[u8] {
 }
 
 fn size(part: &Part) -> usize {
-    let written = |write: &KeyWrite| match write {
-        KeyWrite::Put(key, value) => key.len() + value.len(),
-        KeyWrite::Delete(key) => key.len(),
-    };
     // The request has the key of a guard twice: to compare it, and to read it if the guard does not hold.
     let guards: usize = part.guards.iter().map(|guard| 2 * guard.key.len()).sum();
-    guards + part.writes.iter().map(written).sum::<usize>()
+    guards + part.writes.iter().map(write_size).sum::<usize>()
+}
+
+fn write_size(write: &KeyWrite) -> usize {
+    match write {
+        KeyWrite::Put(key, value) => key.len() + value.len(),
+        KeyWrite::Delete(key) => key.len(),
+    }
 }
 
 #[cfg(test)]
