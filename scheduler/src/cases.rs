@@ -40,7 +40,7 @@ pub enum CasesError {
 
 /// The result of one case.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Verdict {
+pub struct CaseResult {
     /// The case's id, or its file and line if it has none.
     pub id: String,
     /// The difference from the expected result; `None` if there is none.
@@ -85,7 +85,7 @@ struct BudgetArg {
 ///
 /// # Errors
 /// When the directory cannot be read or has no case.
-pub fn run_directory(directory: &Path) -> Result<Vec<Verdict>, CasesError> {
+pub fn run_directory(directory: &Path) -> Result<Vec<CaseResult>, CasesError> {
     let read = |path: &Path, source| CasesError::Read { path: path.display().to_string(), source };
     let entries = std::fs::read_dir(directory).map_err(|source| read(directory, source))?;
     let mut files = Vec::new();
@@ -110,18 +110,18 @@ pub fn run_directory(directory: &Path) -> Result<Vec<Verdict>, CasesError> {
 }
 
 /// Runs one case. `place` (the file and the line) is used as the id of a case without an id.
-pub fn run_line(line: &str, place: &str) -> Verdict {
+pub fn run_line(line: &str, place: &str) -> CaseResult {
     match serde_json::from_str::<Case>(line) {
-        Err(error) => Verdict { id: place.to_owned(), difference: Some(format!("not a case: {error}")) },
+        Err(error) => CaseResult { id: place.to_owned(), difference: Some(format!("not a case: {error}")) },
         Ok(case) => {
             let id = if case.id.is_empty() { place.to_owned() } else { case.id.clone() };
-            Verdict { id, difference: case.run().err() }
+            CaseResult { id, difference: case.run().err() }
         }
     }
 }
 
 /// Formats the verdicts: a line with id and verdict for each case, and a line with the total.
-pub fn report(verdicts: &[Verdict]) -> String {
+pub fn report(verdicts: &[CaseResult]) -> String {
     let mut text = String::new();
     for verdict in verdicts {
         // Writing to a String cannot fail.
@@ -270,8 +270,8 @@ impl Case {
         match self.args.plugin.as_str() {
             "TaintToleration" => (-i64::from(score.fixed.untolerated.0), 0),
             "NodeAffinity" => (score.fixed.preference, 0),
-            "InterPodAffinity" => (score.pull, 0),
-            "PodTopologySpread" => (score.crowding.0.saturating_neg(), 0),
+            "InterPodAffinity" => (score.affinity_weight, 0),
+            "PodTopologySpread" => (score.spread_penalty.0.saturating_neg(), 0),
             _ => (score.rank, 0),
         }
     }

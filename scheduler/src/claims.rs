@@ -14,8 +14,8 @@ use minipod_client::cache::Delta;
 use minipod_proto::v1::{NodeSelectorRequirement, NodeSelectorTerm, PersistentVolumeClaim, Pod, PodSchedulingGate};
 use minipod_proto::{Resource, claims, scheduling};
 
-use crate::plan::needs::{DATA_NODES, Refusals, VOLUME_REFUSALS};
-use crate::volumes::{self, Verdict, Volumes};
+use crate::plan::requirements::{DATA_NODES, VOLUME_CONFLICTS, VolumeConflicts};
+use crate::volumes::{self, VolumeConstraints, Volumes};
 
 /// All volume claims, and the pods that use them.
 #[derive(Debug, Default)]
@@ -44,7 +44,7 @@ enum DataLocation {
     /// The claim is being deleted, so no new pod may use it.
     Deleting,
     /// The data is being moved or restored. The text says so to users.
-    Held(String),
+    Locked(String),
     /// The claim is no directory. [`Volumes`] knows the nodes that can have it.
     Volume,
 }
@@ -57,7 +57,7 @@ struct Waiting {
     claim_problem: String,
     /// Text for users that names the nodes with the data of the pod's claims; empty if no node has any data yet.
     location: String,
-    verdict: Verdict,
+    constraints: VolumeConstraints,
 }
 
 /// A pod in the form that the planner gets.
@@ -75,7 +75,7 @@ pub struct PlannerPod<'a> {
 
 /// Whether a pod must pass [`Claims::for_planner`].
 pub(crate) fn has_storage(pod: &Pod) -> bool {
-    !claims::of_pod(pod).is_empty() || minipod_volume_binding::has_own_storage(pod) || volumes::asks_for_fill(pod)
+    !claims::of_pod(pod).is_empty() || minipod_volume_binding::has_own_storage(pod) || volumes::needs_population(pod)
 }
 
 impl Claims {
@@ -86,7 +86,7 @@ impl Claims {
             Delta::Added(claim) | Delta::Modified { new: claim, .. } => {
                 let location = match (claim.node(), claim.data().why_held(claim.name())) {
                     _ if claim.meta().deletion_timestamp.is_some() => DataLocation::Deleting,
-                    (_, Some(why)) => DataLocation::Held(why),
+                    (_, Some(why)) => DataLocation::Locked(why),
                     (Some(node), _) if claim.is_lost() => DataLocation::Lost(node.to_owned()),
                     (Some(node), _) => DataLocation::Node(node.to_owned()),
                     (None, _) if claim.is_directory() => DataLocation::Undecided,
@@ -146,7 +146,8 @@ impl Claims {
     /// The waiting pods whose volumes now allow other nodes, or make them wait for another reason.
     pub(crate) fn outdated(&mut self) -> Vec<Arc<Pod>> {
         self.volumes.has_changed = false;
-        let outdated = self.pods.values().filter(|it| it.verdict != self.volumes.verdict(&it.pod, &keys(&it.pod)));
+        let outdated =
+            self.pods.values().filter(|it| it.constraints != self.volumes.constraints(&it.pod, &keys(&it.pod)));
         outdated.map(|waiting| Arc::clone(&waiting.pod)).collect()
     }
 
@@ -181,8 +182,8 @@ impl Claims {
             };
         }
 
-        let verdict = self.volumes.verdict(pod, &keys(pod));
-        self.volumes.set_use(pod.uid(), verdict.reservation.as_deref(), &keys(pod));
+        let constraints = self.volumes.constraints(pod, &keys(pod));
+        self.volumes.set_use(pod.uid(), constraints.reservation.as_deref(), &keys(pod));
         let mut modified = Pod::clone(pod);
         let mut claim_problem = String::new();
         let mut in_use_problem = None;
@@ -211,7 +212,7 @@ impl Claims {
                     continue;
                 }
                 Some(DataLocation::Deleting) => format!("persistentvolumeclaim {name:?} is being deleted"),
-                Some(DataLocation::Held(why)) => why.clone(),
+                Some(DataLocation::Locked(why)) => why.clone(),
                 Some(DataLocation::Lost(node)) => claims::lost(name, node),
                 Some(DataLocation::Volume) => continue,
                 None if claims::is_ephemeral(pod, name) => {
@@ -225,13 +226,13 @@ impl Claims {
         }
 
         if claim_problem.is_empty() {
-            claim_problem = in_use_problem.or_else(|| verdict.wait.clone()).unwrap_or_default();
+            claim_problem = in_use_problem.or_else(|| constraints.wait.clone()).unwrap_or_default();
         }
 
-        refuse_nodes(&mut modified, &verdict.refusals);
-        let had_reservation = self.pods.get(pod.uid()).is_some_and(|before| before.verdict.reservation.is_some());
-        let ends_reservation = had_reservation && verdict.reservation.is_none();
-        if let Some(node) = &verdict.reservation {
+        refuse_nodes(&mut modified, &constraints.refusals);
+        let had_reservation = self.pods.get(pod.uid()).is_some_and(|before| before.constraints.reservation.is_some());
+        let ends_reservation = had_reservation && constraints.reservation.is_none();
+        if let Some(node) = &constraints.reservation {
             modified.spec_mut().node_name.clone_from(node);
         } else if !claim_problem.is_empty() {
             modified.spec_mut().scheduling_gates.push(PodSchedulingGate { name: claim_problem.clone() });
@@ -241,7 +242,7 @@ impl Claims {
             pod: Arc::clone(pod),
             claim_problem: claim_problem.clone(),
             location: locations_text.join(", "),
-            verdict,
+            constraints,
         };
         let before = self.pods.insert(pod.uid().to_owned(), waiting);
 
@@ -267,8 +268,8 @@ impl Claims {
     /// For `minictl fit`, which tries pods before they exist: pins a pod to the node that has the data of its claims.
     /// Ignores missing claims, because the user may create them together with the pod.
     pub fn pin_to_data(&self, pod: &mut Pod) {
-        let verdict = self.volumes.verdict(pod, &keys(pod));
-        refuse_nodes(pod, &verdict.refusals);
+        let constraints = self.volumes.constraints(pod, &keys(pod));
+        refuse_nodes(pod, &constraints.refusals);
         for key in keys(pod) {
             if let Some(DataLocation::Node(node) | DataLocation::Lost(node)) = self.locations.get(&key) {
                 require_node(pod, node);
@@ -295,9 +296,9 @@ fn keys(pod: &Pod) -> Vec<String> {
     claims::all_of_pod(pod).into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect()
 }
 
-fn refuse_nodes(pod: &mut Pod, refusals: &Refusals) {
+fn refuse_nodes(pod: &mut Pod, refusals: &VolumeConflicts) {
     if !refusals.is_empty() {
-        pod.meta_mut().annotations.insert(VOLUME_REFUSALS.to_owned(), serde_json::json!(refusals).to_string());
+        pod.meta_mut().annotations.insert(VOLUME_CONFLICTS.to_owned(), serde_json::json!(refusals).to_string());
     }
 }
 
@@ -452,7 +453,7 @@ mod tests {
 
         let pod = pod(&["a"]);
         let mut member = Pod::clone(&pod);
-        member.meta_mut().annotations.insert(crate::plan::needs::GROUP.into(), "g".into());
+        member.meta_mut().annotations.insert(crate::plan::requirements::GROUP.into(), "g".into());
         assert_eq!(claims.for_planner(&Arc::new(member)).pod.node_name(), None);
         assert_eq!(claims.for_planner(&pod).pod.node_name(), Some("x"));
 
@@ -463,7 +464,7 @@ mod tests {
             node.spec_mut().taints.push(minipod_proto::v1::Taint { effect: effect.into(), ..Default::default() });
             let node = Arc::new(node);
             claims.volumes.apply_node(&Delta::Added(Arc::clone(&node)));
-            assert_eq!(claims.volumes.verdict(&pod, &[late.key()]).reservation.is_some(), want, "{pods} {effect}");
+            assert_eq!(claims.volumes.constraints(&pod, &[late.key()]).reservation.is_some(), want, "{pods} {effect}");
             claims.volumes.apply_node(&Delta::Deleted(node));
         }
 
@@ -527,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_with_gates_is_told_of_its_claims_when_they_are_open() {
+    fn claim_problems_are_reported_once_the_gates_are_removed() {
         let mut claims = Claims::default();
         let open = pod(&["a"]);
         let mut gated = Pod::clone(&open);

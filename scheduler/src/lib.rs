@@ -15,11 +15,11 @@
 //! Several schedulers may run at the same time: the API server's binding transaction decides between them.
 #![forbid(unsafe_code)]
 
-pub mod answer;
 pub mod cases;
 pub mod claims;
 pub mod plan;
 pub mod program;
+pub mod queries;
 pub mod run;
 mod services;
 pub mod sim;

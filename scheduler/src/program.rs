@@ -96,7 +96,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
 }
 
 /// The API servers, and the scheduler's login if it has one. Starts the task that renews the login.
-async fn log_in(flags: &Flags) -> Result<Options, String> {
+async fn load_credentials(flags: &Flags) -> Result<Options, String> {
     let named = flags.server.clone().map(Options::from);
     let Some(path) = &flags.kubeconfig else { return Ok(named.unwrap_or_default()) };
     let token = flags.join.as_ref().map(|token| at_servers(token, flags.server.as_ref()));
@@ -115,7 +115,7 @@ async fn serve(flags: Flags) -> Result<(), String> {
     telemetry::init().map_err(|error| error.to_string())?;
     let shutdown = Shutdown::on_signals().map_err(|error| format!("listen to signals: {error}"))?;
     let options = tokio::select! {
-        options = log_in(&flags) => options?,
+        options = load_credentials(&flags) => options?,
         () = shutdown.asked() => return Ok(()),
     };
     let client = Client::new(&options).map_err(|error| error.to_string())?;
@@ -133,7 +133,7 @@ async fn serve(flags: Flags) -> Result<(), String> {
         name: flags.name,
         shard: flags.shard,
         profile: flags.profile,
-        hold_after_ms: i64::from(flags.hold_after_seconds) * 1000,
+        reserve_after_ms: i64::from(flags.hold_after_seconds) * 1000,
     };
     tracing::info!(name = %settings.name, server = client.servers(), "scheduling");
     run::run(client, settings, &registry, loop_health, shutdown).await;

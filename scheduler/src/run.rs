@@ -27,10 +27,12 @@ use minipod_proto::v1::{
 };
 use tokio::task::JoinSet;
 
-use crate::answer::{self, Answering};
 use crate::claims::{Claims, PlannerPod, has_storage};
-use crate::plan::needs::NeedsError;
-use crate::plan::{BATCH, Binding, Budget, Event, NodeInfo, Outcome, Planner, PodInfo, Report, Settings, Step};
+use crate::plan::requirements::RequirementsError;
+use crate::plan::{
+    BindOutcome, Binding, Budget, Event, MAX_BATCH_SIZE, NodeInfo, Planner, PodInfo, Report, Settings, Step,
+};
+use crate::queries::{self, RunningQuery};
 use crate::services::{self, Service};
 use crate::spans::Spans;
 use crate::storage_watch::StorageWatch;
@@ -38,14 +40,14 @@ use crate::storage_watch::StorageWatch;
 /// The loop plans nothing new while this many requests are under way: the API server commits one batch of bindings, one
 /// is on its way, and the scheduler decides the next. More batches would be smaller, and would be decided with older
 /// data.
-const IN_FLIGHT: usize = 3;
+const MAX_IN_FLIGHT: usize = 3;
 /// Maximum number of events that the loop handles before it plans again, so that one turn takes milliseconds.
 const MAX_EVENTS: usize = 4096;
 /// Maximum number of users' questions (`minictl why` and `fit`) in progress. Between two turns, the loop works on one
 /// of them for a few milliseconds.
-const MAX_ANSWERING: usize = 8;
+const MAX_RUNNING_QUERIES: usize = 8;
 /// The scheduler counts and logs a turn that takes longer than this, because everything else waits for it.
-const STALL: Duration = Duration::from_secs(1);
+const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 /// The loop turns at least this often, so that `/healthz` can tell a stuck loop from an idle one.
 const MAX_IDLE: Duration = Duration::from_secs(5);
 /// `/healthz` fails when the loop has not turned for this long.
@@ -58,7 +60,7 @@ const SERVICES_WAIT: Duration = Duration::from_secs(1);
 /// The same for the kinds of storage. The API server refuses a binding that ignores them.
 const STORAGE_WAIT: Duration = Duration::from_secs(1);
 /// After a check of the volumes of all waiting pods, the loop does other work for this many times as long.
-const VOLUME_CHECK_PAUSE: u32 = 10;
+const VOLUME_CHECK_DELAY_FACTOR: u32 = 10;
 /// At shutdown, the scheduler waits this long for requests that are under way.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -66,13 +68,13 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct LoopHealth {
     start: Instant,
-    last_turn_ms: AtomicI64,
+    last_cycle_ms: AtomicI64,
     synced: std::sync::atomic::AtomicBool,
 }
 
 impl Default for LoopHealth {
     fn default() -> LoopHealth {
-        LoopHealth { start: Instant::now(), last_turn_ms: AtomicI64::new(0), synced: false.into() }
+        LoopHealth { start: Instant::now(), last_cycle_ms: AtomicI64::new(0), synced: false.into() }
     }
 }
 
@@ -81,8 +83,8 @@ impl LoopHealth {
         i64::try_from(self.start.elapsed().as_millis()).unwrap_or(i64::MAX)
     }
 
-    fn record_turn(&self) {
-        self.last_turn_ms.store(self.now_ms(), Ordering::Relaxed);
+    fn record_cycle(&self) {
+        self.last_cycle_ms.store(self.now_ms(), Ordering::Relaxed);
     }
 
     /// Succeeds when the scheduler is healthy.
@@ -93,9 +95,9 @@ impl LoopHealth {
         if !self.synced.load(Ordering::Relaxed) {
             return Err("pods, nodes and namespaces have not been listed yet".to_owned());
         }
-        let since_turn_ms = self.now_ms() - self.last_turn_ms.load(Ordering::Relaxed);
-        if since_turn_ms > STUCK_MS {
-            Err(format!("the loop has not turned for {} s", since_turn_ms / 1000))
+        let since_cycle_ms = self.now_ms() - self.last_cycle_ms.load(Ordering::Relaxed);
+        if since_cycle_ms > STUCK_MS {
+            Err(format!("the loop has not turned for {} s", since_cycle_ms / 1000))
         } else {
             Ok(())
         }
@@ -111,7 +113,7 @@ struct Metrics {
     ready: Arc<Gauge>,
     waiting: Arc<Gauge>,
     in_flight: Arc<Gauge>,
-    turn: Arc<Histogram>,
+    cycle: Arc<Histogram>,
     stall: Arc<Histogram>,
     bind: Arc<Histogram>,
 }
@@ -138,7 +140,7 @@ impl Metrics {
                 &[],
                 "How long the loop was busy without looking at anything new, where that was more than a second.",
             ),
-            turn: registry.histogram("minipod_scheduler_turn_seconds", &[], "Time that one turn of the loop plans."),
+            cycle: registry.histogram("minipod_scheduler_turn_seconds", &[], "Time that one turn of the loop plans."),
             bind: registry.histogram("minipod_scheduler_bind_seconds", &[], "Time that one batch of bindings takes."),
         }
     }
@@ -154,7 +156,7 @@ enum RequestResult {
     },
 }
 
-struct Loop {
+struct SchedulingLoop {
     client: Client,
     name: String,
     planner: Planner,
@@ -188,8 +190,8 @@ pub async fn run(
     let (_claims, mut claims) = Reflector::<PersistentVolumeClaim>::new(&client, Query::all()).start_with_deltas();
     let mut services = Reflector::<Service>::new(&client, Query::all()).start_deltas_only();
     let mut storage = StorageWatch::start(&client);
-    let mut questions = answer::listen(&client, &settings.name, &shutdown);
-    let mut scheduler = Loop {
+    let mut queries = queries::listen(&client, &settings.name, &shutdown);
+    let mut scheduler = SchedulingLoop {
         client,
         name: settings.name.clone(),
         planner: Planner::new(settings),
@@ -207,19 +209,19 @@ pub async fn run(
     // Decisions on half a cluster would be wrong, so the loop reads all lists first. Nodes and claims come before the
     // pods that use them.
     let lists = async {
-        scheduler.first_list(&mut namespaces, Loop::handle_namespace).await;
-        scheduler.first_list(&mut budgets, |_, _| {}).await;
+        scheduler.initial_list(&mut namespaces, SchedulingLoop::handle_namespace).await;
+        scheduler.initial_list(&mut budgets, |_, _| {}).await;
         scheduler.handle_budgets(&known_budgets.list());
-        scheduler.first_list(&mut nodes, Loop::handle_node).await;
-        scheduler.first_list(&mut claims, Loop::handle_claim).await;
+        scheduler.initial_list(&mut nodes, SchedulingLoop::handle_node).await;
+        scheduler.initial_list(&mut claims, SchedulingLoop::handle_claim).await;
 
         let listed = storage.first_lists(|change| scheduler.claims.volumes.apply(change));
         if tokio::time::timeout(STORAGE_WAIT, listed).await.is_err() {
             tracing::warn!("the kinds of storage are not listed yet: until then, pods with PersistentVolumes may wait");
         }
 
-        scheduler.first_list(&mut pods, Loop::handle_pod).await;
-        let listed = scheduler.first_list(&mut services, Loop::handle_service);
+        scheduler.initial_list(&mut pods, SchedulingLoop::handle_pod).await;
+        let listed = scheduler.initial_list(&mut services, SchedulingLoop::handle_service);
         if tokio::time::timeout(SERVICES_WAIT, listed).await.is_err() {
             tracing::warn!("the Services are not listed yet: until then, only the pods of one owner are spread");
         }
@@ -236,17 +238,17 @@ pub async fn run(
     scheduler.loop_health.synced.store(true, Ordering::Relaxed);
 
     let mut woke_at = Instant::now();
-    let mut answering: VecDeque<Answering> = VecDeque::new();
+    let mut running_queries: VecDeque<RunningQuery> = VecDeque::new();
     let mut next_volume_check = Instant::now();
     loop {
         if scheduler.claims.may_be_outdated() && next_volume_check <= Instant::now() {
             next_volume_check = scheduler.check_volumes();
         }
 
-        scheduler.turn();
+        scheduler.run_cycle();
         scheduler.record_stall(woke_at);
-        let due = scheduler.time_to_next_turn();
-        let has_questions = !answering.is_empty();
+        let due = scheduler.time_to_next_cycle();
+        let has_queries = !running_queries.is_empty();
 
         // Every arm is cancel safe: receiving from a channel, joining from a set and sleeping lose nothing.
         tokio::select! {
@@ -270,19 +272,19 @@ pub async fn run(
             Some(Ok(reports)) = scheduler.failed_reports.join_next(), if !scheduler.failed_reports.is_empty() => {
                 scheduler.repeat_reports(reports);
             }
-            Some(question) = questions.recv(), if answering.len() < MAX_ANSWERING => {
-                answering.push_back(Answering::begin(&scheduler.planner, &scheduler.claims, question));
+            Some(question) = queries.recv(), if running_queries.len() < MAX_RUNNING_QUERIES => {
+                running_queries.push_back(RunningQuery::begin(&scheduler.planner, &scheduler.claims, question));
             }
-            () = tokio::time::sleep(due), if !has_questions => {}
-            () = std::future::ready(()), if has_questions => {}
+            () = tokio::time::sleep(due), if !has_queries => {}
+            () = std::future::ready(()), if has_queries => {}
             () = shutdown.asked() => break,
         }
         woke_at = Instant::now();
 
         // The loop works briefly on one question, which then goes to the back of the queue. So many questions delay
         // each other, but not the pods.
-        if let Some(current) = answering.pop_front() {
-            answering.extend(current.step(&mut scheduler.planner, &scheduler.name));
+        if let Some(current) = running_queries.pop_front() {
+            running_queries.extend(current.step(&mut scheduler.planner, &scheduler.name));
         }
         for delta in std::iter::from_fn(|| services.try_next()).take(MAX_EVENTS) {
             scheduler.handle_service(delta);
@@ -313,9 +315,9 @@ pub async fn run(
     }
 }
 
-impl Loop {
+impl SchedulingLoop {
     /// Handles the events of a first list, until the list is complete.
-    async fn first_list<K>(&mut self, deltas: &mut Deltas<K>, handle: fn(&mut Loop, Delta<K>)) {
+    async fn initial_list<K>(&mut self, deltas: &mut Deltas<K>, handle: fn(&mut SchedulingLoop, Delta<K>)) {
         while let Some(delta) = deltas.next().await {
             let synced = matches!(delta, Delta::Synced { .. });
             handle(self, delta);
@@ -371,7 +373,7 @@ impl Loop {
         for pod in self.claims.outdated() {
             self.observe_pod(&pod);
         }
-        Instant::now() + started.elapsed() * VOLUME_CHECK_PAUSE
+        Instant::now() + started.elapsed() * VOLUME_CHECK_DELAY_FACTOR
     }
 
     /// Handles a pod that is new to the scheduler, or whose claims may have changed.
@@ -381,14 +383,14 @@ impl Loop {
         if ends_reservation {
             self.planner.observe(Event::PodGone(pod.uid().into()));
         }
-        self.pass_to_planner(&modified, PodInfo::new(&modified).map(|info| PodInfo { open_claims: open, ..info }));
+        self.pass_to_planner(&modified, PodInfo::new(&modified).map(|info| PodInfo { unplaced_claims: open, ..info }));
         if let Some(message) = claim_problem {
             self.report_later(pod, "Unschedulable", message);
         }
     }
 
     /// Passes the state of a pod to the planner, or reports why the scheduler cannot read the pod.
-    fn pass_to_planner(&mut self, pod: &Pod, info: Result<PodInfo, NeedsError>) {
+    fn pass_to_planner(&mut self, pod: &Pod, info: Result<PodInfo, RequirementsError>) {
         match info {
             Ok(info) => {
                 self.invalid_pods.remove(pod.uid());
@@ -400,7 +402,7 @@ impl Loop {
     }
 
     /// Reports, once, a pod that validation should have refused. The scheduler does not place such a pod.
-    fn report_invalid(&mut self, pod: &Pod, error: &NeedsError) {
+    fn report_invalid(&mut self, pod: &Pod, error: &RequirementsError) {
         let message = error.to_string();
         let known = self.invalid_pods.insert(pod.uid().to_owned(), message.clone());
         if known.as_ref() == Some(&message) {
@@ -470,9 +472,9 @@ impl Loop {
     }
 
     /// Plans, and sends the planned steps to the API server.
-    fn turn(&mut self) {
+    fn run_cycle(&mut self) {
         let started = Instant::now();
-        let max_decisions = IN_FLIGHT.saturating_sub(self.requests.len()) * BATCH;
+        let max_decisions = MAX_IN_FLIGHT.saturating_sub(self.requests.len()) * MAX_BATCH_SIZE;
         if max_decisions > 0 {
             let mut steps = self.planner.plan(self.loop_health.now_ms(), max_decisions);
             if !self.next_reports.is_empty() {
@@ -492,7 +494,7 @@ impl Loop {
             if !evictions.is_empty() {
                 self.evict(evictions);
             }
-            self.metrics.turn.observe(started.elapsed());
+            self.metrics.cycle.observe(started.elapsed());
         }
 
         let (ready, waiting, in_flight) = self.planner.counts();
@@ -502,21 +504,21 @@ impl Loop {
             gauge.set(i64::try_from(count).unwrap_or(i64::MAX));
         }
 
-        self.loop_health.record_turn();
+        self.loop_health.record_cycle();
     }
 
     /// Counts and logs a turn that took too long, from the loop's waking up to its next wait.
     fn record_stall(&self, woke_at: Instant) {
         let busy = woke_at.elapsed();
-        if busy > STALL {
+        if busy > STALL_THRESHOLD {
             self.metrics.stall.observe(busy);
             tracing::warn!(busy_ms = busy.as_millis(), "the loop has stood still");
         }
     }
 
     /// Time until the next turn if no event comes.
-    fn time_to_next_turn(&self) -> Duration {
-        if self.requests.len() >= IN_FLIGHT {
+    fn time_to_next_cycle(&self) -> Duration {
+        if self.requests.len() >= MAX_IN_FLIGHT {
             return MAX_IDLE;
         }
         let now = self.loop_health.now_ms();
@@ -618,7 +620,7 @@ impl Loop {
                 }
 
                 for binding in &bindings {
-                    self.planner.resolve(&binding.uid, Outcome::Unknown, now_ms);
+                    self.planner.resolve(&binding.uid, BindOutcome::Unknown, now_ms);
                 }
             }
             RequestResult::Evicted { failed } => {
@@ -648,12 +650,12 @@ impl Loop {
 
         let outcome = outcome(result.code(), result.node == binding.node);
         match outcome {
-            Outcome::Bound => self.metrics.bound.increment(),
-            Outcome::Refused => self.metrics.refused.increment(),
-            Outcome::Overtaken | Outcome::Unknown => {}
+            BindOutcome::Bound => self.metrics.bound.increment(),
+            BindOutcome::Refused => self.metrics.refused.increment(),
+            BindOutcome::Superseded | BindOutcome::Unknown => {}
         }
 
-        if outcome != Outcome::Bound {
+        if outcome != BindOutcome::Bound {
             let namespace = &binding.namespace;
             let pod = &binding.pod;
             let node = &binding.node;
@@ -664,21 +666,21 @@ impl Loop {
         if result.code() == Code::RuleBroken {
             self.metrics.overtaken_rules.increment();
             self.planner.report_broken_rule(&binding.uid, &result.message);
-        } else if outcome == Outcome::Refused {
+        } else if outcome == BindOutcome::Refused {
             self.planner.report_failures(&binding.uid, &result.message);
         }
     }
 }
 
 /// Translates the API server's result into the planner's terms.
-fn outcome(code: Code, same_node: bool) -> Outcome {
+fn outcome(code: Code, same_node: bool) -> BindOutcome {
     match code {
-        Code::Bound => Outcome::Bound,
-        Code::AlreadyBound if same_node => Outcome::Bound,
-        Code::AlreadyBound | Code::PodGone | Code::PodTerminating | Code::PodChanged => Outcome::Overtaken,
+        Code::Bound => BindOutcome::Bound,
+        Code::AlreadyBound if same_node => BindOutcome::Bound,
+        Code::AlreadyBound | Code::PodGone | Code::PodTerminating | Code::PodChanged => BindOutcome::Superseded,
         Code::NodeGone | Code::NodeUnschedulable | Code::NoFit | Code::RuleBroken | Code::Gang | Code::Conflict => {
-            Outcome::Refused
+            BindOutcome::Refused
         }
-        Code::UnknownOutcome => Outcome::Unknown,
+        Code::UnknownOutcome => BindOutcome::Unknown,
     }
 }

@@ -9,7 +9,7 @@ use minipod_proto::v1::{Node, PersistentVolumeClaim as Claim, Pod};
 use minipod_proto::{Resource, claims, features, fill, scheduling};
 use minipod_volume_binding::{Host, Inventory, SELECTED_FOR, has_own_storage};
 
-use crate::plan::needs::{GROUP, Needs, NodeInfo, Refusals};
+use crate::plan::requirements::{GROUP, NodeInfo, Requirements, VolumeConflicts};
 use crate::storage_watch::Change;
 
 /// The storage of the cluster, and its use on each node.
@@ -28,12 +28,12 @@ pub(crate) struct Volumes {
 
 /// The effect of its volumes on a waiting pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Verdict {
+pub(crate) struct VolumeConstraints {
     /// Why no node will do for now.
     pub wait: Option<String>,
     /// The node for which the pod's volumes are being made. The pod keeps its room there.
     pub reservation: Option<String>,
-    pub refusals: Refusals,
+    pub refusals: VolumeConflicts,
 }
 
 /// A member of a pod group gets no reservation. It would count as placed, and the others would be bound without it.
@@ -44,17 +44,17 @@ pub(crate) fn may_reserve(pod: &Pod) -> bool {
 /// Whether the node would take the pod if it were empty. A pod can grow after its selection, and earlier releases let
 /// clients write the record of a selection.
 fn could_run(pod: &Pod, node: &Node) -> bool {
-    let (Ok(needs), Ok(info)) = (Needs::new(pod), NodeInfo::new(node)) else { return false };
+    let (Ok(needs), Ok(info)) = (Requirements::new(pod), NodeInfo::new(node)) else { return false };
     let has = |(name, amount): &(String, i64)| info.allocatable.iter().any(|(own, size)| own == name && size >= amount);
     needs.requests.iter().all(has) && scheduling::untolerated(&info.taints, &pod.spec().tolerations).is_none()
 }
 
 /// Whether a pod wants the first content of some volume.
-pub(crate) fn asks_for_fill(pod: &Pod) -> bool {
+pub(crate) fn needs_population(pod: &Pod) -> bool {
     fill::wanted(pod.meta()).is_ok_and(|wanted| !wanted.is_empty())
 }
 
-fn fills_volumes(node: &Node) -> bool {
+fn populates_volumes(node: &Node) -> bool {
     node.declares(features::FILL_VOLUMES)
 }
 
@@ -68,7 +68,7 @@ impl Volumes {
         match delta {
             Delta::Added(node) | Delta::Modified { new: node, .. } => {
                 let old = self.nodes.insert(node.name().to_owned(), Arc::clone(node));
-                self.has_changed |= old.is_some_and(|old| fills_volumes(&old) != fills_volumes(node));
+                self.has_changed |= old.is_some_and(|old| populates_volumes(&old) != populates_volumes(node));
                 let before = self.hosts.insert(node.name().to_owned(), Host::of(node));
                 self.has_changed |= before.as_ref() != self.hosts.get(node.name());
             }
@@ -106,39 +106,39 @@ impl Volumes {
     }
 
     /// `keys` are the pod's claims. Those that do not exist are left out.
-    pub(crate) fn verdict(&self, pod: &Pod, keys: &[String]) -> Verdict {
-        let mut verdict = self.verdict_of_storage(pod, keys);
-        if asks_for_fill(pod) {
+    pub(crate) fn constraints(&self, pod: &Pod, keys: &[String]) -> VolumeConstraints {
+        let mut constraints = self.storage_constraints(pod, keys);
+        if needs_population(pod) {
             // An older agent would start the pod with empty volumes, which then can never be filled.
             let why = "its agent is too old to fill the pod's volumes, and needs an upgrade";
-            let old_nodes = self.nodes.iter().filter(|(_, node)| !fills_volumes(node));
-            verdict.refusals.extend(old_nodes.map(|(name, _)| (name.clone(), why.to_owned())));
+            let old_nodes = self.nodes.iter().filter(|(_, node)| !populates_volumes(node));
+            constraints.refusals.extend(old_nodes.map(|(name, _)| (name.clone(), why.to_owned())));
         }
-        verdict
+        constraints
     }
 
-    fn verdict_of_storage(&self, pod: &Pod, keys: &[String]) -> Verdict {
+    fn storage_constraints(&self, pod: &Pod, keys: &[String]) -> VolumeConstraints {
         let mut own: Vec<&Claim> = self.get(keys).collect();
         if let Err(why) = own.iter().try_for_each(|claim| claims::check_owner(pod, claim)) {
-            return Verdict { wait: Some(why), ..Verdict::default() };
+            return VolumeConstraints { wait: Some(why), ..VolumeConstraints::default() };
         }
 
         own.retain(|claim| !claim.is_directory());
         if own.is_empty() && !has_own_storage(pod) {
-            return Verdict::default();
+            return VolumeConstraints::default();
         }
 
         let Some(wait) = self.inventory.wait_of_pod(&own) else {
-            return Verdict { refusals: self.refusals(pod, &own), ..Verdict::default() };
+            return VolumeConstraints { refusals: self.refusals(pod, &own), ..VolumeConstraints::default() };
         };
         own.retain(|claim| claim.meta().annotations.get(SELECTED_FOR).is_some_and(|uid| uid == pod.uid()));
         let selected = own.iter().find_map(|claim| claim.selected_node());
         let selected = selected.filter(|name| self.nodes.get(*name).is_none_or(|node| could_run(pod, node)));
         let reservation = selected.filter(|_| wait.is_in_progress() && may_reserve(pod)).map(str::to_owned);
-        Verdict { wait: Some(wait.into_message()), reservation, refusals: Refusals::new() }
+        VolumeConstraints { wait: Some(wait.into_message()), reservation, refusals: VolumeConflicts::new() }
     }
 
-    fn refusals(&self, pod: &Pod, own: &[&Claim]) -> Refusals {
+    fn refusals(&self, pod: &Pod, own: &[&Claim]) -> VolumeConflicts {
         let mut present: HashMap<&str, Vec<&Claim>> = HashMap::new();
         for (_, (node, keys)) in self.uses.iter().filter(|(uid, _)| *uid != pod.uid()) {
             present.entry(node).or_default().extend(self.get(keys));
@@ -167,7 +167,7 @@ mod tests {
         let refused = |volumes: &Volumes, wanted: &str| {
             let mut pod = Pod::default();
             pod.meta_mut().annotations.insert(fill::ANNOTATION.into(), wanted.into());
-            volumes.verdict(&pod, &[]).refusals.len()
+            volumes.constraints(&pod, &[]).refusals.len()
         };
 
         let values = [r#"{"data": "Image"}"#, "{}", "of an earlier release"];

@@ -30,7 +30,7 @@ fn the_scheduler_agrees_with_kubernetes_but_for_the_listed_differences() {
 }
 
 #[test]
-fn what_is_no_case_is_reported_as_such() {
+fn invalid_cases_are_reported() {
     for (line, told) in [
         ("{", "not a case"),
         (r#"{"id":"x","kind":"fliter"}"#, "unknown kind \"fliter\""),

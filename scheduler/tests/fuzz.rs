@@ -367,8 +367,8 @@ impl Pair {
                 let fast = reference::Score {
                     untolerated: score.fixed.untolerated,
                     preference: score.fixed.preference,
-                    pull: score.pull,
-                    crowding: score.crowding,
+                    affinity_weight: score.affinity_weight,
+                    spread_penalty: score.spread_penalty,
                     rank: score.rank,
                 };
                 assert_eq!(fast, truth, "{}: {}", context(), node.name());

@@ -4,12 +4,12 @@
 mod reference;
 
 // Tests.
-mod answers;
 mod cases;
 mod fuzz;
+mod nominations;
 mod planner;
-mod promises;
+mod queries;
 mod run;
 mod sim;
 mod sim_cli;
-mod turns;
+mod starvation;

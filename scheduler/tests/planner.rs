@@ -11,14 +11,14 @@ mod spread;
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, Node, Pod, PodSchedulingGate, ResourceRequirements, Time};
-use minipod_scheduler::plan::{Event, NodeInfo, Outcome, Planner, PodInfo, Profile, Settings, Step};
+use minipod_scheduler::plan::{BindOutcome, Event, NodeInfo, Planner, PodInfo, Profile, Settings, Step};
 
 fn planner() -> Planner {
     Planner::new(Settings {
         name: "default-scheduler".into(),
         shard: (0, 1),
         profile: Profile::Spread,
-        hold_after_ms: 30_000,
+        reserve_after_ms: 30_000,
     })
 }
 
@@ -44,14 +44,14 @@ fn pod(name: &str, cpu: &str, memory: &str) -> Pod {
     pod
 }
 
-fn seen(pod: &Pod) -> Event {
+fn pod_event(pod: &Pod) -> Event {
     Event::Pod(PodInfo::new(pod).unwrap())
 }
 
 fn bound(pod: &Pod, node: &str) -> Event {
     let mut pod = pod.clone();
     pod.spec_mut().node_name = node.into();
-    seen(&pod)
+    pod_event(&pod)
 }
 
 /// Formats steps: `pod->node` for each binding, and `pod: message` for each report.
@@ -86,13 +86,13 @@ fn the_whole_pod_goes_to_the_node_that_has_room_for_all_of_it() {
     second.name = "log-collector".into();
     second.resources.as_mut().unwrap().requests.insert("memory".into(), "512Mi".into());
     both.spec_mut().containers.push(second);
-    planner.observe(seen(&both));
+    planner.observe(pod_event(&both));
     assert_eq!(describe(planner.plan(0, 100)), ["app->node-b"]);
 
     planner.observe(bound(&both, "node-b"));
     let mut next = both.clone();
     (next.meta_mut().name, next.meta_mut().uid) = ("next".into(), "uid-next".into());
-    planner.observe(seen(&next));
+    planner.observe(pod_event(&next));
     assert_eq!(
         describe(planner.plan(1, 100)),
         ["next: 0/2 nodes are available: 2 Insufficient memory; node-a: memory short by 256Mi; \
@@ -109,32 +109,32 @@ fn a_conflict_concerns_one_pod_and_is_tried_again_after_a_delay() {
     planner.observe(node("a", "4", "4Gi"));
     let one = pod("one", "1", "1Gi");
     let two = pod("two", "1", "1Gi");
-    planner.observe(seen(&one));
-    planner.observe(seen(&two));
+    planner.observe(pod_event(&one));
+    planner.observe(pod_event(&two));
     assert_eq!(describe(planner.plan(0, 100)), ["one->a", "two->a"]);
 
-    planner.resolve("uid-one", Outcome::Bound, 1);
-    planner.resolve("uid-two", Outcome::Refused, 1);
+    planner.resolve("uid-one", BindOutcome::Bound, 1);
+    planner.resolve("uid-two", BindOutcome::Refused, 1);
     assert_eq!(describe(planner.plan(2, 100)), [""; 0]);
     assert_eq!(planner.due_ms(2), Some(11));
     assert_eq!(describe(planner.plan(11, 100)), ["two->a"]);
 
-    planner.resolve("uid-two", Outcome::Refused, 12);
+    planner.resolve("uid-two", BindOutcome::Refused, 12);
     assert_eq!(planner.due_ms(12), Some(32), "the delay doubles");
     planner.observe(bound(&two, "a"));
     assert_eq!(describe(planner.plan(1000, 100)), [""; 0]);
 }
 
 #[test]
-fn a_pod_that_others_pods_stand_against_is_told_and_decided_on_anew() {
+fn an_inter_pod_conflict_is_reported_and_the_pod_rescheduled() {
     let mut planner = planner();
     planner.observe(node("a", "4", "4Gi"));
     planner.observe(node("b", "1", "4Gi"));
     let one = pod("one", "1", "1Gi");
-    planner.observe(seen(&one));
+    planner.observe(pod_event(&one));
     assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
 
-    planner.resolve("uid-one", Outcome::Refused, 1);
+    planner.resolve("uid-one", BindOutcome::Refused, 1);
     planner.report_broken_rule("uid-one", "a: the anti-affinity of a pod in zone=z keeps it away");
     let why = "one: pods that were bound meanwhile stand against the decision, it is made anew: \
                a: the anti-affinity of a pod in zone=z keeps it away";
@@ -145,7 +145,7 @@ fn a_pod_that_others_pods_stand_against_is_told_and_decided_on_anew() {
     assert_eq!(describe(planner.plan(11, 100)), ["one->b"]);
 
     // The planner does not report the same refusal again, and reports none on a pod that is bound.
-    planner.resolve("uid-one", Outcome::Refused, 12);
+    planner.resolve("uid-one", BindOutcome::Refused, 12);
     planner.report_broken_rule("uid-one", "a: the anti-affinity of a pod in zone=z keeps it away");
     assert_eq!(describe(planner.plan(13, 100)), [""; 0]);
 
@@ -155,14 +155,14 @@ fn a_pod_that_others_pods_stand_against_is_told_and_decided_on_anew() {
 }
 
 #[test]
-fn who_is_refused_again_and_again_is_told() {
+fn repeated_binding_failures_are_reported() {
     let mut planner = planner();
     planner.observe(node("a", "4", "4Gi"));
-    planner.observe(seen(&pod("one", "1", "1Gi")));
+    planner.observe(pod_event(&pod("one", "1", "1Gi")));
     for attempt in 1..=8 {
         let now_ms = attempt * 10_000;
         assert_eq!(describe(planner.plan(now_ms, 100)), ["one->a"]);
-        planner.resolve("uid-one", Outcome::Refused, now_ms);
+        planner.resolve("uid-one", BindOutcome::Refused, now_ms);
         planner.report_failures("uid-one", "the request is too large");
         let lines = describe(planner.plan(now_ms + 1, 100));
         let why = "one: the API server refuses the binding again and again: the request is too large";
@@ -171,14 +171,14 @@ fn who_is_refused_again_and_again_is_told() {
 }
 
 #[test]
-fn what_nobody_confirms_is_proposed_again() {
+fn an_unconfirmed_binding_is_proposed_again() {
     let mut planner = planner();
     planner.observe(node("a", "1", "4Gi"));
     let one = pod("one", "1", "1Gi");
-    planner.observe(seen(&one));
+    planner.observe(pod_event(&one));
     assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
 
-    planner.resolve("uid-one", Outcome::Unknown, 10);
+    planner.resolve("uid-one", BindOutcome::Unknown, 10);
     assert_eq!(describe(planner.plan(100, 100)), [""; 0]);
 
     // After five seconds the planner gives up the proposed binding. It proposes the binding again after a short
@@ -187,7 +187,7 @@ fn what_nobody_confirms_is_proposed_again() {
     assert_eq!(describe(planner.plan(5020, 100)), ["one->a"]);
 
     // After a successful binding, the planner waits thirty seconds for the event of the watch.
-    planner.resolve("uid-one", Outcome::Bound, 5021);
+    planner.resolve("uid-one", BindOutcome::Bound, 5021);
     assert_eq!(describe(planner.plan(35_019, 100)), [""; 0]);
     assert_eq!(describe(planner.plan(35_020, 100)), [""; 0]);
     assert_eq!(describe(planner.plan(35_040, 100)), ["one->a"]);
@@ -198,7 +198,7 @@ fn a_thousand_waiting_pods_of_a_class_wake_one_by_one() {
     let mut planner = planner();
     planner.observe(node("a", "1", "1000Gi"));
     for number in 0..1000 {
-        planner.observe(seen(&pod(&format!("p{number:04}"), "600m", "1Gi")));
+        planner.observe(pod_event(&pod(&format!("p{number:04}"), "600m", "1Gi")));
     }
 
     let first = describe(planner.plan(0, 10_000));
@@ -223,7 +223,7 @@ fn reports_say_a_thing_once_and_name_counts_in_large_clusters() {
         planner.observe(node(&format!("n{number:02}"), "1", if number < 3 { "1Gi" } else { "8Gi" }));
     }
 
-    planner.observe(seen(&pod("big", "2", "2Gi")));
+    planner.observe(pod_event(&pod("big", "2", "2Gi")));
     assert_eq!(
         describe(planner.plan(0, 100)),
         ["big: 0/20 nodes are available: 20 Insufficient cpu, 3 Insufficient memory; 17: too little cpu (cpu short \
@@ -231,36 +231,36 @@ fn reports_say_a_thing_once_and_name_counts_in_large_clusters() {
     );
 
     for now in [1, 5_000, 10_000, 20_000] {
-        planner.observe(seen(&pod("big", "2", "2Gi")));
+        planner.observe(pod_event(&pod("big", "2", "2Gi")));
         assert_eq!(describe(planner.plan(now, 100)), [""; 0]);
     }
 
     // The planner reports on the other pod of the class too.
-    planner.observe(seen(&pod("big2", "2", "2Gi")));
+    planner.observe(pod_event(&pod("big2", "2", "2Gi")));
     assert_eq!(describe(planner.plan(20_001, 100)).len(), 1);
 }
 
 #[test]
-fn a_changed_pod_is_told_the_same_reason_again() {
+fn the_same_reason_is_reported_again_after_a_pod_changes() {
     let mut planner = planner();
     planner.observe(node("a", "1", "1Gi"));
     let mut large = pod("large", "2", "1Mi");
-    planner.observe(seen(&large));
+    planner.observe(pod_event(&large));
     let first = describe(planner.plan(0, 100));
     assert_eq!(first.len(), 1, "{first:?}");
 
     large.meta_mut().generation += 1;
     large.spec_mut().containers[0].resources.get_or_insert_default().requests.insert("memory".into(), "2Mi".into());
-    planner.observe(seen(&large));
+    planner.observe(pod_event(&large));
     assert_eq!(describe(planner.plan(1, 100)), first);
 }
 
 #[test]
-fn many_that_wait_are_told_new_figures_less_often() {
+fn reports_are_rate_limited_when_many_pods_wait() {
     let mut planner = planner();
     planner.observe(node("a", "1", "1000Gi"));
     for number in 0..1000 {
-        planner.observe(seen(&pod(&format!("p{number:04}"), "2", "1Gi")));
+        planner.observe(pod_event(&pod(&format!("p{number:04}"), "2", "1Gi")));
     }
 
     let count = |planner: &mut Planner, now_ms| -> usize {
@@ -277,10 +277,10 @@ fn many_that_wait_are_told_new_figures_less_often() {
 
 /// The planner tries preemption for the waiting pod once a second, but must still report on it only every five seconds.
 #[test]
-fn who_may_preempt_is_told_new_figures_no_more_often() {
+fn preemption_attempts_do_not_cause_extra_reports() {
     let mut planner = planner();
     planner.observe(node("a", "1", "40Gi"));
-    planner.observe(seen(&with_priority("high", "2", 10)));
+    planner.observe(pod_event(&with_priority("high", "2", 10)));
     let mut told_at = Vec::new();
     for now_ms in (0..10_000).step_by(1_000) {
         planner.observe(bound(&with_priority(&format!("low-{now_ms}"), "10m", 0), "a"));
@@ -293,10 +293,10 @@ fn who_may_preempt_is_told_new_figures_no_more_often() {
 }
 
 #[test]
-fn what_did_not_arrive_is_told_again() {
+fn a_failed_report_is_resent() {
     let mut planner = planner();
     planner.observe(node("a", "1", "4Gi"));
-    planner.observe(seen(&pod("big", "2", "1Gi")));
+    planner.observe(pod_event(&pod("big", "2", "1Gi")));
     let why = ["big: 0/1 nodes are available: 1 Insufficient cpu; a: cpu short by 1"];
     assert_eq!(describe(planner.plan(0, 100)), why);
     assert_eq!(describe(planner.plan(1, 100)), [""; 0]);
@@ -317,12 +317,12 @@ fn gates_other_schedulers_and_terminating_pods_are_left_alone() {
     let mut ending = pod("ending", "1", "1Gi");
     ending.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0));
     for one in [&gated, &other, &ending] {
-        planner.observe(seen(one));
+        planner.observe(pod_event(one));
     }
 
     assert_eq!(describe(planner.plan(0, 100)), [""; 0]);
     gated.spec_mut().scheduling_gates.clear();
-    planner.observe(seen(&gated));
+    planner.observe(pod_event(&gated));
     assert_eq!(describe(planner.plan(1, 100)), ["gated->a"]);
 }
 
@@ -331,21 +331,21 @@ fn a_pod_that_is_deleted_before_it_is_bound_takes_no_room() {
     let mut planner = planner();
     planner.observe(node("a", "1", "4Gi"));
     let mut one = pod("one", "1", "1Gi");
-    planner.observe(seen(&one));
+    planner.observe(pod_event(&one));
     assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
 
     // The pod is marked for deletion, and a finalizer keeps it.
     one.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0));
-    planner.observe(seen(&one));
-    planner.resolve("uid-one", Outcome::Overtaken, 1);
-    planner.observe(seen(&pod("two", "1", "1Gi")));
+    planner.observe(pod_event(&one));
+    planner.resolve("uid-one", BindOutcome::Superseded, 1);
+    planner.observe(pod_event(&pod("two", "1", "1Gi")));
     assert_eq!(describe(planner.plan(2, 100)), ["two->a"]);
 }
 
 /// A pod gets a scheduling gate after the planner has proposed its binding. This happens when the pod's volume claim is
 /// deleted at that moment.
 #[test]
-fn a_gate_that_closes_behind_a_proposal_holds_up_nobody() {
+fn a_pod_gated_after_its_proposal_blocks_no_other_pod() {
     let bindings = |steps| -> Vec<String> { describe(steps).into_iter().filter(|line| line.contains("->")).collect() };
     for policy in ["PreemptLowerPriority", "Never"] {
         let mut planner = planner();
@@ -356,23 +356,23 @@ fn a_gate_that_closes_behind_a_proposal_holds_up_nobody() {
             pod
         });
 
-        planner.observe(seen(&one));
+        planner.observe(pod_event(&one));
         assert_eq!(describe(planner.plan(0, 100)), ["one->a"]);
         let mut gated = one.clone();
         gated.spec_mut().scheduling_gates = vec![PodSchedulingGate { name: "a claim".into() }];
-        planner.observe(seen(&gated));
-        planner.resolve("uid-one", Outcome::Refused, 1);
+        planner.observe(pod_event(&gated));
+        planner.resolve("uid-one", BindOutcome::Refused, 1);
         planner.observe(bound(&with_priority("low", "1", 1), "a"));
         assert_eq!(describe(planner.plan(11, 100)), [""; 0], "nobody is ended for it");
 
         // Another pod with the same needs does not wait for the gated one.
-        planner.observe(seen(&twin));
+        planner.observe(pod_event(&twin));
         assert_eq!(bindings(planner.plan(12, 100)), [""; 0]);
 
         planner.observe(Event::PodGone("uid-low".into()));
         assert_eq!(bindings(planner.plan(13, 100)), ["twin->a"]);
         planner.observe(node("b", "1", "4Gi"));
-        planner.observe(seen(&one));
+        planner.observe(pod_event(&one));
         assert_eq!(bindings(planner.plan(14, 100)), ["one->b"]);
     }
 }
@@ -385,7 +385,7 @@ fn priority_goes_first_then_age() {
         let mut pod = pod(name, "1", "1Gi");
         pod.spec_mut().priority = Some(priority);
         pod.meta_mut().creation_timestamp = Some(Time::from_unix(created, 0));
-        planner.observe(seen(&pod));
+        planner.observe(pod_event(&pod));
     }
 
     let lines = describe(planner.plan(0, 100));
@@ -401,7 +401,7 @@ fn shards_share_all_pods_and_none_twice() {
                 name: "default-scheduler".into(),
                 shard: (index, 3),
                 profile: Profile::Pack,
-                hold_after_ms: 30_000,
+                reserve_after_ms: 30_000,
             })
         })
         .collect();
@@ -410,7 +410,7 @@ fn shards_share_all_pods_and_none_twice() {
     for planner in &mut planners {
         planner.observe(node("a", "100", "400Gi"));
         for number in 0..60 {
-            planner.observe(seen(&pod(&format!("p{number}"), "1", "1Gi")));
+            planner.observe(pod_event(&pod(&format!("p{number}"), "1", "1Gi")));
         }
         let bound = describe(planner.plan(0, 100));
         assert!(bound.len() > 5, "{bound:?}");
@@ -429,7 +429,7 @@ fn with_priority(name: &str, cpu: &str, priority: i32) -> Pod {
 }
 
 #[test]
-fn preemption_ends_the_cheapest_pods_and_waits_for_them_to_leave() {
+fn preemption_evicts_the_cheapest_pods_and_waits_for_them() {
     let mut planner = planner();
     planner.observe(node("a", "4", "40Gi"));
     planner.observe(node("b", "4", "40Gi"));
@@ -440,14 +440,14 @@ fn preemption_ends_the_cheapest_pods_and_waits_for_them_to_leave() {
     }
 
     let high = with_priority("high", "2", 10);
-    planner.observe(seen(&high));
+    planner.observe(pod_event(&high));
     assert_eq!(
         describe(planner.plan(0, 100)),
         ["end a2 on a for default/high", "high: 1 pods of lower priority are ended on a to make room"]
     );
 
     // The room belongs to the preempting pod: a small pod does not get it when the victim ends.
-    planner.observe(seen(&with_priority("small", "2", 1)));
+    planner.observe(pod_event(&with_priority("small", "2", 1)));
     assert!(!describe(planner.plan(1, 100)).iter().any(|line| line.contains("->")));
 
     planner.observe(Event::PodGone("uid-a2".into()));
@@ -455,9 +455,9 @@ fn preemption_ends_the_cheapest_pods_and_waits_for_them_to_leave() {
     assert_eq!(lines.iter().filter(|line| line.contains("->")).collect::<Vec<_>>(), ["high->a"]);
 
     // A pod that may not preempt waits.
-    let mut meek = with_priority("meek", "2", 10);
-    meek.spec_mut().preemption_policy = "Never".into();
-    planner.observe(seen(&meek));
+    let mut non_preempting = with_priority("meek", "2", 10);
+    non_preempting.spec_mut().preemption_policy = "Never".into();
+    planner.observe(pod_event(&non_preempting));
     assert!(!describe(planner.plan(3, 100)).iter().any(|line| line.starts_with("end")));
 }
 
@@ -468,7 +468,7 @@ fn newcomers_do_not_put_a_preemption_off() {
     planner.observe(bound(&with_priority("same", "2", 10), "a"));
     let mut lines = Vec::new();
     for at in 0..5 {
-        planner.observe(seen(&with_priority(&format!("high-{at}"), "2", 10)));
+        planner.observe(pod_event(&with_priority(&format!("high-{at}"), "2", 10)));
         if at == 1 {
             planner.observe(Event::PodGone("uid-same".into()));
             planner.observe(bound(&with_priority("low", "2", 1), "a"));
@@ -484,7 +484,7 @@ fn a_preemption_that_fails_is_decided_anew() {
     let mut planner = planner();
     planner.observe(node("a", "2", "40Gi"));
     planner.observe(bound(&with_priority("low", "2", 1), "a"));
-    planner.observe(seen(&with_priority("high", "2", 10)));
+    planner.observe(pod_event(&with_priority("high", "2", 10)));
     assert_eq!(describe(planner.plan(0, 100)).first().map(String::as_str), Some("end low on a for default/high"));
     planner.eviction_failed("uid-high", 1);
     assert_eq!(describe(planner.plan(11, 100)).first().map(String::as_str), Some("end low on a for default/high"));
@@ -538,7 +538,7 @@ fn a_gang_goes_together_or_not_at_all() {
     let mut planner = planner();
     planner.observe(node("a", "2", "40Gi"));
     for name in ["g1", "g2"] {
-        planner.observe(seen(&member("g", name, "1", 3)));
+        planner.observe(pod_event(&member("g", name, "1", 3)));
     }
 
     assert_eq!(
@@ -546,7 +546,7 @@ fn a_gang_goes_together_or_not_at_all() {
         ["g1: group g needs 3 more pods, 2 exist", "g2: group g needs 3 more pods, 2 exist"]
     );
 
-    planner.observe(seen(&member("g", "g3", "1", 3)));
+    planner.observe(pod_event(&member("g", "g3", "1", 3)));
     let mut lines = describe(planner.plan(10_000, 100));
     lines.sort();
     assert_eq!(lines.len(), 3, "{lines:?}");
@@ -557,7 +557,7 @@ fn a_gang_goes_together_or_not_at_all() {
     );
 
     // The gang keeps no room, so a single pod takes it.
-    planner.observe(seen(&pod("single", "2", "1Gi")));
+    planner.observe(pod_event(&pod("single", "2", "1Gi")));
     assert_eq!(describe(planner.plan(10_001, 100)), ["single->a"]);
 
     planner.observe(node("b", "4", "40Gi"));
@@ -565,7 +565,7 @@ fn a_gang_goes_together_or_not_at_all() {
 
     // The API server refuses the whole gang, and the planner tries the whole gang again.
     for uid in ["uid-g1", "uid-g2", "uid-g3"] {
-        planner.resolve(uid, Outcome::Refused, 20_001);
+        planner.resolve(uid, BindOutcome::Refused, 20_001);
     }
 
     assert_eq!(describe(planner.plan(20_200, 100)), ["together g1->b g2->b g3->b"]);
@@ -574,16 +574,16 @@ fn a_gang_goes_together_or_not_at_all() {
     }
 
     // A member that comes later is bound alone.
-    planner.observe(seen(&member("g", "g4", "1", 3)));
+    planner.observe(pod_event(&member("g", "g4", "1", 3)));
     assert_eq!(describe(planner.plan(30_000, 100)), ["g4->b"]);
 }
 
 #[test]
-fn whoever_comes_late_waits_until_its_gang_is_bound() {
+fn a_late_member_waits_until_its_gang_is_bound() {
     let mut planner = planner();
     planner.observe(node("a", "8", "40Gi"));
     let see = |planner: &mut Planner, names: &[&str]| {
-        names.iter().for_each(|name| planner.observe(seen(&member("g", name, "1", 2))));
+        names.iter().for_each(|name| planner.observe(pod_event(&member("g", name, "1", 2))));
     };
     see(&mut planner, &["g1", "g2"]);
     assert_eq!(describe(planner.plan(0, 100)), ["together g1->a g2->a"]);
@@ -592,8 +592,8 @@ fn whoever_comes_late_waits_until_its_gang_is_bound() {
     assert_eq!(describe(planner.plan(10, 100)), [""; 0]);
 
     // The API server refuses the first two members. Had the planner bound g3 meanwhile, g3 would run without its gang.
-    planner.resolve("uid-g1", Outcome::Refused, 11);
-    planner.resolve("uid-g2", Outcome::Refused, 11);
+    planner.resolve("uid-g1", BindOutcome::Refused, 11);
+    planner.resolve("uid-g2", BindOutcome::Refused, 11);
     assert_eq!(describe(planner.plan(200, 100)), ["together g1->a g2->a g3->a"]);
 
     see(&mut planner, &["g4"]);
@@ -605,14 +605,14 @@ fn whoever_comes_late_waits_until_its_gang_is_bound() {
 }
 
 #[test]
-fn a_gang_that_is_more_than_a_transaction_takes_goes_in_parts_or_is_told() {
+fn an_oversized_gang_is_split_or_reported() {
     let uids: [std::sync::Arc<str>; 3] = ["uid-g1", "uid-g2", "uid-g3"].map(Into::into);
     for needs_all in [false, true] {
         let mut planner = planner();
         planner.observe(node("a", "8", "40Gi"));
         let min = if needs_all { 3 } else { 2 };
         for name in ["g1", "g2", "g3"] {
-            planner.observe(seen(&member("g", name, "1", min)));
+            planner.observe(pod_event(&member("g", name, "1", min)));
         }
 
         assert_eq!(describe(planner.plan(0, 100)), ["together g1->a g2->a g3->a"]);
@@ -638,7 +638,7 @@ fn a_gang_that_asks_for_fewer_goes_with_those_that_there_are() {
     let waits = ["g1: group g needs 3 more pods, 2 exist", "g2: group g needs 3 more pods, 2 exist"];
     for (min, now_ms, expected) in [(3, 0, &waits[..]), (2, 1_000, &["together g1->a g2->a"][..])] {
         for name in ["g1", "g2"] {
-            planner.observe(seen(&member("g", name, "1", min)));
+            planner.observe(pod_event(&member("g", name, "1", min)));
         }
         assert_eq!(describe(planner.plan(now_ms, 100)), expected);
     }
@@ -649,8 +649,8 @@ fn a_gang_whose_waiting_pods_are_gone_has_nothing_to_do() {
     let mut planner = planner();
     planner.observe(node("a", "1", "4Gi"));
     let first = member("g", "g1", "1", 1);
-    planner.observe(seen(&first));
-    planner.observe(seen(&member("g", "g2", "1", 1)));
+    planner.observe(pod_event(&first));
+    planner.observe(pod_event(&member("g", "g2", "1", 1)));
     assert_eq!(describe(planner.plan(0, 100)).first().map(String::as_str), Some("together g1->a"));
 
     planner.observe(bound(&first, "a"));
@@ -661,10 +661,10 @@ fn a_gang_whose_waiting_pods_are_gone_has_nothing_to_do() {
 
 /// Runs a stream of small pods that fill every gap, and a gang of two large pods. Returns the seconds until the gang is
 /// bound; `None` if it never is.
-fn starve(with_hold: bool) -> Option<i64> {
-    let hold_after_ms = if with_hold { 30_000 } else { i64::MAX };
+fn starve(with_reservation: bool) -> Option<i64> {
+    let reserve_after_ms = if with_reservation { 30_000 } else { i64::MAX };
     let name = "default-scheduler".to_owned();
-    let mut planner = Planner::new(Settings { name, shard: (0, 1), profile: Profile::Spread, hold_after_ms });
+    let mut planner = Planner::new(Settings { name, shard: (0, 1), profile: Profile::Spread, reserve_after_ms });
     for at in 0..4 {
         planner.observe(node(&format!("n{at}"), "4", "400Gi"));
     }
@@ -681,14 +681,14 @@ fn starve(with_hold: bool) -> Option<i64> {
         }
 
         for at in 0..3 {
-            planner.observe(seen(&pod(&format!("small-{second}-{at}"), "1", "1Gi")));
+            planner.observe(pod_event(&pod(&format!("small-{second}-{at}"), "1", "1Gi")));
         }
 
         if second == 20 {
             for at in 0..2 {
                 let mut big = member("big", &format!("big-{at}"), "4", 2);
                 big.meta_mut().creation_timestamp = Some(Time::from_unix(2000, 0));
-                planner.observe(seen(&big));
+                planner.observe(pod_event(&big));
             }
         }
 

@@ -31,7 +31,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
 /// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 #[derive(Default)]
 struct State {
@@ -81,7 +81,7 @@ impl State {
     }
 
     /// The result of binding this pod.
-    fn judge(&mut self, item: &Item) -> Code {
+    fn evaluate(&mut self, item: &Item) -> Code {
         self.attempts += 1;
         let Some(pod) = self.pod(&format!("{}/{}", item.namespace, item.pod)).filter(|pod| pod.uid() == item.uid)
         else {
@@ -244,7 +244,7 @@ impl Scheduling for Server {
         let mut done = Vec::new();
 
         for item in &request.items {
-            let code = state.judge(item);
+            let code = state.evaluate(item);
             if code == Code::Bound {
                 state.bind(item);
                 done.push(item);
@@ -334,7 +334,7 @@ impl Cluster {
             name: "default-scheduler".into(),
             shard: (0, 1),
             profile: Profile::Spread,
-            hold_after_ms: 30_000,
+            reserve_after_ms: 30_000,
         };
 
         let metrics = Arc::clone(&self.metrics);
@@ -363,7 +363,7 @@ impl Cluster {
 
     /// Waits until `done` is true. If that takes too long, the test fails with `what` and the state of the cluster.
     async fn until(&self, what: &str, done: impl Fn(&Cluster) -> bool) {
-        let deadline = std::time::Instant::now() + PATIENCE;
+        let deadline = std::time::Instant::now() + TIMEOUT;
         while std::time::Instant::now() < deadline {
             if done(self) {
                 return;
@@ -416,7 +416,7 @@ impl Cluster {
             end.end();
         }
         for scheduler in self.schedulers.drain(..) {
-            tokio::time::timeout(PATIENCE, scheduler).await.expect("a scheduler ends").unwrap();
+            tokio::time::timeout(TIMEOUT, scheduler).await.expect("a scheduler ends").unwrap();
         }
     }
 }
@@ -495,7 +495,7 @@ async fn gangs_are_never_partial_and_preemption_makes_room() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_whose_selector_is_none_is_told_so_and_holds_up_nobody() {
+async fn an_invalid_selector_is_reported_and_blocks_no_other_pod() {
     let cluster = Cluster::start(1).await;
     cluster.node("n0", "4");
     let mut wrong = pod("wrong", "1");
@@ -518,7 +518,7 @@ async fn a_pod_whose_selector_is_none_is_told_so_and_holds_up_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_that_a_rule_stands_against_is_told_counted_and_tried_again() {
+async fn an_inter_pod_conflict_is_reported_counted_and_retried() {
     let cluster = Cluster::start(1).await;
     cluster.server.state().rule_refusals.insert("late".into(), 2);
     cluster.node("n0", "4");
@@ -538,7 +538,7 @@ async fn a_pod_that_a_rule_stands_against_is_told_counted_and_tried_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pods_are_told_why_they_wait_also_when_nobody_listens_at_first() {
+async fn unschedulable_reports_are_retried_after_failures() {
     let cluster = Cluster::start(1).await;
     // The client tries each report twice when it has a single server, so four failed calls lose two reports.
     cluster.server.state().failing_reports = 4;
@@ -564,7 +564,7 @@ async fn a_scheduler_without_a_server_ends_when_asked() {
     let client = Client::new(&Options::servers("http://127.0.0.1:9")).unwrap();
     let (end, shutdown) = Shutdown::manual();
     let settings =
-        Settings { name: "default-scheduler".into(), shard: (0, 1), profile: Profile::Pack, hold_after_ms: 30_000 };
+        Settings { name: "default-scheduler".into(), shard: (0, 1), profile: Profile::Pack, reserve_after_ms: 30_000 };
     let loop_health = Arc::new(LoopHealth::default());
     let health = Arc::clone(&loop_health);
     let task =
@@ -573,7 +573,7 @@ async fn a_scheduler_without_a_server_ends_when_asked() {
     assert!(health.check().is_err(), "nothing has been listed");
 
     end.end();
-    tokio::time::timeout(PATIENCE, task).await.expect("it ends").unwrap();
+    tokio::time::timeout(TIMEOUT, task).await.expect("it ends").unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,7 +13,7 @@ use minipod_scheduler::sim::job::{Amounts, Job, SECOND_US, Workload};
 use minipod_scheduler::sim::outcome::Outcome;
 use minipod_scheduler::sim::strategy::{self, Options};
 use minipod_scheduler::sim::workload;
-use minipod_scheduler::sim::world::{Refused, World, WorldEvent};
+use minipod_scheduler::sim::world::{AllocationError, World, WorldEvent};
 
 /// An amount of `count` CPUs, with memory in proportion.
 fn cpus(count: i64) -> Amounts {
@@ -38,7 +38,7 @@ fn strategy(name: &str, workload: &Workload, options: Options) -> Box<dyn Strate
 }
 
 fn until(workload: &Workload, name: &str, options: Options, end_s: u64, seed: u64) -> Outcome {
-    let span = Span { end_us: end_s * SECOND_US, stop_when_done: false, stretches: 10 };
+    let span = Span { end_us: end_s * SECOND_US, stop_when_done: false, intervals: 10 };
     engine::run(workload, strategy(name, workload, options).as_mut(), span, seed)
 }
 
@@ -157,7 +157,7 @@ fn order_decides_who_waits() {
 }
 
 #[test]
-fn a_large_gang_gets_its_turn_with_minipod_and_starves_without_a_hold() {
+fn a_large_gang_starves_only_without_a_reservation() {
     // Small jobs keep both nodes busy, and never end at the same time.
     let mut jobs: Vec<Job> = (0..400).map(|at| job(at * 5, 10, 1, 1)).collect();
     jobs.push(Job { submit_us: 12 * SECOND_US, ..job(0, 10, 2, 2) });
@@ -205,7 +205,7 @@ fn the_two_node_case_is_stuck_only_for_those_who_place_the_parts_alone() {
 }
 
 /// A workload with gangs, independent units, units of two parts, and services.
-fn medley() -> Workload {
+fn mixed_workload() -> Workload {
     let mut jobs = workload::lublin::rigid(32, 50, 4).jobs;
     let mixed = workload::mix(32, 50, 4).jobs.into_iter();
     jobs.extend(mixed.map(|job| Job {
@@ -219,7 +219,7 @@ fn medley() -> Workload {
 
 #[test]
 fn every_unit_of_capacity_is_accounted_for_at_every_event() {
-    let workload = medley();
+    let workload = mixed_workload();
     let capacity = workload.capacity();
     let end_us = workload.last_submit_us();
     for (name, ..) in strategy::ALL {
@@ -252,14 +252,14 @@ fn the_world_refuses_what_is_too_much() {
     let workload = Workload { nodes: vec![cpus(1), cpus(2)], ..case(0, vec![Job { parts: unit, ..job(0, 5, 2, 2) }]) };
     let mut world = World::new(&workload, 1, 100 * SECOND_US, 1);
     assert_eq!(world.next(0), Some(WorldEvent::Submitted(0)));
-    assert_eq!(world.claim_unit(0, 0, 0), Err(Refused::NoRoom));
-    assert_eq!(world.claim(0, 0, 0, 1), Ok(()));
-    assert_eq!(world.claim(0, 0, 1, 1), Err(Refused::Elsewhere));
-    assert_eq!(world.claim(0, 0, 0, 1), Err(Refused::NoRoom));
-    assert_eq!(world.claim(0, 0, 0, 2), Err(Refused::NotOpen));
-    assert_eq!(world.claim(0, 7, 0, 1), Err(Refused::NotOpen));
-    assert_eq!(world.claim(0, 1, 9, 1), Err(Refused::NoRoom));
-    assert_eq!(world.claim_unit(0, 1, 1), Ok(()));
+    assert_eq!(world.allocate_unit(0, 0, 0), Err(AllocationError::NoRoom));
+    assert_eq!(world.allocate(0, 0, 0, 1), Ok(()));
+    assert_eq!(world.allocate(0, 0, 1, 1), Err(AllocationError::Elsewhere));
+    assert_eq!(world.allocate(0, 0, 0, 1), Err(AllocationError::NoRoom));
+    assert_eq!(world.allocate(0, 0, 0, 2), Err(AllocationError::NotOpen));
+    assert_eq!(world.allocate(0, 7, 0, 1), Err(AllocationError::NotOpen));
+    assert_eq!(world.allocate(0, 1, 9, 1), Err(AllocationError::NoRoom));
+    assert_eq!(world.allocate_unit(0, 1, 1), Ok(()));
     assert!(!world.settle(0), "one of two is whole");
     assert!(world.give_back(0));
     assert_eq!(world.free_total(), workload.capacity());
@@ -268,7 +268,7 @@ fn the_world_refuses_what_is_too_much() {
 
 #[test]
 fn a_seed_fixes_a_run() {
-    let workload = medley();
+    let workload = mixed_workload();
     for (name, ..) in strategy::ALL {
         let figures = |seed| {
             let options = Options { schedulers: 2, time: deciding(500, 20), ..Options::default() };

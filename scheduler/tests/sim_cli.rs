@@ -14,7 +14,7 @@ fn stdout(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn complaint(arguments: &[&str]) -> String {
+fn error_output(arguments: &[&str]) -> String {
     let output = sim(arguments);
     assert!(!output.status.success(), "{arguments:?} was accepted");
     assert_eq!(String::from_utf8_lossy(&output.stdout), "", "{arguments:?}");
@@ -137,14 +137,14 @@ fn traces_are_read_from_files() {
     assert!(table.starts_with("2 pods of pods.csv, 2 nodes") && table.contains("minipod pack"), "{table}");
 
     let bad = file("bad.swf", "1 0 -1 sixty 2 -1 -1 2 -1 -1 1 1 1 1 0 -1 -1 -1\n");
-    let error_text = complaint(&["swf", &bad]);
+    let error_text = error_output(&["swf", &bad]);
     assert!(error_text.contains("bad.swf:\nline 1: field 4 (run time): \"sixty\": want a number"), "{error_text}");
-    let error_text = complaint(&["trace", "--node-list", &nodes, "--pod-list", &nodes]);
+    let error_text = error_output(&["trace", "--node-list", &nodes, "--pod-list", &nodes]);
     assert!(error_text.contains("line 1: header:") && error_text.contains("num_gpu"), "{error_text}");
-    let error_text = complaint(&["swf", "/no/such/file"]);
+    let error_text = error_output(&["swf", "/no/such/file"]);
     assert!(error_text.contains("read /no/such/file: No such file"), "{error_text}");
     let empty = file("empty.swf", "; nothing\n");
-    assert!(complaint(&["swf", &empty]).contains("no job is left"));
+    assert!(error_output(&["swf", &empty]).contains("no job is left"));
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn bad_flags_are_answered_with_what_would_be_right() {
         (&["sideways"], "unrecognized subcommand 'sideways'"),
     ];
     for (flags, want) in table {
-        let error_text = complaint(flags);
+        let error_text = error_output(flags);
         assert!(error_text.contains(want), "{flags:?}: {error_text}");
     }
 }

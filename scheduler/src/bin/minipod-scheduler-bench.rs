@@ -11,7 +11,7 @@ use minipod_proto::v1::{
     Affinity, Container, LabelSelector, Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
     OwnerReference, Pod, PodAffinityTerm, ResourceRequirements, TopologySpreadConstraint,
 };
-use minipod_scheduler::plan::needs::NeedsError;
+use minipod_scheduler::plan::requirements::RequirementsError;
 use minipod_scheduler::plan::{Core, Event, NodeInfo, PodId, PodInfo, Profile};
 use nix::time::{ClockId, clock_gettime};
 
@@ -95,7 +95,7 @@ fn cpu_time() -> Duration {
 }
 
 /// Adds pods to the core, and returns their ids.
-fn add(core: &mut Core, pods: impl Iterator<Item = Pod>) -> Result<Vec<PodId>, NeedsError> {
+fn add(core: &mut Core, pods: impl Iterator<Item = Pod>) -> Result<Vec<PodId>, RequirementsError> {
     pods.filter_map(|pod| PodInfo::new(&pod).map(|info| core.upsert_pod(info)).transpose()).collect()
 }
 
@@ -112,7 +112,7 @@ fn resident_bytes() -> u64 {
 }
 
 impl Bench {
-    fn run(&self, name: &str) -> Result<(), NeedsError> {
+    fn run(&self, name: &str) -> Result<(), RequirementsError> {
         let rate = match name {
             "memory" => return self.memory(),
             "preemption" => self.preemption()?,
@@ -136,7 +136,7 @@ impl Bench {
         Ok(())
     }
 
-    fn cluster(&self) -> Result<Core, NeedsError> {
+    fn cluster(&self) -> Result<Core, RequirementsError> {
         let mut core = Core::new(self.profile);
         for index in 0..self.nodes {
             core.apply(Event::Node(node(index)?));
@@ -161,14 +161,14 @@ impl Bench {
 
     /// Places pods one after the other, and returns the number of pods placed per second. All pods are added to the
     /// core before the measurement starts, as the watch adds them in a real scheduler.
-    fn fill(&self, pods: u32, new_pod: impl Fn(u32) -> Pod) -> Result<f64, NeedsError> {
+    fn fill(&self, pods: u32, new_pod: impl Fn(u32) -> Pod) -> Result<f64, RequirementsError> {
         let mut core = self.cluster()?;
         let ids = add(&mut core, (0..pods.min(PODS)).map(new_pod))?;
         Ok(self.rate(ids.chunks(256), |pods| place(&mut core, pods)))
     }
 
     /// Measures preemption in a cluster that is full of pods of priority 0. Each new pod preempts one of those pods.
-    fn preemption(&self) -> Result<f64, NeedsError> {
+    fn preemption(&self) -> Result<f64, RequirementsError> {
         let mut core = self.cluster()?;
         for index in 0..self.nodes.saturating_mul(8).min(8 * PODS) {
             let mut pod = pod(&format!("low{index}"), "4", "4Gi");
@@ -195,7 +195,7 @@ impl Bench {
     }
 
     /// Places gangs of eight pods: all pods of a gang or none.
-    fn gangs(&self) -> Result<f64, NeedsError> {
+    fn gangs(&self) -> Result<f64, RequirementsError> {
         let mut core = self.cluster()?;
         let members =
             (0..self.nodes.saturating_mul(8).min(PODS)).map(|index| sized_pod(&format!("p{index}"), index / 8));
@@ -211,7 +211,7 @@ impl Bench {
 
     /// Measures the cost of unschedulable pods. A hundred pods of different sizes fit nowhere. Each round places two
     /// small pods, removes one of them again, and then retries the hundred pods.
-    fn unschedulable(&self) -> Result<f64, NeedsError> {
+    fn unschedulable(&self) -> Result<f64, RequirementsError> {
         let mut core = self.cluster()?;
         let big = |index: u32| pod(&format!("big{index}"), &format!("{}", 100 + index), "1Gi");
         let waiting = add(&mut core, (0..100).map(big))?;
@@ -224,7 +224,7 @@ impl Bench {
     }
 
     /// Prints the core's memory for each node and each pod.
-    fn memory(&self) -> Result<(), NeedsError> {
+    fn memory(&self) -> Result<(), RequirementsError> {
         let empty = resident_bytes();
         let mut core = self.cluster()?;
         let with_nodes = resident_bytes();
@@ -245,7 +245,7 @@ impl Bench {
     }
 }
 
-fn node(index: u32) -> Result<NodeInfo, NeedsError> {
+fn node(index: u32) -> Result<NodeInfo, RequirementsError> {
     let mut node = Node::default();
     let name = format!("n{index}");
     let labels = &mut node.meta_mut().labels;

@@ -11,17 +11,17 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
-use super::class::{Class, Classes, Rule};
-use super::family_orders::FamilyOrders;
-use super::hold::Hold;
-use super::needs::{NodeInfo, PodInfo};
+use super::equivalence_class::{EquivalenceClass, EquivalenceClasses, Rule};
 use super::nodes::Nodes;
-use super::order::Partition;
-use super::preempt::{Budget, Trials};
+use super::partition::Partition;
+use super::preempt::{Budget, DryRunCache};
+use super::requirements::{NodeInfo, PodInfo};
+use super::reservation::NodeReservation;
 use super::services::ServiceSelector;
 use super::siblings::{Siblings, ZONE, ZONE_KEY};
-use super::statics::Statics;
-use super::topology::{Counted, NO_DOMAIN, Topology};
+use super::spread_index::SpreadIndexes;
+use super::static_filters::StaticFilters;
+use super::topology::{CountedPods, NO_DOMAIN, Topology};
 use super::{NodeId, PodId, Profile};
 
 /// Maximum number of entries in the [`ChangeLog`]: enough for the changes between two attempts to place a waiting pod.
@@ -68,7 +68,7 @@ pub struct PodEntry {
     /// Whether the scheduler has chosen the node, but no event has confirmed the binding yet.
     pub assumed: bool,
     /// Whether the pod has only a promise for its node. Such a pod does not run yet, so preemption cannot end it.
-    pub promised: bool,
+    pub only_nominated: bool,
 }
 
 /// The nodes that may have improved (more free resources, or changed labels or taints), oldest change first. A pod that
@@ -106,15 +106,15 @@ pub struct Core {
     /// All nodes with their free amounts.
     pub(super) nodes: Nodes,
     /// The nodes that each pod may use, judging only by readiness, labels and taints.
-    pub(super) statics: Statics,
+    pub(super) static_filter: StaticFilters,
     /// The number of pods in each topology domain.
     pub(super) topology: Topology,
     /// The number of pods of each owner and Service on each node and in each zone.
     pub(super) siblings: Siblings,
     /// The nodes by their number of siblings, for a few large families.
-    pub(super) family_orders: FamilyOrders,
+    pub(super) spread_indexes: SpreadIndexes,
     /// The classes: pods with equal needs.
-    pub(super) classes: Classes,
+    pub(super) classes: EquivalenceClasses,
     /// Pods by id.
     pub(super) pods: Vec<Option<PodEntry>>,
     free_ids: Vec<PodId>,
@@ -128,7 +128,7 @@ pub struct Core {
     /// The nodes that may have improved lately.
     pub(super) log: ChangeLog,
     /// Nodes that are kept free for a pod or gang that has waited long.
-    pub(super) hold: Option<Hold>,
+    pub(super) reservation: Option<NodeReservation>,
     /// After this many nodes that do not fit, a search stops trying nodes one by one and uses bitmaps (see `decide`).
     pub(super) walk_limit: usize,
     pub(super) profile: Profile,
@@ -138,9 +138,9 @@ pub struct Core {
     /// Number of pods that count on a node, by priority.
     priorities: BTreeMap<i32, usize>,
     /// Pods that have only a promise for their node, the lowest priority first.
-    pub(super) promises: BTreeSet<(i32, PodId)>,
+    pub(super) nominated_pods: BTreeSet<(i32, PodId)>,
     /// Cached results of simulated preemptions.
-    pub(super) trials: Trials,
+    pub(super) dry_run_cache: DryRunCache,
 }
 
 impl Default for Core {
@@ -158,11 +158,11 @@ impl Core {
         let partitions = vec![Partition::new(Vec::new(), &nodes, &topology)];
         Core {
             nodes,
-            statics: Statics::default(),
+            static_filter: StaticFilters::default(),
             topology,
             siblings: Siblings::default(),
-            family_orders: FamilyOrders::default(),
-            classes: Classes::default(),
+            spread_indexes: SpreadIndexes::default(),
+            classes: EquivalenceClasses::default(),
             pods: Vec::new(),
             free_ids: Vec::new(),
             uids: HashMap::new(),
@@ -170,14 +170,14 @@ impl Core {
             partitions,
             partitions_version: 1,
             log: ChangeLog::default(),
-            hold: None,
+            reservation: None,
             walk_limit: super::decide::WALK_LIMIT,
             profile,
             generation: 0,
             budgets: Vec::new(),
             priorities: BTreeMap::new(),
-            promises: BTreeSet::new(),
-            trials: Trials::default(),
+            nominated_pods: BTreeSet::new(),
+            dry_run_cache: DryRunCache::default(),
         }
     }
 
@@ -266,7 +266,7 @@ impl Core {
         self.pods.get(pod as usize).and_then(Option::as_ref)
     }
 
-    pub(super) fn class(&self, class: u32) -> &Class {
+    pub(super) fn class(&self, class: u32) -> &EquivalenceClass {
         &self.classes.all[class as usize]
     }
 
@@ -292,7 +292,7 @@ impl Core {
                 self.nodes.set_allocatable(node, &info.allocatable);
                 self.nodes.info[node as usize] = Some(info);
                 self.update_partitions(node);
-                self.update_family_orders(node);
+                self.update_spread_indexes(node);
                 self.log.push(node);
                 return;
             }
@@ -303,12 +303,12 @@ impl Core {
         let name = Arc::clone(&info.name);
         self.nodes.set_allocatable(node, &info.allocatable);
         self.topology.place_node(node, Some(&info));
-        self.statics.place_node(node, Some(&info));
+        self.static_filter.place_node(node, Some(&info));
         self.nodes.info[node as usize] = Some(info);
         self.regroup_if_needed();
         self.update_partitions(node);
         self.count_pods_of(node, 1);
-        self.update_family_orders(node);
+        self.update_spread_indexes(node);
         if known.is_none() {
             for pod in self.orphans.remove(&name).unwrap_or_default() {
                 self.add_to_node(pod, node, false);
@@ -328,14 +328,14 @@ impl Core {
         }
 
         self.topology.place_node(node, None);
-        self.statics.place_node(node, None);
+        self.static_filter.place_node(node, None);
         for partition in &mut self.partitions {
             partition.remove(node);
         }
 
-        self.update_family_orders(node);
-        if let Some(hold) = &mut self.hold {
-            hold.nodes.set(node, false);
+        self.update_spread_indexes(node);
+        if let Some(reservation) = &mut self.reservation {
+            reservation.nodes.set(node, false);
         }
         self.nodes.remove(node);
     }
@@ -355,8 +355,8 @@ impl Core {
 
     /// If any partition uses a topology key that now has too many domains, drops all partitions except the first.
     fn regroup_if_needed(&mut self) {
-        let fine = |key: &usize| self.topology.keys[*key].fine;
-        if self.partitions.iter().any(|partition| partition.keys.iter().any(fine)) {
+        let is_high_cardinality = |key: &usize| self.topology.keys[*key].is_high_cardinality;
+        if self.partitions.iter().any(|partition| partition.keys.iter().any(is_high_cardinality)) {
             self.partitions.truncate(1);
             self.partitions_version += 1;
         }
@@ -398,8 +398,8 @@ impl Core {
                     self.add_to_node(pod, node, false);
                 } else if let Some(entry) = self.pods[pod as usize].as_mut() {
                     entry.assumed = false;
-                    if std::mem::take(&mut entry.promised) {
-                        self.promises.remove(&(entry.info.needs.priority, pod));
+                    if std::mem::take(&mut entry.only_nominated) {
+                        self.nominated_pods.remove(&(entry.info.needs.priority, pod));
                     }
                 }
             }
@@ -417,7 +417,7 @@ impl Core {
 
     fn add_pod(&mut self, info: PodInfo, class: u32) -> PodId {
         let uid = Arc::clone(&info.uid);
-        let entry = Some(PodEntry { info, class, node: None, slot: 0, assumed: false, promised: false });
+        let entry = Some(PodEntry { info, class, node: None, slot: 0, assumed: false, only_nominated: false });
         let pod = self.free_ids.pop().unwrap_or_else(|| {
             self.pods.push(None);
             self.pods.len() as PodId - 1
@@ -431,7 +431,7 @@ impl Core {
     fn change_pod(&mut self, pod: PodId, info: PodInfo, class: u32) {
         let Some(entry) = self.pods[pod as usize].as_mut() else { return };
         let same = entry.class == class
-            && (entry.info.terminating, entry.info.lasting) == (info.terminating, info.lasting)
+            && (entry.info.terminating, entry.info.long_running) == (info.terminating, info.long_running)
             && entry.info.owner == info.owner;
         if same {
             // Preemption spares pods that have run longer, so a new start time invalidates the cached preemption cost
@@ -445,7 +445,7 @@ impl Core {
 
         let place = entry.node;
         let assumed = entry.assumed;
-        let promised = entry.promised;
+        let only_nominated = entry.only_nominated;
         let old = entry.class;
         self.remove_from_node(pod);
         if let Some(entry) = self.pods[pod as usize].as_mut() {
@@ -457,8 +457,8 @@ impl Core {
         self.join_class(class);
         if let Some(node) = place {
             self.add_to_node(pod, node, assumed);
-            if promised {
-                self.mark_promised(pod);
+            if only_nominated {
+                self.mark_nominated(pod);
             }
         }
     }
@@ -509,7 +509,8 @@ impl Core {
         if let Some(class) = self.classes.find(&info.needs) {
             return class;
         }
-        let (class, fresh) = self.classes.admit(&info.needs, &mut self.nodes, &mut self.statics, &mut self.topology);
+        let (class, fresh) =
+            self.classes.admit(&info.needs, &mut self.nodes, &mut self.static_filter, &mut self.topology);
         self.siblings.link(&mut self.classes.all[class as usize]);
         for counter in fresh {
             self.count_all(counter);
@@ -519,7 +520,7 @@ impl Core {
 
     /// Fills a new counter with the matching pods that already count on nodes.
     fn count_all(&mut self, counter: usize) {
-        let counts = |class: &Class| class.pods > 0 && class.counted_by.contains(&counter);
+        let counts = |class: &EquivalenceClass| class.pods > 0 && class.counted_by.contains(&counter);
         let by_class: Vec<bool> = self.classes.all.iter().map(counts).collect();
 
         // Most rules select pods of the same application. When the first pod of an application arrives, no existing pod
@@ -528,7 +529,7 @@ impl Core {
             return;
         }
 
-        let live_only = matches!(self.topology.counters[counter].counted, Counted::Spread(..));
+        let live_only = matches!(self.topology.counters[counter].counted, CountedPods::Spread(..));
         for entry in self.pods.iter().flatten() {
             let Some(node) = entry.node else { continue };
             let counts = by_class.get(entry.class as usize).copied().unwrap_or(false);
@@ -555,8 +556,8 @@ impl Core {
         let Some(entry) = self.pods[pod as usize].as_mut() else { return };
         let Some(node) = entry.node.take() else { return };
         entry.assumed = false;
-        if std::mem::take(&mut entry.promised) {
-            self.promises.remove(&(entry.info.needs.priority, pod));
+        if std::mem::take(&mut entry.only_nominated) {
+            self.nominated_pods.remove(&(entry.info.needs.priority, pod));
         }
 
         let slot = entry.slot;
@@ -577,8 +578,8 @@ impl Core {
         let Some(entry) = self.pods[pod as usize].as_ref() else { return };
         let class = &self.classes.all[entry.class as usize];
         self.nodes.charge(node, &class.requests, class.needs.weight, sign);
-        if entry.info.lasting && !entry.info.terminating {
-            self.nodes.charge_lasting(node, &class.requests, sign);
+        if entry.info.long_running && !entry.info.terminating {
+            self.nodes.charge_long_running(node, &class.requests, sign);
         }
 
         let pods_with_priority = self.priorities.entry(class.needs.priority).or_insert(0);
@@ -598,7 +599,7 @@ impl Core {
         update_counters(&mut self.topology, class, node, entry.info.terminating, sign);
         self.siblings.count(&entry.info, class, node, &self.topology.keys[ZONE_KEY], sign);
         self.rerank(node);
-        self.update_family_orders(node);
+        self.update_spread_indexes(node);
     }
 
     fn count_pods_of(&mut self, node: NodeId, sign: i64) {
@@ -616,8 +617,8 @@ impl Core {
     fn set_namespace(&mut self, name: &Arc<str>, labels: Option<BTreeMap<String, String>>) {
         let changed = self.topology.set_namespace(name, labels);
         let by_label = |counter: &super::topology::Counter| match &counter.counted {
-            Counted::Matching(all) => all.iter().any(|who| who.namespace_selector.is_some()),
-            Counted::Spread(who, _) | Counted::WithAntiAffinity(who) | Counted::WithAffinity(who) => {
+            CountedPods::Matching(all) => all.iter().any(|who| who.namespace_selector.is_some()),
+            CountedPods::Spread(who, _) | CountedPods::WithAntiAffinity(who) | CountedPods::WithAffinity(who) => {
                 who.namespace_selector.is_some()
             }
         };
@@ -640,7 +641,7 @@ impl Core {
     fn rebuild(&mut self) {
         let mut fresh = Core::new(self.profile);
         fresh.topology.namespaces = std::mem::take(&mut self.topology.namespaces);
-        fresh.siblings.services = std::mem::take(&mut self.siblings.services).without_tallies();
+        fresh.siblings.services = std::mem::take(&mut self.siblings.services).without_sibling_counts();
 
         // Placeholders fill the vacant ids, so that every node gets its old id.
         let placeholder: Arc<str> = "".into();
@@ -662,12 +663,12 @@ impl Core {
 
         let entries = (0..).zip(&self.pods).filter_map(|(pod, entry)| Some((pod, entry.as_ref()?)));
         let places: Vec<(PodId, NodeId, bool, bool)> =
-            entries.filter_map(|(pod, entry)| Some((pod, entry.node?, entry.assumed, entry.promised))).collect();
+            entries.filter_map(|(pod, entry)| Some((pod, entry.node?, entry.assumed, entry.only_nominated))).collect();
         for mut entry in std::mem::take(&mut self.pods) {
             if let Some(entry) = &mut entry {
                 entry.class = fresh.class_for(&entry.info);
                 entry.node = None;
-                entry.promised = false;
+                entry.only_nominated = false;
                 fresh.join_class(entry.class);
             }
             fresh.pods.push(entry);
@@ -676,20 +677,20 @@ impl Core {
         fresh.free_ids = std::mem::take(&mut self.free_ids);
         fresh.uids = std::mem::take(&mut self.uids);
         fresh.orphans = std::mem::take(&mut self.orphans);
-        if let Some(mut hold) = self.hold.take() {
+        if let Some(mut reservation) = self.reservation.take() {
             let known = &self.nodes.columns;
-            hold.renumber(|resource| fresh.nodes.resource(&known[resource].name));
-            fresh.hold = Some(hold);
+            reservation.renumber(|resource| fresh.nodes.resource(&known[resource].name));
+            fresh.reservation = Some(reservation);
         }
 
         fresh.walk_limit = self.walk_limit;
         fresh.partitions_version = self.partitions_version + 1;
         fresh.generation = self.generation + 1;
         fresh.budgets = std::mem::take(&mut self.budgets);
-        for (pod, node, assumed, promised) in places {
+        for (pod, node, assumed, only_nominated) in places {
             fresh.add_to_node(pod, node, assumed);
-            if promised {
-                fresh.mark_promised(pod);
+            if only_nominated {
+                fresh.mark_nominated(pod);
             }
         }
 
@@ -697,10 +698,10 @@ impl Core {
     }
 
     /// Chooses the partition for the class's searches, unless the previous choice is still valid.
-    pub(super) fn refresh_route(&mut self, class: u32) {
+    pub(super) fn refresh_partition_choice(&mut self, class: u32) {
         let partitions_version = self.partitions_version;
         let class = &mut self.classes.all[class as usize];
-        if class.route.version == partitions_version {
+        if class.partition_choice.version == partitions_version {
             return;
         }
 
@@ -709,8 +710,8 @@ impl Core {
             .chain(class.preferred_affinity.iter().map(|(counter, _)| *counter))
             .chain(class.soft_spreads.iter().copied());
         let mut keys: Vec<usize> = counters.map(|counter| self.topology.counters[counter].key).collect();
-        keys.extend(class.route.wants_zones.then_some(ZONE_KEY));
-        keys.retain(|key| !self.topology.keys[*key].fine);
+        keys.extend(class.partition_choice.wants_zones.then_some(ZONE_KEY));
+        keys.retain(|key| !self.topology.keys[*key].is_high_cardinality);
         keys.sort_unstable();
         keys.dedup();
 
@@ -723,26 +724,26 @@ impl Core {
                 self.partitions.len() - 1
             }
         };
-        class.route.partition = partition;
-        class.route.version = partitions_version;
+        class.partition_choice.partition = partition;
+        class.partition_choice.version = partitions_version;
     }
 
     /// Sum of the versions of all counters in the class's checks. If it has not changed, the checks have the same
     /// results.
-    pub(super) fn versions(&self, class: &Class) -> u64 {
+    pub(super) fn versions(&self, class: &EquivalenceClass) -> u64 {
         class.checks.iter().map(|check| self.topology.counters[check.counter].version).sum()
     }
 
     /// Counters of the class's required affinity.
-    pub(super) fn affinity_counters(class: &Class) -> impl Iterator<Item = usize> + '_ {
+    pub(super) fn affinity_counters(class: &EquivalenceClass) -> impl Iterator<Item = usize> + '_ {
         class.checks.iter().filter(|check| matches!(check.rule, Rule::Affinity)).map(|check| check.counter)
     }
 }
 
 /// Adds a pod of the class on this node to all its counters (`sign` 1), or removes it (-1).
-fn update_counters(topology: &mut Topology, class: &Class, node: NodeId, terminating: bool, sign: i64) {
+fn update_counters(topology: &mut Topology, class: &EquivalenceClass, node: NodeId, terminating: bool, sign: i64) {
     for counter in &class.counted_by {
-        if terminating && matches!(topology.counters[*counter].counted, Counted::Spread(..)) {
+        if terminating && matches!(topology.counters[*counter].counted, CountedPods::Spread(..)) {
             continue;
         }
         let domain = topology.domain(*counter, node);

@@ -15,12 +15,12 @@ use std::cmp::Reverse;
 
 use minipod_proto::rules::Bounds;
 
-use super::bits::{Bits, Members};
-use super::class::{Class, NoFit, Rule};
+use super::bit_set::{BitSet, Members};
 use super::core::Core;
-use super::order::{Group, Partition};
-use super::siblings::{Crowd, Family, ZONE_KEY};
-use super::statics::StaticScore;
+use super::equivalence_class::{EquivalenceClass, Rule, UnschedulableMarker};
+use super::partition::{NodeGroup, Partition};
+use super::siblings::{SpreadGroup, SpreadScorer, ZONE_KEY};
+use super::static_filters::StaticScore;
 use super::topology::{NO_DOMAIN, soft_weight};
 use super::{NodeId, PodId};
 
@@ -37,9 +37,9 @@ pub struct Score {
     pub fixed: StaticScore,
     /// Sum of the weights of the preferred affinity and anti-affinity terms that apply: the pod's own terms, and the
     /// terms of other pods that match this pod.
-    pub pull: i64,
+    pub affinity_weight: i64,
     /// Weighted number of matching pods in the node's domains, for soft spread constraints or the default spread.
-    pub crowding: Reverse<i64>,
+    pub spread_penalty: Reverse<i64>,
     /// Free share of CPU and memory after the pod is placed (profile `spread`), or its negative (profile `pack`).
     /// Extended resources do not affect the rank. They only decide whether a pod fits, as with the defaults of
     /// Kubernetes' plugin NodeResourcesFit.
@@ -48,7 +48,7 @@ pub struct Score {
     pub first: Reverse<NodeId>,
 }
 
-/// The part of a score that depends only on a node's domains: [`Score::pull`] and [`Score::crowding`].
+/// The part of a score that depends only on a node's domains: [`Score::affinity_weight`] and [`Score::spread_penalty`].
 type DomainScore = (i64, Reverse<i64>);
 
 /// A check of the class with its limits for this search: the number of matching pods in the node's domain must be
@@ -85,12 +85,12 @@ struct Preference<'a> {
 
 impl Preference<'_> {
     fn add(&self, domain: u32, domain_score: &mut DomainScore) {
-        let (pull, Reverse(crowding)) = domain_score;
+        let (affinity_weight, Reverse(spread_penalty)) = domain_score;
         match (self.soft_spread, domain) {
             (false, NO_DOMAIN) => {}
-            (true, NO_DOMAIN) => *crowding += NO_LABEL_PENALTY,
+            (true, NO_DOMAIN) => *spread_penalty += NO_LABEL_PENALTY,
             (soft_spread, _) => {
-                let part = if soft_spread { crowding } else { pull };
+                let part = if soft_spread { spread_penalty } else { affinity_weight };
                 *part = part.saturating_add(self.weight.saturating_mul(count_in(self.counts, domain)));
             }
         }
@@ -104,25 +104,25 @@ impl Preference<'_> {
 /// A search for one class at one moment.
 pub(super) struct Search<'a> {
     core: &'a Core,
-    class: &'a Class,
+    class: &'a EquivalenceClass,
     partition: &'a Partition,
     checks: Vec<DomainCheck<'a>>,
     preferences: Vec<Preference<'a>>,
     /// Nodes that this search must skip: a *hold* keeps them free for pods that have waited long.
-    held_nodes: Option<&'a Bits>,
+    reserved_nodes: Option<&'a BitSet>,
     /// The pod's siblings, if the default spread applies.
-    crowd: Option<Crowd<'a>>,
+    spread_scorer: Option<SpreadScorer<'a>>,
     /// Whether `partition` is the order of the pod's family, whose groups have the number of siblings on their nodes.
-    has_family_order: bool,
+    has_spread_index: bool,
     /// Whether `walk` has given up.
-    has_given_up: Cell<bool>,
+    walk_abandoned: Cell<bool>,
 }
 
 /// The score of the best candidate so far: domain score, rank and node id, compared in this order as in [`Score`].
 type Best = (DomainScore, i64, Reverse<NodeId>);
 
 impl<'a> Search<'a> {
-    pub(super) fn new(core: &'a Core, class: &'a Class, held_nodes: Option<&'a Bits>) -> Search<'a> {
+    pub(super) fn new(core: &'a Core, class: &'a EquivalenceClass, reserved_nodes: Option<&'a BitSet>) -> Search<'a> {
         let topology = &core.topology;
         let no_pod_matches = Core::affinity_counters(class).all(|counter| topology.counters[counter].total == 0);
         let first_of_its_kind = class.matches_own_affinity && no_pod_matches;
@@ -156,50 +156,50 @@ impl<'a> Search<'a> {
             })
         });
 
-        let partition = &core.partitions[class.route.partition];
+        let partition = &core.partitions[class.partition_choice.partition];
         Search {
             core,
             class,
             partition,
             checks: checks.collect(),
             preferences: preferences.collect(),
-            held_nodes,
-            crowd: None,
-            has_family_order: false,
-            has_given_up: Cell::new(false),
+            reserved_nodes,
+            spread_scorer: None,
+            has_spread_index: false,
+            walk_abandoned: Cell::new(false),
         }
     }
 
     /// Lets the search keep away from a family, if there is one. `order` is the index of the family's order.
-    fn apart_from(mut self, family: Option<&Family>, order: Option<usize>) -> Search<'a> {
+    fn with_spread_group(mut self, spread_group: Option<&SpreadGroup>, spread_index: Option<usize>) -> Search<'a> {
         let core = self.core;
-        self.crowd = family.map(|family| Crowd::new(core, family));
-        if let Some(order) = order {
-            self.partition = core.family_orders.partition(order);
-            self.has_family_order = true;
+        self.spread_scorer = spread_group.map(|spread_group| SpreadScorer::new(core, spread_group));
+        if let Some(spread_index) = spread_index {
+            self.partition = core.spread_indexes.partition(spread_index);
+            self.has_spread_index = true;
         }
         self
     }
 
     /// The candidate with the crowding by siblings that `score_group` does not know. That never makes it better.
     fn with_siblings(&self, mut candidate: Best, node: NodeId) -> Best {
-        let Some(crowd) = &self.crowd else { return candidate };
-        let on_node = if self.has_family_order { 0 } else { crowd.on_node(node) };
-        let in_zone = if self.partition.keys.contains(&ZONE_KEY) { 0 } else { crowd.in_zone_of(node) };
-        let ((_, Reverse(crowding)), ..) = &mut candidate;
-        *crowding += on_node + in_zone;
+        let Some(spread_scorer) = &self.spread_scorer else { return candidate };
+        let on_node = if self.has_spread_index { 0 } else { spread_scorer.on_node(node) };
+        let in_zone = if self.partition.keys.contains(&ZONE_KEY) { 0 } else { spread_scorer.in_zone_of(node) };
+        let ((_, Reverse(spread_penalty)), ..) = &mut candidate;
+        *spread_penalty += on_node + in_zone;
         candidate
     }
 
     /// The best node for the class; `None` if it fits on none.
     pub(super) fn best(&self) -> Option<NodeId> {
-        let tiers = &self.core.statics.all[self.class.statics].tiers;
+        let tiers = &self.core.static_filter.all[self.class.static_filter].tiers;
         let by_group = self.preferences.iter().all(|preference| self.partition.keys.contains(&preference.key));
         tiers.iter().find_map(|(_, tier)| if by_group { self.walk(tier) } else { self.score_all(tier) })
     }
 
     /// The part of the score that all nodes of a group share; `None` if they fail a check.
-    fn score_group(&self, group: &Group) -> Option<DomainScore> {
+    fn score_group(&self, group: &NodeGroup) -> Option<DomainScore> {
         let domains = &group.domains;
         let keys = &self.partition.keys;
         let domain =
@@ -209,10 +209,10 @@ impl<'a> Search<'a> {
             return None;
         }
 
-        let by_siblings = |crowd: &Crowd<'_>| {
-            crowd.node_weight * group.siblings + domain(ZONE_KEY).map_or(0, |zone| crowd.in_zone(zone))
+        let by_siblings = |spread_scorer: &SpreadScorer<'_>| {
+            spread_scorer.node_weight * group.siblings + domain(ZONE_KEY).map_or(0, |zone| spread_scorer.in_zone(zone))
         };
-        let mut domain_score = (0, Reverse(self.crowd.as_ref().map_or(0, by_siblings)));
+        let mut domain_score = (0, Reverse(self.spread_scorer.as_ref().map_or(0, by_siblings)));
         for preference in &self.preferences {
             if let Some(domain) = domain(preference.key) {
                 preference.add(domain, &mut domain_score);
@@ -226,7 +226,7 @@ impl<'a> Search<'a> {
     /// about topology keys that the partition does not use.
     fn passes_node_checks(&self, node: NodeId) -> bool {
         let nodes = &self.core.nodes;
-        self.held_nodes.is_none_or(|held_nodes| !held_nodes.contains(node))
+        self.reserved_nodes.is_none_or(|reserved_nodes| !reserved_nodes.contains(node))
             && nodes.fits(node, &self.class.requests)
             && nodes.port_conflict(node, &self.class.needs.ports).is_none()
             && self
@@ -237,7 +237,7 @@ impl<'a> Search<'a> {
     }
 
     /// Finds the best node of a tier by going through each group from its best node down.
-    fn walk(&self, tier: &Bits) -> Option<NodeId> {
+    fn walk(&self, tier: &BitSet) -> Option<NodeId> {
         let nodes = &self.core.nodes;
         let class = self.class;
         let mut best: Option<Best> = None;
@@ -272,7 +272,7 @@ impl<'a> Search<'a> {
 
                 failed += 1;
                 if failed > self.core.walk_limit {
-                    self.has_given_up.set(true);
+                    self.walk_abandoned.set(true);
                     return self.score_all(tier);
                 }
             }
@@ -282,7 +282,7 @@ impl<'a> Search<'a> {
     }
 
     /// Finds the best node of a tier by scoring every node that has enough free resources.
-    fn score_all(&self, tier: &Bits) -> Option<NodeId> {
+    fn score_all(&self, tier: &BitSet) -> Option<NodeId> {
         let nodes = &self.core.nodes;
         let class = self.class;
         let group_scores: Vec<Option<(DomainScore, i64)>> = self
@@ -295,7 +295,7 @@ impl<'a> Search<'a> {
         let levels = class.requests.iter().filter_map(|(resource, amount)| {
             nodes.columns.get(*resource).and_then(|column| column.levels.at_least(*amount))
         });
-        let rows: Vec<&Bits> = levels.collect();
+        let rows: Vec<&BitSet> = levels.collect();
         let node_preferences: Vec<&Preference> =
             self.preferences.iter().filter(|preference| !self.partition.keys.contains(&preference.key)).collect();
         let mut best: Option<Best> = None;
@@ -320,13 +320,16 @@ impl<'a> Search<'a> {
 
     /// The score of a node; `None` if the pod may not go there.
     pub(super) fn score(&self, node: NodeId) -> Option<Score> {
-        let fixed = self.core.statics.all[self.class.statics].score(node)?;
+        let fixed = self.core.static_filter.all[self.class.static_filter].score(node)?;
         let all_pass = self.checks.iter().all(|check| check.passes_node(node));
         if !all_pass || !self.passes_node_checks(node) {
             return None;
         }
 
-        let by_siblings = self.crowd.as_ref().map_or(0, |crowd| crowd.on_node(node) + crowd.in_zone_of(node));
+        let by_siblings = self
+            .spread_scorer
+            .as_ref()
+            .map_or(0, |spread_scorer| spread_scorer.on_node(node) + spread_scorer.in_zone_of(node));
         let mut domain_score = (0, Reverse(by_siblings));
         for preference in &self.preferences {
             preference.add_node(node, &mut domain_score);
@@ -336,8 +339,8 @@ impl<'a> Search<'a> {
         let change = nodes.rank_change(nodes.shape[node as usize], self.class.needs.weight);
         Some(Score {
             fixed,
-            pull: domain_score.0,
-            crowding: domain_score.1,
+            affinity_weight: domain_score.0,
+            spread_penalty: domain_score.1,
             rank: nodes.rank[node as usize].saturating_add(change),
             first: Reverse(node),
         })
@@ -355,17 +358,18 @@ impl Core {
     pub fn decide(&mut self, pod: PodId) -> Option<NodeId> {
         let entry = self.entry(pod).filter(|entry| entry.node.is_none() && entry.info.gates.is_empty())?;
         let class_id = entry.class;
-        let family = self.family_of(pod);
-        self.refresh_route(class_id);
+        let spread_group = self.spread_group_of(pod);
+        self.refresh_partition_choice(class_id);
         let class = &self.classes.all[class_id as usize];
-        let keys = &self.partitions[class.route.partition].keys;
-        let order = family.as_ref().and_then(|family| self.family_orders.find(family, class, keys));
-        let held_nodes = self.nodes_held_from(pod);
+        let keys = &self.partitions[class.partition_choice.partition].keys;
+        let spread_index =
+            spread_group.as_ref().and_then(|spread_group| self.spread_indexes.find(spread_group, class, keys));
+        let reserved_nodes = self.nodes_reserved_for_others(pod);
 
         // A held node may be allowed for one pod of a class and forbidden for another. So during a hold, the class's
         // cached `no_fit` is neither used nor set.
-        let no_fit = class.no_fit.filter(|_| self.hold.is_none());
-        let search = Search::new(self, class, held_nodes).apart_from(family.as_ref(), order);
+        let no_fit = class.no_fit.filter(|_| self.reservation.is_none());
+        let search = Search::new(self, class, reserved_nodes).with_spread_group(spread_group.as_ref(), spread_index);
         let versions = self.versions(class);
         let no_fit = no_fit.filter(|no_fit| no_fit.versions == versions);
         let node = match no_fit.and_then(|no_fit| self.log.since(no_fit.at)) {
@@ -373,11 +377,12 @@ impl Core {
             Some(improved) => search.best_of(improved),
             None => search.best(),
         };
-        let no_fit = (node.is_none() && self.hold.is_none()).then(|| NoFit { at: self.log.end(), versions });
-        let wants_order = search.has_given_up.get() && order.is_none() && node.is_some();
+        let no_fit = (node.is_none() && self.reservation.is_none())
+            .then(|| UnschedulableMarker { at: self.log.end(), versions });
+        let wants_spread_index = search.walk_abandoned.get() && spread_index.is_none() && node.is_some();
         self.classes.all[class_id as usize].no_fit = no_fit;
-        if let Some(family) = family.filter(|_| wants_order) {
-            self.note_scan(family, class_id);
+        if let Some(spread_group) = spread_group.filter(|_| wants_spread_index) {
+            self.note_scan(spread_group, class_id);
         }
 
         node
@@ -386,15 +391,17 @@ impl Core {
     /// The score of a node for a pod; `None` if the pod may not go there.
     pub fn score(&mut self, pod: PodId, node: NodeId) -> Option<Score> {
         let class = self.entry(pod)?.class;
-        let family = self.family_of(pod);
-        self.refresh_route(class);
-        Search::new(self, self.class(class), self.nodes_held_from(pod)).apart_from(family.as_ref(), None).score(node)
+        let spread_group = self.spread_group_of(pod);
+        self.refresh_partition_choice(class);
+        Search::new(self, self.class(class), self.nodes_reserved_for_others(pod))
+            .with_spread_group(spread_group.as_ref(), None)
+            .score(node)
     }
 
     /// Whether the node itself admits the pod: it is ready, and its labels and taints allow the pod.
     pub fn is_allowed(&self, pod: PodId, node: NodeId) -> bool {
         let class = self.entry(pod).map(|entry| self.class(entry.class));
-        class.is_some_and(|class| self.statics.all[class.statics].score(node).is_some())
+        class.is_some_and(|class| self.static_filter.all[class.static_filter].score(node).is_some())
     }
 
     /// Whether rules between pods limit where this pod may go: its own, or the anti-affinity of other pods against it.
@@ -403,10 +410,10 @@ impl Core {
     }
 
     /// The nodes that are held for other pods and that this pod may not use; `None` if there are none.
-    pub(super) fn nodes_held_from(&self, pod: PodId) -> Option<&Bits> {
-        let hold = self.hold.as_ref()?;
+    pub(super) fn nodes_reserved_for_others(&self, pod: PodId) -> Option<&BitSet> {
+        let reservation = self.reservation.as_ref()?;
         let entry = self.entry(pod)?;
-        let may_use = hold.is_for(&entry.info) || entry.info.needs.priority > hold.priority;
-        (!may_use).then_some(&hold.nodes)
+        let may_use = reservation.is_for(&entry.info) || entry.info.needs.priority > reservation.priority;
+        (!may_use).then_some(&reservation.nodes)
     }
 }

@@ -1,7 +1,7 @@
 //! Explains why a pod fits nowhere: the first reason against each node, with the exact shortfall.
 //!
 //! A *topology key* is a node label that a rule between pods names, such as `zone`. A node's *domain* is all nodes with
-//! the same value of that label. A [`Class`] holds the needs that a set of equal pods share.
+//! the same value of that label. A [`EquivalenceClass`] holds the needs that a set of equal pods share.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,9 +9,9 @@ use std::fmt;
 use minipod_proto::resources::{Shortfall, amount_text};
 use minipod_proto::rules::Bounds;
 
-use super::class::{Class, Rule};
 use super::core::Core;
-use super::statics::{self, StaticReason};
+use super::equivalence_class::{EquivalenceClass, Rule};
+use super::static_filters::{self, StaticReason};
 use super::topology::NO_DOMAIN;
 use super::{NodeId, PodId};
 
@@ -29,7 +29,7 @@ pub enum Reason {
     /// The pod cannot have its volumes on the node. The text says why.
     Volumes(String),
     /// The scheduler keeps the node free for a pod or pod group that has waited long.
-    Held,
+    Reserved,
     /// Another pod uses this host port, as `port/protocol`.
     Port(String),
     /// The node's gateway has this host port.
@@ -82,7 +82,7 @@ impl fmt::Display for Reason {
             Reason::Static(reason) => reason.fmt(f),
             Reason::DataOn(node) => write!(f, "the data of its volume claim is on {node}"),
             Reason::Volumes(why) => f.write_str(why),
-            Reason::Held => f.write_str("reserved for a pod or group that has waited longer"),
+            Reason::Reserved => f.write_str("reserved for a pod or group that has waited longer"),
             Reason::Port(port) => write!(f, "host port {port} is taken"),
             Reason::GatewayPort(port) => write!(f, "the gateway has host port {port}/TCP"),
             Reason::Insufficient(all) => {
@@ -125,7 +125,7 @@ impl Reason {
                 };
                 return all.iter().map(phrase).collect();
             }
-            Reason::Volumes(_) | Reason::Held | Reason::NoLabel(_) => return Vec::new(),
+            Reason::Volumes(_) | Reason::Reserved | Reason::NoLabel(_) => return Vec::new(),
             // In Kubernetes, a node that is not ready has a taint.
             Reason::Static(StaticReason::NotReady | StaticReason::Taint(_)) => "had untolerated taint(s)",
             Reason::Static(StaticReason::Unschedulable) => "were unschedulable",
@@ -145,7 +145,7 @@ impl Reason {
             Reason::Static(_)
             | Reason::DataOn(_)
             | Reason::Volumes(_)
-            | Reason::Held
+            | Reason::Reserved
             | Reason::GatewayPort(_)
             | Reason::NoLabel(_)
             | Reason::Affinity { .. } => false,
@@ -266,7 +266,7 @@ impl Core {
         let Some(entry) = self.entry(pod) else { return Explanation::default() };
         let class = self.class(entry.class);
         let gates = entry.info.gates.clone();
-        let nodes = self.nodes.alive.iter().map(|node| self.judge_node(class, pod, node)).collect();
+        let nodes = self.nodes.alive.iter().map(|node| self.evaluate_node(class, pod, node)).collect();
         Explanation::new(gates, nodes)
     }
 
@@ -279,25 +279,25 @@ impl Core {
     /// gone.
     pub(super) fn explain_on(&self, pod: PodId, node: NodeId) -> Option<NodeReason> {
         let class = self.class(self.entry(pod)?.class);
-        self.nodes.alive.contains(node).then(|| self.judge_node(class, pod, node))
+        self.nodes.alive.contains(node).then(|| self.evaluate_node(class, pod, node))
     }
 
-    fn judge_node(&self, class: &Class, pod: PodId, node: NodeId) -> NodeReason {
-        let reserved = self.nodes_held_from(pod).is_some_and(|held_nodes| held_nodes.contains(node));
-        let reason = self.reason(class, node).or(reserved.then_some(Reason::Held));
+    fn evaluate_node(&self, class: &EquivalenceClass, pod: PodId, node: NodeId) -> NodeReason {
+        let reserved = self.nodes_reserved_for_others(pod).is_some_and(|reserved_nodes| reserved_nodes.contains(node));
+        let reason = self.reason(class, node).or(reserved.then_some(Reason::Reserved));
         NodeReason { node: self.nodes.name(node).to_owned(), reason }
     }
 
     /// The first reason why a pod of the class cannot go to the node; `None` if there is none. Ignores holds.
-    pub(super) fn reason(&self, class: &Class, node: NodeId) -> Option<Reason> {
+    pub(super) fn reason(&self, class: &EquivalenceClass, node: NodeId) -> Option<Reason> {
         let info = self.nodes.info.get(node as usize).and_then(Option::as_ref)?;
         if let Some(other) = class.needs.data_nodes.iter().find(|name| name.as_str() != &*info.name) {
             return Some(Reason::DataOn(other.clone()));
         }
-        if let Some(why) = class.needs.volume_refusals.as_ref().and_then(|all| all.get(&*info.name)) {
+        if let Some(why) = class.needs.volume_conflicts.as_ref().and_then(|all| all.get(&*info.name)) {
             return Some(Reason::Volumes(why.clone()));
         }
-        if let Err(reason) = statics::judge(&class.needs.placement, info) {
+        if let Err(reason) = static_filters::evaluate(&class.needs.placement, info) {
             return Some(Reason::Static(reason));
         }
         if let Some(port) = class.needs.web_ports().find(|port| info.gateway_ports.contains(port)) {
@@ -324,7 +324,7 @@ impl Core {
     }
 
     /// Finds the first reason against a node among the rules between pods.
-    pub(super) fn domain_reason(&self, class: &Class, node: NodeId) -> Option<Reason> {
+    pub(super) fn domain_reason(&self, class: &EquivalenceClass, node: NodeId) -> Option<Reason> {
         let topology = &self.topology;
         let no_pod_matches = Core::affinity_counters(class).all(|counter| topology.counters[counter].total == 0);
 
@@ -374,8 +374,8 @@ mod tests {
             (vec![short(&["pods", "a.io/gpu"])], "1 Insufficient a.io/gpu, 1 Too many pods; n0: pods short"),
             (vec![taint, Reason::Static(StaticReason::NotReady)], "2 node(s) had untolerated taint(s); n0: taint"),
             (vec![Reason::Static(StaticReason::Selector)], "1 node(s) didn't match Pod's node affinity/selector; n0"),
-            (vec![Reason::GatewayPort(80), Reason::Held], "1 node(s) didn't have free ports for the requested pod"),
-            (vec![Reason::Held], "n0: reserved"),
+            (vec![Reason::GatewayPort(80), Reason::Reserved], "1 node(s) didn't have free ports for the requested pod"),
+            (vec![Reason::Reserved], "n0: reserved"),
             (vec![short(&["cpu"]); 9], "9 Insufficient cpu; 9: too little cpu"),
         ] {
             let wanted = format!("0/{} nodes are available: {start}", reasons.len());

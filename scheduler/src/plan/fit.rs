@@ -4,12 +4,12 @@
 use super::PodId;
 use super::core::Core;
 use super::explain::Explanation;
-use super::needs::PodInfo;
 use super::remedy::Remedy;
+use super::requirements::PodInfo;
 
 /// The nodes that the pods would get.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Fit {
+pub struct FitResult {
     /// For each placed pod: the number of its copy (from 0), its index among the given pods, and the node's name.
     pub placements: Vec<(usize, usize, String)>,
     /// The first pod that fits on no node.
@@ -36,8 +36,8 @@ pub struct Unplaced {
 impl Core {
     /// Places `count` copies of these pods, one after the other, and stops at the first pod that fits on no node.
     /// Afterwards it removes the temporary pods, so the cluster is as it was before.
-    pub fn fit(&mut self, pods: &[PodInfo], count: usize) -> Fit {
-        let mut fit = Fit::default();
+    pub fn fit(&mut self, pods: &[PodInfo], count: usize) -> FitResult {
+        let mut fit = FitResult::default();
         let mut temporary_uids = Vec::new();
         'copies: for copy in 0..count {
             // A pod whose affinity matches no pod yet may fit once later pods of the same copy are placed.
@@ -79,7 +79,7 @@ impl Core {
     }
 
     /// Puts a pod on its best node. Returns `false` if it fits on none.
-    fn place_temporary_pod(&mut self, pod: PodId, (copy, position): (usize, usize), fit: &mut Fit) -> bool {
+    fn place_temporary_pod(&mut self, pod: PodId, (copy, position): (usize, usize), fit: &mut FitResult) -> bool {
         let Some(node) = self.decide(pod) else { return false };
         self.assume(pod, node);
         fit.placements.push((copy, position, self.node_name(node).to_owned()));
@@ -94,7 +94,7 @@ impl Core {
 }
 
 /// Describes the first pod group that has fewer placed pods than its minimum count; `None` if there is no such group.
-fn incomplete_group(pods: &[PodInfo], fit: &Fit) -> Option<String> {
+fn incomplete_group(pods: &[PodInfo], fit: &FitResult) -> Option<String> {
     let groups = pods.iter().filter_map(|info| Some((info.namespace(), info.group.as_ref()?)));
     let mut min_counts: std::collections::BTreeMap<(&str, &str), usize> = std::collections::BTreeMap::new();
     for (namespace, group) in groups {

@@ -15,7 +15,7 @@
 //! | `order` | nodes sorted by rank, in groups of similar nodes |
 //! | `services` | the selectors of Services |
 //! | `siblings` | the number of pods of one owner or Service on each node and in each zone, for the default spread |
-//! | `family_orders` | nodes sorted by their number of such pods, for owners and Services with many pods |
+//! | `spread_index` | nodes sorted by their number of such pods, for owners and Services with many pods |
 //! | `core` | applies events and keeps the indexes up to date |
 //! | `class` | pods with equal needs, and the results that they share |
 //! | `decide` | the best node for a class |
@@ -27,37 +27,40 @@
 //! | `hold` | nodes kept free for a pod or gang that has waited long |
 //! | `planner` | the order of pods, and the handling of those that fit nowhere |
 
-mod bits;
-mod class;
+mod bit_set;
+mod capacity_index;
 mod core;
 mod decide;
+mod equivalence_class;
 mod explain;
-mod family_orders;
 mod fit;
-mod hold;
-mod levels;
-pub mod needs;
 mod nodes;
-mod order;
+mod nomination;
+mod partition;
 mod planner;
 mod preempt;
-mod promise;
 mod remedy;
+pub mod requirements;
+mod reservation;
 mod services;
 mod siblings;
-mod statics;
+mod spread_index;
+mod static_filters;
 mod topology;
 
 pub use self::core::{Core, Event};
 pub use decide::Score;
 pub use explain::{Explanation, NodeReason, Reason};
-pub use fit::{Fit, Unplaced};
-pub use needs::{Group, NodeInfo, PodInfo};
-pub use planner::{BATCH, Binding, Diagnosis, Inquiry, Outcome, Planner, PodState, Progress, Report, Settings, Step};
+pub use fit::{FitResult, Unplaced};
+pub use planner::{
+    BindOutcome, Binding, Diagnosis, DiagnosisProgress, DiagnosisTask, MAX_BATCH_SIZE, Planner, PodState, Report,
+    Settings, Step,
+};
 pub use preempt::{Budget, Preemption};
 pub use remedy::Remedy;
+pub use requirements::{NodeInfo, PodGroup, PodInfo};
 pub use services::ServiceSelector;
-pub use statics::StaticScore;
+pub use static_filters::StaticScore;
 
 /// Index of a node. The indexes are small numbers from 0. A new node may reuse the index of a deleted node.
 pub type NodeId = u32;

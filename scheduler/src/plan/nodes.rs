@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use minipod_proto::resources::{CPU, EPHEMERAL_STORAGE, MEMORY, PODS};
 
-use super::bits::Bits;
-use super::levels::Levels;
-use super::needs::{HostPort, NodeInfo};
+use super::bit_set::BitSet;
+use super::capacity_index::CapacityIndex;
+use super::requirements::{HostPort, NodeInfo};
 use super::{NodeId, PodId, Profile};
 
 /// Index of CPU among the resources.
@@ -33,9 +33,9 @@ pub struct Column {
     /// Free amount of each node. It is negative if the node's pods request more than the node has.
     pub free: Vec<i64>,
     /// For each node, the sum of the requests of the pods that never end by themselves.
-    pub lasting: Vec<i64>,
+    pub long_running: Vec<i64>,
     /// Finds nodes by their free amount.
-    pub levels: Levels,
+    pub levels: CapacityIndex,
 }
 
 /// The size of a node in CPU and memory, rounded. A pod takes the same share of all nodes of one shape, and would
@@ -78,7 +78,7 @@ pub struct Nodes {
     /// The nodes, by id. `None` if no node has the id.
     pub info: Vec<Option<NodeInfo>>,
     /// The ids that are in use.
-    pub alive: Bits,
+    pub alive: BitSet,
     /// The amounts of each resource, by the resource's index.
     pub columns: Vec<Column>,
     resource_ids: HashMap<String, usize>,
@@ -132,14 +132,14 @@ impl Nodes {
         // The levels cover 16 millicores to 1,000 CPUs, and 16 MiB to 16 TiB. The upper ends are more than machines
         // have.
         let levels = match name {
-            CPU => Levels::new(4, 16),
-            MEMORY | EPHEMERAL_STORAGE => Levels::new(24, 20),
-            _ => Levels::new(0, 16),
+            CPU => CapacityIndex::new(4, 16),
+            MEMORY | EPHEMERAL_STORAGE => CapacityIndex::new(24, 20),
+            _ => CapacityIndex::new(0, 16),
         };
 
         let zeros = vec![0; self.capacity()];
-        let [allocatable, free, lasting] = [zeros.clone(), zeros.clone(), zeros];
-        self.columns.push(Column { name: name.to_owned(), allocatable, free, lasting, levels });
+        let [allocatable, free, long_running] = [zeros.clone(), zeros.clone(), zeros];
+        self.columns.push(Column { name: name.to_owned(), allocatable, free, long_running, levels });
         self.resource_ids.insert(name.to_owned(), self.columns.len() - 1);
         self.columns.len() - 1
     }
@@ -150,7 +150,7 @@ impl Nodes {
             for column in &mut self.columns {
                 column.allocatable.push(0);
                 column.free.push(0);
-                column.lasting.push(0);
+                column.long_running.push(0);
             }
 
             for free in &mut self.score_free {
@@ -250,9 +250,9 @@ impl Nodes {
 
     /// Adds a pod's requests to the node's `lasting` amounts (`sign` 1), or subtracts them (-1). Call this, in addition
     /// to [`Nodes::charge`], for pods that never end by themselves.
-    pub fn charge_lasting(&mut self, id: NodeId, requests: &[(usize, i64)], sign: i64) {
+    pub fn charge_long_running(&mut self, id: NodeId, requests: &[(usize, i64)], sign: i64) {
         for (resource, amount) in requests {
-            self.columns[*resource].lasting[id as usize] += sign * amount;
+            self.columns[*resource].long_running[id as usize] += sign * amount;
         }
     }
 

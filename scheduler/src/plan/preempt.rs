@@ -9,7 +9,7 @@
 //! the resources to a pod of higher priority, but is never a victim, because it does not run yet. A trial works on
 //! copies and does not change the nodes in [`Core`].
 //!
-//! A [`Class`] stands for all pods with equal needs. Its *checks* are its rules about other pods. Each check limits the
+//! A [`EquivalenceClass`] stands for all pods with equal needs. Its *checks* are its rules about other pods. Each check limits the
 //! number of matching pods in the node's topology *domain*, for example in the node's zone.
 
 use std::cmp::Reverse;
@@ -21,13 +21,13 @@ use minipod_proto::rules::Bounds;
 use minipod_proto::selector::{LabelSelector, SelectorError};
 use minipod_proto::v1::PodDisruptionBudget;
 
-use super::class::{Class, NoFit, Rule};
 use super::core::{Core, PodEntry};
-use super::needs::HostPort;
-use super::topology::{Counted, NO_DOMAIN};
+use super::equivalence_class::{EquivalenceClass, Rule, UnschedulableMarker};
+use super::requirements::HostPort;
+use super::topology::{CountedPods, NO_DOMAIN};
 use super::{NodeId, PodId};
 
-/// Maximum number of entries in [`Trials::fit_nowhere`]. This many entries take a few megabytes, and a real cluster has
+/// Maximum number of entries in [`DryRunCache::fit_nowhere`]. This many entries take a few megabytes, and a real cluster has
 /// fewer kinds of waiting pods.
 const MAX_FIT_NOWHERE: usize = 16_384;
 
@@ -87,7 +87,7 @@ struct Cost {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct PreemptionNeeds {
     /// Index of the set of nodes that the pod's selectors and tolerations allow.
-    statics: usize,
+    static_filter: usize,
     requests: Vec<(usize, i64)>,
     ports: Vec<HostPort>,
     priority: i32,
@@ -96,9 +96,9 @@ struct PreemptionNeeds {
 }
 
 impl PreemptionNeeds {
-    fn new(id: u32, class: &Class) -> PreemptionNeeds {
+    fn new(id: u32, class: &EquivalenceClass) -> PreemptionNeeds {
         PreemptionNeeds {
-            statics: class.statics,
+            static_filter: class.static_filter,
             requests: class.requests.clone(),
             ports: class.needs.ports.clone(),
             priority: class.needs.priority,
@@ -109,7 +109,7 @@ impl PreemptionNeeds {
 
 /// Results of earlier trials, so that a waiting pod does not repeat them.
 #[derive(Default)]
-pub(super) struct Trials {
+pub(super) struct DryRunCache {
     /// The needs of the last pod that was tried. `costs` is only valid for equal needs.
     needs: Option<PreemptionNeeds>,
     /// By node id: the node's version at its last trial, and the cost if preemption helped. A node is tried again only
@@ -117,13 +117,13 @@ pub(super) struct Trials {
     costs: Vec<(u64, Option<Cost>)>,
     /// Needs that fit on no node even without all pods of lower priority. The value marks the moment of that trial, so
     /// that only later changes need to be checked.
-    fit_nowhere: HashMap<PreemptionNeeds, NoFit>,
+    fit_nowhere: HashMap<PreemptionNeeds, UnschedulableMarker>,
 }
 
 /// The free amounts, ports and counts of one node during a trial.
-struct Trial<'a> {
+struct DryRun<'a> {
     core: &'a Core,
-    class: &'a Class,
+    class: &'a EquivalenceClass,
     node: NodeId,
     /// Free amounts, in the order of the class's requests.
     free: Vec<i64>,
@@ -132,11 +132,11 @@ struct Trial<'a> {
     counts: Vec<i64>,
 }
 
-impl<'a> Trial<'a> {
-    fn new(core: &'a Core, class: &'a Class, node: NodeId) -> Trial<'a> {
+impl<'a> DryRun<'a> {
+    fn new(core: &'a Core, class: &'a EquivalenceClass, node: NodeId) -> DryRun<'a> {
         let free = class.requests.iter().map(|(resource, _)| core.nodes.columns[*resource].free[node as usize]);
         let ports = if class.needs.ports.is_empty() { Vec::new() } else { core.nodes.ports[node as usize].clone() };
-        Trial { core, class, node, free: free.collect(), ports, counts: vec![0; class.checks.len()] }
+        DryRun { core, class, node, free: free.collect(), ports, counts: vec![0; class.checks.len()] }
     }
 
     /// Removes a pod from the node (`sign` 1) or puts it back (-1).
@@ -159,7 +159,7 @@ impl<'a> Trial<'a> {
 
         for (change, check) in self.counts.iter_mut().zip(&self.class.checks) {
             let counter = &self.core.topology.counters[check.counter];
-            let is_ignored = pod.info.terminating && matches!(counter.counted, Counted::Spread(..));
+            let is_ignored = pod.info.terminating && matches!(counter.counted, CountedPods::Spread(..));
             let counted = i64::from(other.counted_by.contains(&check.counter) && !is_ignored);
             let term_weights: i64 =
                 other.own_terms.iter().filter(|(index, _)| *index == check.counter).map(|(_, weight)| weight).sum();
@@ -207,7 +207,7 @@ impl Core {
         if self.budgets != budgets {
             self.budgets = budgets;
             // The known costs were calculated with the old budgets.
-            self.trials.needs = None;
+            self.dry_run_cache.needs = None;
         }
     }
 
@@ -225,13 +225,13 @@ impl Core {
             return None;
         }
 
-        let mut cache = std::mem::take(&mut self.trials);
+        let mut cache = std::mem::take(&mut self.dry_run_cache);
         let class = self.class(class_id);
         let needs = PreemptionNeeds::new(class_id, class);
-        let now = NoFit { at: self.log.end(), versions: self.versions(class) };
+        let now = UnschedulableMarker { at: self.log.end(), versions: self.versions(class) };
         if cache.fit_nowhere.get(&needs).is_some_and(|no_fit| self.still_fits_nowhere(class, no_fit)) {
             cache.fit_nowhere.insert(needs, now);
-            self.trials = cache;
+            self.dry_run_cache = cache;
             return None;
         }
 
@@ -242,30 +242,34 @@ impl Core {
         }
 
         cache.costs.resize_with(self.nodes.capacity(), || (0, None));
-        let held_nodes = self.nodes_held_from(pod);
-        for node in self.statics.all[class.statics].tiers.iter().flat_map(|(_, bits)| bits.iter()) {
-            if held_nodes.is_some_and(|held_nodes| held_nodes.contains(node)) {
+        let reserved_nodes = self.nodes_reserved_for_others(pod);
+        for node in self.static_filter.all[class.static_filter].tiers.iter().flat_map(|(_, bits)| bits.iter()) {
+            if reserved_nodes.is_some_and(|reserved_nodes| reserved_nodes.contains(node)) {
                 continue;
             }
             let version = self.nodes.version[node as usize];
-            let (trial_version, cost) = &mut cache.costs[node as usize];
-            if *trial_version != version {
-                *trial_version = version;
+            let (dry_run_version, cost) = &mut cache.costs[node as usize];
+            if *dry_run_version != version {
+                *dry_run_version = version;
                 *cost = self.victims_on(class, i64::from(class.needs.priority), node).map(|(cost, _)| cost);
             }
         }
 
         let costs = cache.costs.iter().filter_map(|(_, cost)| cost.as_ref());
         let mut best: Option<&Cost> = None;
-        for cost in costs.filter(|cost| !held_nodes.is_some_and(|held_nodes| held_nodes.contains(cost.node))) {
-            if best.is_none_or(|best| cost < best) && self.statics.all[class.statics].score(cost.node).is_some() {
+        for cost in
+            costs.filter(|cost| !reserved_nodes.is_some_and(|reserved_nodes| reserved_nodes.contains(cost.node)))
+        {
+            if best.is_none_or(|best| cost < best)
+                && self.static_filter.all[class.static_filter].score(cost.node).is_some()
+            {
                 best = Some(cost);
             }
         }
 
         let node = best.map(|cost| cost.node);
         let found = node.and_then(|node| self.victims_on(class, i64::from(class.needs.priority), node));
-        let mut allowed = self.statics.all[class.statics].tiers.iter().flat_map(|(_, bits)| bits.iter());
+        let mut allowed = self.static_filter.all[class.static_filter].tiers.iter().flat_map(|(_, bits)| bits.iter());
         if found.is_none() && !allowed.any(|node| self.fits_without_lower(class, node)) {
             if cache.fit_nowhere.len() >= MAX_FIT_NOWHERE {
                 cache.fit_nowhere.clear();
@@ -274,13 +278,13 @@ impl Core {
         }
 
         cache.needs = Some(needs);
-        self.trials = cache;
+        self.dry_run_cache = cache;
         found.map(|(_, preemption)| preemption)
     }
 
     /// Whether a pod that preemption could not help still cannot be helped. Only nodes that have changed or lost a pod
     /// need a new trial: an added pod never makes more room.
-    fn still_fits_nowhere(&self, class: &Class, no_fit: &NoFit) -> bool {
+    fn still_fits_nowhere(&self, class: &EquivalenceClass, no_fit: &UnschedulableMarker) -> bool {
         // If the log has more changes than there are nodes, checking all nodes again is cheaper.
         let is_worth_it = self.log.end() - no_fit.at <= self.node_count() as u64;
         let improved = self.log.since(no_fit.at).filter(|_| is_worth_it && no_fit.versions == self.versions(class));
@@ -288,50 +292,50 @@ impl Core {
     }
 
     /// Whether a pod of the class would fit on a node without the node's pods of lower priority.
-    fn fits_without_lower(&self, class: &Class, node: NodeId) -> bool {
-        let is_allowed = self.statics.all[class.statics].score(node).is_some();
-        is_allowed && self.start_trial(class, i64::from(class.needs.priority), node).0.fits()
+    fn fits_without_lower(&self, class: &EquivalenceClass, node: NodeId) -> bool {
+        let is_allowed = self.static_filter.all[class.static_filter].score(node).is_some();
+        is_allowed && self.start_dry_run(class, i64::from(class.needs.priority), node).0.fits()
     }
 
     /// The pods to end on one node so that this pod fits there. `None` if ending pods there does not help or is not
     /// needed.
     pub fn victims(&self, pod: PodId, node: NodeId) -> Option<Preemption> {
         let class = self.class(self.entry(pod)?.class);
-        self.statics.all[class.statics].score(node)?;
+        self.static_filter.all[class.static_filter].score(node)?;
         self.victims_below(class, i64::from(class.needs.priority), node)
     }
 
     /// Finds the pods to end on one node so that a pod of the class fits there. Only pods below `priority` qualify.
-    pub(super) fn victims_below(&self, class: &Class, priority: i64, node: NodeId) -> Option<Preemption> {
+    pub(super) fn victims_below(&self, class: &EquivalenceClass, priority: i64, node: NodeId) -> Option<Preemption> {
         self.victims_on(class, priority, node).map(|(_, preemption)| preemption)
     }
 
     /// Starts a trial of a node with all pods below `priority` removed. Returns the trial and the removed pods.
-    fn start_trial<'a>(
+    fn start_dry_run<'a>(
         &'a self,
-        class: &'a Class,
+        class: &'a EquivalenceClass,
         priority: i64,
         node: NodeId,
-    ) -> (Trial<'a>, Vec<(PodId, &'a PodEntry)>) {
+    ) -> (DryRun<'a>, Vec<(PodId, &'a PodEntry)>) {
         let on_node = self.nodes.pods[node as usize].iter();
         let below: Vec<(PodId, &PodEntry)> = on_node
             .filter_map(|pod| Some((*pod, self.entry(*pod)?)))
             .filter(|(_, entry)| i64::from(entry.info.needs.priority) < priority)
             .collect();
 
-        let mut trial = Trial::new(self, class, node);
+        let mut dry_run = DryRun::new(self, class, node);
         for (_, entry) in &below {
-            trial.move_pod(entry, 1);
+            dry_run.move_pod(entry, 1);
         }
-        (trial, below)
+        (dry_run, below)
     }
 
     /// The pods below `priority` to end on one node, and the cost. `None` if ending pods does not help or is not
     /// needed.
-    fn victims_on(&self, class: &Class, priority: i64, node: NodeId) -> Option<(Cost, Preemption)> {
-        let (mut trial, below) = self.start_trial(class, priority, node);
-        let mut lower: Vec<(PodId, &PodEntry)> = below.into_iter().filter(|(_, entry)| !entry.promised).collect();
-        if lower.is_empty() || !trial.fits() {
+    fn victims_on(&self, class: &EquivalenceClass, priority: i64, node: NodeId) -> Option<(Cost, Preemption)> {
+        let (mut dry_run, below) = self.start_dry_run(class, priority, node);
+        let mut lower: Vec<(PodId, &PodEntry)> = below.into_iter().filter(|(_, entry)| !entry.only_nominated).collect();
+        if lower.is_empty() || !dry_run.fits() {
             return None;
         }
 
@@ -344,9 +348,9 @@ impl Core {
 
         for index in violating.iter().copied().chain(rest) {
             let Some((_, entry)) = lower.get(index) else { continue };
-            trial.move_pod(entry, -1);
-            if !trial.fits() {
-                trial.move_pod(entry, 1);
+            dry_run.move_pod(entry, -1);
+            if !dry_run.fits() {
+                dry_run.move_pod(entry, 1);
                 victims.push(index);
                 violations += usize::from(violating.contains(&index));
             }

@@ -9,11 +9,11 @@ use minipod_proto::resources::{Shortfall, amount_text};
 use minipod_proto::scheduling;
 use minipod_proto::v1::NodeSelectorRequirement;
 
-use super::class::Class;
 use super::core::Core;
+use super::equivalence_class::EquivalenceClass;
 use super::explain::{Explanation, NodeReason, Reason};
-use super::needs::{NodeInfo, Placement, Term, Who};
-use super::statics::StaticReason;
+use super::requirements::{NodeInfo, Placement, Term, Who};
+use super::static_filters::StaticReason;
 use super::{NodeId, PodId};
 
 /// Maximum number of trials for one pod. A trial takes about a microsecond for each pod on the node and each rule.
@@ -24,7 +24,7 @@ const MAX_TRIED_PODS: usize = 20_000;
 
 /// A node on which the scheduler looks for pods to end. The nodes that lack the fewest resources sort first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Trial {
+pub(super) struct EvictionCandidate {
     /// Missing amount of the scarcest resource, in thousandths of the request.
     lack: i64,
     /// Position of the node in the explanation.
@@ -47,25 +47,25 @@ impl Core {
     /// Returns a remedy for every node of an explanation, and the number of nodes on which it looked for pods to end.
     pub fn remedies(&self, pod: PodId, explanation: &Explanation) -> (Vec<Remedy>, usize) {
         let mut all = Vec::with_capacity(explanation.nodes.len());
-        let mut trials = Vec::new();
+        let mut candidates = Vec::new();
         for (index, verdict) in explanation.nodes.iter().enumerate() {
-            let (remedy, trial) = self.advise(pod, index, verdict);
+            let (remedy, candidate) = self.advise(pod, index, verdict);
             all.push(remedy);
-            trials.extend(trial);
+            candidates.extend(candidate);
         }
 
-        let trials = self.promising(trials);
-        for trial in &trials {
-            if let Some(remedy) = all.get_mut(trial.index) {
-                self.find_victims(pod, trial, remedy);
+        let candidates = self.promising(candidates);
+        for candidate in &candidates {
+            if let Some(remedy) = all.get_mut(candidate.index) {
+                self.find_victims(pod, candidate, remedy);
             }
         }
 
-        (all, trials.len())
+        (all, candidates.len())
     }
 
     /// Returns a remedy for one node, and a trial if ending pods there may help.
-    pub(super) fn advise(&self, pod: PodId, index: usize, verdict: &NodeReason) -> (Remedy, Option<Trial>) {
+    pub(super) fn advise(&self, pod: PodId, index: usize, verdict: &NodeReason) -> (Remedy, Option<EvictionCandidate>) {
         let (Some(entry), Some(reason), Some(node)) = (self.entry(pod), &verdict.reason, self.node_id(&verdict.node))
         else {
             return (Remedy::default(), None);
@@ -73,22 +73,22 @@ impl Core {
         let class = self.class(entry.class);
         let text = self.advice(class, node, reason);
         let eviction_may_help = reason.helps_to_evict() && !self.is_too_small(class, node);
-        let trial = eviction_may_help.then(|| Trial { lack: lack(reason), index, node });
-        (Remedy { text, ..Remedy::default() }, trial)
+        let candidate = eviction_may_help.then(|| EvictionCandidate { lack: lack(reason), index, node });
+        (Remedy { text, ..Remedy::default() }, candidate)
     }
 
     /// Sorts the trials, the most promising first, and drops those beyond `MAX_TRIED_NODES` and `MAX_TRIED_PODS`.
-    pub(super) fn promising(&self, mut trials: Vec<Trial>) -> Vec<Trial> {
-        trials.sort_unstable();
+    pub(super) fn promising(&self, mut candidates: Vec<EvictionCandidate>) -> Vec<EvictionCandidate> {
+        candidates.sort_unstable();
         let mut pods = 0;
-        let within = trials.iter().take(MAX_TRIED_NODES).take_while(|trial| {
+        let within = candidates.iter().take(MAX_TRIED_NODES).take_while(|candidate| {
             let before = pods;
-            pods += self.pods_on(trial.node);
+            pods += self.pods_on(candidate.node);
             before == 0 || pods <= MAX_TRIED_PODS
         });
         let tried = within.count();
-        trials.truncate(tried);
-        trials
+        candidates.truncate(tried);
+        candidates
     }
 
     /// Number of pods on a node.
@@ -97,12 +97,12 @@ impl Core {
     }
 
     /// Looks for the pods to end on a node, and adds them to the remedy.
-    pub(super) fn find_victims(&self, pod: PodId, trial: &Trial, remedy: &mut Remedy) {
-        let Some(entry) = self.entry(pod).filter(|_| self.nodes.alive.contains(trial.node)) else { return };
+    pub(super) fn find_victims(&self, pod: PodId, candidate: &EvictionCandidate, remedy: &mut Remedy) {
+        let Some(entry) = self.entry(pod).filter(|_| self.nodes.alive.contains(candidate.node)) else { return };
         let class = self.class(entry.class);
 
         // A priority above all real ones: the user may end any pod, not only those that preemption may end.
-        let Some(preemption) = self.victims_below(class, i64::from(i32::MAX) + 1, trial.node) else { return };
+        let Some(preemption) = self.victims_below(class, i64::from(i32::MAX) + 1, candidate.node) else { return };
         let lower = |pod: &PodId| self.pod(*pod).is_some_and(|info| info.needs.priority < class.needs.priority);
         remedy.by_preemption = class.needs.preempts && preemption.victims.iter().all(lower);
         if preemption.violations > 0 {
@@ -112,7 +112,7 @@ impl Core {
         remedy.evict = preemption.victims;
     }
 
-    fn is_too_small(&self, class: &Class, node: NodeId) -> bool {
+    fn is_too_small(&self, class: &EquivalenceClass, node: NodeId) -> bool {
         class.requests.iter().any(|(resource, amount)| self.allocatable(*resource, node) < *amount)
     }
 
@@ -126,15 +126,15 @@ impl Core {
         column.zip(self.node_id(node)).map_or(0, |(column, node)| self.allocatable(column, node))
     }
 
-    fn advice(&self, class: &Class, node: NodeId, reason: &Reason) -> String {
+    fn advice(&self, class: &EquivalenceClass, node: NodeId, reason: &Reason) -> String {
         match reason {
             Reason::Static(static_reason) => match self.nodes.info.get(node as usize).and_then(Option::as_ref) {
                 Some(info) => static_advice(static_reason, &class.needs.placement, info),
                 None => String::new(),
             },
             Reason::DataOn(_) | Reason::Volumes(_) => String::new(),
-            Reason::Held => {
-                format!("it waits until the nodes are free again that are held for {}", self.holder_names())
+            Reason::Reserved => {
+                format!("it waits until the nodes are free again that are held for {}", self.reservation_owner_names())
             }
             Reason::Port(port) => format!("free host port {port}"),
             Reason::GatewayPort(_) => {
@@ -155,9 +155,9 @@ impl Core {
     }
 
     /// Names the first pod for which the scheduler holds nodes, and counts the others: `default/a and 3 more`.
-    fn holder_names(&self) -> String {
-        let keys = self.holders().iter().filter_map(|uid| self.pod_by_uid(uid));
-        let mut keys = keys.map(super::needs::PodInfo::key);
+    fn reservation_owner_names(&self) -> String {
+        let keys = self.reservation_owners().iter().filter_map(|uid| self.pod_by_uid(uid));
+        let mut keys = keys.map(super::requirements::PodInfo::key);
         let first = keys.next().unwrap_or_else(|| "a pod that has waited longer".to_owned());
         match keys.count() {
             0 => first,

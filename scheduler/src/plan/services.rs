@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use super::needs::Needs;
+use super::requirements::Requirements;
 
 /// The pods that a Service selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub struct ServiceSelector {
 
 impl ServiceSelector {
     /// Whether the Service selects the pods with these needs.
-    pub(super) fn selects(&self, needs: &Needs) -> bool {
+    pub(super) fn selects(&self, needs: &Requirements) -> bool {
         self.namespace == needs.namespace && self.labels.iter().all(|(key, value)| needs.labels.get(key) == Some(value))
     }
 
@@ -41,7 +41,7 @@ pub struct Selection {
     pub services: usize,
     /// Index of the tally of the selected pods. The core makes the tally when a decision first needs it, and keeps it
     /// until the next rebuild.
-    pub tally: Option<usize>,
+    pub sibling_counts: Option<usize>,
 }
 
 /// All Services that have a selector.
@@ -72,7 +72,7 @@ impl Services {
         let bucket = self.index.entry(index_key).or_default();
         match bucket.iter_mut().find(|selection| selection.selector == selector) {
             Some(selection) => selection.services += 1,
-            None => bucket.push(Selection { selector: selector.clone(), services: 1, tally: None }),
+            None => bucket.push(Selection { selector: selector.clone(), services: 1, sibling_counts: None }),
         }
 
         self.selectors.insert(key, selector);
@@ -84,14 +84,14 @@ impl Services {
         for selection in bucket.iter_mut().filter(|selection| selection.selector == *selector) {
             selection.services -= 1;
         }
-        bucket.retain(|selection| selection.services > 0 || selection.tally.is_some());
+        bucket.retain(|selection| selection.services > 0 || selection.sibling_counts.is_some());
         if bucket.is_empty() {
             self.index.remove(&index_key);
         }
     }
 
     /// Calls `visit` for each selection that has the pods with these needs.
-    pub fn visit(&mut self, needs: &Needs, mut visit: impl FnMut(&mut Selection)) {
+    pub fn visit(&mut self, needs: &Requirements, mut visit: impl FnMut(&mut Selection)) {
         for (key, value) in &needs.labels {
             let Some(bucket) = self.index.get_mut(&label_hash(&needs.namespace, key, value)) else { continue };
             for selection in bucket.iter_mut().filter(|selection| selection.selector.selects(needs)) {
@@ -101,7 +101,7 @@ impl Services {
     }
 
     /// The same Services without tallies, for a core that rebuilds its indexes.
-    pub fn without_tallies(self) -> Services {
+    pub fn without_sibling_counts(self) -> Services {
         let mut fresh = Services::default();
         for (key, selector) in self.selectors {
             fresh.set(key, Some(selector));

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::NodeId;
-use super::bits::Bits;
-use super::needs::{Inclusion, NodeInfo, Who};
+use super::bit_set::BitSet;
+use super::requirements::{Inclusion, NodeInfo, Who};
 
 /// The domain of a node that does not have the label.
 pub const NO_DOMAIN: u32 = u32::MAX;
@@ -21,7 +21,7 @@ pub const NO_DOMAIN: u32 = u32::MAX;
 const HOSTNAME: &str = "kubernetes.io/hostname";
 /// A key with more domains than this is *fine* (fine-grained), and so is `HOSTNAME`. Other keys are *coarse*. Searches
 /// check the rules about fine keys for each node, not for groups of nodes.
-const COARSE_LIMIT: usize = 512;
+const MAX_PARTITION_DOMAINS: usize = 512;
 
 /// Weight of one pod for a soft spread constraint: `ln(domains + 2)`, in thousandths. The more domains there are, the
 /// more a pod counts.
@@ -32,7 +32,7 @@ pub fn soft_weight(domains: usize) -> i64 {
 
 /// A topology key that terms use.
 #[derive(Default)]
-pub struct Key {
+pub struct TopologyKey {
     /// Name of the label.
     pub name: String,
     /// Domain of each node, as an index into `values`.
@@ -41,10 +41,10 @@ pub struct Key {
     /// The label's value in each domain.
     values: Vec<String>,
     /// Whether the key has too many domains to group nodes by it.
-    pub fine: bool,
+    pub is_high_cardinality: bool,
 }
 
-impl Key {
+impl TopologyKey {
     /// Domain of a node.
     pub fn domain(&self, node: NodeId) -> u32 {
         self.of_node.get(node as usize).copied().unwrap_or(NO_DOMAIN)
@@ -73,7 +73,7 @@ impl Key {
             }
         };
         self.of_node[node as usize] = domain;
-        self.fine |= self.domains.len() > COARSE_LIMIT;
+        self.is_high_cardinality |= self.domains.len() > MAX_PARTITION_DOMAINS;
     }
 
     /// The label's value in a domain, for explanations.
@@ -84,7 +84,7 @@ impl Key {
 
 /// The pods that a counter counts.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Counted {
+pub enum CountedPods {
     /// Pods that all of these selectors match.
     Matching(Vec<Who>),
     /// For a spread constraint: matching pods that are not being deleted. The number is an index into
@@ -105,7 +105,7 @@ fn includes(inclusion: &Inclusion, node: &NodeInfo) -> bool {
 /// The number of pods in each domain of a topology key.
 pub struct Counter {
     /// Which pods the counter counts.
-    pub counted: Counted,
+    pub counted: CountedPods,
     /// Index of the counter's topology key in `Topology::keys`.
     pub key: usize,
     /// The count of each domain.
@@ -126,7 +126,7 @@ pub struct Counter {
 }
 
 impl Counter {
-    fn new(counted: Counted, key: usize) -> Counter {
+    fn new(counted: CountedPods, key: usize) -> Counter {
         Counter {
             counted,
             key,
@@ -208,12 +208,12 @@ impl Counter {
 #[derive(Default)]
 pub struct Topology {
     /// The keys, by index.
-    pub keys: Vec<Key>,
+    pub keys: Vec<TopologyKey>,
     key_ids: HashMap<String, usize>,
     /// The counters, by index.
     pub counters: Vec<Counter>,
-    counter_ids: HashMap<(Counted, usize), usize>,
-    inclusions: Vec<(Inclusion, Bits)>,
+    counter_ids: HashMap<(CountedPods, usize), usize>,
+    inclusions: Vec<(Inclusion, BitSet)>,
     inclusion_ids: HashMap<Inclusion, usize>,
     /// Labels of all namespaces, by name.
     pub namespaces: BTreeMap<String, BTreeMap<String, String>>,
@@ -226,7 +226,8 @@ impl Topology {
             return *index;
         }
 
-        let mut key = Key { name: name.to_owned(), fine: name == HOSTNAME, ..Key::default() };
+        let mut key =
+            TopologyKey { name: name.to_owned(), is_high_cardinality: name == HOSTNAME, ..TopologyKey::default() };
         for (node, info) in nodes.iter().enumerate() {
             key.update_node(node as NodeId, info.as_ref());
         }
@@ -238,14 +239,14 @@ impl Topology {
 
     /// Returns the index of a counter, and whether this call has added the counter. A new counter already knows its
     /// nodes, but the caller must count the pods for it.
-    pub fn counter(&mut self, counted: Counted, key: usize, nodes: &[Option<NodeInfo>]) -> (usize, bool) {
+    pub fn counter(&mut self, counted: CountedPods, key: usize, nodes: &[Option<NodeInfo>]) -> (usize, bool) {
         let id = (counted, key);
         if let Some(index) = self.counter_ids.get(&id) {
             return (*index, false);
         }
 
         let mut counter = Counter::new(id.0.clone(), key);
-        if let Counted::Spread(_, inclusion) = &counter.counted {
+        if let CountedPods::Spread(_, inclusion) = &counter.counted {
             let members = self.inclusions.get(*inclusion).map(|(_, bits)| bits.clone()).unwrap_or_default();
             for node in members.iter().filter(|node| nodes.get(*node as usize).is_some_and(Option::is_some)) {
                 let domain = self.keys[key].domain(node);
@@ -267,7 +268,7 @@ impl Topology {
             return *index;
         }
 
-        let mut bits = Bits::default();
+        let mut bits = BitSet::default();
         for (node, info) in nodes.iter().enumerate() {
             bits.set(node as NodeId, info.as_ref().is_some_and(|info| includes(&inclusion, info)));
         }
@@ -280,7 +281,7 @@ impl Topology {
     /// The domain in which a counter counts the pods of a node; [`NO_DOMAIN`] if it does not count them.
     pub fn domain(&self, counter: usize, node: NodeId) -> u32 {
         let counter = &self.counters[counter];
-        if let Counted::Spread(_, inclusion) = &counter.counted
+        if let CountedPods::Spread(_, inclusion) = &counter.counted
             && !self.inclusions[*inclusion].1.contains(node)
         {
             return NO_DOMAIN;
@@ -302,7 +303,7 @@ impl Topology {
 
     fn include_node(&mut self, node: NodeId, is_added: bool) {
         for index in 0..self.counters.len() {
-            if matches!(self.counters[index].counted, Counted::Spread(..)) {
+            if matches!(self.counters[index].counted, CountedPods::Spread(..)) {
                 let domain = self.domain(index, node);
                 if domain != NO_DOMAIN {
                     self.counters[index].include(domain, is_added);

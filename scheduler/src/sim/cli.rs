@@ -289,7 +289,7 @@ impl Common {
             schedulers: usize::from(self.schedulers),
             time,
             hoard_timeout_us: self.hoard_timeout.unwrap_or(hoard_timeout_us),
-            hold_after_ms: i64::from(self.hold_after) * 1000,
+            reserve_after_ms: i64::from(self.hold_after) * 1000,
             profile: self.profile,
         };
         Ok(Setup { strategies, options, seed: self.seed })

@@ -45,18 +45,18 @@ pub struct Span {
     /// Whether the run ends before `end_us` once all jobs have ended.
     pub stop_when_done: bool,
     /// Number of equal time intervals into which the run is divided. The mean use of the nodes is recorded for each.
-    pub stretches: usize,
+    pub intervals: usize,
 }
 
 impl Span {
     /// The run ends when the last job arrives. After that the cluster drains, which says nothing about it under load.
     pub fn arrivals(workload: &Workload) -> Span {
-        Span { end_us: workload.last_submit_us().max(SECOND_US), stop_when_done: false, stretches: 200 }
+        Span { end_us: workload.last_submit_us().max(SECOND_US), stop_when_done: false, intervals: 200 }
     }
 
     /// The run ends when all jobs have ended, or after `limit_us`.
     pub fn drain(limit_us: u64) -> Span {
-        Span { end_us: limit_us, stop_when_done: true, stretches: 200 }
+        Span { end_us: limit_us, stop_when_done: true, intervals: 200 }
     }
 }
 
@@ -66,7 +66,7 @@ impl Span {
 /// When a node is overcommitted, or free and used amounts do not add up to the capacity. That would be a bug in the
 /// simulator, and the results would be worthless.
 pub fn run(workload: &Workload, strategy: &mut dyn Strategy, span: Span, seed: u64) -> Outcome {
-    let mut world = World::new(workload, seed, span.end_us, span.stretches);
+    let mut world = World::new(workload, seed, span.end_us, span.intervals);
     let mut left = workload.jobs.len();
     while let Some(event) = world.next(span.end_us) {
         strategy.handle(event, &mut world);

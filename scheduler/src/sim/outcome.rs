@@ -7,7 +7,7 @@
 use serde::Serialize;
 
 use super::job::{NAMES, RESOURCES, Workload};
-use super::world::{Account, World};
+use super::world::{CapacityUsage, World};
 
 /// Waiting times in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize)]
@@ -48,7 +48,7 @@ pub struct Shares {
 }
 
 impl Shares {
-    fn of(account: &Account, resource: usize) -> Shares {
+    fn of(account: &CapacityUsage, resource: usize) -> Shares {
         let parts = [account.useful, account.held, account.wasted, account.free].map(|part| part[resource]);
         let all = parts.iter().sum::<i128>().max(1) as f64;
         let [useful, held, wasted, free] = parts.map(|part| part as f64 / all);
@@ -127,7 +127,7 @@ impl Outcome {
             jobs: arrived.len(),
             started,
             finished: arrived.iter().filter(|job| world.is_finished(**job)).count(),
-            stuck_since_s: (world.is_still() && started < arrived.len()).then(|| world.last_progress_us() as f64 / 1e6),
+            stuck_since_s: (world.is_idle() && started < arrived.len()).then(|| world.last_progress_us() as f64 / 1e6),
             main_resource: NAMES[main],
             shares: Shares::of(&account, main),
             shares_by_resource: std::array::from_fn(|resource| Shares::of(&account, resource)),

@@ -13,7 +13,7 @@ pub const LOADS: [f64; 4] = [0.5, 0.7, 0.8, 0.9];
 
 /// The algorithm that chooses the node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Filler {
+pub enum PlacementAlgorithm {
     /// minipod's core with this profile.
     Core(Profile),
     /// The first node on which the pod fits.
@@ -22,25 +22,29 @@ pub enum Filler {
     Random,
 }
 
-impl Filler {
+impl PlacementAlgorithm {
     /// All fillers, in the order of the tables.
-    pub const ALL: [Filler; 4] =
-        [Filler::Core(Profile::Pack), Filler::Core(Profile::Spread), Filler::FirstFit, Filler::Random];
+    pub const ALL: [PlacementAlgorithm; 4] = [
+        PlacementAlgorithm::Core(Profile::Pack),
+        PlacementAlgorithm::Core(Profile::Spread),
+        PlacementAlgorithm::FirstFit,
+        PlacementAlgorithm::Random,
+    ];
 
     /// Name, for tables.
     pub fn name(self) -> &'static str {
         match self {
-            Filler::Core(Profile::Pack) => "minipod pack",
-            Filler::Core(Profile::Spread) => "minipod spread",
-            Filler::FirstFit => "first fit",
-            Filler::Random => "random",
+            PlacementAlgorithm::Core(Profile::Pack) => "minipod pack",
+            PlacementAlgorithm::Core(Profile::Spread) => "minipod spread",
+            PlacementAlgorithm::FirstFit => "first fit",
+            PlacementAlgorithm::Random => "random",
         }
     }
 }
 
 /// Nodes that are being filled.
 struct Filling {
-    filler: Filler,
+    filler: PlacementAlgorithm,
     core: Core,
     capacity: Vec<Amounts>,
     free: Vec<Amounts>,
@@ -49,10 +53,10 @@ struct Filling {
 }
 
 impl Filling {
-    fn new(filler: Filler, nodes: &[Amounts], seed: u64) -> Filling {
+    fn new(filler: PlacementAlgorithm, nodes: &[Amounts], seed: u64) -> Filling {
         let profile = match filler {
-            Filler::Core(profile) => profile,
-            Filler::FirstFit | Filler::Random => Profile::Pack,
+            PlacementAlgorithm::Core(profile) => profile,
+            PlacementAlgorithm::FirstFit | PlacementAlgorithm::Random => Profile::Pack,
         };
         let core = Core::new(profile);
         let mut filling =
@@ -62,7 +66,7 @@ impl Filling {
     }
 
     fn add(&mut self, node: Amounts) {
-        if let Filler::Core(_) = self.filler {
+        if let PlacementAlgorithm::Core(_) = self.filler {
             self.core.apply(Event::Node(node_info(self.free.len() as u32, node)));
         }
         self.capacity.push(node);
@@ -72,9 +76,9 @@ impl Filling {
     /// Places a pod. Returns `false` if it fits on no node.
     fn place(&mut self, pod: Amounts) -> bool {
         let node = match self.filler {
-            Filler::Core(_) => self.decide(pod),
-            Filler::FirstFit => self.free.iter().position(|free| pod.fits(free)),
-            Filler::Random => {
+            PlacementAlgorithm::Core(_) => self.decide(pod),
+            PlacementAlgorithm::FirstFit => self.free.iter().position(|free| pod.fits(free)),
+            PlacementAlgorithm::Random => {
                 let fitting: Vec<usize> = (0..self.free.len()).filter(|node| pod.fits(&self.free[*node])).collect();
                 let chosen = self.rng.below(fitting.len());
                 fitting.get(chosen).copied()
@@ -167,7 +171,7 @@ pub fn lower_bound(pods: &[Amounts], node: Amounts) -> usize {
 
 /// Offers the pods to the nodes in a random order, again and again, until the offered requests exceed 1.5 times the
 /// capacity. Also measures, separately, how many nodes are needed to place every pod once.
-pub fn fill(filler: Filler, pods: &[Amounts], nodes: &[Amounts], seed: u64) -> Packing {
+pub fn fill(filler: PlacementAlgorithm, pods: &[Amounts], nodes: &[Amounts], seed: u64) -> Packing {
     let mut rng = Rng::new(seed);
     let mut order = pods.to_vec();
     rng.shuffle(&mut order);
@@ -214,7 +218,7 @@ pub fn fill(filler: Filler, pods: &[Amounts], nodes: &[Amounts], seed: u64) -> P
     }
 }
 
-fn nodes_needed(filler: Filler, pods: &[Amounts], node: Amounts, seed: u64) -> f64 {
+fn nodes_needed(filler: PlacementAlgorithm, pods: &[Amounts], node: Amounts, seed: u64) -> f64 {
     let bound = lower_bound(pods, node);
     let mut filling = Filling::new(filler, &vec![node; bound], seed);
     for pod in pods.iter().filter(|pod| pod.fits(&node)) {
@@ -283,9 +287,9 @@ mod tests {
             (0..4).for_each(|_| assert!(filling.place(Amounts([1000, 1000, 0]))));
             (filling.largest(), filling.stranded(NODE)[0], filling.load())
         };
-        assert_eq!(filling(Filler::Core(Profile::Spread)), (0.75, 0.75, 0.25));
-        assert_eq!(filling(Filler::Core(Profile::Pack)), (1.0, 0.0, 0.25));
-        assert_eq!(filling(Filler::FirstFit), (1.0, 0.0, 0.25));
+        assert_eq!(filling(PlacementAlgorithm::Core(Profile::Spread)), (0.75, 0.75, 0.25));
+        assert_eq!(filling(PlacementAlgorithm::Core(Profile::Pack)), (1.0, 0.0, 0.25));
+        assert_eq!(filling(PlacementAlgorithm::FirstFit), (1.0, 0.0, 0.25));
     }
 
     #[test]
@@ -293,7 +297,7 @@ mod tests {
         // Each pod takes three quarters of a node. So there is one on each node, and a quarter of the capacity is
         // stranded.
         let pods = [Amounts([3000, 3000, 0]); 8];
-        for filler in Filler::ALL {
+        for filler in PlacementAlgorithm::ALL {
             let packing = fill(filler, &pods, &[NODE; 4], 1);
             assert_eq!(packing.nodes_over_bound, Some(8.0 / 6.0), "{packing:?}");
             assert_eq!((packing.load_at_first_refusal, packing.load_full), (0.75, 0.75), "{packing:?}");

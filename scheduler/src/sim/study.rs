@@ -6,16 +6,16 @@ use serde::Serialize;
 use super::engine::{self, DecisionTime, Span};
 use super::job::{Amounts, SECOND_US, Workload};
 use super::outcome::Outcome;
-use super::packing::{self, Filler, Packing};
+use super::packing::{self, Packing, PlacementAlgorithm};
 use super::rng::Rng;
-use super::strategy::{Maker, Options};
+use super::strategy::{Options, StrategyFactory};
 use super::workload;
 
 /// The strategies to compare, with their options.
 #[derive(Debug, Clone)]
 pub struct Setup {
     /// The name of each strategy, and the function that makes it.
-    pub strategies: Vec<(String, Maker)>,
+    pub strategies: Vec<(String, StrategyFactory)>,
     /// The options of all strategies.
     pub options: Options,
     /// Seed of the strategies' random numbers.
@@ -119,12 +119,12 @@ pub fn by_schedulers(setup: &Setup, workload: &Workload, counts: &[usize]) -> Ve
 
 /// Fills these nodes with each placement algorithm. The results are means over `runs` random orders of the pods.
 pub fn packing(pods: &[Amounts], nodes: &[Amounts], runs: u64, seed: u64) -> Vec<Packing> {
-    let mean = |filler: &Filler| {
+    let mean = |filler: &PlacementAlgorithm| {
         let all: Vec<Packing> =
             (0..runs).map(|run| packing::fill(*filler, pods, nodes, seed.wrapping_add(run))).collect();
         packing::mean(&all)
     };
-    Filler::ALL.iter().filter_map(mean).collect()
+    PlacementAlgorithm::ALL.iter().filter_map(mean).collect()
 }
 
 /// Makes pods for the packing study. Most are units of the workload `mix`. About one in twenty is a large pod instead,

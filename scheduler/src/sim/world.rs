@@ -28,7 +28,7 @@ pub enum WorldEvent {
 
 /// The reason why a claim fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum AllocationError {
     /// The node has too few free resources.
     #[error("the node has no room")]
     NoRoom,
@@ -68,7 +68,7 @@ pub type Integral = [i128; RESOURCES];
 
 /// How the capacity was used. The four fields add up to the capacity multiplied by the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Account {
+pub struct CapacityUsage {
     /// Used by running units.
     pub useful: Integral,
     /// Held by units before they started, or still held at the end.
@@ -145,7 +145,7 @@ pub struct World {
     free_total: Amounts,
     held_total: Amounts,
     running_total: Amounts,
-    account: Account,
+    account: CapacityUsage,
     main: usize,
     series: Series,
     last_progress_us: u64,
@@ -158,7 +158,7 @@ pub struct World {
 impl World {
     /// The cluster at the beginning of a workload. `stretches` is the number of equal stretches until `end_us` for
     /// which [`World::series`] records means.
-    pub fn new(workload: &Workload, seed: u64, end_us: u64, stretches: usize) -> World {
+    pub fn new(workload: &Workload, seed: u64, end_us: u64, intervals: usize) -> World {
         let progress = workload.jobs.iter().map(|job| Progress {
             units: vec![Unit::Open { node: 0, since: Vec::new() }; job.count as usize],
             placed: 0,
@@ -167,7 +167,7 @@ impl World {
             complete_us: None,
         });
 
-        let width_us = (end_us / stretches.max(1) as u64).max(1);
+        let width_us = (end_us / intervals.max(1) as u64).max(1);
         let mut world = World {
             progress: progress.collect(),
             jobs: workload.jobs.clone(),
@@ -180,9 +180,9 @@ impl World {
             free_total: workload.capacity(),
             held_total: Amounts::default(),
             running_total: Amounts::default(),
-            account: Account::default(),
+            account: CapacityUsage::default(),
             main: workload.main_resource(),
-            series: Series { width_us, sums: vec![[0; 2]; stretches] },
+            series: Series { width_us, sums: vec![[0; 2]; intervals] },
             last_progress_us: 0,
             decisions: Decisions::default(),
             rng: Rng::new(seed),
@@ -297,7 +297,7 @@ impl World {
     }
 
     /// Whether no unit runs.
-    pub fn is_still(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.running_total == Amounts::default()
     }
 
@@ -307,8 +307,8 @@ impl World {
         let width_us = self.series.width_us as f64;
         let capacity_time = self.capacity.0[self.main].max(1) as f64 * width_us;
         let middle = |index: usize| (index as f64 + 0.5) * width_us / 1e6;
-        let stretches = self.series.sums.iter().enumerate();
-        stretches.map(|(index, sums)| (middle(index), sums.map(|sum| sum as f64 / capacity_time))).collect()
+        let intervals = self.series.sums.iter().enumerate();
+        intervals.map(|(index, sums)| (middle(index), sums.map(|sum| sum as f64 / capacity_time))).collect()
     }
 
     // -------------------------------------------------------------------------------------------------------- claims
@@ -317,23 +317,23 @@ impl World {
     ///
     /// # Errors
     /// When the node has too few free resources, or the unit cannot claim resources there. Then nothing changes.
-    pub fn claim(&mut self, job: JobId, unit: u32, node: u32, parts: usize) -> Result<(), Refused> {
+    pub fn allocate(&mut self, job: JobId, unit: u32, node: u32, parts: usize) -> Result<(), AllocationError> {
         let all_parts = &self.jobs[job as usize].parts;
         let now_us = self.now_us;
         let progress = &mut self.progress[job as usize];
         let Some(Unit::Open { node: place, since }) = progress.units.get_mut(unit as usize) else {
-            return Err(Refused::NotOpen);
+            return Err(AllocationError::NotOpen);
         };
 
         let request = all_parts.get(since.len()..since.len() + parts).filter(|request| !request.is_empty());
-        let request: Amounts = request.ok_or(Refused::NotOpen)?.iter().copied().sum();
+        let request: Amounts = request.ok_or(AllocationError::NotOpen)?.iter().copied().sum();
         if !since.is_empty() && *place != node {
-            return Err(Refused::Elsewhere);
+            return Err(AllocationError::Elsewhere);
         }
 
-        let free = self.free.get_mut(node as usize).ok_or(Refused::NoRoom)?;
+        let free = self.free.get_mut(node as usize).ok_or(AllocationError::NoRoom)?;
         if !request.fits(free) {
-            return Err(Refused::NoRoom);
+            return Err(AllocationError::NoRoom);
         }
 
         *place = node;
@@ -349,9 +349,9 @@ impl World {
     /// Claims resources on a node for a whole unit.
     ///
     /// # Errors
-    /// As [`World::claim`].
-    pub fn claim_unit(&mut self, job: JobId, unit: u32, node: u32) -> Result<(), Refused> {
-        self.claim(job, unit, node, self.jobs[job as usize].parts.len())
+    /// As [`World::allocate`].
+    pub fn allocate_unit(&mut self, job: JobId, unit: u32, node: u32) -> Result<(), AllocationError> {
+        self.allocate(job, unit, node, self.jobs[job as usize].parts.len())
     }
 
     /// Starts all placed units of the job, if they and the units that have started reach the job's minimum count.
@@ -447,7 +447,7 @@ impl World {
 
     /// How the capacity was used until now. This includes the units that are running or holding resources at this
     /// moment.
-    pub fn account(&self) -> Account {
+    pub fn account(&self) -> CapacityUsage {
         let mut account = self.account;
         for (job, progress) in self.jobs.iter().zip(&self.progress) {
             for unit in &progress.units {

@@ -8,7 +8,7 @@ use minipod_proto::v1::{LabelSelector, OwnerReference, Pod, Time, TopologySpread
 use minipod_scheduler::plan::{Core, Event, NodeInfo, PodInfo, Profile, ServiceSelector};
 use minipod_scheduler::sim::rng::Rng;
 
-use super::{bound, describe, node, planner, pod, seen};
+use super::{bound, describe, node, planner, pod, pod_event};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -146,7 +146,7 @@ impl Model {
     }
 
     /// The node of each sibling of a pod.
-    fn homes(&self, pod: &Pod) -> Vec<&NodeInfo> {
+    fn sibling_nodes(&self, pod: &Pod) -> Vec<&NodeInfo> {
         let app = &pod.meta().labels["app"];
         let is_sibling = |other: &&Pod| match pod.meta().controller() {
             Some(owner) => other.meta().controller() == Some(owner),
@@ -157,35 +157,36 @@ impl Model {
     }
 
     /// The crowding of a node by siblings on the nodes `homes`, counted pod by pod.
-    fn crowding(&self, homes: &[&NodeInfo], node: &str) -> i64 {
+    fn spread_penalty(&self, sibling_nodes: &[&NodeInfo], node: &str) -> i64 {
         let weight = |domains: usize| (((domains + 2) as f64).ln() * 1000.0).round() as i64;
         let zone = self.nodes[node].labels.get(ZONE);
         let of_home = |home: &NodeInfo| {
             let is_in_zone = !self.zones.is_empty() && home.labels.get(ZONE) == zone;
             i64::from(*home.name == *node) * weight(self.nodes.len()) + i64::from(is_in_zone) * weight(self.zones.len())
         };
-        homes.iter().copied().map(of_home).sum()
+        sibling_nodes.iter().copied().map(of_home).sum()
     }
 
     /// Places a pod, and checks that it gets the node with the best score, and that the scores have the right crowding.
     fn place(&mut self, mut pod: Pod, case: &str) {
         let id = self.core.upsert_pod(PodInfo::new(&pod).unwrap()).unwrap();
         let chosen = self.core.decide(id);
-        let homes = self.homes(&pod);
-        let crowdings: Vec<i64> = self.nodes.keys().map(|name| self.crowding(&homes, name)).collect();
+        let sibling_nodes = self.sibling_nodes(&pod);
+        let spread_penalties: Vec<i64> =
+            self.nodes.keys().map(|name| self.spread_penalty(&sibling_nodes, name)).collect();
         let mut best = None;
 
-        for (name, crowding) in self.nodes.keys().zip(crowdings) {
+        for (name, spread_penalty) in self.nodes.keys().zip(spread_penalties) {
             let node = self.core.node_id(name).unwrap();
             let score = self.core.score(id, node);
-            assert!(score.is_none_or(|score| score.crowding == Reverse(crowding)), "{case}: {name}");
+            assert!(score.is_none_or(|score| score.spread_penalty == Reverse(spread_penalty)), "{case}: {name}");
             best = best.max(score);
         }
 
         assert_eq!(chosen, best.map(|score| score.first.0), "{case}");
         if let Some(node) = chosen {
             pod.spec_mut().node_name = self.core.node_name(node).to_owned();
-            self.core.apply(seen(&pod));
+            self.core.apply(pod_event(&pod));
         }
         self.pods.push(pod);
     }
@@ -198,14 +199,14 @@ impl Model {
             1 => pod.meta_mut().deletion_timestamp = Some(Time::from_unix(2000, 0)),
             _ => pod.meta_mut().owner_references.clear(),
         }
-        self.core.apply(seen(&pod));
+        self.core.apply(pod_event(&pod));
         self.pods.push(pod);
     }
 }
 
 #[test]
 fn every_way_of_searching_finds_the_least_crowded_node() {
-    let mut steps_with_orders = 0;
+    let mut steps_with_indexes = 0;
     for seed in 0..24 {
         let mut rng = Rng::new(seed);
         let zones = 3 * rng.below(2);
@@ -245,15 +246,15 @@ fn every_way_of_searching_finds_the_least_crowded_node() {
                     model.place(pod, &format!("seed {seed}, step {step}"));
                 }
             }
-            steps_with_orders += usize::from(model.core.family_order_count() > 0);
+            steps_with_indexes += usize::from(model.core.spread_index_count() > 0);
         }
     }
 
-    assert!(steps_with_orders > 1000, "the orders of families were hardly tested: {steps_with_orders}");
+    assert!(steps_with_indexes > 1000, "the orders of families were hardly tested: {steps_with_indexes}");
 }
 
 #[test]
-fn a_large_family_has_an_order_only_while_its_pods_are_placed() {
+fn a_large_spread_group_is_indexed_only_while_its_pods_are_placed() {
     let mut core = Core::new(Profile::Spread);
     for number in 0..2000 {
         let name = format!("n{number}");
@@ -266,10 +267,10 @@ fn a_large_family_has_an_order_only_while_its_pods_are_placed() {
         *counts.entry(place(&mut core, &replica(&format!("web-{number}"), "ReplicaSet", "web"))).or_default() += 1;
     }
 
-    assert_eq!((counts.len(), core.family_order_count()), (2000, 1));
+    assert_eq!((counts.len(), core.spread_index_count()), (2000, 1));
     assert!(counts.values().all(|count| (1..=3).contains(count)));
     for number in 0..2000 {
         place(&mut core, &pod(&format!("plain-{number}"), "1m", "1Mi"));
     }
-    assert_eq!(core.family_order_count(), 0);
+    assert_eq!(core.spread_index_count(), 0);
 }

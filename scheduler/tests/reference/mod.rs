@@ -39,8 +39,8 @@ pub struct World {
 pub struct Score {
     pub untolerated: Reverse<u32>,
     pub preference: i64,
-    pub pull: i64,
-    pub crowding: Reverse<i64>,
+    pub affinity_weight: i64,
+    pub spread_penalty: Reverse<i64>,
     pub rank: i64,
 }
 
@@ -336,8 +336,8 @@ impl World {
         Score {
             untolerated: Reverse(untolerated),
             preference,
-            pull: self.pull(pod, node),
-            crowding: Reverse(self.crowding(pod, node)),
+            affinity_weight: self.affinity_weight(pod, node),
+            spread_penalty: Reverse(self.spread_penalty(pod, node)),
             rank: self.rank(pod, node),
         }
     }
@@ -415,28 +415,28 @@ impl World {
         best.map(|(cost, node, victims)| (node, victims, cost.0))
     }
 
-    fn pull(&self, pod: &Pod, node: &Node) -> i64 {
-        let mut pull = 0;
+    fn affinity_weight(&self, pod: &Pod, node: &Node) -> i64 {
+        let mut affinity_weight = 0;
         let own = Self::terms(pod).2;
         for (other, place) in self.bound() {
             for (weight, term) in &own {
                 if self.term_selects(pod, term, other) && Self::same_domain(node, place, &term.topology_key) {
-                    pull += weight;
+                    affinity_weight += weight;
                 }
             }
 
             let (near, _, preferred) = Self::terms(other);
             for (weight, term) in preferred.iter().cloned().chain(near.into_iter().map(|term| (1, term))) {
                 if self.term_selects(other, &term, pod) && Self::same_domain(node, place, &term.topology_key) {
-                    pull += weight;
+                    affinity_weight += weight;
                 }
             }
         }
 
-        pull
+        affinity_weight
     }
 
-    fn crowding(&self, pod: &Pod, node: &Node) -> i64 {
+    fn spread_penalty(&self, pod: &Pod, node: &Node) -> i64 {
         let soft = pod.spec().topology_spread_constraints.iter().filter(|c| c.when_unsatisfiable == "ScheduleAnyway");
         soft.map(|constraint| match node.meta().labels.get(&constraint.topology_key) {
             None => 1 << 40,

@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::claims::{PREEMPT_MS, PreemptionResult};
-use super::{Binding, Outcome, Planner, QueuePosition, Step, queue_position};
-use crate::plan::needs::{AMOUNT_LIMIT, Needs, PodInfo};
+use super::preemption::{PREEMPT_INTERVAL_MS, PreemptionResult};
+use super::{BindOutcome, Binding, Planner, QueuePosition, Step, queue_position};
+use crate::plan::requirements::{AMOUNT_LIMIT, PodInfo, Requirements};
 use crate::plan::{NodeId, PodId};
 
 /// Minimum time between two trials of a gang, in milliseconds. A trial is costly: it searches a node for every member.
@@ -179,14 +179,14 @@ impl Planner {
         let mut pending: Vec<QueuePosition> = gang.pending.iter().cloned().collect();
 
         // A gang waits until all its victims have ended. Members beyond the minimum wait only for their own victims.
-        let waits = |uid: &str| self.claims.get(uid).is_some_and(|claim| !claim.victims.is_empty());
+        let waits = |uid: &str| self.pending_preemptions.get(uid).is_some_and(|claim| !claim.victims.is_empty());
         if missing > 0 && pending.iter().any(|(_, _, uid)| waits(uid)) {
             return None;
         }
 
         pending.retain(|(_, _, uid)| !waits(uid));
         for (_, _, uid) in &pending {
-            self.release_claim(uid);
+            self.clear_preemption(uid);
         }
 
         let pods: Vec<PodId> = pending.iter().filter_map(|(_, _, uid)| self.core.pod_id(uid)).collect();
@@ -209,8 +209,8 @@ impl Planner {
 
             if complete {
                 // Victims from before a restart of this scheduler may still be ending.
-                let restored_claims = pods.iter().filter(|pod| self.restore_claim(**pod, now_ms)).count();
-                if restored_claims == 0
+                let restored_preemptions = pods.iter().filter(|pod| self.restore_preemption(**pod, now_ms)).count();
+                if restored_preemptions == 0
                     && let Some(step) = self.preempt_for_gang(key, &pods, missing, now_ms)
                 {
                     return Some(step);
@@ -275,15 +275,15 @@ impl Planner {
             }
             match self.try_preempt(*pod, now_ms) {
                 PreemptionResult::Evict(step) => return Some(step),
-                PreemptionResult::Waits => {}
-                PreemptionResult::No => drop(unhelpful.insert(class)),
+                PreemptionResult::WaitingForVictims => {}
+                PreemptionResult::NotPossible => drop(unhelpful.insert(class)),
             }
         }
 
         None
     }
 
-    /// Checks whether the gang may try preemption now. If so, blocks its next attempt for `PREEMPT_MS`. If not,
+    /// Checks whether the gang may try preemption now. If so, blocks its next attempt for `PREEMPT_INTERVAL_MS`. If not,
     /// schedules a trial for the time when it may.
     fn may_preempt_now(&mut self, key: &GangKey, now_ms: i64) -> bool {
         let Some(gang) = self.gangs.get_mut(key) else { return false };
@@ -292,7 +292,7 @@ impl Planner {
             (gang.needs_retry, gang.try_at_ms) = (true, gang.preempt_at_ms);
             return false;
         }
-        gang.preempt_at_ms = now_ms + PREEMPT_MS;
+        gang.preempt_at_ms = now_ms + PREEMPT_INTERVAL_MS;
         true
     }
 
@@ -301,7 +301,7 @@ impl Planner {
     /// reports the problem on the pods.
     pub fn gang_too_large(&mut self, uids: &[Arc<str>], why: &str, now_ms: i64) {
         for uid in uids {
-            self.resolve(uid, Outcome::Refused, now_ms);
+            self.resolve(uid, BindOutcome::Refused, now_ms);
         }
 
         let first = uids.first().and_then(|uid| self.core.pod_by_uid(uid));
@@ -331,7 +331,7 @@ impl Planner {
         let (mut placed, refused) = self.assume_all(pods, pods, min_placed);
         let lowest = refused.and(pods.iter().filter_map(|pod| Some(self.core.pod(*pod)?.needs.priority)).min());
         let Some(lowest) = lowest.filter(|_| placed.len() < missing) else { return (placed, refused) };
-        let suspended = self.core.suspend_promises(lowest);
+        let suspended = self.core.suspend_nominations(lowest);
         if suspended.is_empty() {
             return (placed, refused);
         }
@@ -341,19 +341,19 @@ impl Planner {
         let used_nodes: Vec<NodeId> = more.iter().map(|(_, node)| *node).collect();
         placed.extend(more);
         let enough = placed.len() >= missing;
-        self.restore_promises(suspended, |node| enough && used_nodes.contains(&node));
+        self.restore_nominations(suspended, |node| enough && used_nodes.contains(&node));
         (placed, refused)
     }
 
     /// The node of a placed member that shares a new volume claim with this pod. All pods of a claim must go to one
     /// node.
     fn node_of_shared_claim(&self, pod: PodId, members: &[PodId]) -> Option<NodeId> {
-        let own = &self.core.pod(pod)?.open_claims;
+        let own = &self.core.pod(pod)?.unplaced_claims;
         if own.is_empty() {
             return None;
         }
         let shares = |other: PodId| {
-            let others = self.core.pod(other).map_or(&[][..], |info| &info.open_claims);
+            let others = self.core.pod(other).map_or(&[][..], |info| &info.unplaced_claims);
             other != pod && others.iter().any(|claim| own.contains(claim))
         };
         members.iter().copied().filter(|other| shares(*other)).find_map(|other| self.core.node_of(other))
@@ -371,8 +371,8 @@ impl Planner {
     /// of these pods to be placed decides the node for all of them. `None` if no other member shares such a claim, or
     /// if no node has enough free resources.
     fn node_for_claim_users(&mut self, pod: PodId, members: &[PodId]) -> Option<NodeId> {
-        let info = self.core.pod(pod).filter(|info| !info.open_claims.is_empty())?;
-        let shares = |other: &&PodInfo| other.open_claims.iter().any(|claim| info.open_claims.contains(claim));
+        let info = self.core.pod(pod).filter(|info| !info.unplaced_claims.is_empty())?;
+        let shares = |other: &&PodInfo| other.unplaced_claims.iter().any(|claim| info.unplaced_claims.contains(claim));
         let all: Vec<&PodInfo> = members.iter().filter_map(|other| self.core.pod(*other)).filter(shares).collect();
         if all.len() < 2 {
             return None;
@@ -386,7 +386,7 @@ impl Planner {
 
         let requests = requests.into_iter().map(|(resource, amount)| (resource.to_owned(), amount)).collect();
         // Search a node for a temporary pod that requests as much as all these members together.
-        let needs = Arc::new(Needs { requests, ..Needs::clone(&info.needs) });
+        let needs = Arc::new(Requirements { requests, ..Requirements::clone(&info.needs) });
         let uid: Arc<str> = format!("{} and others", info.uid).into();
         let stand_in = PodInfo { uid: Arc::clone(&uid), needs, ..info.clone() };
         let node = self.core.upsert_pod(stand_in).and_then(|stand_in| self.core.decide(stand_in));
@@ -466,11 +466,12 @@ impl Planner {
                         None => self.core.preempt(pod),
                     };
                     let Some(preemption) = preemption else { continue };
-                    removed.extend(preemption.victims.iter().filter_map(|victim| self.core.remove_for_trial(*victim)));
+                    removed
+                        .extend(preemption.victims.iter().filter_map(|victim| self.core.remove_for_dry_run(*victim)));
                     preemption.node
                 }
             };
-            self.core.promise(pod, node);
+            self.core.assume_nominated(pod, node);
             places.push((pod, node));
         }
 
@@ -512,7 +513,7 @@ impl Planner {
 
     /// Reports `message` on the waiting members of a gang. With `None`, reports the gang's last message.
     fn report_on_gang(&mut self, key: &GangKey, message: Option<String>, now_ms: i64) {
-        let explain_at_ms = now_ms + self.explain_pause_ms();
+        let explain_at_ms = now_ms + self.explain_interval_ms();
         let Some(gang) = self.gangs.get_mut(key) else { return };
         if let Some(message) = message {
             gang.message = message.into();
@@ -520,7 +521,7 @@ impl Planner {
         }
 
         // Members with a claim keep the message about their victims.
-        let others = gang.pending.iter().filter(|(_, _, uid)| !self.claims.contains_key(uid));
+        let others = gang.pending.iter().filter(|(_, _, uid)| !self.pending_preemptions.contains_key(uid));
         let (message, uids): (Arc<str>, Vec<Arc<str>>) =
             (Arc::clone(&gang.message), others.map(|(_, _, uid)| Arc::clone(uid)).collect());
         for uid in uids {

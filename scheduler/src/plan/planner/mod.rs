@@ -24,22 +24,22 @@ use std::sync::Arc;
 use minipod_component_base::hash::fnv1a;
 use minipod_proto::v1::{PreemptRequest, report_unschedulable_request};
 
-mod claims;
+mod diagnosis;
 mod gang;
-mod holds;
-mod questions;
+mod preemption;
+mod reservations;
 
-use self::claims::{Claim, PREEMPT_MS, PreemptionResult};
 use self::gang::{Gang, GangKey};
+use self::preemption::{PREEMPT_INTERVAL_MS, PendingPreemption, PreemptionResult};
 use super::core::{Core, Event};
-use super::needs::PodInfo;
+use super::requirements::PodInfo;
 use super::{PodId, Profile};
 
-pub use questions::{Diagnosis, Inquiry, PodState, Progress};
+pub use diagnosis::{Diagnosis, DiagnosisProgress, DiagnosisTask, PodState};
 
 /// Maximum number of bindings in one request. Many pods share one round trip, and the API server divides them into
 /// transactions.
-pub const BATCH: usize = 256;
+pub const MAX_BATCH_SIZE: usize = 256;
 /// Maximum number of pods that one call of `plan` reports on.
 const MAX_REPORTS: usize = 256;
 /// First and longest delay after a refused binding, milliseconds.
@@ -75,7 +75,7 @@ pub struct Settings {
     /// Whether the scheduler prefers emptier or fuller nodes.
     pub profile: Profile,
     /// The planner holds nodes for a pod or gang that has waited this long, milliseconds.
-    pub hold_after_ms: i64,
+    pub reserve_after_ms: i64,
 }
 
 /// A proposed binding of a pod to a node.
@@ -111,11 +111,11 @@ pub enum Step {
 
 /// The result of a proposed binding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub enum BindOutcome {
     /// The pod is bound where it was proposed.
     Bound,
     /// The pod has been bound elsewhere, deleted or changed. The watch reports that.
-    Overtaken,
+    Superseded,
     /// The API server refused the binding, because the planner's data was old.
     Refused,
     /// The request failed, so it is unknown whether the pod is bound.
@@ -130,7 +130,7 @@ type QueuePosition = (Reverse<i32>, (i64, u64), Arc<str>);
 
 /// The waiting pods of one class.
 #[derive(Debug, Default)]
-struct Waiting {
+struct WaitingClass {
     queue: BTreeSet<QueuePosition>,
     /// Time of the next explanation.
     explain_at_ms: i64,
@@ -144,7 +144,7 @@ struct Waiting {
 
 /// A pod whose last attempt has failed: the API server refused the binding, for example.
 #[derive(Debug, Clone, Copy)]
-struct Delayed {
+struct Backoff {
     /// End of the delay. Set to `i64::MAX` once the delay is over.
     until_ms: i64,
     /// Number of failed attempts so far.
@@ -157,12 +157,12 @@ pub struct Planner {
     settings: Settings,
     core: Core,
     ready: BTreeSet<QueuePosition>,
-    waiting: BTreeMap<u32, Waiting>,
+    waiting: BTreeMap<u32, WaitingClass>,
     /// Proposed bindings that no event has confirmed: the pod's uid, and the deadline for the confirmation.
     in_flight: HashMap<Arc<str>, i64>,
     /// A lower bound for the deadlines in `in_flight`. It saves a scan of thousands of bindings in each call of `plan`.
     next_expiry_ms: i64,
-    delayed: HashMap<Arc<str>, Delayed>,
+    delayed: HashMap<Arc<str>, Backoff>,
     /// The message of the last report on each pod, by uid.
     reported: HashMap<Arc<str>, Arc<str>>,
     /// Messages for single pods that the planner has not reported yet, by uid. The explanations of classes are in
@@ -171,24 +171,24 @@ pub struct Planner {
     /// Time since which a pod has fitted nowhere, by uid.
     waits_since: HashMap<Arc<str>, i64>,
     /// The claims of the preempting pods that wait for their victims to end, by uid.
-    claims: HashMap<Arc<str>, Claim>,
+    pending_preemptions: HashMap<Arc<str>, PendingPreemption>,
     /// Pods whose nomination may be outdated, by uid, with the nomination that the planner saw last. `None` if the
     /// planner itself has ended the pod's claim.
     stale_nominations: HashMap<Arc<str>, Option<Arc<str>>>,
     gangs: HashMap<GangKey, Gang>,
     /// Time of the next check of the hold.
-    hold_check_ms: i64,
+    reservation_check_ms: i64,
     /// Time at which the present hold ends at the latest.
-    hold_until_ms: i64,
-    /// The highest value of [`Core::hold_progress`] for the nodes that are held now.
-    hold_progress: i64,
-    /// Time at which `hold_progress` was last set.
-    hold_progress_ms: i64,
+    reservation_until_ms: i64,
+    /// The highest value of [`Core::reservation_progress`] for the nodes that are held now.
+    reservation_progress: i64,
+    /// Time at which `reservation_progress` was last set.
+    reservation_progress_ms: i64,
     /// Time since which the held nodes have had all the free resources that the holders need.
-    hold_free_ms: Option<i64>,
+    reservation_free_ms: Option<i64>,
     /// The next search for a pod that needs a hold begins after this queue position. With `None` it begins at the
     /// front.
-    hold_search_cursor: Option<QueuePosition>,
+    reservation_search_cursor: Option<QueuePosition>,
     /// Whether an event has come since the planner last tried the waiting classes.
     changed: bool,
     /// The value of `Core::generation` for which the class ids in `waiting` are valid.
@@ -304,7 +304,7 @@ impl Planner {
             self.reported.remove(&uid);
             self.unsent_messages.remove(&uid);
             // A gated pod also loses the node that preemption had reserved for it.
-            self.release_claim(&uid);
+            self.clear_preemption(&uid);
         }
 
         let position = queue_position(&info);
@@ -316,13 +316,13 @@ impl Planner {
         }
 
         // A pod with a claim still waits for its victims, and so does its gang.
-        let claim = self.claims.get(&uid);
-        let has_turn = claim.map_or(!placed, |claim| claim.victims.is_empty());
-        let waits = claim.is_some() || !placed;
+        let pending = self.pending_preemptions.get(&uid);
+        let may_be_queued = pending.map_or(!placed, |pending| pending.victims.is_empty());
+        let waits = pending.is_some() || !placed;
         if let Some(info) = self.core.pod_by_uid(&uid).cloned() {
             self.add_to_gang(&info, !waits);
         }
-        if has_turn {
+        if may_be_queued {
             self.ready.insert(position);
         }
     }
@@ -334,15 +334,15 @@ impl Planner {
         let Some(info) = self.core.pod(pod) else { return };
         let waits = info.node.is_none() && !info.terminating;
         let nominated_node = info.nominated.as_ref().filter(|_| waits).and_then(|name| self.core.node_id(name));
-        let promised_node = self.core.node_of(pod).filter(|_| self.core.is_promised(pod));
-        if promised_node == nominated_node {
+        let assumed_node = self.core.node_of(pod).filter(|_| self.core.is_nominated(pod));
+        if assumed_node == nominated_node {
             return;
         }
-        if promised_node.is_some() {
+        if assumed_node.is_some() {
             self.core.forget(pod);
         }
         if let Some(node) = nominated_node {
-            self.core.promise(pod, node);
+            self.core.assume_nominated(pod, node);
         }
     }
 
@@ -355,7 +355,7 @@ impl Planner {
     fn drop_pod(&mut self, uid: &str) {
         self.unqueue(uid);
         self.in_flight.remove(uid);
-        self.claims.remove(uid);
+        self.pending_preemptions.remove(uid);
         self.stale_nominations.remove(uid);
         self.reported.remove(uid);
         self.unsent_messages.remove(uid);
@@ -381,9 +381,9 @@ impl Planner {
     /// repeat them.
     pub fn plan(&mut self, now_ms: i64, max_decisions: usize) -> Vec<Step> {
         self.expire(now_ms);
-        self.expire_claims(now_ms);
+        self.expire_preemptions(now_ms);
         self.search_other_nodes(now_ms);
-        self.manage_hold(now_ms);
+        self.manage_reservation(now_ms);
         self.wake(now_ms);
 
         let mut bindings = Vec::new();
@@ -399,24 +399,24 @@ impl Planner {
                 continue;
             }
 
-            self.release_claim(&uid);
+            self.clear_preemption(&uid);
             // The pod got a gate after it became ready. It becomes ready again when the gate is removed.
             if self.is_gated(pod) {
                 continue;
             }
 
-            match self.find_place(pod) {
+            match self.find_node(pod) {
                 Some(node) => bindings.extend(self.propose(pod, node, now_ms)),
                 None => match self.try_preempt(pod, now_ms) {
                     PreemptionResult::Evict(step) => steps.push(step),
-                    PreemptionResult::Waits => {}
-                    PreemptionResult::No => self.add_to_waiting(pod, now_ms),
+                    PreemptionResult::WaitingForVictims => {}
+                    PreemptionResult::NotPossible => self.add_to_waiting(pod, now_ms),
                 },
             }
         }
 
         self.waiting.retain(|_, waiting| !waiting.queue.is_empty());
-        steps.extend(bindings.chunks(BATCH).map(|chunk| Step::Bind(chunk.to_vec())));
+        steps.extend(bindings.chunks(MAX_BATCH_SIZE).map(|chunk| Step::Bind(chunk.to_vec())));
         let reports = self.reports(now_ms);
         if !reports.is_empty() {
             steps.push(Step::Report(reports));
@@ -433,9 +433,9 @@ impl Planner {
         let delays = self.delayed.values().map(|delayed| delayed.until_ms);
         let deadlines = (!self.in_flight.is_empty()).then_some(self.next_expiry_ms);
         let reports = self.waiting.values().map(|waiting| waiting.explain_at_ms);
-        let claims = self.claims.values().map(|claim| claim.until_ms);
+        let pending_preemptions = self.pending_preemptions.values().map(|pending| pending.until_ms);
         let gangs = self.gangs.values().filter_map(Gang::due_ms);
-        delays.chain(deadlines).chain(reports).chain(claims).chain(gangs).min()
+        delays.chain(deadlines).chain(reports).chain(pending_preemptions).chain(gangs).min()
     }
 
     /// Whether a scheduling gate blocks the pod. Users cannot add gates to an existing pod. But the scheduler adds a
@@ -480,13 +480,15 @@ impl Planner {
     fn add_to_waiting(&mut self, pod: PodId, now_ms: i64) {
         let (Some(info), Some(class)) = (self.core.pod(pod), self.core.class_of(pod)) else { return };
         let position = queue_position(info);
-        let waiting =
-            self.waiting.entry(class).or_insert_with(|| Waiting { explain_at_ms: now_ms, ..Waiting::default() });
+        let waiting = self
+            .waiting
+            .entry(class)
+            .or_insert_with(|| WaitingClass { explain_at_ms: now_ms, ..WaitingClass::default() });
         waiting.has_unreported_pods |= self.reported.get(&position.2) != Some(&waiting.message);
 
         // A pod that joins the class does not delay the class's next preemption.
         if waiting.preempt_at_ms <= now_ms {
-            waiting.preempt_at_ms = now_ms + PREEMPT_MS;
+            waiting.preempt_at_ms = now_ms + PREEMPT_INTERVAL_MS;
         }
 
         self.waits_since.entry(Arc::clone(&position.2)).or_insert(now_ms);
@@ -528,20 +530,20 @@ impl Planner {
     }
 
     /// Applies the result of a proposed binding.
-    pub fn resolve(&mut self, uid: &str, outcome: Outcome, now_ms: i64) {
+    pub fn resolve(&mut self, uid: &str, outcome: BindOutcome, now_ms: i64) {
         if !self.in_flight.contains_key(uid) {
             return;
         }
 
         match outcome {
             // The proposal stays in flight until its event comes. Without the event the planner tries it again.
-            Outcome::Bound => {
+            BindOutcome::Bound => {
                 self.delayed.remove(uid);
             }
-            Outcome::Unknown => {
+            BindOutcome::Unknown => {
                 self.track_proposal(uid.into(), now_ms + RETRY_DELAY_MS.1);
             }
-            Outcome::Overtaken | Outcome::Refused => self.retry_later(uid, now_ms),
+            BindOutcome::Superseded | BindOutcome::Refused => self.retry_later(uid, now_ms),
         }
     }
 
@@ -584,7 +586,7 @@ impl Planner {
 
         let failures = self.delayed.get(uid).map_or(0, |delayed| delayed.failures);
         let delay = RETRY_DELAY_MS.0.checked_shl(failures.min(20)).unwrap_or(RETRY_DELAY_MS.1).min(RETRY_DELAY_MS.1);
-        self.delayed.insert(uid.into(), Delayed { until_ms: now_ms + delay, failures: failures + 1 });
+        self.delayed.insert(uid.into(), Backoff { until_ms: now_ms + delay, failures: failures + 1 });
     }
 
     fn expire(&mut self, now_ms: i64) {
@@ -651,7 +653,7 @@ impl Planner {
             return String::new();
         };
 
-        if self.claims.contains_key(uid) {
+        if self.pending_preemptions.contains_key(uid) {
             return String::new();
         }
 
@@ -663,7 +665,7 @@ impl Planner {
     }
 
     /// Time between two explanations, milliseconds.
-    fn explain_pause_ms(&self) -> i64 {
+    fn explain_interval_ms(&self) -> i64 {
         let pause_for_writes = self.reported.len() as i64 * EXPLAIN_POD_MS;
         let pause_for_cpu = self.waiting.len() * self.core.node_count() / EXPLAIN_CHECKS_PER_MS;
         EXPLAIN_MS.max(pause_for_writes).max(pause_for_cpu as i64)
@@ -687,7 +689,7 @@ impl Planner {
         }
 
         let explained = self.to_explain(now_ms);
-        let explain_at_ms = now_ms + self.explain_pause_ms();
+        let explain_at_ms = now_ms + self.explain_interval_ms();
         for (class, waiting) in &mut self.waiting {
             let due = explained.contains(class);
             if messages.len() >= MAX_REPORTS || !(due || (waiting.has_unreported_pods && !waiting.message.is_empty())) {

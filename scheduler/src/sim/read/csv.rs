@@ -7,11 +7,11 @@
 //! - nodes: `cpu_milli, memory_mib, gpu`, or `cpu_num, gpu_capacity_num`. The second form has no memory column, so its
 //!   nodes get practically unlimited memory.
 
-use super::{Problem, ReadError, unless};
+use super::{Problem, ReadError, into_result};
 use crate::sim::job::{Amounts, Job, SECOND_US, Workload};
 
 /// Memory of a node if the file has no memory column, in MiB. No pod requests that much.
-const NEVER_SHORT: i64 = 1 << 30;
+const UNLIMITED_MEMORY_MIB: i64 = 1 << 30;
 
 /// A table with named columns.
 struct Table<'a> {
@@ -114,12 +114,12 @@ pub fn nodes(text: &str) -> Result<Nodes, ReadError> {
     for (line, row) in &table.rows {
         let amount = |at: usize, problems: &mut Vec<Problem>| match columns[at] {
             Some(column) => (column.number(*line, row, None, problems) * factors[at]) as i64,
-            None => NEVER_SHORT,
+            None => UNLIMITED_MEMORY_MIB,
         };
         nodes.push(Amounts([amount(0, problems), amount(1, problems), amount(2, problems)]));
     }
 
-    unless(std::mem::take(problems), Nodes { nodes, has_memory: columns[1].is_some() })
+    into_result(std::mem::take(problems), Nodes { nodes, has_memory: columns[1].is_some() })
 }
 
 /// Reads a list of pods, as jobs with one unit each, in the order of their arrival. A pod without a creation time
@@ -179,7 +179,7 @@ pub fn pods(text: &str) -> Result<Vec<Job>, ReadError> {
         count: 1,
         min_count: 1,
     });
-    unless(std::mem::take(problems), jobs.collect())
+    into_result(std::mem::take(problems), jobs.collect())
 }
 
 impl Nodes {
@@ -203,7 +203,7 @@ mod tests {
             nodes("sn,cpu_milli,memory_mib,gpu,model\nn-0,32000,262144,0,\n\nn-1,64000,1024,2,P100\n").unwrap();
         assert_eq!(shared.nodes, [Amounts([32000, 262_144, 0]), Amounts([64000, 1024, 2000])]);
         let whole = nodes("gpu_model,gpu_capacity_num,cpu_num,node_name\nG1,4,192,0\n").unwrap();
-        assert_eq!((whole.nodes, whole.has_memory), (vec![Amounts([192_000, NEVER_SHORT, 4000])], false));
+        assert_eq!((whole.nodes, whole.has_memory), (vec![Amounts([192_000, UNLIMITED_MEMORY_MIB, 4000])], false));
     }
 
     #[test]
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_line_column_and_value() {
+    fn errors_include_line_column_and_value() {
         let text = "cpu_milli,memory_mib,num_gpu,gpu_milli,creation_time,deletion_time\n\
                     1,2,0,0,5,4\n1,two,0,0,,\n1,2\n-1,2,0,,,\n";
         assert_eq!(

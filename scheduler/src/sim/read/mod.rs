@@ -7,7 +7,7 @@ pub use csv::{Nodes, nodes, pods};
 pub use swf::{Record, Swf, swf};
 
 /// Maximum number of problems that an error message lists. A file in the wrong format has a problem in every line.
-const TOLD: usize = 10;
+const MAX_LISTED_PROBLEMS: usize = 10;
 
 /// An invalid value in a file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -29,14 +29,14 @@ pub struct Problem {
 pub struct ReadError(pub Vec<Problem>);
 
 fn list(problems: &[Problem]) -> String {
-    let mut lines: Vec<String> = problems.iter().take(TOLD).map(Problem::to_string).collect();
-    if problems.len() > TOLD {
-        lines.push(format!("and {} more", problems.len() - TOLD));
+    let mut lines: Vec<String> = problems.iter().take(MAX_LISTED_PROBLEMS).map(Problem::to_string).collect();
+    if problems.len() > MAX_LISTED_PROBLEMS {
+        lines.push(format!("and {} more", problems.len() - MAX_LISTED_PROBLEMS));
     }
     lines.join("\n")
 }
 
 /// Returns the value, or all problems if there are any.
-fn unless<T>(problems: Vec<Problem>, value: T) -> Result<T, ReadError> {
+fn into_result<T>(problems: Vec<Problem>, value: T) -> Result<T, ReadError> {
     if problems.is_empty() { Ok(value) } else { Err(ReadError(problems)) }
 }

@@ -2,7 +2,7 @@
 //! fields, separated by blanks. Comments and the header begin with `;`. Feitelson's Parallel Workloads Archive
 //! describes the format: <https://www.cs.huji.ac.il/labs/parallel/workload/swf.html>.
 
-use super::{Problem, ReadError, unless};
+use super::{Problem, ReadError, into_result};
 use crate::sim::job::{Amounts, Job, SECOND_US, Workload};
 
 /// Names of the fields, in their order.
@@ -91,7 +91,7 @@ pub fn swf(text: &str) -> Result<Swf, ReadError> {
         }
     }
 
-    unless(problems, Swf { processors: processors.or(nodes), records })
+    into_result(problems, Swf { processors: processors.or(nodes), records })
 }
 
 fn record(line: usize, text: &str) -> Result<Record, Vec<Problem>> {
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_with_line_field_and_value() {
+    fn errors_include_line_field_and_value() {
         let text = "; c\n1 2 3\n1 2 3 4 5 6 7 8 9 10 11 12 x 14 15 16 17 NaN\n";
         let problem = swf(text).unwrap_err().to_string();
         assert_eq!(

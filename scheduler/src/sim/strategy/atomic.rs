@@ -110,8 +110,8 @@ impl Atomic {
         world.decisions.transactions += 1;
         for (unit, _, node) in placed {
             // The claim cannot fail: the core has the same nodes as the world, and no other scheduler places units.
-            let claimed = world.claim_unit(job, unit, node);
-            debug_assert_eq!(claimed, Ok(()));
+            let allocated = world.allocate_unit(job, unit, node);
+            debug_assert_eq!(allocated, Ok(()));
         }
 
         if cost_us == 0 {

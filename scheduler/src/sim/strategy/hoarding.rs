@@ -17,7 +17,7 @@ use crate::sim::world::{JobId, World, WorldEvent};
 
 /// How long a job holds resources without starting, and which job gets the next offer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Patience {
+pub enum HoardingPolicy {
     /// The job holds its resources without a time limit. The offers go to the jobs in random order.
     Endless,
     /// The job gives everything back if it still waits this many microseconds after its first claim. Then it takes no
@@ -30,7 +30,7 @@ pub enum Patience {
 
 /// The purpose of a timer.
 #[derive(Debug, Clone, Copy)]
-enum Alarm {
+enum Timer {
     /// The job has decided on the offer of this node.
     Answer(JobId, u32),
     /// The job gives back its resources. The number is the job's `failures` when the timer was set. If `failures` has
@@ -48,7 +48,7 @@ struct Framework {
     /// Number of offers on which the job has not decided yet.
     open_offers: u32,
     /// Whether the job holds any resources.
-    holds_room: bool,
+    holds_resources: bool,
     /// Number of times that the job has given back its resources.
     failures: u32,
     /// Whether the job takes no offers at present.
@@ -57,59 +57,60 @@ struct Framework {
 
 /// The strategy with its state.
 pub struct Hoarding {
-    patience: Patience,
+    policy: HoardingPolicy,
     time: DecisionTime,
     /// The jobs that have not started all their units.
     waiting: BTreeMap<JobId, Framework>,
     /// Nodes with an offer on which a job has not decided yet.
     offered: BTreeSet<u32>,
     /// The purposes of all timers. A timer's number is the index.
-    alarms: Vec<Alarm>,
-    /// Whether an [`Alarm::Offer`] is set. That alarm fires after all other events with the same virtual time, so that
+    timers: Vec<Timer>,
+    /// Whether an [`Timer::Offer`] is set. That alarm fires after all other events with the same virtual time, so that
     /// jobs which arrive together take turns at getting offers.
     offer_is_due: bool,
 }
 
 impl Hoarding {
     /// Makes the strategy. `time` is how long a job takes to decide on an offer.
-    pub fn new(patience: Patience, time: DecisionTime) -> Hoarding {
+    pub fn new(policy: HoardingPolicy, time: DecisionTime) -> Hoarding {
         let waiting = BTreeMap::new();
         let offered = BTreeSet::new();
-        let alarms = Vec::new();
-        Hoarding { patience, time, waiting, offered, alarms, offer_is_due: false }
+        let timers = Vec::new();
+        Hoarding { policy, time, waiting, offered, timers, offer_is_due: false }
     }
 
-    fn set_alarm(&mut self, alarm: Alarm, at_us: u64, world: &mut World) {
-        self.alarms.push(alarm);
-        world.set_timer(at_us, self.alarms.len() as u64 - 1);
+    fn set_timer(&mut self, timer: Timer, at_us: u64, world: &mut World) {
+        self.timers.push(timer);
+        world.set_timer(at_us, self.timers.len() as u64 - 1);
     }
 
-    fn handle_alarm(&mut self, alarm: Alarm, world: &mut World) {
-        match alarm {
-            Alarm::Answer(job, node) => {
+    fn handle_timer(&mut self, timer: Timer, world: &mut World) {
+        match timer {
+            Timer::Answer(job, node) => {
                 self.offered.remove(&node);
                 if let Some(framework) = self.waiting.get_mut(&job) {
                     framework.open_offers -= 1;
                 }
                 self.settle(job, world);
             }
-            Alarm::Timeout(job, failures) => {
-                let is_current = |framework: &&mut Framework| framework.failures == failures && framework.holds_room;
+            Timer::Timeout(job, failures) => {
+                let is_current =
+                    |framework: &&mut Framework| framework.failures == failures && framework.holds_resources;
                 let Some(framework) = self.waiting.get_mut(&job).filter(is_current) else { return };
                 framework.failures += 1;
-                (framework.holds_room, framework.is_backing_off) = (false, true);
+                (framework.holds_resources, framework.is_backing_off) = (false, true);
                 world.give_back(job);
                 world.decisions.give_backs += 1;
-                let Patience::Timeout(timeout_us) = self.patience else { return };
+                let HoardingPolicy::Timeout(timeout_us) = self.policy else { return };
                 let back_off = (timeout_us << failures.min(6)) as f64 * world.rng.between(0.5, 1.5);
-                self.set_alarm(Alarm::Return(job), world.now_us() + back_off as u64, world);
+                self.set_timer(Timer::Return(job), world.now_us() + back_off as u64, world);
             }
-            Alarm::Return(job) => {
+            Timer::Return(job) => {
                 if let Some(framework) = self.waiting.get_mut(&job) {
                     framework.is_backing_off = false;
                 }
             }
-            Alarm::Offer => {
+            Timer::Offer => {
                 self.offer_is_due = false;
                 self.offer(world);
             }
@@ -129,7 +130,7 @@ impl Hoarding {
         loop {
             let mut order: Vec<JobId> =
                 self.waiting.iter().filter(|(_, framework)| !framework.is_backing_off).map(|(job, _)| *job).collect();
-            let oldest_first = self.patience == Patience::OldestFirst;
+            let oldest_first = self.policy == HoardingPolicy::OldestFirst;
             if !oldest_first {
                 world.rng.shuffle(&mut order);
             }
@@ -171,13 +172,13 @@ impl Hoarding {
         let mut free = world.free()[node as usize];
         let mut wanted = Vec::new();
         let parts = &world.job(job).parts;
-        for (unit, place, claimed_parts) in world.open_units(job) {
+        for (unit, place, allocated_parts) in world.open_units(job) {
             if place.is_some_and(|place| place != node) {
                 continue;
             }
 
             let mut count = 0;
-            for part in &parts[claimed_parts..] {
+            for part in &parts[allocated_parts..] {
                 if !part.fits(&free) {
                     break;
                 }
@@ -193,8 +194,8 @@ impl Hoarding {
 
         for (unit, count) in &wanted {
             // The claim cannot fail: the loop above has counted only parts that fit.
-            let claimed = world.claim(job, *unit, node, *count);
-            debug_assert_eq!(claimed, Ok(()));
+            let allocated = world.allocate(job, *unit, node, *count);
+            debug_assert_eq!(allocated, Ok(()));
         }
 
         if wanted.is_empty() {
@@ -202,13 +203,13 @@ impl Hoarding {
         }
 
         let now_us = world.now_us();
-        let first = !framework.holds_room;
+        let first = !framework.holds_resources;
         if let Some(framework) = self.waiting.get_mut(&job) {
-            framework.holds_room = true;
+            framework.holds_resources = true;
             framework.open_offers += 1;
         }
-        if let (Patience::Timeout(after_us), true) = (self.patience, first) {
-            self.set_alarm(Alarm::Timeout(job, framework.failures), now_us + after_us, world);
+        if let (HoardingPolicy::Timeout(after_us), true) = (self.policy, first) {
+            self.set_timer(Timer::Timeout(job, framework.failures), now_us + after_us, world);
         }
 
         let cost_us = self.time.of(world.job(job).service, wanted.len());
@@ -221,7 +222,7 @@ impl Hoarding {
             self.settle(job, world);
         } else {
             self.offered.insert(node);
-            self.set_alarm(Alarm::Answer(job, node), now_us + cost_us, world);
+            self.set_timer(Timer::Answer(job, node), now_us + cost_us, world);
         }
 
         true
@@ -230,10 +231,10 @@ impl Hoarding {
 
 impl Strategy for Hoarding {
     fn name(&self) -> String {
-        match self.patience {
-            Patience::Endless => "hoard".into(),
-            Patience::Timeout(_) => "hoard-timeout".into(),
-            Patience::OldestFirst => "hoard-oldest".into(),
+        match self.policy {
+            HoardingPolicy::Endless => "hoard".into(),
+            HoardingPolicy::Timeout(_) => "hoard-timeout".into(),
+            HoardingPolicy::OldestFirst => "hoard-oldest".into(),
         }
     }
 
@@ -242,9 +243,9 @@ impl Strategy for Hoarding {
             WorldEvent::Submitted(job) => drop(self.waiting.insert(job, Framework::default())),
             WorldEvent::Ended(..) => {}
             WorldEvent::Timer(number) => {
-                let Some(alarm) = self.alarms.get(number as usize).copied() else { return };
-                self.handle_alarm(alarm, world);
-                if matches!(alarm, Alarm::Offer) {
+                let Some(timer) = self.timers.get(number as usize).copied() else { return };
+                self.handle_timer(timer, world);
+                if matches!(timer, Timer::Offer) {
                     return;
                 }
             }
@@ -252,7 +253,7 @@ impl Strategy for Hoarding {
 
         if !self.offer_is_due {
             self.offer_is_due = true;
-            self.set_alarm(Alarm::Offer, world.now_us(), world);
+            self.set_timer(Timer::Offer, world.now_us(), world);
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use super::Options;
 use super::objects::{node_info, node_name, pod_info, unit_of};
-use crate::plan::{Binding, Event, Outcome, Planner, PodInfo, Settings, Step};
+use crate::plan::{BindOutcome, Binding, Event, Planner, PodInfo, Settings, Step};
 use crate::sim::engine::{DecisionTime, Strategy};
 use crate::sim::job::Workload;
 use crate::sim::world::{JobId, World, WorldEvent};
@@ -21,7 +21,7 @@ const MAX_DELAY_US: u64 = 1_000_000;
 
 /// Each scheduler has two timer numbers. `TURN_TIMER_BASE + index` starts its turn, after all other events with the
 /// same virtual time. `index` alone ends its decision time, or its wait for the next turn.
-const TURN_TIMER_BASE: u64 = 1 << 32;
+const CYCLE_TIMER_BASE: u64 = 1 << 32;
 
 /// A proposal whose result the planner does not know yet.
 struct Proposal {
@@ -47,7 +47,7 @@ struct Scheduler {
     last_job: Option<JobId>,
     /// Whether a timer for the scheduler's turn is set. The turn comes after all other events with the same virtual
     /// time, because the pods of a job end together and the planner should see all of them gone.
-    is_turn_scheduled: bool,
+    is_cycle_scheduled: bool,
 }
 
 /// The strategy with its state.
@@ -65,7 +65,7 @@ impl Minipod {
                 name: scheduler_name(index),
                 shard: (0, 1),
                 profile: options.profile,
-                hold_after_ms: options.hold_after_ms,
+                reserve_after_ms: options.reserve_after_ms,
             });
             for (node, amounts) in workload.nodes.iter().enumerate() {
                 planner.observe(Event::Node(node_info(node as u32, *amounts)));
@@ -73,7 +73,7 @@ impl Minipod {
 
             let inbox = Vec::new();
             let proposals = Vec::new();
-            Scheduler { planner, inbox, proposals, due_us: None, waiting: 0, last_job: None, is_turn_scheduled: false }
+            Scheduler { planner, inbox, proposals, due_us: None, waiting: 0, last_job: None, is_cycle_scheduled: false }
         });
         Minipod { schedulers: schedulers.collect(), time: options.time }
     }
@@ -99,7 +99,7 @@ impl Minipod {
     }
 
     /// Starts a scheduler's turn, unless it is still deciding.
-    fn start_turn(&mut self, index: usize, world: &mut World) {
+    fn start_cycle(&mut self, index: usize, world: &mut World) {
         let scheduler = &mut self.schedulers[index];
         if !scheduler.proposals.is_empty() {
             return;
@@ -176,7 +176,7 @@ impl Minipod {
 
             let now_ms = (world.now_us() / 1000) as i64;
             for (binding, bound) in proposal.bindings.iter().zip(outcomes) {
-                let outcome = if bound { Outcome::Bound } else { Outcome::Refused };
+                let outcome = if bound { BindOutcome::Bound } else { BindOutcome::Refused };
                 self.schedulers[index].planner.resolve(&binding.uid, outcome, now_ms);
                 if bound {
                     self.confirm(index, binding);
@@ -209,7 +209,7 @@ fn transact(proposal: &Proposal, world: &mut World) -> Vec<bool> {
     let claims = proposal.bindings.iter().map(|binding| {
         let (job, unit) = unit_of(&binding.uid)?;
         let node = binding.node.strip_prefix(node_name(0).trim_end_matches('0'))?.parse().ok()?;
-        world.claim_unit(job, unit, node).ok().map(|()| job)
+        world.allocate_unit(job, unit, node).ok().map(|()| job)
     });
     let claims: Vec<Option<JobId>> = claims.collect();
 
@@ -235,10 +235,10 @@ impl Strategy for Minipod {
         match event {
             WorldEvent::Submitted(job) => self.submit(job, world),
             WorldEvent::Ended(job, unit) => self.broadcast(&Event::PodGone(format!("{job}-{unit}").into())),
-            WorldEvent::Timer(number) if number >= TURN_TIMER_BASE => {
-                let index = (number - TURN_TIMER_BASE) as usize;
-                self.schedulers[index].is_turn_scheduled = false;
-                self.start_turn(index, world);
+            WorldEvent::Timer(number) if number >= CYCLE_TIMER_BASE => {
+                let index = (number - CYCLE_TIMER_BASE) as usize;
+                self.schedulers[index].is_cycle_scheduled = false;
+                self.start_cycle(index, world);
                 return;
             }
             WorldEvent::Timer(index) => {
@@ -252,9 +252,9 @@ impl Strategy for Minipod {
         }
 
         for (index, scheduler) in self.schedulers.iter_mut().enumerate() {
-            if !scheduler.is_turn_scheduled && scheduler.proposals.is_empty() {
-                scheduler.is_turn_scheduled = true;
-                world.set_timer(world.now_us(), TURN_TIMER_BASE + index as u64);
+            if !scheduler.is_cycle_scheduled && scheduler.proposals.is_empty() {
+                scheduler.is_cycle_scheduled = true;
+                world.set_timer(world.now_us(), CYCLE_TIMER_BASE + index as u64);
             }
         }
     }

@@ -7,7 +7,7 @@ mod objects;
 mod optimistic;
 
 pub use atomic::{Atomic, Order};
-pub use hoarding::{Hoarding, Patience};
+pub use hoarding::{Hoarding, HoardingPolicy};
 pub use minipod::Minipod;
 pub use objects::{node_info, pod_info};
 pub use optimistic::{Commit, Conflict, Optimistic};
@@ -26,7 +26,7 @@ pub struct Options {
     /// With `hoard-timeout`, a waiting job gives back its resources after this many microseconds.
     pub hoard_timeout_us: u64,
     /// minipod's planner holds nodes for a pod that has waited this long, milliseconds.
-    pub hold_after_ms: i64,
+    pub reserve_after_ms: i64,
     /// Whether minipod's core prefers emptier or fuller nodes.
     pub profile: Profile,
 }
@@ -37,25 +37,25 @@ impl Default for Options {
             schedulers: 1,
             time: DecisionTime::NONE,
             hoard_timeout_us: 600 * SECOND_US,
-            hold_after_ms: 30_000,
+            reserve_after_ms: 30_000,
             profile: Profile::Spread,
         }
     }
 }
 
 /// Makes a strategy for a workload.
-pub type Maker = fn(&Workload, Options) -> Box<dyn Strategy>;
+pub type StrategyFactory = fn(&Workload, Options) -> Box<dyn Strategy>;
 
 /// All strategies: the name, a description for `--help`, and the function that makes the strategy.
-pub const ALL: [(&str, &str, Maker); 10] = [
+pub const ALL: [(&str, &str, StrategyFactory); 10] = [
     ("hoard", "offers are held until the set is whole, without end", |_, options| {
-        Box::new(Hoarding::new(Patience::Endless, options.time))
+        Box::new(Hoarding::new(HoardingPolicy::Endless, options.time))
     }),
     ("hoard-timeout", "the same; after --hoard-timeout everything is given back, with back-off", |_, options| {
-        Box::new(Hoarding::new(Patience::Timeout(options.hoard_timeout_us), options.time))
+        Box::new(Hoarding::new(HoardingPolicy::Timeout(options.hoard_timeout_us), options.time))
     }),
     ("hoard-oldest", "the same without timeout; the oldest job gets the offers first", |_, options| {
-        Box::new(Hoarding::new(Patience::OldestFirst, options.time))
+        Box::new(Hoarding::new(HoardingPolicy::OldestFirst, options.time))
     }),
     ("opt-fit-all", "optimistic; refused where there is no room; all or nothing", |workload, options| {
         Box::new(Optimistic::new(workload, Conflict::Fit, Commit::AllOrNothing, options))
@@ -99,7 +99,7 @@ pub const STANDARD: [&str; 8] = [
 ///
 /// # Errors
 /// When no strategy has this name. The text lists all names.
-pub fn find(name: &str) -> Result<Maker, String> {
+pub fn find(name: &str) -> Result<StrategyFactory, String> {
     let found = ALL.iter().find(|(known, ..)| *known == name).map(|(_, _, maker)| *maker);
     found.ok_or_else(|| {
         let names: Vec<&str> = ALL.iter().map(|(name, ..)| *name).collect();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, Node, Pod, ResourceRequirements};
 
-use crate::plan::{Group, NodeInfo, PodInfo};
+use crate::plan::{NodeInfo, PodGroup, PodInfo};
 use crate::sim::job::{Amounts, Job};
 use crate::sim::world::JobId;
 
@@ -57,7 +57,7 @@ pub fn pod_info(id: JobId, job: &Job, unit: u32, scheduler: &str, template: Opti
 
     let mut info = PodInfo::new(&object).expect("a pod made of integers has needs");
     (info.created_ms, info.started_ms) = ((job.submit_us / 1000) as i64, (job.submit_us / 1000) as i64);
-    info.group = (job.min_count > 1).then(|| Group { name: format!("job-{id}"), min_count: job.min_count });
+    info.group = (job.min_count > 1).then(|| PodGroup { name: format!("job-{id}"), min_count: job.min_count });
     info
 }
 

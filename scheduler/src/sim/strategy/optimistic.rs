@@ -133,7 +133,7 @@ impl Optimistic {
 
         let mut accepted = 0;
         for (unit, node, _) in fresh {
-            match world.claim_unit(job, unit, node) {
+            match world.allocate_unit(job, unit, node) {
                 Ok(()) => accepted += 1,
                 Err(_) => conflicts += 1,
             }

@@ -6,7 +6,7 @@
 //! checks the exact amounts. An update changes the rows between a node's old level and its new level. For most
 //! placements that is at most one row.
 
-use super::bits::Bits;
+use super::bit_set::BitSet;
 
 /// Levels for each power of two.
 const STEPS: u32 = 4;
@@ -15,18 +15,18 @@ const _: () = assert!(62 * STEPS <= 255);
 
 /// The bitmaps of one resource.
 #[derive(Debug, Clone)]
-pub struct Levels {
+pub struct CapacityIndex {
     /// The lowest level is 2^`lowest`. Smaller amounts reach no level.
     lowest: u32,
-    rows: Vec<Bits>,
+    rows: Vec<BitSet>,
     /// For each node, the number of rows that have its bit.
     reached: Vec<u8>,
 }
 
-impl Levels {
+impl CapacityIndex {
     /// Makes rows for the levels from 2^`lowest` to 2^(`lowest` + `octaves`).
-    pub fn new(lowest: u32, octaves: u32) -> Levels {
-        Levels { lowest, rows: vec![Bits::default(); (octaves * STEPS) as usize], reached: Vec::new() }
+    pub fn new(lowest: u32, octaves: u32) -> CapacityIndex {
+        CapacityIndex { lowest, rows: vec![BitSet::default(); (octaves * STEPS) as usize], reached: Vec::new() }
     }
 
     /// Number of levels that `amount` reaches.
@@ -61,7 +61,7 @@ impl Levels {
 
     /// The nodes with at least `amount` free, and perhaps some with less. `None` if `amount` is below the lowest level,
     /// so that no node can be ruled out.
-    pub fn at_least(&self, amount: i64) -> Option<&Bits> {
+    pub fn at_least(&self, amount: i64) -> Option<&BitSet> {
         self.level(amount).checked_sub(1).and_then(|row| self.rows.get(row))
     }
 }
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn no_false_negatives_and_few_false_positives() {
-        let mut levels = Levels::new(4, 14);
+        let mut levels = CapacityIndex::new(4, 14);
         let free: Vec<i64> = (0..2000).map(|n| n * 37 % 5000 - 100).collect();
         for (node, amount) in free.iter().enumerate() {
             levels.update(node as u32, 100_000);

@@ -9,7 +9,7 @@ use minipod_scheduler::plan::{Event, NodeInfo, Planner, PodInfo, PodState, Profi
 
 fn planner_of(shard: (u32, u32)) -> Planner {
     let name = "default-scheduler".into();
-    Planner::new(Settings { name, shard, profile: Profile::Spread, hold_after_ms: 30_000 })
+    Planner::new(Settings { name, shard, profile: Profile::Spread, reserve_after_ms: 30_000 })
 }
 
 fn planner(nodes: &[(&str, &str)]) -> Planner {
@@ -94,7 +94,7 @@ fn steps(planner: &mut Planner, now_ms: i64) -> Vec<String> {
 }
 
 #[test]
-fn another_schedulers_nominated_pod_keeps_its_room_against_who_is_not_more_important() {
+fn another_schedulers_nomination_yields_only_to_higher_priority() {
     let mut all = planner(&[("a", "2")]);
     let mut foreign = nominated(pod("foreign", "2", 5), "a");
     foreign.spec_mut().scheduler_name = "other".into();
@@ -119,7 +119,7 @@ fn another_schedulers_nominated_pod_keeps_its_room_against_who_is_not_more_impor
 }
 
 #[test]
-fn whoever_is_more_important_takes_over_a_place_that_is_being_cleared() {
+fn a_higher_priority_pod_takes_over_a_nominated_node() {
     let mut all = planner(&[("a", "2")]);
     see(&mut all, &on(pod("low", "2", 1), "a"));
     see(&mut all, &pod("mid", "2", 5));
@@ -151,7 +151,7 @@ fn whoever_is_more_important_takes_over_a_place_that_is_being_cleared() {
 }
 
 #[test]
-fn a_scheduler_that_is_started_anew_ends_nobody_else_while_victims_end() {
+fn a_restarted_scheduler_evicts_no_more_pods_while_victims_terminate() {
     let mut all = planner(&[("a", "2"), ("b", "2")]);
     see(&mut all, &nominated(pod("high", "2", 9), "a"));
     see(&mut all, &on(ending(pod("low-a", "2", 1)), "a"));
@@ -170,7 +170,7 @@ fn a_scheduler_that_is_started_anew_ends_nobody_else_while_victims_end() {
 }
 
 #[test]
-fn a_gang_clears_all_its_places_or_none() {
+fn a_gang_preempts_for_all_members_or_none() {
     let mut all = planner(&[("a", "2"), ("b", "2"), ("c", "2")]);
     for (name, node, priority) in [("low-a", "a", 1), ("low-b", "b", 1), ("same-c", "c", 10)] {
         see(&mut all, &on(pod(name, "2", priority), node));
@@ -196,7 +196,7 @@ fn a_gang_clears_all_its_places_or_none() {
 }
 
 #[test]
-fn who_could_not_be_helped_is_helped_when_that_has_changed() {
+fn preemption_is_retried_after_a_relevant_change() {
     let mut all = planner(&[("a", "4"), ("b", "1")]);
     for (name, cpu, priority) in [("same-1", "2", 10), ("same-2", "1", 10), ("low", "1", 1)] {
         see(&mut all, &on(pod(name, cpu, priority), "a"));
@@ -238,7 +238,7 @@ fn room_that_comes_elsewhere_is_taken_before_the_victims_have_left() {
 /// Victims on a node that no longer answers are marked for deletion but never end. So the planner must preempt
 /// elsewhere.
 #[test]
-fn nobody_waits_for_victims_on_a_node_that_has_fallen_silent() {
+fn no_pod_waits_for_victims_on_an_unreachable_node() {
     let mut all = planner(&[("a", "2"), ("b", "2")]);
     see(&mut all, &on(pod("low-a", "2", 1), "a"));
     see(&mut all, &on(pod("low-b", "2", 1), "b"));
@@ -268,7 +268,7 @@ fn nobody_waits_for_victims_on_a_node_that_has_fallen_silent() {
 }
 
 #[test]
-fn a_gang_has_others_ended_for_more_members_than_it_needs() {
+fn a_gang_also_preempts_for_members_beyond_its_minimum() {
     let mut all = planner(&[("a", "2"), ("b", "2"), ("c", "2")]);
     see(&mut all, &on(pod("low-b", "2", 1), "b"));
     see(&mut all, &on(pod("low-c", "2", 1), "c"));
@@ -285,7 +285,7 @@ fn a_gang_has_others_ended_for_more_members_than_it_needs() {
 }
 
 #[test]
-fn a_member_that_cannot_be_helped_stands_in_no_others_way() {
+fn an_unschedulable_member_does_not_block_the_others() {
     let mut all = planner(&[("a", "2"), ("b", "2")]);
     see(&mut all, &on(pod("low", "2", 1), "b"));
     let of_gang = |at: usize, cpu: &str| member("g", &format!("g{at}"), cpu, 10, 1);
@@ -296,7 +296,7 @@ fn a_member_that_cannot_be_helped_stands_in_no_others_way() {
 }
 
 #[test]
-fn whoever_changes_while_its_place_is_cleared_keeps_its_turn() {
+fn a_pod_updated_during_preemption_is_still_scheduled() {
     let mut all = planner(&[("a", "2"), ("b", "2")]);
     see(&mut all, &on(pod("low-a", "2", 1), "a"));
     see(&mut all, &on(pod("low-b", "2", 1), "b"));
@@ -317,7 +317,7 @@ fn whoever_changes_while_its_place_is_cleared_keeps_its_turn() {
 }
 
 #[test]
-fn a_gang_that_finds_some_places_keeps_them_while_the_others_are_cleared() {
+fn a_gang_keeps_its_free_nodes_while_preempting_on_others() {
     let mut all = planner(&[("a", "2"), ("b", "2")]);
     see(&mut all, &on(pod("low", "2", 1), "b"));
     for at in 0..2 {
@@ -377,7 +377,7 @@ fn one_shard_has_all_of_a_gang() {
 }
 
 #[test]
-fn a_pod_waits_for_a_port_of_the_gateway_and_ends_nobody_for_it() {
+fn a_gateway_port_conflict_causes_no_preemption() {
     for (protocol, ip, waits) in
         [("TCP", "", true), ("TCP", "192.0.2.1", true), ("TCP", "127.0.0.1", false), ("UDP", "", false)]
     {

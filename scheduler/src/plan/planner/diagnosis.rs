@@ -3,23 +3,23 @@
 //!
 //! In a large cluster, an answer for `minictl why` takes so long that other pods would have to wait. So the planner
 //! divides the work into slices of a few milliseconds. Between two slices it handles new events and decides on pods. An
-//! [`Inquiry`] keeps the results of the slices so far. The verdict on each node is therefore true for the moment of its
+//! [`DiagnosisTask`] keeps the results of the slices so far. The verdict on each node is therefore true for the moment of its
 //! slice.
 
 use std::sync::Arc;
 
 use super::Planner;
 use crate::plan::explain::{Explanation, NodeReason};
-use crate::plan::needs::PodInfo;
-use crate::plan::remedy::Trial;
-use crate::plan::{Fit, NodeId, PodId, Remedy};
+use crate::plan::remedy::EvictionCandidate;
+use crate::plan::requirements::PodInfo;
+use crate::plan::{FitResult, NodeId, PodId, Remedy};
 
 /// Maximum number of nodes that one slice checks, which takes a millisecond or two.
 const SLICE_NODES: usize = 500;
 /// A slice that looks for pods to end stops once it has considered this many pods, which takes a millisecond or two.
 const SLICE_PODS: usize = 1_000;
 
-/// The state of a pod, which is the answer to [`Planner::inquire`].
+/// The state of a pod, which is the answer to [`Planner::start_diagnosis`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PodState {
     /// The pod has a node, or is about to get one. The text says which node.
@@ -43,7 +43,7 @@ pub struct Diagnosis {
 
 /// A question about one pod, with the results so far.
 #[derive(Debug)]
-pub struct Inquiry {
+pub struct DiagnosisTask {
     uid: Arc<str>,
     stage: Stage,
 }
@@ -54,35 +54,35 @@ enum Stage {
     /// Finds the reason against each node. `nodes` has the nodes that are not checked yet.
     Reasons { nodes: std::vec::IntoIter<NodeId>, reasons: Vec<NodeReason> },
     /// Finds, for each node, a change that would make the pod fit there.
-    Remedies { why: Explanation, remedies: Vec<Remedy>, trials: Vec<Trial> },
+    Remedies { why: Explanation, remedies: Vec<Remedy>, candidates: Vec<EvictionCandidate> },
     /// Looks for pods to end, on the nodes that lack the fewest resources. `tried` is the total number of these nodes,
     /// and `trials` has the nodes that are not checked yet.
-    Victims { why: Explanation, remedies: Vec<Remedy>, trials: std::vec::IntoIter<Trial>, tried: usize },
+    Victims { why: Explanation, remedies: Vec<Remedy>, candidates: std::vec::IntoIter<EvictionCandidate>, tried: usize },
 }
 
 /// The result of one slice.
 #[derive(Debug)]
-pub enum Progress {
-    /// The work is not finished: pass the inquiry to [`Planner::continue_inquiry`] again.
-    More(Inquiry),
+pub enum DiagnosisProgress {
+    /// The work is not finished: pass the inquiry to [`Planner::continue_diagnosis`] again.
+    More(DiagnosisTask),
     /// The answer; `None` if the planner does not know the pod.
     Done(Option<PodState>),
 }
 
 impl Planner {
-    /// Starts a question about the pod with this uid. [`Planner::continue_inquiry`] does the work, slice by slice.
-    pub fn inquire(&self, uid: &str) -> Inquiry {
+    /// Starts a question about the pod with this uid. [`Planner::continue_diagnosis`] does the work, slice by slice.
+    pub fn start_diagnosis(&self, uid: &str) -> DiagnosisTask {
         let stage = Stage::Reasons { nodes: self.core.alive().into_iter(), reasons: Vec::new() };
-        Inquiry { uid: uid.into(), stage }
+        DiagnosisTask { uid: uid.into(), stage }
     }
 
     /// Does the next slice of the work. If the pod has got a node in the meantime, or is gone, answers that at once.
-    pub fn continue_inquiry(&self, inquiry: Inquiry) -> Progress {
-        let Inquiry { uid, stage } = inquiry;
-        let Some(pod) = self.core.pod_id(&uid) else { return Progress::Done(None) };
-        let Some(info) = self.core.pod(pod) else { return Progress::Done(None) };
+    pub fn continue_diagnosis(&self, task: DiagnosisTask) -> DiagnosisProgress {
+        let DiagnosisTask { uid, stage } = task;
+        let Some(pod) = self.core.pod_id(&uid) else { return DiagnosisProgress::Done(None) };
+        let Some(info) = self.core.pod(pod) else { return DiagnosisProgress::Done(None) };
         if let Some(placed) = self.placed(pod, info) {
-            return Progress::Done(Some(placed));
+            return DiagnosisProgress::Done(Some(placed));
         }
 
         let stage = match stage {
@@ -93,52 +93,52 @@ impl Planner {
                     Stage::Reasons { nodes, reasons }
                 } else {
                     let why = Explanation::new(info.gates.clone(), reasons);
-                    Stage::Remedies { remedies: Vec::with_capacity(why.nodes.len()), why, trials: Vec::new() }
+                    Stage::Remedies { remedies: Vec::with_capacity(why.nodes.len()), why, candidates: Vec::new() }
                 }
             }
-            Stage::Remedies { why, mut remedies, mut trials } => {
+            Stage::Remedies { why, mut remedies, mut candidates } => {
                 for (index, verdict) in why.nodes.iter().enumerate().skip(remedies.len()).take(SLICE_NODES) {
-                    let (remedy, trial) = self.core.advise(pod, index, verdict);
+                    let (remedy, candidate) = self.core.advise(pod, index, verdict);
                     remedies.push(remedy);
-                    trials.extend(trial);
+                    candidates.extend(candidate);
                 }
 
                 if remedies.len() < why.nodes.len() {
-                    Stage::Remedies { why, remedies, trials }
+                    Stage::Remedies { why, remedies, candidates }
                 } else {
-                    let trials = self.core.promising(trials);
-                    Stage::Victims { why, remedies, tried: trials.len(), trials: trials.into_iter() }
+                    let candidates = self.core.promising(candidates);
+                    Stage::Victims { why, remedies, tried: candidates.len(), candidates: candidates.into_iter() }
                 }
             }
-            Stage::Victims { why, mut remedies, mut trials, tried } => {
+            Stage::Victims { why, mut remedies, mut candidates, tried } => {
                 let mut pods = 0;
                 while pods < SLICE_PODS
-                    && let Some(trial) = trials.next()
+                    && let Some(candidate) = candidates.next()
                 {
                     // A node without pods takes time too, so it counts as one pod.
-                    pods += self.core.pods_on(trial.node).max(1);
-                    if let Some(remedy) = remedies.get_mut(trial.index) {
-                        self.core.find_victims(pod, &trial, remedy);
+                    pods += self.core.pods_on(candidate.node).max(1);
+                    if let Some(remedy) = remedies.get_mut(candidate.index) {
+                        self.core.find_victims(pod, &candidate, remedy);
                     }
                 }
 
-                if trials.len() == 0 {
+                if candidates.len() == 0 {
                     let note = self.gang_message(info);
-                    return Progress::Done(Some(PodState::Waits(Diagnosis { why, remedies, tried, note })));
+                    return DiagnosisProgress::Done(Some(PodState::Waits(Diagnosis { why, remedies, tried, note })));
                 }
-                Stage::Victims { why, remedies, trials, tried }
+                Stage::Victims { why, remedies, candidates, tried }
             }
         };
-        Progress::More(Inquiry { uid, stage })
+        DiagnosisProgress::More(DiagnosisTask { uid, stage })
     }
 
     /// Answers a question in one call, however long it takes. `None` if the planner does not know the pod.
     pub fn pod_state(&self, uid: &str) -> Option<PodState> {
-        let mut inquiry = self.inquire(uid);
+        let mut task = self.start_diagnosis(uid);
         loop {
-            match self.continue_inquiry(inquiry) {
-                Progress::More(more) => inquiry = more,
-                Progress::Done(pod_state) => return pod_state,
+            match self.continue_diagnosis(task) {
+                DiagnosisProgress::More(more) => task = more,
+                DiagnosisProgress::Done(pod_state) => return pod_state,
             }
         }
     }
@@ -146,17 +146,17 @@ impl Planner {
     /// The answer for a pod that is bound to a node or has resources reserved there; `None` for other pods.
     fn placed(&self, pod: PodId, info: &PodInfo) -> Option<PodState> {
         let node = self.core.node_name(self.core.node_of(pod)?);
-        Some(PodState::Placed(match self.claims.get(&info.uid) {
-            Some(claim) => format!("it gets a place on {node} when {} pods there have ended", claim.victims.len()),
+        Some(PodState::Placed(match self.pending_preemptions.get(&info.uid) {
+            Some(pending) => format!("it gets a place on {node} when {} pods there have ended", pending.victims.len()),
             None if info.node.is_some() => format!("bound to {node}"),
             // The pod belongs to another scheduler or shard, so this planner does not know which pods it has preempted.
-            None if self.core.is_promised(pod) => format!("it gets a place on {node} when others there have ended"),
+            None if self.core.is_nominated(pod) => format!("it gets a place on {node} when others there have ended"),
             None => format!("proposed for {node}, not confirmed yet"),
         }))
     }
 
     /// Finds the nodes that `count` copies of these pods would get.
-    pub fn fit(&mut self, pods: &[PodInfo], count: usize) -> Fit {
+    pub fn fit(&mut self, pods: &[PodInfo], count: usize) -> FitResult {
         let fit = self.core.fit(pods, count);
         // The copies may have added classes, and then the core may have rebuilt its indexes.
         self.renumber_classes();

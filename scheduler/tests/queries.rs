@@ -10,12 +10,12 @@ use minipod_proto::Resource;
 use minipod_proto::manifest;
 use minipod_proto::v1::{Node, Object, Pod, Taint};
 use minipod_scheduler::plan::{
-    Budget, Diagnosis, Event, NodeInfo, Planner, PodInfo, PodState, Profile, Progress, Settings, Step,
+    Budget, Diagnosis, DiagnosisProgress, Event, NodeInfo, Planner, PodInfo, PodState, Profile, Settings, Step,
 };
 
 fn planner() -> Planner {
     let name = "default-scheduler".into();
-    Planner::new(Settings { name, shard: (0, 1), profile: Profile::Spread, hold_after_ms: 30_000 })
+    Planner::new(Settings { name, shard: (0, 1), profile: Profile::Spread, reserve_after_ms: 30_000 })
 }
 
 fn node(name: &str, cpu: &str, labels: &[(&str, &str)], change: impl FnOnce(&mut Node)) -> Event {
@@ -44,7 +44,7 @@ fn pod(name: &str, cpu: &str, spec: &str) -> Pod {
     pod
 }
 
-fn seen(pod: &Pod) -> Event {
+fn pod_event(pod: &Pod) -> Event {
     Event::Pod(PodInfo::new(pod).unwrap())
 }
 
@@ -52,7 +52,7 @@ fn bound(pod: &Pod, node: &str, priority: i32) -> Event {
     let mut pod = pod.clone();
     pod.spec_mut().node_name = node.into();
     pod.spec_mut().priority = Some(priority);
-    seen(&pod)
+    pod_event(&pod)
 }
 
 /// `node: reason | remedy | victims` for each node.
@@ -96,7 +96,7 @@ fn every_node_has_its_first_reason_and_what_would_help() {
     let mut big = pod("big", "1500m", "");
     big.spec_mut().priority = Some(10);
     big.spec_mut().preemption_policy = "Never".into();
-    planner.observe(seen(&big));
+    planner.observe(pod_event(&big));
     assert!(planner.plan(0, 10).iter().all(|step| matches!(step, Step::Report(_))));
     assert_eq!(
         lines(&planner, "uid-big"),
@@ -159,7 +159,7 @@ fn labels_terms_and_domains_are_named() {
             ],
         ),
     ] {
-        planner.observe(seen(&pod(name, "100m", &spec)));
+        planner.observe(pod_event(&pod(name, "100m", &spec)));
         planner.plan(0, 10);
         assert_eq!(lines(&planner, &format!("uid-{name}")), expected, "{name}");
     }
@@ -176,7 +176,7 @@ fn a_disruption_budget_is_named() {
 
     let mut next = pod("next", "1", "");
     next.spec_mut().preemption_policy = "Never".into();
-    all.observe(seen(&next));
+    all.observe(pod_event(&next));
     all.plan(0, 10);
     assert_eq!(
         lines(&all, "uid-next"),
@@ -185,7 +185,7 @@ fn a_disruption_budget_is_named() {
 }
 
 #[test]
-fn pods_that_do_not_exist_get_places_and_leave_no_trace() {
+fn fit_places_hypothetical_pods_without_changing_state() {
     let mut planner = planner();
     planner.observe(node("a", "2", &[], |_| {}));
     planner.observe(node("b", "4", &[], |_| {}));
@@ -211,13 +211,13 @@ fn pods_that_do_not_exist_get_places_and_leave_no_trace() {
         assert_eq!(planner.core().pod_count(), 0);
     }
 
-    planner.observe(seen(&pod("real", "4", "")));
+    planner.observe(pod_event(&pod("real", "4", "")));
     let steps = planner.plan(0, 10);
     assert!(matches!(&steps[..], [Step::Bind(all)] if all[0].node == "b"), "{steps:?}");
 }
 
 #[test]
-fn pods_of_a_file_may_want_to_be_near_to_one_further_down() {
+fn fit_allows_affinity_to_a_later_pod_in_the_manifest() {
     let mut planner = planner();
     planner.observe(node("a", "2", &[], |_| {}));
     let near = "affinity: {podAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: db}}}]}}";
@@ -267,10 +267,10 @@ fn full((nodes, node_cpu): (usize, &str), (pods, pod_cpu): (usize, &str)) -> Pla
 }
 
 #[test]
-fn a_question_thinks_away_no_more_pods_than_it_may() {
+fn the_victim_search_examines_a_limited_number_of_pods() {
     // The search for victims examines at most 20,000 pods. With 100 pods on each node, it covers 200 nodes.
     let mut all = full((300, "10"), (100, "100m"));
-    all.observe(seen(&pod("web", "1", "")));
+    all.observe(pod_event(&pod("web", "1", "")));
     all.plan(0, 10);
     let Some(PodState::Waits(Diagnosis { remedies, tried, .. })) = all.pod_state("uid-web") else { panic!("it waits") };
     assert_eq!(tried, 200);
@@ -284,7 +284,7 @@ fn a_question_thinks_away_no_more_pods_than_it_may() {
 /// A cluster of 5,000 nodes with 20 pods each, and a pod that fits on none.
 fn large() -> Planner {
     let mut all = full((5_000, "1500m"), (20, "50m"));
-    all.observe(seen(&pod("big", "1", "")));
+    all.observe(pod_event(&pod("big", "1", "")));
     all.plan(0, 10);
     all
 }
@@ -292,22 +292,22 @@ fn large() -> Planner {
 #[test]
 fn decisions_are_made_between_the_slices_of_answers() {
     let mut all = large();
-    let mut inquiries: Vec<_> = (0..8).map(|_| all.inquire("uid-big")).collect();
+    let mut tasks: Vec<_> = (0..8).map(|_| all.start_diagnosis("uid-big")).collect();
     let mut slices = 0;
     let mut answers = Vec::new();
-    while !inquiries.is_empty() {
-        for inquiry in std::mem::take(&mut inquiries) {
+    while !tasks.is_empty() {
+        for task in std::mem::take(&mut tasks) {
             // The planner decides on a pod that comes during an answer before it does the answer's next slice.
             slices += 1;
             let name = format!("p{slices}");
-            all.observe(seen(&pod(&name, "10m", "")));
+            all.observe(pod_event(&pod(&name, "10m", "")));
             let steps = all.plan(slices, 100);
             let bound = |step: &Step| matches!(step, Step::Bind(all) if all.iter().any(|one| *one.pod == *name));
             assert!(steps.iter().any(bound), "{name}: {steps:?}");
 
-            match all.continue_inquiry(inquiry) {
-                Progress::More(more) => inquiries.push(more),
-                Progress::Done(answer) => answers.push(answer.expect("it is known")),
+            match all.continue_diagnosis(task) {
+                DiagnosisProgress::More(more) => tasks.push(more),
+                DiagnosisProgress::Done(answer) => answers.push(answer.expect("it is known")),
             }
         }
     }
@@ -329,31 +329,35 @@ fn decisions_are_made_between_the_slices_of_answers() {
 }
 
 #[test]
-fn a_pod_that_gets_its_place_or_goes_while_it_is_asked_about() {
+fn a_pod_can_be_bound_or_deleted_during_its_diagnosis() {
     let mut all = large();
-    let [first, second] = [all.inquire("uid-big"), all.inquire("uid-big")];
-    let Progress::More(first) = all.continue_inquiry(first) else { panic!("5,000 nodes are more than a slice") };
-    let Progress::More(second) = all.continue_inquiry(second) else { panic!("5,000 nodes are more than a slice") };
+    let [first, second] = [all.start_diagnosis("uid-big"), all.start_diagnosis("uid-big")];
+    let DiagnosisProgress::More(first) = all.continue_diagnosis(first) else {
+        panic!("5,000 nodes are more than a slice")
+    };
+    let DiagnosisProgress::More(second) = all.continue_diagnosis(second) else {
+        panic!("5,000 nodes are more than a slice")
+    };
     all.observe(node("new", "8", &[], |_| {}));
     all.plan(1, 10);
 
-    let Progress::Done(Some(PodState::Placed(where_to))) = all.continue_inquiry(first) else {
+    let DiagnosisProgress::Done(Some(PodState::Placed(where_to))) = all.continue_diagnosis(first) else {
         panic!("it has its place")
     };
     assert_eq!(where_to, "proposed for new, not confirmed yet");
 
     all.observe(Event::PodGone("uid-big".into()));
-    assert!(matches!(all.continue_inquiry(second), Progress::Done(None)));
+    assert!(matches!(all.continue_diagnosis(second), DiagnosisProgress::Done(None)));
 }
 
 #[test]
-fn a_node_that_goes_while_it_is_asked_about_is_left_out() {
+fn a_node_deleted_during_a_diagnosis_is_omitted() {
     let mut all = large();
-    let mut inquiry = all.inquire("uid-big");
+    let mut task = all.start_diagnosis("uid-big");
     let pod_state = loop {
-        match all.continue_inquiry(inquiry) {
-            Progress::More(more) => inquiry = more,
-            Progress::Done(pod_state) => break pod_state,
+        match all.continue_diagnosis(task) {
+            DiagnosisProgress::More(more) => task = more,
+            DiagnosisProgress::Done(pod_state) => break pod_state,
         }
         all.observe(Event::NodeGone("n4999".into()));
     };
@@ -362,10 +366,10 @@ fn a_node_that_goes_while_it_is_asked_about_is_left_out() {
 }
 
 #[test]
-fn reasons_of_many_kinds_of_pods_are_told_over_several_turns() {
+fn explanations_for_many_classes_span_several_cycles() {
     let mut all = large();
     for cpu in 2..22 {
-        all.observe(seen(&pod(&format!("p{cpu}"), &cpu.to_string(), "")));
+        all.observe(pod_event(&pod(&format!("p{cpu}"), &cpu.to_string(), "")));
     }
 
     let mut report_counts = BTreeMap::<String, usize>::new();
@@ -390,7 +394,7 @@ fn reasons_of_many_kinds_of_pods_are_told_over_several_turns() {
 }
 
 #[test]
-fn a_selector_that_is_none_is_an_error_with_its_place() {
+fn an_invalid_selector_is_reported_with_its_field_path() {
     let term = |operator: &str| {
         format!(
             "affinity: {{podAntiAffinity: {{requiredDuringSchedulingIgnoredDuringExecution: [{{topologyKey: zone, labelSelector: \

@@ -1,4 +1,4 @@
-//! The parts of pods and nodes that matter for placement: [`Needs`] of a pod and [`NodeInfo`] of a node, read once from
+//! The parts of pods and nodes that matter for placement: [`Requirements`] of a pod and [`NodeInfo`] of a node, read once from
 //! the API's types.
 //!
 //! Pods with equal needs form one *class*, and share the preparation of the search for a node. A cluster of a hundred
@@ -23,11 +23,11 @@ pub const GROUP_MIN_COUNT: &str = "minipod.dev/pod-group-min-count";
 /// Annotation that only the scheduler's own copy of a pod has: the nodes with the data of the pod's volume claims,
 /// separated by spaces. No stored pod can have an annotation with this name.
 pub const DATA_NODES: &str = "nodes with data";
-/// Another such annotation: the pod's [`Refusals`], as JSON.
-pub const VOLUME_REFUSALS: &str = "nodes without volumes";
+/// Another such annotation: the pod's [`VolumeConflicts`], as JSON.
+pub const VOLUME_CONFLICTS: &str = "nodes without volumes";
 
 /// The nodes on which a pod cannot have its volumes, each with the reason.
-pub type Refusals = BTreeMap<String, String>;
+pub type VolumeConflicts = BTreeMap<String, String>;
 
 /// Larger amounts of a resource are capped at this limit. It is more than any node has, and the sum of two thousand
 /// such amounts still fits in an `i64`.
@@ -40,7 +40,7 @@ const ASSUMED_MEMORY: i64 = 200 * 1024 * 1024;
 
 /// A pod or node that validation should have refused.
 #[derive(Debug, thiserror::Error)]
-pub enum NeedsError {
+pub enum RequirementsError {
     /// A quantity is invalid.
     #[error("{object}: {source}")]
     Resources {
@@ -83,7 +83,7 @@ impl HostPort {
 
 /// Everything about a pod that matters for its placement.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Needs {
+pub struct Requirements {
     /// The pod's namespace, which selectors of other pods may match.
     pub namespace: String,
     /// The pod's labels, which selectors of other pods may match.
@@ -100,7 +100,7 @@ pub struct Needs {
     /// The nodes with the data of the pod's volume claims, for explanations. `placement` already requires them.
     pub data_nodes: Vec<String>,
     /// These are no part of `placement`, because spread constraints count the refused nodes too.
-    pub volume_refusals: Option<Arc<Refusals>>,
+    pub volume_conflicts: Option<Arc<VolumeConflicts>>,
     /// Required affinity: the node's domains must have pods that match all of these terms.
     pub affinity: Vec<Term>,
     /// Required anti-affinity.
@@ -117,7 +117,7 @@ pub struct Needs {
 
 /// A pod's membership in a gang.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Group {
+pub struct PodGroup {
     /// Name within the namespace.
     pub name: String,
     /// Number of members that must be placed together before any of them is bound.
@@ -153,16 +153,16 @@ pub struct PodInfo {
     /// Whether the pod has ended, and so uses no resources any more.
     pub terminal: bool,
     /// Whether the pod never ends by itself: its containers always restart, and it has no deadline.
-    pub lasting: bool,
+    pub long_running: bool,
     /// Names of the scheduling gates that still block the pod.
     pub gates: Vec<String>,
     /// The pod's gang, if it belongs to one.
-    pub group: Option<Group>,
+    pub group: Option<PodGroup>,
     /// Names of the pod's volume claims that have no data on any node yet. The first pod that is bound with such a
     /// claim decides the node for all pods that use it.
-    pub open_claims: Vec<String>,
+    pub unplaced_claims: Vec<String>,
     /// The pod's needs. Pods of one class share them.
-    pub needs: Arc<Needs>,
+    pub needs: Arc<Requirements>,
     /// metadata.generation, if the needs follow from the spec and the labels alone. `None` if the status has a part in
     /// them, as during a resize.
     pub needs_generation: Option<i64>,
@@ -192,9 +192,9 @@ impl NodeInfo {
     ///
     /// # Errors
     /// When one of the node's allocatable amounts is not a valid quantity.
-    pub fn new(node: &Node) -> Result<NodeInfo, NeedsError> {
+    pub fn new(node: &Node) -> Result<NodeInfo, RequirementsError> {
         let all = resources::node_allocatable(node)
-            .map_err(|source| NeedsError::Resources { object: format!("node {}", node.name()), source })?;
+            .map_err(|source| RequirementsError::Resources { object: format!("node {}", node.name()), source })?;
         let ready = node.condition("Ready").is_none_or(|condition| condition.status == "True");
         Ok(NodeInfo {
             name: node.name().into(),
@@ -219,8 +219,8 @@ impl PodInfo {
     ///
     /// # Errors
     /// When a quantity, a selector or the group's annotation is wrong.
-    pub fn new(pod: &Pod) -> Result<PodInfo, NeedsError> {
-        PodInfo::with_needs(pod, Arc::new(Needs::new(pod)?))
+    pub fn new(pod: &Pod) -> Result<PodInfo, RequirementsError> {
+        PodInfo::with_needs(pod, Arc::new(Requirements::new(pod)?))
     }
 
     /// Reads the `new` state of a known pod. `known` holds the needs of the `old` state, and is reused where possible:
@@ -228,7 +228,7 @@ impl PodInfo {
     ///
     /// # Errors
     /// As [`PodInfo::new`].
-    pub fn next_state(&self, new: &Pod) -> Result<PodInfo, NeedsError> {
+    pub fn next_state(&self, new: &Pod) -> Result<PodInfo, RequirementsError> {
         let has_same_spec = self.needs_generation.is_some() && self.needs_generation == needs_generation(new);
         if has_same_spec && self.needs.labels == new.meta().labels {
             PodInfo::with_needs(new, Arc::clone(&self.needs))
@@ -239,7 +239,7 @@ impl PodInfo {
 
     /// The scheduler's watch skips routine changes of pods. If this function reads another part of the status, the API
     /// server's `Standing` needs that part too.
-    fn with_needs(pod: &Pod, needs: Arc<Needs>) -> Result<PodInfo, NeedsError> {
+    fn with_needs(pod: &Pod, needs: Arc<Requirements>) -> Result<PodInfo, RequirementsError> {
         let meta = pod.meta();
         let spec = pod.spec();
         let status = pod.status();
@@ -259,10 +259,10 @@ impl PodInfo {
             terminating: pod.is_terminating(),
             terminal: pod.is_terminal(),
             // The API server has set the default of `restartPolicy`.
-            lasting: spec.restart_policy == "Always" && spec.active_deadline_seconds.is_none(),
+            long_running: spec.restart_policy == "Always" && spec.active_deadline_seconds.is_none(),
             gates: spec.scheduling_gates.iter().map(|gate| gate.name.clone()).collect(),
             group: group(pod)?,
-            open_claims: Vec::new(),
+            unplaced_claims: Vec::new(),
             needs,
             needs_generation: needs_generation(pod),
         })
@@ -289,31 +289,31 @@ fn needs_generation(pod: &Pod) -> Option<i64> {
     has_no_resize_status.then_some(pod.meta().generation)
 }
 
-fn group(pod: &Pod) -> Result<Option<Group>, NeedsError> {
+fn group(pod: &Pod) -> Result<Option<PodGroup>, RequirementsError> {
     let annotations = &pod.meta().annotations;
     let Some(name) = annotations.get(GROUP).filter(|name| !name.is_empty()) else { return Ok(None) };
     let min_count = match annotations.get(GROUP_MIN_COUNT) {
         None => 1,
         Some(text) => {
             let count = text.parse::<u32>().ok().filter(|count| (1..=100_000).contains(count));
-            count.ok_or_else(|| NeedsError::MinCount { pod: pod.key(), value: text.clone() })?
+            count.ok_or_else(|| RequirementsError::MinCount { pod: pod.key(), value: text.clone() })?
         }
     };
-    Ok(Some(Group { name: name.clone(), min_count }))
+    Ok(Some(PodGroup { name: name.clone(), min_count }))
 }
 
-impl Needs {
+impl Requirements {
     /// Reads the needs of a pod of the API.
     ///
     /// # Errors
     /// When a quantity or a selector is wrong.
-    pub fn new(pod: &Pod) -> Result<Needs, NeedsError> {
+    pub fn new(pod: &Pod) -> Result<Requirements, RequirementsError> {
         let spec = pod.spec();
         let requested = minipod_proto::resize::scheduled_requests(pod)
-            .map_err(|source| NeedsError::Resources { object: format!("pod {}", pod.key()), source })?;
+            .map_err(|source| RequirementsError::Resources { object: format!("pod {}", pod.key()), source })?;
         let rules = Rules::of(pod)?;
         let or_assumed = |amount: i64, assumed: i64| if amount == 0 { assumed } else { amount.min(AMOUNT_LIMIT) };
-        let mut needs = Needs {
+        let mut needs = Requirements {
             namespace: pod.namespace().to_owned(),
             labels: pod.meta().labels.clone(),
             requests: amounts(&requested, AMOUNT_LIMIT),
@@ -324,7 +324,7 @@ impl Needs {
             ports: host_ports(spec),
             placement: Placement::of(spec),
             data_nodes: data_nodes(pod),
-            volume_refusals: volume_refusals(pod),
+            volume_conflicts: volume_conflicts(pod),
             affinity: rules.affinity,
             anti_affinity: rules.anti_affinity,
             preferred: Vec::new(),
@@ -342,7 +342,7 @@ impl Needs {
         public.map(|it| it.port).filter(|port| [80, 443].contains(port))
     }
 
-    fn read_preferences(&mut self, pod: &Pod) -> Result<(), NeedsError> {
+    fn read_preferences(&mut self, pod: &Pod) -> Result<(), RequirementsError> {
         let Some(affinity) = &pod.spec().affinity else { return Ok(()) };
         let near = affinity.pod_affinity.as_ref();
         let away = affinity.pod_anti_affinity.as_ref();
@@ -370,8 +370,8 @@ fn data_nodes(pod: &Pod) -> Vec<String> {
     pod.meta().annotations.get(DATA_NODES).iter().flat_map(|all| all.split_whitespace()).map(str::to_owned).collect()
 }
 
-fn volume_refusals(pod: &Pod) -> Option<Arc<Refusals>> {
-    serde_json::from_str(pod.meta().annotations.get(VOLUME_REFUSALS)?).ok().map(Arc::new)
+fn volume_conflicts(pod: &Pod) -> Option<Arc<VolumeConflicts>> {
+    serde_json::from_str(pod.meta().annotations.get(VOLUME_CONFLICTS)?).ok().map(Arc::new)
 }
 
 fn host_ports(spec: &PodSpec) -> Vec<HostPort> {

@@ -8,9 +8,9 @@ use super::{Planner, QueuePosition, gang, queue_position};
 use crate::plan::PodId;
 
 /// Maximum duration of a hold, in milliseconds. After that, another pod or gang can become the holder.
-const HOLD_MS: i64 = 10 * 60_000;
+const MAX_RESERVATION_MS: i64 = 10 * 60_000;
 /// Time between two searches for a holder, milliseconds.
-const HOLD_CHECK_MS: i64 = 1_000;
+const RESERVATION_CHECK_MS: i64 = 1_000;
 /// Maximum number of pods and gangs that one search considers. The first of them that a hold can help becomes the
 /// holder.
 const CANDIDATES: usize = 16;
@@ -20,30 +20,31 @@ const NODE_CHECKS_PER_MS: usize = 500;
 
 impl Planner {
     /// Starts, moves or ends the hold.
-    pub(super) fn manage_hold(&mut self, now_ms: i64) {
-        if now_ms < self.hold_check_ms {
+    pub(super) fn manage_reservation(&mut self, now_ms: i64) {
+        if now_ms < self.reservation_check_ms {
             return;
         }
 
-        self.hold_check_ms = now_ms + HOLD_CHECK_MS;
-        let holders: Vec<Arc<str>> = self.core.holders().to_vec();
-        if !holders.is_empty() {
-            let still_waiting = holders.iter().any(|uid| {
+        self.reservation_check_ms = now_ms + RESERVATION_CHECK_MS;
+        let reservation_owners: Vec<Arc<str>> = self.core.reservation_owners().to_vec();
+        if !reservation_owners.is_empty() {
+            let still_waiting = reservation_owners.iter().any(|uid| {
                 self.core.pod_id(uid).is_some_and(|pod| self.core.node_of(pod).is_none() && !self.is_gated(pod))
             });
-            let is_over = !still_waiting || now_ms >= self.hold_until_ms || self.check_hold_useless(now_ms);
+            let is_over =
+                !still_waiting || now_ms >= self.reservation_until_ms || self.check_reservation_useless(now_ms);
             if !is_over {
-                self.move_hold(now_ms);
+                self.move_reservation(now_ms);
                 return;
             }
 
             // Reset the former holder's waiting time, so that other pods and gangs get the next hold.
-            self.requeue_gangs(&holders, now_ms);
-            for uid in holders {
+            self.requeue_gangs(&reservation_owners, now_ms);
+            for uid in reservation_owners {
                 self.waits_since.entry(uid).and_modify(|since| *since = now_ms);
             }
 
-            self.core.release_hold();
+            self.core.release_reservation();
             self.changed = true;
         }
 
@@ -51,7 +52,7 @@ impl Planner {
         // The next search begins after these candidates, so that candidates that no hold can help do not block the
         // rest.
         let last = waiters.get(CANDIDATES - 1).and_then(|pods| pods.first());
-        self.hold_search_cursor = last.and_then(|pod| self.core.pod(*pod)).map(queue_position);
+        self.reservation_search_cursor = last.and_then(|pod| self.core.pod(*pod)).map(queue_position);
 
         let mut node_checks = 0;
         for pods in waiters {
@@ -60,32 +61,32 @@ impl Planner {
                 continue;
             }
 
-            if self.core.hold_for(&pods) {
-                self.hold_until_ms = now_ms + HOLD_MS;
-                (self.hold_progress, self.hold_progress_ms) = (self.core.hold_progress(), now_ms);
-                self.hold_free_ms = None;
-                self.hold_search_cursor = None;
+            if self.core.reserve_nodes_for(&pods) {
+                self.reservation_until_ms = now_ms + MAX_RESERVATION_MS;
+                (self.reservation_progress, self.reservation_progress_ms) = (self.core.reservation_progress(), now_ms);
+                self.reservation_free_ms = None;
+                self.reservation_search_cursor = None;
                 self.changed = true;
                 return;
             }
             node_checks += pods.len() * self.core.node_count();
         }
 
-        self.hold_check_ms += (node_checks / NODE_CHECKS_PER_MS) as i64;
+        self.reservation_check_ms += (node_checks / NODE_CHECKS_PER_MS) as i64;
     }
 
     /// Checks whether the holders still wait although the held nodes have enough free resources, and the planner has
     /// tried the holders since. Then the holders lack something else, for example a pod that their affinity needs, and
     /// the hold may even keep that pod away. Also records when the resources became free.
-    fn check_hold_useless(&mut self, now_ms: i64) -> bool {
-        if !self.core.is_hold_free() {
-            self.hold_free_ms = None;
+    fn check_reservation_useless(&mut self, now_ms: i64) -> bool {
+        if !self.core.is_reservation_free() {
+            self.reservation_free_ms = None;
             return false;
         }
 
-        let Some(since_ms) = self.hold_free_ms else {
+        let Some(since_ms) = self.reservation_free_ms else {
             // The planner tries the holders again before it ends the hold.
-            (self.hold_free_ms, self.changed) = (Some(now_ms), true);
+            (self.reservation_free_ms, self.changed) = (Some(now_ms), true);
             return false;
         };
 
@@ -96,17 +97,17 @@ impl Planner {
             let is_ready = info.is_some_and(|info| self.ready.contains(&queue_position(info)));
             delayed || is_ready || gang.is_some_and(|gang| !gang.was_tried_since(since_ms))
         };
-        !self.core.holders().iter().any(awaits_trial)
+        !self.core.reservation_owners().iter().any(awaits_trial)
     }
 
-    /// Holds other nodes if the held ones have not become emptier for `hold_after_ms`.
-    fn move_hold(&mut self, now_ms: i64) {
-        let progress = self.core.hold_progress();
-        if progress > self.hold_progress {
-            (self.hold_progress, self.hold_progress_ms) = (progress, now_ms);
-        } else if now_ms - self.hold_progress_ms >= self.settings.hold_after_ms {
-            self.core.hold_elsewhere();
-            (self.hold_progress, self.hold_progress_ms) = (self.core.hold_progress(), now_ms);
+    /// Holds other nodes if the held ones have not become emptier for `reserve_after_ms`.
+    fn move_reservation(&mut self, now_ms: i64) {
+        let progress = self.core.reservation_progress();
+        if progress > self.reservation_progress {
+            (self.reservation_progress, self.reservation_progress_ms) = (progress, now_ms);
+        } else if now_ms - self.reservation_progress_ms >= self.settings.reserve_after_ms {
+            self.core.reserve_other_nodes();
+            (self.reservation_progress, self.reservation_progress_ms) = (self.core.reservation_progress(), now_ms);
             self.changed = true;
         }
     }
@@ -114,7 +115,7 @@ impl Planner {
     /// Up to `CANDIDATES` pods and gangs that have waited long enough for a hold, in the order of the queue. The list
     /// begins after the candidates of the last search. Each entry has one pod, or the pending members of one gang.
     fn long_waiters(&self, now_ms: i64) -> Vec<Vec<PodId>> {
-        let has_waited_long = |since: i64| since.saturating_add(self.settings.hold_after_ms) <= now_ms;
+        let has_waited_long = |since: i64| since.saturating_add(self.settings.reserve_after_ms) <= now_ms;
         let gangs =
             self.gangs.values().filter(|gang| gang.is_complete() && gang.waits_since_ms.is_some_and(has_waited_long));
         let gangs = gangs.filter_map(|gang| Some((gang.pending.first()?, gang.pending.iter().collect::<Vec<_>>())));
@@ -124,7 +125,7 @@ impl Planner {
         });
 
         let is_next =
-            |position: &QueuePosition| self.hold_search_cursor.as_ref().is_none_or(|cursor| position > cursor);
+            |position: &QueuePosition| self.reservation_search_cursor.as_ref().is_none_or(|cursor| position > cursor);
         let mut all: Vec<_> = gangs.chain(singles).filter(|(position, _)| is_next(position)).collect();
         all.sort_by_key(|(position, _)| *position);
         let pods = all

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::core::Core;
 use super::{NodeId, PodId};
 
-/// A pod that [`Core::remove_for_trial`] took off its node for a calculation.
+/// A pod that [`Core::remove_for_dry_run`] took off its node for a calculation.
 pub(super) struct RemovedPod {
     /// The pod.
     pub(super) pod: PodId,
@@ -18,30 +18,30 @@ pub(super) struct RemovedPod {
 
 impl Core {
     /// Counts a pod on a node where other pods end to make room for it.
-    pub fn promise(&mut self, pod: PodId, node: NodeId) {
+    pub fn assume_nominated(&mut self, pod: PodId, node: NodeId) {
         self.assume(pod, node);
         if self.is_assumed(pod) && self.node_of(pod) == Some(node) {
-            self.mark_promised(pod);
+            self.mark_nominated(pod);
         }
     }
 
     /// Marks a pod that counts on a node as one that has only a promise.
-    pub(super) fn mark_promised(&mut self, pod: PodId) {
+    pub(super) fn mark_nominated(&mut self, pod: PodId) {
         if let Some(entry) = self.pods.get_mut(pod as usize).and_then(Option::as_mut) {
-            entry.promised = true;
-            self.promises.insert((entry.info.needs.priority, pod));
+            entry.only_nominated = true;
+            self.nominated_pods.insert((entry.info.needs.priority, pod));
         }
     }
 
     /// Whether a pod counts on its node only because of a promise.
-    pub fn is_promised(&self, pod: PodId) -> bool {
-        self.entry(pod).is_some_and(|entry| entry.promised)
+    pub fn is_nominated(&self, pod: PodId) -> bool {
+        self.entry(pod).is_some_and(|entry| entry.only_nominated)
     }
 
     /// Suspends the promises to all pods below `priority`, and returns these pods with their nodes. Call
-    /// [`Core::promise`] to restore a promise.
-    pub fn suspend_promises(&mut self, priority: i32) -> Vec<(PodId, NodeId)> {
-        let below: Vec<PodId> = self.promises.range(..(priority, 0)).map(|(_, pod)| *pod).collect();
+    /// [`Core::assume_nominated`] to restore a promise.
+    pub fn suspend_nominations(&mut self, priority: i32) -> Vec<(PodId, NodeId)> {
+        let below: Vec<PodId> = self.nominated_pods.range(..(priority, 0)).map(|(_, pod)| *pod).collect();
         let placed = below.into_iter().filter_map(|pod| Some((pod, self.node_of(pod)?)));
         let suspended: Vec<(PodId, NodeId)> = placed.collect();
         for (pod, _) in &suspended {
@@ -51,20 +51,20 @@ impl Core {
     }
 
     /// Takes a pod off its node, only to see what would fit without it. [`Core::undo_removal`] puts it back.
-    pub(super) fn remove_for_trial(&mut self, pod: PodId) -> Option<RemovedPod> {
+    pub(super) fn remove_for_dry_run(&mut self, pod: PodId) -> Option<RemovedPod> {
         let entry = self.entry(pod)?;
         let removed = RemovedPod { pod, node: entry.node?, assumed: entry.assumed };
         self.remove_from_node(pod);
         Some(removed)
     }
 
-    /// Undoes [`Core::remove_for_trial`].
+    /// Undoes [`Core::remove_for_dry_run`].
     pub(super) fn undo_removal(&mut self, removed: &RemovedPod) {
         self.add_to_node(removed.pod, removed.node, removed.assumed);
     }
 
     /// Uids of the pods on a node that are ending and have a lower priority than `priority`.
-    pub(super) fn ending_below(&self, node: NodeId, priority: i32) -> Vec<Arc<str>> {
+    pub(super) fn terminating_below(&self, node: NodeId, priority: i32) -> Vec<Arc<str>> {
         let pods = self.nodes.pods[node as usize].iter().filter_map(|pod| self.entry(*pod));
         let ending = pods.filter(|entry| entry.info.terminating && entry.info.needs.priority < priority);
         ending.map(|entry| Arc::clone(&entry.info.uid)).collect()

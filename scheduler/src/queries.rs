@@ -24,14 +24,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
 use crate::claims::Claims;
-use crate::plan::{self, Diagnosis, Inquiry, Planner, PodInfo, PodState, Progress, Reason};
+use crate::plan::{self, Diagnosis, DiagnosisProgress, DiagnosisTask, Planner, PodInfo, PodState, Reason};
 
 /// Maximum number of questions that wait for the main loop, from all API servers together.
-const MAX_QUESTIONS: usize = 16;
+const MAX_QUEUED_QUERIES: usize = 16;
 /// Number of node verdicts that one slice converts into API messages. That takes about a millisecond.
 const NODES_PER_SLICE: usize = 500;
 /// Maximum number of answers that wait to be sent, for each API server.
-const MAX_ANSWERS: usize = 16;
+const MAX_QUEUED_RESPONSES: usize = 16;
 /// First and longest pause before the task opens a lost stream again.
 const RECONNECT_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 /// Maximum number of copies of the given pods in one `fit` question. Placing this many takes tens of milliseconds.
@@ -39,28 +39,28 @@ const MAX_COPIES: i32 = 10_000;
 
 /// A question with the channel for its answer.
 #[derive(Debug)]
-pub struct Question {
+pub struct QueryRequest {
     query: Query,
     reply: oneshot::Sender<Message>,
 }
 
 /// Keeps a stream open to every API server of the client until the shutdown. The returned receiver yields the
 /// questions.
-pub fn listen(client: &Client, name: &str, shutdown: &Shutdown) -> mpsc::Receiver<Question> {
-    let (sender, receiver) = mpsc::channel(MAX_QUESTIONS);
+pub fn listen(client: &Client, name: &str, shutdown: &Shutdown) -> mpsc::Receiver<QueryRequest> {
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED_QUERIES);
     for server in client.each() {
-        tokio::spawn(keep_stream(server, name.to_owned(), sender.clone(), shutdown.clone()));
+        tokio::spawn(maintain_stream(server, name.to_owned(), sender.clone(), shutdown.clone()));
     }
     receiver
 }
 
 /// Keeps a stream to one API server open until the shutdown.
-async fn keep_stream(server: Client, name: String, questions: mpsc::Sender<Question>, shutdown: Shutdown) {
+async fn maintain_stream(server: Client, name: String, queries: mpsc::Sender<QueryRequest>, shutdown: Shutdown) {
     let mut pause = RECONNECT_PAUSE.0;
     loop {
         // Cancel safe: `serve_stream` is only cancelled at shutdown, when the process is about to end.
         let ended = tokio::select! {
-            ended = serve_stream(&server, &name, &questions, &mut pause) => ended,
+            ended = serve_stream(&server, &name, &queries, &mut pause) => ended,
             () = shutdown.asked() => return,
         };
         tracing::debug!(server = %server.servers(), %ended, "the stream of questions has ended");
@@ -74,8 +74,13 @@ async fn keep_stream(server: Client, name: String, questions: mpsc::Sender<Quest
 
 /// Serves one stream until it ends, and returns the reason why it ended. Resets the reconnect `pause` once the stream
 /// is open.
-async fn serve_stream(server: &Client, name: &str, questions: &mpsc::Sender<Question>, pause: &mut Duration) -> String {
-    let (answers, outbound) = mpsc::channel(MAX_ANSWERS);
+async fn serve_stream(
+    server: &Client,
+    name: &str,
+    queries: &mpsc::Sender<QueryRequest>,
+    pause: &mut Duration,
+) -> String {
+    let (answers, outbound) = mpsc::channel(MAX_QUEUED_RESPONSES);
     let hello = SchedulerMessage { id: 0, message: Some(Message::Hello(Hello { name: name.to_owned() })) };
     if answers.send(hello).await.is_err() {
         return "it could not be begun".to_owned();
@@ -94,7 +99,7 @@ async fn serve_stream(server: &Client, name: &str, questions: &mpsc::Sender<Ques
             Err(status) => return status.to_string(),
         };
         let message = match question {
-            Some(query) => answer_question(query, questions).await,
+            Some(query) => forward_query(query, queries).await,
             None => failure(Code::Unimplemented, "this scheduler is older than the question"),
         };
         if answers.send(SchedulerMessage { id, message: Some(message) }).await.is_err() {
@@ -104,10 +109,10 @@ async fn serve_stream(server: &Client, name: &str, questions: &mpsc::Sender<Ques
 }
 
 /// Passes a question to the loop and waits for the answer.
-async fn answer_question(query: Query, questions: &mpsc::Sender<Question>) -> Message {
+async fn forward_query(query: Query, queries: &mpsc::Sender<QueryRequest>) -> Message {
     let (reply, answer) = oneshot::channel();
     let ending = || failure(Code::Unavailable, "the scheduler is ending");
-    if questions.send(Question { query, reply }).await.is_err() {
+    if queries.send(QueryRequest { query, reply }).await.is_err() {
         return ending();
     }
     answer.await.unwrap_or_else(|_| ending())
@@ -119,7 +124,7 @@ fn failure(code: Code, message: impl Into<String>) -> Message {
 
 /// A question that the scheduler works on.
 #[derive(Debug)]
-pub struct Answering {
+pub struct RunningQuery {
     work: Work,
     /// Namespace, name and uid of the pod that the question is about, for messages.
     key: String,
@@ -131,65 +136,79 @@ pub struct Answering {
 #[derive(Debug)]
 enum Work {
     /// The planner finds a *verdict* for each node: the reason why the pod does not fit there.
-    CheckNodes(Inquiry),
+    CheckNodes(DiagnosisTask),
     /// Converts the verdicts into messages of the API. `verdicts` has the messages that are converted so far.
     ConvertVerdicts { diagnosis: Box<Diagnosis>, verdicts: Vec<NodeVerdict> },
     /// Finds nodes for the pods of a `fit` question.
     PlaceCopies(Box<FitRequest>),
 }
 
-impl Answering {
-    /// Accepts a question. The work begins with [`Answering::step`].
-    pub fn begin(planner: &Planner, claims: &Claims, question: Question) -> Answering {
-        let Question { query, reply } = question;
+impl RunningQuery {
+    /// Accepts a question. The work begins with [`RunningQuery::step`].
+    pub fn begin(planner: &Planner, claims: &Claims, question: QueryRequest) -> RunningQuery {
+        let QueryRequest { query, reply } = question;
         let (work, key, claims) = match query {
             Query::Explain(explain) => {
                 let key = format!("{} (uid {})", explain.key, explain.uid);
-                (Work::CheckNodes(planner.inquire(&explain.uid)), key, claims.waiting_reason(&explain.uid).to_owned())
+                (
+                    Work::CheckNodes(planner.start_diagnosis(&explain.uid)),
+                    key,
+                    claims.waiting_reason(&explain.uid).to_owned(),
+                )
             }
             Query::Fit(mut request) => {
                 request.pods.iter_mut().for_each(|pod| claims.pin_to_data(pod));
                 (Work::PlaceCopies(Box::new(request)), String::new(), String::new())
             }
         };
-        Answering { work, key, claims, reply }
+        RunningQuery { work, key, claims, reply }
     }
 
     /// Does the next slice of the work, using the planner's current state. `name` is the scheduler's name. Returns
     /// `None` once the answer is sent, or if nobody waits for the answer any more.
-    pub fn step(self, planner: &mut Planner, name: &str) -> Option<Answering> {
-        let Answering { work, key, claims, reply } = self;
+    pub fn step(self, planner: &mut Planner, name: &str) -> Option<RunningQuery> {
+        let RunningQuery { work, key, claims, reply } = self;
         if reply.is_closed() {
             return None;
         }
 
         let message = match work {
-            Work::CheckNodes(inquiry) => match planner.continue_inquiry(inquiry) {
-                Progress::More(inquiry) => {
-                    return Some(Answering { work: Work::CheckNodes(inquiry), key, claims, reply });
+            Work::CheckNodes(task) => match planner.continue_diagnosis(task) {
+                DiagnosisProgress::More(task) => {
+                    return Some(RunningQuery { work: Work::CheckNodes(task), key, claims, reply });
                 }
-                Progress::Done(None) => {
+                DiagnosisProgress::Done(None) => {
                     let unknown = format!("pod {key} is not known to scheduler {name} yet, or not any more");
                     failure(Code::NotFound, unknown)
                 }
-                Progress::Done(Some(PodState::Placed(state))) => {
+                DiagnosisProgress::Done(Some(PodState::Placed(state))) => {
                     // The planner takes a pod for bound while its volumes are being made.
                     let state = if claims.is_empty() { state } else { claims };
                     let scheduler = name.to_owned();
                     let summary = state.clone();
                     Message::Explanation(Explanation { scheduler, summary, state, ..Explanation::default() })
                 }
-                Progress::Done(Some(PodState::Waits(diagnosis))) => {
+                DiagnosisProgress::Done(Some(PodState::Waits(diagnosis))) => {
                     let diagnosis = Box::new(diagnosis);
                     let verdicts = Vec::with_capacity(diagnosis.why.nodes.len());
-                    return Some(Answering { work: Work::ConvertVerdicts { diagnosis, verdicts }, key, claims, reply });
+                    return Some(RunningQuery {
+                        work: Work::ConvertVerdicts { diagnosis, verdicts },
+                        key,
+                        claims,
+                        reply,
+                    });
                 }
             },
             Work::ConvertVerdicts { diagnosis, mut verdicts } => {
                 let nodes = diagnosis.why.nodes.iter().enumerate().skip(verdicts.len()).take(NODES_PER_SLICE);
                 verdicts.extend(nodes.map(|(index, node)| verdict(planner, node, diagnosis.remedies.get(index))));
                 if verdicts.len() < diagnosis.why.nodes.len() {
-                    return Some(Answering { work: Work::ConvertVerdicts { diagnosis, verdicts }, key, claims, reply });
+                    return Some(RunningQuery {
+                        work: Work::ConvertVerdicts { diagnosis, verdicts },
+                        key,
+                        claims,
+                        reply,
+                    });
                 }
 
                 let Diagnosis { why, tried, note, .. } = *diagnosis;

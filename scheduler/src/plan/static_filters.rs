@@ -9,8 +9,8 @@ use std::sync::Arc;
 use minipod_proto::scheduling::{self, PREFER_NO_SCHEDULE};
 
 use super::NodeId;
-use super::bits::Bits;
-use super::needs::{Needs, NodeInfo, Placement, Refusals};
+use super::bit_set::BitSet;
+use super::requirements::{NodeInfo, Placement, Requirements, VolumeConflicts};
 
 /// Score of a node's own properties; a greater score is better. `preference` only breaks ties of `untolerated`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -38,7 +38,7 @@ pub enum StaticReason {
 ///
 /// # Errors
 /// The first reason against the node.
-pub fn judge(placement: &Placement, node: &NodeInfo) -> Result<StaticScore, StaticReason> {
+pub fn evaluate(placement: &Placement, node: &NodeInfo) -> Result<StaticScore, StaticReason> {
     let spec = &placement.spec;
     if !node.ready {
         return Err(StaticReason::NotReady);
@@ -69,24 +69,24 @@ pub fn judge(placement: &Placement, node: &NodeInfo) -> Result<StaticScore, Stat
 /// The nodes that one placement allows, with their scores.
 pub struct AllowedNodes {
     placement: Placement,
-    refusals: Option<Arc<Refusals>>,
+    refusals: Option<Arc<VolumeConflicts>>,
     web_ports: Vec<i32>,
     /// The allowed nodes in sets of equal score, the best score first.
-    pub tiers: Vec<(StaticScore, Bits)>,
+    pub tiers: Vec<(StaticScore, BitSet)>,
 }
 
 impl AllowedNodes {
     fn update_node(&mut self, node: NodeId, info: Option<&NodeInfo>) {
         let info = info.filter(|info| self.refusals.as_ref().is_none_or(|all| !all.contains_key(&*info.name)));
         let info = info.filter(|info| !self.web_ports.iter().any(|port| info.gateway_ports.contains(port)));
-        let verdict = info.and_then(|info| judge(&self.placement, info).ok());
+        let verdict = info.and_then(|info| evaluate(&self.placement, info).ok());
         for (score, bits) in &mut self.tiers {
             bits.set(node, verdict == Some(*score));
         }
 
         let Some(score) = verdict else { return };
         if let Err(index) = self.tiers.binary_search_by(|(other, _)| score.cmp(other)) {
-            let mut bits = Bits::default();
+            let mut bits = BitSet::default();
             bits.set(node, true);
             self.tiers.insert(index, (score, bits));
         }
@@ -99,20 +99,20 @@ impl AllowedNodes {
 }
 
 /// The fields of [`AllowedNodes`] that come from the pods.
-type Key = (Placement, Option<Arc<Refusals>>, Vec<i32>);
+type Key = (Placement, Option<Arc<VolumeConflicts>>, Vec<i32>);
 
 /// All placements that pods have.
 #[derive(Default)]
-pub struct Statics {
+pub struct StaticFilters {
     ids: HashMap<Key, usize>,
     /// The allowed nodes of each placement, by the placement's index.
     pub all: Vec<AllowedNodes>,
 }
 
-impl Statics {
+impl StaticFilters {
     /// Returns the index of a placement, and adds the placement if it is new.
-    pub fn intern(&mut self, needs: &Needs, nodes: &[Option<NodeInfo>]) -> usize {
-        let key: Key = (needs.placement.clone(), needs.volume_refusals.clone(), needs.web_ports().collect());
+    pub fn intern(&mut self, needs: &Requirements, nodes: &[Option<NodeInfo>]) -> usize {
+        let key: Key = (needs.placement.clone(), needs.volume_conflicts.clone(), needs.web_ports().collect());
         if let Some(index) = self.ids.get(&key) {
             return *index;
         }

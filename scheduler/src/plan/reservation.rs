@@ -12,17 +12,17 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::bits::Bits;
-use super::class::Class;
+use super::bit_set::BitSet;
 use super::core::Core;
-use super::needs::PodInfo;
+use super::equivalence_class::EquivalenceClass;
+use super::requirements::PodInfo;
 use super::{NodeId, PodId};
 
 /// A hold: the nodes that are kept free, and the pods that may use them.
 #[derive(Default)]
-pub struct Hold {
+pub struct NodeReservation {
     /// The held nodes.
-    pub nodes: Bits,
+    pub nodes: BitSet,
     /// Uids of the pods that may use the nodes.
     pub owners: Vec<Arc<str>>,
     /// Namespace and name of the owners' group. A pod that replaces a member may use the nodes too.
@@ -32,13 +32,13 @@ pub struct Hold {
     /// The amounts that the owners will need on each node.
     planned: HashMap<NodeId, Amounts>,
     /// Nodes that were held for these owners before and did not become free.
-    excluded: Bits,
+    excluded: BitSet,
 }
 
 /// Pairs of a resource's index and an amount.
 type Amounts = Vec<(usize, i64)>;
 
-impl Hold {
+impl NodeReservation {
     /// Whether the nodes are held for this pod.
     pub(super) fn is_for(&self, pod: &PodInfo) -> bool {
         match (&self.group, &pod.group) {
@@ -59,36 +59,37 @@ impl Hold {
 impl Core {
     /// Holds nodes on which all these pods would fit if all pods that end by themselves were gone. If there are no such
     /// nodes, waiting does not help: the function returns `false` and changes nothing.
-    pub fn hold_for(&mut self, pods: &[PodId]) -> bool {
-        self.hold_except(pods, Bits::default())
+    pub fn reserve_nodes_for(&mut self, pods: &[PodId]) -> bool {
+        self.reserve_nodes_except(pods, BitSet::default())
     }
 
-    /// Like [`Core::hold_for`], but never chooses one of the `excluded` nodes.
-    fn hold_except(&mut self, pods: &[PodId], excluded: Bits) -> bool {
+    /// Like [`Core::reserve_nodes_for`], but never chooses one of the `excluded` nodes.
+    fn reserve_nodes_except(&mut self, pods: &[PodId], excluded: BitSet) -> bool {
         // A node on which preemption is making room stays reserved for the preempting pod.
         let mut unavailable = excluded.clone();
-        for (_, pod) in &self.promises {
+        for (_, pod) in &self.nominated_pods {
             if let Some(node) = self.node_of(*pod) {
                 unavailable.set(node, true);
             }
         }
 
-        let mut hold = Hold { priority: i32::MIN, excluded, ..Hold::default() };
+        let mut reservation = NodeReservation { priority: i32::MIN, excluded, ..NodeReservation::default() };
         // A gang member's affinity may need another member, which has no node yet. So the rules between pods are only
         // checked for a single pod.
         let checks_pod_rules = pods.len() == 1;
         for pod in pods {
             let Some(entry) = self.entry(*pod) else { continue };
             let class = self.class(entry.class);
-            hold.owners.push(Arc::clone(&entry.info.uid));
+            reservation.owners.push(Arc::clone(&entry.info.uid));
             let group = entry.info.group.as_ref();
-            hold.group = group.map(|group| (entry.info.namespace().to_owned(), group.name.clone()));
-            hold.priority = hold.priority.max(class.needs.priority);
+            reservation.group = group.map(|group| (entry.info.namespace().to_owned(), group.name.clone()));
+            reservation.priority = reservation.priority.max(class.needs.priority);
 
-            let roomiest = self.roomiest(class, checks_pod_rules, &hold.planned, &unavailable);
-            let Some(node) = roomiest else { return false };
-            hold.nodes.set(node, true);
-            let used = hold.planned.entry(node).or_default();
+            let best_node_to_reserve =
+                self.best_node_to_reserve(class, checks_pod_rules, &reservation.planned, &unavailable);
+            let Some(node) = best_node_to_reserve else { return false };
+            reservation.nodes.set(node, true);
+            let used = reservation.planned.entry(node).or_default();
             for (resource, amount) in &class.requests {
                 match used.iter_mut().find(|(other, _)| other == resource) {
                     Some((_, sum)) => *sum += amount,
@@ -97,21 +98,21 @@ impl Core {
             }
         }
 
-        self.hold = Some(hold);
+        self.reservation = Some(reservation);
         true
     }
 
     /// A number that grows as the held nodes get emptier. It is a sum over all held nodes and resources. Each term says
     /// how much of the amount that the owners need is free, in thousandths (0 to 1,000).
-    pub fn hold_progress(&self) -> i64 {
-        let Some(hold) = &self.hold else { return 0 };
-        hold.planned.iter().map(|(node, planned)| self.free_permille(*node, planned)).sum()
+    pub fn reservation_progress(&self) -> i64 {
+        let Some(reservation) = &self.reservation else { return 0 };
+        reservation.planned.iter().map(|(node, planned)| self.free_permille(*node, planned)).sum()
     }
 
     /// Whether there is a hold, and its nodes have all the free resources that the owners need.
-    pub fn is_hold_free(&self) -> bool {
-        let Some(hold) = &self.hold else { return false };
-        hold.planned.iter().all(|(node, planned)| self.is_free_for(*node, planned))
+    pub fn is_reservation_free(&self) -> bool {
+        let Some(reservation) = &self.reservation else { return false };
+        reservation.planned.iter().all(|(node, planned)| self.is_free_for(*node, planned))
     }
 
     fn is_free_for(&self, node: NodeId, planned: &Amounts) -> bool {
@@ -128,31 +129,31 @@ impl Core {
 
     /// Chooses the held nodes again, and excludes those that are not free enough yet. Ends the hold if no nodes
     /// qualify.
-    pub fn hold_elsewhere(&mut self) {
-        let Some(hold) = &self.hold else { return };
-        let mut excluded = hold.excluded.clone();
-        for (node, planned) in &hold.planned {
+    pub fn reserve_other_nodes(&mut self) {
+        let Some(reservation) = &self.reservation else { return };
+        let mut excluded = reservation.excluded.clone();
+        for (node, planned) in &reservation.planned {
             if !self.is_free_for(*node, planned) {
                 excluded.set(*node, true);
             }
         }
 
-        let pods: Vec<PodId> = hold.owners.iter().filter_map(|uid| self.pod_id(uid)).collect();
+        let pods: Vec<PodId> = reservation.owners.iter().filter_map(|uid| self.pod_id(uid)).collect();
         // When no other node is left, the search starts again with all nodes.
-        if !self.hold_except(&pods, excluded) && !self.hold_for(&pods) {
-            self.release_hold();
+        if !self.reserve_nodes_except(&pods, excluded) && !self.reserve_nodes_for(&pods) {
+            self.release_reservation();
         }
     }
 
     /// Chooses the node to hold for one pod of the class. A node qualifies if the pod would fit once only the pods that
     /// run for ever are left. Among the qualifying nodes, the one with the most free resources now wins. The amounts
     /// `planned` for other owners count as used.
-    fn roomiest(
+    fn best_node_to_reserve(
         &self,
-        class: &Class,
+        class: &EquivalenceClass,
         checks_pod_rules: bool,
         planned: &HashMap<NodeId, Amounts>,
-        excluded: &Bits,
+        excluded: &BitSet,
     ) -> Option<NodeId> {
         let planned_amount = |node: NodeId, resource: usize| {
             let used = planned.get(&node).and_then(|used| used.iter().find(|(other, _)| *other == resource));
@@ -160,11 +161,11 @@ impl Core {
         };
 
         let requests = &class.requests;
-        let nodes = self.statics.all[class.statics].tiers.iter().flat_map(|(_, bits)| bits.iter());
+        let nodes = self.static_filter.all[class.static_filter].tiers.iter().flat_map(|(_, bits)| bits.iter());
         let fitting = nodes.filter(|node| !excluded.contains(*node)).filter(|node| {
             requests.iter().all(|(resource, amount)| {
                 let column = &self.nodes.columns[*resource];
-                let size = column.allocatable[*node as usize] - column.lasting[*node as usize];
+                let size = column.allocatable[*node as usize] - column.long_running[*node as usize];
                 size - planned_amount(*node, *resource) >= *amount
             })
         });
@@ -181,17 +182,21 @@ impl Core {
     }
 
     /// Ends the hold.
-    pub fn release_hold(&mut self) {
-        self.hold = None;
+    pub fn release_reservation(&mut self) {
+        self.reservation = None;
     }
 
     /// Uids of the pods for which nodes are held; empty if there is no hold.
-    pub fn holders(&self) -> &[Arc<str>] {
-        self.hold.as_ref().map_or(&[], |hold| &hold.owners)
+    pub fn reservation_owners(&self) -> &[Arc<str>] {
+        self.reservation.as_ref().map_or(&[], |reservation| &reservation.owners)
     }
 
     /// Names of the nodes that are held.
-    pub fn held_nodes(&self) -> Vec<&str> {
-        self.hold.iter().flat_map(|hold| hold.nodes.iter()).map(|node| self.node_name(node)).collect()
+    pub fn reserved_nodes(&self) -> Vec<&str> {
+        self.reservation
+            .iter()
+            .flat_map(|reservation| reservation.nodes.iter())
+            .map(|node| self.node_name(node))
+            .collect()
     }
 }

@@ -2,7 +2,7 @@
 //! pods that fit nowhere.
 //!
 //! The planner is the part of the scheduler that decides. A stream of small pods could take all room as soon as it is
-//! free. So when a large pod has waited for [`HOLD_AFTER_MS`], the planner *holds* a node for it: it keeps other pods
+//! free. So when a large pod has waited for [`RESERVE_AFTER_MS`], the planner *holds* a node for it: it keeps other pods
 //! off that node. It does the same for a *gang*, whose pods must be bound together. The planner's *core* keeps the
 //! indexes of nodes and pods.
 
@@ -14,9 +14,9 @@ use minipod_proto::v1::{
     Affinity, Container, LabelSelector, Node, NodeAffinity, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
     Pod, PodAffinity, PodAffinityTerm, ResourceRequirements, Time,
 };
-use minipod_scheduler::plan::{Event, NodeInfo, Outcome, Planner, PodInfo, Profile, Settings, Step};
+use minipod_scheduler::plan::{BindOutcome, Event, NodeInfo, Planner, PodInfo, Profile, Settings, Step};
 
-const HOLD_AFTER_MS: i64 = 30_000;
+const RESERVE_AFTER_MS: i64 = 30_000;
 const NODES: usize = 10;
 /// A small pod takes a quarter of a node and runs for this long.
 const RUN_MS: i64 = 20_000;
@@ -61,7 +61,7 @@ impl World {
 
     fn of(nodes: usize) -> World {
         let name = "default-scheduler".into();
-        let settings = Settings { name, shard: (0, 1), profile: Profile::Spread, hold_after_ms: HOLD_AFTER_MS };
+        let settings = Settings { name, shard: (0, 1), profile: Profile::Spread, reserve_after_ms: RESERVE_AFTER_MS };
         let mut world = World {
             planner: Planner::new(settings),
             pods: Default::default(),
@@ -113,7 +113,7 @@ impl World {
             for binding in all {
                 let mut pod = self.pods.remove(&*binding.uid).unwrap();
                 pod.spec_mut().node_name = binding.node.clone();
-                self.planner.resolve(&binding.uid, Outcome::Bound, self.now_ms);
+                self.planner.resolve(&binding.uid, BindOutcome::Bound, self.now_ms);
                 self.planner.observe(Event::Pod(PodInfo::new(&pod).unwrap()));
                 self.bound.insert(pod.name().to_owned(), self.now_ms);
 
@@ -134,7 +134,11 @@ impl World {
         while !names.iter().all(|name| self.bound.contains_key(name)) {
             self.tick();
             let waited = self.now_ms - from;
-            assert!(waited <= limit_ms, "not bound after {waited} ms; held: {:?}", self.planner.core().held_nodes());
+            assert!(
+                waited <= limit_ms,
+                "not bound after {waited} ms; held: {:?}",
+                self.planner.core().reserved_nodes()
+            );
         }
         self.now_ms - from
     }
@@ -149,7 +153,7 @@ impl World {
 
 /// Maximum wait of a large pod: until a node is held for it, and then until the small pods there have ended. Two
 /// seconds are for the checks in between.
-const MAX_WAIT_MS: i64 = HOLD_AFTER_MS + RUN_MS + 2_000;
+const MAX_WAIT_MS: i64 = RESERVE_AFTER_MS + RUN_MS + 2_000;
 
 #[test]
 fn a_large_pod_gets_its_turn_under_a_stream_of_small_ones() {
@@ -161,7 +165,7 @@ fn a_large_pod_gets_its_turn_under_a_stream_of_small_ones() {
     let before = world.bound.len();
     (0..200).for_each(|_| world.tick());
     assert!(world.bound.len() > before, "the stream goes on");
-    assert!(world.planner.core().held_nodes().is_empty(), "nothing is held any more");
+    assert!(world.planner.core().reserved_nodes().is_empty(), "nothing is held any more");
 }
 
 #[test]
@@ -200,18 +204,18 @@ fn one_large_pod_after_the_other_gets_its_turn() {
 }
 
 #[test]
-fn a_node_that_never_gets_empty_is_not_held_for_ever() {
+fn a_node_that_never_drains_is_not_reserved_forever() {
     let mut world = World::new();
     // This node always has the most free room, but the pod on it never ends.
     world.planner.observe(node("stuck", "5"));
-    let mut squatter = pod("squatter", "2", 0);
-    squatter.spec_mut().node_name = "stuck".into();
-    world.add(squatter);
+    let mut blocker = pod("squatter", "2", 0);
+    blocker.spec_mut().node_name = "stuck".into();
+    world.add(blocker);
     world.warm_up();
     world.add(pod("large", "4", world.now_ms + 3_600_000));
 
     // The planner first holds that node, which does not help, and then another one.
-    world.until_bound(&["large".to_owned()], MAX_WAIT_MS + HOLD_AFTER_MS + RUN_MS);
+    world.until_bound(&["large".to_owned()], MAX_WAIT_MS + RESERVE_AFTER_MS + RUN_MS);
     assert_ne!(world.pods["uid-large"].node_name(), Some("stuck"));
 }
 
@@ -223,7 +227,7 @@ fn in_group(mut pod: Pod, group: &str, min_count: usize) -> Pod {
 }
 
 #[test]
-fn whoever_takes_a_members_place_may_go_where_the_gang_may() {
+fn a_replacement_member_may_use_the_gangs_reserved_nodes() {
     let mut world = World::of(2);
     for at in 0..2 {
         let mut running = pod(&format!("running-{at}"), "4", 0);
@@ -234,8 +238,8 @@ fn whoever_takes_a_members_place_may_go_where_the_gang_may() {
     let member = |name: &str| in_group(pod(name, "4", 0), "job", 2);
     world.add(member("first"));
     world.add(member("second"));
-    world.idle(HOLD_AFTER_MS + 2_000);
-    assert_eq!(world.planner.core().held_nodes().len(), 2);
+    world.idle(RESERVE_AFTER_MS + 2_000);
+    assert_eq!(world.planner.core().reserved_nodes().len(), 2);
 
     world.planner.observe(Event::PodGone("uid-second".into()));
     world.add(member("instead"));
@@ -280,7 +284,7 @@ fn members_of_a_gang_may_want_to_be_near_to_one_that_comes_later() {
 
 /// The web pods need a db pod on their node. The only node is held for them, but the db pod must get in.
 #[test]
-fn whoever_waits_for_another_pod_does_not_keep_it_out() {
+fn a_reservation_does_not_block_a_pod_that_its_owner_needs() {
     for together in [1, 2] {
         let mut world = World::of(1);
         for at in 0..together {
@@ -289,7 +293,7 @@ fn whoever_waits_for_another_pod_does_not_keep_it_out() {
             world.add(if together > 1 { in_group(web, "web", together) } else { web });
         }
 
-        world.idle(HOLD_AFTER_MS + 500);
+        world.idle(RESERVE_AFTER_MS + 500);
         assert!(world.bound.is_empty());
         let mut db = pod("db", "1", 0);
         db.meta_mut().labels.insert("app".into(), "db".into());
@@ -302,27 +306,27 @@ fn whoever_waits_for_another_pod_does_not_keep_it_out() {
 }
 
 #[test]
-fn room_that_never_comes_is_not_waited_for() {
+fn nodes_blocked_by_long_running_pods_are_not_reserved() {
     // The large pod fits only after the running pod has ended. So the planner must hold the node only if the running
     // pod can end by itself, which depends on its restart policy.
-    for (restart_policy, is_held) in [("Never", true), ("Always", false)] {
+    for (restart_policy, is_reserved) in [("Never", true), ("Always", false)] {
         let mut world = World::of(1);
         let mut running = pod("running", "2", 0);
         running.spec_mut().node_name = "n0".into();
         running.spec_mut().restart_policy = restart_policy.into();
         world.add(running);
         world.add(pod("large", "3", 0));
-        world.idle(HOLD_AFTER_MS + 2_000);
-        assert_eq!(!world.planner.core().held_nodes().is_empty(), is_held, "{restart_policy}");
+        world.idle(RESERVE_AFTER_MS + 2_000);
+        assert_eq!(!world.planner.core().reserved_nodes().is_empty(), is_reserved, "{restart_policy}");
 
         world.add(pod("small", "1", 0));
         world.idle(TICK_MS);
-        assert_eq!(!world.bound.contains_key("small"), is_held, "{restart_policy}");
+        assert_eq!(!world.bound.contains_key("small"), is_reserved, "{restart_policy}");
     }
 }
 
 #[test]
-fn many_that_cannot_be_helped_keep_nobody_from_a_hold() {
+fn oversized_pods_do_not_block_reservations_for_others() {
     let mut world = World::of(1);
     let mut running = pod("running", "2", 0);
     running.spec_mut().node_name = "n0".into();
@@ -332,8 +336,8 @@ fn many_that_cannot_be_helped_keep_nobody_from_a_hold() {
     // help.
     (0..20).for_each(|at| world.add(pod(&format!("huge-{at:02}"), &format!("{}", 100 + at), 0)));
     world.add(pod("large", "3", 0));
-    world.idle(HOLD_AFTER_MS + 5_000);
-    assert_eq!(world.planner.core().held_nodes(), ["n0"]);
+    world.idle(RESERVE_AFTER_MS + 5_000);
+    assert_eq!(world.planner.core().reserved_nodes(), ["n0"]);
 }
 
 /// A pod with a rule that selects namespaces by their labels. When such labels change, the core rebuilds all its
@@ -348,7 +352,7 @@ fn ruled_by_namespaces() -> Pod {
 }
 
 #[test]
-fn new_indexes_put_no_preemption_off() {
+fn an_index_rebuild_does_not_delay_preemption() {
     let mut world = World::of(1);
     for (name, priority) in [("same", 10), ("low", 0)] {
         let mut running = pod(name, "2", 0);
@@ -370,7 +374,7 @@ fn new_indexes_put_no_preemption_off() {
 }
 
 #[test]
-fn a_hold_outlives_the_indexes() {
+fn a_reservation_survives_an_index_rebuild() {
     let asking = |name: &str, resource: &str| {
         let mut pod = pod(name, "1", 0);
         let resources = pod.spec_mut().containers[0].resources.as_mut().unwrap();
@@ -391,13 +395,13 @@ fn a_hold_outlives_the_indexes() {
     world.add(running);
     world.add(asking("next", "example.com/gpu"));
     world.add(ruled_by_namespaces());
-    world.idle(HOLD_AFTER_MS + 2_000);
-    assert_eq!(world.planner.core().held_nodes(), ["n0"]);
+    world.idle(RESERVE_AFTER_MS + 2_000);
+    assert_eq!(world.planner.core().reserved_nodes(), ["n0"]);
 
     world.planner.observe(Event::PodGone("uid-misspelt".into()));
     world.planner.observe(Event::Namespace("default".into(), [("team".to_owned(), "one".to_owned())].into()));
     world.idle(5_000);
-    assert_eq!(world.planner.core().held_nodes(), ["n0"]);
+    assert_eq!(world.planner.core().reserved_nodes(), ["n0"]);
 
     world.planner.observe(Event::PodGone("uid-running".into()));
     world.idle(TICK_MS);
@@ -414,7 +418,7 @@ fn required(values: Vec<String>) -> Affinity {
 }
 
 #[test]
-fn what_cannot_be_helped_waits_with_its_reason_and_holds_up_nobody() {
+fn unschedulable_pods_are_explained_and_block_no_others() {
     let mut world = World::new();
     // A selector that names more nodes than any cluster has.
     let mut many = pod("many", "1", 0);
@@ -452,9 +456,9 @@ fn what_cannot_be_helped_waits_with_its_reason_and_holds_up_nobody() {
 }
 
 #[test]
-fn two_that_could_end_each_other_do_not_go_round_in_circles() {
+fn preemption_does_not_loop() {
     let name = "default-scheduler".into();
-    let settings = Settings { name, shard: (0, 1), profile: Profile::Spread, hold_after_ms: HOLD_AFTER_MS };
+    let settings = Settings { name, shard: (0, 1), profile: Profile::Spread, reserve_after_ms: RESERVE_AFTER_MS };
     let mut planner = Planner::new(settings);
     planner.observe(node("a", "4"));
     let of = |name: &str, priority: i32| {
@@ -486,7 +490,7 @@ fn two_that_could_end_each_other_do_not_go_round_in_circles() {
                 }
                 Step::Bind(all) => {
                     for one in all {
-                        planner.resolve(&one.uid, Outcome::Bound, now_ms);
+                        planner.resolve(&one.uid, BindOutcome::Bound, now_ms);
                         let mut bound = of(&one.pod, if &*one.pod == "high" { 9 } else { 0 });
                         bound.spec_mut().node_name = one.node.clone();
                         planner.observe(Event::Pod(PodInfo::new(&bound).unwrap()));

@@ -2,12 +2,12 @@
 
 /// A growable set of small numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Bits {
+pub struct BitSet {
     words: Vec<u64>,
     len: usize,
 }
 
-impl Bits {
+impl BitSet {
     /// Whether `id` is in the set.
     pub fn contains(&self, id: u32) -> bool {
         self.words.get(id as usize / 64).is_some_and(|word| word >> (id % 64) & 1 == 1)
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn members_come_and_go() {
-        let mut bits = Bits::default();
+        let mut bits = BitSet::default();
         for id in [0, 63, 64, 200, 64] {
             bits.set(id, true);
         }

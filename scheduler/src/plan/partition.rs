@@ -15,7 +15,7 @@ use super::nodes::Nodes;
 use super::topology::Topology;
 
 /// Nodes with the same shape and the same domains.
-pub struct Group {
+pub struct NodeGroup {
     /// Index of the nodes' shape in `Nodes::shapes`.
     pub shape: u32,
     /// Domain of the nodes for each topology key of the partition.
@@ -32,7 +32,7 @@ pub struct Partition {
     /// Indexes of the topology keys, ascending.
     pub keys: Vec<usize>,
     /// The groups, by index.
-    pub groups: Vec<Group>,
+    pub groups: Vec<NodeGroup>,
     ids: HashMap<(u32, i64, Box<[u32]>), u32>,
     /// By node id: the index of the node's group, and the rank under which the node is stored in that group.
     positions: Vec<Option<(u32, i64)>>,
@@ -78,7 +78,7 @@ impl Partition {
         let next = self.groups.len() as u32;
         let group = *self.ids.entry((shape, siblings, domains.clone())).or_insert(next);
         if group == next {
-            self.groups.push(Group { shape, domains, siblings, nodes: BTreeSet::new() });
+            self.groups.push(NodeGroup { shape, domains, siblings, nodes: BTreeSet::new() });
         }
 
         let rank = nodes.rank[node as usize];

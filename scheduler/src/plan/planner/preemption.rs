@@ -15,21 +15,21 @@ use minipod_proto::v1::preempt_request::{Nominee, Victim};
 
 use super::gang::GangKey;
 use super::{Planner, Step, queue_position};
-use crate::plan::needs::PodInfo;
+use crate::plan::requirements::PodInfo;
 use crate::plan::{NodeId, PodId};
 
 /// Maximum duration of a claim, milliseconds. After that, the planner decides on the pod again. The victims keep their
 /// own grace periods, which may be longer.
-pub(super) const CLAIM_MS: i64 = 10 * 60_000;
+pub(super) const PREEMPTION_TIMEOUT_MS: i64 = 10 * 60_000;
 /// While a pod waits for its victims, the planner checks whether it fits on another node. This is the minimum time
 /// between two such checks, in milliseconds.
-const SEARCH_MS: i64 = 1_000;
+const SEARCH_INTERVAL_MS: i64 = 1_000;
 /// Time between two attempts at preemption for pods with equal needs, milliseconds.
-pub(super) const PREEMPT_MS: i64 = 1_000;
+pub(super) const PREEMPT_INTERVAL_MS: i64 = 1_000;
 
 /// The state of a preempting pod while its victims end.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub(super) struct PendingPreemption {
     /// Uids of the victims that have not ended. When there are none left, the pod waits for its turn in the queue.
     pub(super) victims: BTreeSet<Arc<str>>,
     /// Time at which the claim ends at the latest.
@@ -38,18 +38,22 @@ pub(super) struct Claim {
     search_at_ms: i64,
 }
 
-impl Claim {
-    fn new(victims: BTreeSet<Arc<str>>, now_ms: i64) -> Claim {
-        Claim { victims, until_ms: now_ms + CLAIM_MS, search_at_ms: now_ms + SEARCH_MS }
+impl PendingPreemption {
+    fn new(victims: BTreeSet<Arc<str>>, now_ms: i64) -> PendingPreemption {
+        PendingPreemption {
+            victims,
+            until_ms: now_ms + PREEMPTION_TIMEOUT_MS,
+            search_at_ms: now_ms + SEARCH_INTERVAL_MS,
+        }
     }
 }
 
 /// The result of a preemption trial.
 pub(super) enum PreemptionResult {
     /// Preemption does not help, or is not allowed now.
-    No,
+    NotPossible,
     /// The victims of an earlier preemption are still ending.
-    Waits,
+    WaitingForVictims,
     /// Pods to end now.
     Evict(Step),
 }
@@ -57,28 +61,28 @@ pub(super) enum PreemptionResult {
 impl Planner {
     /// Finds the best node for a pod. The pod may take resources that are promised to a pod of lower priority. The pod
     /// of lower priority then returns to the queue.
-    pub(super) fn find_place(&mut self, pod: PodId) -> Option<NodeId> {
+    pub(super) fn find_node(&mut self, pod: PodId) -> Option<NodeId> {
         if let Some(node) = self.core.decide(pod) {
             return Some(node);
         }
 
         let priority = self.core.pod(pod)?.needs.priority;
-        let suspended = self.core.suspend_promises(priority);
+        let suspended = self.core.suspend_nominations(priority);
         if suspended.is_empty() {
             return None;
         }
 
         let node = self.core.decide(pod);
-        self.restore_promises(suspended, |promised_node| Some(promised_node) == node);
+        self.restore_nominations(suspended, |assumed_node| Some(assumed_node) == node);
         node
     }
 
     /// Restores suspended promises, except on the nodes that a pod of higher priority has taken (`is_taken`). Pods that
     /// lose their promise return to the queue.
-    pub(super) fn restore_promises(&mut self, suspended: Vec<(PodId, NodeId)>, is_taken: impl Fn(NodeId) -> bool) {
-        for (other, promised_node) in suspended {
-            if !is_taken(promised_node) {
-                self.core.promise(other, promised_node);
+    pub(super) fn restore_nominations(&mut self, suspended: Vec<(PodId, NodeId)>, is_taken: impl Fn(NodeId) -> bool) {
+        for (other, assumed_node) in suspended {
+            if !is_taken(assumed_node) {
+                self.core.assume_nominated(other, assumed_node);
                 continue;
             }
 
@@ -86,7 +90,7 @@ impl Planner {
             // A pod of another scheduler has no claim here. Its scheduler will see the binding and decide again.
             let uid = Arc::clone(&info.uid);
             let position = queue_position(info);
-            if self.claims.remove(&uid).is_some() {
+            if self.pending_preemptions.remove(&uid).is_some() {
                 self.stale_nominations.insert(uid, None);
                 self.ready.insert(position);
             }
@@ -96,18 +100,18 @@ impl Planner {
     /// If preemption helps the pod, chooses the victims, reserves the node for the pod, and returns the eviction to
     /// send.
     pub(super) fn try_preempt(&mut self, pod: PodId, now_ms: i64) -> PreemptionResult {
-        if self.restore_claim(pod, now_ms) {
-            return PreemptionResult::Waits;
+        if self.restore_preemption(pod, now_ms) {
+            return PreemptionResult::WaitingForVictims;
         }
 
-        let Some(class) = self.core.class_of(pod) else { return PreemptionResult::No };
+        let Some(class) = self.core.class_of(pod) else { return PreemptionResult::NotPossible };
         if self.waiting.get(&class).is_some_and(|waiting| waiting.preempt_at_ms > now_ms) {
-            return PreemptionResult::No;
+            return PreemptionResult::NotPossible;
         }
 
-        let Some(preemption) = self.core.preempt(pod) else { return PreemptionResult::No };
+        let Some(preemption) = self.core.preempt(pod) else { return PreemptionResult::NotPossible };
         let victims = self.uids_of(preemption.victims.iter().copied());
-        let Some(info) = self.core.pod(pod) else { return PreemptionResult::No };
+        let Some(info) = self.core.pod(pod) else { return PreemptionResult::NotPossible };
         let preemptor = info.key();
         let node = self.core.node_name(preemption.node);
         let message = format!("{} pods of lower priority are ended on {node} to make room", victims.len());
@@ -126,7 +130,7 @@ impl Planner {
         message: &Arc<str>,
         now_ms: i64,
     ) -> Option<Nominee> {
-        self.core.promise(pod, node);
+        self.core.assume_nominated(pod, node);
         let info = self.core.pod(pod)?;
         let nominee = Nominee {
             namespace: info.namespace().to_owned(),
@@ -137,7 +141,7 @@ impl Planner {
         };
 
         let uid = Arc::clone(&info.uid);
-        self.claims.insert(Arc::clone(&uid), Claim::new(victims.clone(), now_ms));
+        self.pending_preemptions.insert(Arc::clone(&uid), PendingPreemption::new(victims.clone(), now_ms));
         self.queue_message(uid, message);
         Some(nominee)
     }
@@ -161,14 +165,14 @@ impl Planner {
     /// Restores a pod's claim from its nomination, if pods of lower priority are still ending on that node. The
     /// nomination may come from another scheduler, or from before a restart. As in Kubernetes, the pod preempts no more
     /// pods meanwhile. Returns whether there is a claim now.
-    pub(super) fn restore_claim(&mut self, pod: PodId, now_ms: i64) -> bool {
+    pub(super) fn restore_preemption(&mut self, pod: PodId, now_ms: i64) -> bool {
         let Some(info) = self.core.pod(pod) else { return false };
         let node = info.nominated.as_ref().and_then(|name| self.core.node_id(name));
 
         // The pod gets no claim on a node that no longer admits it. That node's agent may be unreachable, and then the
         // victims would never end.
         let Some(node) = node.filter(|node| self.core.is_allowed(pod, *node)) else { return false };
-        let victims: BTreeSet<Arc<str>> = self.core.ending_below(node, info.needs.priority).into_iter().collect();
+        let victims: BTreeSet<Arc<str>> = self.core.terminating_below(node, info.needs.priority).into_iter().collect();
         if victims.is_empty() {
             return false;
         }
@@ -176,8 +180,8 @@ impl Planner {
         let uid = Arc::clone(&info.uid);
         let message =
             format!("{} pods of lower priority end on {} to make room", victims.len(), self.core.node_name(node));
-        self.core.promise(pod, node);
-        self.claims.insert(Arc::clone(&uid), Claim::new(victims, now_ms));
+        self.core.assume_nominated(pod, node);
+        self.pending_preemptions.insert(Arc::clone(&uid), PendingPreemption::new(victims, now_ms));
         self.queue_message(uid, &message.into());
         true
     }
@@ -185,9 +189,9 @@ impl Planner {
     /// Handles the end of a pod. If it was the last victim of a claim, the preempting pod becomes ready. The preempting
     /// pod keeps its promise until the planner decides on it.
     pub(super) fn victim_gone(&mut self, uid: &str) {
-        for (preemptor, claim) in &mut self.claims {
-            if claim.victims.remove(uid)
-                && claim.victims.is_empty()
+        for (preemptor, pending) in &mut self.pending_preemptions {
+            if pending.victims.remove(uid)
+                && pending.victims.is_empty()
                 && let Some(info) = self.core.pod_by_uid(preemptor)
             {
                 self.ready.insert(queue_position(info));
@@ -196,8 +200,8 @@ impl Planner {
     }
 
     /// Ends a pod's claim and promise, so that the planner can choose a node for the pod again.
-    pub(super) fn release_claim(&mut self, uid: &str) {
-        let Some((uid, _)) = self.claims.remove_entry(uid) else { return };
+    pub(super) fn clear_preemption(&mut self, uid: &str) {
+        let Some((uid, _)) = self.pending_preemptions.remove_entry(uid) else { return };
         if let Some(pod) = self.core.pod_id(&uid) {
             self.core.forget(pod);
         }
@@ -206,8 +210,8 @@ impl Planner {
     }
 
     /// Ends a pod's claim and makes the pod ready.
-    fn end_claim(&mut self, uid: &Arc<str>) {
-        self.release_claim(uid);
+    fn cancel_preemption(&mut self, uid: &Arc<str>) {
+        self.clear_preemption(uid);
         let Some(pod) = self.core.pod_id(uid) else { return };
         if self.core.node_of(pod).is_none()
             && let Some(info) = self.core.pod(pod)
@@ -218,36 +222,40 @@ impl Planner {
 
     /// Handles a failed eviction: the planner decides on the preempting pod again after a delay.
     pub fn eviction_failed(&mut self, uid: &str, now_ms: i64) {
-        if self.claims.remove(uid).is_some() {
+        if self.pending_preemptions.remove(uid).is_some() {
             self.retry_later(uid, now_ms);
         }
     }
 
-    pub(super) fn expire_claims(&mut self, now_ms: i64) {
+    pub(super) fn expire_preemptions(&mut self, now_ms: i64) {
         // A claim also ends when its node is gone or no longer admits the pod.
-        let has_place = |pod| self.core.node_of(pod).is_some_and(|node| self.core.is_allowed(pod, node));
-        let lost = |uid: &str| !self.core.pod_id(uid).is_some_and(has_place);
-        let expired = self.claims.iter().filter(|(uid, claim)| claim.until_ms <= now_ms || lost(uid));
+        let has_usable_node = |pod| self.core.node_of(pod).is_some_and(|node| self.core.is_allowed(pod, node));
+        let lost = |uid: &str| !self.core.pod_id(uid).is_some_and(has_usable_node);
+        let expired = self.pending_preemptions.iter().filter(|(uid, pending)| pending.until_ms <= now_ms || lost(uid));
         let mut expired: Vec<Arc<str>> = expired.map(|(uid, _)| Arc::clone(uid)).collect();
 
         // The members of a gang are placed together, so all their claims end together.
         let gangs: BTreeSet<GangKey> = expired.iter().filter_map(|uid| self.gang_of(uid)).collect();
         if !gangs.is_empty() {
-            let members = self.claims.keys().filter(|uid| self.gang_of(uid).is_some_and(|key| gangs.contains(&key)));
+            let members =
+                self.pending_preemptions.keys().filter(|uid| self.gang_of(uid).is_some_and(|key| gangs.contains(&key)));
             expired.extend(members.cloned());
         }
         for uid in expired {
-            self.end_claim(&uid);
+            self.cancel_preemption(&uid);
         }
     }
 
     /// Ends the claims of pods that now fit on another node, because the grace periods of their victims may be long.
     /// Gang members keep their claims: a gang waits for all its victims.
     pub(super) fn search_other_nodes(&mut self, now_ms: i64) {
-        let due = self.claims.iter_mut().filter(|(_, claim)| !claim.victims.is_empty() && claim.search_at_ms <= now_ms);
+        let due = self
+            .pending_preemptions
+            .iter_mut()
+            .filter(|(_, pending)| !pending.victims.is_empty() && pending.search_at_ms <= now_ms);
         let due: Vec<Arc<str>> = due
-            .map(|(uid, claim)| {
-                claim.search_at_ms = now_ms + SEARCH_MS;
+            .map(|(uid, pending)| {
+                pending.search_at_ms = now_ms + SEARCH_INTERVAL_MS;
                 Arc::clone(uid)
             })
             .collect();
@@ -255,7 +263,7 @@ impl Planner {
         for uid in due {
             let Some(pod) = self.core.pod_id(&uid) else { continue };
             // Only a pod whose nomination is stored in the API may give up its claim. If the other node is full again
-            // by the pod's turn, `restore_claim` needs the nomination to restore the claim.
+            // by the pod's turn, `restore_preemption` needs the nomination to restore the claim.
             let may_move = |info: &PodInfo| info.group.is_none() && info.nominated.is_some();
             let Some(node) = self.core.node_of(pod).filter(|_| self.core.pod(pod).is_some_and(may_move)) else {
                 continue;
@@ -263,9 +271,9 @@ impl Planner {
 
             self.core.forget(pod);
             let has_room = self.core.decide(pod).is_some();
-            self.core.promise(pod, node);
+            self.core.assume_nominated(pod, node);
             if has_room {
-                self.end_claim(&uid);
+                self.cancel_preemption(&uid);
             }
         }
     }

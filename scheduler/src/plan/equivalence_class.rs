@@ -1,4 +1,4 @@
-//! Classes: all pods with equal [`Needs`] form a class, for example the replicas of one application. The scheduler
+//! Classes: all pods with equal [`Requirements`] form a class, for example the replicas of one application. The scheduler
 //! prepares the search for a node once for each class, and all its pods share that work.
 //!
 //! Rules between pods work with *counters* (see `topology`). A counter holds the number of matching pods in each
@@ -7,11 +7,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::needs::{Needs, Spread, Who};
 use super::nodes::Nodes;
-use super::siblings::Family;
-use super::statics::Statics;
-use super::topology::{Counted, Counter, Topology};
+use super::requirements::{Requirements, Spread, Who};
+use super::siblings::SpreadGroup;
+use super::static_filters::StaticFilters;
+use super::topology::{CountedPods, Counter, Topology};
 
 /// A condition on a counter's value in a node's domain.
 #[derive(Debug, Clone)]
@@ -36,7 +36,7 @@ pub struct Check {
 /// Marks the moment at which the pods of a class fitted on no node. The next search only tries the nodes that may have
 /// improved since then, for example because a pod has left.
 #[derive(Debug, Clone, Copy)]
-pub struct NoFit {
+pub struct UnschedulableMarker {
     /// The end of `Core::log`, the log of improved nodes, at that moment.
     pub at: u64,
     /// Sum of the versions of the counters in the class's checks. If the sum has changed since, the next search must
@@ -47,7 +47,7 @@ pub struct NoFit {
 /// The partition that a class has chosen for its searches. A partition is a grouping of the nodes, for example by zone,
 /// that speeds up searches (see `order`).
 #[derive(Debug, Clone, Default)]
-pub struct Route {
+pub struct PartitionChoice {
     /// Index of the partition.
     pub partition: usize,
     /// `Core::partitions_version` at the time of the choice. If the core has another version now, the choice is
@@ -58,13 +58,13 @@ pub struct Route {
 }
 
 /// Pods with equal needs.
-pub struct Class {
+pub struct EquivalenceClass {
     /// The needs that all pods of the class have.
-    pub needs: Arc<Needs>,
+    pub needs: Arc<Requirements>,
     /// The requests of one pod, each as the index of the resource and the amount.
     pub requests: Vec<(usize, i64)>,
-    /// Index into [`Statics::all`]: the nodes that the class's node selector, node affinity and tolerations allow.
-    pub statics: usize,
+    /// Index into [`StaticFilters::all`]: the nodes that the class's node selector, node affinity and tolerations allow.
+    pub static_filter: usize,
     /// Indexes of the counters whose selectors match the pods of this class.
     pub counted_by: Vec<usize>,
     /// For each affinity or anti-affinity term of the class: the counter of the pods that have this term, and the
@@ -79,32 +79,32 @@ pub struct Class {
     /// Counters of soft spread constraints (`ScheduleAnyway`).
     pub soft_spreads: Vec<usize>,
     /// The tallies of Services that count the pods of this class (see `siblings`).
-    pub service_tallies: Vec<usize>,
+    pub service_counts: Vec<usize>,
     /// The family of the class's pods that have no owner. `None` if no Service selects them.
-    pub service_family: Option<Family>,
-    /// `Services::version` at the time when `service_family` was found.
+    pub service_spread_group: Option<SpreadGroup>,
+    /// `Services::version` at the time when `service_spread_group` was found.
     pub services_version: u64,
     /// Set if the last search found no node for the class.
-    pub no_fit: Option<NoFit>,
+    pub no_fit: Option<UnschedulableMarker>,
     /// The partition that searches for the class use.
-    pub route: Route,
+    pub partition_choice: PartitionChoice,
     /// Number of pods of this class.
     pub pods: u32,
 }
 
 /// All classes.
 #[derive(Default)]
-pub struct Classes {
-    ids: HashMap<Arc<Needs>, u32>,
+pub struct EquivalenceClasses {
+    ids: HashMap<Arc<Requirements>, u32>,
     /// The classes, by id.
-    pub all: Vec<Class>,
+    pub all: Vec<EquivalenceClass>,
     /// Number of classes without pods.
     pub idle: usize,
 }
 
-impl Classes {
+impl EquivalenceClasses {
     /// Id of the class with these needs, if there is one.
-    pub fn find(&self, needs: &Needs) -> Option<u32> {
+    pub fn find(&self, needs: &Requirements) -> Option<u32> {
         self.ids.get(needs).copied()
     }
 
@@ -112,27 +112,27 @@ impl Classes {
     /// counters. The caller must count the bound pods for these.
     pub fn admit(
         &mut self,
-        needs: &Arc<Needs>,
+        needs: &Arc<Requirements>,
         nodes: &mut Nodes,
-        statics: &mut Statics,
+        static_filter: &mut StaticFilters,
         topology: &mut Topology,
     ) -> (u32, Vec<usize>) {
         let requests = needs.requests.iter().map(|(name, amount)| (nodes.resource(name), *amount)).collect();
-        let mut class = Class {
+        let mut class = EquivalenceClass {
             needs: Arc::clone(needs),
             requests,
-            statics: statics.intern(needs, &nodes.info),
+            static_filter: static_filter.intern(needs, &nodes.info),
             counted_by: Vec::new(),
             own_terms: Vec::new(),
             checks: Vec::new(),
             matches_own_affinity: false,
             preferred_affinity: Vec::new(),
             soft_spreads: Vec::new(),
-            service_tallies: Vec::new(),
-            service_family: None,
+            service_counts: Vec::new(),
+            service_spread_group: None,
             services_version: 0,
             no_fit: None,
-            route: Route::default(),
+            partition_choice: PartitionChoice::default(),
             pods: 0,
         };
 
@@ -162,19 +162,21 @@ type Namespaces = std::collections::BTreeMap<String, std::collections::BTreeMap<
 
 /// If the counter's selector matches the class, links the two. Depending on the kind of counter, the counter then
 /// counts the class's pods, or the class gets a check or a preference that reads the counter.
-fn link_counter(class: &mut Class, index: usize, counter: &Counter, namespaces: &Namespaces) {
+fn link_counter(class: &mut EquivalenceClass, index: usize, counter: &Counter, namespaces: &Namespaces) {
     let needs = Arc::clone(&class.needs);
     match &counter.counted {
-        Counted::Matching(all) if all.iter().all(|who| needs.matches(who, namespaces)) => class.counted_by.push(index),
-        Counted::Spread(who, _) if needs.matches(who, namespaces) => class.counted_by.push(index),
-        Counted::WithAntiAffinity(who) if needs.matches(who, namespaces) => {
+        CountedPods::Matching(all) if all.iter().all(|who| needs.matches(who, namespaces)) => {
+            class.counted_by.push(index)
+        }
+        CountedPods::Spread(who, _) if needs.matches(who, namespaces) => class.counted_by.push(index),
+        CountedPods::WithAntiAffinity(who) if needs.matches(who, namespaces) => {
             class.checks.push(Check { counter: index, rule: Rule::AntiAffinity });
             class.no_fit = None;
-            class.route.version = 0;
+            class.partition_choice.version = 0;
         }
-        Counted::WithAffinity(who) if needs.matches(who, namespaces) => {
+        CountedPods::WithAffinity(who) if needs.matches(who, namespaces) => {
             class.preferred_affinity.push((index, 1));
-            class.route.version = 0;
+            class.partition_choice.version = 0;
         }
         _ => {}
     }
@@ -188,7 +190,7 @@ struct CounterFinder<'a> {
 }
 
 impl CounterFinder<'_> {
-    fn counter(&mut self, counted: Counted, key: &str) -> usize {
+    fn counter(&mut self, counted: CountedPods, key: &str) -> usize {
         let key = self.topology.key(key, &self.nodes.info);
         let (index, fresh) = self.topology.counter(counted, key, &self.nodes.info);
         if fresh {
@@ -197,38 +199,42 @@ impl CounterFinder<'_> {
         index
     }
 
-    fn add_affinity_terms(&mut self, class: &mut Class) {
+    fn add_affinity_terms(&mut self, class: &mut EquivalenceClass) {
         let needs = Arc::clone(&class.needs);
         let all: Vec<Who> = needs.affinity.iter().map(|term| term.who.clone()).collect();
         class.matches_own_affinity = all.iter().all(|who| needs.matches(who, &self.topology.namespaces));
         for term in &needs.affinity {
             // As in Kubernetes, another pod counts for a term only if it matches all required affinity terms.
-            let counter = self.counter(Counted::Matching(all.clone()), &term.topology_key);
+            let counter = self.counter(CountedPods::Matching(all.clone()), &term.topology_key);
             class.checks.push(Check { counter, rule: Rule::Affinity });
             // A required affinity also works in the other direction, as a preference with weight 1: this pod attracts
             // the pods that the term matches.
-            class.own_terms.push((self.counter(Counted::WithAffinity(term.who.clone()), &term.topology_key), 1));
+            class.own_terms.push((self.counter(CountedPods::WithAffinity(term.who.clone()), &term.topology_key), 1));
         }
 
         for term in &needs.anti_affinity {
-            let counter = self.counter(Counted::Matching(vec![term.who.clone()]), &term.topology_key);
+            let counter = self.counter(CountedPods::Matching(vec![term.who.clone()]), &term.topology_key);
             class.checks.push(Check { counter, rule: Rule::AntiAffinity });
-            class.own_terms.push((self.counter(Counted::WithAntiAffinity(term.who.clone()), &term.topology_key), 1));
+            class
+                .own_terms
+                .push((self.counter(CountedPods::WithAntiAffinity(term.who.clone()), &term.topology_key), 1));
         }
 
         for (weight, term) in &needs.preferred {
-            let counter = self.counter(Counted::Matching(vec![term.who.clone()]), &term.topology_key);
+            let counter = self.counter(CountedPods::Matching(vec![term.who.clone()]), &term.topology_key);
             class.preferred_affinity.push((counter, *weight));
-            class.own_terms.push((self.counter(Counted::WithAffinity(term.who.clone()), &term.topology_key), *weight));
+            class
+                .own_terms
+                .push((self.counter(CountedPods::WithAffinity(term.who.clone()), &term.topology_key), *weight));
         }
     }
 
-    fn add_spreads(&mut self, class: &mut Class) {
+    fn add_spreads(&mut self, class: &mut EquivalenceClass) {
         let needs = Arc::clone(&class.needs);
         for spread in &needs.spread {
             let inclusion = spread.inclusion(&needs.spread, &needs.placement);
             let inclusion = self.topology.inclusion(inclusion, &self.nodes.info);
-            let counter = self.counter(Counted::Spread(spread.who.clone(), inclusion), &spread.topology_key);
+            let counter = self.counter(CountedPods::Spread(spread.who.clone(), inclusion), &spread.topology_key);
             if spread.hard {
                 class.checks.push(Check { counter, rule: Rule::Spread(spread.clone()) });
             } else {
