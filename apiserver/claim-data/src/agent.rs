@@ -137,7 +137,7 @@ impl Agent {
     }
 
     /// Answers the work's requests for the files of a repository, until the work ends.
-    pub fn serve(&mut self, storage: minipod_backup::Shared) {
+    pub fn serve(&mut self, storage: minipod_backup::SharedStorage) {
         let (input, output) = self.blocking_ends();
         // An error here breaks the node's next request, and the node reports that.
         tokio::task::spawn_blocking(move || drop(minipod_backup::serve(&*storage, input, output)));

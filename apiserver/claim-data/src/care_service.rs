@@ -81,7 +81,7 @@ impl ClaimDataApi {
             return Ok(Response::new(PrunedRepository::default()));
         }
         let pruned = protect::prune(&self.shelf_to_change(&request).await?, &request.namespace).await?;
-        let minipod_backup::Pruned { freed_bytes, used_bytes, held_bytes } = pruned;
+        let minipod_backup::PruneReport { freed_bytes, used_bytes, held_bytes } = pruned;
         Ok(Response::new(PrunedRepository { freed_bytes, used_bytes, held_bytes }))
     }
 }

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_backup::{
-    CLUSTER_REPOSITORY, Manifest, Pace, Repository, S3, Shared, namespace_password, namespace_repository,
+    CLUSTER_REPOSITORY, Manifest, RateLimiter, Repository, S3Config, SharedStorage, namespace_password,
+    namespace_repository,
 };
 use minipod_component_base::lock;
 use minipod_proto::{
@@ -53,7 +54,7 @@ enum Passwords {
 pub struct Destination {
     pub name: String,
     pub spec: DestinationSpec,
-    files: Shared,
+    files: SharedStorage,
     passwords: Passwords,
     /// The work on the node that has the directory.
     _server: Option<Agent>,
@@ -107,7 +108,7 @@ impl Destination {
                 return Ok(Destination { name: name.clone(), spec: spec.clone(), files, passwords, _server: server });
             }
 
-            let is_used = has_keys(minipod_backup::below(Arc::clone(&files), CLUSTER_REPOSITORY)).await?;
+            let is_used = has_keys(minipod_backup::subdirectory(Arc::clone(&files), CLUSTER_REPOSITORY)).await?;
             if !is_used && had_backups {
                 return Err(Setback::Fail(format!(
                     "the place had backups, and is empty now: is its disk mounted? To begin anew, run minictl annotate \
@@ -155,9 +156,9 @@ impl Destination {
     }
 
     /// The files of one repository.
-    pub fn files(&self, namespace: &str) -> Shared {
+    pub fn files(&self, namespace: &str) -> SharedStorage {
         let dir = if namespace.is_empty() { CLUSTER_REPOSITORY.to_owned() } else { namespace_repository(namespace) };
-        minipod_backup::below(Arc::clone(&self.files), &dir)
+        minipod_backup::subdirectory(Arc::clone(&self.files), &dir)
     }
 
     /// `None` if the repository does not exist yet.
@@ -209,18 +210,18 @@ impl Destination {
     }
 
     /// Slows files down to the destination's rate, which all jobs of this API server share.
-    pub fn paced(&self, files: Shared) -> Shared {
-        static PACES: Mutex<BTreeMap<(String, u64), Arc<Pace>>> = Mutex::new(BTreeMap::new());
+    pub fn paced(&self, files: SharedStorage) -> SharedStorage {
+        static PACES: Mutex<BTreeMap<(String, u64), Arc<RateLimiter>>> = Mutex::new(BTreeMap::new());
         let Some(rate) = bytes_of(&self.spec.bytes_per_second) else { return files };
         let mut paces = lock(&PACES);
         paces.retain(|_, pace| Arc::strong_count(pace) > 1);
-        let pace = paces.entry((self.name.clone(), rate)).or_insert_with(|| Pace::new(rate));
-        minipod_backup::paced(files, Arc::clone(pace))
+        let pace = paces.entry((self.name.clone(), rate)).or_insert_with(|| RateLimiter::new(rate));
+        minipod_backup::rate_limited(files, Arc::clone(pace))
     }
 
     /// Opens or creates the repository that has these files. That of the cluster is created first, because it shows
     /// whether a later password is the right one.
-    pub async fn create_repository(&self, namespace: &str, files: Shared) -> Attempt<Arc<Repository>> {
+    pub async fn create_repository(&self, namespace: &str, files: SharedStorage) -> Attempt<Arc<Repository>> {
         if self.is_read_only() {
             return Err(read_only_error(&self.name));
         }
@@ -249,7 +250,7 @@ impl Destination {
 }
 
 /// The size of a repository.
-pub async fn used_bytes(files: Shared) -> Attempt<u64> {
+pub async fn used_bytes(files: SharedStorage) -> Attempt<u64> {
     let used = blocking(move || Ok(minipod_backup::used_bytes(&*files))).await?;
     used.map_err(|error| Setback::Retry(format!("measure the repository: {error}")))
 }
@@ -278,7 +279,7 @@ fn only_namespace_passwords(cluster: &Cluster, destination: &str) -> Option<Vec<
     Some(lines.lines().map(str::to_owned).collect())
 }
 
-fn first_that_opens(files: &Shared, passwords: Vec<String>) -> Result<Option<Password>, minipod_backup::Error> {
+fn first_that_opens(files: &SharedStorage, passwords: Vec<String>) -> Result<Option<Password>, minipod_backup::Error> {
     for password in passwords {
         match Repository::open(Arc::clone(files), &password) {
             Ok(Some(_)) => return Ok(Some(Password(password))),
@@ -296,7 +297,7 @@ fn read_only_error(destination: &str) -> Setback {
     ))
 }
 
-async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> Attempt<(Shared, Option<Agent>)> {
+async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> Attempt<(SharedStorage, Option<Agent>)> {
     if let Some(directory) = &spec.directory {
         let advice = "if its directory has a new place, name that with minictl backup destination";
         cluster.check_node(&directory.node).map_err(|away| Setback::Wait(format!("{}: {advice}", away.message())))?;
@@ -316,7 +317,8 @@ async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> Attempt<(Shared, 
     }
 
     let session_token = values.get(S3_TOKEN_KEY).map(text).unwrap_or_default();
-    let settings = S3 { endpoint, region, bucket, prefix, access_key, secret_key, ca_pem, session_token, host_style };
+    let settings =
+        S3Config { endpoint, region, bucket, prefix, access_key, secret_key, ca_pem, session_token, host_style };
     Ok((minipod_backup::s3(&settings, tokio::runtime::Handle::current())?, None))
 }
 
@@ -333,7 +335,7 @@ fn text(value: &Bytes) -> String {
 }
 
 /// Whether these files are a repository.
-async fn has_keys(files: Shared) -> Attempt<bool> {
+async fn has_keys(files: SharedStorage) -> Attempt<bool> {
     let keys = blocking(move || Ok(files.list("keys"))).await?;
     Ok(!keys.map_err(|error| Setback::Retry(error.to_string()))?.is_empty())
 }

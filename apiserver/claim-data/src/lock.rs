@@ -16,7 +16,7 @@ use std::{
 
 use bytes::Bytes;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite};
-use minipod_backup::{Shared, Storage};
+use minipod_backup::{SharedStorage, Storage};
 use minipod_component_base::lock;
 use tokio::sync::oneshot;
 
@@ -79,7 +79,7 @@ impl RepositoryLock {
     }
 
     /// The same files, as long as the lock lasts. A write that finds no room sets `is_full`.
-    pub fn fence(&self, files: Shared, is_full: &Arc<AtomicBool>) -> Shared {
+    pub fn fence(&self, files: SharedStorage, is_full: &Arc<AtomicBool>) -> SharedStorage {
         Arc::new(Fenced { files, lease: Arc::clone(&self.lease), is_full: Arc::clone(is_full) })
     }
 }
@@ -149,18 +149,18 @@ impl Drop for Holder {
 }
 
 struct Fenced {
-    files: Shared,
+    files: SharedStorage,
     lease: Arc<Lease>,
     is_full: Arc<AtomicBool>,
 }
 
 impl Fenced {
-    fn files(&self) -> io::Result<&Shared> {
+    fn files(&self) -> io::Result<&SharedStorage> {
         let lost = || io::Error::other("this API server no longer has the repository's lock");
         self.lease.confirm().then_some(&self.files).ok_or_else(lost)
     }
 
-    fn change(&self, change: impl FnOnce(&Shared) -> io::Result<()>) -> io::Result<()> {
+    fn change(&self, change: impl FnOnce(&SharedStorage) -> io::Result<()>) -> io::Result<()> {
         self.lease.changes.fetch_add(1, Ordering::SeqCst);
         let changed = self.files().and_then(change);
         self.lease.changes.fetch_sub(1, Ordering::SeqCst);

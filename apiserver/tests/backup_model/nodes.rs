@@ -12,7 +12,7 @@ use minipod_apiserver_claim_data::protect::{
     Attempt, ClaimsJob, LockedRepository, Origin, Setback, Shelf, WakeOutcome,
 };
 use minipod_apiserver_images::BlobStream;
-use minipod_backup::{ClaimCopy, Manifest, Repository, Tree};
+use minipod_backup::{ClaimCopy, Manifest, Repository, SourceVolume};
 use minipod_cluster_images::ImageBlob;
 use minipod_proto::{
     Kind, Resource,
@@ -43,7 +43,7 @@ pub fn dir_of(namespace: &str) -> String {
 
 impl World {
     pub fn repository(&self, namespace: &str) -> Arc<Repository> {
-        let files = minipod_backup::below(self.disk.clone(), &dir_of(namespace));
+        let files = minipod_backup::subdirectory(self.disk.clone(), &dir_of(namespace));
         let create = || Arc::new(Repository::open_or_create(files, "password").unwrap());
         Arc::clone(self.state().repositories.entry(namespace.to_owned()).or_insert_with(create))
     }
@@ -142,7 +142,7 @@ impl ModelOrigin {
             fs::write(root.join(name), content).unwrap();
         }
 
-        let tree = Tree {
+        let tree = SourceVolume {
             root,
             claim: claim.name().to_owned(),
             backup: job.backup.to_owned(),
@@ -152,7 +152,7 @@ impl ModelOrigin {
             exclude: Vec::new(),
             stop: Arc::default(),
         };
-        let snapshot = job.into.repository.save_still(&tree, None, Arc::default())?.snapshot;
+        let snapshot = job.into.repository.save_quiesced(&tree, None, Arc::default())?.snapshot;
         state.saved.insert(snapshot.clone(), (claim.key(), seconds));
         Ok(ClaimCopy { name: tree.claim, uid: claim.uid().to_owned(), snapshot, time_ms, ..ClaimCopy::default() })
     }

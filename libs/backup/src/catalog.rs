@@ -6,25 +6,25 @@ use std::{
 };
 
 use crate::{
-    care::record::Record,
     error::{Context, Error},
-    files::{Files, SNAPSHOTS},
+    files::{RepositoryFiles, SNAPSHOTS},
     format::{id::Id, snapshot::Snapshot},
+    maintenance::damage_record::DamageRecord,
     manifest::{MANIFEST_FILE, Manifest},
-    reader::{Blobs, Follower},
+    reader::{BlobSource, ReloadingReader},
     repository::Repository,
 };
 
 /// Enough for 50,000 claims.
 const MAX_MANIFEST_BYTES: u64 = 16 << 20;
-pub(crate) const SNAPSHOT_GONE: &str = "its snapshot is gone or cannot be read";
-pub(crate) const BLOCKS_GONE: &str = "some of its blocks are missing or damaged";
+pub(crate) const SNAPSHOT_MISSING: &str = "its snapshot is gone or cannot be read";
+pub(crate) const BLOBS_MISSING: &str = "some of its blocks are missing or damaged";
 
 /// All snapshot files, also foreign ones. A damaged one is `None`.
 pub(crate) struct Snapshots(pub BTreeMap<Id, Option<Snapshot>>);
 
 impl Snapshots {
-    pub(crate) fn load(files: &Files) -> Result<Snapshots, Error> {
+    pub(crate) fn load(files: &RepositoryFiles) -> Result<Snapshots, Error> {
         files.read_all(SNAPSHOTS, |_| true).map(Snapshots)
     }
 
@@ -37,7 +37,7 @@ impl Snapshots {
 }
 
 /// As [`Snapshots::top`], mostly with one read.
-pub(crate) fn find_top(files: &Files, id: &str) -> Result<Option<Id>, Error> {
+pub(crate) fn find_top(files: &RepositoryFiles, id: &str) -> Result<Option<Id>, Error> {
     let Some(parsed) = Id::parse(id) else { return Ok(None) };
     match files.read_json::<Snapshot>(SNAPSHOTS, parsed)? {
         Some(snapshot) => Ok(Some(snapshot.tree)),
@@ -46,7 +46,7 @@ pub(crate) fn find_top(files: &Files, id: &str) -> Result<Option<Id>, Error> {
 }
 
 /// A snapshot that is a manifest, or may have been one.
-pub(crate) struct Stored {
+pub(crate) struct StoredManifest {
     pub id: Id,
     /// `None`: the snapshot's file is damaged.
     pub top: Option<Id>,
@@ -54,7 +54,7 @@ pub(crate) struct Stored {
     pub manifest: Manifest,
 }
 
-impl Stored {
+impl StoredManifest {
     pub(crate) fn is_readable(&self) -> bool {
         self.manifest.damage.is_none()
     }
@@ -67,13 +67,13 @@ impl Stored {
 pub(crate) struct Catalog {
     pub snapshots: Snapshots,
     /// In the order in which they were written. The last one of a name hides the others.
-    pub manifests: Vec<Stored>,
+    pub manifests: Vec<StoredManifest>,
 }
 
 impl Catalog {
-    pub(crate) fn load(files: &Files) -> Result<Catalog, Error> {
+    pub(crate) fn load(files: &RepositoryFiles) -> Result<Catalog, Error> {
         let snapshots = Snapshots::load(files)?;
-        let blobs = Follower::new(files);
+        let blobs = ReloadingReader::new(files);
         let unreadable = |name, why| Manifest { name, damage: Some(why), ..Manifest::default() };
         let mut manifests = Vec::new();
         for (&id, snapshot) in &snapshots.0 {
@@ -87,25 +87,25 @@ impl Catalog {
                 Ok(manifest) => Manifest { name, ..manifest },
                 Err(error) => unreadable(name, error.to_string()),
             };
-            manifests.push(Stored { id, top: Some(snapshot.tree), manifest });
+            manifests.push(StoredManifest { id, top: Some(snapshot.tree), manifest });
         }
 
-        let named: BTreeSet<Id> = manifests.iter().flat_map(Stored::claim_snapshots).collect();
+        let named: BTreeSet<Id> = manifests.iter().flat_map(StoredManifest::claim_snapshots).collect();
         for (&id, _) in snapshots.0.iter().filter(|(id, snapshot)| snapshot.is_none() && !named.contains(id)) {
             let manifest = unreadable(format!("unreadable-{id:.8}"), format!("the file {SNAPSHOTS}/{id} is damaged"));
-            manifests.push(Stored { id, top: None, manifest });
+            manifests.push(StoredManifest { id, top: None, manifest });
         }
 
         manifests.sort_by_key(|it| (it.manifest.sequence, snapshots.0[&it.id].as_ref().map(|snapshot| snapshot.time)));
         Ok(Catalog { snapshots, manifests })
     }
 
-    pub(crate) fn visible(&self, name: &str) -> Option<&Stored> {
+    pub(crate) fn visible(&self, name: &str) -> Option<&StoredManifest> {
         self.manifests.iter().rfind(|stored| stored.manifest.name == name)
     }
 }
 
-fn manifest_json(snapshot: &Snapshot, blobs: &Follower) -> Result<Vec<u8>, Error> {
+fn manifest_json(snapshot: &Snapshot, blobs: &ReloadingReader) -> Result<Vec<u8>, Error> {
     if let Some(json) = &snapshot.description {
         return Ok(json.clone().into_bytes());
     }
@@ -126,15 +126,15 @@ impl Repository {
     /// A damaged snapshot file that no manifest names may have been a manifest. It is listed as `unreadable-ID`.
     pub fn backups(&self) -> Result<Vec<Manifest>, Error> {
         let Catalog { snapshots, manifests } = Catalog::load(&self.files).context("list the backups")?;
-        let record = Record::load(&self.files).context("list the backups")?;
+        let record = DamageRecord::load(&self.files).context("list the backups")?;
         let damage = |top: Option<Id>| match top {
-            None => Some(SNAPSHOT_GONE.to_owned()),
-            Some(top) => record.damaged.contains(&top).then(|| BLOCKS_GONE.to_owned()),
+            None => Some(SNAPSHOT_MISSING.to_owned()),
+            Some(top) => record.damaged.contains(&top).then(|| BLOBS_MISSING.to_owned()),
         };
 
         let mut names = BTreeSet::new();
         let mut backups = Vec::new();
-        for Stored { top, mut manifest, .. } in manifests.into_iter().rev() {
+        for StoredManifest { top, mut manifest, .. } in manifests.into_iter().rev() {
             if names.insert(manifest.name.clone()) {
                 manifest.damage = manifest.damage.or_else(|| damage(top));
                 manifest.claims.iter_mut().for_each(|claim| claim.damage = damage(snapshots.top(&claim.snapshot)));
@@ -143,7 +143,7 @@ impl Repository {
         }
 
         backups.reverse();
-        backups.sort_by_key(|manifest| (manifest.place(), manifest.time_ms));
+        backups.sort_by_key(|manifest| (manifest.sort_order(), manifest.time_ms));
         Ok(backups)
     }
 
@@ -152,7 +152,7 @@ impl Repository {
         let mut read = || {
             let top = Catalog::load(&self.files)?.visible(backup).map(|stored| stored.top);
             let top = top.ok_or_else(|| Error::new("the repository has no complete backup of this name"))?;
-            let blobs = Follower::new(&self.files);
+            let blobs = ReloadingReader::new(&self.files);
             blobs.copy_file(&blobs.child(top, file)?, into)
         };
         read().context(format_args!("read {file} of backup {backup}"))

@@ -42,7 +42,7 @@ impl Error {
     }
 
     /// If a pack is the cause: the part that [`crate::Repository::verify`] has to read to find the damage.
-    pub fn suspect_part(&self) -> Option<u8> {
+    pub fn suspect_id_prefix(&self) -> Option<u8> {
         if let Cause::Damage(part) = self.cause { part } else { None }
     }
 
@@ -94,7 +94,7 @@ impl Error {
 
 impl From<minipod_tree_copy::Error> for Error {
     fn from(error: minipod_tree_copy::Error) -> Error {
-        if error.is_refusal() { Error::of(&error).about_volume() } else { Error::of(&error) }
+        if error.is_invalid_input() { Error::of(&error).about_volume() } else { Error::of(&error) }
     }
 }
 

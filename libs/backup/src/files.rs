@@ -13,13 +13,13 @@ use serde::{Serialize, de::DeserializeOwned};
 use crate::{
     error::{Context, Error},
     format::{
-        blob::{LEVEL, Sealed},
+        blob::{LEVEL, SealedBlob},
         cipher::Cipher,
         id::Id,
         pack::{self, Key, Slot},
     },
-    index::Listing,
-    storage::{Shared, Storage},
+    index::PackListing,
+    storage::{SharedStorage, Storage},
     task::Task,
 };
 
@@ -46,8 +46,8 @@ const SLOW_READ: Duration = Duration::from_millis(5);
 const ATTEMPTS: usize = 20;
 
 #[derive(Clone)]
-pub(crate) struct Files {
-    pub storage: Shared,
+pub(crate) struct RepositoryFiles {
+    pub storage: SharedStorage,
     pub cipher: Cipher,
     pub may_compress: bool,
     /// For a prune, which deletes larger packs right after it has written one.
@@ -58,7 +58,7 @@ fn name(dir: &str, id: Id) -> String {
     if dir == PACKS { format!("{dir}/{id:.2}/{id}") } else { format!("{dir}/{id}") }
 }
 
-impl Files {
+impl RepositoryFiles {
     /// The size of each file.
     pub(crate) fn list(&self, dir: &str) -> Result<BTreeMap<Id, u64>, Error> {
         let files = self.storage.list(dir).context(format_args!("list {dir}"))?;
@@ -167,11 +167,11 @@ impl Files {
         self.write(dir, vec![self.cipher.seal(&content).into()])
     }
 
-    pub(crate) fn write_pack(&self, blobs: Vec<Sealed>) -> Result<Listing, Error> {
+    pub(crate) fn write_pack(&self, blobs: Vec<SealedBlob>) -> Result<PackListing, Error> {
         let mut slots = Vec::new();
         let mut parts = Vec::new();
         let mut offset = 0;
-        for Sealed { key: Key(id, kind), bytes, uncompressed_length } in blobs {
+        for SealedBlob { key: Key(id, kind), bytes, uncompressed_length } in blobs {
             slots.push(Slot { id, kind, offset, length: bytes.len() as u32, uncompressed_length });
             offset += bytes.len() as u32;
             parts.push(bytes);
@@ -180,7 +180,7 @@ impl Files {
         let mut header = self.cipher.seal(&pack::encode_header(&slots));
         header.extend((header.len() as u32).to_le_bytes());
         parts.push(header.into());
-        Ok(Listing::whole(self.write(PACKS, parts)?, slots))
+        Ok(PackListing::whole(self.write(PACKS, parts)?, slots))
     }
 
     pub(crate) fn remove(&self, dir: &str, id: Id) -> Result<(), Error> {

@@ -7,8 +7,7 @@ use std::{
 };
 
 use crate::{
-    care::walk::{Verdict, Walk},
-    catalog::{BLOCKS_GONE, Catalog, SNAPSHOT_GONE, Snapshots},
+    catalog::{BLOBS_MISSING, Catalog, SNAPSHOT_MISSING, Snapshots},
     error::{Context, Error, Unless},
     files::SNAPSHOTS,
     format::{
@@ -17,10 +16,11 @@ use crate::{
         snapshot::Snapshot,
     },
     image_blobs::SavedBlobs,
+    maintenance::walk::{SnapshotWalker, TreeIntegrity},
     manifest::{ClaimCopy, FORMAT, MANIFEST_FILE, Manifest},
-    reader::{Blobs, Reader},
+    reader::{BlobSource, Reader},
     repository::Repository,
-    save::{chunker::Stream, outline::Outline, writer::Writer},
+    save::{chunker::Stream, tree_builder::TreeBuilder, writer::Writer},
 };
 
 type NamedFile = (String, Box<dyn Read + Send>);
@@ -51,11 +51,11 @@ impl Repository {
             let catalog = Catalog::load(&self.files)?;
             let old = catalog.visible(&manifest.name).filter(|old| old.is_readable());
             let old = old.ok_or_else(|| Error::new("the repository has no readable backup of this name"))?;
-            let manifest = Manifest { first_sequence: Some(old.manifest.place()), ..manifest.clone() };
+            let manifest = Manifest { first_sequence: Some(old.manifest.sort_order()), ..manifest.clone() };
             let written = self.write_manifest(&catalog, manifest, old.top, Vec::new(), blobs.files);
             if written.as_ref().is_err_and(Error::is_damage) {
                 // The list of backups then shows that another try is of no use.
-                self.reassess(BTreeSet::new())?;
+                self.verify_packs(BTreeSet::new())?;
             }
             written
         };
@@ -72,31 +72,32 @@ impl Repository {
         stored: Vec<Node>,
     ) -> Result<Manifest, Error> {
         let reader = Reader::reliable(&self.files)?;
-        let mut walk = Walk::new(&reader);
-        let mut faults = BTreeMap::new();
+        let mut walk = SnapshotWalker::new(&reader);
+        let mut damaged_groups = BTreeMap::new();
         for claim in &manifest.claims {
-            if let Some(fault) = fault(claim, &catalog.snapshots, &reader, &mut walk)? {
-                faults.insert(claim.group, format!("the copy of claim {} has failed its check: {fault}", claim.name));
+            if let Some(damage) = find_damage(claim, &catalog.snapshots, &reader, &mut walk)? {
+                damaged_groups
+                    .insert(claim.group, format!("the copy of claim {} has failed its check: {damage}", claim.name));
             }
         }
         let last = catalog.manifests.last().map_or(0, |stored| stored.manifest.sequence);
-        settle(&mut manifest, last.saturating_add(1), &faults);
+        finalize_manifest(&mut manifest, last.saturating_add(1), &damaged_groups);
         let json = manifest.encode()?;
         files.push((MANIFEST_FILE.to_owned(), Box::new(Cursor::new(json.clone()))));
         let top = self.store_files(&reader, base, files, stored)?;
 
         // A fault may concern older backups too, and the new blobs may have healed some.
         let suspects = reader.suspects();
-        let is_sound = faults.is_empty()
+        let is_sound = damaged_groups.is_empty()
             && suspects.is_empty()
-            && walk.needs.misfiled.is_empty()
+            && walk.used_blobs.misfiled.is_empty()
             && reader.index.listings().records.is_empty();
         drop(reader);
         if !is_sound {
-            self.reassess(suspects)?;
+            self.verify_packs(suspects)?;
         }
-        if Walk::new(&Reader::reliable(&self.files)?).judge(top)? != Verdict::Whole {
-            return Err(Error::damage(BLOCKS_GONE));
+        if SnapshotWalker::new(&Reader::reliable(&self.files)?).check_tree(top)? != TreeIntegrity::Intact {
+            return Err(Error::damage(BLOBS_MISSING));
         }
         self.files.write_json(SNAPSHOTS, &Snapshot::of_manifest(top, &manifest.name, json))?;
         Ok(manifest)
@@ -126,7 +127,7 @@ impl Repository {
             nodes.insert(name.into_bytes(), node);
         }
 
-        let mut outline = Outline::new(self.files.may_compress);
+        let mut outline = TreeBuilder::new(self.files.may_compress);
         nodes.into_values().try_for_each(|node| outline.add(0, node, &mut writer))?;
         let top = outline.finish(&mut writer)?;
         writer.finish().map(|_| top)
@@ -134,8 +135,8 @@ impl Repository {
 }
 
 fn check_names(files: &[NamedFile]) -> Result<(), Error> {
-    for (place, (name, _)) in files.iter().enumerate() {
-        let is_repeated = files[..place].iter().any(|(other, _)| other == name);
+    for (position, (name, _)) in files.iter().enumerate() {
+        let is_repeated = files[..position].iter().any(|(other, _)| other == name);
         if is_repeated || matches!(&**name, "" | "." | ".." | MANIFEST_FILE) || name.contains('/') {
             return Err(Error::new(format!("the file {name:?} needs a name of its own, without a directory")));
         }
@@ -144,27 +145,27 @@ fn check_names(files: &[NamedFile]) -> Result<(), Error> {
 }
 
 /// Why a copy cannot be restored.
-fn fault(
+fn find_damage(
     claim: &ClaimCopy,
     snapshots: &Snapshots,
     reader: &Reader,
-    walk: &mut Walk,
+    walk: &mut SnapshotWalker,
 ) -> Result<Option<&'static str>, Error> {
-    let Some(top) = snapshots.top(&claim.snapshot) else { return Ok(Some(SNAPSHOT_GONE)) };
-    if walk.judge(top)? != Verdict::Whole {
-        return Ok(Some(BLOCKS_GONE));
+    let Some(top) = snapshots.top(&claim.snapshot) else { return Ok(Some(SNAPSHOT_MISSING)) };
+    if walk.check_tree(top)? != TreeIntegrity::Intact {
+        return Ok(Some(BLOBS_MISSING));
     }
     let volume = reader.volume(top, &claim.name).unless(Error::is_damage)?;
     Ok(volume.and_then(|node| node.subtree).is_none().then_some("its snapshot does not have its volume"))
 }
 
 /// `faults` has the reason for each group that has failed.
-fn settle(manifest: &mut Manifest, sequence: u64, faults: &BTreeMap<u32, String>) {
+fn finalize_manifest(manifest: &mut Manifest, sequence: u64, damaged_groups: &BTreeMap<u32, String>) {
     manifest.format = manifest.format.max(FORMAT);
     manifest.sequence = sequence;
     manifest.damage = None;
-    for claim in manifest.claims.extract_if(.., |claim| faults.contains_key(&claim.group)) {
-        let sentence = format!("claim {} is not saved, because {}", claim.name, faults[&claim.group]);
+    for claim in manifest.claims.extract_if(.., |claim| damaged_groups.contains_key(&claim.group)) {
+        let sentence = format!("claim {} is not saved, because {}", claim.name, damaged_groups[&claim.group]);
         manifest.left_out.push(sentence.clone());
         manifest.reasons.insert(claim.name.clone(), sentence);
         if !manifest.missing.contains(&claim.name) {

@@ -16,7 +16,7 @@ use crate::{
         id::{Hasher, Id},
         node::{Node, Type},
     },
-    reader::{Blobs, Follower, Reader},
+    reader::{BlobSource, Reader, ReloadingReader},
     repository::Repository,
     save::{chunker::Stream, writer::Writer},
 };
@@ -38,7 +38,7 @@ pub struct SavedBlobs {
 
 /// The result of [`Repository::find_blobs`].
 pub struct FoundBlobs {
-    chunks: Follower,
+    chunks: ReloadingReader,
     files: BTreeMap<String, Node>,
 }
 
@@ -71,7 +71,7 @@ impl Repository {
 
     /// Looks for these blobs in all backups. It needs no lock.
     pub fn find_blobs(&self, digests: &BTreeSet<String>) -> Result<FoundBlobs, Error> {
-        let chunks = Follower::new(&self.files);
+        let chunks = ReloadingReader::new(&self.files);
         let files = Catalog::load(&self.files).and_then(|catalog| newest_files(&catalog, &chunks, digests));
         Ok(FoundBlobs { files: files.context("look for the images")?, chunks })
     }
@@ -89,7 +89,7 @@ impl FoundBlobs {
 /// older backup has no less damaged copy.
 fn newest_files(
     catalog: &Catalog,
-    chunks: &dyn Blobs,
+    chunks: &dyn BlobSource,
     digests: &BTreeSet<String>,
 ) -> Result<BTreeMap<String, Node>, Error> {
     let mut found = BTreeMap::new();
@@ -108,7 +108,7 @@ fn newest_files(
 }
 
 /// The blobs in the top directory of a snapshot, each with its digest.
-fn files_in(chunks: &dyn Blobs, top: Id) -> Result<Vec<(String, Node)>, Error> {
+fn files_in(chunks: &dyn BlobSource, top: Id) -> Result<Vec<(String, Node)>, Error> {
     let mut nodes = chunks.nodes(top)?;
     let mut files = Vec::new();
     while let Some(node) = nodes.next::<Node>()? {

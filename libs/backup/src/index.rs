@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    care::record::Record,
     error::Error,
-    files::{Files, INDEX, PACKS},
+    files::{INDEX, PACKS, RepositoryFiles},
     format::{
         id::Id,
         is_default,
         pack::{self, Key, Kind, Slot},
     },
+    maintenance::damage_record::DamageRecord,
 };
 
 /// An index file ends after so many blobs, at about 500 kB. A full disk has room for that in its reserve.
@@ -22,7 +22,7 @@ const SMALL_FILES: usize = 8;
 
 /// The entry of one pack.
 #[derive(Deserialize, Serialize)]
-pub(crate) struct Listing {
+pub(crate) struct PackListing {
     pub id: Id,
     pub blobs: Box<[Slot]>,
     /// Only if the blobs do not give the size.
@@ -36,46 +36,46 @@ pub(crate) struct Listing {
     file: Option<Id>,
 }
 
-impl Listing {
-    pub(crate) fn whole(id: Id, blobs: Vec<Slot>) -> Listing {
-        Listing { id, blobs: blobs.into(), size: None, is_damaged: false, file: None }
+impl PackListing {
+    pub(crate) fn whole(id: Id, blobs: Vec<Slot>) -> PackListing {
+        PackListing { id, blobs: blobs.into(), size: None, is_damaged: false, file: None }
     }
 
-    pub(crate) fn damaged(id: Id, blobs: Vec<Slot>, size: u64) -> Listing {
-        Listing { size: Some(size), is_damaged: true, ..Listing::whole(id, blobs) }
+    pub(crate) fn damaged(id: Id, blobs: Vec<Slot>, size: u64) -> PackListing {
+        PackListing { size: Some(size), is_damaged: true, ..PackListing::whole(id, blobs) }
     }
 
     pub(crate) fn size(&self) -> u64 {
         self.size.unwrap_or_else(|| pack::size(&self.blobs))
     }
 
-    pub(crate) fn agrees_with(&self, other: &Listing) -> bool {
+    pub(crate) fn agrees_with(&self, other: &PackListing) -> bool {
         (&self.blobs, self.size(), self.is_damaged) == (&other.blobs, other.size(), other.is_damaged)
     }
 }
 
 #[derive(Deserialize, Serialize)]
-pub(crate) struct IndexFile<L = Listing> {
+pub(crate) struct IndexFile<L = PackListing> {
     pub packs: Vec<L>,
     /// Earlier releases kept unused packs here for a day. A snapshot may still need one.
     #[serde(default, skip_serializing)]
-    packs_to_delete: Vec<Listing>,
+    packs_to_delete: Vec<PackListing>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub damage: Option<Record>,
+    pub damage: Option<DamageRecord>,
 }
 
 impl<L> IndexFile<L> {
-    pub(crate) fn new(packs: Vec<L>, damage: Option<Record>) -> IndexFile<L> {
+    pub(crate) fn new(packs: Vec<L>, damage: Option<DamageRecord>) -> IndexFile<L> {
         IndexFile { packs, packs_to_delete: Vec::new(), damage }
     }
 }
 
 /// The content of all index files, with changes that may not be stored yet.
 #[derive(Default)]
-pub(crate) struct Listings {
-    pub packs: Vec<Listing>,
+pub(crate) struct PackListings {
+    pub packs: Vec<PackListing>,
     /// The records of damage, by their files.
-    pub records: BTreeMap<Id, Record>,
+    pub records: BTreeMap<Id, DamageRecord>,
     /// The files at the time of the load.
     pub loaded: Vec<Id>,
     pub unreadable_files: u64,
@@ -83,9 +83,9 @@ pub(crate) struct Listings {
     stale: BTreeSet<Id>,
 }
 
-impl Listings {
-    pub(crate) fn load(files: &Files) -> Result<Listings, Error> {
-        let mut all = Listings::default();
+impl PackListings {
+    pub(crate) fn load(files: &RepositoryFiles) -> Result<PackListings, Error> {
+        let mut all = PackListings::default();
         for (id, file) in files.read_all::<IndexFile>(INDEX, |_| true)? {
             all.loaded.push(id);
             all.unreadable_files += u64::from(file.is_none());
@@ -96,7 +96,7 @@ impl Listings {
                 _ => drop(all.stale.insert(id)),
             }
 
-            all.packs.extend(file.packs.into_iter().map(|listing| Listing { file: Some(id), ..listing }));
+            all.packs.extend(file.packs.into_iter().map(|listing| PackListing { file: Some(id), ..listing }));
             all.packs.extend(file.packs_to_delete.into_iter().filter(|listing| !listing.blobs.is_empty()));
         }
 
@@ -109,7 +109,7 @@ impl Listings {
     }
 
     /// Notes that a listing which was taken from `packs` will not return.
-    pub(crate) fn discard(&mut self, listing: Listing) {
+    pub(crate) fn discard(&mut self, listing: PackListing) {
         self.stale.extend(listing.file);
     }
 
@@ -119,22 +119,22 @@ impl Listings {
     }
 
     /// Stores the listings that are in no file yet.
-    pub(crate) fn store_new(&mut self, files: &Files) -> Result<(), Error> {
-        let places: Vec<_> = (0..self.packs.len()).filter(|place| self.packs[*place].file.is_none()).collect();
-        self.write(files, &places)
+    pub(crate) fn store_new(&mut self, files: &RepositoryFiles) -> Result<(), Error> {
+        let positions: Vec<_> = (0..self.packs.len()).filter(|position| self.packs[*position].file.is_none()).collect();
+        self.write(files, &positions)
     }
 
     /// Replaces the stale files, a few at a time, so that it needs little space. Call `store_new` first.
-    pub(crate) fn replace_stale(&mut self, files: &Files) -> Result<(), Error> {
-        let mut by_file = self.places_by_file();
+    pub(crate) fn replace_stale(&mut self, files: &RepositoryFiles) -> Result<(), Error> {
+        let mut by_file = self.positions_by_file();
         let mut pending: Vec<_> = self.stale.iter().map(|id| (*id, by_file.remove(id).unwrap_or_default())).collect();
-        pending.sort_by_key(|(_, places)| std::cmp::Reverse(places.len()));
+        pending.sort_by_key(|(_, positions)| std::cmp::Reverse(positions.len()));
         let mut replaced = Vec::new();
         let mut batch = Vec::new();
 
-        while let Some((id, places)) = pending.pop() {
+        while let Some((id, positions)) = pending.pop() {
             replaced.push(id);
-            batch.extend(places);
+            batch.extend(positions);
             if batch.is_empty() || pending.is_empty() || self.count_blobs(&batch) >= FILE_BLOBS {
                 self.write(files, &std::mem::take(&mut batch))?;
                 for id in replaced.drain(..) {
@@ -147,41 +147,41 @@ impl Listings {
         Ok(())
     }
 
-    pub(crate) fn join_small_files(&mut self, files: &Files) -> Result<(), Error> {
-        let mut small = self.places_by_file();
-        small.retain(|_, places| self.count_blobs(places) < FILE_BLOBS / 2);
+    pub(crate) fn join_small_files(&mut self, files: &RepositoryFiles) -> Result<(), Error> {
+        let mut small = self.positions_by_file();
+        small.retain(|_, positions| self.count_blobs(positions) < FILE_BLOBS / 2);
         if small.len() > SMALL_FILES {
             self.stale.extend(small.into_keys());
         }
         self.replace_stale(files)
     }
 
-    fn places_by_file(&self) -> BTreeMap<Id, Vec<usize>> {
+    fn positions_by_file(&self) -> BTreeMap<Id, Vec<usize>> {
         let mut by_file = BTreeMap::<_, Vec<_>>::new();
-        for (place, listing) in self.packs.iter().enumerate() {
+        for (position, listing) in self.packs.iter().enumerate() {
             if let Some(file) = listing.file {
-                by_file.entry(file).or_default().push(place);
+                by_file.entry(file).or_default().push(position);
             }
         }
         by_file
     }
 
-    fn count_blobs(&self, places: &[usize]) -> usize {
-        places.iter().map(|place| self.packs[*place].blobs.len()).sum()
+    fn count_blobs(&self, positions: &[usize]) -> usize {
+        positions.iter().map(|position| self.packs[*position].blobs.len()).sum()
     }
 
-    fn write(&mut self, files: &Files, mut places: &[usize]) -> Result<(), Error> {
-        while !places.is_empty() {
+    fn write(&mut self, files: &RepositoryFiles, mut positions: &[usize]) -> Result<(), Error> {
+        while !positions.is_empty() {
             let mut blobs = 0;
-            let last = places.iter().position(|place| {
-                blobs += self.packs[*place].blobs.len();
+            let last = positions.iter().position(|position| {
+                blobs += self.packs[*position].blobs.len();
                 blobs >= FILE_BLOBS
             });
-            let (batch, rest) = places.split_at(last.map_or(places.len(), |last| last + 1));
-            let file = IndexFile::new(batch.iter().map(|place| &self.packs[*place]).collect(), None);
+            let (batch, rest) = positions.split_at(last.map_or(positions.len(), |last| last + 1));
+            let file = IndexFile::new(batch.iter().map(|position| &self.packs[*position]).collect(), None);
             let id = files.write_json(INDEX, &file)?;
-            batch.iter().for_each(|place| self.packs[*place].file = Some(id));
-            places = rest;
+            batch.iter().for_each(|position| self.packs[*position].file = Some(id));
+            positions = rest;
         }
 
         Ok(())
@@ -190,7 +190,7 @@ impl Listings {
 
 /// Finds blobs in listings.
 pub(crate) struct Index {
-    listings: Listings,
+    listings: PackListings,
     /// Sorted by the blobs' keys.
     entries: Vec<Entry>,
 }
@@ -207,14 +207,14 @@ fn prefix(Id([a, b, c, d, ..]): Id) -> u32 {
 }
 
 impl Entry {
-    fn find<'a>(&self, listings: &'a Listings) -> (Id, &'a Slot) {
+    fn find<'a>(&self, listings: &'a PackListings) -> (Id, &'a Slot) {
         let listing = &listings.packs[self.pack as usize];
         (listing.id, &listing.blobs[self.slot as usize])
     }
 }
 
 impl Index {
-    pub(crate) fn new(listings: Listings) -> Index {
+    pub(crate) fn new(listings: PackListings) -> Index {
         let mut entries = Vec::with_capacity(listings.packs.iter().map(|listing| listing.blobs.len()).sum());
         for (pack, listing) in (0..).zip(&listings.packs) {
             entries.extend((0..).zip(&listing.blobs).map(|(slot, blob)| Entry { prefix: prefix(blob.id), pack, slot }));
@@ -225,19 +225,19 @@ impl Index {
     }
 
     /// The blobs on which a new backup may rely: those in the stored index whose pack is there, with the right size.
-    pub(crate) fn reliable(files: &Files) -> Result<Index, Error> {
+    pub(crate) fn reliable(files: &RepositoryFiles) -> Result<Index, Error> {
         // A save writes its packs before their index. So a running save looks sound only if the index is read first.
-        let mut listings = Listings::load(files)?;
+        let mut listings = PackListings::load(files)?;
         let sizes = files.list(PACKS)?;
         listings.packs.retain(|listing| listing.file.is_some() && sizes.get(&listing.id) == Some(&listing.size()));
         Ok(Index::new(listings))
     }
 
-    pub(crate) fn listings(&self) -> &Listings {
+    pub(crate) fn listings(&self) -> &PackListings {
         &self.listings
     }
 
-    pub(crate) fn into_listings(self) -> Listings {
+    pub(crate) fn into_listings(self) -> PackListings {
         self.listings
     }
 

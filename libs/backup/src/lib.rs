@@ -4,21 +4,21 @@
 //! the [`Manifest`]. Without that last snapshot a backup is not complete.
 //!
 //! A node saves a volume in three steps, so that the pod is frozen only for the second one:
-//! [`Repository::save_tree`], [`Draft::capture`] and [`Repository::save_instant`].
+//! [`Repository::save_tree`], [`PreCopy::capture`] and [`Repository::save_instant`].
 //!
 //! `format` has restic's format, `save` writes it, and `care` verifies, deletes and prunes.
 
-mod care;
 mod catalog;
 mod error;
 mod files;
 mod finish;
 mod format;
-mod guard;
 mod image_blobs;
 mod index;
 mod keys;
+mod maintenance;
 mod manifest;
+mod node_access;
 mod reader;
 mod repository;
 mod restore;
@@ -26,23 +26,23 @@ mod save;
 mod storage;
 mod task;
 
-pub use care::{mend::Verified, prune::Pruned};
 pub use error::Error;
 pub use image_blobs::{FoundBlobs, OpenBlob, SavedBlobs};
 pub use keys::{namespace_password, new_password};
+pub use maintenance::{prune::PruneReport, repair::VerifyReport};
 pub use manifest::{ClaimCopy, MISSING_IMAGE, Manifest};
 pub use repository::{CLUSTER_REPOSITORY, Repository, namespace_repository};
 pub use save::{
-    Saved, Tree,
-    instant::{Draft, Instant},
+    SavedVolume, SourceVolume,
+    capture::{PreCopy, VolumeCapture},
 };
 pub use storage::{
-    Shared, Storage,
+    SharedStorage, Storage,
     directory::directory,
     limit::{limited, used_bytes},
-    pace::{Pace, paced},
-    s3::{S3, s3},
-    views::{append_only, below, read_only},
+    rate_limit::{RateLimiter, rate_limited},
+    s3::{S3Config, s3},
+    views::{append_only, read_only, subdirectory},
     wire::{remote, serve, serve_destination},
 };
 

@@ -106,7 +106,7 @@ fn check_format(format: u32) -> Result<(), Error> {
 }
 
 impl Manifest {
-    pub(crate) fn place(&self) -> u64 {
+    pub(crate) fn sort_order(&self) -> u64 {
         self.first_sequence.unwrap_or(self.sequence)
     }
 

@@ -11,16 +11,16 @@ use bytes::Bytes;
 
 use crate::{
     error::{Context, Error},
-    files::{Files, INDEX, PACKS},
+    files::{INDEX, PACKS, RepositoryFiles},
     format::{
-        blob::Content,
+        blob::BlobContent,
         directory::Nodes,
         id::Id,
         node::Node,
         pack::{Key, Kind, Slot},
         snapshot::CLAIMS,
     },
-    index::{Index, Listings},
+    index::{Index, PackListings},
 };
 
 /// Small files and directories that are neighbours in a tree are neighbours in a pack. So a read of a small blob
@@ -36,13 +36,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A source of blobs. It checks each one against its hash.
-pub(crate) trait Blobs {
-    fn get(&self, key: Key) -> Result<Content, Error>;
+pub(crate) trait BlobSource {
+    fn get(&self, key: Key) -> Result<BlobContent, Error>;
 
     fn chunk(&self, id: Id) -> Result<Vec<u8>, Error> {
         match self.get(Key(id, Kind::Data))? {
-            Content::Plain(bytes) => Ok(bytes),
-            Content::Compressed(..) => Err(Error::damage(format!("the block {id:.8} is larger than 8 MiB"))),
+            BlobContent::Plain(bytes) => Ok(bytes),
+            BlobContent::Compressed(..) => Err(Error::damage(format!("the block {id:.8} is larger than 8 MiB"))),
         }
     }
 
@@ -93,7 +93,7 @@ impl Window {
 
 /// Reads the blobs of one state of the index.
 pub(crate) struct Reader {
-    pub files: Files,
+    pub files: RepositoryFiles,
     pub index: Index,
     /// The window that was used last comes first.
     windows: Mutex<VecDeque<Window>>,
@@ -101,11 +101,11 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    pub(crate) fn new(files: &Files, index: Index) -> Reader {
+    pub(crate) fn new(files: &RepositoryFiles, index: Index) -> Reader {
         Reader { files: files.clone(), index, windows: Mutex::default(), suspects: Mutex::default() }
     }
 
-    pub(crate) fn reliable(files: &Files) -> Result<Reader, Error> {
+    pub(crate) fn reliable(files: &RepositoryFiles) -> Result<Reader, Error> {
         Ok(Reader::new(files, Index::reliable(files)?))
     }
 
@@ -115,8 +115,8 @@ impl Reader {
     }
 
     /// `None`: this copy of the blob is gone or damaged.
-    pub(crate) fn read_copy(&self, pack: Id, slot: &Slot) -> Result<Option<Content>, Error> {
-        let content = self.sealed(pack, slot)?.and_then(|sealed| Content::open(&sealed, slot, &self.files.cipher));
+    pub(crate) fn read_copy(&self, pack: Id, slot: &Slot) -> Result<Option<BlobContent>, Error> {
+        let content = self.sealed(pack, slot)?.and_then(|sealed| BlobContent::open(&sealed, slot, &self.files.cipher));
         if content.is_none() {
             lock(&self.suspects).insert(pack);
         }
@@ -130,8 +130,8 @@ impl Reader {
         }
 
         let mut windows = lock(&self.windows);
-        let place = windows.iter().position(|window| window.get(pack, start..end).is_some());
-        if let Some(window) = place.and_then(|place| windows.remove(place)) {
+        let position = windows.iter().position(|window| window.get(pack, start..end).is_some());
+        if let Some(window) = position.and_then(|position| windows.remove(position)) {
             windows.push_front(window);
         } else {
             let start = start - start % WINDOW_BYTES;
@@ -148,8 +148,8 @@ impl Reader {
     }
 }
 
-impl Blobs for Reader {
-    fn get(&self, key: Key) -> Result<Content, Error> {
+impl BlobSource for Reader {
+    fn get(&self, key: Key) -> Result<BlobContent, Error> {
         let mut last_pack = None;
         for (pack, slot) in self.index.copies(self.index.resolve(key).unwrap_or(key)) {
             match self.read_copy(pack, slot)? {
@@ -167,16 +167,16 @@ impl Blobs for Reader {
 }
 
 /// Reads blobs while a prune may move them to other packs.
-pub(crate) struct Follower {
-    files: Files,
+pub(crate) struct ReloadingReader {
+    files: RepositoryFiles,
     /// The first read loads the index.
     reader: Mutex<Arc<Reader>>,
 }
 
-impl Follower {
-    pub(crate) fn new(files: &Files) -> Follower {
-        let reader = Reader::new(files, Index::new(Listings::default()));
-        Follower { files: files.clone(), reader: Mutex::new(Arc::new(reader)) }
+impl ReloadingReader {
+    pub(crate) fn new(files: &RepositoryFiles) -> ReloadingReader {
+        let reader = Reader::new(files, Index::new(PackListings::default()));
+        ReloadingReader { files: files.clone(), reader: Mutex::new(Arc::new(reader)) }
     }
 
     /// Whether a read of this chunk takes a request of its own.
@@ -185,8 +185,8 @@ impl Follower {
     }
 }
 
-impl Blobs for Follower {
-    fn get(&self, key: Key) -> Result<Content, Error> {
+impl BlobSource for ReloadingReader {
+    fn get(&self, key: Key) -> Result<BlobContent, Error> {
         loop {
             let used = lock(&self.reader).clone();
             let error = match used.get(key) {
@@ -199,7 +199,7 @@ impl Blobs for Follower {
                 if self.files.list(INDEX)?.keys().eq(&used.index.listings().loaded) {
                     return Err(error);
                 }
-                *newest = Arc::new(Reader::new(&self.files, Index::new(Listings::load(&self.files)?)));
+                *newest = Arc::new(Reader::new(&self.files, Index::new(PackListings::load(&self.files)?)));
             }
         }
     }

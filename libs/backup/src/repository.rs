@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     error::{Context, Error},
-    files::Files,
+    files::RepositoryFiles,
     format::{
         blob::LEVEL,
         cipher::{Cipher, random},
@@ -17,7 +17,7 @@ use crate::{
     },
     keys,
     save::{rabin::Polynomial, writer::PACK_BYTES},
-    storage::Shared,
+    storage::SharedStorage,
 };
 
 /// The directory of the cluster's repository in a destination.
@@ -49,13 +49,13 @@ struct Config {
 ///
 /// Calls that read may run beside all others, and saves beside each other. Each other call must be the only writer.
 pub struct Repository {
-    pub(crate) files: Files,
+    pub(crate) files: RepositoryFiles,
     pub(crate) polynomial: Polynomial,
 }
 
 impl Repository {
     /// Returns `None` if the storage has no repository.
-    pub fn open(storage: Shared, password: &str) -> Result<Option<Repository>, Error> {
+    pub fn open(storage: SharedStorage, password: &str) -> Result<Option<Repository>, Error> {
         let config = match storage.read("config", None) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.context("read the repository's config")?,
@@ -65,21 +65,21 @@ impl Repository {
         Repository::with_config(storage, master, &config).map(Some).context("open the repository")
     }
 
-    fn with_config(storage: Shared, cipher: Cipher, sealed: &[u8]) -> Result<Repository, Error> {
-        let files = Files { storage, cipher, may_compress: false, may_use_reserve: false };
+    fn with_config(storage: SharedStorage, cipher: Cipher, sealed: &[u8]) -> Result<Repository, Error> {
+        let files = RepositoryFiles { storage, cipher, may_compress: false, may_use_reserve: false };
         let damaged = || Error::damage("its file config is damaged");
         let Config { version, chunker_polynomial, .. } = files.decode(sealed, 1 << 20).ok_or_else(damaged)?;
         if !matches!(version, 1 | 2) {
             return Err(Error::new(format!("it has version {version}, and this minipod reads 1 and 2")));
         }
         let polynomial = Polynomial::parse(&chunker_polynomial).ok_or_else(damaged)?;
-        Ok(Repository { files: Files { may_compress: version == 2, ..files }, polynomial })
+        Ok(Repository { files: RepositoryFiles { may_compress: version == 2, ..files }, polynomial })
     }
 
     /// Creates the repository if the storage has none. Two processes must not create the same one at the same time.
     ///
     /// The password must be random, like that of [`new_password`](crate::new_password): a guess costs little.
-    pub fn open_or_create(storage: Shared, password: &str) -> Result<Repository, Error> {
+    pub fn open_or_create(storage: SharedStorage, password: &str) -> Result<Repository, Error> {
         static CREATING: Mutex<()> = Mutex::new(());
         if let Some(repository) = Repository::open(storage.clone(), password)? {
             return Ok(repository);
@@ -91,7 +91,7 @@ impl Repository {
         }
     }
 
-    fn create(storage: Shared, password: &str) -> Result<Repository, Error> {
+    fn create(storage: SharedStorage, password: &str) -> Result<Repository, Error> {
         // The key comes before the config. After a crash between the two, the next try goes on with that key.
         let master = match keys::find(&*storage, password)? {
             Some(master) => master,

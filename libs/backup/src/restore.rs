@@ -19,13 +19,13 @@ use crate::{
         id::Id,
         node::{Node, Type},
     },
-    reader::{Blobs, Follower},
+    reader::{BlobSource, ReloadingReader},
     repository::Repository,
     task::Task,
 };
 
 /// Hides round trips, and decrypts on several processors. A blob has 1.5 MiB on average and 8 MiB at most.
-const QUEUED_PIECES: usize = 8;
+const MAX_QUEUED_ITEMS: usize = 8;
 
 impl Repository {
     /// Restores a claim's snapshot into an empty directory, and syncs it. `progress` grows by the restored bytes.
@@ -39,16 +39,16 @@ impl Repository {
         let restore = || {
             let top = find_top(&self.files, snapshot)?;
             let top = top.ok_or_else(|| Error::new(format!("the repository has no snapshot {snapshot:?}")))?;
-            let blobs = Arc::new(Follower::new(&self.files));
+            let blobs = Arc::new(ReloadingReader::new(&self.files));
             let root = blobs.volume(top, claim)?;
-            let mut pieces = Pieces { blobs, levels: Vec::new(), chunks: VecDeque::new(), queue: VecDeque::new() };
-            pieces.enter(Vec::new(), root)?;
+            let mut items = RestoreQueue { blobs, levels: Vec::new(), chunks: VecDeque::new(), queue: VecDeque::new() };
+            items.enter(Vec::new(), root)?;
 
             let mut builder = Builder::new(into)?;
             let mut zeros = HashMap::new();
-            while let Some(entry) = pieces.next_entry()? {
+            while let Some(entry) = items.next_entry()? {
                 match builder.add(&entry)? {
-                    Some(file) => pieces.fill(file, &mut zeros, &progress)?,
+                    Some(file) => items.fill(file, &mut zeros, &progress)?,
                     None => drop(progress.fetch_add(entry.size, Ordering::Relaxed)),
                 }
             }
@@ -58,38 +58,38 @@ impl Repository {
     }
 }
 
-enum Piece {
+enum RestoreItem {
     Entry(Entry),
     /// A chunk of the entry before it. A small one is fetched only when it is needed.
     Chunk(Id, Option<Task<Vec<u8>>>),
 }
 
 /// The entries of a snapshot and their chunks, in the order of a walk.
-struct Pieces {
-    blobs: Arc<Follower>,
+struct RestoreQueue {
+    blobs: Arc<ReloadingReader>,
     /// The open directories, with their paths. The builder checks each path, and limits their depth.
     levels: Vec<(Vec<u8>, Nodes)>,
     /// The chunks of the last queued entry that are not queued yet.
     chunks: VecDeque<Id>,
-    queue: VecDeque<Piece>,
+    queue: VecDeque<RestoreItem>,
 }
 
-impl Pieces {
+impl RestoreQueue {
     fn enter(&mut self, path: Vec<u8>, mut node: Node) -> Result<(), Error> {
         if let Some(id) = node.subtree.filter(|_| node.kind == Type::Dir) {
             self.levels.push((path.clone(), self.blobs.nodes(id)?));
         }
         self.chunks = node.content.take().unwrap_or_default().into();
-        self.queue.push_back(Piece::Entry(node.into_entry(path)));
+        self.queue.push_back(RestoreItem::Entry(node.into_entry(path)));
         Ok(())
     }
 
     fn read_ahead(&mut self) -> Result<(), Error> {
-        while self.queue.len() < QUEUED_PIECES {
+        while self.queue.len() < MAX_QUEUED_ITEMS {
             if let Some(id) = self.chunks.pop_front() {
                 let blobs = self.blobs.clone();
                 let task = self.blobs.is_large(id).then(|| Task::start(true, move || blobs.chunk(id)));
-                self.queue.push_back(Piece::Chunk(id, task.transpose()?));
+                self.queue.push_back(RestoreItem::Chunk(id, task.transpose()?));
                 continue;
             }
 
@@ -105,8 +105,8 @@ impl Pieces {
         Ok(())
     }
 
-    fn pop_chunk(&mut self) -> Option<Piece> {
-        self.queue.pop_front_if(|piece| matches!(piece, Piece::Chunk(..)))
+    fn pop_chunk(&mut self) -> Option<RestoreItem> {
+        self.queue.pop_front_if(|item| matches!(item, RestoreItem::Chunk(..)))
     }
 
     fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
@@ -116,12 +116,12 @@ impl Pieces {
             self.chunks.clear();
         }
         self.read_ahead()?;
-        Ok(if let Some(Piece::Entry(entry)) = self.queue.pop_front() { Some(entry) } else { None })
+        Ok(if let Some(RestoreItem::Entry(entry)) = self.queue.pop_front() { Some(entry) } else { None })
     }
 
     /// `zeros` has the lengths of the chunks that have only zeros. A hole is one such chunk again and again.
     fn fill(&mut self, mut file: NewFile, zeros: &mut HashMap<Id, u64>, progress: &AtomicU64) -> Result<(), Error> {
-        while let Some(Piece::Chunk(id, task)) = self.pop_chunk() {
+        while let Some(RestoreItem::Chunk(id, task)) = self.pop_chunk() {
             self.read_ahead()?;
             if let Some(length) = zeros.get(&id) {
                 file.skip(*length);

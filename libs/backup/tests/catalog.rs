@@ -46,7 +46,7 @@ fn a_node_cannot_write_a_manifest_and_a_hidden_one_keeps_its_copies() {
     let fixture = Fixture::new();
     fixture.write("file", "content");
     let node = Repository::open(fixture.repository.for_node(), PASSWORD).unwrap().unwrap();
-    let saved = node.save_still(&fixture.tree("backup"), None, Arc::default()).unwrap();
+    let saved = node.save_quiesced(&fixture.tree("backup"), None, Arc::default()).unwrap();
     let first = fixture.finish("backup", &saved);
     let empty = Manifest { name: "backup".into(), ..Manifest::default() };
     assert!(node.finish(&empty, Vec::new()).unwrap_err().to_string().contains("a node may write only"));
@@ -59,7 +59,7 @@ fn a_node_cannot_write_a_manifest_and_a_hidden_one_keeps_its_copies() {
     assert_eq!(fixture.repository.backups().unwrap(), [third]);
 
     fixture.files("data").iter().for_each(|pack| fs::remove_file(pack).unwrap());
-    assert!(node.mend().unwrap_err().to_string().contains("a node may write only"));
+    assert!(node.repair_index().unwrap_err().to_string().contains("a node may write only"));
 }
 
 #[test]

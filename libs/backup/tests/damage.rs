@@ -2,12 +2,12 @@
 
 use std::{fs, path::PathBuf, sync::Arc};
 
-use minipod_backup::{ClaimCopy, Manifest, Saved, Tree};
+use minipod_backup::{ClaimCopy, Manifest, SavedVolume, SourceVolume};
 
-use crate::fixture::{Fixture, all_parts, describe, flip, noise};
+use crate::fixture::{Fixture, all_id_prefixes, describe, flip, noise};
 
 /// Backs up a volume with two files in a directory. Returns its pack of directories and its pack of data too.
-fn first_backup(fixture: &Fixture) -> (Saved, [PathBuf; 2]) {
+fn first_backup(fixture: &Fixture) -> (SavedVolume, [PathBuf; 2]) {
     fs::create_dir(fixture.path("volume/dir")).unwrap();
     fixture.write("dir/a", noise(5, 50_000));
     fixture.write("dir/b", noise(6, 50_000));
@@ -17,7 +17,7 @@ fn first_backup(fixture: &Fixture) -> (Saved, [PathBuf; 2]) {
     (saved, packs)
 }
 
-fn assert_restores(fixture: &Fixture, saved: &Saved) {
+fn assert_restores(fixture: &Fixture, saved: &SavedVolume) {
     let dir = fixture.restore(saved).join("dir");
     assert!(["a", "b"].map(|name| fs::read(dir.join(name)).unwrap()) == [noise(5, 50_000), noise(6, 50_000)]);
 }
@@ -32,7 +32,7 @@ fn the_next_backup_stores_the_blobs_of_a_missing_or_short_pack_again() {
             Some(bytes) => fs::File::options().write(true).open(&pack).unwrap().set_len(bytes).unwrap(),
         }
 
-        fixture.repository.mend().unwrap();
+        fixture.repository.repair_index().unwrap();
         assert_eq!(fixture.damaged(), ["first"]);
         let second = fixture.back_up("second", Some(&first));
         assert_eq!(second.added_bytes / 50_000, lost_files);
@@ -45,17 +45,17 @@ fn the_next_backup_stores_the_blobs_of_a_missing_or_short_pack_again() {
 #[test]
 fn a_verify_finds_a_wrong_bit_in_its_part_and_only_that_blob_is_stored_again() {
     // In a blob, and in the header.
-    for (place, damaged) in [(70_000, &["first"][..]), (100_100, &[])] {
+    for (position, damaged) in [(70_000, &["first"][..]), (100_100, &[])] {
         let fixture = Fixture::new();
         let (first, [_, pack]) = first_backup(&fixture);
-        flip(&pack, place);
-        let mut others = all_parts();
+        flip(&pack, position);
+        let mut others = all_id_prefixes();
         let part = others.remove(usize::from_str_radix(&pack.file_name().unwrap().to_str().unwrap()[..2], 16).unwrap());
         let rest = fixture.repository.verify(&others).unwrap();
         let own = fixture.repository.verify(&[part]).unwrap();
         assert_eq!((rest.damaged_files, own.damaged_files, rest.read_bytes + own.read_bytes), (0, 1, own.stored_bytes));
 
-        fixture.repository.mend().unwrap();
+        fixture.repository.repair_index().unwrap();
         assert_eq!(fixture.damaged(), damaged);
 
         // restic reads the index with the record of damage.
@@ -74,14 +74,14 @@ fn a_verify_reads_at_least_its_share_and_a_failed_restore_names_the_bad_part() {
     let fixture = Fixture::new();
     let (saved, [_, pack]) = first_backup(&fixture);
     for (first, percent) in [(0, 0), (0, 1), (90, 1), (255, 10), (170, 100)] {
-        let found = fixture.repository.verify_share(first, percent).unwrap();
+        let found = fixture.repository.verify_percent(first, percent).unwrap();
         assert!(found.read_bytes * 100 >= found.stored_bytes * u64::from(percent), "{percent}: {found:?}");
         assert_eq!(found.read_bytes == 0, percent == 0);
     }
 
     flip(&pack, 70_000);
     let restored = fixture.repository.restore_tree(&saved.snapshot, "data", &fixture.path("scratch"), Arc::default());
-    let part = restored.unwrap_err().suspect_part().unwrap();
+    let part = restored.unwrap_err().suspect_id_prefix().unwrap();
     assert_eq!(fixture.repository.verify(&[part]).unwrap().damaged_files, 1);
 }
 
@@ -107,11 +107,11 @@ fn a_prune_spares_what_a_lost_directory_may_name_and_frees_later_garbage() {
     assert_eq!(fixture.damaged(), ["first"]);
 
     fixture.write("garbage", noise(7, 30_000));
-    fixture.draft("failed", None);
+    fixture.pre_copy("failed", None);
     assert_eq!(fixture.repository.prune().unwrap().freed_bytes / 10_000, 3);
 
     fs::rename(fixture.path("away"), &directories).unwrap();
-    fixture.repository.mend().unwrap();
+    fixture.repository.repair_index().unwrap();
     assert_eq!(fixture.damaged(), [""; 0]);
     assert_restores(&fixture, &first);
 }
@@ -160,13 +160,13 @@ fn of_two_copies_a_prune_keeps_the_one_that_can_be_read() {
     let fixture = Fixture::new();
     let (first, [_, pack]) = first_backup(&fixture);
     fs::rename(&pack, fixture.path("away")).unwrap();
-    fixture.draft("second", None);
+    fixture.pre_copy("second", None);
     let copy = fixture.files("data").pop().unwrap();
     fs::rename(fixture.path("away"), &pack).unwrap();
     flip(&pack, 100);
     flip(&copy, 70_000);
     fixture.repository.prune().unwrap();
-    assert_eq!(fixture.repository.verify(&all_parts()).unwrap().damaged_files, 0);
+    assert_eq!(fixture.repository.verify(&all_id_prefixes()).unwrap().damaged_files, 0);
     assert_restores(&fixture, &first);
 }
 
@@ -196,7 +196,7 @@ fn an_unreadable_directory_that_the_index_has_is_saved_again() {
             assert_eq!(fixture.damaged(), ["first"]);
         }
 
-        let second = fixture.save_instant(fixture.draft("second", has_parent.then_some(&first)));
+        let second = fixture.save_capture(fixture.pre_copy("second", has_parent.then_some(&first)));
         assert_eq!(fixture.finish("second", &second).missing, [""; 0]);
         assert_restores(&fixture, &second);
     }
@@ -207,8 +207,8 @@ fn a_backup_is_not_complete_without_its_snapshots_and_their_blobs() {
     let fixture = Fixture::new();
     let copy = |name: &str, group, bytes| {
         fixture.write("file", noise(1, bytes));
-        let tree = Tree { claim: name.into(), ..fixture.tree("backup") };
-        let snapshot = fixture.repository.save_still(&tree, None, Arc::default()).unwrap().snapshot;
+        let tree = SourceVolume { claim: name.into(), ..fixture.tree("backup") };
+        let snapshot = fixture.repository.save_quiesced(&tree, None, Arc::default()).unwrap().snapshot;
         ClaimCopy { name: name.into(), group, snapshot, ..ClaimCopy::default() }
     };
     let forgotten = copy("forgotten", 0, 1);

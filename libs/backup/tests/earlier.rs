@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use minipod_backup::{Repository, directory, namespace_password};
 
-use crate::fixture::{all_parts, describe, run};
+use crate::fixture::{all_id_prefixes, describe, run};
 
 const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/testdata/0.1.2/backups.tar.gz");
 
@@ -28,7 +28,7 @@ fn an_old_backup_is_restored_whole_before_and_after_a_prune() {
     };
     assert_restored();
 
-    let verified = repository.verify(&all_parts()).unwrap();
+    let verified = repository.verify(&all_id_prefixes()).unwrap();
     assert_eq!((verified.damaged_files, verified.read_bytes), (0, verified.stored_bytes));
     repository.forget(std::slice::from_ref(&first.name)).unwrap();
     // Each of the two deleted backups had 3,000 random bytes of its own.

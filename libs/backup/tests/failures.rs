@@ -13,18 +13,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use minipod_backup::{Manifest, Repository, Shared, Storage, Tree, directory};
+use minipod_backup::{Manifest, Repository, SharedStorage, SourceVolume, Storage, directory};
 
-use crate::fixture::{Fixture, PASSWORD, all_parts, python, run};
+use crate::fixture::{Fixture, PASSWORD, all_id_prefixes, python, run};
 
 /// Fails one call, after a number of good ones.
 struct Flaky {
-    storage: Shared,
+    storage: SharedStorage,
     good_calls: AtomicI64,
 }
 
 impl Flaky {
-    fn count(&self) -> io::Result<&Shared> {
+    fn count(&self) -> io::Result<&SharedStorage> {
         match self.good_calls.fetch_sub(1, Ordering::Relaxed) {
             0 => Err(io::Error::other("the disk\nburns")),
             _ => Ok(&self.storage),
@@ -72,7 +72,7 @@ fn each_error_of_the_storage_fails_a_save_and_a_prune() {
     fixture.write("old", "content");
     let parent = fixture.back_up("first", None).snapshot;
     fail_each_call(&fixture, |repository| repository.prune().map(drop));
-    fail_each_call(&fixture, |repository| repository.verify(&all_parts()).map(drop));
+    fail_each_call(&fixture, |repository| repository.verify(&all_id_prefixes()).map(drop));
 
     let manifest = fixture.repository.backups().unwrap().remove(0);
     fail_each_call(&fixture, |repository| {
@@ -85,7 +85,7 @@ fn each_error_of_the_storage_fails_a_save_and_a_prune() {
     let tree = fixture.tree("second");
     fail_each_call(&fixture, |repository| {
         fixture.repository.prune().unwrap();
-        repository.save_still(&tree, Some(&parent), Arc::default()).map(drop)
+        repository.save_quiesced(&tree, Some(&parent), Arc::default()).map(drop)
     });
 }
 
@@ -113,7 +113,8 @@ fn an_unreadable_file_fails_the_save() {
     let fixture = Fixture::inside(&std::env::temp_dir());
     fixture.write("secret", "content");
     fs::set_permissions(fixture.path("volume/secret"), fs::Permissions::from_mode(0o000)).unwrap();
-    let error = fixture.repository.save_tree(&fixture.tree("backup"), None, Arc::default()).err().unwrap().to_string();
+    let error =
+        fixture.repository.save_pre_copy(&fixture.tree("backup"), None, Arc::default()).err().unwrap().to_string();
     assert!(error.contains("secret") && error.contains("Permission denied"), "{error}");
     assert_eq!(fixture.storage().list("snapshots").unwrap(), []);
 }
@@ -132,9 +133,10 @@ fn names_that_restic_cannot_store_fail_the_save() {
     let fixture = Fixture::new();
     python(&fixture.path("volume"), r"import os; open('file', 'w'); os.setxattr('file', b'user.\xff', b'')");
     let tree = fixture.tree("backup");
-    let error = |tree: &Tree| fixture.repository.save_tree(tree, None, Arc::default()).err().unwrap().to_string();
+    let error =
+        |tree: &SourceVolume| fixture.repository.save_pre_copy(tree, None, Arc::default()).err().unwrap().to_string();
     assert!(error(&tree).contains("needs a name in UTF-8"));
-    assert!(error(&Tree { claim: "..".into(), ..tree }).contains("name of a file"));
+    assert!(error(&SourceVolume { claim: "..".into(), ..tree }).contains("name of a file"));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_backup::{ClaimCopy, Draft, Manifest, Repository, Saved, Shared, Tree, directory};
+use minipod_backup::{ClaimCopy, Manifest, PreCopy, Repository, SavedVolume, SharedStorage, SourceVolume, directory};
 use minipod_tree_copy::SyncPoint;
 
 pub const PASSWORD: &str = "0123456789abcdef";
@@ -37,7 +37,7 @@ impl Fixture {
         self.dir.path().join(name)
     }
 
-    pub fn storage(&self) -> Shared {
+    pub fn storage(&self) -> SharedStorage {
         directory(&self.path("repository"))
     }
 
@@ -46,19 +46,19 @@ impl Fixture {
     }
 
     /// The volume, after a sync that vouches for all its files.
-    pub fn tree(&self, backup: &str) -> Tree {
+    pub fn tree(&self, backup: &str) -> SourceVolume {
         let root = self.path("volume");
         let now = jiff::Timestamp::now();
         let now = minipod_tree_copy::Timestamp { seconds: now.as_second(), nanos: now.subsec_nanosecond() as u32 };
         let deadline = Instant::now() + Duration::from_secs(60);
-        while !SyncPoint::now().vouches_for(now) {
+        while !SyncPoint::now().trusts_ctime(now) {
             assert!(Instant::now() < deadline, "no sync vouches for an old file");
             std::thread::sleep(Duration::from_millis(20));
         }
 
         let sync = SyncPoint::make(&root).unwrap();
         let scratch = self.path("scratch");
-        Tree {
+        SourceVolume {
             root,
             claim: "data".into(),
             backup: backup.into(),
@@ -70,32 +70,36 @@ impl Fixture {
         }
     }
 
-    pub fn save(&self, backup: &str, parent: Option<&Saved>) -> Saved {
-        self.repository.save_still(&self.tree(backup), parent.map(|parent| &*parent.snapshot), Arc::default()).unwrap()
+    pub fn save(&self, backup: &str, parent: Option<&SavedVolume>) -> SavedVolume {
+        self.repository
+            .save_quiesced(&self.tree(backup), parent.map(|parent| &*parent.snapshot), Arc::default())
+            .unwrap()
     }
 
     /// A complete backup.
-    pub fn back_up(&self, backup: &str, parent: Option<&Saved>) -> Saved {
+    pub fn back_up(&self, backup: &str, parent: Option<&SavedVolume>) -> SavedVolume {
         let saved = self.save(backup, parent);
         assert_eq!(self.finish(backup, &saved).left_out, [""; 0]);
         saved
     }
 
-    pub fn save_instant(&self, draft: Draft) -> Saved {
-        self.repository.save_instant(draft.capture(later()).unwrap(), Arc::default()).unwrap()
+    pub fn save_capture(&self, pre_copy: PreCopy) -> SavedVolume {
+        self.repository.save_capture(pre_copy.capture(later()).unwrap(), Arc::default()).unwrap()
     }
 
-    pub fn draft(&self, backup: &str, parent: Option<&Saved>) -> Draft {
-        self.repository.save_tree(&self.tree(backup), parent.map(|parent| &*parent.snapshot), Arc::default()).unwrap()
+    pub fn pre_copy(&self, backup: &str, parent: Option<&SavedVolume>) -> PreCopy {
+        self.repository
+            .save_pre_copy(&self.tree(backup), parent.map(|parent| &*parent.snapshot), Arc::default())
+            .unwrap()
     }
 
-    pub fn finish(&self, backup: &str, saved: &Saved) -> Manifest {
+    pub fn finish(&self, backup: &str, saved: &SavedVolume) -> Manifest {
         let claim = ClaimCopy { name: "data".into(), snapshot: saved.snapshot.clone(), ..ClaimCopy::default() };
         let manifest = Manifest { format: 1, name: backup.into(), claims: vec![claim], ..Manifest::default() };
         self.repository.finish(&manifest, vec![("objects".into(), Box::new(&b"the objects"[..]))]).unwrap()
     }
 
-    pub fn restore(&self, saved: &Saved) -> PathBuf {
+    pub fn restore(&self, saved: &SavedVolume) -> PathBuf {
         let into = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
         self.repository.restore_tree(&saved.snapshot, "data", &into, Arc::default()).unwrap();
         into
@@ -124,13 +128,13 @@ impl Fixture {
 }
 
 /// Changes one bit. A second call changes it back.
-pub fn flip(file: &Path, place: usize) {
+pub fn flip(file: &Path, position: usize) {
     let mut content = fs::read(file).unwrap();
-    content[place] ^= 1;
+    content[position] ^= 1;
     fs::write(file, content).unwrap();
 }
 
-pub fn all_parts() -> Vec<u8> {
+pub fn all_id_prefixes() -> Vec<u8> {
     (0..=255).collect()
 }
 

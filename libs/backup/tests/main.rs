@@ -1,11 +1,11 @@
 //! Tests of backups through the public API. They need root, restic and python3.
 
+mod captures;
 mod catalog;
 mod damage;
 mod earlier;
 mod failures;
 mod fixture;
-mod instants;
 mod memory;
 mod prune;
 mod restic;

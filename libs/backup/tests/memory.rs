@@ -65,7 +65,7 @@ impl Memory {
         Ok(())
     }
 
-    fn look(&self) -> Files {
+    fn visible_files(&self) -> Files {
         let state = &mut *self.state();
         match state.switch.take() {
             Some((0, files)) => state.files = files,
@@ -77,12 +77,12 @@ impl Memory {
 
 impl Storage for Memory {
     fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
-        let files = self.look().into_iter().filter(|(name, _)| name.starts_with(dir));
+        let files = self.visible_files().into_iter().filter(|(name, _)| name.starts_with(dir));
         Ok(files.map(|(name, content)| (name.rsplit('/').next().unwrap().to_owned(), content.len() as u64)).collect())
     }
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
-        let content = self.look().remove(name).ok_or(ErrorKind::NotFound)?;
+        let content = self.visible_files().remove(name).ok_or(ErrorKind::NotFound)?;
         let Range { start, end } = range.unwrap_or(0..u64::MAX);
         Ok(content.slice(content.len().min(start as usize)..content.len().min(end as usize)))
     }

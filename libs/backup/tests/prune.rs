@@ -3,7 +3,7 @@
 use std::{fs, sync::Arc};
 
 use crate::{
-    fixture::{Fixture, all_parts, noise},
+    fixture::{Fixture, all_id_prefixes, noise},
     memory::{Memory, size},
 };
 
@@ -48,7 +48,7 @@ fn a_crash_after_any_step_of_a_deletion_loses_nothing() {
     for files in memory.record(delete) {
         memory.state().files = files.clone();
         assert_listed_backups_restore(&fixture);
-        assert_eq!(fixture.repository.verify(&all_parts()).unwrap().damaged_files, 0);
+        assert_eq!(fixture.repository.verify(&all_id_prefixes()).unwrap().damaged_files, 0);
         memory.state().files = files;
         // The next try may crash too.
         for files in memory.record(delete) {
@@ -67,11 +67,11 @@ fn a_crash_after_any_step_of_a_verify_hides_no_damage() {
         *pack = [&[!pack[0]], &pack[1..]].concat().into();
     }
 
-    let history = memory.record(|| assert_eq!(fixture.repository.verify(&all_parts()).unwrap().damaged_files, 1));
+    let history = memory.record(|| assert_eq!(fixture.repository.verify(&all_id_prefixes()).unwrap().damaged_files, 1));
     assert!(history.len() > 2);
     for files in history.into_iter().skip(1) {
         memory.state().files = files;
-        fixture.repository.mend().unwrap();
+        fixture.repository.repair_index().unwrap();
         assert_eq!(fixture.damaged(), ["backup"]);
     }
 }
@@ -93,7 +93,7 @@ fn a_prune_frees_what_it_can_on_a_full_disk() {
     }
 
     memory.state().capacity_bytes = Some(0);
-    assert!(fixture.repository.save_still(&fixture.tree("next"), None, Arc::default()).unwrap_err().is_full());
+    assert!(fixture.repository.save_quiesced(&fixture.tree("next"), None, Arc::default()).unwrap_err().is_full());
     fixture.repository.forget(&[(ROUNDS - 1).to_string()]).unwrap();
     fixture.repository.prune().unwrap();
     assert_eq!(memory.state().files.len(), ["config", "key"].len());
@@ -120,11 +120,11 @@ fn an_interrupted_save_keeps_its_uploads() {
     let content = noise(1, 20 << 20);
     fixture.write("large", &content);
     memory.state().capacity_bytes = Some(17 << 20);
-    assert!(fixture.repository.save_tree(&fixture.tree("backup"), None, Arc::default()).err().unwrap().is_full());
+    assert!(fixture.repository.save_pre_copy(&fixture.tree("backup"), None, Arc::default()).err().unwrap().is_full());
 
     memory.state().capacity_bytes = Some(21 << 20);
     assert!(size(&memory.state().files) > 1 << 20);
-    fixture.repository.mend().unwrap();
+    fixture.repository.repair_index().unwrap();
     let saved = fixture.back_up("backup", None);
     assert!(fs::read(fixture.restore(&saved).join("large")).unwrap() == content);
 }

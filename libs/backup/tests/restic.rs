@@ -14,7 +14,7 @@ use std::{
 
 use minipod_backup::{Manifest, OpenBlob, Repository};
 
-use crate::fixture::{Fixture, PASSWORD, all_parts, describe, fill, later, noise, python};
+use crate::fixture::{Fixture, PASSWORD, all_id_prefixes, describe, fill, later, noise, python};
 
 #[test]
 fn restic_checks_and_restores_a_backup_also_after_a_prune() {
@@ -30,9 +30,9 @@ fn restic_checks_and_restores_a_backup_also_after_a_prune() {
     assert_eq!(describe(&fixture.path("one/claims/data")), describe(&fixture.path("volume")));
 
     fs::remove_file(fixture.path("volume/old")).unwrap();
-    let draft = fixture.draft("second", Some(&first));
+    let pre_copy = fixture.pre_copy("second", Some(&first));
     fixture.write("hard", "changed");
-    let second = fixture.repository.save_instant(draft.capture(later()).unwrap(), Arc::default()).unwrap();
+    let second = fixture.repository.save_capture(pre_copy.capture(later()).unwrap(), Arc::default()).unwrap();
     fixture.finish("second", &second);
     assert_eq!(fixture.repository.forget(&["first".into()]).unwrap(), 2);
     let index = fixture.storage().list("index").unwrap();
@@ -41,7 +41,7 @@ fn restic_checks_and_restores_a_backup_also_after_a_prune() {
     fixture.restic(&["check", "--read-data"]);
     let expected = describe(&fixture.path("volume"));
     fixture.write("torn", "of a backup that fails after its first pass");
-    fixture.draft("third", Some(&second));
+    fixture.pre_copy("third", Some(&second));
     fixture.restic(&["restore", "latest", "--path", "/claims/data", "--target", "two"]);
     assert_eq!(describe(&fixture.path("two/claims/data")), expected);
     fixture.restic(&["restore", "latest", "--target", "files"]);
@@ -90,7 +90,7 @@ fn a_restore_gives_the_saved_tree() {
     let script = r"import os, stat; os.symlink(b'\xff', 'odd'); os.mknod('socket', 0o600 | stat.S_IFSOCK)";
     python(&fixture.path("volume"), script);
     let progress = Arc::new(AtomicU64::new(0));
-    let saved = fixture.repository.save_still(&fixture.tree("backup"), None, progress.clone()).unwrap();
+    let saved = fixture.repository.save_quiesced(&fixture.tree("backup"), None, progress.clone()).unwrap();
     assert_eq!((saved.files, saved.bytes), (17, progress.load(Ordering::Relaxed)));
 
     let restored = fixture.restore(&saved);
@@ -112,7 +112,7 @@ fn a_backup_survives_restic_tag_and_foreign_snapshots_stay() {
     assert_eq!(fixture.repository.forget(&["backup".into()]).unwrap(), 2);
     assert_eq!(fixture.storage().list("snapshots").unwrap().len(), 1);
     assert!(fixture.repository.prune().unwrap().freed_bytes > 0);
-    assert_eq!(fixture.repository.verify(&all_parts()).unwrap().damaged_files, 0);
+    assert_eq!(fixture.repository.verify(&all_id_prefixes()).unwrap().damaged_files, 0);
     fixture.restic(&["check", "--read-data"]);
 }
 

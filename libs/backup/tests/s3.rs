@@ -10,7 +10,7 @@ use std::{
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use md5::{Digest, Md5};
-use minipod_backup::{Repository, S3, s3};
+use minipod_backup::{Repository, S3Config, s3};
 use reqwest::Url;
 
 use crate::fixture::{Fixture, PASSWORD};
@@ -32,7 +32,7 @@ fn error(status: u16, code: &str, url: &Url) -> (u16, Vec<u8>) {
 }
 
 impl Server {
-    fn start(xmlns: &'static str) -> S3 {
+    fn start(xmlns: &'static str) -> S3Config {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         std::thread::spawn(move || {
@@ -50,7 +50,7 @@ impl Server {
                 let (status, body) = match count % 7 {
                     3 => error(500, "InternalError", &url),
                     _ if words[0] == "PUT" => server.upload(&url, header("content-md5: "), body),
-                    _ => server.answer(words[0], &url, header("range: bytes="), body),
+                    _ => server.respond(words[0], &url, header("range: bytes="), body),
                 };
                 let head =
                     format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {}\r\n\r\n", body.len());
@@ -60,7 +60,14 @@ impl Server {
 
         let access_key = "id".into();
         let secret_key = "secret".into();
-        S3 { endpoint, bucket: "bucket".into(), prefix: "/a/b/".into(), access_key, secret_key, ..S3::default() }
+        S3Config {
+            endpoint,
+            bucket: "bucket".into(),
+            prefix: "/a/b/".into(),
+            access_key,
+            secret_key,
+            ..S3Config::default()
+        }
     }
 
     /// One bit of the first upload changes on its way.
@@ -70,11 +77,11 @@ impl Server {
         match checksum.filter(|_| url.as_str().contains("SignedHeaders=content-md5")) {
             None => error(400, "InvalidRequest", url),
             Some(sent) if sent != BASE64_STANDARD.encode(Md5::digest(&body)) => error(400, "BadDigest", url),
-            Some(_) => self.answer("PUT", url, None, body),
+            Some(_) => self.respond("PUT", url, None, body),
         }
     }
 
-    fn answer(&mut self, method: &str, url: &Url, range: Option<&str>, body: Vec<u8>) -> (u16, Vec<u8>) {
+    fn respond(&mut self, method: &str, url: &Url, range: Option<&str>, body: Vec<u8>) -> (u16, Vec<u8>) {
         let query: HashMap<_, _> = url.query_pairs().collect();
         let start = match url.host_str() {
             Some("bucket.localhost") => "/",
@@ -132,7 +139,7 @@ fn other_services_work_with_host_style_and_a_session_token() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     for xmlns in [GOOGLE, ""] {
         let server = Server::start(xmlns);
-        let settings = S3 {
+        let settings = S3Config {
             endpoint: server.endpoint.replace("127.0.0.1", "localhost"),
             host_style: true,
             access_key: "temporary".into(),
@@ -173,19 +180,21 @@ fn a_backup_passes_through_pages_and_server_errors() {
 fn errors_name_their_code_and_no_signed_url() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let settings = Server::start(AMAZON);
-    let error = |settings: S3| {
+    let error = |settings: S3Config| {
         let opened = s3(&settings, runtime.handle().clone()).and_then(|storage| Repository::open(storage, PASSWORD));
         opened.err().unwrap().to_string()
     };
 
     let expected = "S3 answered 404 Not Found NoSuchBucket: create the bucket, or check its name";
     assert_eq!(
-        error(S3 { bucket: "other".into(), ..settings.clone() }),
+        error(S3Config { bucket: "other".into(), ..settings.clone() }),
         format!("read the repository's config: {expected}")
     );
 
-    let wrong_key = error(S3 { access_key: "other".into(), ..settings.clone() });
+    let wrong_key = error(S3Config { access_key: "other".into(), ..settings.clone() });
     assert!(wrong_key.contains("403 Forbidden InvalidAccessKeyId: check AWS_ACCESS_KEY_ID"), "{wrong_key}");
-    assert!(error(S3 { session_token: "old".into(), ..settings.clone() }).contains("AWS_SESSION_TOKEN has expired"));
-    assert!(error(S3 { endpoint: "no url".into(), ..settings }).contains("must be a URL"));
+    assert!(
+        error(S3Config { session_token: "old".into(), ..settings.clone() }).contains("AWS_SESSION_TOKEN has expired")
+    );
+    assert!(error(S3Config { endpoint: "no url".into(), ..settings }).contains("must be a URL"));
 }

@@ -13,8 +13,8 @@ use std::{
 
 use bytes::Bytes;
 use minipod_backup::{
-    Repository, Shared, Storage, append_only, below, directory, limited, read_only, remote, serve, serve_destination,
-    used_bytes,
+    Repository, SharedStorage, Storage, append_only, directory, limited, read_only, remote, serve, serve_destination,
+    subdirectory, used_bytes,
 };
 
 use crate::fixture::{Fixture, PASSWORD};
@@ -22,7 +22,7 @@ use crate::fixture::{Fixture, PASSWORD};
 /// The SHA-256 of "abc".
 const ID: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 
-fn through_stream(storage: Shared) -> Shared {
+fn through_stream(storage: SharedStorage) -> SharedStorage {
     let (near, far) = UnixStream::pair().unwrap();
     std::thread::spawn(move || serve(&*storage, &far, &far).unwrap());
     remote(near.try_clone().unwrap(), near)
@@ -33,7 +33,8 @@ fn a_node_saves_and_restores_through_limited_storages() {
     let fixture = Fixture::new();
     fixture.write("file", "content");
     let open = |storage| Repository::open(through_stream(storage), PASSWORD).unwrap().unwrap();
-    let saved = open(append_only(fixture.storage())).save_still(&fixture.tree("backup"), None, Arc::default()).unwrap();
+    let saved =
+        open(append_only(fixture.storage())).save_quiesced(&fixture.tree("backup"), None, Arc::default()).unwrap();
     let into = fixture.path("scratch");
     open(read_only(fixture.storage())).restore_tree(&saved.snapshot, "data", &into, Arc::default()).unwrap();
     assert_eq!(fs::read(into.join("file")).unwrap(), b"content");
@@ -41,9 +42,9 @@ fn a_node_saves_and_restores_through_limited_storages() {
 
 /// A read ends only when two have begun. Its answer is the name, and larger than the buffers of a socket.
 #[derive(Default)]
-struct Meeting(Mutex<u32>, Condvar);
+struct BarrierStorage(Mutex<u32>, Condvar);
 
-impl Storage for Meeting {
+impl Storage for BarrierStorage {
     fn list(&self, _: &str) -> io::Result<Vec<(String, u64)>> {
         Err(ErrorKind::Unsupported.into())
     }
@@ -67,7 +68,7 @@ impl Storage for Meeting {
 
 #[test]
 fn requests_overlap_through_two_streams_and_each_gets_its_own_answer() {
-    let storage = &through_stream(through_stream(Arc::new(Meeting::default())));
+    let storage = &through_stream(through_stream(Arc::new(BarrierStorage::default())));
     std::thread::scope(|scope| {
         for name in (0..16).map(pack) {
             scope.spawn(move || {
@@ -81,10 +82,10 @@ fn requests_overlap_through_two_streams_and_each_gets_its_own_answer() {
 #[test]
 fn limited_storages_refuse_changes() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = below(directory(dir.path()), "namespaces/a");
+    let storage = subdirectory(directory(dir.path()), "namespaces/a");
     let appending = through_stream(append_only(storage.clone()));
     let pack = format!("data/ba/{ID}");
-    let write = |storage: &Shared, name: &str, text: &'static str| storage.write(name, vec![text.into()]);
+    let write = |storage: &SharedStorage, name: &str, text: &'static str| storage.write(name, vec![text.into()]);
     assert_eq!(appending.read(&pack, None).unwrap_err().kind(), ErrorKind::NotFound);
 
     appending.write(&pack, vec!["a".into(), "bc".into()]).unwrap();
@@ -108,7 +109,7 @@ fn limited_storages_refuse_changes() {
 #[test]
 fn only_names_of_a_repository_pass() {
     let dir = tempfile::tempdir().unwrap();
-    let served = through_stream(below(directory(dir.path()), "a"));
+    let served = through_stream(subdirectory(directory(dir.path()), "a"));
     let outside = dir.path().join("config").display().to_string();
     let misplaced = format!("data/00/{ID}");
     for name in ["", "..", "../config", &outside, "data/../../config", "other", "keys/x", &misplaced, "config/"] {
@@ -125,7 +126,7 @@ fn only_names_of_a_repository_pass() {
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
 }
 
-fn destination(dir: &Path) -> Shared {
+fn destination(dir: &Path) -> SharedStorage {
     let (storage, (near, far)) = (directory(dir), UnixStream::pair().unwrap());
     std::thread::spawn(move || serve_destination(&*storage, &far, &far).unwrap());
     remote(near.try_clone().unwrap(), near)
@@ -135,7 +136,7 @@ fn pack(number: usize) -> String {
     format!("data/00/{number:064}")
 }
 
-fn write_bytes(storage: &Shared, name: &str, bytes: usize) -> Result<(), ErrorKind> {
+fn write_bytes(storage: &SharedStorage, name: &str, bytes: usize) -> Result<(), ErrorKind> {
     storage.write(name, vec![vec![1; bytes].into()]).map_err(|error| error.kind())
 }
 
@@ -151,8 +152,8 @@ fn a_destination_names_its_repositories_and_no_other_directories() {
     assert!(["", "..", "other"].iter().all(|dir| served.directories(dir).is_err()));
     assert_eq!(served.directories("namespaces").unwrap(), ["a", "b"]);
 
-    let answers = [vec![5], field(b"\"namespaces\" is in no repository"), vec![0], field(b"abc")].concat();
-    let earlier_agent = remote(Cursor::new(answers), io::sink());
+    let responses = [vec![5], field(b"\"namespaces\" is in no repository"), vec![0], field(b"abc")].concat();
+    let earlier_agent = remote(Cursor::new(responses), io::sink());
     assert_eq!(earlier_agent.directories("namespaces").unwrap_err().kind(), ErrorKind::Unsupported);
     assert_eq!(earlier_agent.read("cluster/config", None).unwrap(), "abc");
 }
@@ -181,7 +182,7 @@ fn a_full_disk_loses_its_leftovers_and_still_takes_an_index() {
     let root = PathBuf::from(format!("/proc/{}/cwd", shell.id()));
     let fill = |name: &str| fs::write(root.join(name), vec![1; 4 << 20]).unwrap_err();
 
-    let storage = below(destination(&root), "namespaces/data");
+    let storage = subdirectory(destination(&root), "namespaces/data");
     write_bytes(&storage, &pack(0), 1).unwrap();
     let busy = root.join("namespaces/data/.tmpLOCKED");
     fs::write(&busy, "a part").unwrap();
@@ -208,8 +209,8 @@ fn field(content: &[u8]) -> Vec<u8> {
 
 fn damage(random: &mut fastrand::Rng, mut message: Vec<u8>) -> Vec<u8> {
     for _ in 0..random.usize(..3) {
-        let place = random.usize(..message.len());
-        message[place] = if random.bool() { random.u8(..6) } else { random.u8(..) };
+        let position = random.usize(..message.len());
+        message[position] = if random.bool() { random.u8(..6) } else { random.u8(..) };
     }
     message.truncate(random.usize(..message.len() * 3));
     message

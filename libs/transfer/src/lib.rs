@@ -20,9 +20,9 @@ mod path_root;
 mod unpack;
 
 pub use pack::pack;
-pub use path::{copy_name, leads_out};
+pub use path::{copy_name, symlink_escapes};
 pub use path_root::PathRoot;
-pub use unpack::{Policy, Unpacker};
+pub use unpack::{UnpackPolicy, Unpacker};
 
 use std::io;
 
@@ -48,7 +48,7 @@ pub enum TransferError {
     },
     /// The source is neither a file nor a directory.
     #[error("{path} is neither a file nor a directory")]
-    Kind {
+    UnsupportedFileType {
         /// The path, as the user knows it.
         path: String,
     },
@@ -70,16 +70,16 @@ pub enum TransferError {
     },
     /// The source or the destination is on a pseudo file system, such as proc.
     #[error("{path} lies on a file system of the kernel's, whose files are not copied: use exec")]
-    Pseudo {
+    PseudoFileSystem {
         /// The path, as the user knows it.
         path: String,
     },
     /// The tree has more directories than [`MAX_DIRECTORIES`].
     #[error("the tree has more than {MAX_DIRECTORIES} directories")]
-    TooMany,
+    TooManyDirectories,
     /// The receiver is gone.
     #[error("the other side has gone")]
-    Gone,
+    Disconnected,
 }
 
 impl TransferError {

@@ -35,7 +35,7 @@ pub fn pack(base: &PathRoot, path: &[u8], emit: &mut dyn FnMut(Frame) -> bool) -
     let stat = fstat(&handle).map_err(|error| TransferError::io("look at", path, error))?;
     let display_path = || String::from_utf8_lossy(path).into_owned();
     if is_pseudo(&handle).map_err(|error| TransferError::io("look at", path, error))? {
-        return Err(TransferError::Pseudo { path: display_path() });
+        return Err(TransferError::PseudoFileSystem { path: display_path() });
     }
 
     let mut packer = Packer { emit, linked: HashMap::new(), buffer: vec![0; MAX_DATA_BYTES] };
@@ -50,7 +50,7 @@ pub fn pack(base: &PathRoot, path: &[u8], emit: &mut dyn FnMut(Frame) -> bool) -
             let top = reopen(&handle, flags).map_err(|error| TransferError::io("open", path, error))?;
             packer.send_tree(top.as_fd())?;
         }
-        _ => return Err(TransferError::Kind { path: display_path() }),
+        _ => return Err(TransferError::UnsupportedFileType { path: display_path() }),
     }
 
     packer.send(Frame::Complete(true))
@@ -76,7 +76,7 @@ struct Packer<'a> {
 
 impl Packer<'_> {
     fn send(&mut self, frame: Frame) -> Result<(), TransferError> {
-        if (self.emit)(frame) { Ok(()) } else { Err(TransferError::Gone) }
+        if (self.emit)(frame) { Ok(()) } else { Err(TransferError::Disconnected) }
     }
 
     fn report_skipped(&mut self, path: &[u8], why: impl Into<String>) -> Result<(), TransferError> {
@@ -102,7 +102,7 @@ impl Packer<'_> {
         while let Some(path) = pending_dirs.pop() {
             count += 1;
             if count > MAX_DIRECTORIES || pending_dirs.len() > MAX_DIRECTORIES {
-                return Err(TransferError::TooMany);
+                return Err(TransferError::TooManyDirectories);
             }
 
             let opened = open_below(top, &path, OFlag::O_RDONLY | OFlag::O_DIRECTORY);

@@ -19,7 +19,7 @@ pub(crate) fn names(path: &[u8]) -> Option<Vec<&[u8]>> {
 /// `..` is safe only at the beginning of the link's `target`: in `a/..`, `a` may itself be a symbolic link, and then
 /// `..` may lead anywhere.
 #[must_use]
-pub fn leads_out(path: &[u8], target: &[u8]) -> bool {
+pub fn symlink_escapes(path: &[u8], target: &[u8]) -> bool {
     if target.starts_with(b"/") {
         return true;
     }
@@ -93,7 +93,7 @@ mod tests {
             ("l", "a/../b", true),
             ("d/l", "../a/..", true),
         ] {
-            assert_eq!(leads_out(path.as_bytes(), text.as_bytes()), out, "{path} -> {text}");
+            assert_eq!(symlink_escapes(path.as_bytes(), text.as_bytes()), out, "{path} -> {text}");
         }
     }
 

@@ -16,13 +16,13 @@ use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat};
 
 use crate::pack::kind;
-use crate::path::{join, leads_out, names, split};
+use crate::path::{join, names, split, symlink_escapes};
 use crate::path_root::{PathRoot, is_pseudo, open_below};
 use crate::{MAX_DIRECTORIES, TransferError};
 
 /// The attributes that the receiver accepts from the sender.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Policy {
+pub struct UnpackPolicy {
     /// Whether files keep their owners. Has no effect if this thread may not change owners.
     pub owners: bool,
     /// The permission bits that files keep, out of 0o7777.
@@ -31,7 +31,7 @@ pub struct Policy {
     pub outside_links: bool,
 }
 
-impl Policy {
+impl UnpackPolicy {
     /// The policy for files that are copied out of a container. They lose bits such as set-uid, which could give
     /// somebody rights on this machine. Symbolic links that lead out of the tree are skipped, because a later command
     /// could follow them. Files keep their owners if the user is root.
@@ -63,7 +63,7 @@ pub struct Unpacker {
     root_path: Vec<u8>,
     /// Name of the tree's root in `dir`; empty if `dir` itself is the root.
     name: Vec<u8>,
-    policy: Policy,
+    policy: UnpackPolicy,
     /// The file that receives the next `Data` frames.
     file: Option<(File, CopyEntry)>,
     /// Path and descriptor of the last entry's directory, which the next entry often needs too.
@@ -82,7 +82,7 @@ impl Unpacker {
     /// # Errors
     /// When the directory that should contain the tree is missing, is not a directory, or is on a pseudo file system.
     /// Also when `name` is not a single file name.
-    pub fn begin(base: &PathRoot, path: &[u8], name: &[u8], policy: Policy) -> Result<Self, TransferError> {
+    pub fn begin(base: &PathRoot, path: &[u8], name: &[u8], policy: UnpackPolicy) -> Result<Self, TransferError> {
         let failed = |path: &[u8], error: io::Error| TransferError::io("open", path, error);
         if !name.is_empty() && names(name).is_none_or(|names| names.len() != 1) {
             return Err(refused(name, "it is no name of a file"));
@@ -112,7 +112,7 @@ impl Unpacker {
         };
 
         if is_pseudo(&dir).map_err(|error| failed(path, error))? {
-            return Err(TransferError::Pseudo { path: lossy(path) });
+            return Err(TransferError::PseudoFileSystem { path: lossy(path) });
         }
 
         let file = None;
@@ -239,7 +239,7 @@ impl Unpacker {
             _ => TransferError::io("open the directory of", entry_name(entry), error),
         })?;
         if is_pseudo(&dir).map_err(|error| TransferError::io("look at the directory of", entry_name(entry), error))? {
-            return Err(TransferError::Pseudo { path: entry_name(entry) });
+            return Err(TransferError::PseudoFileSystem { path: entry_name(entry) });
         }
 
         Ok(dir)
@@ -247,7 +247,7 @@ impl Unpacker {
 
     fn make_dir(&mut self, dir: OwnedFd, name: &[u8], entry: CopyEntry) -> Result<(), TransferError> {
         match mkdirat(&dir, name, Mode::S_IRWXU) {
-            Ok(()) if self.directories.len() >= MAX_DIRECTORIES => Err(TransferError::TooMany),
+            Ok(()) if self.directories.len() >= MAX_DIRECTORIES => Err(TransferError::TooManyDirectories),
             Ok(()) => {
                 self.directories.push(entry);
                 Ok(())
@@ -297,7 +297,7 @@ impl Unpacker {
         if entry.link.is_empty() || entry.link.contains(&0) {
             return Err(refused(&entry.path, "the link has no usable text"));
         }
-        if !self.policy.outside_links && leads_out(&entry.path, &entry.link) {
+        if !self.policy.outside_links && symlink_escapes(&entry.path, &entry.link) {
             let why = format!("it is a link out of what is copied, to {:?}", lossy(&entry.link));
             return Ok(Some(CopyLeft { path: entry.path.clone(), why }));
         }
@@ -373,8 +373,9 @@ fn refused(path: &[u8], why: &'static str) -> TransferError {
 
 /// Puts the path of the tree's root before the path of an entry in an error, so that the user can find the file.
 fn with_root_path(root_path: &[u8], mut error: TransferError) -> TransferError {
-    if let TransferError::Io { path, .. } | TransferError::Blocked { path, .. } | TransferError::Pseudo { path } =
-        &mut error
+    if let TransferError::Io { path, .. }
+    | TransferError::Blocked { path, .. }
+    | TransferError::PseudoFileSystem { path } = &mut error
     {
         *path = if path == "." { lossy(root_path) } else { lossy(&join(root_path, path.as_bytes())) };
     }

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use minipod_proto::v1::copy_entry::Kind;
 use minipod_proto::v1::copy_frame::Frame;
 use minipod_proto::v1::{CopyEntry, CopyLeft};
-use minipod_transfer::{PathRoot, Policy, TransferError, Unpacker, pack};
+use minipod_transfer::{PathRoot, TransferError, UnpackPolicy, Unpacker, pack};
 
-const ALL: Policy = Policy { owners: true, bits: 0o7777, outside_links: true };
-const CAREFUL: Policy = Policy { owners: false, bits: 0o777, outside_links: false };
+const ALL: UnpackPolicy = UnpackPolicy { owners: true, bits: 0o7777, outside_links: true };
+const CAREFUL: UnpackPolicy = UnpackPolicy { owners: false, bits: 0o777, outside_links: false };
 
 fn bytes(path: &Path) -> &[u8] {
     path.as_os_str().as_bytes()
@@ -29,7 +29,7 @@ fn packed(path: &Path) -> Result<Vec<Frame>, TransferError> {
 
 fn unpacked(
     (to, name): (&Path, &str),
-    policy: Policy,
+    policy: UnpackPolicy,
     frames: impl IntoIterator<Item = Frame>,
 ) -> Result<Vec<String>, TransferError> {
     let mut unpack = Unpacker::begin(&PathRoot::Process, bytes(to), name.as_bytes(), policy)?;
@@ -52,7 +52,7 @@ fn data(text: &str) -> Frame {
 }
 
 #[test]
-fn a_tree_comes_over_with_all_that_it_has() {
+fn a_copy_preserves_content_and_attributes() {
     let dir = tempfile::tempdir().expect("tempdir");
     let from = dir.path().join("from");
     fs::create_dir_all(from.join("deep/er/and/er")).expect("make");
@@ -145,9 +145,9 @@ fn names_are_those_of_cp() {
     assert!(at("there/tree/sub").is_dir());
     assert_eq!(fs::read(at("there/file.old")).expect("it stays"), b"similar");
 
-    assert!(matches!(packed(Path::new("/proc/1")), Err(TransferError::Pseudo { .. })));
-    assert!(matches!(packed(Path::new("/dev/null")), Err(TransferError::Kind { .. })));
-    assert!(matches!(unpacked((Path::new("/proc/self"), "x"), ALL, []), Err(TransferError::Pseudo { .. })));
+    assert!(matches!(packed(Path::new("/proc/1")), Err(TransferError::PseudoFileSystem { .. })));
+    assert!(matches!(packed(Path::new("/dev/null")), Err(TransferError::UnsupportedFileType { .. })));
+    assert!(matches!(unpacked((Path::new("/proc/self"), "x"), ALL, []), Err(TransferError::PseudoFileSystem { .. })));
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn a_hostile_stream_makes_nothing_outside() {
 }
 
 #[test]
-fn what_is_exchanged_while_it_is_read_leads_nowhere_else() {
+fn swapping_a_directory_for_a_symlink_does_not_escape_the_tree() {
     let dir = tempfile::tempdir().expect("tempdir");
     let secret = dir.path().join("secret");
     fs::create_dir(&secret).expect("make");
@@ -272,7 +272,7 @@ fn what_is_exchanged_while_it_is_read_leads_nowhere_else() {
 }
 
 #[test]
-fn links_of_a_container_lead_about_in_it() {
+fn symlinks_resolve_inside_the_container_root() {
     let dir = tempfile::tempdir().expect("tempdir");
     let root = dir.path().join("root");
     fs::create_dir_all(root.join("etc")).expect("make");
@@ -306,5 +306,5 @@ fn links_of_a_container_lead_about_in_it() {
     assert_eq!(fs::read(root.join("etc/new")).expect("read"), b"written");
 
     // The sender stops if nobody receives its frames.
-    assert!(matches!(pack(&base(), b"/", &mut |_| false), Err(TransferError::Gone)));
+    assert!(matches!(pack(&base(), b"/", &mut |_| false), Err(TransferError::Disconnected)));
 }

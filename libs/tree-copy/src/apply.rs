@@ -1,10 +1,10 @@
 //! Applies the untrusted messages of one pass to a tree.
 
 use crate::attributes;
-use crate::content::{self, BLOCK_BYTES, Underneath, ZEROS};
+use crate::content::{self, BLOCK_BYTES, ExistingContent, ZEROS};
 use crate::entry::{Entry, FileKind};
 use crate::error::{Context, Error, invalid};
-use crate::frame::{Frame, out_of_place};
+use crate::frame::{Frame, unexpected_frame};
 use crate::item::{Item, Kind};
 use crate::target::Target;
 use rustix::fs::{self, Advice};
@@ -32,7 +32,7 @@ impl Applier {
             (Frame::Block { number, data }, Some(file)) => file.write(number, &data).at("write", &file.entry.path),
             (Frame::Item(item), _) => self.close_file().and_then(|()| self.make(item.into_owned())),
             (Frame::Remove { path }, _) => self.close_file().and_then(|()| self.target.remove(&path)),
-            _ => Err(out_of_place()).during("read from the sender"),
+            _ => Err(unexpected_frame()).during("read from the sender"),
         }
     }
 
@@ -48,10 +48,10 @@ impl Applier {
 
         let is_update = item.is_update;
         let entry = item.into_entry().during("read from the sender")?;
-        let (file, underneath) = if is_update && entry.kind == FileKind::File {
-            (Some(self.target.open(&entry.path)?), Underneath::OldData)
+        let (file, existing_content) = if is_update && entry.kind == FileKind::File {
+            (Some(self.target.open(&entry.path)?), ExistingContent::OldData)
         } else {
-            (self.target.create(&entry)?, Underneath::Hole)
+            (self.target.create(&entry)?, ExistingContent::Hole)
         };
 
         let Some(file) = file else { return Ok(()) };
@@ -60,7 +60,7 @@ impl Applier {
             file.set_len(entry.size).at("set the size of", &entry.path)?;
         }
 
-        self.file = Some(OpenFile { file, entry, underneath, writeback_offset: 0 });
+        self.file = Some(OpenFile { file, entry, existing_content, writeback_offset: 0 });
         Ok(())
     }
 
@@ -73,7 +73,7 @@ impl Applier {
 struct OpenFile {
     file: File,
     entry: Entry,
-    underneath: Underneath,
+    existing_content: ExistingContent,
     writeback_offset: u64,
 }
 
@@ -86,13 +86,13 @@ impl OpenFile {
             return Err(invalid(format!("block {number} does not fit the size of the file")));
         }
 
-        content::write_sparse(&self.file, offset, data, self.underneath)?;
+        content::write_sparse(&self.file, offset, data, self.existing_content)?;
         let end = offset + length;
         let waiting_bytes = end.saturating_sub(self.writeback_offset);
 
         // This advice starts the writing of dirty pages and drops only clean ones. An updated file has clean pages,
         // which the scan after the pass needs.
-        if self.underneath == Underneath::Hole && waiting_bytes >= WRITEBACK_BYTES {
+        if self.existing_content == ExistingContent::Hole && waiting_bytes >= WRITEBACK_BYTES {
             fs::fadvise(&self.file, self.writeback_offset, NonZeroU64::new(waiting_bytes), Advice::DontNeed)?;
             self.writeback_offset = end;
         }

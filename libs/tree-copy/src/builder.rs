@@ -1,6 +1,6 @@
 //! Builds a new tree from entries, for restores.
 
-use crate::content::{self, BLOCK_BYTES, PAGE_BYTES, Underneath};
+use crate::content::{self, BLOCK_BYTES, ExistingContent, PAGE_BYTES};
 use crate::entry::{Entry, LinkGroups};
 use crate::error::{Context, Error, invalid};
 use crate::target::Target;
@@ -58,7 +58,7 @@ impl NewFile<'_> {
         let to_next_page = PAGE_BYTES - (self.size % PAGE_BYTES as u64) as usize;
         let (head, rest) = bytes.split_at(bytes.len().min(to_next_page % PAGE_BYTES));
         for part in std::iter::once(head).chain(rest.chunks(BLOCK_BYTES as usize)) {
-            content::write_sparse(&self.file, self.size, part, Underneath::Hole).at("write", &self.entry.path)?;
+            content::write_sparse(&self.file, self.size, part, ExistingContent::Hole).at("write", &self.entry.path)?;
             self.size += part.len() as u64;
         }
         Ok(())

@@ -46,20 +46,25 @@ pub fn read_padded(file: &File, mut offset: u64, mut buffer: &mut [u8]) -> io::R
 
 /// The file's present content at the place of a written block.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Underneath {
+pub(crate) enum ExistingContent {
     Hole,
     OldData,
 }
 
 /// Writes at most a block. Pages of zeros become holes. The caller sets the size of the file.
-pub(crate) fn write_sparse(file: &File, mut offset: u64, mut data: &[u8], underneath: Underneath) -> io::Result<()> {
+pub(crate) fn write_sparse(
+    file: &File,
+    mut offset: u64,
+    mut data: &[u8],
+    existing_content: ExistingContent,
+) -> io::Result<()> {
     while !data.is_empty() {
         let is_hole = is_zero(&data[..data.len().min(PAGE_BYTES)]);
         let length = data.chunks(PAGE_BYTES).take_while(|page| is_zero(page) == is_hole).map(<[u8]>::len).sum();
         let (run, rest) = data.split_at(length);
         if !is_hole {
             file.write_all_at(run, offset)?;
-        } else if underneath == Underneath::OldData {
+        } else if existing_content == ExistingContent::OldData {
             match fs::fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, length as u64) {
                 Err(Errno::NOTSUP) => file.write_all_at(run, offset)?,
                 other => other?,

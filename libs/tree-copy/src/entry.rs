@@ -74,19 +74,19 @@ pub struct Entry {
 
 impl Entry {
     /// The state that the entry had when it was read.
-    pub fn state(&self) -> State {
-        State::new(self.inode, self.size, self.attributes.mtime, self.ctime)
+    pub fn state(&self) -> FileState {
+        FileState::new(self.inode, self.size, self.attributes.mtime, self.ctime)
     }
 }
 
 /// A file is unchanged if its state is, and a [`SyncPoint`](crate::SyncPoint) has vouched for its ctime.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct State([[u8; 8]; 6]);
+pub struct FileState([[u8; 8]; 6]);
 
-impl State {
-    pub(crate) fn new(inode: u64, size: u64, mtime: Timestamp, ctime: Timestamp) -> State {
+impl FileState {
+    pub(crate) fn new(inode: u64, size: u64, mtime: Timestamp, ctime: Timestamp) -> FileState {
         let numbers = [inode, size, mtime.seconds as u64, mtime.nanos.into(), ctime.seconds as u64, ctime.nanos.into()];
-        State(numbers.map(u64::to_le_bytes))
+        FileState(numbers.map(u64::to_le_bytes))
     }
 
     /// Equal bytes mean equal states.

@@ -17,7 +17,7 @@ impl Error {
     }
 
     /// Whether the tree or the stream has something that a copy does not take, such as a mount point.
-    pub fn is_refusal(&self) -> bool {
+    pub fn is_invalid_input(&self) -> bool {
         self.source.kind() == io::ErrorKind::InvalidData
     }
 

@@ -113,7 +113,7 @@ impl Frame<'_> {
     }
 }
 
-pub(crate) fn out_of_place() -> io::Error {
+pub(crate) fn unexpected_frame() -> io::Error {
     invalid("a message is out of place")
 }
 

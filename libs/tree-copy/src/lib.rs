@@ -31,7 +31,7 @@ mod walk;
 
 pub use builder::{Builder, NewFile};
 pub use content::read_padded;
-pub use entry::{Attributes, Entry, FileKind, MAX_DEPTH, State, Timestamp, compare_paths};
+pub use entry::{Attributes, Entry, FileKind, FileState, MAX_DEPTH, Timestamp, compare_paths};
 pub use error::Error;
 pub use receiver::receive;
 pub use scan::Totals;

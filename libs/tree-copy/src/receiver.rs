@@ -5,8 +5,8 @@ use crate::error::{Context, Error, invalid};
 use crate::frame::{Digest, Frame, VERSION};
 use crate::handle;
 use crate::index::{Index, IndexWriter};
-use crate::scan::{Ignore, scan};
-use crate::sync_point::{GRAIN, SyncPoint};
+use crate::scan::{DiscardChanges, scan};
+use crate::sync_point::{GRANULARITY, SyncPoint};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -35,20 +35,20 @@ pub fn receive(
         index.send(&mut stream.output)?;
         Ok((root, index))
     });
-    let (root, mut index) = stream.answer(started)?;
+    let (root, mut index) = stream.respond(started)?;
 
     loop {
         let end = stream.apply_pass(&root)?;
-        let settled = settle(&root, scratch, index, &end);
-        if let End::Last(digest) = end {
+        let settled = sync_and_rescan(&root, scratch, index, &end);
+        if let PassEnd::Last(digest) = end {
             let equal = settled.and_then(|index| compare(&index.digest, &digest));
-            return stream.answer(equal.and_then(|()| complete().during("complete the copy")));
+            return stream.respond(equal.and_then(|()| complete().during("complete the copy")));
         }
-        index = stream.answer(settled)?;
+        index = stream.respond(settled)?;
     }
 }
 
-enum End {
+enum PassEnd {
     Live,
     Last(Digest),
 }
@@ -61,26 +61,26 @@ struct Stream<R, W: Write> {
 impl<R: Read, W: Write> Stream<R, W> {
     /// Applies messages up to the end of a pass. The sender listens only after a question, so after a failure the
     /// messages up to the next one are dropped.
-    fn apply_pass(&mut self, root: &OwnedFd) -> Result<End, Error> {
+    fn apply_pass(&mut self, root: &OwnedFd) -> Result<PassEnd, Error> {
         let mut applier = Applier::new(root);
         let end = loop {
             match Frame::read(&mut self.input).during("read from the sender") {
                 // An earlier failure says more than the end of the stream.
                 Err(error) => return applier.and(Err(error)),
-                Ok(Frame::Check) => applier = Ok(self.answer(applier)?),
-                Ok(Frame::EndLive) => break End::Live,
-                Ok(Frame::EndLast(digest)) => break End::Last(digest),
+                Ok(Frame::Check) => applier = Ok(self.respond(applier)?),
+                Ok(Frame::EndLive) => break PassEnd::Live,
+                Ok(Frame::EndLast(digest)) => break PassEnd::Last(digest),
                 Ok(frame) => applier = applier.and_then(|mut applier| applier.apply(frame).map(|()| applier)),
             }
         };
         match applier.and_then(Applier::finish) {
             Ok(()) => Ok(end),
-            Err(error) => self.answer(Err(error)),
+            Err(error) => self.respond(Err(error)),
         }
     }
 
     /// Tells the sender the outcome, and passes it on.
-    fn answer<T>(&mut self, outcome: Result<T, Error>) -> Result<T, Error> {
+    fn respond<T>(&mut self, outcome: Result<T, Error>) -> Result<T, Error> {
         let frame = match &outcome {
             Ok(_) => Frame::Done,
             Err(error) => Frame::Failure { is_disk_full: error.is_disk_full(), text: error.text() },
@@ -91,13 +91,13 @@ impl<R: Read, W: Write> Stream<R, W> {
 }
 
 /// Syncs the tree, and reads meanwhile what the pass has changed.
-fn settle(root: &OwnedFd, scratch: &Path, previous: Index, end: &End) -> Result<Index, Error> {
+fn sync_and_rescan(root: &OwnedFd, scratch: &Path, previous: Index, end: &PassEnd) -> Result<Index, Error> {
     thread::scope(|scope| {
         let syncing = thread::Builder::new().spawn_scoped(scope, || handle::sync_file_system(root));
         let syncing = syncing.during("start a thread")?;
-        if matches!(end, End::Live) {
+        if matches!(end, PassEnd::Live) {
             // Otherwise the newest files are too new to be vouched for, and the next pass reads them again.
-            thread::sleep(GRAIN);
+            thread::sleep(GRANULARITY);
         }
         let index = rescan(root, scratch, previous);
         syncing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
@@ -107,7 +107,7 @@ fn settle(root: &OwnedFd, scratch: &Path, previous: Index, end: &End) -> Result<
 
 fn rescan(root: &OwnedFd, scratch: &Path, previous: Index) -> Result<Index, Error> {
     // The only writer of this tree uses no mmap, so ctimes are right without a sync.
-    scan(root, scratch, previous, SyncPoint::now(), &mut Ignore).map(|(index, _)| index)
+    scan(root, scratch, previous, SyncPoint::now(), &mut DiscardChanges).map(|(index, _)| index)
 }
 
 fn compare(ours: &Digest, theirs: &Digest) -> Result<(), Error> {

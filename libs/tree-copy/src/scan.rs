@@ -29,15 +29,15 @@ pub struct Totals {
 }
 
 /// Takes the results of a scan.
-pub(crate) trait Changes {
+pub(crate) trait ChangeSink {
     fn change(&mut self, frame: &Frame) -> Result<(), Error>;
     fn progress(&mut self, totals: &Totals);
 }
 
 /// For a scan that is made for its index alone.
-pub(crate) struct Ignore;
+pub(crate) struct DiscardChanges;
 
-impl Changes for Ignore {
+impl ChangeSink for DiscardChanges {
     fn change(&mut self, _: &Frame) -> Result<(), Error> {
         Ok(())
     }
@@ -50,7 +50,7 @@ pub(crate) fn scan(
     scratch: &Path,
     previous: Index,
     sync: SyncPoint,
-    changes: &mut dyn Changes,
+    changes: &mut dyn ChangeSink,
 ) -> Result<(Index, Totals), Error> {
     let mut scan = Scan {
         walker: Walker::at(root)?,
@@ -59,7 +59,7 @@ pub(crate) fn scan(
         sync,
         changes,
         links: LinkGroups::default(),
-        gone: None,
+        last_removed: None,
         totals: Totals::default(),
         block: vec![0; BLOCK_BYTES as usize],
     };
@@ -77,10 +77,10 @@ struct Scan<'a> {
     previous: Index,
     next: IndexWriter,
     sync: SyncPoint,
-    changes: &'a mut dyn Changes,
+    changes: &'a mut dyn ChangeSink,
     links: LinkGroups,
     /// The latest path that was removed or is no directory now. Its children are gone too.
-    gone: Option<Vec<u8>>,
+    last_removed: Option<Vec<u8>>,
     totals: Totals,
     block: Vec<u8>,
 }
@@ -95,7 +95,7 @@ impl Scan<'_> {
             return self.report(Item::of(entry), None);
         }
 
-        self.gone = Some(entry.path.clone());
+        self.last_removed = Some(entry.path.clone());
         self.totals.files += 1;
 
         // Every hard link is reported, because its first name may have become a new inode at the receiver. Only a
@@ -114,7 +114,7 @@ impl Scan<'_> {
 
                 // A file that has just lost its last name is reported as all zeros, and the next scan corrects that.
                 let is_whole = file.is_some() || entry.kind != FileKind::File;
-                let stamp = (is_whole && self.sync.vouches_for(entry.ctime)).then_some(stamp);
+                let stamp = (is_whole && self.sync.trusts_ctime(entry.ctime)).then_some(stamp);
                 self.report(Item { is_update, ..Item::of(entry) }, stamp)?;
                 if let Some(file) = file {
                     self.compare_blocks(&file, entry, bytes_after)?;
@@ -142,9 +142,9 @@ impl Scan<'_> {
 
     fn remove_while(&mut self, is_missing: impl Fn(&Item) -> bool) -> Result<(), Error> {
         while let Some(old) = self.previous.item_if(&is_missing)? {
-            if !self.gone.as_ref().is_some_and(|gone| is_below(&old.path, gone)) {
+            if !self.last_removed.as_ref().is_some_and(|last_removed| is_below(&old.path, last_removed)) {
                 self.changes.change(&Frame::Remove { path: old.path.clone() })?;
-                self.gone = Some(old.path);
+                self.last_removed = Some(old.path);
             }
         }
         Ok(())

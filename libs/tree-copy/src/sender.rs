@@ -1,11 +1,11 @@
 //! The side of a copy that has the tree.
 
 use crate::error::{Context, Error, invalid};
-use crate::frame::{BUFFER_BYTES, Frame, VERSION, out_of_place};
+use crate::frame::{BUFFER_BYTES, Frame, VERSION, unexpected_frame};
 use crate::handle;
 use crate::index::{Index, IndexWriter};
 use crate::item::Item;
-use crate::scan::{Changes, Totals, scan};
+use crate::scan::{ChangeSink, Totals, scan};
 use crate::sync_point::SyncPoint;
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::fd::OwnedFd;
@@ -19,7 +19,7 @@ const MESSAGE_BYTES: usize = 4096;
 /// The receiver's text ends up in the status of an object.
 const FAILURE_CHARS: usize = 1000;
 const SEND: &str = "send to the receiver";
-const HEAR: &str = "read from the receiver";
+const RECEIVE: &str = "read from the receiver";
 
 /// The kind of a pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -64,10 +64,10 @@ impl<R: Read, W: Write> Sender<R, W> {
         let (index, totals) = scan(&self.root, &self.scratch, previous, sync, &mut changes)?;
         match kind {
             Pass::Live => {
-                self.stream.ask(&Frame::EndLive)?;
+                self.stream.send_request(&Frame::EndLive)?;
                 self.index = Some(index);
             }
-            Pass::Last => self.stream.ask(&Frame::EndLast(index.digest))?,
+            Pass::Last => self.stream.send_request(&Frame::EndLast(index.digest))?,
         }
 
         Ok(totals)
@@ -81,41 +81,41 @@ struct Stream<R, W: Write> {
 
 impl<R: Read, W: Write> Stream<R, W> {
     fn read_index(&mut self, scratch: &Path) -> Result<Index, Error> {
-        match Frame::read(&mut self.input).during(HEAR)? {
+        match Frame::read(&mut self.input).during(RECEIVE)? {
             Frame::Hello { version: VERSION } => {}
             Frame::Hello { version } => {
                 return Err(invalid(format!("it speaks version {version} of the protocol; want {VERSION}")))
-                    .during(HEAR);
+                    .during(RECEIVE);
             }
-            _ => return Err(out_of_place()).during(HEAR),
+            _ => return Err(unexpected_frame()).during(RECEIVE),
         }
 
         let mut index = IndexWriter::new(scratch)?;
         loop {
-            match Frame::read(&mut self.input).during(HEAR)? {
+            match Frame::read(&mut self.input).during(RECEIVE)? {
                 // Only this machine can vouch for its files.
                 Frame::Item(item) => index.add_item(Item { stamp: None, ..item.into_owned() })?,
                 Frame::Hash { number, hash } => index.add_hash(number, hash)?,
-                answer => return accept(answer).and_then(|()| index.finish()),
+                response => return accept(response).and_then(|()| index.finish()),
             }
         }
     }
 
-    fn ask(&mut self, question: &Frame) -> Result<(), Error> {
-        question.write(&mut self.output).and_then(|()| self.output.flush()).during(SEND)?;
-        accept(Frame::read(&mut self.input).during(HEAR)?)
+    fn send_request(&mut self, request: &Frame) -> Result<(), Error> {
+        request.write(&mut self.output).and_then(|()| self.output.flush()).during(SEND)?;
+        accept(Frame::read(&mut self.input).during(RECEIVE)?)
     }
 }
 
-fn accept(answer: Frame) -> Result<(), Error> {
-    match answer {
+fn accept(response: Frame) -> Result<(), Error> {
+    match response {
         Frame::Done => Ok(()),
         Frame::Failure { is_disk_full, text } => {
             let kind = if is_disk_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other };
             let text: String = text.chars().filter(|c| !c.is_control()).take(FAILURE_CHARS).collect();
             Err(Error::new("the receiver failed", io::Error::new(kind, text)))
         }
-        _ => Err(out_of_place()).during(HEAR),
+        _ => Err(unexpected_frame()).during(RECEIVE),
     }
 }
 
@@ -125,7 +125,7 @@ struct Outgoing<'a, R, W: Write> {
     unchecked_bytes: usize,
 }
 
-impl<R: Read, W: Write> Changes for Outgoing<'_, R, W> {
+impl<R: Read, W: Write> ChangeSink for Outgoing<'_, R, W> {
     fn change(&mut self, frame: &Frame) -> Result<(), Error> {
         frame.write(&mut self.stream.output).during(SEND)?;
         self.unchecked_bytes += match frame {
@@ -137,7 +137,7 @@ impl<R: Read, W: Write> Changes for Outgoing<'_, R, W> {
         }
 
         self.unchecked_bytes = 0;
-        self.stream.ask(&Frame::Check)
+        self.stream.send_request(&Frame::Check)
     }
 
     fn progress(&mut self, totals: &Totals) {

@@ -11,9 +11,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 /// Two ticks of the slowest kernel clock, which has 100 Hz.
-pub(crate) const GRAIN: Duration = Duration::from_millis(20);
+pub(crate) const GRANULARITY: Duration = Duration::from_millis(20);
 /// For file systems that store whole seconds, or even ones.
-const COARSE_GRAIN: Duration = Duration::from_secs(2);
+const COARSE_GRANULARITY: Duration = Duration::from_secs(2);
 /// From linux/magic.h. tmpfs, ramfs and hugetlbfs never clean a page. NFS, FUSE, CIFS and SMB2 have another's clock.
 const UNRELIABLE_FILE_SYSTEMS: [u32; 7] =
     [0x0102_1994, 0x8584_58f6, 0x9584_58f6, 0x6969, 0x6573_5546, 0xff53_4d42, 0xfe53_4d42];
@@ -47,9 +47,9 @@ impl SyncPoint {
     }
 
     /// Whether a later change of a file that has this ctime now is sure to change that ctime.
-    pub fn vouches_for(&self, ctime: Timestamp) -> bool {
-        let grain = if ctime.nanos == 0 { COARSE_GRAIN } else { GRAIN };
-        let limit = self.since_epoch.and_then(|moment| moment.checked_sub(grain));
+    pub fn trusts_ctime(&self, ctime: Timestamp) -> bool {
+        let granularity = if ctime.nanos == 0 { COARSE_GRANULARITY } else { GRANULARITY };
+        let limit = self.since_epoch.and_then(|moment| moment.checked_sub(granularity));
         limit.is_some_and(|limit| ctime < Timestamp { seconds: limit.as_secs() as i64, nanos: limit.subsec_nanos() })
     }
 }
@@ -59,11 +59,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_ctime_must_be_older_by_the_grain() {
+    fn a_ctime_must_be_older_by_the_clock_granularity() {
         let point = SyncPoint { since_epoch: Some(Duration::from_millis(100_500)) };
-        assert!(point.vouches_for(Timestamp { seconds: 100, nanos: 479_000_000 }));
-        assert!(!point.vouches_for(Timestamp { seconds: 100, nanos: 481_000_000 }));
-        assert!(point.vouches_for(Timestamp { seconds: 98, nanos: 0 }));
-        assert!(!point.vouches_for(Timestamp { seconds: 99, nanos: 0 }));
+        assert!(point.trusts_ctime(Timestamp { seconds: 100, nanos: 479_000_000 }));
+        assert!(!point.trusts_ctime(Timestamp { seconds: 100, nanos: 481_000_000 }));
+        assert!(point.trusts_ctime(Timestamp { seconds: 98, nanos: 0 }));
+        assert!(!point.trusts_ctime(Timestamp { seconds: 99, nanos: 0 }));
     }
 }

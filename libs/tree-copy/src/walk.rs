@@ -1,7 +1,7 @@
 //! Walks a tree that somebody else may change meanwhile.
 
 use crate::attributes;
-use crate::entry::{Entry, FileKind, MAX_DEPTH, State, Timestamp};
+use crate::entry::{Entry, FileKind, FileState, MAX_DEPTH, Timestamp};
 use crate::error::{Context, Error, invalid};
 use crate::handle::{self, file_type};
 use rustix::fs::{self, AtFlags, FileType, OFlags, Stat};
@@ -103,14 +103,14 @@ impl Walker {
     }
 
     /// The state of the present name, with one system call. None: it is gone, or it is the root.
-    pub fn state(&self) -> Result<Option<State>, Error> {
+    pub fn state(&self) -> Result<Option<FileState>, Error> {
         let Some(level) = self.levels.last() else { return Ok(None) };
         let stat = match fs::statat(&level.directory, &self.name[..], AtFlags::SYMLINK_NOFOLLOW) {
             Err(Errno::NOENT) => return Ok(None),
             stat => stat.at("inspect", &self.path)?,
         };
         let mtime = Timestamp { seconds: stat.st_mtime, nanos: stat.st_mtime_nsec as u32 };
-        Ok(Some(State::new(stat.st_ino, size(&stat), mtime, ctime(&stat))))
+        Ok(Some(FileState::new(stat.st_ino, size(&stat), mtime, ctime(&stat))))
     }
 
     /// Reads the present name, at most once and after [`Walker::state`]. None: it is gone.

@@ -1,7 +1,7 @@
 //! The walker and the builder.
 
 use crate::random_tree::fill;
-use crate::support::{Site, text};
+use crate::support::{Fixture, text};
 use fastrand::Rng;
 use minipod_tree_copy::{Attributes, Builder, Entry, FileKind, Timestamp, Walker, compare_paths};
 use std::fs;
@@ -12,10 +12,10 @@ use std::os::unix::fs::symlink;
 #[test]
 fn a_builder_makes_what_a_walker_saw() {
     for seed in 0..3 {
-        let site = Site::new();
-        fill(&site, &mut Rng::with_seed(seed));
-        let mut walker = Walker::new(&site.source).unwrap();
-        let mut builder = Builder::new(&site.copy).unwrap();
+        let fixture = Fixture::new();
+        fill(&fixture, &mut Rng::with_seed(seed));
+        let mut walker = Walker::new(&fixture.source).unwrap();
+        let mut builder = Builder::new(&fixture.copy).unwrap();
         let mut paths = Vec::new();
 
         while let Some(entry) = walker.next().transpose().unwrap() {
@@ -30,8 +30,8 @@ fn a_builder_makes_what_a_walker_saw() {
 
         builder.finish().unwrap();
         assert!(paths.is_sorted_by(|a, b| compare_paths(a, b).is_lt()));
-        site.assert_equal();
-        assert!(Builder::new(&site.copy).is_err());
+        fixture.assert_equal();
+        assert!(Builder::new(&fixture.copy).is_err());
     }
 }
 
@@ -47,11 +47,11 @@ fn a_builder_refuses_paths_that_leave_the_root() {
         ctime: Timestamp::default(),
     };
 
-    let site = Site::new();
-    let outside = site.outside_times();
-    let secret = site.outside.join("secret");
-    let mut builder = Builder::new(&site.copy).unwrap();
-    let link = FileKind::Symlink(site.outside.as_os_str().as_bytes().to_vec());
+    let fixture = Fixture::new();
+    let outside = fixture.outside_times();
+    let secret = fixture.outside.join("secret");
+    let mut builder = Builder::new(&fixture.copy).unwrap();
+    let link = FileKind::Symlink(fixture.outside.as_os_str().as_bytes().to_vec());
     builder.add(&entry(b"!link", link)).unwrap();
 
     for path in
@@ -61,17 +61,17 @@ fn a_builder_refuses_paths_that_leave_the_root() {
         assert!(text(&error).starts_with("accept "), "{}", text(&error));
     }
 
-    assert_eq!(site.outside_times(), outside);
+    assert_eq!(fixture.outside_times(), outside);
 }
 
 #[test]
 fn a_walker_does_not_open_what_took_the_place_of_a_file() {
-    let site = Site::new();
-    let path = site.source.join("file");
+    let fixture = Fixture::new();
+    let path = fixture.source.join("file");
     fs::write(&path, "mine").unwrap();
-    let mut walker = Walker::new(&site.source).unwrap();
+    let mut walker = Walker::new(&fixture.source).unwrap();
     let entry = walker.nth(1).unwrap().unwrap();
     fs::remove_file(&path).unwrap();
-    symlink(site.outside.join("secret"), &path).unwrap();
+    symlink(fixture.outside.join("secret"), &path).unwrap();
     assert!(walker.open(&entry).unwrap().is_none());
 }

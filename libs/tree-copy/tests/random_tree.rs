@@ -1,6 +1,6 @@
 //! Makes and changes trees that have every feature of a copy.
 
-use crate::support::{Site, random_bytes, short_path};
+use crate::support::{Fixture, random_bytes, short_path};
 use fastrand::Rng;
 use rustix::fs::{AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags, lremovexattr, lsetxattr, mknodat};
 use std::ffi::OsStr;
@@ -28,8 +28,8 @@ fn acl(user: u32) -> Vec<u8> {
 }
 
 /// Fills the source with one of everything, and with random files.
-pub fn fill(site: &Site, rng: &mut Rng) {
-    let fixed = site.source.join("fixed");
+pub fn fill(fixture: &Fixture, rng: &mut Rng) {
+    let fixed = fixture.source.join("fixed");
     fs::create_dir(&fixed).unwrap();
     let program = fixed.join("program");
     fs::write(&program, "text").unwrap();
@@ -38,7 +38,7 @@ pub fn fill(site: &Site, rng: &mut Rng) {
     fs::set_permissions(&program, Permissions::from_mode(0o6755)).unwrap();
     lsetxattr(&program, "security.capability", &CAPABILITY, XattrFlags::empty()).unwrap();
     fs::hard_link(&program, fixed.join("same")).unwrap();
-    symlink(site.outside.join("secret"), fixed.join("link")).unwrap();
+    symlink(fixture.outside.join("secret"), fixed.join("link")).unwrap();
     lchown(fixed.join("link"), Some(7), Some(8)).unwrap();
     lsetxattr(fixed.join("link"), "trusted.note", b"of the link", XattrFlags::empty()).unwrap();
 
@@ -53,17 +53,17 @@ pub fn fill(site: &Site, rng: &mut Rng) {
     fs::hard_link(short_path(&directory).join("deep"), fixed.join("shallow")).unwrap();
 
     // A new file in the copy inherits this ACL, and must lose it.
-    lsetxattr(&site.copy, "system.posix_acl_default", &acl(11), XattrFlags::empty()).unwrap();
+    lsetxattr(&fixture.copy, "system.posix_acl_default", &acl(11), XattrFlags::empty()).unwrap();
     for _ in 0..300 {
-        change(site, rng);
+        change(fixture, rng);
     }
 }
 
 /// Tries one random change. Many do not fit the path that they meet, and fail.
-pub fn change(site: &Site, rng: &mut Rng) {
-    let path = pick(&site.source, rng);
-    let other = pick(&site.source, rng);
-    let _ = try_change(site, &path, &other, rng);
+pub fn change(fixture: &Fixture, rng: &mut Rng) {
+    let path = pick(&fixture.source, rng);
+    let other = pick(&fixture.source, rng);
+    let _ = try_change(fixture, &path, &other, rng);
 }
 
 /// A path through real directories only.
@@ -81,7 +81,7 @@ fn remove(path: &Path) {
     let _ = fs::remove_file(path).or_else(|_| fs::remove_dir_all(path));
 }
 
-fn try_change(site: &Site, path: &Path, other: &Path, rng: &mut Rng) -> io::Result<()> {
+fn try_change(fixture: &Fixture, path: &Path, other: &Path, rng: &mut Rng) -> io::Result<()> {
     let metadata = fs::symlink_metadata(path).ok();
     let can_open = metadata.as_ref().is_none_or(|metadata| metadata.is_file());
     let open = || File::options().write(true).create(true).truncate(false).open(path);
@@ -94,7 +94,7 @@ fn try_change(site: &Site, path: &Path, other: &Path, rng: &mut Rng) -> io::Resu
         19..22 => fs::hard_link(path, other),
         22 => {
             remove(path);
-            symlink(if rng.bool() { site.outside.clone() } else { site.outside.join("secret") }, path)
+            symlink(if rng.bool() { fixture.outside.clone() } else { fixture.outside.join("secret") }, path)
         }
         23 | 24 => {
             remove(path);
@@ -113,7 +113,7 @@ fn try_change(site: &Site, path: &Path, other: &Path, rng: &mut Rng) -> io::Resu
             let which = rng.usize(..XATTRS.len());
             let value = if which == 2 { CAPABILITY.to_vec() } else { acl(rng.u32(..5)) };
             Ok(lsetxattr(
-                if rng.u8(..8) == 0 { &site.source } else { path },
+                if rng.u8(..8) == 0 { &fixture.source } else { path },
                 XATTRS[which],
                 &value,
                 XattrFlags::empty(),

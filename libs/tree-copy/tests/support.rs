@@ -11,7 +11,7 @@ use std::process::Command;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-pub struct Site {
+pub struct Fixture {
     pub top: tempfile::TempDir,
     pub source: PathBuf,
     pub copy: PathBuf,
@@ -19,8 +19,8 @@ pub struct Site {
     pub outside: PathBuf,
 }
 
-impl Site {
-    pub fn new() -> Site {
+impl Fixture {
+    pub fn new() -> Fixture {
         // /tmp can be a tmpfs, where no ctime is trusted.
         let top = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let [source, copy, outside] = ["source", "copy", "outside"].map(|name| top.path().join(name));
@@ -28,7 +28,7 @@ impl Site {
             fs::create_dir(directory).unwrap();
         }
         fs::write(outside.join("secret"), "what no copy may hold").unwrap();
-        Site { top, source, copy, outside }
+        Fixture { top, source, copy, outside }
     }
 
     pub fn connect(&self) -> Connection {

@@ -9,7 +9,7 @@ use minipod_client::{Client, ClientError};
 use minipod_proto::Kind;
 use minipod_proto::v1::copy_frame::Frame;
 use minipod_proto::v1::{CopyLeft, CopyStart};
-use minipod_transfer::{PathRoot, Policy, TransferError, Unpacker, copy_name, pack};
+use minipod_transfer::{PathRoot, TransferError, UnpackPolicy, Unpacker, copy_name, pack};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -112,7 +112,7 @@ pub async fn run(connection: &Connection, options: &CopyArgs) -> Result<(), CliE
 fn is_temporary(error: &CliError) -> bool {
     match error {
         CliError::Client(error) => waiting::is_temporary(error),
-        CliError::Transfer(error) => matches!(error, TransferError::Gone),
+        CliError::Transfer(error) => matches!(error, TransferError::Disconnected),
         _ => false,
     }
 }
@@ -137,9 +137,9 @@ async fn copy_once(connection: &Connection, options: &CopyArgs) -> Result<(), Cl
         }
         (Side::Remote { namespace, pod, path }, Side::Local(to)) => {
             let start = start(connection, (namespace, pod, path), &options.container).await?;
-            let own = Policy::out_of_container();
+            let own = UnpackPolicy::out_of_container();
             let policy = if options.no_preserve {
-                Policy { outside_links: own.outside_links, ..Policy::new_files() }
+                UnpackPolicy { outside_links: own.outside_links, ..UnpackPolicy::new_files() }
             } else {
                 own
             };
@@ -240,26 +240,33 @@ async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<bool
 
     match (read.map_err(|error| CliError::usage(error.to_string(), "try again"))?, done) {
         (_, Ok(Some(false))) if must_be_whole => Ok(false),
-        (Err(TransferError::Gone), _) if must_be_whole && left_out.0 > 0 => Err(CliError::FailedWithoutHint(format!(
-            "the volume stays empty, because {} of the entries cannot be sent: remove them or make them readable",
-            left_out.0
-        ))),
+        (Err(TransferError::Disconnected), _) if must_be_whole && left_out.0 > 0 => {
+            Err(CliError::FailedWithoutHint(format!(
+                "the volume stays empty, because {} of the entries cannot be sent: remove them or make them readable",
+                left_out.0
+            )))
+        }
         // `Gone` only means that the container's side accepts no more files. The error from that side says why.
-        (Err(TransferError::Gone) | Ok(()), Err(error)) => Err(error.into()),
+        (Err(TransferError::Disconnected) | Ok(()), Err(error)) => Err(error.into()),
         (Err(error), _) => Err(error.into()),
         (Ok(()), Ok(Some(_))) => left_out.result().map(|()| true),
-        (Ok(()), Ok(None)) => Err(TransferError::Gone.into()),
+        (Ok(()), Ok(None)) => Err(TransferError::Disconnected.into()),
     }
 }
 
-async fn download(connection: &Connection, start: CopyStart, to: PathBuf, policy: Policy) -> Result<(), CliError> {
+async fn download(
+    connection: &Connection,
+    start: CopyStart,
+    to: PathBuf,
+    policy: UnpackPolicy,
+) -> Result<(), CliError> {
     let name = copy_name(&start.path).to_vec();
     let mut copy = connection.client.copy(start).await?;
     let (sender, mut frames) = mpsc::channel::<Frame>(FRAMES);
     let writing = tokio::task::spawn_blocking(move || {
         let mut left_out = LeftOutEntries::default();
         // Without a first frame there is nothing to copy, so no local file is created.
-        let Some(first) = frames.blocking_recv() else { return Err(TransferError::Gone) };
+        let Some(first) = frames.blocking_recv() else { return Err(TransferError::Disconnected) };
         let mut unpack = Unpacker::begin(&PathRoot::Process, to.as_os_str().as_bytes(), &name, policy)?;
         let mut next = Some(first);
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
 
-use minipod_backup::{Draft, Repository, Saved, Tree};
+use minipod_backup::{PreCopy, Repository, SavedVolume, SourceVolume};
 use minipod_component_base::blocking_pipe::Reader;
 use minipod_fs::file_error;
 use minipod_proto::claim_work::{BackupSource, CopyName, Password, Report, SavedClaim};
@@ -40,13 +40,13 @@ pub(super) struct Job<'a> {
 
 /// A claim before the instant.
 enum Prepared {
-    Directory(Box<Draft>),
+    Directory(Box<PreCopy>),
     Disk(Disk),
 }
 
 /// A claim as of the instant.
 enum Captured {
-    Directory(Box<minipod_backup::Instant>),
+    Directory(Box<minipod_backup::VolumeCapture>),
     Disk(SyncPoint, BackupSnapshot),
 }
 
@@ -74,22 +74,22 @@ impl Job<'_> {
         let mut snapshots = Vec::new();
         for (source, captured) in sources.iter().zip(captured) {
             let saved = match captured {
-                Captured::Directory(instant) => repository.save_instant(*instant, progress.clone()),
+                Captured::Directory(instant) => repository.save_capture(*instant, progress.clone()),
                 Captured::Disk(sync, snapshot) => {
                     let tree = self.tree(source, snapshot.path(), sync, &stop);
-                    repository.save_still(&tree, source.parent.as_deref(), progress.clone())
+                    repository.save_quiesced(&tree, source.parent.as_deref(), progress.clone())
                 }
             };
-            let Saved { snapshot, bytes, files, disk_bytes, .. } = saved.map_err(not_saved)?;
+            let SavedVolume { snapshot, bytes, files, disk_bytes, .. } = saved.map_err(not_saved)?;
             snapshots.push(SavedClaim { snapshot, bytes, files, disk_bytes: Some(disk_bytes) });
         }
 
         report(&output, &Report::Saved { time_ms, snapshots })
     }
 
-    fn tree(&self, source: &BackupSource, root: PathBuf, sync: SyncPoint, stop: &Arc<AtomicBool>) -> Tree {
+    fn tree(&self, source: &BackupSource, root: PathBuf, sync: SyncPoint, stop: &Arc<AtomicBool>) -> SourceVolume {
         let claim = source.claim.name.clone();
-        Tree {
+        SourceVolume {
             root,
             claim,
             backup: self.name.clone(),
@@ -111,7 +111,8 @@ impl Job<'_> {
     ) -> Result<Prepared, Status> {
         let Some(disk) = Disk::of_directory(dir) else {
             let tree = self.tree(source, dir.to_owned(), SyncPoint::make(dir).map_err(failed)?, stop);
-            let draft = repository.save_tree(&tree, source.parent.as_deref(), progress.clone()).map_err(not_saved)?;
+            let draft =
+                repository.save_pre_copy(&tree, source.parent.as_deref(), progress.clone()).map_err(not_saved)?;
             return Ok(Prepared::Directory(Box::new(draft)));
         };
         BackupSnapshot::sweep(&disk);
@@ -167,7 +168,7 @@ pub(super) fn restore(places: &Places, claim: &CopyName, from: &Origin, link: Li
     if let Err(error) = restored {
         discard()?;
         if error.is_damage() {
-            report(&output, &Report::Damaged { part: error.suspect_part() })?;
+            report(&output, &Report::Damaged { part: error.suspect_id_prefix() })?;
         }
         let advice = "if the repository is damaged, minictl backup verify shows it";
         return Err(Status::internal(format!("{} ({advice})", crate::report::chain(&error))));

@@ -13,7 +13,7 @@ use minipod_podshim::protocol::{IdRange, User};
 use minipod_proto::v1::copy_frame::Frame as Part;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{CopyFrame, CopyStart};
-use minipod_transfer::{PathRoot, Policy, TransferError, Unpacker, pack};
+use minipod_transfer::{PathRoot, TransferError, UnpackPolicy, Unpacker, pack};
 use nix::fcntl::{OFlag, open};
 use nix::sys::stat::Mode;
 use prost::Message as _;
@@ -136,12 +136,12 @@ fn status(error: &TransferError) -> Status {
             std::io::ErrorKind::StorageFull | std::io::ErrorKind::QuotaExceeded => Status::resource_exhausted(text),
             _ => Status::failed_precondition(text),
         },
-        TransferError::Kind { .. } | TransferError::Blocked { .. } | TransferError::Pseudo { .. } => {
-            Status::failed_precondition(text)
-        }
+        TransferError::UnsupportedFileType { .. }
+        | TransferError::Blocked { .. }
+        | TransferError::PseudoFileSystem { .. } => Status::failed_precondition(text),
         TransferError::Refused { .. } => Status::invalid_argument(text),
-        TransferError::TooMany => Status::resource_exhausted(text),
-        TransferError::Gone => Status::cancelled(text),
+        TransferError::TooManyDirectories => Status::resource_exhausted(text),
+        TransferError::Disconnected => Status::cancelled(text),
     }
 }
 
@@ -188,7 +188,7 @@ async fn upload(
     start: CopyStart,
 ) -> Result<(), Status> {
     let (sender, mut parts) = mpsc::channel::<Part>(FRAME_QUEUE);
-    let policy = if start.fresh { Policy::new_files() } else { Policy::into_container() };
+    let policy = if start.fresh { UnpackPolicy::new_files() } else { UnpackPolicy::into_container() };
     let outcome = spawn_as_user(identity, move || {
         let mut unpack = Unpacker::begin(&PathRoot::Container(root), &start.path, &start.name, policy)?;
         while let Some(part) = parts.blocking_recv() {

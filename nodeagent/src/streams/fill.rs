@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use minipod_proto::fill::{ANNOTATION, AWAITS_UPLOAD, FillSource};
 use minipod_proto::v1::Pod;
 use minipod_proto::v1::copy_frame::Frame as Part;
-use minipod_transfer::{PathRoot, Policy, Unpacker};
+use minipod_transfer::{PathRoot, UnpackPolicy, Unpacker};
 use tokio::sync::{mpsc, oneshot};
 use tonic::Status;
 
@@ -22,7 +22,7 @@ use crate::volumes::fill::{has_run, volumes_to_fill};
 use crate::volumes::{fs_group, is_in_memory};
 
 /// The agent writes these files as root. A set-uid bit would give the user more than a copy into a container does.
-const POLICY: Policy = Policy { owners: true, bits: 0o1777, outside_links: true };
+const POLICY: UnpackPolicy = UnpackPolicy { owners: true, bits: 0o1777, outside_links: true };
 
 pub(super) async fn upload(
     tunnel: &mut Tunnel,

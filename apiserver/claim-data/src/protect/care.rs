@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use minipod_backup::{Pruned, Repository, Verified};
+use minipod_backup::{PruneReport, Repository, VerifyReport};
 use minipod_proto::data_kinds::{BackupDestination, CareRecord};
 
 use super::{Attempt, LockedRepository, Shelf, UNLIMITED, report};
@@ -23,10 +23,10 @@ fn parts_before(end: u8, count: u16) -> Vec<u8> {
 ///
 /// # Errors
 /// When the repository cannot be read. Damage is no error.
-pub async fn verify(shelf: &dyn Shelf, namespace: &str, percent: u8) -> Attempt<Verified> {
+pub async fn verify(shelf: &dyn Shelf, namespace: &str, percent: u8) -> Attempt<VerifyReport> {
     let first = shelf.now().unix_ms() as u8;
     let locked = shelf.lock(namespace, UNLIMITED).await?;
-    let verified = locked.call(move |repository| repository.verify_share(first, percent)).await?;
+    let verified = locked.call(move |repository| repository.verify_percent(first, percent)).await?;
     report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
 }
 
@@ -34,7 +34,7 @@ pub async fn verify(shelf: &dyn Shelf, namespace: &str, percent: u8) -> Attempt<
 ///
 /// # Errors
 /// As [`verify`].
-pub async fn verify_parts(shelf: &dyn Shelf, namespace: &str, parts: Vec<u8>) -> Attempt<Verified> {
+pub async fn verify_parts(shelf: &dyn Shelf, namespace: &str, parts: Vec<u8>) -> Attempt<VerifyReport> {
     let locked = shelf.lock(namespace, UNLIMITED).await?;
     let verified = locked.call(move |repository| repository.verify(&parts)).await?;
     report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.map(|()| verified)
@@ -44,13 +44,13 @@ pub async fn verify_parts(shelf: &dyn Shelf, namespace: &str, parts: Vec<u8>) ->
 ///
 /// # Errors
 /// When the repository cannot be read or changed.
-pub async fn prune(shelf: &dyn Shelf, namespace: &str) -> Attempt<Pruned> {
+pub async fn prune(shelf: &dyn Shelf, namespace: &str) -> Attempt<PruneReport> {
     let locked = shelf.lock(namespace, UNLIMITED).await?;
     let pruned = sweep(&locked).await;
     report::refresh(shelf, &locked, namespace, &BTreeMap::new()).await.and(pruned)
 }
 
-async fn sweep(locked: &LockedRepository) -> Attempt<Pruned> {
+async fn sweep(locked: &LockedRepository) -> Attempt<PruneReport> {
     locked.call(|repository| repository.forget(&[]).and_then(|_| repository.prune())).await
 }
 
@@ -108,7 +108,7 @@ async fn care_for(shelf: &dyn Shelf, namespace: &str, end: u8, owed: &mut Option
 
     match owed.map(|count| parts_before(end, count)) {
         Some(parts) => locked.call(move |repository| repository.verify(&parts).map(drop)).await?,
-        None => locked.call(Repository::mend).await?,
+        None => locked.call(Repository::repair_index).await?,
     }
 
     *owed = None;

@@ -38,7 +38,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use minipod_api_types::ClusterView;
 use minipod_apiserver_images::BlobStream;
-use minipod_backup::{ClaimCopy, Manifest, Repository, Shared};
+use minipod_backup::{ClaimCopy, Manifest, Repository, SharedStorage};
 use minipod_cluster_images::ImageBlob;
 use minipod_proto::{
     claim_data::LastBackup,
@@ -128,7 +128,7 @@ pub struct LockedRepository {
     /// The repository.
     pub repository: Arc<Repository>,
     /// Its files, for a node. They obey `limit_bytes`.
-    pub files: Shared,
+    pub files: SharedStorage,
     /// Its password.
     pub password: Password,
     /// The largest size that the destination allows.

@@ -46,7 +46,7 @@ impl Part<'_> {
         let Making { shelf, origin, plan, .. } = self.making;
         origin.permit(self.namespace)?;
         let mut locked = shelf.lock(self.namespace, patience).await?;
-        let all = locked.call(|repository| repository.mend().and_then(|()| repository.backups())).await?;
+        let all = locked.call(|repository| repository.repair_index().and_then(|()| repository.backups())).await?;
         let mut content = BackupContent::of(shelf.view(), &plan.spec, self.namespace);
         let earlier = self.making.earlier(&all);
 

@@ -173,7 +173,7 @@ impl Whole<'_> {
         }
 
         let locked = self.making.shelf.lock("", UNLIMITED).await?;
-        locked.call(Repository::mend).await?;
+        locked.call(Repository::repair_index).await?;
         let written = match self.stored {
             Some(_) => locked.call(move |repository| repository.amend(&new)).await,
             None => self.making.origin.finish(&locked, new).await,

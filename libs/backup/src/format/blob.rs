@@ -24,62 +24,62 @@ pub(crate) const MAX_BLOB_BYTES: usize = 1 << 30;
 const TINY_BYTES: usize = 128;
 
 /// The content of a blob.
-pub(crate) enum Content {
+pub(crate) enum BlobContent {
     Plain(Vec<u8>),
     /// A large directory stays compressed in memory. The number is its plain length.
     Compressed(Vec<u8>, NonZeroU32),
 }
 
 /// A blob as a pack has it.
-pub(crate) struct Sealed {
+pub(crate) struct SealedBlob {
     pub key: Key,
     pub bytes: Bytes,
     pub uncompressed_length: Option<NonZeroU32>,
 }
 
-impl Content {
+impl BlobContent {
     pub(crate) fn held_bytes(&self) -> usize {
-        let (Content::Plain(bytes) | Content::Compressed(bytes, _)) = self;
+        let (BlobContent::Plain(bytes) | BlobContent::Compressed(bytes, _)) = self;
         bytes.len()
     }
 
     /// Compresses the content if that makes it smaller.
-    pub(crate) fn compress(self, compressor: &mut Compressor) -> io::Result<Content> {
-        if let Content::Plain(plain) = &self
+    pub(crate) fn compress(self, compressor: &mut Compressor) -> io::Result<BlobContent> {
+        if let BlobContent::Plain(plain) = &self
             && plain.len() >= TINY_BYTES
             && let Some(length) = NonZeroU32::new(plain.len() as u32)
             && let compressed = compressor.compress(plain)?
             && compressed.len() < plain.len()
         {
-            return Ok(Content::Compressed(compressed, length));
+            return Ok(BlobContent::Compressed(compressed, length));
         }
         Ok(self)
     }
 
-    pub(crate) fn seal(self, key: Key, cipher: &Cipher) -> Sealed {
+    pub(crate) fn seal(self, key: Key, cipher: &Cipher) -> SealedBlob {
         let (bytes, uncompressed_length) = match self {
-            Content::Plain(bytes) => (bytes, None),
-            Content::Compressed(bytes, length) => (bytes, Some(length)),
+            BlobContent::Plain(bytes) => (bytes, None),
+            BlobContent::Compressed(bytes, length) => (bytes, Some(length)),
         };
-        Sealed { key, bytes: cipher.seal(&bytes).into(), uncompressed_length }
+        SealedBlob { key, bytes: cipher.seal(&bytes).into(), uncompressed_length }
     }
 
     /// `None`: the bytes are not the slot's blob. The cipher alone proves only that they are some blob.
-    pub(crate) fn open(sealed: &[u8], slot: &Slot, cipher: &Cipher) -> Option<Content> {
+    pub(crate) fn open(sealed: &[u8], slot: &Slot, cipher: &Cipher) -> Option<BlobContent> {
         let bytes = cipher.open(sealed)?;
         let Some(length) = slot.uncompressed_length else {
-            return (Id::of(&bytes) == slot.id).then_some(Content::Plain(bytes));
+            return (Id::of(&bytes) == slot.id).then_some(BlobContent::Plain(bytes));
         };
 
         let plain_bytes = length.get() as usize;
         if plain_bytes <= MAX_CHUNK_BYTES {
             let plain = zstd::bulk::decompress(&bytes, plain_bytes).ok()?;
-            return (plain.len() == plain_bytes && Id::of(&plain) == slot.id).then_some(Content::Plain(plain));
+            return (plain.len() == plain_bytes && Id::of(&plain) == slot.id).then_some(BlobContent::Plain(plain));
         }
 
         let mut hasher = Hasher::new();
         let mut plain = zstd::Decoder::with_buffer(&bytes[..]).ok()?.take(plain_bytes.min(MAX_BLOB_BYTES) as u64 + 1);
         let is_right = io::copy(&mut plain, &mut hasher).ok()? == plain_bytes as u64 && hasher.finish() == slot.id;
-        is_right.then_some(Content::Compressed(bytes, length))
+        is_right.then_some(BlobContent::Compressed(bytes, length))
     }
 }

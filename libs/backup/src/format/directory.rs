@@ -8,7 +8,7 @@ use std::{
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
-    blob::{Content, LEVEL, MAX_BLOB_BYTES},
+    blob::{BlobContent, LEVEL, MAX_BLOB_BYTES},
     id::{Hasher, Id},
 };
 use crate::error::{Context, Error};
@@ -58,14 +58,14 @@ impl Encoder {
         Ok(())
     }
 
-    pub(crate) fn finish(mut self) -> io::Result<(Id, Content)> {
+    pub(crate) fn finish(mut self) -> io::Result<(Id, BlobContent)> {
         self.json.extend_from_slice(END);
         self.hasher.update(&self.json);
         let content = match self.compressed.zip(NonZeroU32::new((self.earlier_bytes + self.json.len()) as u32)) {
-            None => Content::Plain(self.json),
+            None => BlobContent::Plain(self.json),
             Some((mut encoder, length)) => {
                 encoder.write_all(&self.json)?;
-                Content::Compressed(encoder.finish()?, length)
+                BlobContent::Compressed(encoder.finish()?, length)
             }
         };
         Ok((self.hasher.finish(), content))
@@ -84,12 +84,12 @@ fn malformed() -> Error {
 }
 
 impl Nodes {
-    pub(crate) fn new(content: Content) -> Result<Nodes, Error> {
+    pub(crate) fn new(content: BlobContent) -> Result<Nodes, Error> {
         let mut nodes = Nodes { json: Vec::new(), position: 0, rest: None };
         match content {
-            Content::Plain(json) if json.starts_with(NO_LIST) => nodes.json = [START, END].concat(),
-            Content::Plain(json) => nodes.json = json,
-            Content::Compressed(bytes, _) => {
+            BlobContent::Plain(json) if json.starts_with(NO_LIST) => nodes.json = [START, END].concat(),
+            BlobContent::Plain(json) => nodes.json = json,
+            BlobContent::Compressed(bytes, _) => {
                 nodes.rest = Some(zstd::Decoder::with_buffer(Cursor::new(bytes)).context("start zstd")?);
                 nodes.read_more()?;
             }

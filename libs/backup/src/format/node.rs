@@ -35,11 +35,11 @@ fn from_stored(time: Option<jiff::Timestamp>) -> Timestamp {
 /// files can agree in all four, and change places when their directories are renamed. So the nanoseconds include the
 /// inode, and are even. If the ctime may miss a change, the mark is the present time with odd nanoseconds, which equals
 /// no earlier and no later mark.
-fn change_mark(entry: &Entry, is_vouched: bool) -> Timestamp {
+fn change_marker(entry: &Entry, is_ctime_trusted: bool) -> Timestamp {
     const STEPS: u64 = 500_000_000;
     /// Has no factor in common with `STEPS`, so nearby inodes never get the same mark.
     const SPREAD: u64 = 309_016_993;
-    if !is_vouched {
+    if !is_ctime_trusted {
         let now = from_stored(Some(crate::now()));
         return Timestamp { nanos: now.nanos | 1, ..now };
     }
@@ -98,8 +98,8 @@ struct ExtendedAttribute {
 }
 
 impl Node {
-    /// `is_vouched`: every later change of this file changes its ctime.
-    pub(crate) fn of(name: &[u8], entry: &Entry, is_vouched: bool) -> Result<Node, Error> {
+    /// `is_ctime_trusted`: every later change of this file changes its ctime.
+    pub(crate) fn of(name: &[u8], entry: &Entry, is_ctime_trusted: bool) -> Result<Node, Error> {
         let (kind, type_bits, device) = match entry.kind {
             FileKind::Directory => (Type::Dir, GO_DIRECTORY, 0),
             FileKind::File => (Type::File, 0, 0),
@@ -121,7 +121,11 @@ impl Node {
             mtime: Some(to_stored(attributes.mtime)),
             // As in restic: with the true atime, each read of a file would make its directory a new blob.
             atime: Some(to_stored(attributes.mtime)),
-            ctime: Some(to_stored(if kind == Type::File { change_mark(entry, is_vouched) } else { entry.ctime })),
+            ctime: Some(to_stored(if kind == Type::File {
+                change_marker(entry, is_ctime_trusted)
+            } else {
+                entry.ctime
+            })),
             uid: attributes.uid,
             gid: attributes.gid,
             inode: entry.inode,
@@ -210,11 +214,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_vouched_inode_gets_the_same_mark() {
+    fn only_the_same_inode_with_a_trusted_ctime_gets_the_same_marker() {
         let file = Node::private("a", Type::File).into_entry(b"a".to_vec());
         let twin = Entry { inode: file.inode + 1, ..file.clone() };
-        assert_eq!(change_mark(&file, true), change_mark(&file, true));
-        assert_ne!(change_mark(&file, true), change_mark(&twin, true));
-        assert_ne!(change_mark(&file, true), change_mark(&file, false));
+        assert_eq!(change_marker(&file, true), change_marker(&file, true));
+        assert_ne!(change_marker(&file, true), change_marker(&twin, true));
+        assert_ne!(change_marker(&file, true), change_marker(&file, false));
     }
 }

@@ -20,7 +20,7 @@ pub(crate) fn unquote(mut text: &str) -> Option<Vec<u8>> {
     while let Some((plain, escape)) = text.split_once('\\') {
         name.extend_from_slice(plain.as_bytes());
         let (letter, rest) = escape.split_at_checked(1)?;
-        let (digits, rest) = rest.split_at_checked("xuU".find(letter).map_or(0, |place| 2 << place))?;
+        let (digits, rest) = rest.split_at_checked("xuU".find(letter).map_or(0, |position| 2 << position))?;
         let number = u32::from_str_radix(digits, 16).ok();
         match letter {
             "x" => name.push(number? as u8),

@@ -6,7 +6,7 @@ use super::id::Id;
 
 /// The directory of the volumes in a snapshot.
 pub(crate) const CLAIMS: &str = "claims";
-const OWN: &str = "minipod";
+const MINIPOD_TAG: &str = "minipod";
 const BACKUP: &str = "backup=";
 const CLAIM: &str = "claim=";
 
@@ -36,18 +36,21 @@ impl Snapshot {
     }
 
     pub(crate) fn of_manifest(tree: Id, backup: &str, json: String) -> Snapshot {
-        Snapshot { description: Some(json), ..Snapshot::new(tree, backup, "/".to_owned(), OWN) }
+        Snapshot { description: Some(json), ..Snapshot::new(tree, backup, "/".to_owned(), MINIPOD_TAG) }
     }
 
     fn new(tree: Id, backup: &str, path: String, host: &str) -> Snapshot {
-        let tags = vec![OWN.to_owned(), format!("{BACKUP}{backup}")];
+        let tags = vec![MINIPOD_TAG.to_owned(), format!("{BACKUP}{backup}")];
         let time = crate::now();
         Snapshot { time, tree, paths: vec![path], hostname: host.to_owned(), tags, original: None, description: None }
     }
 
     /// `None` for a foreign snapshot.
     pub(crate) fn backup(&self) -> Option<&str> {
-        self.tags.iter().find_map(|tag| tag.strip_prefix(BACKUP)).filter(|_| self.tags.iter().any(|tag| tag == OWN))
+        self.tags
+            .iter()
+            .find_map(|tag| tag.strip_prefix(BACKUP))
+            .filter(|_| self.tags.iter().any(|tag| tag == MINIPOD_TAG))
     }
 
     pub(crate) fn is_of_claim(&self) -> bool {

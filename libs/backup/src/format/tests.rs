@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use fastrand::Rng;
 
 use super::{
-    blob::{Content, MAX_CHUNK_BYTES},
+    blob::{BlobContent, MAX_CHUNK_BYTES},
     cipher::Cipher,
     directory::{Encoder, Nodes},
     id::Id,
@@ -31,8 +31,8 @@ fn a_header_is_read_as_it_was_written_or_refused() {
         assert_eq!(pack::decode_header(&header), Some(slots), "seed {seed}");
         assert_eq!(pack::decode_header(&header[..header.len() - random.usize(1..37)]), None, "seed {seed}");
 
-        let place = random.usize(..header.len());
-        header[place] = random.u8(..);
+        let position = random.usize(..header.len());
+        header[position] = random.u8(..);
         assert!(pack::decode_header(&header).is_none_or(|slots| pack::encode_header(&slots) == header), "seed {seed}");
     }
 }
@@ -62,10 +62,12 @@ fn a_large_directory_stays_compressed_and_is_read_whole() {
     let cipher = Cipher::new(&[1; 64]);
     let sealed = content.seal(Key(id, Kind::Tree), &cipher);
     let slot = Slot { id, kind: Kind::Tree, offset: 0, length: 0, uncompressed_length: sealed.uncompressed_length };
-    assert!(Content::open(&sealed.bytes, &Slot { id: Id([0; 32]), ..slot }, &cipher).is_none());
-    assert!(Content::open(&sealed.bytes, &Slot { uncompressed_length: NonZeroU32::new(9), ..slot }, &cipher).is_none());
+    assert!(BlobContent::open(&sealed.bytes, &Slot { id: Id([0; 32]), ..slot }, &cipher).is_none());
+    assert!(
+        BlobContent::open(&sealed.bytes, &Slot { uncompressed_length: NonZeroU32::new(9), ..slot }, &cipher).is_none()
+    );
 
-    let content = Content::open(&sealed.bytes, &slot, &cipher).unwrap();
+    let content = BlobContent::open(&sealed.bytes, &slot, &cipher).unwrap();
     assert!(content.held_bytes() < 100_000);
     let mut nodes = Nodes::new(content).unwrap();
     assert!(std::iter::from_fn(|| nodes.next::<(usize, String)>().unwrap()).eq(written));
@@ -75,7 +77,7 @@ fn a_large_directory_stays_compressed_and_is_read_whole() {
 fn a_cut_directory_is_damage() {
     let json = br#"{"nodes":[{"a":1},{"a":[2]}"#;
     for length in 0..=json.len() {
-        let read = Nodes::new(Content::Plain(json[..length].to_vec())).and_then(|mut nodes| {
+        let read = Nodes::new(BlobContent::Plain(json[..length].to_vec())).and_then(|mut nodes| {
             while nodes.next::<serde::de::IgnoredAny>()?.is_some() {}
             Ok(())
         });

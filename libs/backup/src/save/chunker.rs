@@ -120,19 +120,19 @@ impl Chunker {
         let count = MIN_CHUNK_BYTES + WINDOW_BYTES - bytes.len();
         source.append(&mut bytes, count)?;
         if bytes.len() > MIN_CHUNK_BYTES {
-            let border = self.read_to_border(source, &mut bytes)?;
-            self.rest = bytes.split_off(border);
+            let boundary = self.read_to_boundary(source, &mut bytes)?;
+            self.rest = bytes.split_off(boundary);
         }
 
         Ok((!bytes.is_empty()).then_some(Chunk::Bytes(bytes)))
     }
 
-    fn read_to_border(&self, source: &mut dyn Source, bytes: &mut Vec<u8>) -> io::Result<usize> {
+    fn read_to_boundary(&self, source: &mut dyn Source, bytes: &mut Vec<u8>) -> io::Result<usize> {
         let rabin = self.rabin.get_or_init(|| Box::new(Rabin::new(self.polynomial)));
         // The first windows leave out the last byte of the smallest chunk, as they did in earlier releases.
         let first = [&[0], &bytes[MIN_CHUNK_BYTES - WINDOW_BYTES..MIN_CHUNK_BYTES - 1], &bytes[MIN_CHUNK_BYTES..]];
-        if let Some(place) = rabin.find_border(&first.concat()) {
-            return Ok(MIN_CHUNK_BYTES + place);
+        if let Some(position) = rabin.find_boundary(&first.concat()) {
+            return Ok(MIN_CHUNK_BYTES + position);
         }
 
         loop {
@@ -141,8 +141,8 @@ impl Chunker {
             if bytes.len() == searched {
                 return Ok(searched);
             }
-            if let Some(place) = rabin.find_border(&bytes[searched - WINDOW_BYTES..]) {
-                return Ok(searched + place);
+            if let Some(position) = rabin.find_boundary(&bytes[searched - WINDOW_BYTES..]) {
+                return Ok(searched + position);
             }
         }
     }
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn borders_are_those_of_earlier_releases() {
+    fn chunk_boundaries_match_earlier_releases() {
         let polynomial = 0x3d_a335_8b4d_c173;
         let mut chunker = Chunker::new(Polynomial(polynomial));
         let mut rabin = Rabin64::new_with_polynom(6, &polynomial);

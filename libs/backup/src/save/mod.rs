@@ -1,15 +1,15 @@
 //! Saves a volume.
 
+pub(crate) mod capture;
 pub(crate) mod chunker;
 mod exclude;
-pub(crate) mod instant;
-pub(crate) mod outline;
 mod parent;
 pub(crate) mod rabin;
 mod spool;
-mod tally;
 #[cfg(test)]
 mod tests;
+mod totals;
+pub(crate) mod tree_builder;
 pub(crate) mod writer;
 
 use std::{
@@ -23,7 +23,10 @@ use std::{
 
 use minipod_tree_copy::{Entry, SyncPoint, Walker};
 
-use self::{chunker::Section, exclude::Exclusions, outline::Outline, parent::Parent, tally::Tally, writer::Writer};
+use self::{
+    chunker::Section, exclude::Exclusions, parent::ParentSnapshot, totals::VolumeTotals, tree_builder::TreeBuilder,
+    writer::Writer,
+};
 use crate::{
     error::{Context, Error},
     files::SNAPSHOTS,
@@ -40,7 +43,7 @@ const LINKED_BYTES: u64 = 64 << 10;
 
 /// A volume to save.
 #[derive(Clone)]
-pub struct Tree {
+pub struct SourceVolume {
     /// The volume's directory.
     pub root: PathBuf,
     /// The claim's name.
@@ -62,7 +65,7 @@ pub struct Tree {
 
 /// The snapshot of a volume.
 #[derive(Clone, Debug)]
-pub struct Saved {
+pub struct SavedVolume {
     /// The snapshot's id.
     pub snapshot: String,
     /// The size of all files.
@@ -75,10 +78,10 @@ pub struct Saved {
     pub added_bytes: u64,
 }
 
-impl Tree {
+impl SourceVolume {
     fn node(&self, entry: &Entry) -> Result<Node, Error> {
         let name = entry.path.rsplit(|byte| *byte == b'/').next().filter(|name| !name.is_empty());
-        Node::of(name.unwrap_or(self.claim.as_bytes()), entry, self.sync.vouches_for(entry.ctime))
+        Node::of(name.unwrap_or(self.claim.as_bytes()), entry, self.sync.trusts_ctime(entry.ctime))
     }
 
     fn operation(&self) -> String {
@@ -97,9 +100,9 @@ impl Tree {
             return Err(Error::new("the claim's name must be the name of a file"));
         }
 
-        let mut parent = Parent::open(reader, parent, &self.claim)?;
+        let mut parent = ParentSnapshot::open(reader, parent, &self.claim)?;
         let exclusions = Exclusions::new(&self.exclude);
-        let mut tally = Tally::default();
+        let mut tally = VolumeTotals::default();
         let mut linked = HashMap::new();
         let mut walker = Walker::new(&self.root)?;
 
@@ -115,7 +118,7 @@ impl Tree {
             let old = parent.follow(depth(&entry.path), &node)?.filter(|old| node.is_unchanged_since(old));
             if node.kind == Type::Dir {
                 // The index has a directory of the parent that cannot be read, and may have more such below it.
-                writer.renews_directories |= !reader.suspects().is_empty();
+                writer.rewrites_directories |= !reader.suspects().is_empty();
             } else if node.kind == Type::File
                 && !writer.reuse(&mut node, old.and_then(|old| old.content))
                 && !writer.reuse(&mut node, linked.get(&entry.state()).cloned().flatten())
@@ -144,15 +147,15 @@ fn depth(path: &[u8]) -> usize {
 
 /// The snapshot of a claim, while its nodes come in.
 struct NewSnapshot {
-    outline: Outline,
-    tally: Tally,
+    outline: TreeBuilder,
+    tally: VolumeTotals,
 }
 
 impl NewSnapshot {
     fn new(repository: &Repository, writer: &mut Writer) -> Result<NewSnapshot, Error> {
-        let mut outline = Outline::new(repository.files.may_compress);
+        let mut outline = TreeBuilder::new(repository.files.may_compress);
         outline.add(0, Node::private(CLAIMS, Type::Dir), writer)?;
-        Ok(NewSnapshot { outline, tally: Tally::default() })
+        Ok(NewSnapshot { outline, tally: VolumeTotals::default() })
     }
 
     fn add(&mut self, path: &[u8], node: Node, data_bytes: u64, writer: &mut Writer) -> Result<(), Error> {
@@ -160,13 +163,13 @@ impl NewSnapshot {
         self.outline.add(depth(path) + 1, node, writer)
     }
 
-    fn finish(self, repository: &Repository, tree: &Tree, mut writer: Writer) -> Result<Saved, Error> {
+    fn finish(self, repository: &Repository, tree: &SourceVolume, mut writer: Writer) -> Result<SavedVolume, Error> {
         let top = self.outline.finish(&mut writer)?;
         let added_bytes = writer.finish()?;
         let snapshot = Snapshot::of_claim(top, &tree.backup, &tree.claim, &tree.host);
         let snapshot = repository.files.write_json(SNAPSHOTS, &snapshot)?.to_string();
-        let Tally { bytes, disk_bytes, files, .. } = self.tally;
-        Ok(Saved { snapshot, bytes, disk_bytes, files, added_bytes })
+        let VolumeTotals { bytes, disk_bytes, files, .. } = self.tally;
+        Ok(SavedVolume { snapshot, bytes, disk_bytes, files, added_bytes })
     }
 }
 
@@ -175,7 +178,12 @@ impl Repository {
     ///
     /// A file is not read if it is unchanged since the snapshot `parent`, and the repository still has its blobs.
     /// `progress` grows by the size of each file, changed or not.
-    pub fn save_still(&self, tree: &Tree, parent: Option<&str>, progress: Arc<AtomicU64>) -> Result<Saved, Error> {
+    pub fn save_quiesced(
+        &self,
+        tree: &SourceVolume,
+        parent: Option<&str>,
+        progress: Arc<AtomicU64>,
+    ) -> Result<SavedVolume, Error> {
         let save = || {
             let reader = Reader::reliable(&self.files)?;
             let mut writer = Writer::new(self, &reader.index, progress, tree.stop.clone());

@@ -7,10 +7,10 @@ use crate::{
         directory::Nodes,
         node::{Node, Type},
     },
-    reader::{Blobs, Reader},
+    reader::{BlobSource, Reader},
 };
 
-pub(super) struct Parent<'a> {
+pub(super) struct ParentSnapshot<'a> {
     reader: &'a Reader,
     root: Option<Node>,
     /// The open directories of the walk, as far as the parent has them.
@@ -35,13 +35,13 @@ impl Level {
     }
 }
 
-impl<'a> Parent<'a> {
-    pub(super) fn open(reader: &'a Reader, snapshot: Option<&str>, claim: &str) -> Result<Parent<'a>, Error> {
+impl<'a> ParentSnapshot<'a> {
+    pub(super) fn open(reader: &'a Reader, snapshot: Option<&str>, claim: &str) -> Result<ParentSnapshot<'a>, Error> {
         let root = match find_top(&reader.files, snapshot.unwrap_or_default())? {
             Some(top) => reader.volume(top, claim).unless(Error::is_damage)?,
             None => None,
         };
-        Ok(Parent { reader, root, levels: Vec::new() })
+        Ok(ParentSnapshot { reader, root, levels: Vec::new() })
     }
 
     /// Takes each node of the walk, and returns the parent's node of the same path. The root has the depth 0.

@@ -6,7 +6,7 @@ use crate::format::cipher::random;
 
 pub(crate) const WINDOW_BYTES: usize = 64;
 const DEGREE: u32 = 53;
-const BORDER_MASK: u64 = (1 << 20) - 1;
+const BOUNDARY_MASK: u64 = (1 << 20) - 1;
 /// Each fingerprint waits for the one before it. So the processor has time to search four parts of a block at once.
 const LANE_BYTES: usize = 16 << 10;
 /// The search is fastest for a window and so many bytes after it.
@@ -62,38 +62,38 @@ impl Rabin {
     }
 
     #[inline(always)]
-    fn slide(&self, print: u64, old: u8, new: u8) -> u64 {
-        (print << 8 | u64::from(new))
+    fn slide(&self, fingerprint: u64, old: u8, new: u8) -> u64 {
+        (fingerprint << 8 | u64::from(new))
             ^ self.leaving[usize::from(old)]
-            ^ self.overflow[usize::from((print >> (DEGREE - 8)) as u8)]
+            ^ self.overflow[usize::from((fingerprint >> (DEGREE - 8)) as u8)]
     }
 
-    fn first_print(&self, bytes: &[u8]) -> u64 {
-        bytes[..WINDOW_BYTES].iter().fold(0, |print, byte| self.slide(print, 0, *byte))
+    fn first_fingerprint(&self, bytes: &[u8]) -> u64 {
+        bytes[..WINDOW_BYTES].iter().fold(0, |fingerprint, byte| self.slide(fingerprint, 0, *byte))
     }
 
     /// The start of the first window that ends a chunk. The last window does not count: it begins the next search.
-    pub(crate) fn find_border(&self, bytes: &[u8]) -> Option<usize> {
-        if bytes.try_into().is_ok_and(|block| !self.has_border(block)) {
+    pub(crate) fn find_boundary(&self, bytes: &[u8]) -> Option<usize> {
+        if bytes.try_into().is_ok_and(|block| !self.has_boundary(block)) {
             return None;
         }
-        let mut print = self.first_print(bytes);
+        let mut fingerprint = self.first_fingerprint(bytes);
         bytes.iter().zip(&bytes[WINDOW_BYTES..]).position(|(old, new)| {
-            let is_border = print & BORDER_MASK == 0;
-            print = self.slide(print, *old, *new);
-            is_border
+            let is_boundary = fingerprint & BOUNDARY_MASK == 0;
+            fingerprint = self.slide(fingerprint, *old, *new);
+            is_boundary
         })
     }
 
-    fn has_border(&self, block: &[u8; WINDOW_BYTES + BLOCK_BYTES]) -> bool {
-        let mut prints = [0, 1, 2, 3].map(|lane| self.first_print(&block[lane * LANE_BYTES..]));
+    fn has_boundary(&self, block: &[u8; WINDOW_BYTES + BLOCK_BYTES]) -> bool {
+        let mut fingerprints = [0, 1, 2, 3].map(|lane| self.first_fingerprint(&block[lane * LANE_BYTES..]));
         for step in 0..LANE_BYTES {
-            for (lane, print) in prints.iter_mut().enumerate() {
-                if *print & BORDER_MASK == 0 {
+            for (lane, fingerprint) in fingerprints.iter_mut().enumerate() {
+                if *fingerprint & BOUNDARY_MASK == 0 {
                     return true;
                 }
                 let start = lane * LANE_BYTES + step;
-                *print = self.slide(*print, block[start], block[start + WINDOW_BYTES]);
+                *fingerprint = self.slide(*fingerprint, block[start], block[start + WINDOW_BYTES]);
             }
         }
 

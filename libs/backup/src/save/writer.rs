@@ -16,14 +16,14 @@ use zstd::bulk::Compressor;
 use super::chunker::{Chunk, Chunker, Source};
 use crate::{
     error::{Context, Error},
-    files::{Files, INDEX},
+    files::{INDEX, RepositoryFiles},
     format::{
-        blob::{Content, LEVEL, Sealed},
+        blob::{BlobContent, LEVEL, SealedBlob},
         id::Id,
         node::Node,
         pack::{Key, Kind},
     },
-    index::{FILE_BLOBS, Index, IndexFile, Listing},
+    index::{FILE_BLOBS, Index, IndexFile, PackListing},
     repository::Repository,
     task::Task,
 };
@@ -55,10 +55,10 @@ impl<T> Batch<T> {
 }
 
 pub(crate) struct Writer<'a> {
-    files: &'a Files,
+    files: &'a RepositoryFiles,
     index: &'a Index,
     /// Stores each directory, even if the index has it.
-    pub renews_directories: bool,
+    pub rewrites_directories: bool,
     progress: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
     chunker: Chunker,
@@ -67,11 +67,11 @@ pub(crate) struct Writer<'a> {
     added: BTreeSet<Key>,
     added_bytes: u64,
     // A blob passes these in their order. Each kind has its own packs.
-    plain: Batch<(Key, Content)>,
-    sealing: VecDeque<Task<Vec<Sealed>>>,
-    packs: [Batch<Sealed>; 2],
-    uploads: VecDeque<Task<Listing>>,
-    unlisted: Vec<Listing>,
+    plain: Batch<(Key, BlobContent)>,
+    sealing: VecDeque<Task<Vec<SealedBlob>>>,
+    packs: [Batch<SealedBlob>; 2],
+    uploads: VecDeque<Task<PackListing>>,
+    unlisted: Vec<PackListing>,
 }
 
 impl<'a> Writer<'a> {
@@ -85,7 +85,7 @@ impl<'a> Writer<'a> {
         Writer {
             files: &repository.files,
             index,
-            renews_directories: false,
+            rewrites_directories: false,
             progress,
             stop,
             chunker: Chunker::new(repository.polynomial),
@@ -136,11 +136,11 @@ impl<'a> Writer<'a> {
 
     fn store_chunk(&mut self, bytes: Vec<u8>) -> Result<Id, Error> {
         let id = Id::of(&bytes);
-        self.store(Key(id, Kind::Data), Content::Plain(bytes)).map(|()| id)
+        self.store(Key(id, Kind::Data), BlobContent::Plain(bytes)).map(|()| id)
     }
 
-    pub(crate) fn store(&mut self, key: Key, content: Content) -> Result<(), Error> {
-        let is_stored = self.index.has(key) && !(self.renews_directories && key.1 == Kind::Tree);
+    pub(crate) fn store(&mut self, key: Key, content: BlobContent) -> Result<(), Error> {
+        let is_stored = self.index.has(key) && !(self.rewrites_directories && key.1 == Kind::Tree);
         if is_stored || !self.added.insert(key) {
             return Ok(());
         }
@@ -171,7 +171,7 @@ impl<'a> Writer<'a> {
         let blobs = self.plain.take();
         let seal_all = move || {
             let mut compressor = Compressor::new(LEVEL).context("start zstd")?;
-            let seal = |(key, mut content): (Key, Content)| {
+            let seal = |(key, mut content): (Key, BlobContent)| {
                 if files.may_compress {
                     content = content.compress(&mut compressor).context("compress a block")?;
                 }

@@ -11,12 +11,12 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{MAKE_ROOM, Shared, Storage, names, room, total_bytes};
+use super::{FREE_SPACE_HINT, SharedStorage, Storage, names, reserve, total_bytes};
 
 /// A storage in a directory that only its owner can read.
 ///
 /// Every call fails while `path` is missing, so that no backup goes to the local disk when a share is not mounted.
-pub fn directory(path: &Path) -> Shared {
+pub fn directory(path: &Path) -> SharedStorage {
     Arc::new(Directory { root: path.to_owned() })
 }
 
@@ -50,14 +50,14 @@ impl Directory {
         names::check_relative(name)?;
         self.check_root()?;
         let mut written = self.write_once(name, content, may_take_reserve);
-        if written.as_ref().is_err_and(room::is_full) {
-            room::make_room(&self.root, may_take_reserve);
+        if written.as_ref().is_err_and(reserve::is_full) {
+            reserve::reclaim_space(&self.root, may_take_reserve);
             written = self.write_once(name, content, may_take_reserve);
         }
 
         match written {
-            Err(error) if room::is_full(&error) => {
-                let text = format!("the disk of {:?} is full: {error}; {MAKE_ROOM}", self.root);
+            Err(error) if reserve::is_full(&error) => {
+                let text = format!("the disk of {:?} is full: {error}; {FREE_SPACE_HINT}", self.root);
                 Err(io::Error::new(ErrorKind::StorageFull, text))
             }
             other => other,
@@ -66,12 +66,12 @@ impl Directory {
 
     fn write_once(&self, name: &str, content: &[Bytes], may_take_reserve: bool) -> io::Result<()> {
         if !may_take_reserve {
-            room::keep_reserve(&self.root, total_bytes(content))?;
+            reserve::keep_reserve(&self.root, total_bytes(content))?;
         }
 
         let dir = self.create_parents(name)?;
         // The file has the mode 0600.
-        let file = tempfile::NamedTempFile::with_prefix_in(room::TEMPORARY, &dir)?;
+        let file = tempfile::NamedTempFile::with_prefix_in(reserve::TEMPORARY, &dir)?;
 
         // On a file system without locks, another writer may remove the file from a full disk. This write then fails.
         let _ = file.as_file().try_lock();

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Shared, Storage, names, total_bytes};
+use super::{SharedStorage, Storage, names, total_bytes};
 
 /// The size of the files in the directories of one repository.
 pub fn used_bytes(storage: &dyn Storage) -> io::Result<u64> {
@@ -20,12 +20,12 @@ pub fn used_bytes(storage: &dyn Storage) -> io::Result<u64> {
 }
 
 /// Refuses a pack with which one repository would exceed `limit_bytes`. Other files pass, because a prune needs them.
-pub fn limited(storage: Shared, limit_bytes: u64) -> Shared {
+pub fn limited(storage: SharedStorage, limit_bytes: u64) -> SharedStorage {
     Arc::new(SizeLimit { storage, limit_bytes, counted_bytes: Mutex::default() })
 }
 
 struct SizeLimit {
-    storage: Shared,
+    storage: SharedStorage,
     limit_bytes: u64,
     /// The size with the writes that still run. `None`: the next write has to measure it.
     counted_bytes: Mutex<Option<u64>>,

@@ -3,8 +3,8 @@
 pub(crate) mod directory;
 pub(crate) mod limit;
 pub(crate) mod names;
-pub(crate) mod pace;
-mod room;
+pub(crate) mod rate_limit;
+mod reserve;
 pub(crate) mod s3;
 pub(crate) mod views;
 pub(crate) mod wire;
@@ -14,7 +14,7 @@ use std::{io, ops::Range, sync::Arc};
 use bytes::Bytes;
 
 /// The advice in the error of a full place.
-const MAKE_ROOM: &str = "delete backups, and run minictl backup prune";
+const FREE_SPACE_HINT: &str = "delete backups, and run minictl backup prune";
 
 /// The files of one repository, or of a destination, which is a tree of repositories.
 ///
@@ -43,4 +43,4 @@ fn total_bytes(content: &[Bytes]) -> u64 {
 }
 
 /// A storage that several threads use.
-pub type Shared = Arc<dyn Storage>;
+pub type SharedStorage = Arc<dyn Storage>;

@@ -4,38 +4,38 @@ use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Shared, Storage, names};
+use super::{SharedStorage, Storage, names};
 use crate::format::id::Id;
 
 /// The files below a directory of `storage`.
-pub fn below(storage: Shared, dir: &str) -> Shared {
-    Arc::new(Below { storage, dir: dir.to_owned() })
+pub fn subdirectory(storage: SharedStorage, dir: &str) -> SharedStorage {
+    Arc::new(Subdirectory { storage, dir: dir.to_owned() })
 }
 
 /// Refuses every change.
-pub fn read_only(storage: Shared) -> Shared {
+pub fn read_only(storage: SharedStorage) -> SharedStorage {
     Arc::new(Restricted { storage, may_append: false })
 }
 
 /// Permits only new packs, indexes and snapshots of one repository.
 ///
 /// A file's name must be the SHA-256 of its content, so a write cannot change a file that exists.
-pub fn append_only(storage: Shared) -> Shared {
+pub fn append_only(storage: SharedStorage) -> SharedStorage {
     Arc::new(Restricted { storage, may_append: true })
 }
 
-struct Below {
-    storage: Shared,
+struct Subdirectory {
+    storage: SharedStorage,
     dir: String,
 }
 
-impl Below {
+impl Subdirectory {
     fn name(&self, name: &str) -> io::Result<String> {
         names::check_relative(name).map(|()| names::join(&self.dir, name))
     }
 }
 
-impl Storage for Below {
+impl Storage for Subdirectory {
     fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
         names::check_relative_dir(dir)?;
         self.storage.list(&names::join(&self.dir, dir))
@@ -64,7 +64,7 @@ impl Storage for Below {
 }
 
 struct Restricted {
-    storage: Shared,
+    storage: SharedStorage,
     may_append: bool,
 }
 

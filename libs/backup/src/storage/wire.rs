@@ -14,7 +14,7 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::{Shared, Storage, names};
+use super::{SharedStorage, Storage, names};
 
 /// Four times the largest pack, and enough for a list of 800,000 packs.
 const MAX_BODY_BYTES: usize = 64 << 20;
@@ -150,7 +150,7 @@ fn serve_names(
     thread::scope(|scope| {
         // The channel holds nothing, so no third request is read before the first one is answered.
         let (queue, running) = mpsc::sync_channel(0);
-        let answering = thread::Builder::new().spawn_scoped(scope, move || write_answers(running, output))?;
+        let responder = thread::Builder::new().spawn_scoped(scope, move || write_responses(running, output))?;
         while let Some(operation) = input.by_ref().bytes().next().transpose()? {
             let name = String::from_utf8_lossy(&read_field(&mut input, MAX_NAME_BYTES)?).into_owned();
             let limit = if matches!(operation, WRITE | WRITE_WITH_RESERVE) { MAX_BODY_BYTES } else { 16 };
@@ -162,7 +162,7 @@ fn serve_names(
         }
 
         drop(queue);
-        result_of(answering)
+        result_of(responder)
     })
 }
 
@@ -170,7 +170,7 @@ fn result_of<T>(thread: ScopedJoinHandle<'_, T>) -> T {
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn write_answers(
+fn write_responses(
     running: mpsc::Receiver<ScopedJoinHandle<'_, io::Result<Bytes>>>,
     output: impl Write,
 ) -> io::Result<()> {
@@ -179,8 +179,8 @@ fn write_answers(
         let (status, answer) = match result_of(request) {
             Ok(answer) => (SUCCESS, answer),
             Err(error) => {
-                let place = ERROR_KINDS.iter().position(|kind| *kind == error.kind());
-                (place.map_or(ERROR_KINDS.len(), |place| place + 1) as u8, error.to_string().into())
+                let position = ERROR_KINDS.iter().position(|kind| *kind == error.kind());
+                (position.map_or(ERROR_KINDS.len(), |position| position + 1) as u8, error.to_string().into())
             }
         };
 
@@ -208,7 +208,7 @@ fn perform(storage: &dyn Storage, operation: u8, name: &str, body: Bytes) -> io:
 }
 
 /// The storage that [`serve`] offers at the other end of a byte stream.
-pub fn remote(input: impl Read + Send + 'static, output: impl Write + Send + 'static) -> Shared {
+pub fn remote(input: impl Read + Send + 'static, output: impl Write + Send + 'static) -> SharedStorage {
     let input = BufReader::with_capacity(BUFFER_BYTES, Box::new(input) as Box<dyn Read + Send>);
     let output = BufWriter::with_capacity(BUFFER_BYTES, Box::new(output) as Box<dyn Write + Send>);
     Arc::new(Remote { input: Mutex::new(Some(input)), output: Mutex::new(Some(output)), failure: OnceLock::new() })

@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
-use minipod_backup::{CLUSTER_REPOSITORY, Manifest, Repository, Shared};
+use minipod_backup::{CLUSTER_REPOSITORY, Manifest, Repository, SharedStorage};
 use minipod_identity::rbac::shell_quote;
 use minipod_proto::data_kinds::{KEYS_FILE, S3Spec, STORE_FILE};
 use minipod_proto::v1::Time;
@@ -149,13 +149,13 @@ impl BackupSourceArgs {
 
     fn open(&self) -> Result<Repository, CliError> {
         let password = place::read_password(&self.password_file)?;
-        let storage = minipod_backup::below(minipod_backup::read_only(self.storage()?), CLUSTER_REPOSITORY);
+        let storage = minipod_backup::subdirectory(minipod_backup::read_only(self.storage()?), CLUSTER_REPOSITORY);
         let hint = format!("want the destination's top directory, in which `{CREATE}` makes the directory cluster");
         Repository::open(storage, &password)?
             .ok_or_else(|| CliError::failed("this place has no backups of a cluster", hint))
     }
 
-    fn storage(&self) -> Result<Shared, CliError> {
+    fn storage(&self) -> Result<SharedStorage, CliError> {
         if let Some(bucket) = self.bucket() {
             return place::open_bucket(&bucket);
         }

@@ -1,7 +1,9 @@
 //! For `recover` and `fetch`: recognizes a place in which the password opens only backups of namespaces, and tells
 //! the commands that restore them in a new cluster.
 
-use minipod_backup::{CLUSTER_REPOSITORY, Repository, Shared, below, namespace_password, namespace_repository};
+use minipod_backup::{
+    CLUSTER_REPOSITORY, Repository, SharedStorage, namespace_password, namespace_repository, subdirectory,
+};
 use minipod_proto::Kind;
 
 use crate::error::CliError;
@@ -18,7 +20,7 @@ pub struct NamespaceBackups {
 
 impl NamespaceBackups {
     /// `None` if the password opens a cluster backup or no backup at all, or if the place cannot be read. It blocks.
-    pub fn find(place: &Shared, password: &str) -> Option<NamespaceBackups> {
+    pub fn find(place: &SharedStorage, password: &str) -> Option<NamespaceBackups> {
         match has_backups(place, CLUSTER_REPOSITORY, password) {
             Ok(true) => return None,
             Err(error) if !error.is_wrong_password() => return None,
@@ -60,8 +62,8 @@ impl NamespaceBackups {
     }
 }
 
-fn has_backups(place: &Shared, dir: &str, password: &str) -> Result<bool, minipod_backup::Error> {
-    match Repository::open(below(Shared::clone(place), dir), password)? {
+fn has_backups(place: &SharedStorage, dir: &str, password: &str) -> Result<bool, minipod_backup::Error> {
+    match Repository::open(subdirectory(SharedStorage::clone(place), dir), password)? {
         Some(repository) => Ok(!repository.backups()?.is_empty()),
         None => Ok(false),
     }
@@ -77,8 +79,8 @@ mod tests {
 
     use super::*;
 
-    fn create(place: &Shared, dir: &str, password: &str) -> Repository {
-        Repository::open_or_create(below(Shared::clone(place), dir), password).expect("a repository")
+    fn create(place: &SharedStorage, dir: &str, password: &str) -> Repository {
+        Repository::open_or_create(subdirectory(SharedStorage::clone(place), dir), password).expect("a repository")
     }
 
     fn back_up(repository: &Repository) {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use minipod_backup::{S3, Shared};
+use minipod_backup::{S3Config, SharedStorage};
 use minipod_proto::data_kinds::{DirectorySpec, S3_KEYS, S3_TOKEN_KEY, S3Spec};
 
 use crate::error::CliError;
@@ -68,10 +68,11 @@ impl S3Login {
 }
 
 /// A bucket with the keys of the environment. Its calls block, and need the present runtime meanwhile.
-pub fn open_bucket(spec: &S3Spec) -> Result<Shared, CliError> {
+pub fn open_bucket(spec: &S3Spec) -> Result<SharedStorage, CliError> {
     let S3Spec { endpoint, region, bucket, prefix, host_style, .. } = spec.clone();
     let S3Login { access_key, secret_key, session_token, ca_pem } = S3Login::from_environment()?;
-    let settings = S3 { endpoint, region, bucket, prefix, access_key, secret_key, session_token, host_style, ca_pem };
+    let settings =
+        S3Config { endpoint, region, bucket, prefix, access_key, secret_key, session_token, host_style, ca_pem };
     Ok(minipod_backup::s3(&settings, tokio::runtime::Handle::current())?)
 }
 

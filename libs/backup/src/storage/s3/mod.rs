@@ -1,6 +1,6 @@
 //! A storage in a bucket of S3.
 
-mod answer;
+mod response;
 
 use std::{
     io::{self, ErrorKind},
@@ -17,21 +17,21 @@ use reqwest::{Client, RequestBuilder, StatusCode, Url, header, redirect};
 use rusty_s3::{Bucket, Credentials, S3Action, UrlStyle, actions::ListObjectsV2Response};
 use tokio::runtime::Handle;
 
-use super::{Shared, Storage, names};
+use super::{SharedStorage, Storage, names};
 use crate::error::{Context, Error};
-use answer::{Answer, exchange, is_temporary};
+use response::{S3Response, exchange, is_temporary};
 
 /// Covers all tries of a request, and a clock that is somewhat wrong.
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(3600);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pauses between tries. Together they outlast the restart of a server.
-const PAUSES_MS: [u64; 5] = [100, 500, 2000, 4000, 8000];
+const RETRY_DELAYS_MS: [u64; 5] = [100, 500, 2000, 4000, 8000];
 /// With this header the server refuses bytes that have changed on their way. A bucket with Object Lock requires it.
 const CHECKSUM: &str = "content-md5";
 
 /// The address of a bucket, and the keys to it.
 #[derive(Clone, Default)]
-pub struct S3 {
+pub struct S3Config {
     /// A URL with `https` or `http`, without the bucket.
     pub endpoint: String,
     /// The region in signatures. Empty means `us-east-1`.
@@ -53,7 +53,7 @@ pub struct S3 {
 }
 
 /// A storage in a bucket. `runtime` runs the requests, while the calling thread waits.
-pub fn s3(settings: &S3, runtime: Handle) -> Result<Shared, Error> {
+pub fn s3(settings: &S3Config, runtime: Handle) -> Result<SharedStorage, Error> {
     let operation = "use the endpoint of S3, which must be a URL such as https://s3.example.com";
     let endpoint = Url::parse(&settings.endpoint).context(operation)?;
     let region = if settings.region.is_empty() { "us-east-1" } else { &settings.region };
@@ -65,7 +65,7 @@ pub fn s3(settings: &S3, runtime: Handle) -> Result<Shared, Error> {
     let client = client(bucket.base_url(), &settings.ca_pem)?;
     // The signer ignores an empty token.
     let credentials = Credentials::new_with_token(&settings.access_key, &settings.secret_key, &settings.session_token);
-    Ok(Arc::new(Objects { bucket, credentials, prefix, client, runtime }))
+    Ok(Arc::new(S3Storage { bucket, credentials, prefix, client, runtime }))
 }
 
 fn client(endpoint: &Url, ca_pem: &str) -> Result<Client, Error> {
@@ -91,7 +91,7 @@ fn client(endpoint: &Url, ca_pem: &str) -> Result<Client, Error> {
     client.build().context("set up the client for S3")
 }
 
-struct Objects {
+struct S3Storage {
     bucket: Bucket,
     credentials: Credentials,
     prefix: String,
@@ -99,22 +99,22 @@ struct Objects {
     runtime: Handle,
 }
 
-impl Objects {
+impl S3Storage {
     fn key(&self, name: &str) -> io::Result<String> {
         names::check_relative(name).map(|()| names::join(&self.prefix, name))
     }
 
     /// Every request of this storage may be repeated without harm.
-    fn send(&self, upload_bytes: u64, request: impl Fn() -> RequestBuilder) -> io::Result<Answer> {
-        let mut pauses_ms = PAUSES_MS.into_iter();
+    fn send(&self, upload_bytes: u64, request: impl Fn() -> RequestBuilder) -> io::Result<S3Response> {
+        let mut delays_ms = RETRY_DELAYS_MS.into_iter();
         loop {
             let (sender, receiver) = mpsc::sync_channel(1);
             let exchange = exchange(request(), upload_bytes);
             // `block_on` would panic when the runtime shuts down. A task is only dropped.
             self.runtime.spawn(async move { drop(sender.send(exchange.await)) });
             let answer = receiver.recv().map_err(|_| io::Error::other("reach S3: the program is ending"))?;
-            match pauses_ms.next().filter(|_| is_temporary(&answer)) {
-                Some(pause_ms) => std::thread::sleep(Duration::from_millis(pause_ms)),
+            match delays_ms.next().filter(|_| is_temporary(&answer)) {
+                Some(delay_ms) => std::thread::sleep(Duration::from_millis(delay_ms)),
                 None => return answer,
             }
         }
@@ -154,7 +154,7 @@ impl Objects {
     }
 }
 
-impl Storage for Objects {
+impl Storage for S3Storage {
     fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
         self.pages(dir, false, |page| {
@@ -198,8 +198,8 @@ impl Storage for Objects {
         };
 
         let body = answer.into_body()?;
-        let place = |offset: u64| (offset.max(range.start) - skipped).min(body.len() as u64) as usize;
-        Ok(body.slice(place(range.start)..place(range.end)))
+        let sort_order = |offset: u64| (offset.max(range.start) - skipped).min(body.len() as u64) as usize;
+        Ok(body.slice(sort_order(range.start)..sort_order(range.end)))
     }
 
     fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {

@@ -45,7 +45,7 @@ fn allocate(path: &Path, bytes: u64) -> io::Result<()> {
 }
 
 /// Frees what a full disk can spare. The next write shows whether that has worked.
-pub(super) fn make_room(root: &Path, may_take_reserve: bool) {
+pub(super) fn reclaim_space(root: &Path, may_take_reserve: bool) {
     if may_take_reserve {
         let _ = fs::remove_file(root.join(RESERVE_FILE));
     }

@@ -13,14 +13,14 @@ const FREE_BYTES: u64 = 8 << 40;
 const MAX_RATIO: u64 = 100;
 
 #[derive(Default)]
-pub(super) struct Tally {
+pub(super) struct VolumeTotals {
     pub bytes: u64,
     pub disk_bytes: u64,
     pub files: u64,
     shared_inodes: HashSet<u64>,
 }
 
-impl Tally {
+impl VolumeTotals {
     /// `data_bytes` is the node's size without holes.
     pub(super) fn add(&mut self, node: &Node, data_bytes: u64) -> Result<(), Error> {
         self.files += u64::from(node.kind != Type::Dir);

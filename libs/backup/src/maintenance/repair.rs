@@ -6,26 +6,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    record::Record,
-    walk::{Needs, Verdict, Walk},
+    damage_record::DamageRecord,
+    walk::{SnapshotWalker, TreeIntegrity, UsedBlobs},
 };
 use crate::{
     catalog::Catalog,
     error::{Context, Error, Unless},
-    files::{Files, PACKS},
+    files::{PACKS, RepositoryFiles},
     format::{
-        blob::Content,
+        blob::BlobContent,
         id::Id,
         pack::{self, Slot},
     },
-    index::{Index, Listing, Listings},
-    reader::{Blobs, Reader},
+    index::{Index, PackListing, PackListings},
+    reader::{BlobSource, Reader},
     repository::Repository,
 };
 
 /// The result of [`Repository::verify`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Verified {
+pub struct VerifyReport {
     /// The size of the packs that the call has read.
     pub read_bytes: u64,
     /// The size of all packs.
@@ -39,67 +39,71 @@ impl Repository {
     ///
     /// Lost blobs leave the index, and [`Repository::backups`] shows the damage. A pack that the index lacks enters it:
     /// one that is back, or one of an interrupted save.
-    pub fn mend(&self) -> Result<(), Error> {
-        let mend = || {
-            let survey = Survey::begin(&self.files)?;
-            if survey.listings.is_stored() { Ok(()) } else { survey.assess()?.store(&BTreeSet::new()).map(drop) }
+    pub fn repair_index(&self) -> Result<(), Error> {
+        let repair_index = || {
+            let index_check = IndexCheck::begin(&self.files)?;
+            if index_check.listings.is_stored() {
+                Ok(())
+            } else {
+                index_check.check_snapshots()?.store(&BTreeSet::new()).map(drop)
+            }
         };
-        mend().context("check the repository")
+        repair_index().context("check the repository")
     }
 
     /// Mends, walks all snapshots, and reads the packs whose id begins with one of `parts`.
-    pub fn verify(&self, parts: &[u8]) -> Result<Verified, Error> {
+    pub fn verify(&self, parts: &[u8]) -> Result<VerifyReport, Error> {
         self.verify_chosen(|sizes| sizes.keys().copied().filter(|id| parts.contains(&id.0[0])).collect())
     }
 
     /// The same for at least `percent` of the stored bytes, from the part `first` on.
-    pub fn verify_share(&self, first: u8, percent: u8) -> Result<Verified, Error> {
+    pub fn verify_percent(&self, first: u8, percent: u8) -> Result<VerifyReport, Error> {
         self.verify_chosen(|sizes| {
             let mut packs = Vec::from_iter(sizes);
             packs.sort_by_key(|(id, _)| id.0[0].wrapping_sub(first));
-            let mut owed_bytes = sizes.values().sum::<u64>().saturating_mul(percent.into()).div_ceil(100);
+            let mut remaining_bytes = sizes.values().sum::<u64>().saturating_mul(percent.into()).div_ceil(100);
             let chosen = packs.into_iter().take_while(|(_, size)| {
-                let is_owed = owed_bytes > 0;
-                owed_bytes = owed_bytes.saturating_sub(**size);
-                is_owed
+                let needs_more = remaining_bytes > 0;
+                remaining_bytes = remaining_bytes.saturating_sub(**size);
+                needs_more
             });
             chosen.map(|(id, _)| *id).collect()
         })
     }
 
     /// `choose` gets the size of each pack.
-    fn verify_chosen(&self, choose: impl FnOnce(&BTreeMap<Id, u64>) -> BTreeSet<Id>) -> Result<Verified, Error> {
+    fn verify_chosen(&self, choose: impl FnOnce(&BTreeMap<Id, u64>) -> BTreeSet<Id>) -> Result<VerifyReport, Error> {
         let verify = || {
-            let mut survey = Survey::begin(&self.files)?;
-            survey.examine(choose(&survey.sizes))?;
-            let assessment = survey.assess()?;
-            let verified = assessment.verified;
-            assessment.store(&BTreeSet::new()).map(|_| verified)
+            let mut index_check = IndexCheck::begin(&self.files)?;
+            index_check.examine(choose(&index_check.sizes))?;
+            let checked = index_check.check_snapshots()?;
+            let verified = checked.verified;
+            checked.store(&BTreeSet::new()).map(|_| verified)
         };
         verify().context("verify the repository")
     }
 
     /// As [`Repository::verify`], for these packs.
-    pub(crate) fn reassess(&self, suspects: BTreeSet<Id>) -> Result<(), Error> {
-        let mut survey = Survey::begin(&self.files)?;
-        survey.examine(suspects)?;
-        survey.assess()?.store(&BTreeSet::new()).map(drop)
+    pub(crate) fn verify_packs(&self, suspects: BTreeSet<Id>) -> Result<(), Error> {
+        let mut index_check = IndexCheck::begin(&self.files)?;
+        index_check.examine(suspects)?;
+        index_check.check_snapshots()?.store(&BTreeSet::new()).map(drop)
     }
 }
 
 /// A corrected index in memory, with one listing for each pack. It writes nothing.
-pub(super) struct Survey<'a> {
-    files: &'a Files,
-    listings: Listings,
+pub(super) struct IndexCheck<'a> {
+    files: &'a RepositoryFiles,
+    listings: PackListings,
     sizes: BTreeMap<Id, u64>,
     examined: BTreeSet<Id>,
     missing_packs: BTreeSet<Id>,
-    verified: Verified,
+    verified: VerifyReport,
 }
 
 /// The listings of each pack, without repetitions.
-fn take_by_pack(listings: &mut Listings) -> BTreeMap<Id, Vec<Listing>> {
-    let mut by_pack = BTreeMap::<_, Vec<Listing>>::new();
+fn take_by_pack(listings: &mut PackListings) -> BTreeMap<Id, Vec<PackListing>> {
+    let mut by_pack = BTreeMap::<_, Vec<PackListing>>::new();
     for listing in std::mem::take(&mut listings.packs) {
         let known = by_pack.entry(listing.id).or_insert_with(|| Vec::with_capacity(1));
         if known.first().is_some_and(|first| first.agrees_with(&listing)) {
@@ -112,16 +116,19 @@ fn take_by_pack(listings: &mut Listings) -> BTreeMap<Id, Vec<Listing>> {
     by_pack
 }
 
-impl Survey<'_> {
-    pub(super) fn begin(files: &Files) -> Result<Survey<'_>, Error> {
-        let listings = Listings::load(files)?;
+impl IndexCheck<'_> {
+    pub(super) fn begin(files: &RepositoryFiles) -> Result<IndexCheck<'_>, Error> {
+        let listings = PackListings::load(files)?;
         let sizes = files.list(PACKS)?;
-        let verified =
-            Verified { read_bytes: 0, stored_bytes: sizes.values().sum(), damaged_files: listings.unreadable_files };
-        let mut survey =
-            Survey { files, listings, sizes, examined: BTreeSet::new(), missing_packs: BTreeSet::new(), verified };
-        survey.examine(BTreeSet::new())?;
-        Ok(survey)
+        let verified = VerifyReport {
+            read_bytes: 0,
+            stored_bytes: sizes.values().sum(),
+            damaged_files: listings.unreadable_files,
+        };
+        let mut index_check =
+            IndexCheck { files, listings, sizes, examined: BTreeSet::new(), missing_packs: BTreeSet::new(), verified };
+        index_check.examine(BTreeSet::new())?;
+        Ok(index_check)
     }
 
     /// Reads these packs, and each one that does not have exactly one listing with its size.
@@ -140,7 +147,7 @@ impl Survey<'_> {
             self.verified.damaged_files += u64::from(found.as_ref().is_none_or(|found| found.is_damaged));
             if let Some(found) = found {
                 let stored = known.iter().position(|listing| listing.agrees_with(&found));
-                self.listings.packs.push(stored.map_or(found, |place| known.swap_remove(place)));
+                self.listings.packs.push(stored.map_or(found, |position| known.swap_remove(position)));
             }
             known.into_iter().for_each(|listing| self.listings.discard(listing));
         }
@@ -157,12 +164,12 @@ impl Survey<'_> {
     }
 
     /// Walks all snapshots, also foreign ones.
-    pub(super) fn assess(mut self) -> Result<Assessment, Error> {
+    pub(super) fn check_snapshots(mut self) -> Result<CheckedIndex, Error> {
         let catalog = Catalog::load(self.files)?;
-        let former = Record::join(self.listings.records.values());
+        let former = DamageRecord::join(self.listings.records.values());
         loop {
             let reader = Reader::new(self.files, Index::new(std::mem::take(&mut self.listings)));
-            let (mut record, needs) = walk_all(&reader, &catalog)?;
+            let (mut record, used_blobs) = walk_all(&reader, &catalog)?;
             let suspects = reader.suspects();
             if !suspects.is_subset(&self.examined) {
                 self.listings = reader.index.into_listings();
@@ -175,28 +182,28 @@ impl Survey<'_> {
 
             // An interrupted prune leaves the listings of packs that nothing needs.
             self.verified.damaged_files += if record.is_empty() { 0 } else { self.missing_packs.len() as u64 };
-            return Ok(Assessment { reader, needs, record, verified: self.verified });
+            return Ok(CheckedIndex { reader, used_blobs, record, verified: self.verified });
         }
     }
 }
 
 /// Lists the blobs of a pack that can be read. Without a header, the `known` listings say where to look.
-fn read_pack(files: &Files, id: Id, size: u64, known: &[Listing]) -> Result<Option<Listing>, Error> {
+fn read_pack(files: &RepositoryFiles, id: Id, size: u64, known: &[PackListing]) -> Result<Option<PackListing>, Error> {
     let Some((content, has_its_hash)) = files.read_checked(PACKS, id, size)? else { return Ok(None) };
     let header = pack::sealed_header(&content).and_then(|sealed| pack::decode_header(&files.cipher.open(sealed)?));
     let is_sound = has_its_hash && header.is_some();
     let mut slots = header.unwrap_or_else(|| known.iter().flat_map(|listing| &listing.blobs).copied().collect());
-    let open = |slot: &Slot| Content::open(content.get(slot.range())?, slot, &files.cipher);
+    let open = |slot: &Slot| BlobContent::open(content.get(slot.range())?, slot, &files.cipher);
     slots.retain(|slot| open(slot).is_some());
     slots.sort_by_key(|slot| slot.offset);
     slots.dedup();
     let is_whole = is_sound && pack::size(&slots) == size;
-    Ok(Some(if is_whole { Listing::whole(id, slots) } else { Listing::damaged(id, slots, size) }))
+    Ok(Some(if is_whole { PackListing::whole(id, slots) } else { PackListing::damaged(id, slots, size) }))
 }
 
-fn walk_all(reader: &Reader, catalog: &Catalog) -> Result<(Record, Needs), Error> {
-    let mut walk = Walk::new(reader);
-    let mut record = Record::default();
+fn walk_all(reader: &Reader, catalog: &Catalog) -> Result<(DamageRecord, UsedBlobs), Error> {
+    let mut walk = SnapshotWalker::new(reader);
+    let mut record = DamageRecord::default();
     let visible: BTreeMap<_, _> = catalog.manifests.iter().map(|stored| (&stored.manifest.name, stored)).collect();
     let claims = visible.values().flat_map(|stored| &stored.manifest.claims);
     let gone = claims.filter(|claim| catalog.snapshots.top(&claim.snapshot).is_none());
@@ -207,28 +214,28 @@ fn walk_all(reader: &Reader, catalog: &Catalog) -> Result<(Record, Needs), Error
             record.blind.insert(*id);
             continue;
         };
-        let verdict = walk.judge(snapshot.tree)?;
-        record.damaged.extend((verdict != Verdict::Whole).then_some(snapshot.tree));
-        record.blind.extend((verdict == Verdict::LacksDirectory).then_some(snapshot.tree));
+        let integrity = walk.check_tree(snapshot.tree)?;
+        record.damaged.extend((integrity != TreeIntegrity::Intact).then_some(snapshot.tree));
+        record.blind.extend((integrity == TreeIntegrity::MissingDirectory).then_some(snapshot.tree));
     }
 
-    Ok((record, walk.needs))
+    Ok((record, walk.used_blobs))
 }
 
 /// A corrected index, and the state of all snapshots with it.
-pub(super) struct Assessment {
+pub(super) struct CheckedIndex {
     pub reader: Reader,
-    pub needs: Needs,
-    pub record: Record,
-    verified: Verified,
+    pub used_blobs: UsedBlobs,
+    pub record: DamageRecord,
+    verified: VerifyReport,
 }
 
-impl Assessment {
+impl CheckedIndex {
     /// Stores the index without the `deleted` packs, and the record.
-    pub(super) fn store(self, deleted: &BTreeSet<Id>) -> Result<Listings, Error> {
+    pub(super) fn store(self, deleted: &BTreeSet<Id>) -> Result<PackListings, Error> {
         let files = &self.reader.files.clone();
         let mut refiled = Vec::new();
-        for key in self.needs.misfiled {
+        for key in self.used_blobs.misfiled {
             let Some(content) = self.reader.get(key).unless(Error::is_damage)? else { continue };
             refiled.extend(files.write_pack(vec![content.seal(key, &files.cipher)]).unless(Error::is_full)?);
         }

@@ -11,16 +11,16 @@ use crate::{
     },
 };
 
-pub(crate) struct Outline {
+pub(crate) struct TreeBuilder {
     may_compress: bool,
     top: Encoder,
     /// The open directories, each inside of the one before.
     levels: Vec<(Node, Encoder)>,
 }
 
-impl Outline {
-    pub(crate) fn new(may_compress: bool) -> Outline {
-        Outline { may_compress, top: Encoder::new(may_compress), levels: Vec::new() }
+impl TreeBuilder {
+    pub(crate) fn new(may_compress: bool) -> TreeBuilder {
+        TreeBuilder { may_compress, top: Encoder::new(may_compress), levels: Vec::new() }
     }
 
     /// The nodes in the snapshot's top directory have the depth 0.

@@ -7,7 +7,7 @@ use crate::{
         id::Id,
         pack::{self, Kind, Slot},
     },
-    index::Listing,
+    index::PackListing,
     save::writer::{PACK_BLOBS, PACK_BYTES},
 };
 
@@ -18,52 +18,53 @@ const SMALL_BYTES: u64 = 512 << 10;
 const SMALL_PACKS: usize = 16;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Use {
+pub(super) enum BlobUsage {
     Unused,
     /// A snapshot needs the blob, and another copy of it stays.
-    Spare,
+    Duplicate,
     Needed,
 }
 
 /// A pack whose needed blobs move to a new pack.
-pub(super) struct Source {
+pub(super) struct RepackSource {
     pub id: Id,
     pub kept: Vec<Slot>,
 }
 
-impl Source {
+impl RepackSource {
     pub(super) fn kind(&self) -> Option<Kind> {
         self.kept.first().map(|slot| slot.kind)
     }
 }
 
 #[derive(Default)]
-pub(super) struct Plan {
+pub(super) struct PrunePlan {
     /// These packs can go before the index changes, because no reader looks for their blobs.
     pub unused: BTreeSet<Id>,
     /// Each step writes at most one pack. Those that need little space come first.
-    pub steps: Vec<Vec<Source>>,
+    pub steps: Vec<Vec<RepackSource>>,
     /// The unused bytes in the held packs.
     pub held_bytes: u64,
 }
 
-pub(super) fn plan(packs: &[Listing], held: &BTreeSet<Id>, use_of: impl Fn(Id, &Slot) -> Use) -> Plan {
-    let mut plan = Plan::default();
+pub(super) fn plan(packs: &[PackListing], held: &BTreeSet<Id>, use_of: impl Fn(Id, &Slot) -> BlobUsage) -> PrunePlan {
+    let mut plan = PrunePlan::default();
     let mut sources = Vec::new();
     let mut small = [Vec::new(), Vec::new()];
     for listing in packs {
         let id = listing.id;
         let size = listing.size();
-        let kept: Vec<Slot> = listing.blobs.iter().filter(|slot| use_of(id, slot) == Use::Needed).copied().collect();
+        let kept: Vec<Slot> =
+            listing.blobs.iter().filter(|slot| use_of(id, slot) == BlobUsage::Needed).copied().collect();
         let waste = if kept.is_empty() { size } else { size.saturating_sub(pack::size(&kept)) };
         if held.contains(&id) {
             plan.held_bytes += waste;
-        } else if listing.blobs.iter().all(|slot| use_of(id, slot) == Use::Unused) {
+        } else if listing.blobs.iter().all(|slot| use_of(id, slot) == BlobUsage::Unused) {
             plan.unused.insert(id);
         } else if listing.is_damaged || waste * WASTE_DIVISOR >= size {
-            sources.push(Source { id, kept });
+            sources.push(RepackSource { id, kept });
         } else if size < SMALL_BYTES && kept.len() < PACK_BLOBS / 2 {
-            small[kept[0].kind as usize].push(Source { id, kept });
+            small[kept[0].kind as usize].push(RepackSource { id, kept });
         }
     }
 
@@ -101,16 +102,16 @@ mod tests {
                 let kind = if letter == b't' { Kind::Tree } else { Kind::Data };
                 Slot { id: Id([letter; 32]), kind, offset: 0, length, uncompressed_length: None }
             };
-            let mut listing = Listing::whole(id, word.bytes().filter(u8::is_ascii_lowercase).map(slot).collect());
+            let mut listing = PackListing::whole(id, word.bytes().filter(u8::is_ascii_lowercase).map(slot).collect());
             listing.is_damaged = word.contains('!');
             held.extend(word.contains('#').then_some(id));
             listing
         };
         let packs: Vec<_> = (0..).zip(packs.split_whitespace()).map(listing).collect();
         let plan = plan(&packs, &held, |_, slot| match slot.id.0[0] {
-            b'u' => Use::Unused,
-            b's' => Use::Spare,
-            _ => Use::Needed,
+            b'u' => BlobUsage::Unused,
+            b's' => BlobUsage::Duplicate,
+            _ => BlobUsage::Needed,
         });
         let steps: Vec<Vec<_>> = plan.steps.iter().map(|step| step.iter().map(|it| it.id.0[0]).collect()).collect();
         format!("{:?} {steps:?}", Vec::from_iter(plan.unused.iter().map(|id| id.0[0])))

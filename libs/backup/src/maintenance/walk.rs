@@ -10,29 +10,29 @@ use crate::{
         id::Id,
         pack::{Key, Kind},
     },
-    reader::{Blobs, Reader},
+    reader::{BlobSource, Reader},
 };
 
 /// The state of a directory with all that is below it. The worst comes last.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum Verdict {
-    Whole,
-    LacksData,
-    LacksDirectory,
+pub(crate) enum TreeIntegrity {
+    Intact,
+    MissingData,
+    MissingDirectory,
 }
 
 /// The blobs that the walked snapshots need.
-pub(crate) struct Needs {
+pub(crate) struct UsedBlobs {
     /// By the blobs' numbers in the index.
     pub is_used: Vec<bool>,
     /// The blobs that the index has only with the other type. restic does not find them.
     pub misfiled: BTreeSet<Key>,
 }
 
-pub(crate) struct Walk<'a> {
+pub(crate) struct SnapshotWalker<'a> {
     reader: &'a Reader,
-    verdicts: HashMap<Id, Verdict>,
-    pub needs: Needs,
+    checked_trees: HashMap<Id, TreeIntegrity>,
+    pub used_blobs: UsedBlobs,
 }
 
 /// The fields of a node that name blobs.
@@ -46,20 +46,20 @@ struct References {
 
 struct Level {
     id: Id,
-    verdict: Verdict,
+    integrity: TreeIntegrity,
     /// The subdirectories that are still to be judged.
     pending: Vec<Id>,
 }
 
-impl Walk<'_> {
-    pub(crate) fn new(reader: &Reader) -> Walk<'_> {
-        let needs = Needs { is_used: vec![false; reader.index.len()], misfiled: BTreeSet::new() };
-        Walk { reader, verdicts: HashMap::new(), needs }
+impl SnapshotWalker<'_> {
+    pub(crate) fn new(reader: &Reader) -> SnapshotWalker<'_> {
+        let used_blobs = UsedBlobs { is_used: vec![false; reader.index.len()], misfiled: BTreeSet::new() };
+        SnapshotWalker { reader, checked_trees: HashMap::new(), used_blobs }
     }
 
     /// It does not recurse, because a snapshot may have any depth.
-    pub(crate) fn judge(&mut self, top: Id) -> Result<Verdict, Error> {
-        self.need(Key(top, Kind::Tree));
+    pub(crate) fn check_tree(&mut self, top: Id) -> Result<TreeIntegrity, Error> {
+        self.mark_used(Key(top, Kind::Tree));
         let mut level = self.enter(top)?;
         let mut above = Vec::new();
         loop {
@@ -67,17 +67,17 @@ impl Walk<'_> {
                 above.push(std::mem::replace(&mut level, self.enter(child)?));
                 continue;
             }
-            self.verdicts.insert(level.id, level.verdict);
-            let Some(parent) = above.pop() else { return Ok(level.verdict) };
-            level = Level { verdict: level.verdict.max(parent.verdict), ..parent };
+            self.checked_trees.insert(level.id, level.integrity);
+            let Some(parent) = above.pop() else { return Ok(level.integrity) };
+            level = Level { integrity: level.integrity.max(parent.integrity), ..parent };
         }
     }
 
     fn enter(&mut self, id: Id) -> Result<Level, Error> {
-        let known = self.verdicts.get(&id).copied();
-        let mut level = Level { id, verdict: known.unwrap_or(Verdict::Whole), pending: Vec::new() };
+        let known = self.checked_trees.get(&id).copied();
+        let mut level = Level { id, integrity: known.unwrap_or(TreeIntegrity::Intact), pending: Vec::new() };
         if known.is_none() && self.read(&mut level).unless(Error::is_damage)?.is_none() {
-            level.verdict = Verdict::LacksDirectory;
+            level.integrity = TreeIntegrity::MissingDirectory;
         }
         Ok(level)
     }
@@ -87,15 +87,15 @@ impl Walk<'_> {
         let mut seen = BTreeSet::new();
         while let Some(node) = nodes.next::<References>()? {
             for id in node.content.into_iter().flatten() {
-                if !self.need(Key(id, Kind::Data)) {
-                    level.verdict = level.verdict.max(Verdict::LacksData);
+                if !self.mark_used(Key(id, Kind::Data)) {
+                    level.integrity = level.integrity.max(TreeIntegrity::MissingData);
                 }
             }
 
             match node.subtree {
-                Some(id) if self.need(Key(id, Kind::Tree)) => level.pending.extend(seen.insert(id).then_some(id)),
+                Some(id) if self.mark_used(Key(id, Kind::Tree)) => level.pending.extend(seen.insert(id).then_some(id)),
                 None if node.kind != "dir" => {}
-                _ => level.verdict = Verdict::LacksDirectory,
+                _ => level.integrity = TreeIntegrity::MissingDirectory,
             }
         }
 
@@ -103,13 +103,13 @@ impl Walk<'_> {
     }
 
     /// Returns whether the index has the blob.
-    fn need(&mut self, key: Key) -> bool {
+    fn mark_used(&mut self, key: Key) -> bool {
         let index = &self.reader.index;
         let number = index.number(key).or_else(|| {
-            let twin = index.resolve(key)?;
-            self.needs.misfiled.insert(key);
-            index.number(twin)
+            let stored_key = index.resolve(key)?;
+            self.used_blobs.misfiled.insert(key);
+            index.number(stored_key)
         });
-        number.inspect(|number| self.needs.is_used[*number] = true).is_some()
+        number.inspect(|number| self.used_blobs.is_used[*number] = true).is_some()
     }
 }

@@ -9,15 +9,15 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 
-use minipod_tree_copy::{State, Walker, compare_paths};
+use minipod_tree_copy::{FileState, Walker, compare_paths};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    LINKED_BYTES, NewSnapshot, Saved, Tree, check_stop,
+    LINKED_BYTES, NewSnapshot, SavedVolume, SourceVolume, check_stop,
     chunker::Section,
     exclude::Exclusions,
     spool::{self, ContentSpool, RecordReader, RecordWriter},
-    tally::Tally,
+    totals::VolumeTotals,
     writer::Writer,
 };
 use crate::{
@@ -46,42 +46,42 @@ impl Item {
 }
 
 /// The first pass over a volume.
-pub struct Draft {
-    tree: Tree,
+pub struct PreCopy {
+    tree: SourceVolume,
     /// The path and the state of each vouched entry that is no directory, in the order of the walk.
     states: RecordReader,
     /// The path and the item of the same entries. The freeze does not read them.
     items: RecordReader,
     added_bytes: u64,
-    renews_directories: bool,
+    rewrites_directories: bool,
 }
 
 /// A volume at one instant, as its differences from a draft. A drop or a crash frees its scratch space.
-pub struct Instant {
-    draft: Draft,
+pub struct VolumeCapture {
+    pre_copy: PreCopy,
     /// The path of each entry, and its item unless that of the draft holds.
     items: RecordReader,
     contents: File,
 }
 
-impl Draft {
+impl PreCopy {
     /// Walks the volume, and copies each file that may differ from the draft into the scratch directory. An unchanged
     /// file costs one `stat`.
     ///
     /// Nothing must write to the volume meanwhile. The call does not use the storage, and fails after `deadline`.
-    pub fn capture(self, deadline: std::time::Instant) -> Result<Instant, Error> {
+    pub fn capture(self, deadline: std::time::Instant) -> Result<VolumeCapture, Error> {
         let operation = format!("capture the volume of claim {}", self.tree.claim);
         let captured = self.copy_differences(deadline).context(operation);
         captured.map_err(|error| if spool::check_deadline(deadline).is_err() { error.about_volume() } else { error })
     }
 
-    fn copy_differences(mut self, deadline: std::time::Instant) -> Result<Instant, Error> {
+    fn copy_differences(mut self, deadline: std::time::Instant) -> Result<VolumeCapture, Error> {
         let mut items = RecordWriter::new(&self.tree.scratch).context(SCRATCH)?;
         let mut contents = ContentSpool::new(&self.tree.scratch).context(SCRATCH)?;
 
         // The offsets of changed files with several names: each is copied once.
-        let mut linked: HashMap<State, u64> = HashMap::new();
-        let mut tally = Tally::default();
+        let mut linked: HashMap<FileState, u64> = HashMap::new();
+        let mut tally = VolumeTotals::default();
         let exclusions = Exclusions::new(&self.tree.exclude);
         let mut walker = Walker::new(&self.tree.root)?;
         let mut listed = self.states.pop::<2>().context(SCRATCH)?;
@@ -127,15 +127,15 @@ impl Draft {
             Item { node, data_bytes, offset }.write(&entry.path, &mut items)?;
         }
 
-        Ok(Instant { draft: self, items: items.read_back().context(SCRATCH)?, contents: contents.file })
+        Ok(VolumeCapture { pre_copy: self, items: items.read_back().context(SCRATCH)?, contents: contents.file })
     }
 }
 
-impl Instant {
+impl VolumeCapture {
     fn next_item(&mut self) -> Result<Option<(Vec<u8>, Item)>, Error> {
         let Some([path, mut json]) = self.items.pop().context(SCRATCH)? else { return Ok(None) };
         while json.is_empty()
-            && let Some([drafted, item]) = self.draft.items.pop().context(SCRATCH)?
+            && let Some([drafted, item]) = self.pre_copy.items.pop().context(SCRATCH)?
         {
             if drafted == path {
                 json = item;
@@ -148,24 +148,29 @@ impl Instant {
 impl Repository {
     /// Stores the content of a volume's files while its pod runs, and writes no snapshot. The arguments are those of
     /// [`Repository::save_still`].
-    pub fn save_tree(&self, tree: &Tree, parent: Option<&str>, progress: Arc<AtomicU64>) -> Result<Draft, Error> {
+    pub fn save_pre_copy(
+        &self,
+        tree: &SourceVolume,
+        parent: Option<&str>,
+        progress: Arc<AtomicU64>,
+    ) -> Result<PreCopy, Error> {
         let save = || {
             let mut states = RecordWriter::new(&tree.scratch).context(SCRATCH)?;
             let mut items = RecordWriter::new(&tree.scratch).context(SCRATCH)?;
             let reader = Reader::reliable(&self.files)?;
             let mut writer = Writer::new(self, &reader.index, progress, tree.stop.clone());
             tree.scan(&reader, parent, &mut writer, |entry, node, data_bytes, _| {
-                if node.kind == Type::Dir || !tree.sync.vouches_for(entry.ctime) {
+                if node.kind == Type::Dir || !tree.sync.trusts_ctime(entry.ctime) {
                     return Ok(());
                 }
                 states.push(&[&entry.path, entry.state().as_bytes()]).context(SCRATCH)?;
                 Item { node, data_bytes, offset: None }.write(&entry.path, &mut items)
             })?;
-            Ok::<_, Error>(Draft {
+            Ok::<_, Error>(PreCopy {
                 tree: tree.clone(),
                 states: states.read_back().context(SCRATCH)?,
                 items: items.read_back().context(SCRATCH)?,
-                renews_directories: writer.renews_directories,
+                rewrites_directories: writer.rewrites_directories,
                 added_bytes: writer.finish()?,
             })
         };
@@ -173,23 +178,23 @@ impl Repository {
     }
 
     /// Saves an instant as a snapshot. It does not read the volume, and needs the blobs of the instant's draft.
-    pub fn save_instant(&self, mut instant: Instant, progress: Arc<AtomicU64>) -> Result<Saved, Error> {
-        let operation = instant.draft.tree.operation();
+    pub fn save_capture(&self, mut capture: VolumeCapture, progress: Arc<AtomicU64>) -> Result<SavedVolume, Error> {
+        let operation = capture.pre_copy.tree.operation();
         let save = || {
             let index = Index::reliable(&self.files)?;
-            let mut writer = Writer::new(self, &index, progress, instant.draft.tree.stop.clone());
-            writer.renews_directories = instant.draft.renews_directories;
+            let mut writer = Writer::new(self, &index, progress, capture.pre_copy.tree.stop.clone());
+            writer.rewrites_directories = capture.pre_copy.rewrites_directories;
             let mut snapshot = NewSnapshot::new(self, &mut writer)?;
             let mut linked = HashMap::new();
 
-            while let Some((path, Item { mut node, data_bytes, offset })) = instant.next_item()? {
-                check_stop(&instant.draft.tree.stop)?;
+            while let Some((path, Item { mut node, data_bytes, offset })) = capture.next_item()? {
+                check_stop(&capture.pre_copy.tree.stop)?;
                 let size = node.size;
                 let known = node.content.take().or_else(|| linked.get(&(offset?, size)).cloned().flatten());
                 if node.kind == Type::File && !writer.reuse(&mut node, known) {
                     let gone = || format!("the first pass saved \"{}\", but its data is gone", path.escape_ascii());
                     let offset = offset.ok_or_else(|| Error::new(gone()))?;
-                    writer.store_file(&mut node, Section::new(&instant.contents, offset, size), &path)?;
+                    writer.store_file(&mut node, Section::new(&capture.contents, offset, size), &path)?;
                     if node.shared_inode().is_some() && size >= LINKED_BYTES {
                         linked.insert((offset, size), node.content.clone());
                     }
@@ -197,8 +202,8 @@ impl Repository {
                 snapshot.add(&path, node, data_bytes, &mut writer)?;
             }
 
-            let saved = snapshot.finish(self, &instant.draft.tree, writer)?;
-            Ok::<_, Error>(Saved { added_bytes: saved.added_bytes + instant.draft.added_bytes, ..saved })
+            let saved = snapshot.finish(self, &capture.pre_copy.tree, writer)?;
+            Ok::<_, Error>(SavedVolume { added_bytes: saved.added_bytes + capture.pre_copy.added_bytes, ..saved })
         };
         save().context(operation)
     }

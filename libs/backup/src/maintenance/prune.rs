@@ -6,18 +6,18 @@ use bytes::Bytes;
 use serde::Deserialize;
 
 use super::{
-    mend::{Assessment, Survey},
-    plan::{Plan, Source, Use, plan},
+    plan::{BlobUsage, PrunePlan, RepackSource, plan},
+    repair::{CheckedIndex, IndexCheck},
 };
 use crate::{
     error::{Context, Error, Unless},
-    files::{Files, LOCKS, PACKS},
+    files::{LOCKS, PACKS, RepositoryFiles},
     format::{
-        blob::{Content, Sealed},
+        blob::{BlobContent, SealedBlob},
         id::Id,
         pack::Slot,
     },
-    index::Listings,
+    index::PackListings,
     repository::Repository,
     storage::limit::used_bytes,
 };
@@ -27,7 +27,7 @@ const FRESH_LOCK_SECONDS: u64 = 30 * 60;
 
 /// The result of [`Repository::prune`].
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Pruned {
+pub struct PruneReport {
     /// By how much the repository has shrunk.
     pub freed_bytes: u64,
     /// Its size afterwards.
@@ -43,21 +43,21 @@ struct Lock {
 
 impl Repository {
     /// Deletes the blobs that no snapshot needs, also those of a save that has not ended. It includes
-    /// [`Repository::mend`], works on a full disk, and fails while restic holds a lock.
-    pub fn prune(&self) -> Result<Pruned, Error> {
-        let files = &Files { may_use_reserve: true, ..self.files.clone() };
+    /// [`Repository::repair`], works on a full disk, and fails while restic holds a lock.
+    pub fn prune(&self) -> Result<PruneReport, Error> {
+        let files = &RepositoryFiles { may_use_reserve: true, ..self.files.clone() };
         let measure = || used_bytes(&*files.storage).context("list its files");
         let prune = || {
             let before = measure()?;
             check_locks(files)?;
-            let assessment = Survey::begin(files)?.recheck_damaged()?.assess()?;
-            let plan = decide(&assessment)?;
-            let suspects = assessment.reader.suspects();
+            let checked = IndexCheck::begin(files)?.recheck_damaged()?.check_snapshots()?;
+            let plan = decide(&checked)?;
+            let suspects = checked.reader.suspects();
 
             // restic may have started during the walk.
             check_locks(files)?;
             plan.unused.iter().try_for_each(|id| files.remove(PACKS, *id))?;
-            let mut repacker = Repacker { files, listings: assessment.store(&plan.unused)?, suspects };
+            let mut repacker = Repacker { files, listings: checked.store(&plan.unused)?, suspects };
 
             // If a step does not fit, neither do the later ones of its kind.
             for steps in plan.steps.chunk_by(|a, b| a[0].kind() == b[0].kind()) {
@@ -68,11 +68,11 @@ impl Repository {
             listings.join_small_files(files).unless(Error::is_full)?;
             drop(listings);
             if !suspects.is_empty() {
-                self.reassess(suspects)?;
+                self.verify_packs(suspects)?;
             }
 
             let used_bytes = measure()?;
-            Ok::<_, Error>(Pruned {
+            Ok::<_, Error>(PruneReport {
                 freed_bytes: before.saturating_sub(used_bytes),
                 used_bytes,
                 held_bytes: plan.held_bytes,
@@ -82,7 +82,7 @@ impl Repository {
     }
 }
 
-fn check_locks(files: &Files) -> Result<(), Error> {
+fn check_locks(files: &RepositoryFiles) -> Result<(), Error> {
     // A lock from the far future is as stale as an old one.
     let is_fresh = |lock: &Lock| lock.time.as_second().abs_diff(crate::now().as_second()) < FRESH_LOCK_SECONDS;
     if files.read_all(LOCKS, |_| true)?.values().flatten().any(is_fresh) {
@@ -91,10 +91,10 @@ fn check_locks(files: &Files) -> Result<(), Error> {
     Ok(())
 }
 
-fn decide(Assessment { reader, needs, record, .. }: &Assessment) -> Result<Plan, Error> {
+fn decide(CheckedIndex { reader, used_blobs, record, .. }: &CheckedIndex) -> Result<PrunePlan, Error> {
     let index = &reader.index;
     let packs = &index.listings().packs;
-    let is_used = |slot: &Slot| index.number(slot.key()).is_some_and(|number| needs.is_used[number]);
+    let is_used = |slot: &Slot| index.number(slot.key()).is_some_and(|number| used_blobs.is_used[number]);
 
     // Of several copies, the first one that can be read stays. The index alone may be wrong.
     let mut chosen = BTreeMap::new();
@@ -110,21 +110,21 @@ fn decide(Assessment { reader, needs, record, .. }: &Assessment) -> Result<Plan,
     let mut held = record.held.clone();
     held.extend(packs.iter().filter(|listing| listing.is_damaged && !record.is_empty()).map(|listing| listing.id));
     Ok(plan(packs, &held, |pack, slot| match chosen.get(&slot.key()) {
-        Some(place) if *place != (pack, slot) => Use::Spare,
-        _ if is_used(slot) => Use::Needed,
-        _ => Use::Unused,
+        Some(position) if *position != (pack, slot) => BlobUsage::Duplicate,
+        _ if is_used(slot) => BlobUsage::Needed,
+        _ => BlobUsage::Unused,
     }))
 }
 
 struct Repacker<'a> {
-    files: &'a Files,
-    listings: Listings,
+    files: &'a RepositoryFiles,
+    listings: PackListings,
     /// The packs in which a needed blob is damaged.
     suspects: BTreeSet<Id>,
 }
 
 impl Repacker<'_> {
-    fn perform(&mut self, step: &[Source]) -> Result<(), Error> {
+    fn perform(&mut self, step: &[RepackSource]) -> Result<(), Error> {
         let mut emptied = BTreeSet::new();
         let mut blobs = Vec::new();
         for source in step {
@@ -152,22 +152,22 @@ impl Repacker<'_> {
     }
 
     /// `None`: one of the blobs is damaged.
-    fn read(&self, source: &Source) -> Result<Option<Vec<Sealed>>, Error> {
+    fn read(&self, source: &RepackSource) -> Result<Option<Vec<SealedBlob>>, Error> {
         let start = source.kept.iter().map(|slot| slot.range().start).min().unwrap_or(0);
         let end = source.kept.iter().map(|slot| slot.range().end).max().unwrap_or(0);
         let content = self.files.read(PACKS, source.id, start as u64..end as u64)?.unwrap_or_default();
         let take = |slot: &Slot| {
             let sealed = content.get(slot.range().start - start..slot.range().end - start)?;
-            Content::open(sealed, slot, &self.files.cipher)?;
+            BlobContent::open(sealed, slot, &self.files.cipher)?;
             // A slice would keep the whole old pack in memory.
             let bytes = Bytes::copy_from_slice(sealed);
-            Some(Sealed { key: slot.key(), bytes, uncompressed_length: slot.uncompressed_length })
+            Some(SealedBlob { key: slot.key(), bytes, uncompressed_length: slot.uncompressed_length })
         };
         Ok(source.kept.iter().map(take).collect())
     }
 
     /// Writes a pack and its listing. On a full disk it leaves neither.
-    fn write(&mut self, blobs: Vec<Sealed>) -> Result<(), Error> {
+    fn write(&mut self, blobs: Vec<SealedBlob>) -> Result<(), Error> {
         if blobs.is_empty() {
             return Ok(());
         }

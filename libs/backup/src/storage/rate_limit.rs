@@ -9,46 +9,46 @@ use std::{
 
 use bytes::Bytes;
 
-use super::{Shared, Storage, total_bytes};
+use super::{SharedStorage, Storage, total_bytes};
 
 /// A rate that several storages and threads share.
 #[derive(Debug)]
-pub struct Pace {
+pub struct RateLimiter {
     bytes_per_second: u64,
     /// The time at which all transfers so far would end at this rate.
     busy_until: Mutex<Instant>,
 }
 
-impl Pace {
+impl RateLimiter {
     /// The rate 0 is no limit.
-    pub fn new(bytes_per_second: u64) -> Arc<Pace> {
-        Arc::new(Pace { bytes_per_second, busy_until: Mutex::new(Instant::now()) })
+    pub fn new(bytes_per_second: u64) -> Arc<RateLimiter> {
+        Arc::new(RateLimiter { bytes_per_second, busy_until: Mutex::new(Instant::now()) })
     }
 
     /// Adds a transfer, and returns the time at which it may end.
-    fn book(&self, begun: Instant, bytes: u64) -> Instant {
+    fn reserve(&self, begun: Instant, bytes: u64) -> Instant {
         let micros = bytes.saturating_mul(1_000_000).checked_div(self.bytes_per_second).unwrap_or(0);
         let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
         *busy_until = begun.max(*busy_until) + Duration::from_micros(micros);
         *busy_until
     }
 
-    fn pause(&self, begun: Instant, bytes: u64) {
-        std::thread::sleep(self.book(begun, bytes).saturating_duration_since(Instant::now()));
+    fn throttle(&self, begun: Instant, bytes: u64) {
+        std::thread::sleep(self.reserve(begun, bytes).saturating_duration_since(Instant::now()));
     }
 }
 
 /// Slows reads and writes down to `pace`.
-pub fn paced(storage: Shared, pace: Arc<Pace>) -> Shared {
-    Arc::new(Paced { storage, pace })
+pub fn rate_limited(storage: SharedStorage, limiter: Arc<RateLimiter>) -> SharedStorage {
+    Arc::new(RateLimitedStorage { storage, limiter })
 }
 
-struct Paced {
-    storage: Shared,
-    pace: Arc<Pace>,
+struct RateLimitedStorage {
+    storage: SharedStorage,
+    limiter: Arc<RateLimiter>,
 }
 
-impl Storage for Paced {
+impl Storage for RateLimitedStorage {
     fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
         self.storage.list(dir)
     }
@@ -59,19 +59,19 @@ impl Storage for Paced {
 
     fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
         let begun = Instant::now();
-        self.storage.read(name, range).inspect(|content| self.pace.pause(begun, content.len() as u64))
+        self.storage.read(name, range).inspect(|content| self.limiter.throttle(begun, content.len() as u64))
     }
 
     fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
         let begun = Instant::now();
         let bytes = total_bytes(&content);
-        self.storage.write(name, content).inspect(|()| self.pace.pause(begun, bytes))
+        self.storage.write(name, content).inspect(|()| self.limiter.throttle(begun, bytes))
     }
 
     fn write_with_reserve(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
         let begun = Instant::now();
         let bytes = total_bytes(&content);
-        self.storage.write_with_reserve(name, content).inspect(|()| self.pace.pause(begun, bytes))
+        self.storage.write_with_reserve(name, content).inspect(|()| self.limiter.throttle(begun, bytes))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -85,11 +85,11 @@ mod tests {
 
     #[test]
     fn transfers_share_the_rate_and_save_up_no_idle_time() {
-        let pace = Pace::new(1_000);
+        let limiter = RateLimiter::new(1_000);
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         for (begun_ms, bytes, end_ms) in [(0, 2_000, 2_000), (0, 500, 2_500), (60_000, 1_000, 61_000)] {
-            assert_eq!(pace.book(at(begun_ms), bytes), at(end_ms));
+            assert_eq!(limiter.reserve(at(begun_ms), bytes), at(end_ms));
         }
     }
 }

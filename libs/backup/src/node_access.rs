@@ -7,11 +7,11 @@ use std::{io, ops::Range, sync::Arc};
 use bytes::Bytes;
 
 use crate::{
-    files::{Files, INDEX, SNAPSHOTS},
+    files::{INDEX, RepositoryFiles, SNAPSHOTS},
     format::snapshot::Snapshot,
     index::IndexFile,
     repository::Repository,
-    storage::{Shared, Storage, views::append_only},
+    storage::{SharedStorage, Storage, views::append_only},
 };
 
 /// A claim's snapshot has about 1 kB.
@@ -20,14 +20,14 @@ const MAX_SNAPSHOT_BYTES: u64 = 16 << 10;
 impl Repository {
     /// The repository's storage for a node that saves volumes. It is [`append_only`], and accepts no manifest, no
     /// foreign snapshot and no record of damage.
-    pub fn for_node(&self) -> Shared {
-        append_only(Arc::new(Guard(self.files.clone())))
+    pub fn for_node(&self) -> SharedStorage {
+        append_only(Arc::new(NodeStorage(self.files.clone())))
     }
 }
 
-struct Guard(Files);
+struct NodeStorage(RepositoryFiles);
 
-impl Storage for Guard {
+impl Storage for NodeStorage {
     fn list(&self, dir: &str) -> io::Result<Vec<(String, u64)>> {
         self.0.storage.list(dir)
     }

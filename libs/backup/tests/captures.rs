@@ -8,7 +8,7 @@ use std::{
     time::Instant,
 };
 
-use minipod_backup::Tree;
+use minipod_backup::SourceVolume;
 use rustix::fs::inotify;
 
 use crate::fixture::{Fixture, describe, fill, later, python};
@@ -46,26 +46,26 @@ impl Drop for MmapWriter {
 }
 
 #[test]
-fn writes_through_mmap_reach_the_next_save_and_the_instant() {
+fn writes_through_mmap_reach_the_next_save_and_the_capture() {
     let fixture = Fixture::new();
     let first_byte = |saved: &_| fs::read(fixture.restore(saved).join("mapped")).unwrap()[0];
     let mut writer = MmapWriter::start(&fixture);
     // The first write after a sync changes the ctime. The page is dirty then, so the second write does not.
     let tree = fixture.tree("backup");
     writer.write(b'a');
-    let first = fixture.repository.save_still(&tree, None, Arc::default()).unwrap();
+    let first = fixture.repository.save_quiesced(&tree, None, Arc::default()).unwrap();
     writer.write(b'b');
     assert_eq!(first_byte(&fixture.save("next", Some(&first))), b'b');
 
     let tree = fixture.tree("backup");
     writer.write(b'c');
-    let draft = fixture.repository.save_tree(&tree, None, Arc::default()).unwrap();
+    let pre_copy = fixture.repository.save_pre_copy(&tree, None, Arc::default()).unwrap();
     writer.write(b'd');
-    assert_eq!(first_byte(&fixture.save_instant(draft)), b'd');
+    assert_eq!(first_byte(&fixture.save_capture(pre_copy)), b'd');
 
-    let vouched = fixture.draft("backup", None);
+    let trusted = fixture.pre_copy("backup", None);
     writer.write(b'e');
-    let saved = fixture.repository.save_instant(vouched.capture(later()).unwrap(), Arc::default()).unwrap();
+    let saved = fixture.repository.save_capture(trusted.capture(later()).unwrap(), Arc::default()).unwrap();
     assert_eq!(first_byte(&saved), b'e');
 }
 
@@ -94,18 +94,18 @@ for attempt in range(1000):
     let second = fixture.save("second", Some(&first));
     assert_eq!(fs::read(fixture.restore(&second).join("a/file")).unwrap(), b"b");
 
-    let draft = fixture.draft("third", Some(&second));
+    let pre_copy = fixture.pre_copy("third", Some(&second));
     swap();
-    let third = fixture.save_instant(draft);
+    let third = fixture.save_capture(pre_copy);
     assert_eq!(fs::read(fixture.restore(&third).join("a/file")).unwrap(), b"a");
 }
 
 #[test]
-fn an_instant_keeps_its_tree_while_the_volume_changes() {
+fn a_capture_keeps_its_tree_while_the_volume_changes() {
     let fixture = Fixture::new();
     let volume = fixture.path("volume");
     fill(&fixture);
-    let draft = fixture.draft("backup", None);
+    let pre_copy = fixture.pre_copy("backup", None);
     let changes = "
 import os
 os.remove('a.b'); os.mkdir('a.b'); open('a.b/new', 'w').write('new')
@@ -117,22 +117,22 @@ open('zero', 'w'); open('zz-hole', 'w').truncate(10000)
     python(&volume, changes);
 
     let expected = describe(&volume);
-    let instant = draft.capture(later()).unwrap();
+    let capture = pre_copy.capture(later()).unwrap();
     fixture.write("hard", "too late");
     fs::remove_dir_all(&volume).unwrap();
     assert_eq!(fs::read_dir(fixture.path("scratch")).unwrap().count(), 0);
 
-    let saved = fixture.repository.save_instant(instant, Arc::default()).unwrap();
+    let saved = fixture.repository.save_capture(capture, Arc::default()).unwrap();
     assert_eq!(describe(&fixture.restore(&saved)), expected);
 }
 
 #[test]
-fn an_instant_needs_its_draft_for_unchanged_files() {
+fn a_capture_needs_its_pre_copy_for_unchanged_files() {
     let fixture = Fixture::new();
     fixture.write("file", "content");
-    let instant = fixture.draft("backup", None).capture(later()).unwrap();
+    let capture = fixture.pre_copy("backup", None).capture(later()).unwrap();
     fixture.repository.prune().unwrap();
-    let error = fixture.repository.save_instant(instant, Arc::default()).unwrap_err().to_string();
+    let error = fixture.repository.save_capture(capture, Arc::default()).unwrap_err().to_string();
     assert!(error.contains("\"file\"") && error.contains("is gone"), "{error}");
     assert_eq!(fixture.storage().list("snapshots").unwrap(), []);
 }
@@ -140,9 +140,9 @@ fn an_instant_needs_its_draft_for_unchanged_files() {
 #[test]
 fn a_save_needs_no_parent_and_a_capture_keeps_its_deadline() {
     let fixture = Fixture::new();
-    let tree = Tree { claim: "other".into(), ..fixture.tree("backup") };
-    let draft = fixture.repository.save_tree(&tree, Some(&"1".repeat(64)), Arc::default()).unwrap();
-    let error = draft.capture(Instant::now()).err().unwrap();
+    let tree = SourceVolume { claim: "other".into(), ..fixture.tree("backup") };
+    let pre_copy = fixture.repository.save_pre_copy(&tree, Some(&"1".repeat(64)), Arc::default()).unwrap();
+    let error = pre_copy.capture(Instant::now()).err().unwrap();
     assert!(error.is_about_volume());
     let error = error.to_string();
     assert!(error.contains("claim other") && error.contains("is over"), "{error}");
@@ -165,10 +165,10 @@ fn only_a_changed_file_is_opened() {
 
     // Some kernels report the descriptors that only name a file, which the first pass takes.
     inotify::add_watch(&watch, fixture.path("volume/c"), inotify::WatchFlags::ACCESS).unwrap();
-    let draft = fixture.draft("second", Some(&first));
+    let pre_copy = fixture.pre_copy("second", Some(&first));
     fixture.write("c/changed", "new");
     inotify::add_watch(&watch, fixture.path("volume/c"), inotify::WatchFlags::OPEN).unwrap();
-    draft.capture(later()).unwrap();
+    pre_copy.capture(later()).unwrap();
 
     let mut buffer = [std::mem::MaybeUninit::uninit(); 4096];
     let mut events = inotify::Reader::new(&watch, &mut buffer);

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::record::Record;
+use super::damage_record::DamageRecord;
 use crate::{
-    catalog::{Catalog, Stored},
+    catalog::{Catalog, StoredManifest},
     error::{Context, Error},
     files::SNAPSHOTS,
     format::id::Id,
@@ -18,7 +18,7 @@ impl Repository {
     /// one that hides it. It never deletes a foreign snapshot.
     pub fn forget(&self, backups: &[String]) -> Result<usize, Error> {
         let forget = || {
-            let doomed = choose(&Catalog::load(&self.files)?, &Record::load(&self.files)?, backups);
+            let doomed = choose(&Catalog::load(&self.files)?, &DamageRecord::load(&self.files)?, backups);
             doomed.iter().try_for_each(|id| self.files.remove(SNAPSHOTS, *id)).map(|()| doomed.len())
         };
         forget().context("delete backups")
@@ -26,23 +26,24 @@ impl Repository {
 }
 
 /// The manifests come first, and of them the hidden ones. So after a crash a backup is either as it was, or gone.
-fn choose(catalog: &Catalog, record: &Record, backups: &[String]) -> Vec<Id> {
-    let is_replaced = |old: &Stored| {
+fn choose(catalog: &Catalog, record: &DamageRecord, backups: &[String]) -> Vec<Id> {
+    let is_replaced = |old: &StoredManifest| {
         catalog.visible(&old.manifest.name).filter(|new| new.id != old.id).is_some_and(|new| {
             let is_sound = new.is_readable() && new.top.is_some_and(|top| !record.damaged.contains(&top));
             let copies: BTreeSet<Id> = new.claim_snapshots().collect();
             is_sound && old.is_readable() && old.claim_snapshots().all(|id| copies.contains(&id))
         })
     };
-    let (gone, kept): (Vec<&Stored>, Vec<&Stored>) =
+    let (gone, kept): (Vec<&StoredManifest>, Vec<&StoredManifest>) =
         catalog.manifests.iter().partition(|stored| backups.contains(&stored.manifest.name) || is_replaced(stored));
-    let named_by = |all: &[&Stored]| all.iter().flat_map(|stored| stored.claim_snapshots()).collect::<BTreeSet<Id>>();
+    let named_by =
+        |all: &[&StoredManifest]| all.iter().flat_map(|stored| stored.claim_snapshots()).collect::<BTreeSet<Id>>();
     let needed = named_by(&kept);
     let released = named_by(&gone);
 
     // A manifest that cannot be read may name any snapshot of its backup. A damaged file may be that of any backup.
     let may_be_named = |backup: &str| {
-        let may_be_of_backup = |stored: &Stored| stored.top.is_none() || stored.manifest.name == backup;
+        let may_be_of_backup = |stored: &StoredManifest| stored.top.is_none() || stored.manifest.name == backup;
         !backups.iter().any(|name| name == backup) && kept.iter().any(|it| !it.is_readable() && may_be_of_backup(it))
     };
     let orphans = catalog.snapshots.0.iter().filter(|(id, snapshot)| match snapshot {

@@ -9,16 +9,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     error::{Context, Error},
-    files::{Files, INDEX},
+    files::{INDEX, RepositoryFiles},
     format::{cipher::OVERHEAD_BYTES, id::Id},
-    index::{IndexFile, Listing},
+    index::{IndexFile, PackListing},
 };
 
 const UNIT_BYTES: usize = 1024;
 
 #[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-pub(crate) struct Record {
+pub(crate) struct DamageRecord {
     /// The top directories of the snapshots that cannot be restored.
     pub damaged: BTreeSet<Id>,
     /// Those of them that lack a directory, and the missing and damaged snapshot files. They may need any blob.
@@ -28,15 +28,15 @@ pub(crate) struct Record {
     pub held: BTreeSet<Id>,
 }
 
-impl Record {
-    pub(crate) fn load(files: &Files) -> Result<Record, Error> {
+impl DamageRecord {
+    pub(crate) fn load(files: &RepositoryFiles) -> Result<DamageRecord, Error> {
         let found = files.read_all::<IndexFile>(INDEX, |size| size.is_multiple_of(UNIT_BYTES as u64))?;
-        Ok(Record::join(found.values().filter_map(|file| file.as_ref()?.damage.as_ref())))
+        Ok(DamageRecord::join(found.values().filter_map(|file| file.as_ref()?.damage.as_ref())))
     }
 
     /// A crash can leave two records.
-    pub(crate) fn join<'a>(records: impl Iterator<Item = &'a Record>) -> Record {
-        let mut all = Record::default();
+    pub(crate) fn join<'a>(records: impl Iterator<Item = &'a DamageRecord>) -> DamageRecord {
+        let mut all = DamageRecord::default();
         for record in records {
             all.damaged.extend(&record.damaged);
             all.blind.extend(&record.blind);
@@ -46,7 +46,7 @@ impl Record {
     }
 
     /// Sets `held`, from the packs that are `present` and those that have just been found `missing`.
-    pub(crate) fn hold(&mut self, former: &Record, present: &BTreeMap<Id, u64>, missing: &BTreeSet<Id>) {
+    pub(crate) fn hold(&mut self, former: &DamageRecord, present: &BTreeMap<Id, u64>, missing: &BTreeSet<Id>) {
         if self.is_empty() {
             return;
         }
@@ -59,17 +59,17 @@ impl Record {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        *self == Record::default()
+        *self == DamageRecord::default()
     }
 
     /// Replaces the `former` records. A repository without damage has none.
-    pub(crate) fn store(&self, files: &Files, former: &BTreeMap<Id, Record>) -> Result<(), Error> {
+    pub(crate) fn store(&self, files: &RepositoryFiles, former: &BTreeMap<Id, DamageRecord>) -> Result<(), Error> {
         if former.values().eq([self]) {
             return Ok(());
         }
 
         if !self.is_empty() {
-            let file = IndexFile::<Listing>::new(Vec::new(), Some(self.clone()));
+            let file = IndexFile::<PackListing>::new(Vec::new(), Some(self.clone()));
             let mut json = serde_json::to_vec(&file).context("encode the record of damage")?;
             json.resize((json.len() + OVERHEAD_BYTES).next_multiple_of(UNIT_BYTES) - OVERHEAD_BYTES, b' ');
             files.write(INDEX, vec![files.cipher.seal(&json).into()])?;

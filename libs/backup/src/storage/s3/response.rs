@@ -10,35 +10,35 @@ use reqwest::{RequestBuilder, StatusCode};
 use rusty_s3::actions::{ListObjectsV2, ListObjectsV2Response};
 use tokio::time::timeout;
 
-use crate::{error::Error, storage::MAKE_ROOM};
+use crate::{error::Error, storage::FREE_SPACE_HINT};
 
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The client does not show the progress of an upload, so an upload gets the time that it takes at this rate.
 const SLOWEST_UPLOAD_BYTES_PER_SECOND: u64 = 32 << 10;
 /// Twice the largest pack that restic writes.
-const MAX_ANSWER_BYTES: usize = 256 << 20;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
-pub(super) struct Answer {
+pub(super) struct S3Response {
     pub(super) status: StatusCode,
     /// The bucket's region, if a header names it.
     region: Option<String>,
     body: Bytes,
 }
 
-pub(super) async fn exchange(request: RequestBuilder, upload_bytes: u64) -> io::Result<Answer> {
+pub(super) async fn exchange(request: RequestBuilder, upload_bytes: u64) -> io::Result<S3Response> {
     let silent = |_| io::Error::new(ErrorKind::TimedOut, "S3 did not answer in time");
-    let limit = SILENCE_TIMEOUT + Duration::from_secs(upload_bytes / SLOWEST_UPLOAD_BYTES_PER_SECOND);
+    let limit = IDLE_TIMEOUT + Duration::from_secs(upload_bytes / SLOWEST_UPLOAD_BYTES_PER_SECOND);
     let mut response = timeout(limit, request.send()).await.map_err(silent)?.map_err(unreachable)?;
     let mut body = Vec::new();
-    while let Some(chunk) = timeout(SILENCE_TIMEOUT, response.chunk()).await.map_err(silent)?.map_err(unreachable)? {
-        if body.len() + chunk.len() > MAX_ANSWER_BYTES {
-            return Err(io::Error::other(format!("the answer of S3 has more than {MAX_ANSWER_BYTES} bytes")));
+    while let Some(chunk) = timeout(IDLE_TIMEOUT, response.chunk()).await.map_err(silent)?.map_err(unreachable)? {
+        if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
+            return Err(io::Error::other(format!("the answer of S3 has more than {MAX_RESPONSE_BYTES} bytes")));
         }
         body.extend_from_slice(&chunk);
     }
 
     let region = response.headers().get("x-amz-bucket-region").and_then(|value| value.to_str().ok()).map(str::to_owned);
-    Ok(Answer { status: response.status(), region, body: body.into() })
+    Ok(S3Response { status: response.status(), region, body: body.into() })
 }
 
 fn unreachable(error: reqwest::Error) -> io::Error {
@@ -55,7 +55,7 @@ fn unreachable(error: reqwest::Error) -> io::Error {
 }
 
 /// Whether the same request may succeed a moment later.
-pub(super) fn is_temporary(result: &io::Result<Answer>) -> bool {
+pub(super) fn is_temporary(result: &io::Result<S3Response>) -> bool {
     match result {
         Err(error) => error.kind() != ErrorKind::PermissionDenied,
         Ok(answer) => match answer.status.as_u16() {
@@ -70,7 +70,7 @@ fn is_word(text: &str) -> bool {
     (1..64).contains(&text.len()) && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter))
 }
 
-impl Answer {
+impl S3Response {
     /// The text of an element of an error. The body may repeat the signed request, so messages show only single words.
     fn element(&self, name: &str) -> Option<&str> {
         let text = if self.status.is_success() { "" } else { str::from_utf8(&self.body).ok()? };
@@ -98,7 +98,7 @@ impl Answer {
             // A missing bucket, or a web server that is not S3, must not look like an empty storage.
             (404, "NoSuchKey") => (NotFound, ""),
             (_, "NoSuchBucket") => (Other, "create the bucket, or check its name"),
-            (status, code) if status == 507 || code.ends_with("QuotaExceeded") => (StorageFull, MAKE_ROOM),
+            (status, code) if status == 507 || code.ends_with("QuotaExceeded") => (StorageFull, FREE_SPACE_HINT),
             (_, "InvalidAccessKeyId") => (PermissionDenied, "check AWS_ACCESS_KEY_ID; a temporary key needs its token"),
             (_, "SignatureDoesNotMatch") => (PermissionDenied, "check AWS_SECRET_ACCESS_KEY"),
             (_, "ExpiredToken" | "TokenRefreshRequired") => {
@@ -159,10 +159,10 @@ mod tests {
         ] {
             let body = format!("<Error><Code>{code}</Code>{more}</Error>").into();
             let result = StatusCode::from_u16(status)
-                .map(|status| Answer { status, region: None, body })
+                .map(|status| S3Response { status, region: None, body })
                 .map_err(io::Error::other);
             assert_eq!(is_temporary(&result), is_retried, "{code}");
-            let error = result.and_then(Answer::into_body).unwrap_err();
+            let error = result.and_then(S3Response::into_body).unwrap_err();
             assert!(error.kind() == kind && error.to_string().contains(advice), "{error:?}");
         }
     }
