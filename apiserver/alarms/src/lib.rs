@@ -42,8 +42,10 @@ pub struct Moment {
 
 /// The start of a text, with at most `limit_bytes` bytes. A text that is cut ends with `…`.
 fn clipped(text: &str, limit_bytes: usize) -> String {
-    match text.len() <= limit_bytes {
-        true => text.to_owned(),
-        false => format!("{}…", &text[..text.floor_char_boundary(limit_bytes.saturating_sub('…'.len_utf8()))]),
+    if text.len() <= limit_bytes {
+        return text.to_owned();
     }
+
+    let end = text.floor_char_boundary(limit_bytes.saturating_sub('…'.len_utf8()));
+    format!("{}…", &text[..end])
 }

@@ -22,7 +22,8 @@ const SPECIAL_DOMAINS: [&str; 7] = ["alt", "arpa", "example", "invalid", "local"
 /// The most domains in a list. Each of `private-domains` makes the CA's certificate larger.
 const MAX_DOMAINS: usize = 100;
 /// The default and the maximum of `acme-dns-wait`.
-const DNS_WAITS_S: (u64, u64) = (60, 3_600);
+const DEFAULT_DNS_WAIT_S: u64 = 60;
+const MAX_DNS_WAIT_S: u64 = 3_600;
 
 /// The settings for certificates.
 pub struct Settings {
@@ -188,8 +189,8 @@ impl<'data> Reader<'_, 'data> {
         let domains = self.domains("acme-dns-domains");
         let advice = "write one name in lower case, such as proof.acme.example.net";
         let alias = self.checked("acme-dns-alias", advice, |name| is_domain(&name.replace('_', "a")));
-        let advice = format!("write a number of seconds from 0 to {}", DNS_WAITS_S.1);
-        let wait_s = self.parsed("acme-dns-wait", &advice, |it| it.parse().ok().filter(|it| *it <= DNS_WAITS_S.1));
+        let advice = format!("write a number of seconds from 0 to {MAX_DNS_WAIT_S}");
+        let wait_s = self.parsed("acme-dns-wait", &advice, |it| it.parse().ok().filter(|it| *it <= MAX_DNS_WAIT_S));
         let provider = match (self.text("acme-dns-server"), self.text("acme-dns-url")) {
             (Some(_), None) => {
                 let server = self.parsed("acme-dns-server", "write HOST or HOST:PORT", nameserver);
@@ -207,7 +208,7 @@ impl<'data> Reader<'_, 'data> {
                 return None;
             }
         };
-        Some(Dns { provider, domains, alias, wait: Duration::from_secs(wait_s.unwrap_or(DNS_WAITS_S.0)) })
+        Some(Dns { provider, domains, alias, wait: Duration::from_secs(wait_s.unwrap_or(DEFAULT_DNS_WAIT_S)) })
     }
 
     /// Settings that version 0.1.2 lacked count only if they are set, so that an upgrade ends no pause.

@@ -46,8 +46,9 @@ pub struct Cluster {
     timers: BTreeMap<ControllerTask, Time>,
     now: Time,
     steady_since_ms: i64,
-    /// Three counters: the generated names, the revisions, and the planned writes so far.
-    counts: (u32, i64, u32),
+    generated_names: u32,
+    last_revision: i64,
+    planned_writes: u32,
     /// On average, one in this many writes of the controllers is lost. 0: no write is lost.
     pub loses_every: u32,
     pub webhook: Option<Webhook>,
@@ -89,11 +90,11 @@ impl Cluster {
         let kind = object.kind_of().expect("a kind");
         let meta = object.meta_mut().expect("metadata");
         if meta.name.is_empty() {
-            self.counts.0 += 1;
-            meta.name = format!("{}{}", meta.generate_name, self.counts.0);
+            self.generated_names += 1;
+            meta.name = format!("{}{}", meta.generate_name, self.generated_names);
         }
 
-        let again = if kind == Kind::Pod { self.counts.1.to_string() } else { String::new() };
+        let again = if kind == Kind::Pod { self.last_revision.to_string() } else { String::new() };
         meta.namespace = if kind.namespaced() { "default".into() } else { String::new() };
         meta.uid = format!("{kind}-{}{again}", meta.name);
         meta.creation_timestamp = Some(self.now);
@@ -108,9 +109,9 @@ impl Cluster {
         let before = self.objects.0.remove(&key);
         let has_new_spec = before.as_ref().is_none_or(|before| before.to_json()["spec"] != object.to_json()["spec"]);
         let meta = object.meta_mut().expect("metadata");
-        self.counts.1 += 1;
+        self.last_revision += 1;
         (meta.generation, meta.resource_version) =
-            (meta.generation + i64::from(has_new_spec), self.counts.1.to_string());
+            (meta.generation + i64::from(has_new_spec), self.last_revision.to_string());
 
         let stays = meta.deletion_timestamp.is_none() || !meta.finalizers.is_empty();
         let after = stays.then(|| SharedObject::from(object));
@@ -179,9 +180,9 @@ impl Cluster {
     fn write(&mut self, writes: Vec<PlannedWrite>, counting: &Counting, brake: &Brake) -> Results {
         let mut results = Results::default();
         for write in writes {
-            self.counts.2 += 1;
+            self.planned_writes += 1;
             // Hash the counter, because losses at fixed intervals could hit the same write in each attempt.
-            if (self.counts.2.wrapping_mul(2_654_435_761) >> 16).checked_rem(self.loses_every) == Some(0) {
+            if (self.planned_writes.wrapping_mul(2_654_435_761) >> 16).checked_rem(self.loses_every) == Some(0) {
                 results.has_losses = true;
                 continue;
             }
@@ -284,7 +285,7 @@ impl Cluster {
 
     /// The number of the controllers' writes.
     pub fn writes(&self) -> u32 {
-        self.counts.2
+        self.planned_writes
     }
 
     pub fn pass(&mut self, seconds: i64) -> &mut Cluster {

@@ -79,18 +79,23 @@ use workload::ReconciledObject;
 #[must_use]
 pub fn plan(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
     let mut plan = next_step(task, context);
-    // The workloads of a deleted namespace outlast their pods, and must not replace them.
-    let is_refused = |write: &PlannedWrite| {
-        let PlannedWrite::Create(object) = write else { return false };
-        let namespace = context.view.get(Kind::Namespace, &object.meta().namespace);
-        namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some())
-    };
-    if plan.writes.iter().find(|write| matches!(write, PlannedWrite::Create(_))).is_some_and(is_refused) {
+
+    // The workloads in a terminating namespace outlive their pods, and must not replace them.
+    if creates_in_terminating_namespace(&plan, context.view) {
         plan.writes.retain(|write| !matches!(write, PlannedWrite::Create(_)));
         return ControllerPlan { writes: plan.writes, ..ControllerPlan::default() };
     }
 
     plan
+}
+
+/// Whether the first object that the plan creates is in a namespace that is being deleted.
+fn creates_in_terminating_namespace(plan: &ControllerPlan, view: &dyn ClusterView) -> bool {
+    let first_creation = plan.writes.iter().find(|write| matches!(write, PlannedWrite::Create(_)));
+    let Some(PlannedWrite::Create(object)) = first_creation else { return false };
+
+    view.get(Kind::Namespace, &object.meta().namespace)
+        .is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some())
 }
 
 fn next_step(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
@@ -102,6 +107,7 @@ fn next_step(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
 
     let mut plan = ControllerPlan::default();
     let Some(owner) = context.view.get(kind, key).and_then(StoredDocument::of) else { return plan };
+
     match kind {
         Kind::ReplicaSet => control(replica_set::plan::<ReplicaSet>, owner, context, &mut plan),
         Kind::ReplicationController => control(replica_set::plan::<ReplicationController>, owner, context, &mut plan),

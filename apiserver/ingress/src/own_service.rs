@@ -9,8 +9,9 @@ use crate::gateway_api::service::{NodeGateway, is_same_slice, port_name, slice_l
 
 /// The name of the Service and of its EndpointSlice, in [`NAMESPACE`].
 pub const NAME: &str = "minipod-gateway";
-/// The label that tells both from an administrator's objects of that name.
-const LABEL: (&str, &str) = ("app.kubernetes.io/managed-by", "gateway.minipod.dev");
+/// The label, and its value, that distinguish both objects from an administrator's objects with the same name.
+const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
+const MANAGER_NAME: &str = "gateway.minipod.dev";
 const PORTS: [(u16, u16); 2] = [(HTTP_PORT, SERVICE_PORTS[0]), (HTTPS_PORT, SERVICE_PORTS[1])];
 
 /// The object to write next. The Service comes with the first gateway, and keeps an administrator's changes.
@@ -20,7 +21,11 @@ pub fn next_write(
     slice: Option<&Document>,
     gateways: &[NodeGateway<'_>],
 ) -> Option<Document> {
-    if service.into_iter().chain(slice).any(|it| it.meta().labels.get(LABEL.0).is_none_or(|value| value != LABEL.1)) {
+    if service
+        .into_iter()
+        .chain(slice)
+        .any(|it| it.meta().labels.get(MANAGED_BY_LABEL).is_none_or(|value| value != MANAGER_NAME))
+    {
         return None;
     }
 
@@ -45,6 +50,11 @@ fn new(kind: Kind, labels: &[(&str, &str)]) -> Document {
     let mut new = Document::empty(kind);
     let meta = new.meta_mut();
     (meta.namespace, meta.name) = (NAMESPACE.to_owned(), NAME.to_owned());
-    meta.labels.extend(labels.iter().chain([&LABEL]).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+    meta.labels.extend(
+        labels
+            .iter()
+            .chain([&(MANAGED_BY_LABEL, MANAGER_NAME)])
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
+    );
     new
 }

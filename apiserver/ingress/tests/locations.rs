@@ -11,7 +11,8 @@ use serde_json::json;
 
 use crate::world::{NO_NOTES, World, backend, spec};
 
-const OFFICE: (&str, &str) = ("allowlist-source-range", "192.0.2.0/24");
+const ALLOWLIST: &str = "allowlist-source-range";
+const OFFICE: (&str, &str) = (ALLOWLIST, "192.0.2.0/24");
 const PATHS: [&str; 12] = ["/", "/", "/a", "/a", "/a/", "/ab", "/a/b", "/b", "/a.b", "/(.*)", "/(a|b)", "/a.*"];
 const REQUESTS: [&str; 14] =
     ["/", "/x", "/a", "/A", "/a/", "/ab", "/ax", "/a/b", "/a/B", "/a/bc", "/a/x", "/a.b", "/b", "/bx"];
@@ -105,7 +106,8 @@ fn random_host(random: &mut fastrand::Rng) -> (World, Vec<Rule>) {
             all.push(Rule { path, path_type, uses_regex, rewrite, guard });
         }
 
-        let annotations = [("use-regex", uses_regex.then_some("true")), ("rewrite-target", rewrite), (OFFICE.0, guard)];
+        let annotations =
+            [("use-regex", uses_regex.then_some("true")), ("rewrite-target", rewrite), (ALLOWLIST, guard)];
         let annotations: Vec<_> = annotations.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
         world.is_before_upgrade = may_be_stored && random.bool();
         world.add(&format!("a/{number}"), &annotations, &spec(&lines.iter().map(String::as_str).collect::<Vec<_>>()));

@@ -30,9 +30,10 @@ use crate::{
 
 /// The time limit of an attempt, without the wait for the DNS.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(300);
-/// The first and the longest pause between two looks at an order, in seconds. If the CA asks for a longer one, the
-/// attempt ends.
-const POLL_PAUSES: (i64, i64) = (1, 30);
+/// The initial interval between polls of an order.
+const INITIAL_POLL_INTERVAL_S: i64 = 1;
+/// The longest interval between polls. If the CA asks for a longer one, the attempt is abandoned.
+const MAX_POLL_INTERVAL_S: i64 = 30;
 
 /// Stores the progress of an attempt.
 pub trait Journal: Send {
@@ -163,7 +164,7 @@ impl Attempt<'_> {
 
         let mut has_answered = false;
         let mut has_requested = false;
-        let mut pause = POLL_PAUSES.0;
+        let mut pause = INITIAL_POLL_INTERVAL_S;
         loop {
             let state: OrderState = answer.json()?;
             match state.status {
@@ -176,19 +177,19 @@ impl Attempt<'_> {
                 Status::Ready if !has_requested => {
                     let request = json!({"csr": encode(leaf::signing_request(self.host, &order.key)?)});
                     answer = self.session.post(&state.finalize, Some(&request)).await?;
-                    (has_requested, pause) = (true, POLL_PAUSES.0);
+                    (has_requested, pause) = (true, INITIAL_POLL_INTERVAL_S);
                     continue;
                 }
                 _ => {}
             }
 
             let demanded_pause = answer.demanded_pause();
-            if demanded_pause > POLL_PAUSES.1 {
+            if demanded_pause > MAX_POLL_INTERVAL_S {
                 return Err(Failure { demanded_pause, ..Failure::passing("the CA needs more time for the order") });
             }
 
             sleep(Duration::from_secs(pause.max(demanded_pause).unsigned_abs())).await;
-            pause = (pause * 2).min(POLL_PAUSES.1);
+            pause = (pause * 2).min(MAX_POLL_INTERVAL_S);
             answer = self.session.post(&order.url, None).await?;
         }
     }

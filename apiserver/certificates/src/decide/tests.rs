@@ -11,7 +11,8 @@ use crate::{
 };
 
 const PUBLIC: &str = "shop.example.org";
-const DIRECTORY: (&str, &str) = ("acme-directory", "https://ca.example/directory");
+const DIRECTORY_URL: &str = "https://ca.example/directory";
+const DIRECTORY: (&str, &str) = ("acme-directory", DIRECTORY_URL);
 
 /// A cluster with one host.
 struct World {
@@ -396,7 +397,7 @@ fn certificates_and_pauses_heal_when_the_clock_is_right_again() {
 fn the_pause_and_the_order_of_version_0_1_2_hold() {
     let mut world = World::new(PUBLIC, &[DIRECTORY]);
     let notes = serde_json::json!({"signer": "itself", "unusedSince": null, "attempt": {
-        "directory": DIRECTORY.1, "settings": "6de47005c8caf333", "count": 3, "since": NOW, "pause": 900,
+        "directory": DIRECTORY_URL, "settings": "6de47005c8caf333", "count": 3, "since": NOW, "pause": 900,
         "demandedPause": 0, "isRunning": false, "order": {"url": "u", "key": "k"}, "failure": "away",
     }});
     world.record.notes = serde_json::from_value(notes).expect("the notes");

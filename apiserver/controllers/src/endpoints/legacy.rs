@@ -14,14 +14,16 @@ use crate::{
     owner::{StoredDocument, document, is_same_but_for_zeros},
 };
 
-/// The label of an Endpoints object that this controller writes.
-const MANAGED_BY: (&str, &str) = ("endpoints.kubernetes.io/managed-by", "endpoint-controller");
+/// The label, and its value, that mark an Endpoints object as written by this controller.
+const MANAGED_BY_LABEL: &str = "endpoints.kubernetes.io/managed-by";
+const CONTROLLER_NAME: &str = "endpoint-controller";
 /// Maximum number of ready addresses, and of addresses that are not ready, for one list of ports, as in Kubernetes. The
 /// EndpointSlices still have all addresses.
 const MAX_ADDRESSES: usize = 1_000;
 
 pub(super) fn is_ours(endpoints: &StoredDocument) -> bool {
-    !endpoints.is_terminating() && endpoints.meta().labels.get(MANAGED_BY.0).is_some_and(|value| value == MANAGED_BY.1)
+    !endpoints.is_terminating()
+        && endpoints.meta().labels.get(MANAGED_BY_LABEL).is_some_and(|value| value == CONTROLLER_NAME)
 }
 
 pub(super) fn write(
@@ -33,7 +35,7 @@ pub(super) fn write(
     let usable = groups.values().filter(|group| !group.ports.is_empty() || service.spec().ports.is_empty());
     let content = json!(Endpoints { subsets: usable.filter_map(subset).collect(), ..Endpoints::default() });
     let mut labels = slices::labels(service);
-    labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
+    labels.insert(MANAGED_BY_LABEL.to_owned(), CONTROLLER_NAME.to_owned());
     if stored.is_some_and(|stored| stored.meta().labels == labels && is_same_but_for_zeros(stored.json(), &content)) {
         return;
     }

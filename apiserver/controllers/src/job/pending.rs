@@ -18,8 +18,9 @@ use crate::{
     pods::{self, BURST},
 };
 
-/// The pause after the first failure, and the longest pause. The pause doubles with each failure, as in Kubernetes.
-const PAUSE_S: (i64, i64) = (10, 600);
+/// The back-off after the first failure. It doubles with each failure, as in Kubernetes.
+const INITIAL_BACKOFF_S: i64 = 10;
+const MAX_BACKOFF_S: i64 = 600;
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
 pub(super) fn adjust(
@@ -122,7 +123,7 @@ fn ended(pod: &Pod, context: &PlanContext) -> Time {
     let containers = status.container_statuses.iter().chain(&status.init_container_statuses);
     let ends = containers.filter_map(|container| container.state.as_ref()?.terminated.as_ref()?.finished_at);
     // The node's clock may be ahead. Ignore times that would delay the Job by more than the shortest pause.
-    let ends = ends.filter(|end| context.is_past(end.plus_seconds(-PAUSE_S.0)));
+    let ends = ends.filter(|end| context.is_past(end.plus_seconds(-INITIAL_BACKOFF_S)));
     ends.chain(pod.meta().creation_timestamp).max_by_key(Time::unix_ms).unwrap_or_default()
 }
 
@@ -140,7 +141,8 @@ fn failures_in_a_row(owned: &[SharedObject], context: &PlanContext) -> Option<(i
 /// has their number, and the time of the last failure.
 fn pauses(failures: Option<(i64, Time)>, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     let failures = failures.filter(|(count, last)| *count > 0 && !context.is_ahead(*last));
-    let due = failures.map(|(count, last)| last.plus_seconds((PAUSE_S.0 << (count - 1).min(10)).min(PAUSE_S.1)));
+    let due =
+        failures.map(|(count, last)| last.plus_seconds((INITIAL_BACKOFF_S << (count - 1).min(10)).min(MAX_BACKOFF_S)));
     due.is_some_and(|due| !context.has_come(due, plan))
 }
 

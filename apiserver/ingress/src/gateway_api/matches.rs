@@ -13,8 +13,9 @@ use super::objects::{GrpcMethod, MatchSpec, MethodSpec, ValueSpec};
 use crate::text::{self, quoted};
 
 const PATTERN: &str = "RegularExpression";
-/// Around a user's pattern: it must fit the whole text, with upper and lower case told apart.
-const WHOLE: (&str, &str) = ("(?-i:", ")$");
+/// These wrap a user's regex so that it must match the whole string, case-sensitively.
+const FULL_MATCH_PREFIX: &str = "(?-i:";
+const FULL_MATCH_SUFFIX: &str = ")$";
 
 /// The precedence of the Gateway API. The lowest rank wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,12 +76,12 @@ impl Match {
 }
 
 fn whole(pattern: &str) -> String {
-    [WHOLE.0, pattern, WHOLE.1].concat()
+    [FULL_MATCH_PREFIX, pattern, FULL_MATCH_SUFFIX].concat()
 }
 
 /// The user's part of a pattern.
 pub(super) fn as_written(pattern: &str) -> &str {
-    pattern.strip_prefix(WHOLE.0).and_then(|rest| rest.strip_suffix(WHOLE.1)).unwrap_or(pattern)
+    pattern.strip_prefix(FULL_MATCH_PREFIX).and_then(|rest| rest.strip_suffix(FULL_MATCH_SUFFIX)).unwrap_or(pattern)
 }
 
 /// Whether the user's part is valid by itself. `a)|(b` would escape from its group.

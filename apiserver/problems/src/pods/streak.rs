@@ -13,10 +13,12 @@ use minipod_proto::{
 use super::{sidecar_of, waiting};
 use crate::{Patience, ProblemKind, ProblemObject};
 
-/// A streak ends after a good run of three times the length of the last bad one, within these limits in seconds.
-const CALM_S: (i64, i64) = (300, 3_600);
-/// A node's delay before the second restart, and its longest delay. The delay doubles with each failure in a row.
-const DELAY_MS: (i64, i64) = (10_000, 300_000);
+/// A streak is over after a healthy run three times as long as the last failed run, clamped to these limits.
+const MIN_HEALTHY_RUN_S: i64 = 300;
+const MAX_HEALTHY_RUN_S: i64 = 3_600;
+/// The node's back-off before the second restart. It doubles with each consecutive failure.
+const INITIAL_BACKOFF_MS: i64 = 10_000;
+const MAX_BACKOFF_MS: i64 = 300_000;
 /// The fewest failures of a container that keeps crashing.
 const LOOP_FAILURES: i64 = 3;
 /// The same in a Job. It is above the default `backoffLimit`, so that such a Job has only the problem `JobFailed`.
@@ -71,13 +73,14 @@ impl Streak {
         let (mut failures, mut since_ms) = from_status(pod, status, (exits, end), last_ms - run_ms);
 
         // After a long run the node has no delay. A pause before the restart then comes from a reboot or a pull.
-        if failures == 1 || run_ms >= 2 * DELAY_MS.1 {
+        if failures == 1 || run_ms >= 2 * MAX_BACKOFF_MS {
             (failures, since_ms) = (1, last_ms);
         }
 
         let earlier = earlier.iter().find(|earlier| earlier.container == status.name);
         // A night in which the machine was off ends a streak too.
-        let goes_on = |earlier: &&Streak| last_ms.saturating_sub(earlier.last_ms) <= earlier.calm_ms + 2 * DELAY_MS.1;
+        let goes_on =
+            |earlier: &&Streak| last_ms.saturating_sub(earlier.last_ms) <= earlier.calm_ms + 2 * MAX_BACKOFF_MS;
         let earlier = earlier.filter(goes_on);
         if let Some(earlier) = earlier {
             failures = failures.max(earlier.failures + i64::from(earlier.last_ms != last_ms));
@@ -92,13 +95,13 @@ impl Streak {
             last_ms,
             failures,
             exits,
-            period_ms: run_ms.saturating_add(delay_ms(status).unwrap_or(0).clamp(1_000, DELAY_MS.1)),
+            period_ms: run_ms.saturating_add(delay_ms(status).unwrap_or(0).clamp(1_000, MAX_BACKOFF_MS)),
             may_be_older: earlier.is_some_and(|earlier| earlier.may_be_older),
             is_out_of_memory: end.reason == "OOMKilled",
             has_ended_itself: has_ended_itself(spec, end),
             is_of_job: pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name()),
             calm_since_ms: (!is_down).then(|| started_at(status).map_or(last_ms, |start| start.unix_ms().max(last_ms))),
-            calm_ms: run_ms.saturating_mul(3).clamp(patience.ms(CALM_S.0), patience.ms(CALM_S.1)),
+            calm_ms: run_ms.saturating_mul(3).clamp(patience.ms(MIN_HEALTHY_RUN_S), patience.ms(MAX_HEALTHY_RUN_S)),
         })
     }
 
@@ -111,7 +114,7 @@ impl Streak {
         }
 
         let mean_gap_ms = self.last_ms.saturating_sub(created_ms) / self.exits;
-        if self.failures == self.exits || mean_gap_ms <= self.calm_ms + 2 * DELAY_MS.1 {
+        if self.failures == self.exits || mean_gap_ms <= self.calm_ms + 2 * MAX_BACKOFF_MS {
             let first_ms = self.last_ms.saturating_sub(self.period_ms.saturating_mul(self.exits - QUICK_FAILURES));
             (self.failures, self.since_ms) = (self.exits, self.since_ms.min(first_ms.max(created_ms)));
         } else {
@@ -176,15 +179,15 @@ fn from_status(
     }
 
     // The first restart has no delay. A much longer pause than the longest delay has another cause, such as a reboot.
-    let delay_ms = delay_ms(status).filter(|delay_ms| (DELAY_MS.0..2 * DELAY_MS.1).contains(delay_ms));
+    let delay_ms = delay_ms(status).filter(|delay_ms| (INITIAL_BACKOFF_MS..2 * MAX_BACKOFF_MS).contains(delay_ms));
     let in_a_row = match delay_ms {
-        Some(delay_ms) if delay_ms >= DELAY_MS.1 => exits,
-        Some(delay_ms) => exits.min(2 + i64::from((delay_ms / DELAY_MS.0).ilog2())),
+        Some(delay_ms) if delay_ms >= MAX_BACKOFF_MS => exits,
+        Some(delay_ms) => exits.min(2 + i64::from((delay_ms / INITIAL_BACKOFF_MS).ilog2())),
         None => 1,
     };
 
     // Earlier restarts may be those of the past, so at most five doubled delays count.
-    let earlier_delays_ms = DELAY_MS.0 * ((1 << (in_a_row - 2).clamp(0, 5)) - 1);
+    let earlier_delays_ms = INITIAL_BACKOFF_MS * ((1 << (in_a_row - 2).clamp(0, 5)) - 1);
     (in_a_row, run_start_ms.saturating_sub(earlier_delays_ms))
 }
 

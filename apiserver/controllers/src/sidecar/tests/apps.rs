@@ -9,8 +9,9 @@ use super::*;
 
 /// The images that harm a pod, with the age in seconds at which they make it unready.
 const HARMS: [(&str, i64); 3] = [("wrong-upstream", 30), ("slow-crash", 24), ("kills-app", 18)];
-/// This one comes after the pod's trial.
-const LATE_HARM: (&str, i64) = ("late-crash", 45);
+/// An image that makes its pod unready only after the observation period, and the age at which it does.
+const LATE_CRASH_IMAGE: &str = "late-crash";
+const LATE_CRASH_AFTER_S: i64 = 45;
 const HAND_OVER_S: i64 = 3;
 const PASSED_S: i64 = 33;
 
@@ -25,7 +26,10 @@ fn slow_report(pod: &mut Pod, now: Time) {
         let mut report = PodHelperStatus { run_name: version.run_name.clone(), ..PodHelperStatus::default() };
         if version.role() == Role::Current {
             let image = version.container.as_ref().map_or("", |container| &container.image);
-            let is_harmed = HARMS.iter().chain([&LATE_HARM]).any(|(name, after_s)| *name == image && age >= *after_s);
+            let is_harmed = HARMS
+                .iter()
+                .chain([&(LATE_CRASH_IMAGE, LATE_CRASH_AFTER_S)])
+                .any(|(name, after_s)| *name == image && age >= *after_s);
             is_ready &= !is_harmed && (age >= HAND_OVER_S || version.overlaps);
             restarts |= is_harmed && image == "kills-app";
             (report.ready, report.attempt) = (age >= HAND_OVER_S, Some(0));
@@ -194,9 +198,9 @@ fn a_rollback_is_immediate_only_for_pods_that_do_not_serve() {
 fn a_pod_on_trial_serves_while_an_earlier_one_recovers_but_not_for_long() {
     for (app, seconds, least) in [("good", 9, 3), ("bad", 18, 2)] {
         let mut world = World::with_apps(&[("a", 4)]);
-        world.release(LATE_HARM.0);
-        world.run(LATE_HARM.1);
-        assert_eq!(world.with_image(LATE_HARM.0), ["a0", "a1"]);
+        world.release(LATE_CRASH_IMAGE);
+        world.run(LATE_CRASH_AFTER_S);
+        assert_eq!(world.with_image(LATE_CRASH_IMAGE), ["a0", "a1"]);
 
         world.pods[0].spec_mut().containers[0].image = app.into();
         let ready = (0..seconds / world.tick_s).map(|_| {
