@@ -41,7 +41,7 @@ async fn the_commands_of_the_page_on_sidecars_work() {
                 wait::until_true("the helper's output", || !shell.output_of(line).is_empty()).await;
                 assert_eq!(shell.output_of(line).lines().next(), Some(promise), "{line}");
             }
-            "the helper ends, and the app runs on" => {
+            "the sidecar stops, and the app keeps running" => {
                 wait::until_true("the helper to end", || containers().keys().eq(["app"])).await;
             }
             _ => panic!("the test does not check the comment of {line:?}"),
