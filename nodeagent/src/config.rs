@@ -16,7 +16,7 @@ use minipod_proto::{duration, encryption};
 use crate::image::gc;
 use crate::image::pull::{Address, DEFAULT_CERTS_DIR, Registries};
 use crate::kubelet_dirs::View;
-use crate::logs::kept::KeptLimits;
+use crate::logs::retained::RetentionLimits;
 use crate::node::pressure::eviction;
 use crate::node::pressure::thresholds::{Graces, Limits, thresholds};
 use crate::security::sysctls::Pattern;
@@ -329,8 +329,8 @@ impl Config {
 
     /// The limits for the logs of gone pods.
     #[must_use]
-    pub fn kept_limits(&self) -> KeptLimits {
-        KeptLimits {
+    pub fn kept_limits(&self) -> RetentionLimits {
+        RetentionLimits {
             seconds: self.kept_logs_time_ms.div_ceil(1000).cast_signed(),
             bytes: self.kept_logs_max_bytes,
             pods: self.kept_logs_max_pods,
@@ -354,14 +354,14 @@ impl Config {
     ///
     /// # Errors
     /// When the low threshold is not below the high one.
-    pub fn image_rules(&self) -> Result<gc::Policy, String> {
+    pub fn image_rules(&self) -> Result<gc::GcPolicy, String> {
         let high = self.image_gc_high_threshold;
         let low = self.image_gc_low_threshold;
         if low >= high {
             return Err(format!("--image-gc-low-threshold: {low}, want less than the high threshold of {high}"));
         }
 
-        Ok(gc::Policy {
+        Ok(gc::GcPolicy {
             high_percent: high,
             low_percent: low,
             min_age_ms: self.image_minimum_gc_age_ms,

@@ -43,7 +43,7 @@ pub struct HousekeepingSettings {
     /// The rules for evicting pods.
     pub eviction: eviction::Rules,
     /// The rules for removing images.
-    pub images: gc::Policy,
+    pub images: gc::GcPolicy,
     /// The agent's data directory. Its file system is the disk that pods use.
     pub data_dir: PathBuf,
 }
@@ -101,7 +101,7 @@ impl Housekeeper {
         let mut values = signals(&self.settings.data_dir);
 
         // The logs of gone pods go first, and in the same round. So new ones cannot put off an eviction.
-        if eviction::is_disk_short(rules, &values) && kept_logs.give_up(Timers::now()) {
+        if eviction::is_disk_short(rules, &values) && kept_logs.evict_all(Timers::now()) {
             values = signals(&self.settings.data_dir);
         }
 
@@ -112,7 +112,7 @@ impl Housekeeper {
     }
 
     fn round(&mut self) {
-        self.host.kept_logs.tidy(Timers::now());
+        self.host.kept_logs.prune(Timers::now());
         let crossed = self.measure();
         let pods = self.pods.evictable();
         let mut evicted = false;
@@ -160,7 +160,7 @@ impl Housekeeper {
     /// (`disk_is_short`). Also removes images that were unused for longer than their maximum age. Returns whether that
     /// freed anything, or `None` while the agent does not know which images are in use.
     fn remove_images(&mut self, disk_is_short: bool) -> Option<bool> {
-        let dropped_blobs = disk_is_short && self.host.images.puller.drop_kept_blobs();
+        let dropped_blobs = disk_is_short && self.host.images.puller.drop_retained_blobs();
         if self.host.states.images_in_use().is_none() {
             tracing::debug!("not all pods are known yet: every image stays");
             return None;
@@ -168,11 +168,11 @@ impl Housekeeper {
 
         let disk = FileSystem::of(&self.settings.data_dir).unwrap_or_default();
         let store = &self.host.images.store;
-        let plan = |images: &[gc::Candidate]| {
+        let plan = |images: &[gc::GcCandidate]| {
             let times = (store.opened_wall_ms(), store.now_ms());
             gc::plan(&self.settings.images, (disk.capacity_bytes, disk.available_bytes), images, times, disk_is_short)
         };
-        let choose = |all: &[gc::Candidate]| self.named_images.choose(&self.host.images, all, disk_is_short, plan);
+        let choose = |all: &[gc::GcCandidate]| self.named_images.choose(&self.host.images, all, disk_is_short, plan);
 
         match self.host.images.remove_unused(Remover::Collection, choose) {
             Ok(removed) => Some(dropped_blobs || !removed.is_empty()),

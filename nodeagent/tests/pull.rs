@@ -620,7 +620,7 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
         });
         assert_eq!(outcome.is_ok(), is_pulled, "{outcome:?}");
         assert_eq!(store.list().len(), usize::from(is_pulled));
-        assert_eq!(puller.drop_kept_blobs(), !is_pulled, "half of a layer waits for the next attempt");
+        assert_eq!(puller.drop_retained_blobs(), !is_pulled, "half of a layer waits for the next attempt");
 
         // If the failed pull was the last user of a layer, the store removes the layer in the background.
         let began = Instant::now();

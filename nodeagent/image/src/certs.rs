@@ -135,14 +135,14 @@ mod tests {
             ("wrong.example", "wrong.example/client.cert: want a certificate, and its key"),
             ("file.example", "read DIR/file.example: Not a directory"),
         ] {
-            let said = match read(dir.path(), host) {
+            let message = match read(dir.path(), host) {
                 Ok(Some(certs)) => format!("{} trusted", certs.trusted.len()),
                 Ok(None) => "none".to_owned(),
                 Err(error) => {
                     minipod_component_base::report::chain(&error).replace(&*dir.path().to_string_lossy(), "DIR")
                 }
             };
-            assert!(said.contains(wanted), "{host}: {said}");
+            assert!(message.contains(wanted), "{host}: {message}");
         }
     }
 }

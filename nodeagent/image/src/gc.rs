@@ -8,7 +8,7 @@ use super::Digest;
 
 /// The configured thresholds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Policy {
+pub struct GcPolicy {
     /// The agent begins to remove images when this percentage of the disk is used. 100 turns this off.
     pub high_percent: u64,
     /// The agent stops removing images when disk usage is down to this percentage.
@@ -22,7 +22,7 @@ pub struct Policy {
 
 /// The facts about an image that the decision needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Candidate {
+pub struct GcCandidate {
     /// The image's id.
     pub id: Digest,
     /// Bytes of its layers. Other images may share some of them.
@@ -40,15 +40,15 @@ pub struct Candidate {
 /// every image that was unused for at least `min_age_ms`.
 #[must_use]
 pub fn plan(
-    policy: &Policy,
+    policy: &GcPolicy,
     (total, free): (u64, u64),
-    images: &[Candidate],
+    images: &[GcCandidate],
     (known_since_ms, now_ms): (u64, u64),
     has_disk_pressure: bool,
 ) -> Vec<Digest> {
-    let mut unused: Vec<&Candidate> = images.iter().filter(|image| !image.in_use).collect();
+    let mut unused: Vec<&GcCandidate> = images.iter().filter(|image| !image.in_use).collect();
     unused.sort_by_key(|image| (image.last_used_ms, &image.id));
-    let idle_ms = |image: &Candidate| now_ms.saturating_sub(image.last_used_ms);
+    let idle_ms = |image: &GcCandidate| now_ms.saturating_sub(image.last_used_ms);
     let mut excess_bytes = bytes_to_free(policy, total, free, has_disk_pressure);
     let mut to_remove = Vec::new();
 
@@ -67,11 +67,11 @@ pub fn plan(
 
 /// The images that `minictl image prune` removes: unused ones without a name, or with `all` every unused one.
 #[must_use]
-pub fn prune(images: &[Candidate], all: bool) -> Vec<Digest> {
+pub fn prune(images: &[GcCandidate], all: bool) -> Vec<Digest> {
     images.iter().filter(|image| !image.in_use && (all || !image.named)).map(|image| image.id.clone()).collect()
 }
 
-fn bytes_to_free(policy: &Policy, total: u64, free: u64, has_disk_pressure: bool) -> u64 {
+fn bytes_to_free(policy: &GcPolicy, total: u64, free: u64, has_disk_pressure: bool) -> u64 {
     if has_disk_pressure {
         return u64::MAX;
     }
@@ -87,13 +87,13 @@ fn bytes_to_free(policy: &Policy, total: u64, free: u64, has_disk_pressure: bool
 mod tests {
     use super::*;
 
-    fn image(number: u8, bytes: u64, last_used_ms: u64, in_use: bool) -> Candidate {
-        Candidate { id: Digest::from_hash(&[number; 32]), bytes, last_used_ms, in_use, named: true }
+    fn image(number: u8, bytes: u64, last_used_ms: u64, in_use: bool) -> GcCandidate {
+        GcCandidate { id: Digest::from_hash(&[number; 32]), bytes, last_used_ms, in_use, named: true }
     }
 
     #[test]
     fn the_longest_unused_go_until_there_is_room() {
-        let policy = Policy { high_percent: 85, low_percent: 80, min_age_ms: 100, max_age_ms: 0 };
+        let policy = GcPolicy { high_percent: 85, low_percent: 80, min_age_ms: 100, max_age_ms: 0 };
         let images = [
             image(1, 10, 500, false),
             image(2, 40, 300, false),
@@ -117,7 +117,7 @@ mod tests {
             assert_eq!(plan(&policy, (1000, free), &images, (0, 1000), pressed), gone, "{free} free");
         }
 
-        let never = Policy { high_percent: 100, ..policy };
+        let never = GcPolicy { high_percent: 100, ..policy };
         assert!(plan(&never, (1000, 0), &images, (0, 1000), false).is_empty());
         assert!(
             plan(&policy, (0, 0), &images, (0, 1000), false).is_empty(),
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn what_was_not_used_for_long_goes_without_need() {
-        let policy = Policy { high_percent: 85, low_percent: 80, min_age_ms: 100, max_age_ms: 500 };
+        let policy = GcPolicy { high_percent: 85, low_percent: 80, min_age_ms: 100, max_age_ms: 500 };
         let images = [image(1, 10, 500, false), image(2, 10, 499, false), image(3, 10, 1, true)];
         let gone = |known_since_ms| plan(&policy, (1000, 900), &images, (known_since_ms, 1000), false);
         assert_eq!(gone(499), [Digest::from_hash(&[2; 32])]);

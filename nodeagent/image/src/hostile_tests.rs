@@ -39,7 +39,7 @@ impl Read for Repeat {
 }
 
 /// Unpacks a layer that is over a limit. Returns the limit's unit, and how many bytes were read until then.
-fn stopped(mut blob: Repeat, limits: &Limits) -> (&'static str, u64) {
+fn unpack_until_limit(mut blob: Repeat, limits: &Limits) -> (&'static str, u64) {
     let dir = tempfile::tempdir().expect("tempdir");
     match unpack(&mut blob, "x", dir.path(), &mut Budget::new(limits)) {
         Err(ImageError::TooBig { unit, .. }) => (unit, blob.read),
@@ -48,7 +48,7 @@ fn stopped(mut blob: Repeat, limits: &Limits) -> (&'static str, u64) {
 }
 
 /// A tar with one file. Its path can have any length.
-fn far(path: &str) -> Vec<u8> {
+fn tar_with_long_path(path: &str) -> Vec<u8> {
     let mut tar = Builder::new(Vec::new());
     tar.append_data(&mut header(FILE, "", ""), path, std::io::empty()).expect("append");
     tar.into_inner().expect("a tar")
@@ -61,11 +61,11 @@ fn ten_gigabytes_and_a_million_entries_are_read_as_far_as_the_limits_go() {
     let zeros = gzip(&vec![0; 64 << 20]);
     let strict = Limits { ratio_free_bytes: 32 << 20, ..Limits::default() };
     for zeros in [zeros.clone(), zstd(&vec![0; 64 << 20])] {
-        let (unit, read) = stopped(Repeat::new(zeros, 160), &strict);
+        let (unit, read) = unpack_until_limit(Repeat::new(zeros, 160), &strict);
         assert_eq!(unit, "bytes per compressed byte");
         assert!(read < 1 << 20, "{read} bytes were read");
     }
-    let patient = Limits { ratio: u64::MAX, unpacked_bytes: 100 << 20, ..Limits::default() };
+    let no_ratio_limit = Limits { ratio: u64::MAX, unpacked_bytes: 100 << 20, ..Limits::default() };
     // A header that promises ten gigabytes, followed by that many zeros.
     let mut big = header(FILE, "big", "");
     big.set_size(10 << 30);
@@ -73,14 +73,14 @@ fn ten_gigabytes_and_a_million_entries_are_read_as_far_as_the_limits_go() {
     let start = gzip(big.as_bytes());
     let mut blob = start.as_slice().chain(Repeat::new(zeros, 160));
     let dir = tempfile::tempdir().expect("tempdir");
-    let stopped_at = unpack(&mut blob, "x", dir.path(), &mut Budget::new(&patient)).expect_err("ten gigabytes");
+    let stopped_at = unpack(&mut blob, "x", dir.path(), &mut Budget::new(&no_ratio_limit)).expect_err("ten gigabytes");
     assert!(matches!(stopped_at, ImageError::TooBig { unit: "bytes", .. }), "{stopped_at}");
     let kept = fs::metadata(dir.path().join("big")).expect("its beginning").len();
     assert!(kept <= 100 << 20, "{kept} bytes on the disk");
 
     let entry = header(FILE, "a", "").as_bytes().to_vec();
     let few = Limits { entries: 2_000, ..Limits::default() };
-    let (unit, read) = stopped(Repeat::new(entry, 1_000_000), &few);
+    let (unit, read) = unpack_until_limit(Repeat::new(entry, 1_000_000), &few);
     assert_eq!(unit, "entries");
     assert!(read < 4 << 20, "{read} bytes were read");
     assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
@@ -92,11 +92,11 @@ fn directories_that_a_path_implies_count_as_entries() {
     let limits = Limits { entries: 1_000, ..Limits::default() };
     let store = open(dir.path(), limits).expect("a store");
     let path = |top: &str| format!("{top}/{}file", "d/".repeat(600));
-    let one = far(&path("a"));
+    let one = tar_with_long_path(&path("a"));
     load(&store, dir.path(), &one, "x").expect("some hundred are fine");
 
     // The end marker of the first archive is cut off, so that the second one continues it.
-    let two = [&one[..one.len() - 1024], &far(&path("b"))[..]].concat();
+    let two = [&one[..one.len() - 1024], &tar_with_long_path(&path("b"))[..]].concat();
     match load(&store, dir.path(), &two, "x") {
         Err(ImageError::TooBig { unit: "entries", .. }) => {}
         other => panic!("{other:?}"),
@@ -151,7 +151,7 @@ fn headers_without_an_entry_and_directories_without_an_end_take_bounded_memory()
 fn a_layer_as_deep_as_paths_go_can_be_refused_and_removed() {
     let dir = tempfile::tempdir().expect("tempdir");
     let deepest = format!("{}file", "d/".repeat(2_000));
-    let good = far(&deepest);
+    let good = tar_with_long_path(&deepest);
     let refused = tarball(&[(FILE, "../file", "")]);
     let bad = [&good[..good.len() - 1024], &refused[..]].concat();
 

@@ -38,7 +38,7 @@ impl Keyring {
     }
 
     /// Records that the login for a registry is in a credential helper of docker, such as `pass`.
-    pub fn note_helper(&mut self, scope: &str, helper: &str) {
+    pub fn add_credential_helper(&mut self, scope: &str, helper: &str) {
         self.helpers.push((normalised(scope), helper.to_owned()));
     }
 

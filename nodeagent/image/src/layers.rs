@@ -43,7 +43,7 @@ struct LayerPin {
 
 /// Layers that were removed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Removed {
+pub(super) struct RemovedLayers {
     pub(super) layers: usize,
     /// Bytes of the files in these layers.
     pub(super) bytes: u64,
@@ -138,12 +138,12 @@ impl Layers {
         layers: &[Digest],
         layers_of_images: impl FnOnce() -> HashSet<Digest>,
         to: &Path,
-    ) -> Result<Removed, ImageError> {
+    ) -> Result<RemovedLayers, ImageError> {
         let pins = lock(&self.pins);
         // `pins` must be locked before the images are read. A load unpins its layers only after its image exists, so
         // every needed layer is then in `pins` or in `in_use`.
         let in_use = layers_of_images();
-        let mut removed = Removed::default();
+        let mut removed = RemovedLayers::default();
 
         for layer in layers.iter().filter(|layer| !pins.contains_key(layer) && !in_use.contains(layer)) {
             let layer_dir = self.layer_dir(layer);
@@ -225,7 +225,7 @@ mod tests {
         layers.unpin(&all);
         let to = layers.temporary_dir().expect("make");
         let removed = layers.move_out(&all[..1], HashSet::new, &to).expect("move out");
-        assert_eq!(removed, Removed { layers: 1, bytes: 1 });
+        assert_eq!(removed, RemovedLayers { layers: 1, bytes: 1 });
         assert_eq!(unflushed_count(), 0, "what is gone is not waited for");
     }
 }

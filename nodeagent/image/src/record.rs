@@ -215,14 +215,14 @@ impl ImageRecord {
     }
 
     /// Records that the tag in `reference` stands for `digest` in the registry. Ignores a reference with a digest.
-    pub(super) fn note_pulled(&mut self, reference: &Reference, digest: &Digest) {
+    pub(super) fn record_pulled(&mut self, reference: &Reference, digest: &Digest) {
         if let Some(name) = reference.name().filter(|_| reference.digest.is_none()) {
             self.pulled.insert(name, digest.clone());
         }
     }
 
     /// Records these manifest digests for every repository in which the image has a name.
-    pub(super) fn note_digests(&mut self, manifests: &[Digest]) {
+    pub(super) fn record_digests(&mut self, manifests: &[Digest]) {
         for repository in self.repositories().collect::<Vec<_>>() {
             let own = self.digests.entry(repository).or_default();
             for manifest in manifests {

@@ -42,8 +42,8 @@ fn everything(top: &Path) -> BTreeMap<String, String> {
 
         // An archive keeps no time for a whiteout.
         let time = if meta.file_type().is_char_device() { 0 } else { meta.mtime() };
-        let facts = (meta.mode(), meta.uid(), meta.gid(), time, meta.rdev());
-        all.insert(name, format!("{facts:?} {marks:?} {one_with} {content}"));
+        let stat_fields = (meta.mode(), meta.uid(), meta.gid(), time, meta.rdev());
+        all.insert(name, format!("{stat_fields:?} {marks:?} {one_with} {content}"));
     }
 
     all
@@ -97,7 +97,10 @@ fn what_is_saved_is_what_was_loaded_for_us_and_for_others() {
     let before = layers(&here, &loaded);
     let after = layers(&there, &again);
     // The uppermost layer is the generated one, because the layer below it has no entry for /etc.
-    assert!(before[2].len() > 10 && before[1].values().any(|facts| facts.contains("Some([121])")), "{before:#?}");
+    assert!(
+        before[2].len() > 10 && before[1].values().any(|stat_fields| stat_fields.contains("Some([121])")),
+        "{before:#?}"
+    );
     assert_eq!(before, after);
     assert!(save(&there, "minipod.local/x:1") == bytes, "saved again it is the same");
 

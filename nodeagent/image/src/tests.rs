@@ -582,7 +582,7 @@ fn an_image_on_its_way_holds_up_nothing_else() {
         let say = |what: &str| done.send(what.to_owned()).expect("somebody listens");
         for name in ["minipod.local/used", "minipod.local/other"] {
             let name = Reference::parse(name).expect("a reference");
-            here.note_access(&used.id, (&name, &used.id), None).expect("noted");
+            here.record_access(&used.id, (&name, &used.id), None).expect("noted");
         }
 
         say("a pod may use what is here");

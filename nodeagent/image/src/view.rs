@@ -21,7 +21,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The layers of an image, the uppermost first.
 #[derive(Debug)]
-pub(super) struct View(Vec<Dir>);
+pub(super) struct ImageView(Vec<Dir>);
 
 /// The result of following a path.
 enum PathStep {
@@ -39,7 +39,7 @@ enum Lookup {
     File(File),
 }
 
-impl View {
+impl ImageView {
     pub(super) fn open(layers: &[PathBuf]) -> Result<Self, ImageError> {
         let open = |layer: &PathBuf| Dir::top(layer).map_err(io_error("open", layer));
         layers.iter().map(open).collect::<Result<_, _>>().map(Self)
@@ -168,7 +168,7 @@ mod tests {
         mknod(&at("upper/gone"), SFlag::S_IFCHR, Mode::empty(), 0).expect("whiteout (needs root)");
         xattr::set(at("upper/fresh"), "trusted.overlay.opaque", b"y").expect("attribute (needs root)");
 
-        let view = View::open(&["upper", "lower"].map(at)).expect("open");
+        let view = ImageView::open(&["upper", "lower"].map(at)).expect("open");
         for (path, text) in [
             ("/etc/above", "above"),
             ("/etc/below", "below"),

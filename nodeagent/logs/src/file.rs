@@ -24,7 +24,7 @@ const HEAD_BYTES: usize = 64;
 /// Maximum number of times that the log's files are listed again because a rotation has changed them, and the pause
 /// before each repetition.
 const MAX_LISTINGS: u32 = 1_000;
-const PAUSE: Duration = Duration::from_millis(1);
+const RETRY_DELAY: Duration = Duration::from_millis(1);
 /// How many times the reader looks for the newest file, or for its stored line number, before it accepts that there is
 /// none. During a rotation either is missing for only some microseconds.
 const MAX_ABSENT: u32 = 10;
@@ -169,7 +169,7 @@ pub(super) fn exists(path: &Path) -> bool {
 
 /// The last lines of a log that nobody writes any more, about `max_bytes` at most. Also returns whether earlier lines
 /// are missing.
-pub(super) fn end_of(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, bool)> {
+pub(super) fn read_tail(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, bool)> {
     let mut end = Vec::new();
     let mut is_cut = false;
 
@@ -177,23 +177,23 @@ pub(super) fn end_of(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, bool)>
     let files = if path.exists() || rotated_name(path, 1).exists() { open_files(path)? } else { Vec::new() };
     for (file, _) in files {
         let length = file.metadata()?.len();
-        let room = max_bytes.saturating_sub(end.len() as u64);
+        let remaining_bytes = max_bytes.saturating_sub(end.len() as u64);
 
         // One more byte shows whether the first line is whole.
-        let start = length.saturating_sub(room.saturating_add(1));
+        let start = length.saturating_sub(remaining_bytes.saturating_add(1));
         let mut part = vec![0; usize::try_from(length - start).map_err(io::Error::other)?];
         let read_bytes = read_full_at(&file, &mut part, start)?;
         part.truncate(read_bytes);
         if part.last().is_some_and(|byte| *byte != b'\n') {
             part.push(b'\n');
         }
-        if length > room {
+        if length > remaining_bytes {
             part.drain(..part.iter().position(|byte| *byte == b'\n').map_or(0, |line_end| line_end + 1));
         }
 
         part.append(&mut end);
         end = part;
-        if length > room {
+        if length > remaining_bytes {
             return Ok((end, true));
         }
         is_cut = line_count::get(&file, line_count::BEFORE).is_some_and(|lines| lines > 0);
@@ -244,7 +244,7 @@ fn open_files(path: &Path) -> io::Result<Vec<(File, FileId)>> {
         if absent == MAX_ABSENT {
             return Ok(files);
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(RETRY_DELAY);
     }
 
     Err(io::Error::other("it is rotated faster than it can be looked at"))
@@ -274,7 +274,7 @@ fn lines_between(current: &File, next: &File) -> u64 {
             return before.saturating_sub(read);
         }
         // The supervisor has just created the file, and is about to store the line number.
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(RETRY_DELAY);
     }
     0
 }

@@ -9,13 +9,13 @@
 //! # Entry points and tasks
 //!
 //! [`read_log`] starts a task that reads one log and sends it to the caller. The task ends when the log has been sent,
-//! or when the caller drops the stream. [`exists`] says whether a container's log still exists. [`kept`] keeps the
+//! or when the caller drops the stream. [`exists`] says whether a container's log still exists. [`retained`] keeps the
 //! logs of pods that are gone.
 #![forbid(unsafe_code)]
 
 mod file;
-pub mod kept;
 mod lines;
+pub mod retained;
 #[cfg(test)]
 mod tests;
 
@@ -116,7 +116,7 @@ async fn read(
 ) -> Result<(), LogError> {
     let follow = options.follow;
     // Start to watch before the first read, so that no change is missed.
-    let changes = if follow { Changes::new(&path) } else { None };
+    let changes = if follow { DirWatcher::new(&path) } else { None };
 
     let mut writer_done = Box::pin(writer_done);
     let mut is_writer_done = false;
@@ -134,7 +134,7 @@ async fn read(
         // are sent after a while. A line that is completed before then is sent whole.
         if last_check.elapsed() >= CHECK_INTERVAL {
             last_check = Instant::now();
-            if reader.lines.release_old_pieces() {
+            if reader.lines.flush_old_fragments() {
                 continue;
             }
         }
@@ -160,7 +160,7 @@ async fn read(
 }
 
 /// Returns when there may be more to read.
-async fn changed(changes: Option<&Changes>) {
+async fn changed(changes: Option<&DirWatcher>) {
     let timer = tokio::time::sleep(CHECK_INTERVAL);
     match changes {
         Some(changes) => tokio::select! { () = changes.wait() => {}, () = timer => {} },
@@ -169,9 +169,9 @@ async fn changed(changes: Option<&Changes>) {
 }
 
 /// The kernel's reports about changes in the log's directory.
-struct Changes(AsyncFd<OwnedFd>);
+struct DirWatcher(AsyncFd<OwnedFd>);
 
-impl Changes {
+impl DirWatcher {
     /// `None` if there are no reports, for example because the directory does not exist yet. The reader then checks the
     /// file at intervals.
     fn new(path: &Path) -> Option<Self> {

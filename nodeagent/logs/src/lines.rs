@@ -52,10 +52,10 @@ pub(super) struct Lines {
     timestamps: bool,
     left_bytes: Option<u64>,
     /// For stdout and stderr: the pieces of the incomplete line.
-    pieces: [Vec<u8>; 2],
+    fragments: [Vec<u8>; 2],
     /// For stdout and stderr: whether earlier pieces of this line were already sent.
     partly_sent: [bool; 2],
-    /// For stdout and stderr: whether this line was already incomplete at the last call of `release_old_pieces`.
+    /// For stdout and stderr: whether this line was already incomplete at the last call of `flush_old_fragments`.
     was_incomplete: [bool; 2],
     out: Vec<u8>,
 }
@@ -74,7 +74,7 @@ impl Lines {
             since,
             timestamps: options.timestamps,
             left_bytes: options.limit_bytes,
-            pieces: [Vec::new(), Vec::new()],
+            fragments: [Vec::new(), Vec::new()],
             partly_sent: [false; 2],
             was_incomplete: [false; 2],
             out: Vec::new(),
@@ -95,7 +95,7 @@ impl Lines {
         }
 
         let stream = usize::from(entry.is_stderr);
-        let mut pending = std::mem::take(&mut self.pieces[stream]);
+        let mut pending = std::mem::take(&mut self.fragments[stream]);
         if self.timestamps && pending.is_empty() && !self.partly_sent[stream] {
             pending.extend_from_slice(entry.time);
             pending.push(b' ');
@@ -111,7 +111,7 @@ impl Lines {
             pending.clear();
             (self.partly_sent[stream], self.was_incomplete[stream]) = (!entry.is_last, false);
         }
-        self.pieces[stream] = pending;
+        self.fragments[stream] = pending;
     }
 
     fn write(&mut self, bytes: &[u8]) {
@@ -144,21 +144,21 @@ impl Lines {
 
     /// Moves the pieces of a line to the output if the line was already incomplete at the previous call. Returns false
     /// if there is no such line.
-    pub(super) fn release_old_pieces(&mut self) -> bool {
+    pub(super) fn flush_old_fragments(&mut self) -> bool {
         let mut any = false;
         for stream in [0, 1] {
             if self.was_incomplete[stream] {
-                any |= self.release_pieces(stream);
+                any |= self.flush_fragments(stream);
             } else {
-                self.was_incomplete[stream] = !self.pieces[stream].is_empty();
+                self.was_incomplete[stream] = !self.fragments[stream].is_empty();
             }
         }
         any
     }
 
-    fn release_pieces(&mut self, stream: usize) -> bool {
+    fn flush_fragments(&mut self, stream: usize) -> bool {
         self.was_incomplete[stream] = false;
-        let pending = std::mem::take(&mut self.pieces[stream]);
+        let pending = std::mem::take(&mut self.fragments[stream]);
         if pending.is_empty() {
             return false;
         }
@@ -170,7 +170,7 @@ impl Lines {
     /// Ends all incomplete lines, because the next entries do not belong to them.
     pub(super) fn end_partial_lines(&mut self) {
         for stream in [0, 1] {
-            self.release_pieces(stream);
+            self.flush_fragments(stream);
             if std::mem::take(&mut self.partly_sent[stream]) {
                 self.write(b"\n");
             }
@@ -184,8 +184,8 @@ impl Lines {
 
     /// Takes all remaining output, including lines that will never be complete.
     pub(super) fn finish(&mut self) -> Vec<u8> {
-        self.release_pieces(0);
-        self.release_pieces(1);
+        self.flush_fragments(0);
+        self.flush_fragments(1);
         std::mem::take(&mut self.out)
     }
 }

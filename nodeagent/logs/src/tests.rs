@@ -9,7 +9,7 @@ use tokio_stream::StreamExt;
 use super::*;
 
 /// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn line(second: u32, stream: &str, tag: &str, text: &str) -> String {
     format!("2026-01-31T12:00:{second:02}.000000000Z {stream} {tag} {text}\n")
@@ -34,7 +34,7 @@ fn numbers(from: u32, to: u32) -> String {
 async fn pieces_become_lines_again() {
     let dir = tempfile::tempdir().expect("tempdir");
     let log = dir.path().join("0.log");
-    let pieces = [
+    let fragments = [
         ("stdout", "P", "one "),
         ("stderr", "P", "bad "),
         ("stdout", "F", "two"),
@@ -43,7 +43,7 @@ async fn pieces_become_lines_again() {
         ("stdout", "F:x", "tagged"),
         ("stdout", "P", "unfinished"),
     ];
-    append(&log, &pieces.iter().map(|(stream, tag, text)| line(0, stream, tag, text)).collect::<String>());
+    append(&log, &fragments.iter().map(|(stream, tag, text)| line(0, stream, tag, text)).collect::<String>());
     append(&log, "not a log line\n");
     assert_eq!(collect(&log, LogOptions::default()).await, "one two\n\nbad news\ntagged\nnot a log line\nunfinished");
 
@@ -112,7 +112,7 @@ async fn big_logs_come_in_bounded_chunks() {
 async fn until(chunks: &mut ReceiverStream<Result<Chunk, LogError>>, end: &str) -> String {
     let mut text = String::new();
     while !text.ends_with(end) {
-        let chunk = tokio::time::timeout(PATIENCE, chunks.next()).await;
+        let chunk = tokio::time::timeout(TIMEOUT, chunks.next()).await;
         let chunk = chunk.unwrap_or_else(|_| panic!("waiting for {end:?}, got {text:?}"));
         text += std::str::from_utf8(&chunk.expect("not over").expect("readable").data).expect("UTF-8");
     }
@@ -148,7 +148,7 @@ async fn following_goes_across_rotation_to_the_end() {
     assert_eq!(until(&mut chunks, "line 9\n").await, want);
     append(&log, &line(10, "stdout", "P", "the end"));
     end.send(()).expect("still read");
-    let rest: Vec<_> = tokio::time::timeout(PATIENCE, chunks.collect()).await.expect("ends");
+    let rest: Vec<_> = tokio::time::timeout(TIMEOUT, chunks.collect()).await.expect("ends");
     let rest: Vec<u8> =
         rest.into_iter().flat_map(|chunk: Result<Chunk, LogError>| chunk.expect("readable").data).collect();
     assert_eq!(rest, b"the end");
@@ -177,13 +177,13 @@ fn a_line_whose_end_comes_soon_stays_whole() {
         lines.add(line(0, stream, tag, text).trim_end().as_bytes());
     };
     add(&mut lines, "stdout", "P", "one,");
-    assert!(!lines.release_old_pieces(), "it has just begun");
+    assert!(!lines.flush_old_fragments(), "it has just begun");
 
     add(&mut lines, "stderr", "F", "bad");
     add(&mut lines, "stdout", "F", "two");
     add(&mut lines, "stdout", "P", "three,");
-    assert!(!lines.release_old_pieces(), "that was another line");
-    assert!(lines.release_old_pieces());
+    assert!(!lines.flush_old_fragments(), "that was another line");
+    assert!(lines.flush_old_fragments());
 
     add(&mut lines, "stdout", "F", "four");
     assert_eq!(lines.finish(), b"bad\none,two\nthree,four\n");
@@ -199,7 +199,7 @@ async fn a_reader_that_goes_ends_the_following() {
     };
     let chunks = read_log(dir.path().join("0.log"), LogOptions { follow: true, ..LogOptions::default() }, over);
     drop(chunks);
-    let ended = tokio::time::timeout(PATIENCE, gone).await;
+    let ended = tokio::time::timeout(TIMEOUT, gone).await;
     assert!(ended.expect("the reading ends").is_err(), "its future was dropped");
 }
 
@@ -293,7 +293,7 @@ async fn no_line_is_lost_or_repeated_while_files_are_rotated() {
 
         writer.join().expect("written");
         end.send(()).expect("followed");
-        let followed = tokio::time::timeout(PATIENCE, follower).await;
+        let followed = tokio::time::timeout(TIMEOUT, follower).await;
         is_whole(followed.expect("it ends").expect("followed"), 951, "the follower");
     }
 }
@@ -324,17 +324,21 @@ async fn a_follower_that_rotation_overtakes_is_told_what_it_missed() {
     write(25, 30, "F");
     end.send(()).expect("still read");
     let rest: Vec<Chunk> = chunks.map(|chunk| chunk.expect("readable")).collect().await;
-    let mut told = String::new();
+    let mut transcript = String::new();
 
     for chunk in rest {
-        told += std::str::from_utf8(&chunk.data).expect("UTF-8");
+        transcript += std::str::from_utf8(&chunk.data).expect("UTF-8");
         if chunk.missed_lines > 0 {
-            told += &format!("({} lines)\n", chunk.missed_lines);
+            transcript += &format!("({} lines)\n", chunk.missed_lines);
         }
     }
 
     let next: String = (25..30).map(|n| format!("line {n}\n")).collect();
-    assert_eq!(told, format!("line 9\n(15 lines)\n{next}"), "a line that lost its end is no part of the next one");
+    assert_eq!(
+        transcript,
+        format!("line 9\n(15 lines)\n{next}"),
+        "a line that lost its end is no part of the next one"
+    );
 }
 
 #[tokio::test]

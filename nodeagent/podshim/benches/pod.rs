@@ -17,10 +17,10 @@ fn main() {
     let mut samples: Vec<[f64; 6]> = Vec::new();
     let mut pss_kb = Vec::new();
     for round in 0..ROUNDS {
-        let at_rest = round % 10 == 0;
-        let (sample, pss) = one_pod(at_rest);
+        let when_idle = round % 10 == 0;
+        let (sample, pss) = one_pod(when_idle);
         samples.push(sample);
-        if at_rest {
+        if when_idle {
             pss_kb.push(pss);
         }
         // On an idle node, the first pod must wait for an RCU grace period of the kernel. This pause makes every pod
@@ -61,8 +61,8 @@ fn cpu_s(pid: u32) -> f64 {
 
 /// Starts a supervisor and a sandbox, runs an init container to its end, and starts two containers. Then stops the pod.
 /// Returns the times in milliseconds, in the order of `names` in `main`. Also returns the memory (PSS) of the
-/// supervisor and the infra container in kB, which is measured only with `at_rest` and is 0 otherwise.
-fn one_pod(at_rest: bool) -> ([f64; 6], u64) {
+/// supervisor and the infra container in kB, which is measured only with `when_idle` and is 0 otherwise.
+fn one_pod(when_idle: bool) -> ([f64; 6], u64) {
     let began = Instant::now();
     let mut pod = Pod::spawn();
     let spawn = ms(began);
@@ -87,7 +87,7 @@ fn one_pod(at_rest: bool) -> ([f64; 6], u64) {
     let two = ms(at);
     let start = ms(began);
     let pause = pod.agent.state().pause_pid;
-    let pss = if at_rest {
+    let pss = if when_idle {
         std::thread::sleep(Duration::from_millis(1500));
         pss_kb(pod.shim.id()) + pss_kb(pause)
     } else {

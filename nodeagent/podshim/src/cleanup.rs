@@ -35,21 +35,21 @@ pub enum CleanupError {
 ///
 /// # Errors
 /// If the lock file cannot be opened or checked.
-pub fn presence(dir: &Path) -> io::Result<Presence> {
+pub fn liveness(dir: &Path) -> io::Result<SupervisorLiveness> {
     match File::open(dir.join(files::LOCK)) {
         Ok(file) => match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
-            Ok(_) => Ok(Presence::Dead),
-            Err((_, nix::errno::Errno::EWOULDBLOCK)) => Ok(Presence::Live),
+            Ok(_) => Ok(SupervisorLiveness::Dead),
+            Err((_, nix::errno::Errno::EWOULDBLOCK)) => Ok(SupervisorLiveness::Live),
             Err((_, errno)) => Err(errno.into()),
         },
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Presence::Never),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(SupervisorLiveness::Never),
         Err(error) => Err(error),
     }
 }
 
 /// The state of a supervisor, according to its lock file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Presence {
+pub enum SupervisorLiveness {
     /// The supervisor is running and holds its lock.
     Live,
     /// The lock file exists but is not locked: the supervisor has died.
@@ -78,7 +78,7 @@ pub fn saved_events(dir: &Path) -> Vec<Event> {
 /// The results of runs that had ended, but had no event yet when the supervisor died. The supervisor sends that event
 /// only after the run's output is in the log.
 #[must_use]
-pub fn unreported_ends(dir: &Path) -> Vec<Ended> {
+pub fn unreported_exits(dir: &Path) -> Vec<Ended> {
     saved_state(dir).into_iter().flat_map(|state| state.runs).filter_map(|run| run.unreported_end).collect()
 }
 
@@ -151,17 +151,17 @@ mod tests {
     #[test]
     fn a_lock_tells_the_living_from_the_dead() {
         let dir = tempfile::tempdir().expect("tempdir");
-        assert_eq!(presence(dir.path()).expect("look"), Presence::Never);
+        assert_eq!(liveness(dir.path()).expect("look"), SupervisorLiveness::Never);
         let file = File::create(dir.path().join(files::LOCK)).expect("create");
-        assert_eq!(presence(dir.path()).expect("look"), Presence::Dead);
+        assert_eq!(liveness(dir.path()).expect("look"), SupervisorLiveness::Dead);
 
         let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).expect("lock");
-        assert_eq!(presence(dir.path()).expect("look"), Presence::Live);
+        assert_eq!(liveness(dir.path()).expect("look"), SupervisorLiveness::Live);
         drop(lock);
-        assert_eq!(presence(dir.path()).expect("look"), Presence::Dead);
+        assert_eq!(liveness(dir.path()).expect("look"), SupervisorLiveness::Dead);
 
         remove_files(dir.path()).expect("remove");
-        assert_eq!(presence(dir.path()).expect("look"), Presence::Never);
+        assert_eq!(liveness(dir.path()).expect("look"), SupervisorLiveness::Never);
     }
 
     #[test]
@@ -180,6 +180,6 @@ mod tests {
         let state = State { acknowledged: 1, runs, ..State::default() };
         std::fs::write(dir.path().join(files::STATE), state.encode_to_vec()).expect("write");
         assert_eq!(saved_events(dir.path()).iter().map(|event| event.sequence).collect::<Vec<_>>(), [2]);
-        assert_eq!(unreported_ends(dir.path()), [unreported_end]);
+        assert_eq!(unreported_exits(dir.path()), [unreported_end]);
     }
 }

@@ -65,7 +65,7 @@ pub struct ExecSession {
     /// The number of output bytes that were read.
     pub read_bytes: u64,
     /// The container's cgroup. `None` for attached users.
-    pub group: Option<Group>,
+    pub cgroup: Option<Group>,
     /// For an attached user: the container's name. `None` for exec.
     pub attached: Option<String>,
     /// Whether the streams are a terminal. `outputs[0]` reads from it, and `input` writes to it.
@@ -107,7 +107,7 @@ impl Client {
     }
 
     /// Whether more responses may be queued.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.outgoing.len() - self.sent < MAX_OUTGOING_BYTES
     }
 
@@ -192,7 +192,7 @@ mod tests {
 
         // Send 16 MiB, always more than the socket accepts at once.
         for _ in 0..512 {
-            while client.has_room() {
+            while client.has_capacity() {
                 let data = Output::Stdout(vec![b'x'; MAX_DATA_BYTES]);
                 client.respond(1, ResponseKind::ExecOutput(ExecOutput { output: Some(data) }));
             }

@@ -28,10 +28,10 @@ pub fn send(socket: impl AsFd, bytes: &[u8], descriptors: &[BorrowedFd<'_>]) -> 
 /// `EAGAIN` if there is no message yet and `flags` contains [`MsgFlags::MSG_DONTWAIT`].
 pub fn receive(socket: impl AsFd, buffer: &mut [u8], flags: MsgFlags) -> nix::Result<(usize, Vec<OwnedFd>)> {
     let mut parts = [IoSliceMut::new(buffer)];
-    let mut room = nix::cmsg_space!([RawFd; MAX_DESCRIPTORS]);
+    let mut control_buffer = nix::cmsg_space!([RawFd; MAX_DESCRIPTORS]);
     let flags = flags | MsgFlags::MSG_CMSG_CLOEXEC;
     let message = loop {
-        match recvmsg::<()>(socket.as_fd().as_raw_fd(), &mut parts, Some(&mut room), flags) {
+        match recvmsg::<()>(socket.as_fd().as_raw_fd(), &mut parts, Some(&mut control_buffer), flags) {
             Err(Errno::EINTR) => {}
             message => break message?,
         }

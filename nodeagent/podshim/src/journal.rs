@@ -74,7 +74,7 @@ impl Journal {
     }
 
     /// Whether the queue is below its limit, so that another container may start.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.pending.len() < MAX_PENDING
     }
 

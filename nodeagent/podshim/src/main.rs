@@ -9,7 +9,7 @@
 #![deny(unsafe_op_in_unsafe_fn)]
 
 #[macro_use]
-mod complaints;
+mod error_log;
 
 mod child;
 mod client;
@@ -30,7 +30,7 @@ use std::process::ExitCode;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
-use self::prepared::{Namespaces, Prepared};
+use self::prepared::{Namespaces, PreparedResources};
 
 /// The command line that the agent passes.
 #[derive(Debug, Default)]
@@ -75,7 +75,7 @@ fn main() -> ExitCode {
 
         set_up_process().map_err(|error| format!("set up the process: {error}"))?;
         let (args, inherited, prepared) = if spare::is_spare(&words) {
-            let prepared = Prepared::create()?;
+            let prepared = PreparedResources::create()?;
             let Some((args, inherited)) =
                 spare::wait_for_pod(prepared.namespaces.as_ref().and_then(Namespaces::network))?
             else {
@@ -83,7 +83,7 @@ fn main() -> ExitCode {
             };
             (args, inherited, prepared)
         } else {
-            (parse(words.into_iter())?, take_inherited()?, Prepared::default())
+            (parse(words.into_iter())?, take_inherited()?, PreparedResources::default())
         };
         let mut supervisor = supervisor::Supervisor::new(args, inherited, prepared)?;
         supervisor.run()

@@ -17,7 +17,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::stat::Mode;
 use nix::unistd::{chdir, chroot, fchdir};
 
-use crate::child::report::Failure;
+use crate::child::report::SetupError;
 use crate::child::{rootfs, shared_memory};
 use crate::logs::Logger;
 use crate::sys::Tree;
@@ -39,7 +39,7 @@ const TEMPORARY_MOUNT: &str = "/proc";
 /// The prepared resources. The default value has no resources, and the supervisor then makes each resource when it
 /// needs it.
 #[derive(Debug, Default)]
-pub struct Prepared {
+pub struct PreparedResources {
     /// The machine's cgroup hierarchies.
     pub cgroups: Option<Cgroups>,
     /// Namespaces for the first sandbox.
@@ -97,7 +97,7 @@ pub fn run_within<T>(namespaces: &[(CloneFlags, OwnedFd)], work: impl FnOnce() -
     Ok(result?)
 }
 
-impl Prepared {
+impl PreparedResources {
     /// Prepares everything. If a part fails, the function leaves the part out. A pod that needs the part makes it at
     /// its own start, and reports the problem then.
     ///
@@ -117,7 +117,7 @@ impl Prepared {
 
     /// Makes the resources. Afterwards this process is still in the new namespaces, also after an error.
     fn create_resources(&mut self) -> Result<(), String> {
-        let text = |Failure(refused): Failure| {
+        let text = |SetupError(refused): SetupError| {
             format!("{} {}: {}", refused.step, refused.object, Errno::from_raw(refused.errno))
         };
         let kinds: CloneFlags = SHARED_NAMESPACES.iter().map(|(kind, _)| *kind).collect();

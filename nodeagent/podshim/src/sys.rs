@@ -19,7 +19,7 @@ pub type Result<T> = std::result::Result<T, Errno>;
 
 /// The two sides of a clone.
 #[derive(Debug)]
-pub enum Side {
+pub enum CloneSide {
     /// The calling process, with the child's process id and pidfd.
     Parent(u32, OwnedFd),
     /// The new process.
@@ -31,7 +31,7 @@ pub enum Side {
 /// # Safety
 /// If the process has other threads, none of them may hold a lock that the child needs, such as malloc's. The child
 /// must end with exec or `_exit` and must not return to the caller's loop.
-pub unsafe fn clone3(namespaces: libc::c_int, cgroup: Option<BorrowedFd<'_>>) -> Result<Side> {
+pub unsafe fn clone3(namespaces: libc::c_int, cgroup: Option<BorrowedFd<'_>>) -> Result<CloneSide> {
     let mut pidfd: libc::c_int = -1;
     // SAFETY: clone_args contains only integers, and zero means "not used" for each of them.
     let mut args: libc::clone_args = unsafe { std::mem::zeroed() };
@@ -49,11 +49,11 @@ pub unsafe fn clone3(namespaces: libc::c_int, cgroup: Option<BorrowedFd<'_>>) ->
     // memory and of this stack. The caller guarantees the other conditions.
     let pid = unsafe { libc::syscall(libc::SYS_clone3, &raw mut args, size_of::<libc::clone_args>()) };
     match Errno::result(pid)? {
-        0 => Ok(Side::Child),
+        0 => Ok(CloneSide::Child),
         pid => {
             let number = u32::try_from(pid).map_err(|_| Errno::ESRCH)?;
             // SAFETY: the kernel has just created this descriptor for this process.
-            Ok(Side::Parent(number, unsafe { OwnedFd::from_raw_fd(pidfd) }))
+            Ok(CloneSide::Parent(number, unsafe { OwnedFd::from_raw_fd(pidfd) }))
         }
     }
 }
@@ -109,7 +109,7 @@ pub fn release_content(buffer: &mut [u8]) {
 }
 
 /// As [`release_content`], for the unused capacity of a vector.
-pub fn release_spare(buffer: &mut Vec<u8>) {
+pub fn release_unused_capacity(buffer: &mut Vec<u8>) {
     // Unused capacity must be written before it is read, so its content does not matter.
     let spare = buffer.spare_capacity_mut();
     let from = spare.as_mut_ptr().expose_provenance();
@@ -131,7 +131,7 @@ pub fn exit_now(code: i32) -> ! {
 
 /// A child that has ended and whose exit code was collected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Ended {
+pub struct ExitedChild {
     /// Its process id.
     pub pid: u32,
     /// Its exit code, or 128 + the signal's number if a signal killed it.
@@ -142,12 +142,12 @@ pub struct Ended {
 
 /// Collects the exit code of an ended child. With `waits`, waits until a child ends; otherwise returns `None` if none
 /// has ended. This does not use nix's `waitpid`, which would lose a child that a real-time signal has killed.
-pub fn reap(waits: bool) -> Result<Option<Ended>> {
+pub fn reap(waits: bool) -> Result<Option<ExitedChild>> {
     let mut status = 0;
     // SAFETY: the kernel writes one int to `status`.
     let pid = unsafe { libc::waitpid(-1, &raw mut status, if waits { 0 } else { libc::WNOHANG }) };
     let (code, signal) = exit_status(status);
-    Ok(u32::try_from(Errno::result(pid)?).ok().filter(|pid| *pid > 0).map(|pid| Ended { pid, code, signal }))
+    Ok(u32::try_from(Errno::result(pid)?).ok().filter(|pid| *pid > 0).map(|pid| ExitedChild { pid, code, signal }))
 }
 
 /// Splits a status of wait(2) into the exit code (128 + the signal's number if a signal killed the process) and the
@@ -340,7 +340,7 @@ pub fn set_user(uid: u32, gid: u32, groups: &[u32]) -> Result<()> {
 
 /// Sets the user and group with which this process accesses files (setfsuid(2)). The kernel drops capabilities such as
 /// CAP_DAC_OVERRIDE at this change, so the function restores them.
-pub fn act_as(id: u32) -> Result<()> {
+pub fn set_fs_ids(id: u32) -> Result<()> {
     let (effective, permitted, inheritable) = capabilities()?;
     let user = Uid::from_raw(id);
     let group = Gid::from_raw(id);
@@ -424,7 +424,7 @@ pub fn set_terminal_size(terminal: BorrowedFd<'_>, rows: u16, columns: u16) -> R
 }
 
 /// Makes the terminal at stdin the controlling terminal of this session.
-pub fn control_by_stdin() -> Result<()> {
+pub fn set_controlling_terminal() -> Result<()> {
     // SAFETY: the arguments are numbers.
     Errno::result(unsafe { libc::ioctl(libc::STDIN_FILENO, libc::TIOCSCTTY, 0) })?;
     Ok(())
@@ -439,7 +439,7 @@ pub fn unread_bytes(pipe: BorrowedFd<'_>) -> Result<u32> {
 }
 
 /// Tries to set the size of a pipe.
-pub fn widen_pipe(pipe: BorrowedFd<'_>, bytes: libc::c_int) {
+pub fn set_pipe_size(pipe: BorrowedFd<'_>, bytes: libc::c_int) {
     // SAFETY: the arguments are numbers. If the kernel refuses, the size does not change.
     unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, bytes) };
 }

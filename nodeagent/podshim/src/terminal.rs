@@ -13,7 +13,7 @@ use nix::sys::stat::{Mode, SFlag, fstat, major, minor};
 use nix::sys::statfs::fstatfs;
 use nix::unistd::{Uid, fchown};
 
-use crate::child::report::{Context as _, Failure, Step};
+use crate::child::report::{Context as _, SetupError, SetupResult};
 use crate::sys;
 
 /// `DEVPTS_SUPER_MAGIC` from the kernel's linux/magic.h.
@@ -27,12 +27,12 @@ const PTMX_MINOR: u64 = 2;
 ///
 /// The path is resolved within the container's root. The result must be the `ptmx` device of a devpts file system,
 /// because the container may have replaced it.
-pub fn open_in(pid: u32, owner: u32, window: Window) -> Step<(OwnedFd, OwnedFd)> {
+pub fn open_in(pid: u32, owner: u32, window: Window) -> SetupResult<(OwnedFd, OwnedFd)> {
     open_below(&format!("/proc/{pid}/root"), owner, window)
 }
 
 /// As [`open_in`], below the directory `root`. `/` is this process's own root.
-pub fn open_below(root: &str, owner: u32, window: Window) -> Step<(OwnedFd, OwnedFd)> {
+pub fn open_below(root: &str, owner: u32, window: Window) -> SetupResult<(OwnedFd, OwnedFd)> {
     let path = "/dev/pts/ptmx";
     let root = open(root, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty());
     let root = root.node("open", "the container's root")?;
@@ -53,14 +53,14 @@ pub fn open_below(root: &str, owner: u32, window: Window) -> Step<(OwnedFd, Owne
     Ok((master, terminal))
 }
 
-fn check_multiplexer(file: &OwnedFd) -> Step<()> {
+fn check_multiplexer(file: &OwnedFd) -> SetupResult<()> {
     let stat = fstat(file).node("look at", "/dev/pts/ptmx")?;
     let is_device = SFlag::from_bits_truncate(stat.st_mode & SFlag::S_IFMT.bits()) == SFlag::S_IFCHR;
     let kind = fstatfs(file).node("look at", "/dev/pts/ptmx")?.filesystem_type().0;
     if is_device && major(stat.st_rdev) == PTMX_MAJOR && minor(stat.st_rdev) == PTMX_MINOR && kind == DEVPTS_MAGIC {
         return Ok(());
     }
-    let failure = Failure::container("make a terminal", "/dev/pts/ptmx", Errno::ENODEV);
+    let failure = SetupError::container("make a terminal", "/dev/pts/ptmx", Errno::ENODEV);
     Err(failure.because("the container has put something else in its place"))
 }
 

@@ -21,7 +21,7 @@ fn output_from_now_on_and_the_exit_code() {
     let mut one = pod.attach("a", true, None).expect("attached");
     let mut other = pod.attach("a", false, None).expect("attached");
     one.input(Input::Stdin(b"x\n".to_vec()));
-    assert_eq!(one.shown("got x"), "got x\n");
+    assert_eq!(one.read_until("got x"), "got x\n");
 
     // Without `stdin_once`, the input stays open when a user disconnects.
     one.input(Input::StdinClosed(Empty {}));
@@ -84,7 +84,7 @@ fn the_first_user_gets_all_output_since_the_start() {
     (spec.stdin, spec.terminal) = (true, Some(WINDOW));
     pod.start(spec);
     let mut user = pod.attach_as(from_start("shell")).expect("attached");
-    assert_eq!(user.shown("$ "), "$ ", "a prompt has no end of a line");
+    assert_eq!(user.read_until("$ "), "$ ", "a prompt has no end of a line");
     user.input(Input::Stdin(b"x\n".to_vec()));
     assert!(user.finish().0.ends_with(b"got x\r\n"));
 
@@ -108,7 +108,7 @@ fn input_that_ends_with_its_first_user() {
         pod.start(spec);
         let mut user = pod.attach(name, true, None).expect("attached");
         user.input(Input::Stdin(b"one\n".to_vec()));
-        assert_eq!(user.shown("one"), "one\n");
+        assert_eq!(user.read_until("one"), "one\n");
 
         if goes {
             drop(user);
@@ -141,10 +141,10 @@ fn a_container_with_a_terminal() {
     let mut user = pod.attach("a", true, Some(Window { rows: 33, columns: 44 })).expect("attached");
     // busybox runs the signal's trap only after it has read a line.
     user.input(Input::Stdin(b"\n".to_vec()));
-    user.shown("33 44\r\n");
+    user.read_until("33 44\r\n");
     user.input(Input::Resize(Window { rows: 50, columns: 132 }));
     user.input(Input::Stdin(b"\n".to_vec()));
-    user.shown("50 132\r\n");
+    user.read_until("50 132\r\n");
     // After the user detaches and attaches again, the container must still be running.
     drop(user);
     let mut user = pod.attach("a", true, Some(Window { rows: 50, columns: 132 })).expect("attached");

@@ -405,7 +405,7 @@ fn memory_is_shared_within_the_sandbox() {
     // Without shared memory, the infra container uses the node's mounts. The container must not get any of these.
     let mut pod = Pod::spawn();
     let spec = SandboxSpec { attempt: 1, hostname: "none".into(), ..SandboxSpec::default() };
-    assert!(matches!(pod.agent.ask(RequestKind::CreateSandbox(spec)), ResponseKind::SandboxStarted(_)));
+    assert!(matches!(pod.agent.request(RequestKind::CreateSandbox(spec)), ResponseKind::SandboxStarted(_)));
     let refused = pod.try_start(pod.spec("a", "ls /dev/shm")).expect_err("there is no shared memory");
     assert!(refused.detail.contains("no shared memory"), "{refused:?}");
     pod.stop();
@@ -734,7 +734,7 @@ fn who_reads_a_containers_output_within_it_holds_up_no_other_log() {
 
 #[test]
 fn an_end_is_known_although_the_supervisor_dies_before_it_is_told() {
-    use minipod_podshim::cleanup::{saved_events, unreported_ends};
+    use minipod_podshim::cleanup::{saved_events, unreported_exits};
     let mut pod = Pod::with(SandboxSpec { share_pid: true, ..SandboxSpec::default() });
     pod.start(pod.spec("first", "echo $$; until [ -e /go ]; do sleep 0.02; done; exit 7"));
     let pid = until("its pid", || pod.output("first", 0), |output| output.ends_with('\n'));
@@ -743,7 +743,7 @@ fn an_end_is_known_although_the_supervisor_dies_before_it_is_told() {
     pod.start(pod.spec("second", &format!("exec >/proc/{}/fd/1; echo held; sleep 1000", pid.trim())));
     until("the second", || pod.output("first", 0), |output| output.contains("held"));
     pod.exec("first", &["touch", "/go"], false).expect("runs").finish();
-    let ends = until("the end in the state", || unreported_ends(pod.dir.path()), |ends| !ends.is_empty());
+    let ends = until("the end in the state", || unreported_exits(pod.dir.path()), |ends| !ends.is_empty());
     pod.shim.kill().expect("kill");
     assert_eq!((ends[0].name.as_str(), ends[0].exit_code), ("first", 7));
     assert!(!saved_events(pod.dir.path()).iter().any(|event| matches!(event.kind, Some(EventKind::Ended(_)))));

@@ -9,7 +9,7 @@ use nix::sys::stat::{Mode, SFlag, makedev, mknod};
 use crate::support::Pod;
 
 /// CHOWN, DAC_OVERRIDE, FOWNER and MKNOD, which containers have by default.
-const FILE_RIGHTS: u64 = 1 | 1 << 1 | 1 << 3 | 1 << 27;
+const FILE_CAPABILITIES: u64 = 1 | 1 << 1 | 1 << 3 | 1 << 27;
 
 fn device(host_path: &str, container_path: &str, permissions: &str) -> Device {
     Device {
@@ -35,13 +35,13 @@ fn a_container_opens_its_devices_as_permitted() {
         let number = Some(DeviceNumber { is_block: true, major: 60, minor: 1 });
         let disk = Device { number, mode: Some(0o660), gid: Some(6), ..device("", "/disk", "") };
         let devices = vec![device(&zero, "/dev/a/rw", "rwm"), device(&zero, "/dev/ro", "r"), disk];
-        let rights = Capabilities {
-            bounding: FILE_RIGHTS,
-            permitted: FILE_RIGHTS,
-            effective: FILE_RIGHTS,
+        let caps = Capabilities {
+            bounding: FILE_CAPABILITIES,
+            permitted: FILE_CAPABILITIES,
+            effective: FILE_CAPABILITIES,
             ..Capabilities::default()
         };
-        let (_, output) = pod.run_spec(ContainerSpec { devices, capabilities: Some(rights), ..pod.spec("a", script) });
+        let (_, output) = pod.run_spec(ContainerSpec { devices, capabilities: Some(caps), ..pod.spec("a", script) });
         let files = "character special file 1:5 600 0:0\nblock special file 3c:1 660 0:6";
         assert_eq!(output, format!("{files}\nreads /dev/a/rw\nwrites /dev/a/rw\nreads /dev/ro\n"), "{users:?}");
         assert_eq!(fs::metadata(&zero).expect("the node's file").mode() & 0o777, 0o600);

@@ -295,17 +295,17 @@ fn a_terminal_is_the_containers_own_and_has_the_size_that_it_is_told() {
                   while [ \"$line\" != bye ]; do read line; echo got $line; done; echo end >&2; exit 5";
     let window = Window { rows: 33, columns: 44 };
     let mut process = pod.exec_on("a", &["sh", "-c", script], true, Some(window)).expect("runs");
-    let begin = process.shown("open");
+    let begin = process.read_until("open");
     assert!(begin.contains("/dev/pts/0\r\n33 44\r\nxterm\r\n"), "{begin:?}");
 
     process.input(Input::Resize(Window { rows: 50, columns: 132 }));
     // The signal interrupts the shell's `read`. If `read` started just before the signal, the empty line ends it.
     process.input(Input::Stdin(b"\n".to_vec()));
-    process.shown("50 132\r\n");
+    process.read_until("50 132\r\n");
     process.input(Input::Stdin(b"one\n".to_vec()));
 
     // The terminal echoes the input, and stdout and stderr are the same stream.
-    let then = process.shown("got one\r\n");
+    let then = process.read_until("got one\r\n");
     assert_eq!(then.matches("one\r\n").count(), 2, "{then:?}");
 
     process.input(Input::Stdin(b"bye\n".to_vec()));
@@ -319,14 +319,14 @@ fn keys_are_signals_on_a_terminal_and_its_end_is_theirs() {
     let pod = pod_with("sleep 1000");
     let window = Window { rows: 24, columns: 80 };
     let mut process = pod.exec_on("a", &["sh", "-c", "echo go; exec sleep 1001"], true, Some(window)).expect("runs");
-    process.shown("go");
+    process.read_until("go");
     process.input(Input::Stdin(vec![3]));
     assert_eq!(process.finish().2, 128 + libc::SIGINT);
 
     // When the user disconnects, no process of the session may remain.
     let script = "sleep 1002 & echo go; wait";
     let mut process = pod.exec_on("a", &["sh", "-c", script], false, Some(window)).expect("runs");
-    process.shown("go");
+    process.read_until("go");
     let pid = process.pid;
     drop(process);
     until("the process of a user who is gone", || alive(pid), |alive| !alive);

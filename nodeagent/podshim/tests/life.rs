@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 use minipod_podshim::cgroup::{Cgroups, thaw::V1_FREEZER};
-use minipod_podshim::cleanup::{self, Presence};
+use minipod_podshim::cleanup::{self, SupervisorLiveness};
 use minipod_podshim::deadline::Deadline;
 use minipod_podshim::protocol::{Empty, EventKind, Fault, RequestKind, ResponseKind, SandboxPhase, SandboxSpec};
 
@@ -60,7 +60,7 @@ fn a_new_agent_hears_what_happened_without_one() {
 fn nothing_starts_after_the_deadline() {
     let mut pod = Pod::spawn();
     let spec = SandboxSpec { attempt: 1, hostname: "x".into(), has_deadline: true, ..SandboxSpec::default() };
-    let without_file = pod.agent.ask(RequestKind::CreateSandbox(spec.clone()));
+    let without_file = pod.agent.request(RequestKind::CreateSandbox(spec.clone()));
     assert!(matches!(without_file, ResponseKind::Refused(refused) if refused.detail.contains("deadline")));
 
     Deadline { term_at_ms: 1 << 40, kill_at_ms: 1 << 40 }.save(pod.dir.path()).expect("saved");
@@ -130,14 +130,14 @@ fn nothing_goes_on_without_its_supervisor() {
         let state = pod.agent.state();
         pod.shim.kill().expect("kill");
         pod.shim.wait().expect("wait");
-        assert_eq!(cleanup::presence(pod.dir.path()).expect("look"), Presence::Dead);
+        assert_eq!(cleanup::liveness(pod.dir.path()).expect("look"), SupervisorLiveness::Dead);
 
         cleanup::clean_up(pod.dir.path(), &pod.root, &pod.uid).expect("clean up");
         for pid in [state.pause_pid, started.pid, exec.pid] {
             until("a process of the dead supervisor's pod", || alive(pid), |alive| !alive);
         }
 
-        assert_eq!(cleanup::presence(pod.dir.path()).expect("look"), Presence::Never);
+        assert_eq!(cleanup::liveness(pod.dir.path()).expect("look"), SupervisorLiveness::Never);
         pod.check_nothing_left();
         cleanup::clean_up(pod.dir.path(), &pod.root, &pod.uid).expect("clean up what is clean");
     }
@@ -149,7 +149,7 @@ fn a_supervisor_that_hangs_is_cleaned_up_too() {
     let started = pod.start(pod.spec("a", "sleep 1000"));
     let shim = minipod_podshim::process::Pidfd::open(pod.shim.id()).expect("pidfd");
     shim.signal(libc::SIGSTOP).expect("stop");
-    assert_eq!(cleanup::presence(pod.dir.path()).expect("look"), Presence::Live);
+    assert_eq!(cleanup::liveness(pod.dir.path()).expect("look"), SupervisorLiveness::Live);
     cleanup::clean_up(pod.dir.path(), &pod.root, &pod.uid).expect("clean up");
     assert!(!alive(started.pid));
     pod.shim.wait().expect("wait");
@@ -197,7 +197,7 @@ fn requests_that_do_not_fit_are_refused_and_harmless() {
     let spec = SandboxSpec { attempt: 1, hostname: "x".into(), ..SandboxSpec::default() };
     let first = pod.create_sandbox(spec.clone());
     assert_eq!(pod.create_sandbox(spec.clone()), first, "asked again, it is the same one");
-    let other = pod.agent.ask(RequestKind::CreateSandbox(SandboxSpec { attempt: 2, ..spec }));
+    let other = pod.agent.request(RequestKind::CreateSandbox(SandboxSpec { attempt: 2, ..spec }));
     assert!(matches!(other, ResponseKind::Refused(refused) if refused.detail == "another one is up"));
 
     // Invalid data on a connection must end only that connection.
@@ -225,7 +225,7 @@ fn stop_takes_everything() {
     pids.push(pod.exec("a", &["sleep", "1002"], false).expect("runs").pid);
     pod.stop();
     assert!(pids.iter().all(|pid| !alive(*pid)));
-    assert_eq!(cleanup::presence(pod.dir.path()).expect("look"), Presence::Never);
+    assert_eq!(cleanup::liveness(pod.dir.path()).expect("look"), SupervisorLiveness::Never);
 
     let mut bare = Pod::spawn();
     bare.stop();
@@ -266,7 +266,7 @@ fn starts_during_the_sandboxs_birth_and_many_at_once() {
     assert!(names.iter().all(|name| pod.output(name, 0) == "busy\n"));
     let group = Cgroups::detect().expect("cgroups").pod(&pod.root, &pod.uid).child("c1.0");
     assert!(group.directories().is_empty(), "groups of ended containers are gone");
-    assert_eq!(pod.agent.ask(RequestKind::Stop(Empty {})), ResponseKind::Done(Empty {}));
+    assert_eq!(pod.agent.request(RequestKind::Stop(Empty {})), ResponseKind::Done(Empty {}));
 
     pod.shim.wait().expect("wait");
     pod.check_nothing_left();

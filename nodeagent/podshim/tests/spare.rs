@@ -3,7 +3,7 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
-use minipod_podshim::cleanup::{self, Presence};
+use minipod_podshim::cleanup::{self, SupervisorLiveness};
 use minipod_podshim::protocol::{EventKind, IdRange, SandboxSpec};
 
 use crate::support::{Agent, Pod, Spare, pause, until};
@@ -27,8 +27,8 @@ fn a_spare_that_is_called_is_the_pods_supervisor() {
     let root = format!("minipod-test-spare-{}", std::process::id());
     let pause = pause();
     let words = ["--dir", &*path, "--uid", "pod-called", "--cgroup-root", &root, "--pause", &*pause.to_string_lossy()];
-    spare.call(dir.path(), &words);
-    assert_eq!(cleanup::presence(dir.path()).expect("look"), Presence::Live);
+    spare.assign(dir.path(), &words);
+    assert_eq!(cleanup::liveness(dir.path()).expect("look"), SupervisorLiveness::Live);
 
     let mut agent = Agent::connect(dir.path());
     let state = agent.subscribe();
@@ -42,7 +42,7 @@ fn a_spare_that_is_called_is_the_pods_supervisor() {
     agent.state();
     spare.process.kill().expect("kill");
     spare.process.wait().expect("wait");
-    assert_eq!(cleanup::presence(dir.path()).expect("look"), Presence::Dead);
+    assert_eq!(cleanup::liveness(dir.path()).expect("look"), SupervisorLiveness::Dead);
 }
 
 #[test]
@@ -57,11 +57,15 @@ fn a_spare_ends_with_its_agent() {
 fn a_call_that_makes_no_sense_leaves_no_supervisor() {
     let dir = run_dir();
     let mut spare = Spare::start();
-    spare.call(dir.path(), &["--dir", "relative", "--uid", ".."]);
+    spare.assign(dir.path(), &["--dir", "relative", "--uid", ".."]);
     assert!(!spare.process.wait().expect("wait").success());
-    let complaint = std::fs::read_to_string(dir.path().join("shim.log")).expect("complaints");
-    assert!(complaint.contains("it is started by minipod-nodeagent"), "{complaint}");
-    until("the lock is free", || cleanup::presence(dir.path()).expect("look"), |seen| *seen == Presence::Dead);
+    let error_log = std::fs::read_to_string(dir.path().join("shim.log")).expect("complaints");
+    assert!(error_log.contains("it is started by minipod-nodeagent"), "{error_log}");
+    until(
+        "the lock is free",
+        || cleanup::liveness(dir.path()).expect("look"),
+        |seen| *seen == SupervisorLiveness::Dead,
+    );
 }
 
 #[test]
@@ -70,15 +74,19 @@ fn a_spare_that_died_takes_its_call_with_it() {
     let mut spare = Spare::start();
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(spare.process.id().cast_signed()), nix::sys::signal::SIGSTOP)
         .expect("stop");
-    spare.call(dir.path(), &["--dir", "/nowhere"]);
+    spare.assign(dir.path(), &["--dir", "/nowhere"]);
 
     // The message that assigns the pod holds the locked file. When the spare dies without reading it, the lock must
     // become free.
-    assert_eq!(cleanup::presence(dir.path()).expect("look"), Presence::Live);
+    assert_eq!(cleanup::liveness(dir.path()).expect("look"), SupervisorLiveness::Live);
 
     spare.process.kill().expect("kill");
     spare.process.wait().expect("wait");
-    until("the lock is free", || cleanup::presence(dir.path()).expect("look"), |seen| *seen == Presence::Dead);
+    until(
+        "the lock is free",
+        || cleanup::liveness(dir.path()).expect("look"),
+        |seen| *seen == SupervisorLiveness::Dead,
+    );
 }
 
 /// The first sandbox must use the prepared network namespace, unless its spec asks for another one.
@@ -86,11 +94,11 @@ fn a_spare_that_died_takes_its_call_with_it() {
 fn the_first_sandbox_has_the_network_that_was_told_of() {
     let same = |spec: SandboxSpec| {
         let mut pod = Pod::of_spare();
-        let told = pod.network.take().expect("a spare has one").metadata().expect("stat").ino();
+        let prepared_netns = pod.network.take().expect("a spare has one").metadata().expect("stat").ino();
         let mut used = |spec| {
             let pause = pod.create_sandbox(spec);
             let network = std::fs::metadata(format!("/proc/{pause}/ns/net")).expect("its network").ino();
-            (network == told, pause)
+            (network == prepared_netns, pause)
         };
         let (first, pause) = used(SandboxSpec { attempt: 1, hostname: "first".into(), ..spec.clone() });
         nix::sys::signal::kill(nix::unistd::Pid::from_raw(pause.cast_signed()), nix::sys::signal::SIGKILL)
@@ -98,7 +106,7 @@ fn the_first_sandbox_has_the_network_that_was_told_of() {
         while !matches!(pod.agent.event().kind, Some(EventKind::SandboxEnded(_))) {}
 
         let pause = pod.create_sandbox(SandboxSpec { attempt: 2, hostname: "second".into(), ..spec });
-        let again = std::fs::metadata(format!("/proc/{pause}/ns/net")).expect("its network").ino() == told;
+        let again = std::fs::metadata(format!("/proc/{pause}/ns/net")).expect("its network").ino() == prepared_netns;
         assert_eq!(pod.run("a", "hostname").1, "second\n");
 
         pod.stop();

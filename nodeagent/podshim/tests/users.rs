@@ -119,7 +119,7 @@ fn rights_end_at_the_pods_namespaces() {
 
     let (ended, output) = pod.run_spec(spec);
     let wanted = "1\n4242\nrenamed\nup\nmounted\nno device\nmasked\nlocked\nunshared\nbound\n";
-    assert_eq!((output.as_str(), ended.exit_code), (wanted, 0), "{}", pod.complaints());
+    assert_eq!((output.as_str(), ended.exit_code), (wanted, 0), "{}", pod.error_log());
     pod.stop();
 }
 
@@ -181,7 +181,7 @@ fn volumes_show_the_ids_that_the_pod_knows() {
     parts(&mut spec);
 
     let (_, output) = pod.run_spec(spec);
-    assert_eq!(output, "0:0 1000:1000 0:7 0:0 0:0 0:0 0:0 0:0 ", "{}", pod.complaints());
+    assert_eq!(output, "0:0 1000:1000 0:7 0:0 0:0 0:0 0:0 0:0 ", "{}", pod.error_log());
     let on_disk = |path: &str| {
         let meta = dir.join(path).metadata().expect(path);
         (meta.uid(), meta.gid())

@@ -45,7 +45,7 @@ use crate::image::cluster::ClusterImageStore;
 use crate::image::pull::Puller;
 use crate::image::{ImageError, ImageStore, StoreOptions};
 use crate::kubelet_dirs::KubeletDirs;
-use crate::logs::kept::KeptLogs;
+use crate::logs::retained::RetainedLogs;
 use crate::manifest::Uid;
 use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
 use crate::node::allocatable;
@@ -204,7 +204,7 @@ impl Agent {
             sleep,
             settings: pod_settings(config),
             devices: DeviceManager::load(devices::settings(config), &paths, kubelet_dirs.clone()),
-            kept_logs: KeptLogs::new(paths.kept_logs(), config.kept_limits()),
+            kept_logs: RetainedLogs::new(paths.kept_logs(), config.kept_limits()),
             kubelet_dirs,
             paths: paths.clone(),
             node: node.clone(),

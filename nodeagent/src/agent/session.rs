@@ -104,7 +104,7 @@ impl SessionHandler for Agent {
             }
             Some(Message::Claim(claim)) => {
                 self.host.sources.claim(&claim);
-                self.host.mounter.note_claim(claim.namespace(), claim.name());
+                self.host.mounter.on_claim_changed(claim.namespace(), claim.name());
                 if claim.awaits_node_expansion() {
                     self.grow_volumes_of(&claim);
                 }
@@ -139,7 +139,7 @@ impl SessionHandler for Agent {
             Some(Message::ApiServers(servers)) => self.use_servers(server, &servers).await,
             Some(Message::Gateway(changes)) => self.gateway.take(changes),
             Some(Message::MovingAddresses(list)) => self.addresses.take(list),
-            Some(Message::PodOrigins(origins)) => self.take_origins(origins),
+            Some(Message::PodOrigins(origins)) => self.update_origins(origins),
             Some(Message::WakeDenied(request)) => self.host.sleep.deny(&request),
             Some(Message::ClusterImages(changes)) => self.host.images.take_table(server, &changes),
             Some(Message::Heartbeat(answer)) => self.warnings.note_server_time(server, answer.server_time_ms),
@@ -209,10 +209,10 @@ impl Agent {
         }
     }
 
-    fn take_origins(&self, origins: PodOrigins) {
-        if self.host.kept_logs.take_origins(origins) {
+    fn update_origins(&self, origins: PodOrigins) {
+        if self.host.kept_logs.update_origins(origins) {
             let host = self.host.clone();
-            spawn_blocking(move || host.kept_logs.tidy(Timers::now()));
+            spawn_blocking(move || host.kept_logs.prune(Timers::now()));
         }
     }
 
@@ -244,7 +244,7 @@ impl Agent {
             let has_claim = |volume: &&Volume| claims::of_volume(&pod, volume).as_deref() == Some(claim.name());
             // A pod that names a claim twice has one mount.
             if let Some(volume) = pod.spec().volumes.iter().find(has_claim) {
-                self.host.mounter.note_growth(PodVolumeName {
+                self.host.mounter.queue_expansion(PodVolumeName {
                     namespace: pod.namespace().to_owned(),
                     pod: pod.name().to_owned(),
                     uid: pod.uid().to_owned(),

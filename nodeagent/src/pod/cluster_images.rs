@@ -22,7 +22,7 @@ impl Images {
     /// Takes a message of the session with `server`. Pods that come after it get the new versions.
     pub fn take_table(&self, server: &str, changes: &ClusterImageChanges) {
         self.blob_calls.use_server(Some(server));
-        if self.cluster.take(changes) {
+        if self.cluster.apply_changes(changes) {
             self.start_inputs.send_replace(());
         }
     }
@@ -67,7 +67,7 @@ impl Images {
                 if is_due {
                     cluster.scrub(boot_ms());
                 }
-                cluster.tidy(boot_ms())
+                cluster.reconcile(boot_ms())
             });
             let Ok(findings) = round.await else { return };
             is_idle = findings.is_idle;
@@ -75,7 +75,7 @@ impl Images {
                 self.node.report_changed_status();
             }
 
-            if findings.lacks_blobs
+            if findings.has_missing_blobs
                 && let Err(status) = self.blob_calls.report_loss().await
             {
                 tracing::warn!(

@@ -36,7 +36,7 @@ pub fn keep_logs(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
 pub fn add_missing_notes(host: &PodHost, pods: &Pods) {
     for uid in pods.uids() {
         if let Some(pod) = pods.get(&uid).filter(|pod| !pod.is_terminating())
-            && host.kept_logs.lacks_note(&host.paths.logs_of(&pod, &uid), &uid.0)
+            && host.kept_logs.needs_checkpoint(&host.paths.logs_of(&pod, &uid), &uid.0)
         {
             note(host, &uid, &pod, &Record::load(&host.paths.pod(&uid).run));
         }

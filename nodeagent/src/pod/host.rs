@@ -23,7 +23,7 @@ use crate::api::tokens::Tokens;
 use crate::devices::DeviceManager;
 use crate::freezer::Freezer;
 use crate::kubelet_dirs::KubeletDirs;
-use crate::logs::kept::KeptLogs;
+use crate::logs::retained::RetainedLogs;
 use crate::manifest::Uid;
 use crate::metrics::Metrics;
 use crate::node::local::LocalNode;
@@ -66,7 +66,7 @@ pub struct PodHost {
     /// The node's view of `/var/lib/kubelet` and `/var/log`.
     pub kubelet_dirs: KubeletDirs,
     /// The logs of pods that are gone.
-    pub kept_logs: KeptLogs,
+    pub kept_logs: RetainedLogs,
     /// This node.
     pub node: Arc<LocalNode>,
     /// The pods' addresses, and the routes to the pods of other nodes.
@@ -249,7 +249,7 @@ pub(super) mod tests {
         Arc::new(PodHost {
             tokens: Arc::new(Tokens::new(1_000)),
             kubelet_dirs: KubeletDirs::choose(crate::kubelet_dirs::View::Own, &paths),
-            kept_logs: KeptLogs::new(paths.kept_logs(), Default::default()),
+            kept_logs: RetainedLogs::new(paths.kept_logs(), Default::default()),
             mounter: mounter(&node, &paths, Default::default(), &Tokens::new(1_000), Arc::<VolumeCare>::default())
                 .expect("no records"),
             refreshing: Mutex::default(),

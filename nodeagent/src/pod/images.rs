@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use super::state::{PodStates, STATE_PATIENCE};
 use crate::api::image_blobs::BlobCalls;
 use crate::image::cluster::ClusterImageStore;
-use crate::image::gc::Candidate;
+use crate::image::gc::GcCandidate;
 use crate::image::pull::Puller;
 use crate::image::{Digest, ImageError, ImageRecord, ImageStore};
 use crate::node::local::LocalNode;
@@ -86,16 +86,16 @@ impl Images {
     pub fn remove_unused(
         &self,
         remover: Remover,
-        choose: impl FnOnce(&[Candidate]) -> Vec<Digest>,
+        choose: impl FnOnce(&[GcCandidate]) -> Vec<Digest>,
     ) -> Result<Vec<(ImageRecord, u64)>, ImageError> {
         let checked_at_ms = self.store.now_ms();
         let in_use = self.wait_for_images_in_use()?;
-        self.store.note_used(&in_use);
-        let candidates: Vec<Candidate> = self
+        self.store.mark_used(&in_use);
+        let candidates: Vec<GcCandidate> = self
             .store
             .list()
             .into_iter()
-            .map(|image| Candidate {
+            .map(|image| GcCandidate {
                 bytes: image.size_bytes,
                 last_used_ms: self.store.last_used_ms(&image),
                 in_use: in_use.contains(&image.id),
@@ -129,7 +129,7 @@ impl Images {
         let checked_at_ms = self.store.now_ms();
         let Some(image) = self.store.get(reference) else { return Ok(None) };
         let in_use = self.wait_for_images_in_use()?;
-        self.store.note_used(&in_use);
+        self.store.mark_used(&in_use);
         let own: Vec<String> = image.names_and_digests().filter(|name| needed.contains(*name)).map(key).collect();
         if own.contains(&key(reference)) {
             return Err(ImageError::Needed(reference.to_owned()));
@@ -152,7 +152,7 @@ impl Images {
 
     /// Whether neither a registry nor the cluster may be able to give the image back.
     pub(super) fn may_be_last_copy(&self, image: &ImageRecord) -> bool {
-        image.may_be_loaded() && !self.cluster.can_give_back(image)
+        image.may_be_loaded() && !self.cluster.can_refetch(image)
     }
 
     fn report_removal(&self, image: &ImageRecord, remover: Remover) {

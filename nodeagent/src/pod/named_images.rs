@@ -8,7 +8,7 @@ use minipod_proto::v1::{self, NamedImagesRequest};
 use tonic::{Code, Status};
 
 use super::images::Images;
-use crate::image::gc::Candidate;
+use crate::image::gc::GcCandidate;
 use crate::image::{Digest, ImageRecord};
 
 /// Evictions wait for the answer.
@@ -44,9 +44,9 @@ impl NamedImages {
     pub fn choose(
         &mut self,
         images: &Images,
-        all: &[Candidate],
+        all: &[GcCandidate],
         has_disk_pressure: bool,
-        plan: impl Fn(&[Candidate]) -> Vec<Digest>,
+        plan: impl Fn(&[GcCandidate]) -> Vec<Digest>,
     ) -> Vec<Digest> {
         if self.answered_at.elapsed() > self.max_age {
             self.kept = KeptImages::default();
@@ -78,9 +78,9 @@ impl KeptImages {
     /// A node with disk pressure evicts pods, and wakes none. So there a pulled image goes if no other one can.
     fn choose(
         &self,
-        all: &[Candidate],
+        all: &[GcCandidate],
         has_disk_pressure: bool,
-        plan: &impl Fn(&[Candidate]) -> Vec<Digest>,
+        plan: &impl Fn(&[GcCandidate]) -> Vec<Digest>,
     ) -> Vec<Digest> {
         let replaceable = without(all, &self.loaded);
         let chosen = plan(&without(&replaceable, &self.needed));
@@ -110,7 +110,7 @@ pub(crate) fn ids_with(images: &[ImageRecord], references: &HashSet<String>) -> 
     found.map(|image| image.id.clone()).collect()
 }
 
-pub(crate) fn without(all: &[Candidate], kept: &HashSet<Digest>) -> Vec<Candidate> {
+pub(crate) fn without(all: &[GcCandidate], kept: &HashSet<Digest>) -> Vec<GcCandidate> {
     all.iter().filter(|image| !kept.contains(&image.id)).cloned().collect()
 }
 
@@ -132,10 +132,10 @@ mod tests {
     #[test]
     fn a_pulled_image_of_a_stopped_workload_goes_last_and_only_for_disk_pressure() {
         let ids = [1, 2, 3].map(|number| Digest::from_hash(&[number; 32]));
-        let all = ids.clone().map(|id| Candidate { id, bytes: 1, last_used_ms: 0, in_use: false, named: true });
+        let all = ids.clone().map(|id| GcCandidate { id, bytes: 1, last_used_ms: 0, in_use: false, named: true });
         let [loaded, pulled, unused] = ids;
         let kept = KeptImages { loaded: [loaded.clone()].into(), needed: [loaded, pulled.clone()].into() };
-        let plan = |images: &[Candidate]| gc::prune(images, true);
+        let plan = |images: &[GcCandidate]| gc::prune(images, true);
         assert_eq!(kept.choose(&all, true, &plan), [unused]);
         assert!(kept.choose(&all[..2], false, &plan).is_empty());
         assert_eq!(kept.choose(&all[..2], true, &plan), [pulled]);

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use minipod_nodeagent_storage::{MountError, PodCare};
+use minipod_nodeagent_storage::{MountError, PodVolumeHooks};
 use minipod_proto::v1::PodVolumeName;
 
 use super::state::PodStates;
@@ -13,7 +13,7 @@ use crate::manifest::Uid;
 use crate::report::chain;
 use crate::volumes::external;
 
-/// The agent's [`PodCare`].
+/// The agent's [`PodVolumeHooks`].
 #[derive(Debug, Default)]
 pub struct VolumeCare {
     /// The node's pods.
@@ -31,15 +31,15 @@ impl VolumeCare {
     }
 }
 
-impl PodCare for VolumeCare {
+impl PodVolumeHooks for VolumeCare {
     fn warn(&self, name: &PodVolumeName, error: &MountError) {
         let message = format!("MountVolume.SetUp failed for volume {:?}: {}", name.volume, chain(error));
         self.event(name, "FailedMount", message);
     }
 
-    fn renew_group(&self, name: &PodVolumeName, dir: &Path) {
+    fn reapply_fs_group(&self, name: &PodVolumeName, dir: &Path) {
         let Some(state) = self.states.get(&Uid(name.uid.clone())) else { return };
-        if let Err(error) = external::renew_group(&state.pod, dir) {
+        if let Err(error) = external::reapply_fs_group(&state.pod, dir) {
             let message = format!("new files of volume {:?} keep their group: {}", name.volume, chain(&error));
             self.event(name, "FailedFSGroup", message);
         }

@@ -95,10 +95,10 @@ pub async fn list(images: &Images, tunnel: &Tunnel) -> Result<(), Status> {
 
 /// Removes images that nobody uses: only those without a name, or every unused image if `all` is set.
 pub async fn prune(images: &Arc<Images>, tunnel: &Tunnel, all: bool) -> Result<(), Status> {
-    images.puller.drop_kept_blobs();
+    images.puller.drop_retained_blobs();
     let task_images = images.clone();
     let needed = ids_with(&images.store.list(), &needed_references(images).await?);
-    let choose = move |images: &[gc::Candidate]| gc::prune(&without(images, &needed), all);
+    let choose = move |images: &[gc::GcCandidate]| gc::prune(&without(images, &needed), all);
     let pruned = tokio::task::spawn_blocking(move || task_images.remove_unused(Remover::User, choose)).await;
     let removed_images =
         pruned.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))?;

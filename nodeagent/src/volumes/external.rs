@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use minipod_fs::{FileError, file_error};
-use minipod_nodeagent_storage::{Mounted, Mounter, PodCare, Settings};
+use minipod_nodeagent_storage::{MountedVolume, Mounter, MounterConfig, PodVolumeHooks};
 use minipod_podshim::protocol::Device;
 use minipod_proto::Resource;
 use minipod_proto::references::Reference;
@@ -32,15 +32,15 @@ pub fn mounter(
     paths: &Paths,
     dirs: KubeletDirs,
     tokens: &Tokens,
-    care: Arc<dyn PodCare>,
+    hooks: Arc<dyn PodVolumeHooks>,
 ) -> Result<Arc<Mounter>, FileError> {
-    Mounter::load(Settings {
+    Mounter::load(MounterConfig {
         node: node.name.clone(),
         boot_id: node.machine.info.boot_id.clone(),
         records_dir: paths.mount_records(),
         on_machine: Arc::new(move |path| dirs.on_machine(path)),
         session: tokens.sessions(),
-        care,
+        hooks,
     })
 }
 
@@ -56,11 +56,11 @@ pub fn is_external(pod: &Pod, volume: &Volume, find: impl FnOnce(&Reference) -> 
 ///
 /// # Errors
 /// When the volume is not what the pod needs.
-pub fn place(pod: &Pod, volume: &str, mounted: Mounted, facts: &PodFacts) -> Result<PathBuf, VolumeError> {
-    check_mode(pod, volume, matches!(mounted, Mounted::Device(_)))?;
+pub fn place(pod: &Pod, volume: &str, mounted: MountedVolume, facts: &PodFacts) -> Result<PathBuf, VolumeError> {
+    check_mode(pod, volume, matches!(mounted, MountedVolume::Device(_)))?;
     match mounted {
-        Mounted::Directory { path, .. } | Mounted::Device(path) => Ok(path),
-        Mounted::HostPath(source) => prepare_host_path(volume, &source, facts),
+        MountedVolume::Directory { path, .. } | MountedVolume::Device(path) => Ok(path),
+        MountedVolume::HostPath(source) => prepare_host_path(volume, &source, facts),
     }
 }
 
@@ -86,7 +86,7 @@ pub fn change_group(pod: &Pod, dir: &Path, paths: &Paths, stop: &AtomicBool) -> 
 ///
 /// # Errors
 /// When some file keeps its group.
-pub fn renew_group(pod: &Pod, dir: &Path) -> Result<(), FileError> {
+pub fn reapply_fs_group(pod: &Pod, dir: &Path) -> Result<(), FileError> {
     let Some(group) = fs_group(pod) else { return Ok(()) };
     if dir.metadata().is_ok_and(|top| is_settled(pod, &top, group)) {
         return Ok(());

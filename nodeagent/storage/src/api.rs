@@ -25,20 +25,20 @@ pub(crate) struct Api {
 impl Api {
     pub(crate) async fn describe(&self, volume: PodVolumeName) -> Result<VolumeDescription, MountError> {
         let request = DescribeVolumeRequest { node: self.node.clone(), volume: Some(volume), await_attachment: false };
-        answer(self.client().await?.describe(request)).await
+        await_response(self.client().await?.describe(request)).await
     }
 
     pub(crate) async fn describe_attached(&self, volume: PodVolumeName) -> Result<VolumeDescription, MountError> {
         let request = DescribeVolumeRequest { node: self.node.clone(), volume: Some(volume), await_attachment: true };
-        answer(self.client().await?.describe(request)).await
+        await_response(self.client().await?.describe(request)).await
     }
 
     pub(crate) async fn report(&self, report: NodeVolumesReport) -> Result<NodeVolumesAnswer, MountError> {
-        answer(self.client().await?.report(report)).await
+        await_response(self.client().await?.report(report)).await
     }
 
     pub(crate) async fn report_expansion(&self, report: ExpansionReport) -> Result<(), MountError> {
-        answer(self.client().await?.report_expansion(report)).await.map(drop)
+        await_response(self.client().await?.report_expansion(report)).await.map(drop)
     }
 
     async fn client(&self) -> Result<NodeVolumesClient<Channel>, MountError> {
@@ -49,7 +49,7 @@ impl Api {
     }
 }
 
-async fn answer<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, MountError> {
+async fn await_response<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, MountError> {
     match tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(|_| no_server())? {
         Ok(response) => Ok(response.into_inner()),
         Err(status) if status.code() == Code::Unimplemented => {

@@ -29,7 +29,7 @@ pub enum MountError {
     },
     /// The volume or the machine is not as the mount needs it.
     #[error("{0}")]
-    Unfit(String),
+    Precondition(String),
     /// A driver has reported an unmount that has not happened.
     #[error("{} is still a mount point", .0.display())]
     StillMounted(PathBuf),
@@ -38,7 +38,7 @@ pub enum MountError {
     File(#[from] FileError),
     /// The pod or the agent is ending.
     #[error("given up")]
-    GivenUp,
+    Cancelled,
 }
 
 impl MountError {
@@ -54,5 +54,5 @@ impl MountError {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, MountError> + Send + 'static,
 ) -> Result<T, MountError> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| MountError::GivenUp)?
+    tokio::task::spawn_blocking(work).await.map_err(|_| MountError::Cancelled)?
 }

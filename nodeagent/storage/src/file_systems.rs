@@ -62,12 +62,12 @@ pub(crate) async fn mount(source: Source, volume: &VolumeDescription, target: &P
     command.args(arguments(source, volume)).arg(target).stdin(lock);
     let problem = match tokio::time::timeout(MOUNT_TIMEOUT, run(command)).await {
         Ok(Ok(_)) if is_mounted(target)? => return Ok(()),
-        Ok(output) => words_of(&output?),
+        Ok(output) => stderr_line(&output?),
         Err(_) => format!("no answer within {} s", MOUNT_TIMEOUT.as_secs()),
     };
 
     let has_nfs = ["/sbin/mount.nfs", "/usr/sbin/mount.nfs"].iter().any(|path| Path::new(path).exists());
-    Err(MountError::Unfit(match source {
+    Err(MountError::Precondition(match source {
         Source::Share if has_nfs => format!("mount failed: {}: {problem}", volume.nfs_share),
         Source::Share => "mount failed: this node lacks mount.nfs: install the package nfs-common or nfs-utils".into(),
         _ => format!("mount failed: {}: {problem}", volume.local_path),
@@ -93,7 +93,8 @@ pub(crate) async fn unmount(target: &Path) -> Result<(), MountError> {
 fn lock(target: &Path) -> Result<File, MountError> {
     let dir = target.parent().unwrap_or(target);
     let file = File::open(dir).map_err(file_error("open", dir))?;
-    file.try_lock().map_err(|_| MountError::Unfit("an earlier attempt to mount the volume is still running".into()))?;
+    file.try_lock()
+        .map_err(|_| MountError::Precondition("an earlier attempt to mount the volume is still running".into()))?;
     Ok(file)
 }
 
@@ -108,12 +109,14 @@ pub(crate) async fn format_if_blank(volume: &VolumeDescription) -> Result<(), Mo
 
     let fs_type = if volume.fs_type.is_empty() { "ext4" } else { &volume.fs_type };
     if !fs_type.chars().all(|letter| letter.is_ascii_alphanumeric()) {
-        return Err(MountError::Unfit(format!("spec.local.fsType: found {fs_type:?}: want a name such as ext4")));
+        return Err(MountError::Precondition(format!(
+            "spec.local.fsType: found {fs_type:?}: want a name such as ext4"
+        )));
     }
 
     let program = format!("mkfs.{fs_type}");
     if volume.read_only || !is_blank(disk.clone()).await? {
-        return Err(MountError::Unfit(format!(
+        return Err(MountError::Precondition(format!(
             "{disk} has no file system, and minipod makes one only on a blank disk that the pod may write to: if the \
              content is not needed, run {program} on it"
         )));
@@ -123,7 +126,7 @@ pub(crate) async fn format_if_blank(volume: &VolumeDescription) -> Result<(), Mo
     format.arg(&disk).stdin(Stdio::null());
     match run(format).await? {
         output if output.status.success() => Ok(()),
-        output => Err(MountError::Unfit(format!("{program} {disk}: {}", words_of(&output)))),
+        output => Err(MountError::Precondition(format!("{program} {disk}: {}", stderr_line(&output)))),
     }
 }
 
@@ -133,12 +136,12 @@ pub(crate) async fn type_of(disk: &Path) -> Result<String, MountError> {
     probe.args(["-p", "-s", "TYPE", "-o", "value", "--"]).arg(disk).stdin(Stdio::null());
     match run(probe).await? {
         output if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
-        output => Err(MountError::Unfit(format!("blkid {}: {}", disk.display(), words_of(&output)))),
+        output => Err(MountError::Precondition(format!("blkid {}: {}", disk.display(), stderr_line(&output)))),
     }
 }
 
 /// The command that lets a mounted file system fill its disk. `None` if this type of file system has none.
-pub(crate) fn growth_command(fs_type: &str, disk: &Path, mount_point: &Path) -> Option<Command> {
+pub(crate) fn resize_command(fs_type: &str, disk: &Path, mount_point: &Path) -> Option<Command> {
     let (program, arguments, subject): (_, &[&str], _) = match fs_type {
         "ext3" | "ext4" => ("resize2fs", &[], disk),
         "xfs" => ("xfs_growfs", &["-d"], mount_point),
@@ -150,12 +153,12 @@ pub(crate) fn growth_command(fs_type: &str, disk: &Path, mount_point: &Path) -> 
     Some(command)
 }
 
-/// Runs a command of [`growth_command`].
+/// Runs a command of [`resize_command`].
 pub(crate) async fn grow(command: Command) -> Result<(), MountError> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     match run(command).await? {
         output if output.status.success() => Ok(()),
-        output => Err(MountError::Unfit(format!("{program}: {}", words_of(&output)))),
+        output => Err(MountError::Precondition(format!("{program}: {}", stderr_line(&output)))),
     }
 }
 
@@ -184,8 +187,8 @@ impl Drop for ProcessGroup {
 async fn run(mut command: Command) -> Result<Output, MountError> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
     let failed = |error: std::io::Error| match error.kind() {
-        ErrorKind::NotFound => MountError::Unfit(format!("this node lacks the program {program}: install it")),
-        _ => MountError::Unfit(format!("run {program}: {error}")),
+        ErrorKind::NotFound => MountError::Precondition(format!("this node lacks the program {program}: install it")),
+        _ => MountError::Precondition(format!("run {program}: {error}")),
     };
     let child = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(failed)?;
     let mut group = ProcessGroup(child.id().map(|id| Pid::from_raw(id.cast_signed())));
@@ -195,7 +198,7 @@ async fn run(mut command: Command) -> Result<Output, MountError> {
 }
 
 /// The error output of a program, on one line.
-fn words_of(output: &Output) -> String {
+fn stderr_line(output: &Output) -> String {
     let words = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
     if words.is_empty() { output.status.to_string() } else { words }
 }
@@ -251,7 +254,7 @@ mod tests {
             ("btrfs", Some(r#""btrfs" "filesystem" "resize" "max" "/m""#)),
             ("vfat", None),
         ] {
-            let command = growth_command(fs_type, Path::new("/dev/x"), Path::new("/m"));
+            let command = resize_command(fs_type, Path::new("/dev/x"), Path::new("/m"));
             assert_eq!(command.map(|command| format!("{:?}", command.as_std())).as_deref(), expected);
         }
     }

@@ -30,7 +30,7 @@ mod records;
 
 pub use error::MountError;
 pub use layout::MirrorKind;
-pub use mounter::{MountRequest, Mounted, Mounter, PodCare, Settings};
+pub use mounter::{MountRequest, MountedVolume, Mounter, MounterConfig, PodVolumeHooks};
 
 /// Turns a path as pods know it into the path on the machine. They differ on a node with its own `/var/lib/kubelet`.
-pub type OnMachine = std::sync::Arc<dyn Fn(&std::path::Path) -> std::path::PathBuf + Send + Sync>;
+pub type HostPathMapper = std::sync::Arc<dyn Fn(&std::path::Path) -> std::path::PathBuf + Send + Sync>;

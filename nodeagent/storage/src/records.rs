@@ -19,7 +19,7 @@ use crate::layout::sha256;
 /// A volume of a pod that is mounted, or may be.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct Record {
+pub(crate) struct MountRecord {
     pub namespace: String,
     pub pod: String,
     pub pod_uid: String,
@@ -62,9 +62,9 @@ pub(crate) enum Progress {
     Mounted,
 }
 
-impl Record {
+impl MountRecord {
     pub(crate) fn name(&self) -> PodVolumeName {
-        let Record { namespace, pod, pod_uid, volume, .. } = self.clone();
+        let MountRecord { namespace, pod, pod_uid, volume, .. } = self.clone();
         PodVolumeName { namespace, pod, uid: pod_uid, volume }
     }
 }
@@ -78,22 +78,22 @@ impl CsiRecord {
 
 #[derive(Debug)]
 struct Entry {
-    record: Record,
+    record: MountRecord,
     /// When to ask whether the volume has to be expanded or published again.
     check_at: Option<Instant>,
 }
 
 /// All records, by their targets.
 #[derive(Debug)]
-pub(crate) struct Records {
+pub(crate) struct MountRecords {
     dir: PathBuf,
     entries: Mutex<BTreeMap<PathBuf, Entry>>,
 }
 
-impl Records {
+impl MountRecords {
     /// Reads the records of an earlier agent. A damaged one is an error: without it, its volume could be detached while
     /// a pod writes to it.
-    pub(crate) fn load(dir: PathBuf) -> Result<Records, FileError> {
+    pub(crate) fn load(dir: PathBuf) -> Result<MountRecords, FileError> {
         let files = match std::fs::read_dir(&dir).and_then(Iterator::collect::<io::Result<Vec<_>>>) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             listed => listed.map_err(file_error("list", &dir))?,
@@ -102,7 +102,7 @@ impl Records {
         let mut entries = BTreeMap::new();
         for path in files.iter().map(std::fs::DirEntry::path) {
             if path.extension().is_some_and(|extension| extension == "json") {
-                let read = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Record>(&bytes)?));
+                let read = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<MountRecord>(&bytes)?));
                 let record = read.map_err(file_error("read the record of a mounted volume", &path))?;
                 entries.insert(record.target.clone(), Entry { record, check_at: Some(Instant::now()) });
             } else if path.extension().is_some_and(|extension| extension == "new") {
@@ -110,14 +110,14 @@ impl Records {
             }
         }
 
-        Ok(Records { dir, entries: Mutex::new(entries) })
+        Ok(MountRecords { dir, entries: Mutex::new(entries) })
     }
 
-    pub(crate) fn get(&self, target: &Path) -> Option<Record> {
+    pub(crate) fn get(&self, target: &Path) -> Option<MountRecord> {
         lock(&self.entries).get(target).map(|entry| entry.record.clone())
     }
 
-    pub(crate) fn select(&self, selects: impl Fn(&Record) -> bool) -> Vec<Record> {
+    pub(crate) fn select(&self, selects: impl Fn(&MountRecord) -> bool) -> Vec<MountRecord> {
         lock(&self.entries).values().map(|entry| &entry.record).filter(|record| selects(record)).cloned().collect()
     }
 
@@ -133,14 +133,14 @@ impl Records {
     }
 
     /// Plans a check of the selected records, unless an earlier one is planned.
-    pub(crate) fn check_at(&self, time: Instant, selects: impl Fn(&Record) -> bool) {
+    pub(crate) fn check_at(&self, time: Instant, selects: impl Fn(&MountRecord) -> bool) {
         for entry in lock(&self.entries).values_mut().filter(|entry| selects(&entry.record)) {
             entry.check_at = Some(entry.check_at.map_or(time, |planned| planned.min(time)));
         }
     }
 
     /// The pod's records whose check is due. Each is returned once.
-    pub(crate) fn take_due(&self, pod_uid: &str, now: Instant) -> Vec<Record> {
+    pub(crate) fn take_due(&self, pod_uid: &str, now: Instant) -> Vec<MountRecord> {
         let mut due = Vec::new();
         for entry in lock(&self.entries).values_mut().filter(|entry| entry.record.pod_uid == pod_uid) {
             if entry.check_at.take_if(|time| *time <= now).is_some() {
@@ -151,7 +151,7 @@ impl Records {
     }
 
     /// Returns when the record would survive a power cut.
-    pub(crate) async fn save(&self, record: &Record) -> Result<(), MountError> {
+    pub(crate) async fn save(&self, record: &MountRecord) -> Result<(), MountError> {
         if self.get(&record.target).as_ref() == Some(record) {
             return Ok(());
         }
@@ -163,14 +163,14 @@ impl Records {
     }
 
     /// Changes a record in memory only.
-    pub(crate) fn remember(&self, record: Record) {
+    pub(crate) fn remember(&self, record: MountRecord) {
         let mut entries = lock(&self.entries);
         let check_at = entries.get(&record.target).and_then(|entry| entry.check_at);
         entries.insert(record.target.clone(), Entry { record, check_at });
     }
 
     /// The record must not return after a power cut, because the volume and its driver may be gone by then.
-    pub(crate) async fn remove(&self, record: &Record) -> Result<(), MountError> {
+    pub(crate) async fn remove(&self, record: &MountRecord) -> Result<(), MountError> {
         let path = self.path(record);
         blocking(move || {
             let removed = std::fs::remove_file(&path).and_then(|()| sync_parent(&path));
@@ -181,13 +181,13 @@ impl Records {
         Ok(())
     }
 
-    fn path(&self, record: &Record) -> PathBuf {
+    fn path(&self, record: &MountRecord) -> PathBuf {
         let hash = sha256(record.target.as_os_str().as_encoded_bytes());
         self.dir.join(format!("{}_{}.json", record.pod_uid, &hash[..16]))
     }
 }
 
-fn write(path: &Path, record: &Record) -> io::Result<()> {
+fn write(path: &Path, record: &MountRecord) -> io::Result<()> {
     if let Some(dir) = path.parent().filter(|dir| !dir.exists()) {
         std::fs::create_dir_all(dir)?;
         sync_parent(dir)?;
@@ -202,9 +202,13 @@ mod tests {
     #[tokio::test]
     async fn a_volume_is_in_use_until_its_last_record_is_gone() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let load = || Records::load(dir.path().join("mounts"));
+        let load = || MountRecords::load(dir.path().join("mounts"));
         let csi = CsiRecord { driver: "d".into(), handle: "h".into(), needs_attachment: true, ..CsiRecord::default() };
-        let both = ["/a", "/b"].map(|path| Record { target: path.into(), csi: Some(csi.clone()), ..Record::default() });
+        let both = ["/a", "/b"].map(|path| MountRecord {
+            target: path.into(),
+            csi: Some(csi.clone()),
+            ..MountRecord::default()
+        });
         for record in &both {
             load().expect("loaded").save(record).await.expect("saved");
         }

@@ -106,7 +106,7 @@ impl BlobStore {
             blobs.iter().cloned().partition(|blob| self.has_file(blob) && !unreadable.contains(&blob.digest));
         let mut retention = lock(&self.retention);
         for blob in found {
-            retention.hold(&blob.digest, boot_ms());
+            retention.pin(&blob.digest, boot_ms());
         }
         missing
     }
@@ -139,7 +139,7 @@ impl BlobStore {
         let part = self.dir.join(format!("{PART_PREFIX}{}", self.next_part.fetch_add(1, Ordering::Relaxed)));
         let added = write_file(content, &part).and_then(|(file, blob)| {
             expected.map_or(Ok(()), |expected| check_content(expected, &blob))?;
-            self.give_name(&file, &part, &blob.digest)?;
+            self.commit_file(&file, &part, &blob.digest)?;
             Ok(blob)
         });
 
@@ -147,7 +147,7 @@ impl BlobStore {
         added.inspect_err(|_| drop(std::fs::remove_file(&part)))
     }
 
-    fn give_name(&self, file: &File, part: &Path, digest: &str) -> Result<(), ImageError> {
+    fn commit_file(&self, file: &File, part: &Path, digest: &str) -> Result<(), ImageError> {
         if self.durable {
             file.sync_all().map_err(io_error("flush", part))?;
         }
@@ -155,7 +155,7 @@ impl BlobStore {
         let path = self.path(digest)?;
         // The name is flushed under the lock, so that `missing` finds no blob that a power cut could take away.
         let mut unreadable = lock(&self.unreadable);
-        lock(&self.retention).hold(digest, boot_ms());
+        lock(&self.retention).pin(digest, boot_ms());
         std::fs::rename(part, &path).map_err(io_error("move in", &path))?;
         unreadable.remove(digest);
         self.flush_name(&path)

@@ -39,7 +39,7 @@ impl ClusterImageStore {
         let work = move || {
             let mut layout = Layout::create(&cluster.store)?;
             let described = cluster.describe_in(&mut layout, &files, &options);
-            Ok((described.map_err(|error| cluster.blame_damage(&files, error))?, layout))
+            Ok((described.map_err(|error| cluster.diagnose_corruption(&files, error))?, layout))
         };
         let (described, layout) = self.store.in_load_slot(work).await?;
         tokio::spawn(async move {
@@ -50,7 +50,7 @@ impl ClusterImageStore {
     }
 
     /// A blob of an earlier load may be damaged. The check removes it, so that the next load sends it.
-    fn blame_damage(&self, files: &[ArchiveFile], error: ImageError) -> ImageError {
+    fn diagnose_corruption(&self, files: &[ArchiveFile], error: ImageError) -> ImageError {
         use ImageError::{Archive, BlobDamaged, DigestMismatch, Io, Malformed};
         if !matches!(error, Archive(_) | DigestMismatch { .. } | Io(_) | Malformed(_)) {
             return error;
@@ -86,7 +86,7 @@ impl ClusterImageStore {
         }
 
         minipod_fs::remove::file(&plain)?;
-        let diff_ids = self.prove_layers(layout, &planned, &self.as_archive(&blobs)?)?;
+        let diff_ids = self.verify_layers(layout, &planned, &self.as_archive(&blobs)?)?;
         if let Some(whole) = blobs.get("").filter(|_| planned.iter().all(|image| image.id.is_some())) {
             // Its files are blobs of their own now.
             lock(&self.blobs.retention).release(&whole.digest);
@@ -141,7 +141,7 @@ impl ClusterImageStore {
     }
 
     /// Unpacks the layers that no earlier load has proven. Returns the diff ids, by the digests of the blobs.
-    fn prove_layers(
+    fn verify_layers(
         &self,
         layout: &mut Layout,
         planned: &[PlannedImage],

@@ -33,7 +33,7 @@ const READS_PER_BLOB: usize = 3;
 /// The longest wait for the next bytes. The API server may try several keepers in this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pieces that wait for the disk: 2 MiB.
-const QUEUED_PIECES: usize = 8;
+const QUEUED_CHUNKS: usize = 8;
 
 /// The time and the text of the last failure under a lock.
 type LastFailure = Option<(Instant, String)>;
@@ -56,7 +56,7 @@ impl ClusterImageStore {
         source: &'a dyn BlobSource,
         progress: &'a Progress,
     ) -> BoxFuture<'a, Result<Arc<ImageRecord>, ImageError>> {
-        self.bring(wanted, false, source, progress).boxed()
+        self.fetch_and_load(wanted, false, source, progress).boxed()
     }
 
     /// Unpacks a version at the end of a load into the cluster. A current version takes the name from any other image.
@@ -73,11 +73,11 @@ impl ClusterImageStore {
             if wanted.version.current {
                 self.store.check_platform_of(&wanted.image, &wanted.version)?;
             }
-            self.bring(wanted, wanted.version.current, source, &Progress::default()).await
+            self.fetch_and_load(wanted, wanted.version.current, source, &Progress::default()).await
         })
     }
 
-    async fn bring(
+    async fn fetch_and_load(
         self: &Arc<Self>,
         wanted: &NamedVersion,
         takes_name: bool,
@@ -192,24 +192,24 @@ impl ClusterImageStore {
 
 /// Writes the pieces to `file`, and compares them with the blob's size and digest.
 async fn download(
-    mut pieces: BoxStream<'_, Result<Bytes, String>>,
+    mut chunks: BoxStream<'_, Result<Bytes, String>>,
     blob: &ImageBlob,
     file: &Path,
     received: &AtomicU64,
 ) -> Result<(), ImageError> {
-    let (sender, receiver) = mpsc::channel(QUEUED_PIECES);
+    let (sender, receiver) = mpsc::channel(QUEUED_CHUNKS);
     let path = file.to_owned();
     let writing = tokio::task::spawn_blocking(move || write_file(Reader::new(receiver), &path));
     let passed = async {
         let silent = |_| format!("nothing has arrived for {} s", IDLE_TIMEOUT.as_secs());
-        while let Some(piece) = tokio::time::timeout(IDLE_TIMEOUT, pieces.next()).await.map_err(silent)? {
-            let piece = piece?;
-            let bytes = piece.len() as u64;
+        while let Some(chunk) = tokio::time::timeout(IDLE_TIMEOUT, chunks.next()).await.map_err(silent)? {
+            let chunk = chunk?;
+            let bytes = chunk.len() as u64;
             if received.fetch_add(bytes, Ordering::Relaxed) + bytes > blob.bytes {
                 return Err(format!("blob {} has more than {} bytes", blob.digest, blob.bytes));
             }
             // The writer has the reason for which it takes no more.
-            if bytes > 0 && sender.send(piece).await.is_err() {
+            if bytes > 0 && sender.send(chunk).await.is_err() {
                 break;
             }
         }

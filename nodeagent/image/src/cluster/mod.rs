@@ -6,10 +6,10 @@
 mod blobs;
 mod describe;
 mod fetch;
+mod maintenance;
 mod retention;
 #[cfg(test)]
 mod tests;
-mod upkeep;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use minipod_proto::v1::ClusterImageChanges;
 
 pub use self::blobs::BlobStore;
 pub use self::fetch::BlobSource;
-pub use self::upkeep::UpkeepFindings;
+pub use self::maintenance::MaintenanceOutcome;
 use crate::record::architecture;
 use crate::{Digest, ImageError, ImageRecord, ImageStore};
 
@@ -37,10 +37,10 @@ pub struct ClusterImageStore {
     table_file: PathBuf,
     table: Mutex<Arc<ImageTable>>,
     /// A table whose last message has not come yet, and whether it is a whole one.
-    arriving: Mutex<Option<(ImageTable, bool)>>,
+    incoming_table: Mutex<Option<(ImageTable, bool)>>,
     /// By the ids of the images and layers that are being fetched.
     fetch_locks: Mutex<HashMap<String, fetch::WeakFetchLock>>,
-    upkeep: Mutex<upkeep::UpkeepState>,
+    maintenance: Mutex<maintenance::MaintenanceState>,
 }
 
 /// A version of one of the cluster's images.
@@ -64,9 +64,18 @@ impl ClusterImageStore {
         // The next session replaces a table that cannot be read.
         let saved = std::fs::read(&table_file).ok().and_then(|json| serde_json::from_slice(&json).ok());
         let table = Arc::new(saved.unwrap_or_default());
-        let upkeep = Mutex::new(upkeep::UpkeepState::new(Arc::clone(&table), boot_ms()));
-        let (arriving, fetch_locks) = Default::default();
-        Ok(Arc::new(Self { blobs, node, store, table_file, table: Mutex::new(table), arriving, fetch_locks, upkeep }))
+        let maintenance = Mutex::new(maintenance::MaintenanceState::new(Arc::clone(&table), boot_ms()));
+        let (incoming_table, fetch_locks) = Default::default();
+        Ok(Arc::new(Self {
+            blobs,
+            node,
+            store,
+            table_file,
+            table: Mutex::new(table),
+            incoming_table,
+            fetch_locks,
+            maintenance,
+        }))
     }
 
     /// The present table.
@@ -77,18 +86,18 @@ impl ClusterImageStore {
 
     /// Takes a message of the session, and returns whether the table has changed. Does not touch the disk:
     /// [`Self::tidy`] does the rest.
-    pub fn take(&self, changes: &ClusterImageChanges) -> bool {
-        let mut arriving = lock(&self.arriving);
+    pub fn apply_changes(&self, changes: &ClusterImageChanges) -> bool {
+        let mut incoming_table = lock(&self.incoming_table);
         let old = self.table();
-        let (mut new, mut is_complete) = arriving.take().unwrap_or_else(|| (ImageTable::clone(&old), false));
+        let (mut new, mut is_complete) = incoming_table.take().unwrap_or_else(|| (ImageTable::clone(&old), false));
         new.apply(changes);
         is_complete |= changes.is_complete;
         if changes.has_more {
-            *arriving = Some((new, is_complete));
+            *incoming_table = Some((new, is_complete));
             return false;
         }
 
-        lock(&self.blobs.retention).follow(&self.node, [&old, &new], is_complete, boot_ms());
+        lock(&self.blobs.retention).apply_table(&self.node, [&old, &new], is_complete, boot_ms());
         let has_changed = new != *old;
         *lock(&self.table) = Arc::new(new);
         self.blobs.changed.notify_one();
@@ -97,7 +106,7 @@ impl ClusterImageStore {
 
     /// The table stays valid for pods, but no blob goes until the next session has brought its own.
     pub fn end_session(&self) {
-        *lock(&self.arriving) = None;
+        *lock(&self.incoming_table) = None;
         lock(&self.blobs.retention).end_session();
     }
 
@@ -135,7 +144,7 @@ impl ClusterImageStore {
 
     /// Whether the node could fetch this image again, under each of its names.
     #[must_use]
-    pub fn can_give_back(&self, image: &ImageRecord) -> bool {
+    pub fn can_refetch(&self, image: &ImageRecord) -> bool {
         let is_same = |version: &ImageVersion| version.id == image.id.as_str();
         let table = self.table();
         let mut versions = table.rows.values().flat_map(|row| &row.versions);

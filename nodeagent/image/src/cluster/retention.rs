@@ -8,9 +8,9 @@ use std::collections::{HashMap, HashSet};
 use minipod_cluster_images::ImageTable;
 
 /// How long a blob waits for the load or the repair that has brought or found it.
-pub(super) const HOLD_MS: u64 = 3_600_000;
+pub(super) const PIN_MS: u64 = 3_600_000;
 /// How long a blob stays about which the cluster has said nothing.
-pub(super) const UNCLAIMED_MS: u64 = 24 * HOLD_MS;
+pub(super) const UNREFERENCED_MS: u64 = 24 * PIN_MS;
 const AT_ONCE: u64 = 0;
 
 /// The reasons for which the blobs of a node stay.
@@ -18,7 +18,7 @@ const AT_ONCE: u64 = 0;
 pub(super) struct BlobRetention {
     /// The digests of the blobs whose keeper this node is. `None` until the present session has brought its table: the
     /// cluster may have made the node a keeper of anything meanwhile.
-    kept: Option<HashSet<String>>,
+    assigned: Option<HashSet<String>>,
     /// By digest: the time from which a blob may go, unless it is kept.
     expiry_ms: HashMap<String, u64>,
     /// The uploads that run. An upload may take longer than a hold, so the time of all holds stands still meanwhile.
@@ -26,8 +26,8 @@ pub(super) struct BlobRetention {
 }
 
 impl BlobRetention {
-    pub(super) fn hold(&mut self, digest: &str, now_ms: u64) {
-        self.keep_until(digest, now_ms + HOLD_MS);
+    pub(super) fn pin(&mut self, digest: &str, now_ms: u64) {
+        self.keep_until(digest, now_ms + PIN_MS);
     }
 
     /// Ends the hold of a blob that has served its purpose.
@@ -52,15 +52,15 @@ impl BlobRetention {
     }
 
     pub(super) fn has_session(&self) -> bool {
-        self.kept.is_some()
+        self.assigned.is_some()
     }
 
     pub(super) fn end_session(&mut self) {
-        self.kept = None;
+        self.assigned = None;
     }
 
     /// Follows the table from `old` to `new`. `is_complete`: the API server has sent the whole table, and no change.
-    pub(super) fn follow(&mut self, node: &str, [old, new]: [&ImageTable; 2], is_complete: bool, now_ms: u64) {
+    pub(super) fn apply_table(&mut self, node: &str, [old, new]: [&ImageTable; 2], is_complete: bool, now_ms: u64) {
         for (name, row) in &new.rows {
             let before = old.rows.get(name).map_or(&[][..], |row| &row.versions);
             for version in row.versions.iter().filter(|version| version.nodes.iter().any(|own| own == node)) {
@@ -73,20 +73,20 @@ impl BlobRetention {
             }
         }
 
-        let kept: HashSet<String> = new.kept_by(node).into_iter().map(|blob| blob.digest).collect();
-        for blob in old.kept_by(node).iter().filter(|blob| !kept.contains(&blob.digest)) {
-            self.keep_until(&blob.digest, if is_complete { now_ms + UNCLAIMED_MS } else { AT_ONCE });
+        let assigned: HashSet<String> = new.kept_by(node).into_iter().map(|blob| blob.digest).collect();
+        for blob in old.kept_by(node).iter().filter(|blob| !assigned.contains(&blob.digest)) {
+            self.keep_until(&blob.digest, if is_complete { now_ms + UNREFERENCED_MS } else { AT_ONCE });
         }
-        self.kept = Some(kept);
+        self.assigned = Some(assigned);
     }
 
     /// The digests in `present`, the blobs on the disk, that the node removes now.
     pub(super) fn expired(&mut self, present: &HashSet<String>, now_ms: u64) -> Vec<String> {
-        let Some(kept) = &self.kept else { return Vec::new() };
+        let Some(assigned) = &self.assigned else { return Vec::new() };
         self.expiry_ms.retain(|digest, _| present.contains(digest));
         let mut expired = Vec::new();
-        for digest in present.difference(kept) {
-            let expiry_ms = *self.expiry_ms.entry(digest.clone()).or_insert(now_ms + UNCLAIMED_MS);
+        for digest in present.difference(assigned) {
+            let expiry_ms = *self.expiry_ms.entry(digest.clone()).or_insert(now_ms + UNREFERENCED_MS);
             if expiry_ms == AT_ONCE || (expiry_ms <= now_ms && self.uploads == 0) {
                 expired.push(digest.clone());
             }
@@ -119,7 +119,7 @@ mod tests {
             let now_ms = minute * 60_000;
             let mut words = steps.next().unwrap_or("wait").split(' ');
             match words.next().expect("a verb") {
-                "hold" => retention.hold("b", now_ms),
+                "hold" => retention.pin("b", now_ms),
                 "upload" => retention.begin_upload(),
                 "uploaded" => retention.end_upload(120 * 60_000),
                 "disconnect" => retention.end_session(),
@@ -127,7 +127,7 @@ mod tests {
                 verb => {
                     let row = ImageRow { image: "i".into(), versions: words.map(version).collect() };
                     let new = ImageTable { rows: [("i".to_owned(), row)].into() };
-                    retention.follow("n", [&table, &new], verb == "whole", now_ms);
+                    retention.apply_table("n", [&table, &new], verb == "whole", now_ms);
                     table = new;
                 }
             }

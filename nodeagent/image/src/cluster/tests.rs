@@ -14,8 +14,8 @@ use minipod_component_base::lock;
 use minipod_proto::v1::ClusterImageChanges;
 use serde_json::json;
 
-use super::retention::{HOLD_MS, UNCLAIMED_MS};
-use super::upkeep::FIRST_SCRUB_MS;
+use super::maintenance::FIRST_SCRUB_MS;
+use super::retention::{PIN_MS, UNREFERENCED_MS};
 use super::{BlobSource, ClusterImageStore, NamedVersion};
 use crate::access::PodCredentials;
 use crate::pull::{Credentials, Progress};
@@ -75,16 +75,21 @@ impl TestNode {
         ImageVersion { load, current: true, nodes: vec!["keeper".into()], ..version }
     }
 
-    fn take_table(&self, versions: &[&ImageVersion], is_complete: bool) {
+    fn receive_table(&self, versions: &[&ImageVersion], is_complete: bool) {
         let row = ImageRow { image: NAME.into(), versions: versions.iter().map(|&version| version.clone()).collect() };
         let rows = (!versions.is_empty()).then(|| ("x".to_owned(), row.encode())).into_iter().collect();
-        self.cluster.take(&ClusterImageChanges { rows, removed_rows: vec!["x".into()], is_complete, has_more: false });
-        self.cluster.tidy(boot_ms());
+        self.cluster.apply_changes(&ClusterImageChanges {
+            rows,
+            removed_rows: vec!["x".into()],
+            is_complete,
+            has_more: false,
+        });
+        self.cluster.reconcile(boot_ms());
     }
 
-    async fn fetch(&self, reference: &str, keeper: &TestNode) -> Result<Arc<ImageRecord>, ImageError> {
+    async fn fetch(&self, reference: &str, holder: &TestNode) -> Result<Arc<ImageRecord>, ImageError> {
         let wanted = self.cluster.find(reference).expect("an image of the cluster");
-        self.cluster.fetch(&wanted, keeper, &Progress::default()).await
+        self.cluster.fetch(&wanted, holder, &Progress::default()).await
     }
 
     fn load_locally(&self, archive: &[u8], options: LoadOptions) -> Result<ImageRecord, ImageError> {
@@ -148,19 +153,19 @@ async fn each_kind_of_archive_gives_the_image_of_a_load_on_one_node() {
         (&plain, whole(&plain)),
         (&plain, whole(&gzip(&plain))),
     ] {
-        let keeper = TestNode::new();
+        let holder = TestNode::new();
         let node = TestNode::new();
         let single = TestNode::new();
-        let described = keeper.describe(&files, NAME).await.expect("describe");
+        let described = holder.describe(&files, NAME).await.expect("describe");
         let [DescribedImage { names: given, version }] = described.as_slice() else { panic!("{described:?}") };
-        assert_eq!((given.as_slice(), keeper.cluster.store.list().len()), (&[NAME.to_owned()][..], 0));
+        assert_eq!((given.as_slice(), holder.cluster.store.list().len()), (&[NAME.to_owned()][..], 0));
         let version = ImageVersion { current: true, nodes: vec!["keeper".into()], ..version.clone() };
-        keeper.take_table(&[&version], true);
-        keeper.cluster.tidy(boot_ms() + 2 * HOLD_MS);
-        assert_eq!(names(&keeper.dir.path().join("images/blobs")).len(), version.blobs().len());
+        holder.receive_table(&[&version], true);
+        holder.cluster.reconcile(boot_ms() + 2 * PIN_MS);
+        assert_eq!(names(&holder.dir.path().join("images/blobs")).len(), version.blobs().len());
 
-        node.take_table(&[&version], true);
-        let fetched = node.fetch(NAME, &keeper).await.expect("fetch");
+        node.receive_table(&[&version], true);
+        let fetched = node.fetch(NAME, &holder).await.expect("fetch");
         let options = LoadOptions { name: Some(NAME.into()), entrypoint: vec!["/run".into()], ..Default::default() };
         let loaded = single.load_locally(archive, options).expect("load");
         let essence =
@@ -201,91 +206,91 @@ async fn a_bad_archive_fails_as_on_one_node() {
 
 #[tokio::test]
 async fn a_blob_must_unpack_to_its_layer_even_if_the_keeper_has_that_layer() {
-    let keeper = TestNode::new();
+    let holder = TestNode::new();
     let real = tarball(&[(FILE, "a", "a")]);
-    keeper.load_locally(&oci(std::slice::from_ref(&real), keep), LoadOptions::default()).expect("load");
+    holder.load_locally(&oci(std::slice::from_ref(&real), keep), LoadOptions::default()).expect("load");
     let files = [
         ("c.json", json!({"rootfs": {"diff_ids": [sha(&real)]}}).to_string().into_bytes()),
         ("l.tar", tarball(&[(SYMLINK, "a", "b")])),
         ("manifest.json", br#"[{"Config":"c.json","Layers":["l.tar"]}]"#.to_vec()),
     ];
-    let refused = keeper.describe(&files.map(|(path, content)| (path.to_owned(), content)), NAME).await;
+    let refused = holder.describe(&files.map(|(path, content)| (path.to_owned(), content)), NAME).await;
     assert!(matches!(refused, Err(ImageError::DigestMismatch { .. })), "{refused:?}");
 }
 
 #[tokio::test]
 async fn all_architectures_with_blobs_are_described_and_a_foreign_one_displaces_nothing() {
-    let keeper = TestNode::new();
+    let holder = TestNode::new();
     let own = architecture();
     let mut files = files_of(&platform_tests::archive(&[(own, "v9"), (own, "v1"), ("riscv64", "v1"), ("s390x", "v1")]));
     files.retain(|(_, content)| !content.starts_with(br#"{"architecture":"s390x""#));
-    let described = keeper.describe(&files, "").await.expect("describe");
+    let described = holder.describe(&files, "").await.expect("describe");
     let versions: Vec<ImageVersion> =
         described.into_iter().map(|image| ImageVersion { current: true, ..image.version }).collect();
     assert_eq!(versions.iter().map(|version| &version.architecture).collect::<Vec<_>>(), [own, "riscv64"]);
     let node = TestNode::new();
-    node.take_table(&[&versions[0], &versions[1]], true);
-    assert_eq!(node.fetch(NAME, &keeper).await.expect("fetch").config.cmd, ["v1"]);
+    node.receive_table(&[&versions[0], &versions[1]], true);
+    assert_eq!(node.fetch(NAME, &holder).await.expect("fetch").config.cmd, ["v1"]);
 
     let node = TestNode::new();
     let native = node.load_locally(&oci(&[layer("a")], keep), LoadOptions::default()).expect("load");
-    node.take_table(&[&versions[1]], true);
+    node.receive_table(&[&versions[1]], true);
     let foreign = NamedVersion { image: NAME.into(), version: versions[1].clone() };
-    assert!(matches!(node.cluster.provide(&foreign, &keeper).await, Err(ImageError::WouldNotRun { .. })));
+    assert!(matches!(node.cluster.provide(&foreign, &holder).await, Err(ImageError::WouldNotRun { .. })));
     assert_eq!(node.cluster.id_of(NAME), Some(native.id));
 }
 
 #[tokio::test]
 async fn many_pods_and_a_second_version_fetch_each_blob_once() {
-    let keeper = TestNode::new();
+    let holder = TestNode::new();
     let node = TestNode::new();
-    let first = keeper.keep_layers(&[layer("base"), layer("one")], 1).await;
-    let second = keeper.keep_layers(&[layer("base"), layer("two")], 2).await;
-    node.take_table(&[&older(&first), &second], true);
+    let first = holder.keep_layers(&[layer("base"), layer("one")], 1).await;
+    let second = holder.keep_layers(&[layer("base"), layer("two")], 2).await;
+    node.receive_table(&[&older(&first), &second], true);
     let pinned = format!("minipod.local/x@{}", first.id);
-    let pods = [NAME, &pinned, NAME, &pinned, NAME].map(|reference| node.fetch(reference, &keeper));
+    let pods = [NAME, &pinned, NAME, &pinned, NAME].map(|reference| node.fetch(reference, &holder));
     let images = futures_util::future::try_join_all(pods).await.expect("fetch");
     assert_eq!((images[0].id.as_str(), images[1].id.as_str()), (second.id.as_str(), first.id.as_str()));
-    assert_eq!(keeper.take_reads().len(), 5, "two configs and three layers");
+    assert_eq!(holder.take_reads().len(), 5, "two configs and three layers");
     let stored = |reference: &str| node.cluster.store.get(reference).expect("unpacked").id.to_string();
     assert_eq!((stored(NAME), stored(&pinned)), (second.id.clone(), first.id.clone()));
     assert!(node.cluster.find_for(NAME, "Always").is_none() && node.cluster.find_for(&pinned, "Always").is_some());
 
     // The collector may remove an image that comes back.
-    assert!(node.cluster.can_give_back(&images[0]));
-    node.take_table(&[&ImageVersion { nodes: Vec::new(), ..second.clone() }], false);
-    assert!(!node.cluster.can_give_back(&images[0]) && !node.cluster.can_give_back(&images[1]));
-    node.take_table(&[&second], false);
+    assert!(node.cluster.can_refetch(&images[0]));
+    node.receive_table(&[&ImageVersion { nodes: Vec::new(), ..second.clone() }], false);
+    assert!(!node.cluster.can_refetch(&images[0]) && !node.cluster.can_refetch(&images[1]));
+    node.receive_table(&[&second], false);
     let other_name = LoadOptions { name: Some("other".into()), ..Default::default() };
     let renamed = node.load_locally(&oci(&[layer("base"), layer("two")], keep), other_name).expect("load");
-    assert!(!node.cluster.can_give_back(&renamed));
+    assert!(!node.cluster.can_refetch(&renamed));
 }
 
 #[tokio::test]
 async fn a_wrong_blob_is_read_again_and_never_unpacked() {
-    let keeper = TestNode::new();
+    let holder = TestNode::new();
     let node = TestNode::new();
-    let version = keeper.keep_layers(&[layer("a")], 1).await;
-    node.take_table(&[&version], true);
-    *lock(&keeper.bad_reads) = 3;
+    let version = holder.keep_layers(&[layer("a")], 1).await;
+    node.receive_table(&[&version], true);
+    *lock(&holder.bad_reads) = 3;
 
-    let (one, other) = tokio::join!(node.fetch(NAME, &keeper), node.fetch(NAME, &keeper));
+    let (one, other) = tokio::join!(node.fetch(NAME, &holder), node.fetch(NAME, &holder));
     for error in [one, other].map(|fetched| fetched.expect_err("wrong")) {
         assert!(error.to_string().contains("but the content is"), "{error}");
     }
 
-    assert_eq!((keeper.take_reads().len(), names(&node.dir.path().join("layers")).len()), (3, 0));
+    assert_eq!((holder.take_reads().len(), names(&node.dir.path().join("layers")).len()), (3, 0));
     let absent = TestNode::new();
     assert_eq!(node.fetch(NAME, &absent).await.expect_err("absent").to_string(), "no keeper answers");
     assert_eq!(absent.take_reads().len(), 1);
 
-    *lock(&keeper.bad_reads) = 2;
-    node.fetch(NAME, &keeper).await.expect("the third read");
+    *lock(&holder.bad_reads) = 2;
+    node.fetch(NAME, &holder).await.expect("the third read");
 }
 
 #[tokio::test]
 async fn the_cluster_has_to_bring_a_private_layer_itself() {
-    let keeper = TestNode::new();
+    let holder = TestNode::new();
     let node = TestNode::new();
     let credentials = Credentials { user: "u".into(), password: "p".into() };
     let archive = oci(&[layer("secret")], keep);
@@ -295,66 +300,66 @@ async fn the_cluster_has_to_bring_a_private_layer_itself() {
         ..Default::default()
     };
     let private = node.load_locally(&archive, pull).expect("pull");
-    let version = keeper.keep_layers(&[layer("secret")], 1).await;
+    let version = holder.keep_layers(&[layer("secret")], 1).await;
     assert_eq!(version.id, private.id.as_str());
 
-    node.take_table(&[&version], true);
+    node.receive_table(&[&version], true);
     assert_eq!(node.cluster.get_for_use(&node.cluster.find(NAME).expect("listed")), None);
-    fs::remove_file(keeper.blob_file(&version.layers[0].digest)).expect("remove");
-    node.fetch(NAME, &keeper).await.expect_err("the layer is missing");
+    fs::remove_file(holder.blob_file(&version.layers[0].digest)).expect("remove");
+    node.fetch(NAME, &holder).await.expect_err("the layer is missing");
     assert!(!node.cluster.store.get(&version.id).expect("pulled").is_for_all_pods());
 
-    keeper.keep_layers(&[layer("secret")], 1).await;
-    assert!(node.fetch(NAME, &keeper).await.expect("fetch").is_for_all_pods());
+    holder.keep_layers(&[layer("secret")], 1).await;
+    assert!(node.fetch(NAME, &holder).await.expect("fetch").is_for_all_pods());
 }
 
 #[tokio::test]
 async fn a_load_into_one_node_wins_until_the_clusters_image_changes() {
-    let keeper = TestNode::new();
+    let holder = TestNode::new();
     let node = TestNode::new();
-    let first = keeper.keep_layers(&[layer("1")], 1).await;
-    let second = keeper.keep_layers(&[layer("2")], 2).await;
+    let first = holder.keep_layers(&[layer("1")], 1).await;
+    let second = holder.keep_layers(&[layer("2")], 2).await;
     let load =
         |content| node.load_locally(&oci(&[layer(content)], keep), Default::default()).expect("load").id.to_string();
     let early = load("early");
-    node.take_table(&[], true);
+    node.receive_table(&[], true);
     assert_eq!(node.id_of(NAME), Some(early));
     assert!(!node.dir.path().join("images/cluster-table").exists(), "an empty table costs no write");
 
-    node.take_table(&[&first], false);
+    node.receive_table(&[&first], false);
     assert_eq!(node.id_of(NAME), Some(first.id.clone()));
     let late = load("late");
-    node.take_table(&[&ImageVersion { nodes: Vec::new(), ..first.clone() }], true);
+    node.receive_table(&[&ImageVersion { nodes: Vec::new(), ..first.clone() }], true);
     assert_eq!(node.id_of(NAME), Some(late));
 
-    node.take_table(&[&second], false);
+    node.receive_table(&[&second], false);
     assert_eq!(node.id_of(NAME), Some(second.id.clone()));
     load("later");
     let unchanged = NamedVersion { image: NAME.into(), version: second.clone() };
-    node.cluster.provide(&unchanged, &keeper).await.expect("provide");
+    node.cluster.provide(&unchanged, &holder).await.expect("provide");
     assert_eq!(node.id_of(NAME), Some(second.id.clone()));
 
     // The node had the name by itself, so a store from before the cluster's image does not take it away.
-    node.take_table(&[], true);
+    node.receive_table(&[], true);
     assert_eq!(node.id_of(NAME), Some(second.id));
 }
 
 #[tokio::test]
 async fn the_table_survives_a_restart_and_names_follow_it() {
-    let keeper = TestNode::new();
+    let holder = TestNode::new();
     let node = TestNode::new();
-    let first = keeper.keep_layers(&[layer("1")], 1).await;
-    let second = keeper.keep_layers(&[layer("2")], 2).await;
-    node.take_table(&[&first], true);
-    node.fetch(NAME, &keeper).await.expect("fetch");
+    let first = holder.keep_layers(&[layer("1")], 1).await;
+    let second = holder.keep_layers(&[layer("2")], 2).await;
+    node.receive_table(&[&first], true);
+    node.fetch(NAME, &holder).await.expect("fetch");
 
     let named = || node.cluster.store.get(NAME).map(|image| image.id.to_string());
-    node.take_table(&[&older(&first), &second], false);
+    node.receive_table(&[&older(&first), &second], false);
     assert_eq!(named(), None);
 
     let restarted = ClusterImageStore::open(node.cluster.store.clone(), "node".into()).expect("open");
     assert_eq!(restarted.find(NAME).map(|found| found.version), Some(second));
-    node.take_table(&[&first], false);
+    node.receive_table(&[&first], false);
     assert_eq!(named(), Some(first.id.clone()));
 
     // Half a table has no effect, also not in the next session.
@@ -362,38 +367,39 @@ async fn the_table_survives_a_restart_and_names_follow_it() {
     assert!(node.cluster.find(NAME).is_some());
 
     node.cluster.end_session();
-    assert!(!node.cluster.take(&ClusterImageChanges::default()));
-    node.take_table(&[], true);
+    assert!(!node.cluster.apply_changes(&ClusterImageChanges::default()));
+    node.receive_table(&[], true);
     assert_eq!((named(), node.id_of(NAME)), (None, None));
 }
 
 #[tokio::test]
 async fn a_keeper_notices_damage_and_keeps_blobs_until_the_cluster_says_otherwise() {
-    let keeper = TestNode::new();
-    let version = keeper.keep_layers(&[layer("a")], 1).await;
+    let holder = TestNode::new();
+    let version = holder.keep_layers(&[layer("a")], 1).await;
     let blobs = version.blobs();
-    let cluster = &keeper.cluster;
-    let spoil = || fs::write(keeper.blob_file(&blobs[0].digest), vec![0; blobs[0].bytes as usize]).expect("write");
-    keeper.take_table(&[&version], true);
+    let cluster = &holder.cluster;
+    let spoil = || fs::write(holder.blob_file(&blobs[0].digest), vec![0; blobs[0].bytes as usize]).expect("write");
+    holder.receive_table(&[&version], true);
     spoil();
     cluster.scrub(boot_ms());
-    assert!(!cluster.tidy(boot_ms()).lacks_blobs);
+    assert!(!cluster.reconcile(boot_ms()).has_missing_blobs);
     blobs.iter().for_each(|_| cluster.scrub(boot_ms() + FIRST_SCRUB_MS));
-    assert!(cluster.tidy(boot_ms()).lacks_blobs);
+    assert!(cluster.reconcile(boot_ms()).has_missing_blobs);
     assert!(matches!(cluster.blobs.send(&blobs, &mut Vec::new()), Err(ImageError::BlobAbsent(_))));
-    keeper.keep_layers(&[layer("a")], 1).await;
+    holder.keep_layers(&[layer("a")], 1).await;
     spoil();
     assert!(matches!(cluster.blobs.send(&blobs, &mut Vec::new()), Err(ImageError::BlobDamaged { .. })));
     assert_eq!(cluster.blobs.missing(&blobs), blobs[..1]);
 
-    keeper.keep_layers(&[layer("a")], 1).await;
-    keeper.take_table(&[], true);
+    holder.keep_layers(&[layer("a")], 1).await;
+    holder.receive_table(&[], true);
     assert!(
-        !cluster.tidy(boot_ms() + UNCLAIMED_MS - HOLD_MS).is_idle && blobs.iter().all(|blob| cluster.blobs.has(blob))
+        !cluster.reconcile(boot_ms() + UNREFERENCED_MS - PIN_MS).is_idle
+            && blobs.iter().all(|blob| cluster.blobs.has(blob))
     );
-    keeper.take_table(&[&version], true);
-    keeper.take_table(&[], false);
-    assert!(cluster.tidy(boot_ms()).is_idle);
+    holder.receive_table(&[&version], true);
+    holder.receive_table(&[], false);
+    assert!(cluster.reconcile(boot_ms()).is_idle);
 }
 
 #[test]

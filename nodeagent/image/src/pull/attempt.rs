@@ -135,7 +135,7 @@ impl PullAttempt<'_> {
             // and some manifests promise more bytes than the blob has.
             while partial.bytes < blob.size && partial.digest() != blob.digest {
                 let before = partial.bytes;
-                let end = self.answer(blob, partial, &mut retries, (path, &on_progress)).await?;
+                let end = self.request_remainder(blob, partial, &mut retries, (path, &on_progress)).await?;
                 if partial.bytes - before >= MIN_PROGRESS_BYTES {
                     retries = Retries::default();
                 } else if partial.bytes < blob.size && partial.digest() != blob.digest {
@@ -155,17 +155,17 @@ impl PullAttempt<'_> {
 
     /// Requests the rest of a blob once, and appends the answer to `partial`. The error inside `Ok` says why the answer
     /// ended. That error matters only if the blob is still incomplete.
-    async fn answer(
+    async fn request_remainder(
         &self,
         blob: &Descriptor,
         partial: &mut PartialBlob<impl AsyncWrite + Unpin>,
         retries: &mut Retries,
         (path, on_progress): (&Path, &impl Fn(u64)),
     ) -> Result<RegistryError, PullError> {
-        let answer = self.client.blob(blob.digest.as_str(), partial.bytes, retries).await;
-        let (mut answer, mut bytes_to_skip) = answer.map_err(self.blob_error(blob))?;
+        let response = self.client.blob(blob.digest.as_str(), partial.bytes, retries).await;
+        let (mut response, mut bytes_to_skip) = response.map_err(self.blob_error(blob))?;
         loop {
-            let chunk = match answer.chunk().await {
+            let chunk = match response.chunk().await {
                 Ok(Some(chunk)) => chunk,
                 Ok(None) => return Ok(RegistryError::Truncated { bytes: partial.bytes, of_bytes: blob.size }),
                 Err(error) => return Ok(error.into()),

@@ -155,7 +155,7 @@ impl Blobs {
     }
 
     /// Drops all kept blobs. Returns whether there were any.
-    pub(super) fn drop_kept(&self) -> bool {
+    pub(super) fn drop_retained(&self) -> bool {
         !self.take_retained(|_, _| true).is_empty()
     }
 

@@ -142,7 +142,7 @@ impl Puller {
 
         let store = self.store.clone();
         let id = local_image.id.clone();
-        let note = move || store.note_access(&id, (&image, &digest), pod_credentials.as_ref());
+        let note = move || store.record_access(&id, (&image, &digest), pod_credentials.as_ref());
         tokio::task::spawn_blocking(note).await.map_err(|error| PullError::Http(error.to_string()))??;
         Ok(true)
     }
@@ -170,8 +170,8 @@ impl Puller {
     }
 
     /// Deletes the blobs that failed pulls have kept for their next attempts. Returns whether there were any.
-    pub fn drop_kept_blobs(&self) -> bool {
-        self.blobs.drop_kept()
+    pub fn drop_retained_blobs(&self) -> bool {
+        self.blobs.drop_retained()
     }
 
     /// The addresses of the mirrors of the registry `own`, then the address of the registry itself. The bool is true
@@ -326,8 +326,8 @@ impl Puller {
         let mut requires_native_arch = false;
         let mut expected = attempt.image.digest.clone();
         for depth in 0..=MAX_INDEX_DEPTH {
-            let answer = attempt.client.manifest(&reference, self.store.limits().metadata_bytes).await;
-            let bytes = answer.map_err(|error| attempt.error("get the manifest", error))?;
+            let response = attempt.client.manifest(&reference, self.store.limits().metadata_bytes).await;
+            let bytes = response.map_err(|error| attempt.error("get the manifest", error))?;
             let digest = Digest::of(&bytes);
             if let Some(expected) = expected.filter(|expected| *expected != digest) {
                 return Err(archive::mismatch("manifest", &expected, &digest).into());

@@ -38,7 +38,7 @@ pub(super) fn read(text: &[u8]) -> Result<Keyring, String> {
     let mut found = Vec::new();
     let mut keys = Keyring::default();
     for (registry, helper) in file.cred_helpers {
-        keys.note_helper(&registry, &helper);
+        keys.add_credential_helper(&registry, &helper);
     }
 
     for (registry, entry) in file.auths {
@@ -47,7 +47,7 @@ pub(super) fn read(text: &[u8]) -> Result<Keyring, String> {
         let pair = match (non_empty(entry.username), non_empty(entry.password), non_empty(entry.auth)) {
             (None, None, None) => {
                 if let Some(helper) = file.creds_store.as_ref().filter(|_| token.is_none()) {
-                    keys.note_helper(&registry, helper);
+                    keys.add_credential_helper(&registry, helper);
                 }
                 None
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use reqwest::StatusCode;
 use rustls::CertificateError;
 
-use super::trust::is_authority;
+use super::trust::is_ca_cert_error;
 use crate::certs::CertsError;
 
 /// The reason why a request to a registry failed.
@@ -24,13 +24,13 @@ pub enum RegistryError {
     Http(#[from] reqwest::Error),
     /// The agent does not trust the registry's TLS certificate.
     #[error(transparent)]
-    Untrusted(Box<Untrusted>),
+    Untrusted(Box<UntrustedCertError>),
     /// The registry answers without TLS.
     #[error("{0} does not speak TLS: if it should not, start the agent with --registry-http={0}")]
     NoTls(String),
     /// The registry closes the connection instead of answering.
     #[error(transparent)]
-    ConnectionClosed(Box<ConnectionClosed>),
+    ConnectionClosed(Box<ConnectionClosedError>),
     /// The operator's certificates for the registry cannot be used.
     #[error("its certificates on this node")]
     Certs(#[source] Box<CertsError>),
@@ -78,7 +78,7 @@ pub enum RegistryError {
 /// is expired or not valid yet.
 #[derive(Debug, thiserror::Error)]
 #[error("{host} is not trusted: {why}{}", certificate_hint(certs_dir.as_deref()))]
-pub struct Untrusted {
+pub struct UntrustedCertError {
     /// `host[:port]` of the registry.
     pub host: String,
     /// The problem with its certificate.
@@ -97,7 +97,7 @@ fn certificate_hint(certs_dir: Option<&Path>) -> String {
     })
 }
 
-impl Untrusted {
+impl UntrustedCertError {
     /// Describes a TLS error. `certs_dir` is the directory of the operator's certificates for `host`.
     pub(super) fn new(host: String, error: &rustls::Error, certs_dir: PathBuf) -> Self {
         let (why, certs_dir) = match error {
@@ -105,7 +105,7 @@ impl Untrusted {
                 "no authority that this node knows has signed its certificate (UnknownIssuer)".to_owned(),
                 Some(certs_dir),
             ),
-            error if is_authority(error) => {
+            error if is_ca_cert_error(error) => {
                 ("its certificate is self-signed, and this node does not have it".to_owned(), Some(certs_dir))
             }
             rustls::Error::InvalidCertificate(why) => (why.to_string(), None),
@@ -120,7 +120,7 @@ impl Untrusted {
 /// read the reason (RFC 8446, section 4.4.2.4).
 #[derive(Debug, thiserror::Error)]
 #[error("{host} gives no answer: where it wants to know who asks, {} wants a certificate that it accepts, and its key", certs_dir.display())]
-pub struct ConnectionClosed {
+pub struct ConnectionClosedError {
     /// `host[:port]` of the registry.
     pub host: String,
     /// The directory for the node's client certificate for this registry.
@@ -148,6 +148,6 @@ pub(super) fn tls_error(error: &reqwest::Error) -> Option<&rustls::Error> {
 
 /// The end of an error's text: the pause that the registry asks for.
 fn retry_hint(retry_after: Option<Duration>) -> String {
-    let seconds = retry_after.map_or(0, |pause| pause.as_secs());
+    let seconds = retry_after.map_or(0, |delay| delay.as_secs());
     if seconds == 0 { String::new() } else { format!(" (it wants to be asked again in {seconds} s)") }
 }

@@ -8,10 +8,10 @@
 //!
 //! The *idle timeout* is how long a registry may send nothing. The other time limits are derived from it.
 
-mod answer;
 mod challenge;
 mod clients;
 mod error;
+mod response;
 mod retry;
 mod trust;
 
@@ -23,12 +23,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use reqwest::header::{ACCEPT, CONTENT_TYPE, HeaderMap, LOCATION, RANGE, WWW_AUTHENTICATE};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode, Url};
 
-use self::answer::{body, status_error};
 use self::challenge::Challenge;
 pub(super) use self::clients::Clients;
 use self::clients::is_local_address;
 use self::error::tls_error;
-pub use self::error::{ConnectionClosed, RegistryError, Untrusted};
+pub use self::error::{ConnectionClosedError, RegistryError, UntrustedCertError};
+use self::response::{body, status_error};
 pub(super) use self::retry::{Retries, is_transient};
 use super::registries::{Address, Credentials, Registries};
 
@@ -37,9 +37,9 @@ const MAX_REDIRECTS: usize = 10;
 /// Maximum size of the answer to a token request. Real answers have a few kilobytes.
 const MAX_TOKEN_BYTES: u64 = 1 << 20;
 /// Time limit for a complete answer that is not a layer, as a multiple of the idle timeout.
-const SMALL_ANSWER_TIMEOUTS: u32 = 4;
+const RESPONSE_TIMEOUT_FACTOR: u32 = 4;
 /// The first pause before a retry is the idle timeout divided by this: 250 ms for 30 s.
-const FIRST_PAUSE_DIVISOR: u32 = 120;
+const FIRST_BACKOFF_DIVISOR: u32 = 120;
 /// The client id that the agent sends to token servers that use OAuth.
 const CLIENT_ID: &str = "minipod";
 /// The accepted media types. Manifests are listed, because some registries choose the format by this header. Configs
@@ -85,7 +85,7 @@ pub(super) struct Registry {
     /// Whether the agent has fallen back to plain HTTP.
     uses_http: AtomicBool,
     /// Whether the registry has answered during this pull. Only then is a failed connection worth a retry.
-    has_answered: AtomicBool,
+    has_responded: AtomicBool,
 }
 
 impl Registry {
@@ -117,7 +117,7 @@ impl Registry {
             && address.is_loopback()
             && base.port().is_some();
 
-        let (clients_with_certs, authorization, uses_http, has_answered) = Default::default();
+        let (clients_with_certs, authorization, uses_http, has_responded) = Default::default();
         Ok(Self {
             clients,
             base,
@@ -130,7 +130,7 @@ impl Registry {
             authorization,
             may_use_http,
             uses_http,
-            has_answered,
+            has_responded,
         })
     }
 
@@ -141,8 +141,8 @@ impl Registry {
     pub(super) async fn manifest(&self, reference: &str, limit: u64) -> Result<Vec<u8>, RegistryError> {
         let mut retries = Retries::default();
         loop {
-            let answer = self.request(Method::GET, &format!("manifests/{reference}"), 0, &mut retries).await?;
-            match self.with_timeout(body(answer, limit)).await {
+            let response = self.request(Method::GET, &format!("manifests/{reference}"), 0, &mut retries).await?;
+            match self.with_timeout(body(response, limit)).await {
                 Err(error) => self.wait(&mut retries, error).await?,
                 read => return read,
             }
@@ -154,8 +154,8 @@ impl Registry {
     /// # Errors
     /// See [`RegistryError`].
     pub(super) async fn digest(&self, tag: &str) -> Result<Option<String>, RegistryError> {
-        let answer = self.request(Method::HEAD, &format!("manifests/{tag}"), 0, &mut Retries::default()).await?;
-        let digest = answer.headers().get("docker-content-digest");
+        let response = self.request(Method::HEAD, &format!("manifests/{tag}"), 0, &mut Retries::default()).await?;
+        let digest = response.headers().get("docker-content-digest");
         Ok(digest.and_then(|digest| digest.to_str().ok()).map(str::to_owned))
     }
 
@@ -170,9 +170,9 @@ impl Registry {
         from: u64,
         retries: &mut Retries,
     ) -> Result<(Response, u64), RegistryError> {
-        let answer = self.request(Method::GET, &format!("blobs/{digest}"), from, retries).await?;
-        let bytes_to_skip = if answer.status() == StatusCode::PARTIAL_CONTENT { 0 } else { from };
-        Ok((answer, bytes_to_skip))
+        let response = self.request(Method::GET, &format!("blobs/{digest}"), from, retries).await?;
+        let bytes_to_skip = if response.status() == StatusCode::PARTIAL_CONTENT { 0 } else { from };
+        Ok((response, bytes_to_skip))
     }
 
     /// Waits before the request that failed with `error` is repeated.
@@ -180,19 +180,19 @@ impl Registry {
     /// # Errors
     /// The same error, when a retry would not help.
     pub(super) async fn wait(&self, retries: &mut Retries, error: RegistryError) -> Result<(), RegistryError> {
-        let first = self.clients.idle_timeout / FIRST_PAUSE_DIVISOR;
-        let Some(pause) = retries.pause(&error, self.has_answered.load(Ordering::Relaxed), first) else {
+        let first = self.clients.idle_timeout / FIRST_BACKOFF_DIVISOR;
+        let Some(delay) = retries.next_backoff(&error, self.has_responded.load(Ordering::Relaxed), first) else {
             return Err(error);
         };
 
-        let pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX);
+        let pause_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
         tracing::info!(
             registry = self.host,
             error = minipod_component_base::report::chain(&error),
             pause_ms,
             "a registry is asked again"
         );
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(delay).await;
         Ok(())
     }
 
@@ -200,10 +200,10 @@ impl Registry {
     /// then.
     async fn with_timeout<T>(
         &self,
-        answer: impl Future<Output = Result<T, RegistryError>>,
+        response: impl Future<Output = Result<T, RegistryError>>,
     ) -> Result<T, RegistryError> {
-        let time_limit = self.clients.idle_timeout * SMALL_ANSWER_TIMEOUTS;
-        tokio::time::timeout(time_limit, answer).await.unwrap_or(Err(RegistryError::TimedOut(time_limit)))
+        let time_limit = self.clients.idle_timeout * RESPONSE_TIMEOUT_FACTOR;
+        tokio::time::timeout(time_limit, response).await.unwrap_or(Err(RegistryError::TimedOut(time_limit)))
     }
 
     /// Sends a request for the content from the byte `from` on, and repeats it while a retry can help.
@@ -216,7 +216,7 @@ impl Registry {
     ) -> Result<Response, RegistryError> {
         loop {
             let error = match self.with_timeout(self.request_once(&method, resource, from)).await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(error) => error,
             };
             match error {
@@ -231,21 +231,21 @@ impl Registry {
     async fn request_once(&self, method: &Method, resource: &str, from: u64) -> Result<Response, RegistryError> {
         let url = self.url(resource)?;
         let cached = self.authorization.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let mut answer = self.send(method, url.clone(), cached, from).await?;
+        let mut response = self.send(method, url.clone(), cached, from).await?;
 
         // Only the registry itself may ask for credentials. A server that it redirected to must not get them, nor
         // choose the server for tokens (CVE-2020-15157).
-        if answer.status() == StatusCode::UNAUTHORIZED && self.is_own_host(answer.url()) {
-            let authorization = self.authorize(answer.headers()).await?;
+        if response.status() == StatusCode::UNAUTHORIZED && self.is_own_host(response.url()) {
+            let authorization = self.authorize(response.headers()).await?;
             *self.authorization.lock().unwrap_or_else(PoisonError::into_inner) = Some(authorization.clone());
-            answer = self.send(method, url, Some(authorization), from).await?;
+            response = self.send(method, url, Some(authorization), from).await?;
         }
 
-        match answer.status() {
-            status if status.is_success() => Ok(answer),
+        match response.status() {
+            status if status.is_success() => Ok(response),
             StatusCode::NOT_FOUND => Err(RegistryError::NotFound),
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(RegistryError::Unauthorized),
-            _ => Err(status_error(answer).await),
+            _ => Err(status_error(response).await),
         }
     }
 
@@ -294,13 +294,13 @@ impl Registry {
                 request = authorization.apply_to(request);
             }
 
-            let answer = request.send().await.map_err(|error| self.connection_error(&url, error))?;
-            self.has_answered.store(true, Ordering::Relaxed);
-            if !answer.status().is_redirection() {
-                return Ok(answer);
+            let response = request.send().await.map_err(|error| self.connection_error(&url, error))?;
+            self.has_responded.store(true, Ordering::Relaxed);
+            if !response.status().is_redirection() {
+                return Ok(response);
             }
 
-            let location = answer.headers().get(LOCATION).and_then(|location| location.to_str().ok());
+            let location = response.headers().get(LOCATION).and_then(|location| location.to_str().ok());
             let location = location.ok_or(RegistryError::Malformed("it sends us on without saying where to"))?;
             url = url.join(location).map_err(|_| RegistryError::Malformed("where it sends us on to is no URL"))?;
         }
@@ -363,13 +363,13 @@ impl Registry {
         let host = host_of(url);
         let certs_dir = self.clients.certs_dir.join(if self.is_own_host(url) { &self.host } else { &host });
         let unanswered = |host, certs_dir, source| {
-            RegistryError::ConnectionClosed(Box::new(ConnectionClosed { host, certs_dir, source }))
+            RegistryError::ConnectionClosed(Box::new(ConnectionClosedError { host, certs_dir, source }))
         };
 
         let broke_off = error.is_request() && !error.is_connect() && !error.is_timeout();
         match tls_error(&error) {
             Some(why @ rustls::Error::InvalidCertificate(_)) => {
-                RegistryError::Untrusted(Box::new(Untrusted::new(host, why, certs_dir)))
+                RegistryError::Untrusted(Box::new(UntrustedCertError::new(host, why, certs_dir)))
             }
             Some(rustls::Error::InvalidMessage(_)) => RegistryError::NoTls(host),
             Some(rustls::Error::AlertReceived(_)) => unanswered(host, certs_dir, error),
@@ -405,7 +405,7 @@ impl Registry {
 
     async fn token(&self, challenge: &Challenge<'_>) -> Result<String, RegistryError> {
         #[derive(serde::Deserialize)]
-        struct Answer {
+        struct TokenResponse {
             token: Option<String>,
             access_token: Option<String>,
         }
@@ -415,20 +415,20 @@ impl Registry {
         let request = self.token_request(realm.clone(), challenge.get("service"))?;
 
         // This client follows no redirection, because the request contains credentials.
-        let answer = request.send().await.map_err(|error| self.connection_error(&realm, error))?;
-        match answer.status() {
+        let response = request.send().await.map_err(|error| self.connection_error(&realm, error))?;
+        match response.status() {
             status if status.is_success() => {}
             // The token server is down or limits requests. Other credentials would not help.
             status if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
-                return Err(status_error(answer).await);
+                return Err(status_error(response).await);
             }
             _ => return Err(RegistryError::Unauthorized),
         }
 
-        let bytes = body(answer, MAX_TOKEN_BYTES).await?;
+        let bytes = body(response, MAX_TOKEN_BYTES).await?;
         let no_token = RegistryError::Malformed("no token comes from where it sends us for one");
-        let Ok(answer) = serde_json::from_slice::<Answer>(&bytes) else { return Err(no_token) };
-        answer.token.or(answer.access_token).ok_or(no_token)
+        let Ok(response) = serde_json::from_slice::<TokenResponse>(&bytes) else { return Err(no_token) };
+        response.token.or(response.access_token).ok_or(no_token)
     }
 
     /// Builds the request for a token: GET with a password (Docker's token authentication), POST with an identity token

@@ -14,7 +14,7 @@ use super::error::RegistryError;
 const MAX_REQUESTS: u32 = 6;
 /// If the registry wants a longer pause than this, the pull fails. The pod tries again later, and the user can read the
 /// reason until then.
-const MAX_PAUSE: Duration = Duration::from_secs(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(20);
 
 /// Counts the failed requests for one manifest or blob.
 #[derive(Debug, Default)]
@@ -25,21 +25,26 @@ pub(crate) struct Retries {
 impl Retries {
     /// Counts a failure, and returns how long to wait before the next request. `None`: give up, because a retry would
     /// not help or a limit is reached. `first` is the first pause. A failed connection is retried only if the registry
-    /// has already answered during this pull (`has_answered`). If it has not, the registry's name is probably wrong.
-    pub(super) fn pause(&mut self, error: &RegistryError, has_answered: bool, first: Duration) -> Option<Duration> {
+    /// has already answered during this pull (`has_responded`). If it has not, the registry's name is probably wrong.
+    pub(super) fn next_backoff(
+        &mut self,
+        error: &RegistryError,
+        has_responded: bool,
+        first: Duration,
+    ) -> Option<Duration> {
         self.failed += 1;
-        let requested_pause = match error {
+        let requested_delay = match error {
             RegistryError::Status { status, retry_after, .. } if is_transient(*status) => {
                 retry_after.unwrap_or_default()
             }
             // No retry after a timeout, which was a long wait already.
-            RegistryError::Http(error) if has_answered && !error.is_timeout() => Duration::ZERO,
-            RegistryError::ConnectionClosed(_) if has_answered => Duration::ZERO,
+            RegistryError::Http(error) if has_responded && !error.is_timeout() => Duration::ZERO,
+            RegistryError::ConnectionClosed(_) if has_responded => Duration::ZERO,
             RegistryError::Truncated { .. } => Duration::ZERO,
             _ => return None,
         };
-        let pause = requested_pause.max(first * 2_u32.pow(self.failed - 1));
-        (self.failed < MAX_REQUESTS && requested_pause <= MAX_PAUSE).then_some(pause)
+        let delay = requested_delay.max(first * 2_u32.pow(self.failed - 1));
+        (self.failed < MAX_REQUESTS && requested_delay <= MAX_BACKOFF).then_some(delay)
     }
 }
 
@@ -69,7 +74,7 @@ mod tests {
 
         let pauses = |error: &RegistryError| -> Vec<u128> {
             let mut retries = Retries::default();
-            let next = || retries.pause(error, true, Duration::from_millis(250)).map(|pause| pause.as_millis());
+            let next = || retries.next_backoff(error, true, Duration::from_millis(250)).map(|delay| delay.as_millis());
             std::iter::from_fn(next).collect()
         };
 

@@ -90,11 +90,11 @@ impl ServerCertVerifier for WithPinned {
 
 /// Whether the only problem of a certificate is that no trusted authority has signed it.
 fn lacks_an_issuer(error: &Error) -> bool {
-    matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer)) || is_authority(error)
+    matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer)) || is_ca_cert_error(error)
 }
 
 /// Whether the error says that the server's certificate is marked as a CA certificate (`CA:TRUE`).
-pub(super) fn is_authority(error: &Error) -> bool {
+pub(super) fn is_ca_cert_error(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return false };
     matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
 }
@@ -147,8 +147,8 @@ mod tests {
                 (&own, "registry.example", 2004, "Expired"),
                 (&other, "registry.example", 2002, ""),
             ] {
-                let said = refused(verify(shown, name, year(now)).expect_err(why));
-                assert!(said.contains(why), "{name} in {now}: {said}");
+                let message = refused(verify(shown, name, year(now)).expect_err(why));
+                assert!(message.contains(why), "{name} in {now}: {message}");
             }
         }
     }

@@ -77,7 +77,7 @@ impl ImageStore {
     }
 
     /// Lets the names of the unpacked images follow a table. Returns whether a record has changed. Blocks.
-    pub(crate) fn follow_names(&self, table: &ImageTable) -> Result<bool, ImageError> {
+    pub(crate) fn sync_names(&self, table: &ImageTable) -> Result<bool, ImageError> {
         let mut has_changed = false;
         for row in table.rows.values() {
             let Some(current) = row.current(architecture()) else { continue };
@@ -93,7 +93,7 @@ impl ImageStore {
 
         for id in self.all().iter().filter(|image| !image.name_origins.is_empty()).map(|image| &image.id) {
             let _records_guard = lock(&self.records_lock);
-            if let Some(record) = self.find(id.as_str()).and_then(|record| without_ended_names(&record, table)) {
+            if let Some(record) = self.find(id.as_str()).and_then(|record| without_withdrawn_names(&record, table)) {
                 self.write_record(&record)?;
                 has_changed = true;
             }
@@ -104,7 +104,7 @@ impl ImageStore {
 }
 
 /// The record without the names that the cluster has taken back. `None` if nothing changes.
-fn without_ended_names(old: &ImageRecord, table: &ImageTable) -> Option<ImageRecord> {
+fn without_withdrawn_names(old: &ImageRecord, table: &ImageTable) -> Option<ImageRecord> {
     let mut record = old.clone();
     for (name, origin) in &old.name_origins {
         let is_from_cluster = *origin == NameOrigin::Cluster;

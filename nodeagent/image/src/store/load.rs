@@ -35,7 +35,7 @@ enum BlobTrust {
     /// The node has compared each blob with its digest.
     Checked,
     /// As `Checked`, and the load has to show that each blob unpacks to its layer.
-    ToProve,
+    VerifyUnpack,
 }
 
 /// The state of one load.
@@ -59,7 +59,7 @@ fn record_origin(record: &mut ImageRecord, options: &LoadOptions) {
     let id = record.id.clone();
     if let Some(reference) = &options.pulled {
         if let Some(digest) = record.manifest_digest.clone() {
-            record.note_pulled(reference, &digest);
+            record.record_pulled(reference, &digest);
         }
         record.access.grant(&id, &reference.repository, options.pod_credentials.as_ref());
         if options.reused_layers.need_same_credentials {
@@ -158,7 +158,7 @@ impl ImageStore {
         layers: &[&PlannedLayer],
     ) -> Result<Vec<Digest>, ImageError> {
         let options = LoadOptions::default();
-        let mut load = self.begin_load(work_dir, pinned, source, &options, BlobTrust::ToProve);
+        let mut load = self.begin_load(work_dir, pinned, source, &options, BlobTrust::VerifyUnpack);
         layers.iter().map(|layer| Ok(self.load_layer(&mut load, layer)?.0)).collect()
     }
 
@@ -254,7 +254,7 @@ impl ImageStore {
             loaded_wall_ms: minipod_component_base::clock::wall_ms(),
             access: Access::default(),
         };
-        record.note_digests(&image.manifests);
+        record.record_digests(&image.manifests);
         Ok(record)
     }
 
@@ -307,7 +307,7 @@ impl ImageStore {
         // If an earlier load has unpacked a blob with the same digest into this layer, unpacking the blob again would
         // give the same layer. A blob without compression is its own proof.
         let is_proven = layer.blob.as_ref().is_some_and(|blob| blob == diff || blobs.contains(blob));
-        if load.trust == BlobTrust::ToProve {
+        if load.trust == BlobTrust::VerifyUnpack {
             return is_proven;
         }
 
@@ -380,7 +380,7 @@ impl ImageStore {
         // The new record is written first. After a crash between the writes two images have the same name, and look-ups
         // choose the image that was loaded last.
         self.write_record(&record)?;
-        self.note_used(&HashSet::from([record.id.clone()]));
+        self.mark_used(&HashSet::from([record.id.clone()]));
         for other in changed {
             self.write_record(&other)?;
         }

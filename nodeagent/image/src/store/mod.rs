@@ -21,9 +21,9 @@ use tokio::sync::Semaphore;
 pub(super) use self::cluster_names::ClusterName;
 use super::access::{LayerAccess, PodCredentials};
 use super::error::io_error;
-use super::layers::{Layers, Removed};
+use super::layers::{Layers, RemovedLayers};
 use super::save::{self, ImageToSave};
-use super::view::View;
+use super::view::ImageView;
 use super::{Digest, ImageError, ImageRecord, Reference, ResolvedUser, user};
 
 /// Maximum number of archives that the store unpacks at the same time, each in a thread of its own. Additional archives
@@ -317,7 +317,7 @@ impl ImageStore {
     }
 
     /// Records that pods use these images now.
-    pub fn note_used(&self, in_use: &HashSet<Digest>) {
+    pub fn mark_used(&self, in_use: &HashSet<Digest>) {
         let now_ms = self.now_ms();
         let mut last_used = lock(&self.last_used);
         for id in in_use {
@@ -352,7 +352,7 @@ impl ImageStore {
     ///
     /// # Errors
     /// When the record cannot be written.
-    pub fn note_access(
+    pub fn record_access(
         &self,
         id: &Digest,
         (name, digest): (&Reference, &Digest),
@@ -364,7 +364,7 @@ impl ImageStore {
             // Empty permissions mean that all pods may use the image. A first entry would restrict it to some pods.
             let is_granted = !record.access.is_empty() && record.access.grant(id, &name.repository, pod_credentials);
             let before = record.pulled.clone();
-            record.note_pulled(name, digest);
+            record.record_pulled(name, digest);
             (is_granted || record.pulled != before).then_some(record)
         };
         if updated_record().is_none() {
@@ -423,7 +423,7 @@ impl ImageStore {
         if let Some(last) = lock(&self.last_user).as_ref().filter(is_same) {
             return Ok(last.resolved.clone());
         }
-        let view = View::open(&self.lower_dirs(record))?;
+        let view = ImageView::open(&self.lower_dirs(record))?;
         let resolved = user::resolve(user, &view.read("/etc/passwd")?, &view.read("/etc/group")?)?;
         *lock(&self.last_user) =
             Some(LastUser { layers: record.layers.clone(), text: user.to_owned(), resolved: resolved.clone() });
@@ -469,12 +469,12 @@ impl ImageStore {
     }
 
     /// Moves each layer in `layers` that is no longer needed to the directory `to`.
-    pub(super) fn move_out(&self, layers: &[Digest], to: &Path) -> Result<Removed, ImageError> {
+    pub(super) fn move_out(&self, layers: &[Digest], to: &Path) -> Result<RemovedLayers, ImageError> {
         self.layers.move_out(layers, || self.layers_of_images(), to)
     }
 
     /// Removes each layer in `layers` that is no longer needed.
-    fn remove_layers(&self, layers: &[Digest]) -> Result<Removed, ImageError> {
+    fn remove_layers(&self, layers: &[Digest]) -> Result<RemovedLayers, ImageError> {
         let work = self.layers.temporary_dir()?;
         let moved = self.move_out(layers, &work);
         minipod_fs::remove::tree(&work).map_err(io_error("remove", &work))?;
@@ -550,7 +550,7 @@ fn read_records(dir: &Path) -> Result<BTreeMap<Digest, Arc<ImageRecord>>, ImageE
 
         if let Some(manifest) = record.manifest_digest.clone().filter(|_| record.digests.is_empty()) {
             // Older agents kept a single manifest digest for all repositories.
-            record.note_digests(&[manifest]);
+            record.record_digests(&[manifest]);
         }
         out.insert(record.id.clone(), Arc::new(record));
     }

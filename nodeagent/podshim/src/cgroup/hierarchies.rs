@@ -60,16 +60,16 @@ impl Cgroups {
     /// come after the hierarchies.
     fn from_mounts(mounts: impl BufRead, v2_controllers: impl Fn(&Path) -> String) -> io::Result<Self> {
         let mut v1: Vec<(&'static str, PathBuf)> = Vec::new();
-        let mut v2_lack = None;
+        let mut v2_error = None;
         let has = |v1: &[(&str, PathBuf)], name: &str| v1.iter().any(|(known, _)| *known == name);
         for line in mounts.split(b'\n') {
             let line = line?;
             let Some(mount) = MountLine::parse(&line) else { continue };
             let point = &mount.point();
             match mount.file_system {
-                b"cgroup2" if v2_lack.is_none() => match check_controllers(point, &v2_controllers(point)) {
+                b"cgroup2" if v2_error.is_none() => match check_controllers(point, &v2_controllers(point)) {
                     Ok(()) => return Ok(Self::V2(point.to_owned())),
-                    Err(lack) => v2_lack = Some(lack),
+                    Err(lack) => v2_error = Some(lack),
                 },
                 b"cgroup" => {
                     for name in V1_CONTROLLERS {
@@ -94,7 +94,7 @@ impl Cgroups {
         }
 
         let none = || "no cgroup hierarchy is mounted: mount -t cgroup2 none /sys/fs/cgroup".to_owned();
-        Err(io::Error::new(io::ErrorKind::Unsupported, v2_lack.unwrap_or_else(none)))
+        Err(io::Error::new(io::ErrorKind::Unsupported, v2_error.unwrap_or_else(none)))
     }
 
     /// The cgroup of a pod below the cgroup `root`.

@@ -225,10 +225,10 @@ impl Group {
     /// # Errors
     /// If the cgroup does not exist.
     pub fn join_files(&self) -> Result<JoinFiles, FileError> {
-        let mut joins = JoinFiles::default();
+        let mut cgroup_files = JoinFiles::default();
         for (index, (controller, dir)) in self.dirs.iter().enumerate() {
             if self.v2 {
-                joins.into = Some(File::open(dir).map_err(file_error("open", dir))?.into());
+                cgroup_files.into = Some(File::open(dir).map_err(file_error("open", dir))?.into());
                 continue;
             }
 
@@ -239,14 +239,14 @@ impl Group {
 
             let path = dir.join("tasks");
             match OpenOptions::new().write(true).open(&path) {
-                Ok(file) => joins.tasks.push(file.into()),
+                Ok(file) => cgroup_files.tasks.push(file.into()),
                 Err(error) if ["cpuset", "cpuacct"].contains(controller) && error.kind() == io::ErrorKind::NotFound => {
                 }
                 Err(error) => return Err(file_error("open", &path)(error)),
             }
         }
 
-        Ok(joins)
+        Ok(cgroup_files)
     }
 
     /// As [`Group::join_files`], for a process that is to run in the same container as `pid`. A container with Docker

@@ -14,7 +14,7 @@ use nix::sys::stat::{FileStat, Mode, SFlag, fstat, major, makedev, minor, mkdira
 use nix::unistd::symlinkat;
 
 use super::paths::kind_of;
-use super::report::{Context as _, Failure, Step, c_text};
+use super::report::{Context as _, SetupError, SetupResult, c_string};
 use super::rootfs::{file_system_options, open_dir};
 use crate::sys::{self, Tree};
 
@@ -34,7 +34,7 @@ pub const TERMINALS_GROUP: u32 = 5;
 
 /// Makes a `/dev` in advance, for any container without a user namespace. Assembles it at `mount_point` in this
 /// process's mount namespace, and returns a detached copy.
-pub fn spare_dev(mount_point: OwnedFd) -> Step<Tree> {
+pub fn spare_dev(mount_point: OwnedFd) -> SetupResult<Tree> {
     let dev = make_dev(mount_point, TERMINALS_GROUP)?;
     let tree = sys::open_tree(dev.as_fd(), c"", true).node("copy", "/dev")?;
     sys::set_attributes(&tree, true, 0, libc::MS_PRIVATE).node("seal", "/dev")?;
@@ -42,7 +42,7 @@ pub fn spare_dev(mount_point: OwnedFd) -> Step<Tree> {
 }
 
 /// Mounts a new `/dev` at `mount_point`. Terminals get the group `tty_gid`, an id of the node.
-pub fn make_dev(mount_point: OwnedFd, tty_gid: u32) -> Step<Tree> {
+pub fn make_dev(mount_point: OwnedFd, tty_gid: u32) -> SetupResult<Tree> {
     let options = file_system_options("mode=755,size=64k")?;
     let attributes = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC | MOUNT_ATTR_NODEV;
     let dev = sys::new_mount(c"tmpfs", &options, attributes).node("make tmpfs for", "/dev")?;
@@ -67,7 +67,7 @@ pub fn make_dev(mount_point: OwnedFd, tty_gid: u32) -> Step<Tree> {
 }
 
 /// Adds all other devices of the node to a new `/dev`, except other containers' terminals and the console.
-pub fn attach_node_devices(dev: &OwnedFd) -> Step<()> {
+pub fn attach_node_devices(dev: &OwnedFd) -> SetupResult<()> {
     let mut dirs = vec![PathBuf::new()];
     while let Some(dir) = dirs.pop() {
         let path = Path::new("/dev").join(&dir);
@@ -88,7 +88,7 @@ pub fn attach_node_devices(dev: &OwnedFd) -> Step<()> {
     Ok(())
 }
 
-fn attach_node_device(dev: &OwnedFd, name: &Path, kind: SFlag) -> Step<()> {
+fn attach_node_device(dev: &OwnedFd, name: &Path, kind: SFlag) -> SetupResult<()> {
     let object = Path::new("/dev").join(name);
     let mount_point = match make_mount_point(dev, name, kind) {
         // Every container already has this device.
@@ -96,7 +96,7 @@ fn attach_node_device(dev: &OwnedFd, name: &Path, kind: SFlag) -> Step<()> {
         result => result.node("make", &object)?,
     };
 
-    let path = c_text("device", &object.to_string_lossy())?;
+    let path = c_string("device", &object.to_string_lossy())?;
     match sys::open_tree(AT_FDCWD, &path, false) {
         // The device was removed after the directory was listed.
         Err(Errno::ENOENT) => Ok(()),
@@ -119,14 +119,14 @@ pub fn is_common_device(file: &FileStat) -> bool {
 
 /// Returns a detached bind mount of a device of the node. Fails unless the file is the character device with these
 /// major and minor numbers.
-pub fn open_device(dev: BorrowedFd<'_>, name: &CStr, want_major: u64, want_minor: u64) -> Step<Tree> {
+pub fn open_device(dev: BorrowedFd<'_>, name: &CStr, want_major: u64, want_minor: u64) -> SetupResult<Tree> {
     let object = Path::new("/dev").join(OsStr::from_bytes(name.to_bytes()));
     let tree = sys::open_tree(dev, name, false).node("open device", &object)?;
     let stat = fstat(&tree).node("look at", &object)?;
     let numbers = (major(stat.st_rdev), minor(stat.st_rdev));
     if kind_of(&stat) != SFlag::S_IFCHR || numbers != (want_major, want_minor) {
         let text = format!("it is not the character device {want_major}:{want_minor}");
-        return Err(Failure::node("use", &object.to_string_lossy(), Errno::ENODEV).because(&text));
+        return Err(SetupError::node("use", &object.to_string_lossy(), Errno::ENODEV).because(&text));
     }
     Ok(tree)
 }

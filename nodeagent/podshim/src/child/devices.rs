@@ -24,7 +24,7 @@ use nix::sys::stat::{FileStat, Mode, SFlag, fstat, makedev, mknod, stat};
 
 use super::dev::make_mount_point;
 use super::paths::{kind_of, open_in_root, open_mount_point};
-use super::report::{Context as _, Failure, Step, c_text};
+use super::report::{Context as _, SetupError, SetupResult, c_string};
 use super::users::node_id;
 use crate::sys::{self, Tree};
 
@@ -34,7 +34,7 @@ pub const USER_NAMESPACE_FLAG: &str = "--send-user-namespace";
 const NOBODY: u32 = 65_534;
 
 /// Makes a detached mount for each device. The files are in the root's mount point, where the root later hides them.
-pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> Step<Vec<Tree>> {
+pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> SetupResult<Vec<Tree>> {
     let only_root = match devices.iter().find(|device| !device.is_writable()) {
         Some(device) => Some(user_namespace().node("make a user namespace for the read-only", &device.host_path)?),
         None => None,
@@ -44,14 +44,14 @@ pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> S
     for (index, device) in devices.iter().enumerate() {
         let file = format!("{}/device-{index}", root.target);
         make_file(device, &file, range)?;
-        let tree = sys::open_tree(AT_FDCWD, &c_text("root", &file)?, false).node("open device", &file)?;
+        let tree = sys::open_tree(AT_FDCWD, &c_string("root", &file)?, false).node("open device", &file)?;
         mounts::allow_devices(&tree).node("allow device", &device.host_path)?;
         if let Some(users) = only_root.as_ref().filter(|_| !device.is_writable()) {
             let hint = "the agent's data directory needs idmapped mounts, which ext4, xfs and btrfs have";
             sys::set_idmap(&tree, false, users.as_fd())
                 // Otherwise root could give the file another owner.
                 .and_then(|()| sys::set_attributes(&tree, false, libc::MOUNT_ATTR_RDONLY, 0))
-                .map_err(|errno| Failure::node("make read-only", &device.host_path, errno).because(hint))?;
+                .map_err(|errno| SetupError::node("make read-only", &device.host_path, errno).because(hint))?;
         }
         trees.push(tree);
     }
@@ -59,7 +59,7 @@ pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> S
     Ok(trees)
 }
 
-fn make_file(device: &Device, file: &str, range: Option<&IdRange>) -> Step<()> {
+fn make_file(device: &Device, file: &str, range: Option<&IdRange>) -> SetupResult<()> {
     let source = device.host_path.as_str();
     let found = stat(source);
     let (kind, number) = match device.number {
@@ -71,7 +71,7 @@ fn make_file(device: &Device, file: &str, range: Option<&IdRange>) -> Step<()> {
     };
 
     if kind != SFlag::S_IFCHR && kind != SFlag::S_IFBLK {
-        return Err(Failure::container("use device", source, Errno::ENODEV).because("it is not a device file"));
+        return Err(SetupError::container("use device", source, Errno::ENODEV).because("it is not a device file"));
     }
 
     let (mode, uid, gid) = if device.is_writable() {
@@ -95,7 +95,7 @@ fn identity(file: FileStat) -> (SFlag, u64) {
 }
 
 /// Mounts a device of [`open_all`] in the container.
-pub fn attach(root: &OwnedFd, device: &Device, tree: Tree, is_privileged: bool) -> Step<()> {
+pub fn attach(root: &OwnedFd, device: &Device, tree: Tree, is_privileged: bool) -> SetupResult<()> {
     let target = &device.container_path;
     // A privileged container may share its /dev with the node, where a mount would outlive it.
     let present = || open_in_root(root, Path::new(target)).and_then(fstat).map(identity);

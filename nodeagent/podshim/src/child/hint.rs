@@ -120,12 +120,12 @@ mod tests {
             (elf(250), None),
             (b"\x7fELF".to_vec(), None),
         ] {
-            let said = not_a_program(&head, "x86_64");
-            let is_right = match (&said, wanted) {
-                (Some(said), Some(wanted)) => said.contains(wanted),
-                (said, wanted) => said.is_none() && wanted.is_none(),
+            let message = not_a_program(&head, "x86_64");
+            let is_right = match (&message, wanted) {
+                (Some(message), Some(wanted)) => message.contains(wanted),
+                (message, wanted) => message.is_none() && wanted.is_none(),
             };
-            assert!(is_right, "{head:?}: {said:?}");
+            assert!(is_right, "{head:?}: {message:?}");
         }
     }
 
@@ -144,8 +144,8 @@ mod tests {
             (&["a", &*long], &["A=b"], "argument 1 has 2048 bytes"),
             (&["a", "b"], &["A=b"], "2 arguments and 1 environment variables have 8 bytes together"),
         ] {
-            let said = too_long(&texts(argv), &texts(env), 1024);
-            assert!(said.contains(wanted), "{said}");
+            let message = too_long(&texts(argv), &texts(env), 1024);
+            assert!(message.contains(wanted), "{message}");
         }
     }
 }

@@ -11,7 +11,7 @@ use minipod_podshim::protocol::Hook;
 use nix::errno::Errno;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-use super::report::{Context as _, Failure, Step};
+use super::report::{Context as _, SetupError, SetupResult};
 
 /// The time for all hooks of a container. The agent waits 30 s for a start.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -20,13 +20,13 @@ const POLL: Duration = Duration::from_millis(2);
 const SHOWN_BYTES: usize = 512;
 
 /// Runs the hooks in their order, until one fails.
-pub fn run_all(hooks: &[Hook]) -> Step<()> {
+pub fn run_all(hooks: &[Hook]) -> SetupResult<()> {
     let began = Instant::now();
     for hook in hooks {
         let own = hook.timeout_ms.map_or(TIMEOUT, Duration::from_millis);
         let timeout = own.min(TIMEOUT.saturating_sub(began.elapsed()));
         if let Some(problem) = run(hook, timeout).container("run the hook", &hook.path)? {
-            return Err(Failure::container("run the hook", &hook.path, Errno::ECANCELED).because(&problem));
+            return Err(SetupError::container("run the hook", &hook.path, Errno::ECANCELED).because(&problem));
         }
     }
     Ok(())

@@ -5,7 +5,7 @@
 use minipod_podshim::protocol::{Capabilities, ContainerSpec, Rlimit};
 use nix::errno::Errno;
 
-use super::report::{Context as _, Failure, Reporter, Step};
+use super::report::{Context as _, Reporter, SetupError, SetupResult};
 use crate::sys;
 
 /// The highest possible capability number. The loops stop earlier, at the first number that the kernel does not know.
@@ -32,7 +32,7 @@ const RLIMITS: [&str; 16] = [
 
 /// Sets the OOM score adjustment. Lowering it needs a right that the node may not have. In this case the process
 /// reports a warning and continues.
-pub fn set_oom_score(score: i32, reporter: &mut Reporter) -> Step<()> {
+pub fn set_oom_score(score: i32, reporter: &mut Reporter) -> SetupResult<()> {
     let path = "/proc/self/oom_score_adj";
     match std::fs::write(path, score.to_string()) {
         Err(error) if matches!(error.raw_os_error(), Some(libc::EACCES | libc::EPERM)) => {
@@ -46,7 +46,7 @@ pub fn set_oom_score(score: i32, reporter: &mut Reporter) -> Step<()> {
 /// Sets the AppArmor profile for the next exec. This must happen before the process enters the container's mount
 /// namespace, because a container could replace the file in /proc (CVE-2019-16884). Until the exec, the process is not
 /// restricted.
-pub fn set_apparmor_profile(profile: &str) -> Step<()> {
+pub fn set_apparmor_profile(profile: &str) -> SetupResult<()> {
     if profile.is_empty() {
         return Ok(());
     }
@@ -61,16 +61,16 @@ pub fn set_apparmor_profile(profile: &str) -> Step<()> {
     match nix::unistd::write(&file, format!("exec {profile}").as_bytes()) {
         Ok(_) => Ok(()),
         Err(Errno::ENOENT) => {
-            let failure = Failure::container("set the AppArmor profile", profile, Errno::ENOENT);
+            let failure = SetupError::container("set the AppArmor profile", profile, Errno::ENOENT);
             Err(failure.because("the node has loaded no profile of that name"))
         }
-        Err(errno) => Err(Failure::node("set the AppArmor profile through", path, errno)),
+        Err(errno) => Err(SetupError::node("set the AppArmor profile through", path, errno)),
     }
 }
 
 /// Sets resource limits. If the node does not permit a limit, uses the process's current hard limit instead and reports
 /// a warning.
-pub fn set_rlimits(limits: &[Rlimit], reporter: &mut Reporter) -> Step<()> {
+pub fn set_rlimits(limits: &[Rlimit], reporter: &mut Reporter) -> SetupResult<()> {
     for limit in limits {
         let name = usize::try_from(limit.resource).ok().and_then(|number| RLIMITS.get(number)).unwrap_or(&"unknown");
         match sys::prlimit(limit.resource, Some((limit.soft, limit.hard))) {
@@ -81,7 +81,7 @@ pub fn set_rlimits(limits: &[Rlimit], reporter: &mut Reporter) -> Step<()> {
                 sys::prlimit(limit.resource, Some((soft, hard))).node("set resource limit", name)?;
                 reporter.warn(format!("resource limit {name} above {hard} is not permitted on this node"));
             }
-            Err(errno) => return Err(Failure::container("set resource limit", name, errno)),
+            Err(errno) => return Err(SetupError::container("set resource limit", name, errno)),
         }
     }
 
@@ -89,7 +89,7 @@ pub fn set_rlimits(limits: &[Rlimit], reporter: &mut Reporter) -> Step<()> {
 }
 
 /// Changes to the container's user and capabilities, and gives up all other rights.
-pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> Step<()> {
+pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> SetupResult<()> {
     let requested = spec.capabilities.unwrap_or_default();
     let capabilities = permitted(requested, reporter)?;
     let user = spec.user.clone().unwrap_or_default();
@@ -129,12 +129,12 @@ pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> Step<()
     Ok(())
 }
 
-fn load_filter(filter: &[u8]) -> Step<()> {
+fn load_filter(filter: &[u8]) -> SetupResult<()> {
     sys::load_seccomp(filter).container("load the seccomp filter", "")
 }
 
 /// Limits the requested capabilities to those that the supervisor itself has.
-fn permitted(requested: Capabilities, reporter: &mut Reporter) -> Step<Capabilities> {
+fn permitted(requested: Capabilities, reporter: &mut Reporter) -> SetupResult<Capabilities> {
     let (_, own, _) = sys::capabilities().node("read own capabilities", "")?;
     let missing = requested.permitted & !own;
     if missing != 0 {

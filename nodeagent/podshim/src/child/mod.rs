@@ -38,8 +38,8 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{chdir, execve, setsid, write};
 
-use self::report::{ChildReport, Context as _, Failure, Reporter, Step, c_text};
-use self::users::{Users, node_id};
+use self::report::{ChildReport, Context as _, Reporter, SetupError, SetupResult, c_string};
+use self::users::{UserNamespace, node_id};
 use crate::sys::Tree;
 use crate::{sys, terminal};
 
@@ -58,9 +58,9 @@ pub struct Stdio {
 
 /// Settings that every child needs.
 #[derive(Debug)]
-pub struct Common {
+pub struct ChildContext {
     /// The cgroups to join.
-    pub joins: JoinFiles,
+    pub cgroup_files: JoinFiles,
     /// The standard streams.
     pub stdio: Stdio,
     /// The pipe for the child's reports to the supervisor. It closes at exec.
@@ -88,12 +88,12 @@ pub struct PauseChild<'a> {
     /// The memory that the sandbox's containers share.
     pub shared_memory: SharedMemory,
     /// Set if the infra container has its own user namespace.
-    pub own_users: Option<OwnUsers>,
+    pub userns_setup: Option<UserNamespaceSetup>,
 }
 
 /// The descriptors that an infra container needs if it has its own user namespace.
 #[derive(Debug)]
-pub struct OwnUsers {
+pub struct UserNamespaceSetup {
     /// The supervisor sends a byte through this pipe when it has written the namespace's `uid_map` and `gid_map`.
     pub gate: OwnedFd,
     /// A procfs through which the infra container sets the kernel parameters. Root of the user namespace could not
@@ -111,7 +111,7 @@ pub struct ContainerChild<'a> {
     /// The namespaces of the infra container to enter.
     pub namespaces: CloneFlags,
     /// The pod's user namespace, if it has one.
-    pub users: Option<Users<'a>>,
+    pub users: Option<UserNamespace<'a>>,
     /// The directories of the container's cgroup, by controller.
     pub cgroups: Vec<(String, PathBuf)>,
     /// The socket on which to send the terminal to the supervisor. `None` if the container has no terminal.
@@ -140,7 +140,7 @@ pub struct ExecChild<'a> {
 }
 
 /// Runs the steps in a new child. If a step fails, reports the failure to the supervisor and exits.
-pub fn run(mut common: Common, steps: impl FnOnce(&mut Common) -> Step<Infallible>) -> ! {
+pub fn run(mut common: ChildContext, steps: impl FnOnce(&mut ChildContext) -> SetupResult<Infallible>) -> ! {
     // From now on, this process dies with the supervisor. A change of user ids clears this setting, and `identity` then
     // sets it again. If the supervisor has already died, the cleanup kills this process with the pod's cgroups.
     let _ = sys::die_with_parent();
@@ -152,21 +152,21 @@ pub fn run(mut common: Common, steps: impl FnOnce(&mut Common) -> Step<Infallibl
 }
 
 /// The steps of the infra container.
-pub fn pause(child: &PauseChild<'_>, common: &mut Common) -> Step<Infallible> {
-    if let Some(own) = &child.own_users {
+pub fn pause(child: &PauseChild<'_>, common: &mut ChildContext) -> SetupResult<Infallible> {
+    if let Some(own) = &child.userns_setup {
         users::wait_for_ids(&own.gate)?;
     }
     if !child.spec.host_network {
         nix::unistd::sethostname(&child.spec.hostname).container("set hostname", &child.spec.hostname)?;
     }
-    match &child.own_users {
+    match &child.userns_setup {
         Some(own) => set_sysctls_and_become_root(&own.proc, &child.spec.sysctls)?,
         None => set_sysctls(&child.spec.sysctls)?,
     }
 
     // For an infra container with its own user namespace, the supervisor sets the OOM score adjustment: lowering it
     // needs rights on the node.
-    if child.own_users.is_none() {
+    if child.userns_setup.is_none() {
         identity::set_oom_score(child.spec.oom_score_adj, &mut common.reporter)?;
     }
 
@@ -180,19 +180,19 @@ pub fn pause(child: &PauseChild<'_>, common: &mut Common) -> Step<Infallible> {
 
     common.reporter.send(&ChildReport { has_hostname: true, ..ChildReport::default() });
     // The supervisor can now start the containers, in parallel with the following steps.
-    join_cgroups(&common.joins)?;
+    join_cgroups(&common.cgroup_files)?;
     chdir("/").node("enter", "/")?;
     begin_session(&common.stdio)?;
     sys::die_with_parent().node("bind the infra container's life to its supervisor", "")?;
     sys::close_from_on_exec(3).node("close descriptors", "")?;
     let errno = sys::exec_fd(child.program, &[CString::from(c"pause")]);
-    Err(Failure::node("run the infra container's program", "", errno))
+    Err(SetupError::node("run the infra container's program", "", errno))
 }
 
 /// Sets kernel parameters through the node's procfs, which shows the namespaces of the calling process. This procfs may
 /// be read-only (in a container) or covered by another mount. In that case the function mounts a new procfs, which
 /// takes some time for each pod.
-fn set_sysctls(sysctls: &[Sysctl]) -> Step<()> {
+fn set_sysctls(sysctls: &[Sysctl]) -> SetupResult<()> {
     let node = rootfs::open_dir("/proc")?;
     let mut refused = sysctls.iter().filter(|sysctl| set_sysctl(&node, sysctl).is_err()).peekable();
     if refused.peek().is_none() {
@@ -205,11 +205,11 @@ fn set_sysctls(sysctls: &[Sysctl]) -> Step<()> {
 /// Sets the kernel parameters and becomes root of the user namespace. Some parameters need the uid of the node's root,
 /// which this process still has. Others need the namespace's root (IPC parameters since Linux 6.9). So a refused
 /// parameter is tried again after the change of user.
-fn set_sysctls_and_become_root(proc: &OwnedFd, sysctls: &[Sysctl]) -> Step<()> {
+fn set_sysctls_and_become_root(proc: &OwnedFd, sysctls: &[Sysctl]) -> SetupResult<()> {
     let mut to_retry = Vec::new();
     for sysctl in sysctls {
         match set_sysctl(proc, sysctl) {
-            Err(Failure(refused)) if matches!(refused.errno, libc::EACCES | libc::EPERM) => to_retry.push(sysctl),
+            Err(SetupError(refused)) if matches!(refused.errno, libc::EACCES | libc::EPERM) => to_retry.push(sysctl),
             result => result?,
         }
     }
@@ -217,7 +217,7 @@ fn set_sysctls_and_become_root(proc: &OwnedFd, sysctls: &[Sysctl]) -> Step<()> {
     to_retry.into_iter().try_for_each(|sysctl| set_sysctl(proc, sysctl))
 }
 
-fn set_sysctl(proc: &OwnedFd, sysctl: &Sysctl) -> Step<()> {
+fn set_sysctl(proc: &OwnedFd, sysctl: &Sysctl) -> SetupResult<()> {
     let path = Path::new("sys").join(sysctl.name.replace('.', "/"));
     let how = OpenHow::new().flags(OFlag::O_WRONLY | OFlag::O_CLOEXEC).resolve(ResolveFlag::RESOLVE_BENEATH);
     let file = openat2(proc, &path, how).container("open sysctl", &sysctl.name)?;
@@ -226,9 +226,9 @@ fn set_sysctl(proc: &OwnedFd, sysctl: &Sysctl) -> Step<()> {
 }
 
 /// The steps of a container's main process.
-pub fn container(mut child: ContainerChild<'_>, common: &mut Common) -> Step<Infallible> {
+pub fn container(mut child: ContainerChild<'_>, common: &mut ChildContext) -> SetupResult<Infallible> {
     let spec = child.spec;
-    join_cgroups(&common.joins)?;
+    join_cgroups(&common.cgroup_files)?;
 
     // Devices and hooks run programs of the node, which must not inherit the container's profile.
     let runs_programs = !spec.devices.is_empty() || !spec.hooks.is_empty();
@@ -277,7 +277,7 @@ pub fn container(mut child: ContainerChild<'_>, common: &mut Common) -> Step<Inf
 }
 
 /// Creates a terminal in the container's own devpts and sends its master side to the supervisor.
-fn open_terminal(owner: u32, window: Window, (console, stdio): (&UnixStream, &mut Stdio)) -> Step<()> {
+fn open_terminal(owner: u32, window: Window, (console, stdio): (&UnixStream, &mut Stdio)) -> SetupResult<()> {
     let (master, stdin) = terminal::open_below("/", owner, window)?;
     terminal::send(console, &master).node("hand over", "the terminal")?;
     let copy = || stdin.try_clone().node("copy", "the terminal");
@@ -288,8 +288,8 @@ fn open_terminal(owner: u32, window: Window, (console, stdio): (&UnixStream, &mu
 }
 
 /// The steps of an additional program in a running container (exec).
-pub fn exec(child: &ExecChild<'_>, common: &mut Common) -> Step<Infallible> {
-    join_cgroups(&common.joins)?;
+pub fn exec(child: &ExecChild<'_>, common: &mut ChildContext) -> SetupResult<Infallible> {
+    join_cgroups(&common.cgroup_files)?;
     identity::set_apparmor_profile(&child.spec.apparmor_profile)?;
     let owner = node_id(child.range.as_ref(), child.spec.user.as_ref().map_or(0, |user| user.uid))?;
     users::chown_streams(&common.stdio, owner)?;
@@ -301,7 +301,7 @@ pub fn exec(child: &ExecChild<'_>, common: &mut Common) -> Step<Infallible> {
     setns(child.init, child.namespaces).node("enter the container's namespaces", "")?;
     umask(Mode::from_bits_truncate(0o022));
     if child.is_probe {
-        reaper::split_off(child.spec, common)?;
+        reaper::fork_with_reaper(child.spec, common)?;
     }
     exec_program(child.spec, (child.argv, child.env), common)
 }
@@ -309,16 +309,16 @@ pub fn exec(child: &ExecChild<'_>, common: &mut Common) -> Step<Infallible> {
 fn exec_program(
     spec: &ContainerSpec,
     (argv, more_env): (&[String], &[String]),
-    common: &mut Common,
-) -> Step<Infallible> {
+    common: &mut ChildContext,
+) -> SetupResult<Infallible> {
     let cwd = rootfs::working_dir(spec);
     chdir(cwd).container("enter the working directory", cwd)?;
     rootfs::check_cwd()?;
     identity::set_rlimits(&spec.rlimits, &mut common.reporter)?;
     begin_session(&common.stdio)?;
 
-    let env = spec.env.iter().chain(more_env).map(|pair| c_text("env", pair)).collect::<Step<Vec<_>>>()?;
-    let texts = argv.iter().map(|text| c_text("argv", text)).collect::<Step<Vec<_>>>()?;
+    let env = spec.env.iter().chain(more_env).map(|pair| c_string("env", pair)).collect::<SetupResult<Vec<_>>>()?;
+    let texts = argv.iter().map(|text| c_string("argv", text)).collect::<SetupResult<Vec<_>>>()?;
 
     // Do this before the seccomp filter is loaded, so that the filter need not allow this system call.
     sys::close_from_on_exec(3).node("close descriptors", "")?;
@@ -327,14 +327,14 @@ fn exec_program(
 }
 
 /// Searches for the program like a shell, and executes it.
-fn run_program(argv: &[CString], env: &[CString]) -> Step<Infallible> {
-    let empty = || Failure::container("run the program", "", Errno::ENOENT).because("there is no command");
+fn run_program(argv: &[CString], env: &[CString]) -> SetupResult<Infallible> {
+    let empty = || SetupError::container("run the program", "", Errno::ENOENT).because("there is no command");
     let program = argv.first().filter(|program| !program.is_empty()).ok_or_else(empty)?;
     let name = String::from_utf8_lossy(program.to_bytes()).into_owned();
     let failure = |file: &CStr, errno: Errno| {
         let failure = match errno {
-            Errno::ENOMEM | Errno::EAGAIN | Errno::ENFILE => Failure::node("run the program", &name, errno),
-            errno => Failure::container("run the program", &name, errno),
+            Errno::ENOMEM | Errno::EAGAIN | Errno::ENFILE => SetupError::node("run the program", &name, errno),
+            errno => SetupError::container("run the program", &name, errno),
         };
         match hint::explain(errno, file, (argv, env)) {
             Some(hint) => failure.because(&hint),
@@ -369,22 +369,22 @@ fn run_program(argv: &[CString], env: &[CString]) -> Step<Infallible> {
 
     Err(match error_to_report {
         Some((file, errno)) => failure(&file, errno),
-        None => Failure::container("run the program", &name, Errno::ENOENT).because("it is not in the PATH either"),
+        None => SetupError::container("run the program", &name, Errno::ENOENT).because("it is not in the PATH either"),
     })
 }
 
 /// Joins the cgroups of version 1. For version 2, clone3 has done so already.
-fn join_cgroups(joins: &JoinFiles) -> Step<()> {
-    for tasks in &joins.tasks {
+fn join_cgroups(cgroup_files: &JoinFiles) -> SetupResult<()> {
+    for tasks in &cgroup_files.tasks {
         write(tasks, b"0").node("join cgroup", format!("/proc/self/fd/{}", tasks.as_raw_fd()))?;
     }
     Ok(())
 }
 
-fn begin_session(stdio: &Stdio) -> Step<()> {
+fn begin_session(stdio: &Stdio) -> SetupResult<()> {
     setsid().node("begin a session", "")?;
     // dup2 clears close-on-exec only if the two descriptors differ. So first move the descriptors to numbers above 2.
-    let dup_above_stdio = |fd: &OwnedFd| -> Step<File> {
+    let dup_above_stdio = |fd: &OwnedFd| -> SetupResult<File> {
         let fd =
             nix::fcntl::fcntl(fd.as_fd(), nix::fcntl::FcntlArg::F_DUPFD_CLOEXEC(10)).node("copy a descriptor", "")?;
         Ok(sys::file_of(fd))
@@ -395,5 +395,5 @@ fn begin_session(stdio: &Stdio) -> Step<()> {
     nix::unistd::dup2_stdin(&stdin).node("set up", "stdin")?;
     nix::unistd::dup2_stdout(&stdout).node("set up", "stdout")?;
     nix::unistd::dup2_stderr(&stderr).node("set up", "stderr")?;
-    if stdio.terminal { sys::control_by_stdin().node("take", "the terminal") } else { Ok(()) }
+    if stdio.terminal { sys::set_controlling_terminal().node("take", "the terminal") } else { Ok(()) }
 }

@@ -11,9 +11,9 @@ use nix::errno::Errno;
 use nix::fcntl::AT_FDCWD;
 use nix::mount::{MsFlags, mount};
 
-use super::report::{Context as _, Failure, Step, c_text};
+use super::report::{Context as _, SetupError, SetupResult, c_string};
 use super::rootfs::open_dir;
-use super::users::Users;
+use super::users::UserNamespace;
 use crate::sys;
 
 /// mount(2) accepts one page of options, including the final zero, and silently cuts off the rest.
@@ -30,7 +30,7 @@ fn single_directory(root: &Rootfs) -> Option<&String> {
 /// For a pod with a user namespace: mounts an idmapped copy over each layer, which shows the files' owners as the pod's
 /// ids. An overlayfs itself cannot be idmapped, but it finds these copies under the layers' paths. The copies need no
 /// cleanup: they disappear when the process unmounts the node's root.
-pub fn idmap_layers(root: &Rootfs, users: &Users<'_>) -> Step<()> {
+pub fn idmap_layers(root: &Rootfs, users: &UserNamespace<'_>) -> SetupResult<()> {
     if single_directory(root).is_some() {
         return Ok(());
     }
@@ -41,13 +41,13 @@ pub fn idmap_layers(root: &Rootfs, users: &Users<'_>) -> Step<()> {
         let of_upper = Path::new(&root.upper).parent();
         let of_work = Path::new(&root.work).parent();
         let not_siblings =
-            || Failure::node("use", &root.work, Errno::EINVAL).because("it is not beside the upper directory");
+            || SetupError::node("use", &root.work, Errno::EINVAL).because("it is not beside the upper directory");
         dirs.insert(of_upper.filter(|dir| of_work == Some(*dir)).ok_or_else(not_siblings)?);
     }
 
     for dir in dirs {
         let text = dir.to_string_lossy();
-        let tree = sys::open_tree(AT_FDCWD, &c_text("root", &text)?, false).node("open layer", dir)?;
+        let tree = sys::open_tree(AT_FDCWD, &c_string("root", &text)?, false).node("open layer", dir)?;
         users.idmap(&tree, false, dir)?;
         sys::attach(tree, open_dir(&text)?).node("mount on", dir)?;
     }
@@ -56,14 +56,14 @@ pub fn idmap_layers(root: &Rootfs, users: &Users<'_>) -> Step<()> {
 }
 
 /// Mounts the root file system on `root.target`. Returns a handle on the mounted root.
-pub fn mount_root(root: &Rootfs, users: Option<&Users<'_>>) -> Step<OwnedFd> {
+pub fn mount_root(root: &Rootfs, users: Option<&UserNamespace<'_>>) -> SetupResult<OwnedFd> {
     if root.lowers.is_empty() {
-        return Err(Failure::container("read", "root", Errno::EINVAL).because("the image has no layers"));
+        return Err(SetupError::container("read", "root", Errno::EINVAL).because("the image has no layers"));
     }
 
     let tree = match single_directory(root) {
         Some(only) => {
-            let path = c_text("root.lowers", only)?;
+            let path = c_string("root.lowers", only)?;
             let tree = sys::open_tree(AT_FDCWD, &path, true).node("open root directory", only)?;
             if let Some(users) = users {
                 users.idmap(&tree, true, only)?;
@@ -73,7 +73,7 @@ pub fn mount_root(root: &Rootfs, users: Option<&Users<'_>>) -> Step<OwnedFd> {
             Some(tree)
         }
         None => {
-            let too_old = |failure: Failure| match failure.0.errno {
+            let too_old = |failure: SetupError| match failure.0.errno {
                 libc::EINVAL if users.is_some() => {
                     failure.because("overlayfs takes layers with the pod's user ids from Linux 5.19 on")
                 }
@@ -91,9 +91,9 @@ pub fn mount_root(root: &Rootfs, users: Option<&Users<'_>>) -> Step<OwnedFd> {
     open_dir(&root.target)
 }
 
-fn mount_overlay(root: &Rootfs) -> Step<()> {
+fn mount_overlay(root: &Rootfs) -> SetupResult<()> {
     // These descriptors are needed only for the mount call.
-    let lowers = root.lowers.iter().map(|dir| open_dir(dir)).collect::<Step<Vec<OwnedFd>>>()?;
+    let lowers = root.lowers.iter().map(|dir| open_dir(dir)).collect::<SetupResult<Vec<OwnedFd>>>()?;
     let upper_and_work = open_upper(root)?;
     let mut options = format!("lowerdir={}", lowers.iter().map(fd_path).collect::<Vec<_>>().join(":"));
     if let Some((upper, work)) = &upper_and_work {
@@ -101,7 +101,7 @@ fn mount_overlay(root: &Rootfs) -> Step<()> {
     }
     if options.len() + ",volatile".len() > MAX_OPTIONS_BYTES {
         let text = format!("{} layers need {} bytes of mount options", lowers.len(), options.len());
-        return Err(Failure::container("mount overlay", &root.target, Errno::E2BIG).because(&text));
+        return Err(SetupError::container("mount overlay", &root.target, Errno::E2BIG).because(&text));
     }
 
     let flags = if root.devices { MsFlags::empty() } else { MsFlags::MS_NODEV };
@@ -121,7 +121,7 @@ fn mount_overlay(root: &Rootfs) -> Step<()> {
 }
 
 /// Opens the writable layer and the work directory of overlayfs. Returns `None` if the root has no writable layer.
-fn open_upper(root: &Rootfs) -> Step<Option<(OwnedFd, OwnedFd)>> {
+fn open_upper(root: &Rootfs) -> SetupResult<Option<(OwnedFd, OwnedFd)>> {
     if root.upper.is_empty() {
         return Ok(None);
     }

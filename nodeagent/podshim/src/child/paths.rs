@@ -10,7 +10,7 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat, readlinkat};
 use nix::sys::stat::{FileStat, Mode, SFlag, fstat, mkdirat, umask};
 
-use super::report::{Failure, Step};
+use super::report::{SetupError, SetupResult};
 
 /// The maximum number of dangling symbolic links on one path. The kernel itself follows at most 40 links.
 const MAX_BROKEN_LINKS: usize = 40;
@@ -28,8 +28,8 @@ fn resolve(root: impl AsFd, path: &Path, within: ResolveFlag) -> Result<OwnedFd,
 
 /// As [`open_in_root`], but creates the missing parts of the path. The last part is a directory if `ends_in_dir` is
 /// true, and otherwise an empty file. If the last part exists, it must already have that type.
-pub fn open_mount_point(root: &OwnedFd, path: &str, ends_in_dir: bool) -> Step<OwnedFd> {
-    let failure = |errno| Failure::container("make mount point", path, errno);
+pub fn open_mount_point(root: &OwnedFd, path: &str, ends_in_dir: bool) -> SetupResult<OwnedFd> {
+    let failure = |errno| SetupError::container("make mount point", path, errno);
     if !path.starts_with('/') {
         return Err(failure(Errno::EINVAL).because("it must be absolute"));
     }

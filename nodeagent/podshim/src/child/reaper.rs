@@ -10,17 +10,17 @@ use std::time::Duration;
 use minipod_podshim::protocol::ContainerSpec;
 use nix::errno::Errno;
 
-use super::report::{Context as _, Step};
-use super::{Common, identity};
-use crate::sys::{self, Side};
+use super::report::{Context as _, SetupResult};
+use super::{ChildContext, identity};
+use crate::sys::{self, CloneSide};
 
 /// The name of this process in the container's process list.
 const NAME: &str = "probe";
-/// The maximum number of times that this process checks whether the probe's killed processes have ended, with [`PAUSE`]
+/// The maximum number of times that this process checks whether the probe's killed processes have ended, with [`CHECK_INTERVAL`]
 /// between the checks. The limit is for daemons: they leave the process group and survive the kill. The container's
 /// main process then adopts them.
 const MAX_CHECKS: u32 = 20;
-const PAUSE: Duration = Duration::from_millis(1);
+const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// The exit code of this process if it cannot learn the program's exit code.
 const UNKNOWN_EXIT_CODE: i32 = 125;
 
@@ -34,11 +34,11 @@ pub fn set_process_name() {
 /// Forks, and returns only in the child, which then executes the program. The calling process stays as the parent,
 /// collects orphans and exits with the program's exit code. If the fork fails, the function returns in the calling
 /// process.
-pub fn split_off(spec: &ContainerSpec, common: &mut Common) -> Step<()> {
+pub fn fork_with_reaper(spec: &ContainerSpec, common: &mut ChildContext) -> SetupResult<()> {
     // SAFETY: this process has one thread, and the parent's side ends with `_exit`.
     match unsafe { sys::clone3(0, None) } {
-        Ok(Side::Child) => sys::die_with_parent().node("bind the program's life to its parent", ""),
-        Ok(Side::Parent(program, _)) => {
+        Ok(CloneSide::Child) => sys::die_with_parent().node("bind the program's life to its parent", ""),
+        Ok(CloneSide::Parent(program, _)) => {
             // Close all descriptors: the program's streams, and the pipe that must close at the program's exec. Drop to
             // the container's rights, but do not load its seccomp filter, which could forbid waiting. No process may
             // trace this one, so the filter is not needed for safety.
@@ -47,7 +47,7 @@ pub fn split_off(spec: &ContainerSpec, common: &mut Common) -> Step<()> {
                 && sys::close_all().is_ok()
                 && identity::drop_privileges(&spec, &mut common.reporter).is_ok()
                 && sys::forbid_tracing().is_ok();
-            sys::exit_now(if is_ready { wait_for_end(program) } else { UNKNOWN_EXIT_CODE })
+            sys::exit_now(if is_ready { wait_for_exit(program) } else { UNKNOWN_EXIT_CODE })
         }
         // The container has reached its process limit, so the program runs without this parent.
         Err(_) => Ok(()),
@@ -55,7 +55,7 @@ pub fn split_off(spec: &ContainerSpec, common: &mut Common) -> Step<()> {
 }
 
 /// Waits for the program's end, then kills and collects the rest of its process group. Returns the program's exit code.
-fn wait_for_end(program: u32) -> i32 {
+fn wait_for_exit(program: u32) -> i32 {
     let code = loop {
         match sys::reap(true) {
             Ok(Some(ended)) if ended.pid == program => break ended.code,
@@ -73,7 +73,7 @@ fn wait_for_end(program: u32) -> i32 {
                 Err(_) => return code,
             }
         }
-        sleep(PAUSE);
+        sleep(CHECK_INTERVAL);
     }
 
     code

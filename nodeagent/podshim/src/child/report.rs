@@ -27,12 +27,12 @@ pub struct ChildReport {
 
 /// A failed step.
 #[derive(Debug)]
-pub struct Failure(pub Refused);
+pub struct SetupError(pub Refused);
 
 /// The result of a step.
-pub type Step<T> = Result<T, Failure>;
+pub type SetupResult<T> = Result<T, SetupError>;
 
-impl Failure {
+impl SetupError {
     /// A step that failed because of the node.
     pub fn node(step: &str, object: &str, errno: Errno) -> Self {
         Self::new(Fault::Node, step, object, errno)
@@ -63,18 +63,18 @@ impl Failure {
 /// Adds the failed step to a system call's error.
 pub trait Context<T> {
     /// Names the failed step and its object, and blames the node.
-    fn node(self, step: &str, object: impl AsRef<Path>) -> Step<T>;
+    fn node(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T>;
     /// Names the failed step and its object, and blames the container's spec or image.
-    fn container(self, step: &str, object: impl AsRef<Path>) -> Step<T>;
+    fn container(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T>;
 }
 
 impl<T, E: Into<std::io::Error>> Context<T> for Result<T, E> {
-    fn node(self, step: &str, object: impl AsRef<Path>) -> Step<T> {
-        self.map_err(|error| Failure::node(step, &object.as_ref().to_string_lossy(), errno_of(&error.into())))
+    fn node(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T> {
+        self.map_err(|error| SetupError::node(step, &object.as_ref().to_string_lossy(), errno_of(&error.into())))
     }
 
-    fn container(self, step: &str, object: impl AsRef<Path>) -> Step<T> {
-        self.map_err(|error| Failure::container(step, &object.as_ref().to_string_lossy(), errno_of(&error.into())))
+    fn container(self, step: &str, object: impl AsRef<Path>) -> SetupResult<T> {
+        self.map_err(|error| SetupError::container(step, &object.as_ref().to_string_lossy(), errno_of(&error.into())))
     }
 }
 
@@ -84,8 +84,8 @@ pub fn errno_of(error: &std::io::Error) -> Errno {
 }
 
 /// Converts a string of the spec to a C string. `field` names the spec's field in the error.
-pub fn c_text(field: &str, text: &str) -> Step<CString> {
-    let nul = |_| Failure::container("read", field, Errno::EINVAL).because("it has a NUL character");
+pub fn c_string(field: &str, text: &str) -> SetupResult<CString> {
+    let nul = |_| SetupError::container("read", field, Errno::EINVAL).because("it has a NUL character");
     CString::new(text).map_err(nul)
 }
 
@@ -108,7 +108,7 @@ impl Reporter {
     }
 
     /// Reports the failure that ends the start.
-    pub fn fail(&mut self, failure: Failure) {
+    pub fn fail(&mut self, failure: SetupError) {
         self.send(&ChildReport { failed: Some(failure.0), ..ChildReport::default() });
     }
 }

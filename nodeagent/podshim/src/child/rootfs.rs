@@ -27,8 +27,8 @@ pub use super::dev::spare_dev;
 use super::dev::{TERMINALS_GROUP, attach_node_devices, is_common_device, make_dev, open_device};
 use super::overlay::{idmap_layers, mount_root};
 use super::paths::{MissingParts, is_dir, open_in_root, open_mount_point, open_or_make};
-use super::report::{Context as _, Failure, Step, c_text};
-use super::users::{Users, node_id};
+use super::report::{Context as _, SetupError, SetupResult, c_string};
+use super::users::{UserNamespace, node_id};
 use super::{devices, hooks};
 use crate::sys::{self, Tree};
 
@@ -42,21 +42,22 @@ pub struct MountResources<'a> {
     /// The tmpfs that the pod's containers share as `/dev/shm`.
     pub memory: Option<Tree>,
     /// The pod's user namespace, if it has one.
-    pub users: Option<&'a Users<'a>>,
+    pub users: Option<&'a UserNamespace<'a>>,
     /// A `/dev` that was made in advance. The first `/dev` mount that does not need all devices of the node takes it.
     pub dev: RefCell<Option<Tree>>,
 }
 
 /// Makes the container's root from its spec, for [`change_root`]. If the pod has a user namespace, new files belong to
 /// that namespace's root from here on.
-pub fn make(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<OwnedFd> {
+pub fn make(spec: &ContainerSpec, resources: &MountResources<'_>) -> SetupResult<OwnedFd> {
     let users = resources.users;
-    let missing = || Failure::container("read", "root", Errno::EINVAL).because("the spec has no root file system");
+    let missing = || SetupError::container("read", "root", Errno::EINVAL).because("the spec has no root file system");
     let root_spec = spec.root.as_ref().ok_or_else(missing)?;
 
     // Open the sources before this namespace stops sharing mounts with the node. Otherwise a shared source would not
     // stay shared.
-    let sources = spec.mounts.iter().map(|mount| open_source(mount, users)).collect::<Step<Vec<Option<Tree>>>>()?;
+    let sources =
+        spec.mounts.iter().map(|mount| open_source(mount, users)).collect::<SetupResult<Vec<Option<Tree>>>>()?;
     make_mounts_private()?;
     let device_trees = devices::open_all(&spec.devices, root_spec, users.map(|users| &users.range))?;
     if let Some(users) = users {
@@ -90,7 +91,7 @@ pub fn make(spec: &ContainerSpec, resources: &MountResources<'_>) -> Step<OwnedF
 
 /// Creates the directory of a volume from the image's config. In a read-only root, the directory is also mounted on
 /// itself: this separate mount stays writable.
-fn make_volume(root: &OwnedFd, path: &str, is_readonly: bool) -> Step<()> {
+fn make_volume(root: &OwnedFd, path: &str, is_readonly: bool) -> SetupResult<()> {
     // If the image has a file at this path, ignore the volume: the image's config is wrong.
     let Ok(target_fd) = open_mount_point(root, path, true) else { return Ok(()) };
     if !is_readonly {
@@ -101,13 +102,13 @@ fn make_volume(root: &OwnedFd, path: &str, is_readonly: bool) -> Step<()> {
 }
 
 /// Stops sharing new mounts between this namespace and the node.
-pub fn make_mounts_private() -> Step<()> {
+pub fn make_mounts_private() -> SetupResult<()> {
     let all = MsFlags::MS_REC | MsFlags::MS_PRIVATE;
     mount(None::<&str>, "/", None::<&str>, all, None::<&str>).node("make mounts private", "/")
 }
 
 /// Makes a mount the root directory and removes all other mounts. The process is then in the new root.
-pub fn change_root(root: &OwnedFd) -> Step<()> {
+pub fn change_root(root: &OwnedFd) -> SetupResult<()> {
     fchdir(root).node("enter", "the new root")?;
     match pivot_root(".", ".") {
         // The old root is now mounted over the new one.
@@ -117,14 +118,14 @@ pub fn change_root(root: &OwnedFd) -> Step<()> {
             mount(Some("."), "/", None::<&str>, MsFlags::MS_MOVE, None::<&str>).node("move", "the new root")?;
             chroot(".").node("change root to", "the new root")?;
         }
-        Err(errno) => return Err(Failure::node("pivot to", "the new root", errno)),
+        Err(errno) => return Err(SetupError::node("pivot to", "the new root", errno)),
     }
 
     chdir("/").node("enter", "/")
 }
 
 /// Opens a directory as a handle (O_PATH).
-pub fn open_dir(path: &str) -> Step<OwnedFd> {
+pub fn open_dir(path: &str) -> SetupResult<OwnedFd> {
     open(path, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty()).node("open", path)
 }
 
@@ -134,7 +135,7 @@ pub fn working_dir(spec: &ContainerSpec) -> &str {
 }
 
 /// Creates the working directory if it is missing. The root must still be writable.
-fn make_cwd(root: &OwnedFd, path: &str) -> Step<()> {
+fn make_cwd(root: &OwnedFd, path: &str) -> SetupResult<()> {
     let missing = MissingParts { dir_mode: 0o755, ends_in_dir: true };
     let opened = open_or_make(root, Path::new(path), ResolveFlag::RESOLVE_IN_ROOT, missing);
     let result = opened.and_then(|target_fd| if is_dir(target_fd)? { Ok(()) } else { Err(Errno::EEXIST) });
@@ -143,13 +144,13 @@ fn make_cwd(root: &OwnedFd, path: &str) -> Step<()> {
 
 // ----------------------------------------------------------------------------------------------------------- mounts
 
-fn open_source(mount: &Mount, users: Option<&Users<'_>>) -> Step<Option<Tree>> {
+fn open_source(mount: &Mount, users: Option<&UserNamespace<'_>>) -> SetupResult<Option<Tree>> {
     if mount.kind() != MountKind::Bind {
         return Ok(None);
     }
 
     let tree = if mount.sub_path.is_empty() {
-        let path = c_text("mounts.source", &mount.source)?;
+        let path = c_string("mounts.source", &mount.source)?;
         sys::open_tree(AT_FDCWD, &path, mount.recursive).node("open mount source", &mount.source)?
     } else {
         open_sub_path(mount, users)?
@@ -163,10 +164,10 @@ fn open_source(mount: &Mount, users: Option<&Users<'_>>) -> Step<Option<Tree>> {
 
 /// Opens the `subPath` of a volume. Other containers may change the volume at the same time, so no path is resolved
 /// twice (CVE-2017-1002101, CVE-2021-25741).
-fn open_sub_path(mount: &Mount, users: Option<&Users<'_>>) -> Step<Tree> {
+fn open_sub_path(mount: &Mount, users: Option<&UserNamespace<'_>>) -> SetupResult<Tree> {
     let path = Path::new(&mount.sub_path);
     let subpath_failure = |errno| {
-        let failure = Failure::container("open subPath", &mount.sub_path, errno);
+        let failure = SetupError::container("open subPath", &mount.sub_path, errno);
         if errno == Errno::EXDEV { failure.because("it leads out of the volume") } else { failure }
     };
     if path.components().any(|part| !matches!(part, Component::Normal(_) | Component::CurDir)) {
@@ -180,7 +181,7 @@ fn open_sub_path(mount: &Mount, users: Option<&Users<'_>>) -> Step<Tree> {
     // New directories must belong to the pod's root. On disk that is id 0, unless the pod has a user namespace and the
     // volume is not idmapped.
     let owner = users.filter(|_| !mount.idmapped).map_or(0, |users| users.range.first);
-    let act_as = |id: u32| sys::act_as(id).node("make files as the user", id.to_string());
+    let act_as = |id: u32| sys::set_fs_ids(id).node("make files as the user", id.to_string());
     if owner != 0 {
         act_as(owner)?;
     }
@@ -200,7 +201,12 @@ fn attributes(mount: &Mount) -> u64 {
         | flag(!mount.devices, MOUNT_ATTR_NODEV)
 }
 
-fn attach_mount(root: &OwnedFd, mount: &Mount, source: Option<Tree>, resources: &MountResources<'_>) -> Step<()> {
+fn attach_mount(
+    root: &OwnedFd,
+    mount: &Mount,
+    source: Option<Tree>,
+    resources: &MountResources<'_>,
+) -> SetupResult<()> {
     let target = mount.target.as_str();
     let readonly = if mount.readonly { MOUNT_ATTR_RDONLY } else { 0 };
     let tree = match (mount.kind(), source) {
@@ -224,7 +230,7 @@ fn attach_mount(root: &OwnedFd, mount: &Mount, source: Option<Tree>, resources: 
             let target_fd = open_mount_point(root, target, is_dir(&tree).node("look at", &mount.source)?)?;
             return sys::attach(tree, target_fd).node("mount on", target);
         }
-        (MountKind::Bind, None) => return Err(Failure::node("open mount source", &mount.source, Errno::EBADF)),
+        (MountKind::Bind, None) => return Err(SetupError::node("open mount source", &mount.source, Errno::EBADF)),
         (MountKind::Tmpfs, _) => {
             let options = file_system_options(&mount.options)?;
             sys::new_mount(c"tmpfs", &options, attributes(mount)).container("make tmpfs for", target)?
@@ -236,7 +242,7 @@ fn attach_mount(root: &OwnedFd, mount: &Mount, source: Option<Tree>, resources: 
         }
         (MountKind::SharedMemory, _) => {
             let missing =
-                || Failure::container("mount", "shared memory", Errno::ENOENT).because("the sandbox has none");
+                || SetupError::container("mount", "shared memory", Errno::ENOENT).because("the sandbox has none");
             let memory = resources.memory.as_ref().ok_or_else(missing)?;
             sys::set_attributes(memory, false, attributes(mount), 0).node("set flags of", "shared memory")?;
             let target_fd = open_mount_point(root, target, true)?;
@@ -260,24 +266,24 @@ fn attach_mount(root: &OwnedFd, mount: &Mount, source: Option<Tree>, resources: 
 }
 
 /// Splits options such as `a=b,c` into pairs.
-pub fn file_system_options(text: &str) -> Step<Vec<(CString, Option<CString>)>> {
+pub fn file_system_options(text: &str) -> SetupResult<Vec<(CString, Option<CString>)>> {
     let parts = text.split(',').filter(|part| !part.is_empty());
     parts
         .map(|part| match part.split_once('=') {
-            Some((key, value)) => Ok((c_text("mounts.options", key)?, Some(c_text("mounts.options", value)?))),
-            None => Ok((c_text("mounts.options", part)?, None)),
+            Some((key, value)) => Ok((c_string("mounts.options", key)?, Some(c_string("mounts.options", value)?))),
+            None => Ok((c_string("mounts.options", part)?, None)),
         })
         .collect()
 }
 
 /// Mounts the container's own cgroups. For version 2, this is the cgroup itself. For version 1, it is a tmpfs with one
 /// directory for each hierarchy, named as in other runtimes (`memory`, `cpu,cpuacct`).
-fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(String, PathBuf)]) -> Step<()> {
+fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(String, PathBuf)]) -> SetupResult<()> {
     let bind_mount = |dir: &Path| {
-        let path = c_text("cgroup", &dir.to_string_lossy())?;
+        let path = c_string("cgroup", &dir.to_string_lossy())?;
         let tree = sys::open_tree(AT_FDCWD, &path, false).node("open cgroup", dir)?;
         sys::set_attributes(&tree, false, RESTRICTED | readonly, libc::MS_PRIVATE).node("seal", dir)?;
-        Step::Ok(tree)
+        SetupResult::Ok(tree)
     };
 
     let target_fd = open_mount_point(root, target, true)?;
@@ -320,14 +326,14 @@ fn hierarchies(cgroups: &[(String, PathBuf)]) -> Vec<(Vec<&str>, &Path)> {
 // -------------------------------------------------------------------------------------------- hidden and read-only
 
 /// Opens one of the spec's masked or read-only paths. Returns `None` if it does not exist.
-fn find_listed(root: &OwnedFd, path: &str) -> Step<Option<OwnedFd>> {
+fn find_listed(root: &OwnedFd, path: &str) -> SetupResult<Option<OwnedFd>> {
     match open_in_root(root, Path::new(path)) {
         Err(Errno::ENOENT | Errno::ENOTDIR) => Ok(None),
         result => result.map(Some).container("look for", path),
     }
 }
 
-fn make_readonly(root: &OwnedFd, path: &str) -> Step<()> {
+fn make_readonly(root: &OwnedFd, path: &str) -> SetupResult<()> {
     let Some(target_fd) = find_listed(root, path)? else { return Ok(()) };
     let tree = sys::open_tree(target_fd.as_fd(), c"", true).node("open", path)?;
     sys::set_attributes(&tree, true, MOUNT_ATTR_RDONLY, 0).node("make read-only", path)?;
@@ -337,7 +343,7 @@ fn make_readonly(root: &OwnedFd, path: &str) -> Step<()> {
 /// Hides paths. The same empty directory covers all directories, and the null device covers all files. Each additional
 /// mask is a copy of the first mask of its kind, made after that first mask is attached: kernels before 6.15 cannot
 /// copy an unattached mount.
-fn mask(root: &OwnedFd, paths: &[String]) -> Step<()> {
+fn mask(root: &OwnedFd, paths: &[String]) -> SetupResult<()> {
     let (mut empty, mut null): (Option<Tree>, Option<Tree>) = (None, None);
     for path in paths {
         let Some(target_fd) = find_listed(root, path)? else { continue };
@@ -360,12 +366,12 @@ fn mask(root: &OwnedFd, paths: &[String]) -> Step<()> {
 
 /// Checks that the working directory is inside the root. It would be outside if a descriptor of the node had leaked
 /// into the container.
-pub fn check_cwd() -> Step<()> {
+pub fn check_cwd() -> SetupResult<()> {
     let cwd = nix::unistd::getcwd().node("ask for", "the working directory")?;
     if cwd.as_os_str().as_bytes().starts_with(b"/") {
         return Ok(());
     }
-    Err(Failure::node("stay in", "the container's root", Errno::EXDEV).because("the working directory is outside"))
+    Err(SetupError::node("stay in", "the container's root", Errno::EXDEV).because("the working directory is outside"))
 }
 
 #[cfg(test)]

@@ -13,12 +13,12 @@ use nix::fcntl::{AT_FDCWD, OFlag, open};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::stat::Mode;
 
-use super::report::{Context as _, Step};
+use super::report::{Context as _, SetupResult};
 use super::rootfs;
 use crate::sys::{self, Tree};
 
 /// Makes the tmpfs without mounting it.
-pub fn make(options: &str) -> Step<Tree> {
+pub fn make(options: &str) -> SetupResult<Tree> {
     let options = rootfs::file_system_options(options)?;
     let attributes = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;
     sys::new_mount(c"tmpfs", &options, attributes).container("make", "shared memory")
@@ -26,7 +26,7 @@ pub fn make(options: &str) -> Step<Tree> {
 
 /// Makes the tmpfs the only mount in the infra container's mount namespace. So the infra container keeps none of the
 /// node's mounts in use.
-pub fn mount_alone(memory: &Tree) -> Step<()> {
+pub fn mount_alone(memory: &Tree) -> SetupResult<()> {
     rootfs::make_mounts_private()?;
     // Any existing directory would do, because the old root disappears in the next step.
     sys::attach(memory, rootfs::open_dir("/proc")?).node("mount", "shared memory")?;
@@ -35,7 +35,7 @@ pub fn mount_alone(memory: &Tree) -> Step<()> {
 
 /// Returns a copy of the mount for a container. `pause` is the pidfd of the infra container. This process must have its
 /// own mount namespace. Afterwards its working directory is the root of that namespace.
-pub fn copy_from(pause: BorrowedFd<'_>) -> Step<Tree> {
+pub fn copy_from(pause: BorrowedFd<'_>) -> SetupResult<Tree> {
     let path = "/proc/self/ns/mnt";
     let own = open(path, OFlag::O_RDONLY | OFlag::O_CLOEXEC, Mode::empty()).node("open", path)?;
     let enter = |namespace: BorrowedFd<'_>| setns(namespace, CloneFlags::CLONE_NEWNS);

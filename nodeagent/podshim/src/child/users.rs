@@ -14,35 +14,35 @@ use nix::sys::stat::{SFlag, fstat};
 use nix::unistd::{Uid, fchown, read};
 
 use super::Stdio;
-use super::report::{Context as _, Failure, Step};
+use super::report::{Context as _, SetupError, SetupResult};
 use crate::sys;
 
 /// The pod's user namespace.
 #[derive(Debug, Clone, Copy)]
-pub struct Users<'a> {
+pub struct UserNamespace<'a> {
     /// The descriptor of the namespace.
     pub namespace: BorrowedFd<'a>,
     /// The node's ids for the namespace's users.
     pub range: IdRange,
 }
 
-impl Users<'_> {
+impl UserNamespace<'_> {
     /// From now on, this process creates files as the namespace's root.
-    pub fn act_as_root(&self) -> Step<()> {
-        sys::act_as(self.range.first).node("make files as the user", self.range.first.to_string())
+    pub fn act_as_root(&self) -> SetupResult<()> {
+        sys::set_fs_ids(self.range.first).node("make files as the user", self.range.first.to_string())
     }
 
     /// Makes a mount show the owners of its files as ids of the namespace. The mount must not be attached yet.
-    pub fn idmap(&self, tree: impl AsFd, recursive: bool, object: impl AsRef<Path>) -> Step<()> {
+    pub fn idmap(&self, tree: impl AsFd, recursive: bool, object: impl AsRef<Path>) -> SetupResult<()> {
         let hint = "its file system has no idmapped mounts: ext4, xfs and btrfs have them, tmpfs from Linux 6.3 on";
         sys::set_idmap(tree, recursive, self.namespace).map_err(|errno| {
-            let failure = Failure::node("show the pod's user ids in", &object.as_ref().to_string_lossy(), errno);
+            let failure = SetupError::node("show the pod's user ids in", &object.as_ref().to_string_lossy(), errno);
             if errno == Errno::EINVAL { failure.because(hint) } else { failure }
         })
     }
 
     /// Enters the namespace. The process then has all capabilities inside it and none outside.
-    pub fn enter(&self) -> Step<()> {
+    pub fn enter(&self) -> SetupResult<()> {
         setns(self.namespace, CloneFlags::CLONE_NEWUSER).node("enter the pod's user namespace", "")?;
         // These two namespaces must belong to the user namespace, so that the container's capabilities apply to them.
         // The kernel also locks the existing mounts: the container can neither uncover a masked path nor make a
@@ -52,15 +52,15 @@ impl Users<'_> {
 }
 
 /// The node's id for an id in the spec.
-pub fn node_id(range: Option<&IdRange>, id: u32) -> Step<u32> {
+pub fn node_id(range: Option<&IdRange>, id: u32) -> SetupResult<u32> {
     let Some(range) = range else { return Ok(id) };
     let hint = format!("the pod's users have the ids 0 to {}", range.count.saturating_sub(1));
-    range.outside(id).ok_or_else(|| Failure::container("use id", &id.to_string(), Errno::EINVAL).because(&hint))
+    range.outside(id).ok_or_else(|| SetupError::container("use id", &id.to_string(), Errno::EINVAL).because(&hint))
 }
 
 /// Makes the container's user the owner of those standard streams that are pipes. Otherwise the user could not open
 /// them again through paths such as `/dev/stdout`. `owner` is an id of the node.
-pub fn chown_streams(stdio: &Stdio, owner: u32) -> Step<()> {
+pub fn chown_streams(stdio: &Stdio, owner: u32) -> SetupResult<()> {
     for stream in [&stdio.stdin, &stdio.stdout, &stdio.stderr] {
         let mode = fstat(stream).node("look at", "a stream")?.st_mode;
         if SFlag::from_bits_truncate(mode & SFlag::S_IFMT.bits()) == SFlag::S_IFIFO {
@@ -71,14 +71,14 @@ pub fn chown_streams(stdio: &Stdio, owner: u32) -> Step<()> {
 }
 
 /// Waits for a byte on the pipe `gate`. The parent sends it when it has written this process's `uid_map` and `gid_map`.
-pub fn wait_for_ids(gate: impl AsFd) -> Step<()> {
+pub fn wait_for_ids(gate: impl AsFd) -> SetupResult<()> {
     let mut byte = [0];
     loop {
         match read(&gate, &mut byte) {
             Ok(1) => return Ok(()),
             Err(Errno::EINTR) => {}
-            Ok(_) => return Err(Failure::node("wait for the pod's user ids", "", Errno::EPIPE)),
-            Err(errno) => return Err(Failure::node("wait for the pod's user ids", "", errno)),
+            Ok(_) => return Err(SetupError::node("wait for the pod's user ids", "", Errno::EPIPE)),
+            Err(errno) => return Err(SetupError::node("wait for the pod's user ids", "", errno)),
         }
     }
 }

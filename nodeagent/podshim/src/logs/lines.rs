@@ -35,18 +35,18 @@ impl Lines {
     pub(super) fn log_output(&mut self, name: &[u8], carry: &mut Vec<u8>, mut bytes: &[u8], sink: &mut LogFiles) {
         self.clock.update();
         while !bytes.is_empty() {
-            let room = MAX_LINE_BYTES - carry.len();
-            let window = bytes.get(..room).unwrap_or(bytes);
+            let remaining_bytes = MAX_LINE_BYTES - carry.len();
+            let window = bytes.get(..remaining_bytes).unwrap_or(bytes);
             let used = match window.iter().position(|byte| *byte == b'\n') {
                 Some(offset) => {
                     self.add_line(name, b'F', [carry.as_slice(), window.get(..offset).unwrap_or(&[])], sink);
                     carry.clear();
                     offset + 1
                 }
-                None if window.len() == room => {
+                None if window.len() == remaining_bytes => {
                     self.add_line(name, b'P', [carry.as_slice(), window], sink);
                     carry.clear();
-                    room
+                    remaining_bytes
                 }
                 None => {
                     carry.extend_from_slice(window);
@@ -243,7 +243,7 @@ pub(super) mod tests {
     use nix::unistd::pipe2;
 
     use super::*;
-    use crate::logs::{READ_BYTES, Task};
+    use crate::logs::{LogTask, READ_BYTES};
 
     fn lines() -> Lines {
         let mut clock = Clock::default();
@@ -255,7 +255,7 @@ pub(super) mod tests {
         let path = dir.join("log").to_string_lossy().into_owned();
         let a = pipe2(OFlag::O_CLOEXEC).expect("pipe").0;
         let b = pipe2(OFlag::O_CLOEXEC).expect("pipe").0;
-        Task::open(1, &LogSpec { path, max_bytes, max_files }, Some([a, b])).expect("open").sink
+        LogTask::open(1, &LogSpec { path, max_bytes, max_files }, Some([a, b])).expect("open").sink
     }
 
     /// The lines of a log without their times.

@@ -5,7 +5,7 @@
 //!
 //! The log thread allocates and frees no memory after its start. The reason: the main thread creates processes with
 //! clone3, and the new processes use malloc. If the log thread held malloc's lock at that moment, the new process would
-//! hang. So the main thread allocates a [`Task`] with everything that one container's log needs, and sends the pointer
+//! hang. So the main thread allocates a [`LogTask`] with everything that one container's log needs, and sends the pointer
 //! through a pipe. When the output has ended, the log thread sends the pointer back, and the main thread frees the
 //! task.
 //!
@@ -57,17 +57,17 @@ const STACK_BYTES: usize = 64 << 10;
 
 /// The output of one container.
 #[derive(Debug)]
-pub struct Task {
+pub struct LogTask {
     /// The number by which the main thread refers to this task.
     id: u64,
     sink: LogFiles,
     streams: [Stream; 2],
-    progress: Arc<Progress>,
+    progress: Arc<LogProgress>,
 }
 
 /// The log thread's progress with a container's output. The supervisor reads it when the container has ended.
 #[derive(Debug, Default)]
-pub struct Progress {
+pub struct LogProgress {
     /// The number of bytes that were read and written to the log.
     bytes: AtomicU64,
     /// Bit n is set while a process can still write to stream n.
@@ -76,7 +76,7 @@ pub struct Progress {
     pub first_client: FirstClient,
 }
 
-impl Progress {
+impl LogProgress {
     /// The present state.
     pub fn output_state(&self) -> OutputState {
         OutputState { bytes: self.bytes.load(Ordering::Relaxed), held_open: self.open.load(Ordering::Relaxed) != 0 }
@@ -99,9 +99,9 @@ impl Stream {
     }
 }
 
-impl Task {
+impl LogTask {
     /// Opens the log for the output of two pipes, stdout and stderr, whose reading ends must be non-blocking. For a
-    /// container with a terminal, `pipes` is `None`, and [`Task::read_terminal`] adds the terminal later.
+    /// container with a terminal, `pipes` is `None`, and [`LogTask::read_terminal`] adds the terminal later.
     ///
     /// # Errors
     /// If the file cannot be opened or is a symbolic link.
@@ -145,7 +145,7 @@ impl Task {
     }
 
     /// The progress of this task.
-    pub fn progress(&self) -> Arc<Progress> {
+    pub fn progress(&self) -> Arc<LogProgress> {
         Arc::clone(&self.progress)
     }
 }
@@ -178,7 +178,7 @@ impl Logger {
         let (message_reader, message_writer) = pipe2(OFlag::O_CLOEXEC)?;
         let (done_reader, done_writer) = pipe2(OFlag::O_CLOEXEC)?;
 
-        let thread = Thread {
+        let thread = LogThread {
             epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?,
             messages: message_reader.into(),
             done: done_writer.into(),
@@ -201,7 +201,7 @@ impl Logger {
     ///
     /// # Errors
     /// If the thread has ended.
-    pub fn add(&mut self, task: Box<Task>) -> io::Result<()> {
+    pub fn add(&mut self, task: Box<LogTask>) -> io::Result<()> {
         let id = task.id as usize;
         self.send([Box::into_raw(task).expose_provenance(), id, 0])
     }
@@ -237,7 +237,7 @@ impl Logger {
         // The kernel never splits a message that is as short as this one.
         match self.done.read(&mut bytes) {
             Ok(count) if count == bytes.len() => {
-                let pointer = std::ptr::with_exposed_provenance_mut::<Task>(usize::from_ne_bytes(bytes));
+                let pointer = std::ptr::with_exposed_provenance_mut::<LogTask>(usize::from_ne_bytes(bytes));
                 // SAFETY: the thread sends back each pointer from `add` once, after its last use. So this is the box
                 // that `add` has given away, and nothing else refers to it.
                 let task = unsafe { Box::from_raw(pointer) };
@@ -250,19 +250,19 @@ impl Logger {
 
 // -------------------------------------------------------------------------------------------------- the log thread
 
-struct Thread {
+struct LogThread {
     epoll: Epoll,
     /// The pipe that carries new tasks and taps to the log thread.
     messages: File,
     /// The pipe that carries finished tasks back to the main thread.
     done: File,
     /// The open tasks. A stream's epoll token is `slot << 1 | stream index`.
-    slots: Vec<Option<Box<Task>>>,
+    slots: Vec<Option<Box<LogTask>>>,
     input: Vec<u8>,
     lines: Lines,
 }
 
-impl Thread {
+impl LogThread {
     fn run(mut self) {
         let mut events = [EpollEvent::empty(); 16];
 
@@ -304,13 +304,13 @@ impl Thread {
 
     fn release_buffers(&mut self) {
         sys::release_content(&mut self.input);
-        sys::release_spare(&mut self.lines.out);
+        sys::release_unused_capacity(&mut self.lines.out);
         for stream in self.slots.iter_mut().flatten().flat_map(|task| &mut task.streams) {
-            sys::release_spare(&mut stream.carry);
+            sys::release_unused_capacity(&mut stream.carry);
         }
     }
 
-    /// Whether [`Thread::receive_message`] would return at once.
+    /// Whether [`LogThread::receive_message`] would return at once.
     fn has_message(&self) -> bool {
         poll(&mut [PollFd::new(self.messages.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
     }
@@ -333,7 +333,7 @@ impl Thread {
             return true;
         }
 
-        let pointer = std::ptr::with_exposed_provenance_mut::<Task>(address);
+        let pointer = std::ptr::with_exposed_provenance_mut::<LogTask>(address);
         // SAFETY: the main thread sends each pointer from Box::into_raw once and keeps no copy.
         let task = unsafe { Box::from_raw(pointer) };
         self.add_task(task);
@@ -341,7 +341,7 @@ impl Thread {
     }
 
     /// Puts a task into a free slot and registers its streams with epoll. Returns it at once if no slot is free.
-    fn add_task(&mut self, mut task: Box<Task>) {
+    fn add_task(&mut self, mut task: Box<LogTask>) {
         let Some(slot) = self.slots.iter().position(Option::is_none) else {
             self.return_task(task);
             return;
@@ -391,7 +391,7 @@ impl Thread {
 
         let Some(entry) = self.slots.get_mut(slot) else { return };
         let Some(task) = entry else { return };
-        let Task { sink, streams, progress, .. } = task.as_mut();
+        let LogTask { sink, streams, progress, .. } = task.as_mut();
         let Some(stream) = streams.get_mut(stream_index) else { return };
         let Some(pipe) = &stream.pipe else { return };
 
@@ -426,7 +426,7 @@ impl Thread {
     }
 
     /// Sends a task back to the main thread, which frees it.
-    fn return_task(&mut self, task: Box<Task>) {
+    fn return_task(&mut self, task: Box<LogTask>) {
         let pointer = Box::into_raw(task).expose_provenance().to_ne_bytes();
         let _ = self.done.write_all(&pointer);
     }
@@ -444,7 +444,7 @@ mod tests {
         let path = dir.path().join("log").to_string_lossy().into_owned();
         let a = pipe2(OFlag::O_CLOEXEC).expect("pipe").0;
         let b = pipe2(OFlag::O_CLOEXEC).expect("pipe").0;
-        let opened = Task::open(1, &LogSpec { path, ..LogSpec::default() }, Some([a, b]));
+        let opened = LogTask::open(1, &LogSpec { path, ..LogSpec::default() }, Some([a, b]));
         assert_eq!(opened.expect_err("a link").raw_os_error(), Some(libc::ELOOP));
     }
 
@@ -457,7 +457,7 @@ mod tests {
         for id in 0..500 {
             let (from_container, out) = pipe();
             let (from_tap, tap) = pipe();
-            logger.add(Task::open(id, &spec, Some([from_container, pipe().0])).expect("open")).expect("add");
+            logger.add(LogTask::open(id, &spec, Some([from_container, pipe().0])).expect("open")).expect("add");
 
             let mut out = File::from(out);
             out.write_all(b"before\n").expect("write");
@@ -481,7 +481,7 @@ mod tests {
             let (a, out) = pipe2(OFlag::O_CLOEXEC).expect("pipe");
             let (b, err) = pipe2(OFlag::O_CLOEXEC).expect("pipe");
             logger
-                .add(Task::open(id, &LogSpec { path, ..LogSpec::default() }, Some([a, b])).expect("open"))
+                .add(LogTask::open(id, &LogSpec { path, ..LogSpec::default() }, Some([a, b])).expect("open"))
                 .expect("add");
             writers.push((File::from(out), File::from(err)));
         }

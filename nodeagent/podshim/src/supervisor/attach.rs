@@ -17,9 +17,9 @@ use super::container::Container;
 use super::exec::{END_OF_TRANSMISSION, started_response};
 use super::sandbox::Explain as _;
 use super::{RequestId, Supervisor, now_ms, refused};
-use crate::child::report::{Failure, errno_of};
+use crate::child::report::{SetupError, errno_of};
 use crate::client::{Client, ExecSession};
-use crate::logs::{MAX_TAPS, Task};
+use crate::logs::{LogTask, MAX_TAPS};
 use crate::terminal;
 
 /// How long the first output is kept for a client. Clients usually attach some milliseconds after the start, but a slow
@@ -28,18 +28,18 @@ const FIRST_CLIENT_MS: u64 = 10_000;
 
 /// Pipes with all output since the container's start.
 #[derive(Debug)]
-pub struct FirstOutput {
+pub struct EarlyOutput {
     /// The reading ends for stdout and stderr. A terminal has no stderr.
     pub outputs: [Option<OwnedFd>; 2],
     /// The time until which the output is kept.
     pub until_ms: u64,
 }
 
-impl FirstOutput {
+impl EarlyOutput {
     /// Makes the container's log `task` copy the output to new pipes. Returns `None` if the container has no open stdin
     /// or the pipes cannot be created. `task` must not have started yet. If the pipes become full, a container with
     /// `stdin_once` waits. Any other container continues, and the kept output is lost.
-    pub fn keep(task: &mut Task, spec: &ContainerSpec) -> Option<Self> {
+    pub fn keep(task: &mut LogTask, spec: &ContainerSpec) -> Option<Self> {
         if !spec.stdin {
             return None;
         }
@@ -55,7 +55,7 @@ impl FirstOutput {
 /// Makes a pipe for a copy of one stream.
 fn pipe() -> std::io::Result<(OwnedFd, OwnedFd)> {
     let (read, write) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC | nix::fcntl::OFlag::O_NONBLOCK)?;
-    crate::sys::widen_pipe(read.as_fd(), super::container::PIPE_BYTES);
+    crate::sys::set_pipe_size(read.as_fd(), super::container::PIPE_BYTES);
     Ok((read, write))
 }
 
@@ -87,8 +87,9 @@ impl Supervisor {
         let candidate = self.containers.get(&attach.name);
         let candidate = candidate.filter(|candidate| candidate.attempt() == attach.attempt && has_output(candidate));
         let container = candidate.filter(|_| self.stopping.is_none()).ok_or_else(|| refusal("it is not running"))?;
-        let copy =
-            |fd: &OwnedFd| fd.try_clone().map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)).0);
+        let copy = |fd: &OwnedFd| {
+            fd.try_clone().map_err(|error| SetupError::node("copy a descriptor", "", errno_of(&error)).0)
+        };
 
         // Containers with a terminal always keep its master side in `stdin`, so also check whether the spec allows
         // input.
@@ -100,10 +101,10 @@ impl Supervisor {
         let terminal = container.spec.terminal.is_some();
 
         // Only the first client can get the first output. The container must not wait for a second client.
-        let first_output = self.containers.get_mut(&attach.name).and_then(Container::end_first_output);
-        let outputs = match first_output.filter(|_| attach.from_start) {
+        let early_output = self.containers.get_mut(&attach.name).and_then(Container::take_early_output);
+        let outputs = match early_output.filter(|_| attach.from_start) {
             Some(outputs) => outputs,
-            None => self.tap(log).map_err(|error| Failure::node("copy the output", "", errno_of(&error)).0)?,
+            None => self.tap(log).map_err(|error| SetupError::node("copy the output", "", errno_of(&error)).0)?,
         };
         let mut session = ExecSession {
             started: true,
@@ -161,7 +162,7 @@ impl Supervisor {
     }
 
     /// Records that the main process of a container has ended. Attached users get the exit code after the last output.
-    pub(super) fn end_attached(&mut self, name: &str, code: i32) {
+    pub(super) fn notify_attached_of_exit(&mut self, name: &str, code: i32) {
         for session in self.clients.values_mut().filter_map(|client| client.exec.as_mut()) {
             if session.attached.as_deref() == Some(name) && session.exited.is_none() {
                 session.ended(code, super::container::DRAIN_LIMITS);

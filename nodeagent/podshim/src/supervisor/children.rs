@@ -14,9 +14,9 @@ use nix::sched::CloneFlags;
 use nix::sys::epoll::{EpollEvent, EpollFlags};
 
 use super::{Supervisor, Token};
-use crate::child::report::{ChildReport, Failure, Step};
-use crate::child::{self, Common};
-use crate::sys::{self, Side};
+use crate::child::report::{ChildReport, SetupError, SetupResult};
+use crate::child::{self, ChildContext};
+use crate::sys::{self, CloneSide};
 
 /// The purpose of a child.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,23 +54,23 @@ impl Supervisor {
         &mut self,
         role: Role,
         namespaces: CloneFlags,
-        mut common: Common,
+        mut common: ChildContext,
         report: OwnedFd,
-        steps: impl FnOnce(&mut Common) -> Step<std::convert::Infallible>,
-    ) -> Step<u32> {
-        let cgroup = common.joins.into.take();
+        steps: impl FnOnce(&mut ChildContext) -> SetupResult<std::convert::Infallible>,
+    ) -> SetupResult<u32> {
+        let cgroup = common.cgroup_files.into.take();
         // SAFETY: the only other thread is the log thread. It holds no lock, because it allocates no memory after its
         // start (see `logs`). The child never returns from `child::run`.
         let side = unsafe { sys::clone3(namespaces.bits(), cgroup.as_ref().map(AsFd::as_fd)) };
         match side {
-            Ok(Side::Child) => {
+            Ok(CloneSide::Child) => {
                 // The lock shows that the supervisor is running. If the supervisor dies, a child must not keep the
                 // lock.
                 sys::close_in_child(&self.inherited.lock);
                 sys::close_in_child(&self.inherited.listener);
                 child::run(common, steps)
             }
-            Ok(Side::Parent(pid, pidfd)) => {
+            Ok(CloneSide::Parent(pid, pidfd)) => {
                 let pipe = File::from(report);
                 let event = EpollEvent::new(EpollFlags::EPOLLIN, Token::Report(pid).pack());
                 let watched = self.epoll.add(&pipe, event);
@@ -85,7 +85,7 @@ impl Supervisor {
                 Ok(pid)
             }
             Err(errno) => {
-                let failure = Failure::node("make a process", "", errno);
+                let failure = SetupError::node("make a process", "", errno);
                 Err(match errno {
                     Errno::ENOSPC | Errno::EUSERS if namespaces.contains(CloneFlags::CLONE_NEWUSER) => {
                         failure.because("the node allows no more user namespaces (sysctl user.max_user_namespaces)")
@@ -159,7 +159,7 @@ impl Supervisor {
     pub(super) fn reap(&mut self) {
         while let Ok(Some(_)) = self.child_signal.read_signal() {}
         loop {
-            let sys::Ended { pid, code, signal } = match sys::reap(false) {
+            let sys::ExitedChild { pid, code, signal } = match sys::reap(false) {
                 Ok(Some(ended)) => ended,
                 Ok(None) | Err(Errno::ECHILD) => return,
                 Err(Errno::EINTR) => continue,
@@ -176,9 +176,9 @@ impl Supervisor {
             // An orphan that this process has adopted has no entry.
             let Some(child) = self.children.remove(&pid) else { continue };
             match child.role {
-                Role::Pause => self.pause_ended(code, signal),
-                Role::Container(name) => self.container_ended(&name, pid, code, signal),
-                Role::Exec(client) => self.exec_ended(client, code),
+                Role::Pause => self.pause_exited(code, signal),
+                Role::Container(name) => self.container_exited(&name, pid, code, signal),
+                Role::Exec(client) => self.exec_exited(client, code),
             }
         }
     }

@@ -52,7 +52,7 @@ impl Supervisor {
     fn serve_requests(&mut self, number: u64) {
         loop {
             let Some(client) = self.clients.get_mut(&number) else { return };
-            if !client.has_room() || client.exec.as_ref().is_some_and(|exec| !exec.has_input_room()) {
+            if !client.has_capacity() || client.exec.as_ref().is_some_and(|exec| !exec.has_input_capacity()) {
                 return;
             }
 
@@ -60,7 +60,7 @@ impl Supervisor {
                 Ok(Some(request)) => {
                     let request_id = RequestId { client: number, request: request.id };
                     match request.kind {
-                        Some(kind) => self.answer(request_id, kind),
+                        Some(kind) => self.handle_request(request_id, kind),
                         None => self.refuse(request_id, unknown_request()),
                     }
                 }
@@ -73,7 +73,7 @@ impl Supervisor {
         }
     }
 
-    fn answer(&mut self, request_id: RequestId, kind: RequestKind) {
+    fn handle_request(&mut self, request_id: RequestId, kind: RequestKind) {
         match kind {
             RequestKind::Subscribe(_) => {
                 let state = self.state();
@@ -139,7 +139,7 @@ impl Supervisor {
     pub(super) fn push_events(&mut self, number: u64) {
         let Some(client) = self.clients.get_mut(&number) else { return };
         while let Some(after) = client.subscribed_after
-            && client.has_room()
+            && client.has_capacity()
             && let Some(event) = self.journal.after(after)
         {
             client.subscribed_after = Some(event.sequence);
@@ -150,7 +150,7 @@ impl Supervisor {
     fn update_interest(&mut self, number: u64) {
         let Some(client) = self.clients.get_mut(&number) else { return };
         let mut interest = EpollFlags::empty();
-        if client.has_room() && client.exec.as_ref().is_none_or(|exec| exec.has_input_room()) {
+        if client.has_capacity() && client.exec.as_ref().is_none_or(|exec| exec.has_input_capacity()) {
             interest |= EpollFlags::EPOLLIN;
         }
         if !client.is_flushed() {
@@ -184,8 +184,8 @@ impl Supervisor {
             && let Some(child) = self.children.get(&exec.pid)
         {
             // The user has disconnected, so kill the program and everything that it has started.
-            if let Some(group) = &exec.group {
-                process_tree::kill(exec.pid, group);
+            if let Some(cgroup) = &exec.cgroup {
+                process_tree::kill(exec.pid, cgroup);
             }
             if !exec.started {
                 // A new process may not have created its session yet, so `process_tree::kill` may miss it.

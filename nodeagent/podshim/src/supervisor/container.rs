@@ -21,17 +21,17 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sched::CloneFlags;
 
-use super::attach::FirstOutput;
+use super::attach::EarlyOutput;
 use super::children::Role;
 use super::drain::{Drain, DrainLimits, OutputState};
-use super::sandbox::{Explain as _, cgroup_refused, null};
+use super::sandbox::{Explain as _, cgroup_refused, open_dev_null};
 use super::{
-    FIRST_CHECK_MS, MAX_CONTAINERS, RequestId, Supervisor, Token, check_pause_ms, now_ms, refused, wall_ms, wall_us,
+    FIRST_CHECK_MS, MAX_CONTAINERS, RequestId, Supervisor, Token, check_delay_ms, now_ms, refused, wall_ms, wall_us,
 };
-use crate::child::report::{Context as _, Failure, Reporter, errno_of};
-use crate::child::users::Users;
-use crate::child::{self, Common, ContainerChild, Stdio};
-use crate::logs::{Logger, Progress, Task};
+use crate::child::report::{Context as _, Reporter, SetupError, errno_of};
+use crate::child::users::UserNamespace;
+use crate::child::{self, ChildContext, ContainerChild, Stdio};
+use crate::logs::{LogProgress, LogTask, Logger};
 use crate::terminal;
 
 /// When a container has ended: how long to wait for the rest of its output. Other processes may keep its pipe open, and
@@ -55,7 +55,7 @@ pub struct Container {
     pub spec: ContainerSpec,
     started: Started,
     start_ticks: u64,
-    group: Group,
+    cgroup: Group,
     phase: Phase,
     /// The end of the grace period after a kill request.
     kill_at_ms: Option<u64>,
@@ -66,12 +66,12 @@ pub struct Container {
     /// The number of the container's log, while the log is open.
     pub log: Option<u64>,
     /// The progress of the log thread with this log.
-    progress: Option<Arc<Progress>>,
+    progress: Option<Arc<LogProgress>>,
     /// The writing end of stdin. It stays open, so that a container that reads stdin waits and does not see the end of
     /// its input. For a container with a terminal, this is the terminal's master side.
     pub stdin: Option<OwnedFd>,
     /// The output since the start, which is kept for the first client.
-    pub first_output: Option<FirstOutput>,
+    pub early_output: Option<EarlyOutput>,
     /// Until the program has started: the socket on which the child sends its terminal, and the log that will read from
     /// the terminal.
     console: Option<PendingConsole>,
@@ -83,8 +83,8 @@ pub struct Container {
 
 /// The cgroup of an ended container whose processes were killed but have not left yet.
 #[derive(Debug)]
-pub struct Leftover {
-    group: Group,
+pub struct LeftoverCgroup {
+    cgroup: Group,
     since_ms: u64,
 }
 
@@ -93,9 +93,9 @@ pub struct Leftover {
 struct NewContainer {
     pid: u32,
     log: Option<u64>,
-    progress: Option<Arc<Progress>>,
+    progress: Option<Arc<LogProgress>>,
     stdin: Option<OwnedFd>,
-    first_output: Option<FirstOutput>,
+    early_output: Option<EarlyOutput>,
     console: Option<PendingConsole>,
     has_own_pids: bool,
 }
@@ -106,7 +106,7 @@ struct PendingConsole {
     /// Receives the terminal's master side.
     socket: UnixStream,
     /// The log that will read from the terminal.
-    task: Option<Box<Task>>,
+    task: Option<Box<LogTask>>,
 }
 
 /// Both sides of a new container's standard streams.
@@ -127,15 +127,15 @@ enum Phase {
     /// The program is running.
     Running,
     /// The main process has ended, but other processes or output remain.
-    Ending { ended: Ended, since_ms: u64, drain: Drain },
+    Exiting { ended: Ended, since_ms: u64, drain: Drain },
     /// The container has ended completely.
-    Ended(Ended),
+    Exited(Ended),
 }
 
 impl Container {
     /// Whether any process of the container may still exist.
     pub fn may_have_processes(&self) -> bool {
-        !matches!(self.phase, Phase::Ended(_))
+        !matches!(self.phase, Phase::Exited(_))
     }
 
     /// Whether the container's program is running. Only then can other programs be started in the container.
@@ -146,7 +146,7 @@ impl Container {
     /// The exit code, if the container has ended but waits for its first client before the end is reported.
     pub fn exit_code_for_client(&self) -> Option<i32> {
         match &self.phase {
-            Phase::Ending { ended, .. } if self.first_output.is_some() => Some(ended.exit_code),
+            Phase::Exiting { ended, .. } if self.early_output.is_some() => Some(ended.exit_code),
             _ => None,
         }
     }
@@ -157,8 +157,8 @@ impl Container {
     }
 
     /// The container's cgroup.
-    pub fn group(&self) -> &Group {
-        &self.group
+    pub fn cgroup(&self) -> &Group {
+        &self.cgroup
     }
 
     /// The main process's id in the node's PID namespace.
@@ -167,8 +167,9 @@ impl Container {
     }
 
     /// A handle on the main process.
-    pub fn init_fd(&self) -> Result<OwnedFd, Failure> {
-        let init = self.init.as_ref().ok_or_else(|| Failure::node("find", "the container's process", Errno::ESRCH))?;
+    pub fn init_fd(&self) -> Result<OwnedFd, SetupError> {
+        let init =
+            self.init.as_ref().ok_or_else(|| SetupError::node("find", "the container's process", Errno::ESRCH))?;
         init.as_fd().try_clone_to_owned().node("copy a descriptor", "")
     }
 
@@ -176,12 +177,12 @@ impl Container {
     pub fn deadline_ms(&self) -> Option<u64> {
         let due_ms = match self.phase {
             Phase::Starting | Phase::Running => self.kill_at_ms,
-            Phase::Ending { ref drain, .. } if self.log.is_some() => Some(drain.deadline_ms()),
-            Phase::Ending { since_ms, .. } => Some(since_ms + MAX_EXIT_MS),
-            Phase::Ended(_) => None,
+            Phase::Exiting { ref drain, .. } if self.log.is_some() => Some(drain.deadline_ms()),
+            Phase::Exiting { since_ms, .. } => Some(since_ms + MAX_EXIT_MS),
+            Phase::Exited(_) => None,
         };
 
-        let output_expiry_ms = self.first_output.as_ref().map(|output| output.until_ms);
+        let output_expiry_ms = self.early_output.as_ref().map(|output| output.until_ms);
         due_ms.into_iter().chain(output_expiry_ms).min()
     }
 
@@ -190,8 +191,8 @@ impl Container {
         let (ended, unreported_end) = match &self.phase {
             Phase::Starting => return None,
             Phase::Running => (None, None),
-            Phase::Ending { ended, .. } => (None, Some(ended.clone())),
-            Phase::Ended(ended) => (Some(ended.clone()), None),
+            Phase::Exiting { ended, .. } => (None, Some(ended.clone())),
+            Phase::Exited(ended) => (Some(ended.clone()), None),
         };
 
         Some(Run {
@@ -207,8 +208,8 @@ impl Container {
 
     /// Stops keeping the first output, so that the container no longer waits for a client. Returns the kept output if
     /// nothing of it was lost.
-    pub fn end_first_output(&mut self) -> Option<[Option<OwnedFd>; 2]> {
-        let output = self.first_output.take()?;
+    pub fn take_early_output(&mut self) -> Option<[Option<OwnedFd>; 2]> {
+        let output = self.early_output.take()?;
         let is_complete = self.progress.as_ref().is_some_and(|progress| progress.first_client.stop_keeping());
         is_complete.then_some(output.outputs)
     }
@@ -232,7 +233,7 @@ impl Container {
     }
 
     /// Kills all processes of the container.
-    pub fn kill_group(&mut self) {
+    pub fn kill_cgroup(&mut self) {
         if let Phase::Starting | Phase::Running = self.phase
             && let Some(init) = &self.init
         {
@@ -241,7 +242,7 @@ impl Container {
         }
 
         if self.may_have_processes() {
-            self.group.kill();
+            self.cgroup.kill();
         }
     }
 }
@@ -293,7 +294,8 @@ impl Supervisor {
 
         // Without shared memory, the infra container uses the node's mount namespace. The container must not copy
         // mounts from there.
-        if !self.sandbox.has_memory() && spec.mounts.iter().any(|mount| mount.kind() == MountKind::SharedMemory) {
+        if !self.sandbox.has_shared_memory() && spec.mounts.iter().any(|mount| mount.kind() == MountKind::SharedMemory)
+        {
             return refusal("the sandbox has no shared memory");
         }
 
@@ -304,7 +306,7 @@ impl Supervisor {
             _ => {}
         }
 
-        if self.sandbox.waiting.len() >= MAX_CONTAINERS || !self.journal.has_room() {
+        if self.sandbox.waiting.len() >= MAX_CONTAINERS || !self.journal.has_capacity() {
             return refusal("too much of the pod waits for the agent");
         }
         Ok(())
@@ -313,22 +315,22 @@ impl Supervisor {
     /// Creates the run's cgroup and forks its main process. `container_started` sends the response later.
     fn try_start(&mut self, request_id: RequestId, spec: ContainerSpec) -> Result<(), Refused> {
         let began_wall_us = wall_us();
-        let group = self.pod_group.child(&format!("{}.{}", spec.name, spec.attempt));
+        let cgroup = self.pod_cgroup.child(&format!("{}.{}", spec.name, spec.attempt));
 
         // An earlier start with the same number may have failed and left this cgroup. It now belongs to the new start.
-        self.leftovers.retain(|leftover| leftover.group != group);
+        self.leftovers.retain(|leftover| leftover.cgroup != cgroup);
 
-        let joins = group
+        let cgroup_files = cgroup
             .create(&spec.limits.clone().unwrap_or_default())
-            .and_then(|()| group.join_files())
+            .and_then(|()| cgroup.join_files())
             .map_err(|error| cgroup_refused(&error))?;
 
         // On a busy machine the new process may run before this one goes on. A later time would make its run too short.
         let started_wall_ms = wall_ms();
-        let resources = match self.make_container(&spec, &group, joins) {
+        let resources = match self.fork_container(&spec, &cgroup, cgroup_files) {
             Ok(resources) => resources,
-            Err(Failure(error)) => {
-                let _ = group.remove();
+            Err(SetupError(error)) => {
+                let _ = cgroup.remove();
                 return Err(error);
             }
         };
@@ -359,7 +361,7 @@ impl Supervisor {
         let container = Container {
             started,
             start_ticks: start_ticks(resources.pid).unwrap_or(0),
-            group,
+            cgroup,
             phase: Phase::Starting,
             kill_at_ms: None,
             killed: false,
@@ -367,7 +369,7 @@ impl Supervisor {
             log: resources.log,
             progress: resources.progress,
             stdin: resources.stdin,
-            first_output: resources.first_output,
+            early_output: resources.early_output,
             console: resources.console,
             init: Pidfd::open(resources.pid).ok(),
             has_own_pids: resources.has_own_pids,
@@ -377,12 +379,12 @@ impl Supervisor {
         Ok(())
     }
 
-    fn make_container(
+    fn fork_container(
         &mut self,
         spec: &ContainerSpec,
-        group: &Group,
-        joins: JoinFiles,
-    ) -> Result<NewContainer, Failure> {
+        cgroup: &Group,
+        cgroup_files: JoinFiles,
+    ) -> Result<NewContainer, SetupError> {
         let (report, reporter) = crate::pipe().node("make a pipe", "")?;
         let ContainerStreams { stdio, console, mut resources } = self.create_streams(spec)?;
         let pause = self.pause_fd()?;
@@ -400,20 +402,20 @@ impl Supervisor {
         };
 
         resources.has_own_pids = namespaces.contains(CloneFlags::CLONE_NEWPID);
-        let cgroups: Vec<(String, PathBuf)> = group.directories();
+        let cgroups: Vec<(String, PathBuf)> = cgroup.directories();
         let shared = self.sandbox.shared_namespaces();
         let user_namespace =
             self.sandbox.user_namespace.as_ref().map(OwnedFd::try_clone).transpose().node("copy a descriptor", "")?;
         let users = user_namespace
             .as_ref()
             .zip(self.sandbox.id_range())
-            .map(|(namespace, range)| Users { namespace: namespace.as_fd(), range });
+            .map(|(namespace, range)| UserNamespace { namespace: namespace.as_fd(), range });
 
         // Prepared /dev trees have terminals that belong to a group of the node. They do not fit a pod with its own
         // user ids.
         let dev = if user_namespace.is_none() { self.prepared.devs.pop() } else { None };
 
-        let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
+        let common = ChildContext { cgroup_files, stdio, reporter: Reporter(reporter.into()) };
         let role = Role::Container(spec.name.clone());
         resources.pid = self.in_pid_namespace_of(pid_namespace, |supervisor| {
             supervisor.fork(role, namespaces, common, report, |common| {
@@ -426,7 +428,7 @@ impl Supervisor {
     }
 
     /// Creates a container's standard streams and opens its log.
-    fn create_streams(&mut self, spec: &ContainerSpec) -> Result<ContainerStreams, Failure> {
+    fn create_streams(&mut self, spec: &ContainerSpec) -> Result<ContainerStreams, SetupError> {
         let log_id = self.next_number;
         self.next_number += 1;
 
@@ -441,11 +443,11 @@ impl Supervisor {
             resources.stdin = Some(write);
             read
         } else {
-            null()?
+            open_dev_null()?
         };
 
         let Some(log) = &spec.log else {
-            let stdio = Stdio { stdin, stdout: null()?, stderr: null()?, terminal: false };
+            let stdio = Stdio { stdin, stdout: open_dev_null()?, stderr: open_dev_null()?, terminal: false };
             return Ok(ContainerStreams { stdio, console: None, resources });
         };
 
@@ -453,10 +455,10 @@ impl Supervisor {
         // itself (`cat /proc/1/fd/1`) and take the data first.
         let (stdout_reader, stdout) = crate::pipe().node("make a pipe", "")?;
         let (stderr_reader, stderr) = crate::pipe().node("make a pipe", "")?;
-        crate::sys::widen_pipe(stdout_reader.as_fd(), PIPE_BYTES);
+        crate::sys::set_pipe_size(stdout_reader.as_fd(), PIPE_BYTES);
 
         let mut task = open_log_task(log_id, log, Some([stdout_reader, stderr_reader]))?;
-        resources.first_output = FirstOutput::keep(&mut task, spec);
+        resources.early_output = EarlyOutput::keep(&mut task, spec);
         resources.log = Some(log_id);
         resources.progress = Some(task.progress());
         self.add_log(task).node("begin log", &log.path)?;
@@ -466,11 +468,11 @@ impl Supervisor {
     }
 
     /// Receives the terminal that the child has created, and starts to log its output.
-    fn take_console(&mut self, name: &str) -> Result<(), Failure> {
+    fn take_console(&mut self, name: &str) -> Result<(), SetupError> {
         let Some(container) = self.containers.get_mut(name) else { return Ok(()) };
         let Some(PendingConsole { socket, task }) = container.console.take() else { return Ok(()) };
 
-        let io_failure = |error: std::io::Error| Failure::node("take the terminal of", name, errno_of(&error));
+        let io_failure = |error: std::io::Error| SetupError::node("take the terminal of", name, errno_of(&error));
         let master = terminal::receive(&socket).map_err(io_failure)?;
         container.stdin = Some(master.try_clone().map_err(io_failure)?);
 
@@ -483,26 +485,27 @@ impl Supervisor {
     }
 
     /// The pidfd of the running container whose PID namespace a new container joins.
-    fn target_fd(&self, name: &str) -> Result<OwnedFd, Failure> {
+    fn target_fd(&self, name: &str) -> Result<OwnedFd, SetupError> {
         match self.containers.get(name) {
             Some(target) if target.is_running() => target.init_fd(),
             _ => {
-                Err(Failure::node("enter the processes of container", name, Errno::ESRCH).because("it is not running"))
+                Err(SetupError::node("enter the processes of container", name, Errno::ESRCH)
+                    .because("it is not running"))
             }
         }
     }
 
     /// The pidfd of the infra container.
-    fn pause_fd(&self) -> Result<OwnedFd, Failure> {
+    fn pause_fd(&self) -> Result<OwnedFd, SetupError> {
         let Some(pause) = self.children.get(&self.sandbox.pid) else {
-            return Err(Failure::node("find", "the infra container", Errno::ESRCH));
+            return Err(SetupError::node("find", "the infra container", Errno::ESRCH));
         };
 
         pause.pidfd.as_fd().try_clone_to_owned().node("copy a descriptor", "")
     }
 
     /// Hands a log to the log thread, which is started on first use.
-    fn add_log(&mut self, task: Box<Task>) -> std::io::Result<()> {
+    fn add_log(&mut self, task: Box<LogTask>) -> std::io::Result<()> {
         if self.logger.is_none() {
             let logger = self.prepared.logger.take().map_or_else(Logger::start, Ok)?;
             self.epoll.add(logger.done(), Token::Logs.readable())?;
@@ -524,7 +527,7 @@ impl Supervisor {
     pub(super) fn container_started(&mut self, name: &str, pid: u32, failed: Option<Refused>, warnings: Vec<String>) {
         if failed.is_none()
             && self.containers.get(name).is_some_and(|container| container.pid() == pid)
-            && let Err(Failure(refused)) = self.take_console(name)
+            && let Err(SetupError(refused)) = self.take_console(name)
         {
             // The program is already running, so go on without its output.
             log_error!("{} {}: errno {}", refused.step, refused.object, refused.errno);
@@ -554,7 +557,7 @@ impl Supervisor {
                 // The start has failed, so the same run number may be used again. The child's exit code will be
                 // collected soon.
                 if let Some(container) = self.containers.remove(name) {
-                    self.leftovers.push(Leftover { group: container.group, since_ms: now_ms() });
+                    self.leftovers.push(LeftoverCgroup { cgroup: container.cgroup, since_ms: now_ms() });
                     self.check_again_in(FIRST_CHECK_MS);
                 }
 
@@ -566,14 +569,14 @@ impl Supervisor {
     }
 
     /// Called when the main process of a container has ended.
-    pub(super) fn container_ended(&mut self, name: &str, pid: u32, exit_code: i32, signal: i32) {
+    pub(super) fn container_exited(&mut self, name: &str, pid: u32, exit_code: i32, signal: i32) {
         // The process may belong to a failed start, and a newer start may use the same name.
         let Some(container) = self.containers.get_mut(name).filter(|container| container.pid() == pid) else { return };
 
         // If the container has its own PID namespace, the kernel has already killed the container's other processes. If
-        // the cgroup still has processes then, `finish_ended_containers` kills them.
+        // the cgroup still has processes then, `finish_exited_containers` kills them.
         if !container.has_own_pids {
-            container.group.kill();
+            container.cgroup.kill();
         }
 
         let ended = Ended {
@@ -592,11 +595,11 @@ impl Supervisor {
         container.kill_at_ms = None;
 
         // The client of a container with `stdin_once` may still attach, and needs the output.
-        match &mut container.first_output {
+        match &mut container.early_output {
             Some(output) if container.spec.stdin_once => {
                 output.until_ms = output.until_ms.min(now_ms() + CLIENT_WAIT_AFTER_EXIT_MS)
             }
-            _ => drop(container.end_first_output()),
+            _ => drop(container.take_early_output()),
         }
 
         // This does not close the terminal: the log thread has its own handle and reads the last output from it.
@@ -604,7 +607,7 @@ impl Supervisor {
 
         let now_ms = now_ms();
         let output_state = container.output_state();
-        container.phase = Phase::Ending {
+        container.phase = Phase::Exiting {
             ended,
             since_ms: now_ms,
             drain: Drain::begin(DRAIN_LIMITS, OutputState { held_open: true, ..output_state }, now_ms),
@@ -612,18 +615,18 @@ impl Supervisor {
 
         // Save the state now. If the supervisor dies before the end is complete, the exit code is still known.
         self.state_changed = true;
-        self.end_attached(name, exit_code);
+        self.notify_attached_of_exit(name, exit_code);
     }
 
     /// Removes the cgroup of each ended container whose output is written, and reports the container's end. Also tries
     /// again to remove the cgroups in `leftovers`.
-    pub(super) fn finish_ended_containers(&mut self) {
+    pub(super) fn finish_exited_containers(&mut self) {
         let now_ms = now_ms();
         let mut must_check_again = false;
         for container in self.containers.values_mut() {
             let output_state = container.output_state();
-            let Phase::Ending { ended, since_ms, drain } = &mut container.phase else { continue };
-            if container.first_output.is_some() {
+            let Phase::Exiting { ended, since_ms, drain } = &mut container.phase else { continue };
+            if container.early_output.is_some() {
                 continue;
             }
             if container.log.is_some() && !drain.is_over(output_state, now_ms) {
@@ -632,31 +635,31 @@ impl Supervisor {
 
             let is_overdue = *since_ms + MAX_EXIT_MS <= now_ms;
             // The exit code does not matter here: the OOM killer may have killed a process other than the main process.
-            ended.oom |= !container.killed && container.group.oom_kills() > 0;
+            ended.oom |= !container.killed && container.cgroup.oom_kills() > 0;
 
-            if container.group.remove().is_err() {
+            if container.cgroup.remove().is_err() {
                 if !is_overdue {
-                    container.group.kill();
+                    container.cgroup.kill();
                     must_check_again = true;
                     continue;
                 }
-                self.leftovers.push(Leftover { group: container.group.clone(), since_ms: *since_ms });
+                self.leftovers.push(LeftoverCgroup { cgroup: container.cgroup.clone(), since_ms: *since_ms });
             }
 
             let ended = ended.clone();
             self.journal.append(EventKind::Ended(ended.clone()));
-            container.phase = Phase::Ended(ended);
+            container.phase = Phase::Exited(ended);
             self.state_changed = true;
         }
 
         self.leftovers.retain(|leftover| {
-            leftover.group.kill();
-            leftover.group.remove().is_err()
+            leftover.cgroup.kill();
+            leftover.cgroup.remove().is_err()
         });
 
-        let delays = self.leftovers.iter().map(|leftover| check_pause_ms(now_ms.saturating_sub(leftover.since_ms)));
-        if let Some(pause_ms) = delays.chain(must_check_again.then_some(FIRST_CHECK_MS)).min() {
-            self.check_again_in(pause_ms);
+        let delays = self.leftovers.iter().map(|leftover| check_delay_ms(now_ms.saturating_sub(leftover.since_ms)));
+        if let Some(delay_ms) = delays.chain(must_check_again.then_some(FIRST_CHECK_MS)).min() {
+            self.check_again_in(delay_ms);
         }
     }
 
@@ -668,7 +671,7 @@ impl Supervisor {
         };
 
         // From here on, do not delay the exit event for a client that might still attach.
-        container.end_first_output();
+        container.take_early_output();
 
         if matches!(container.phase, Phase::Starting | Phase::Running) {
             let at_ms = now_ms().saturating_add(kill.grace_ms);
@@ -703,14 +706,14 @@ impl Supervisor {
     }
 
     /// Kills containers whose grace period is over, and stops waiting for first clients that did not connect.
-    pub(super) fn end_overdue_containers(&mut self, now_ms: u64) {
+    pub(super) fn kill_overdue_containers(&mut self, now_ms: u64) {
         for container in self.containers.values_mut() {
-            if container.first_output.as_ref().is_some_and(|output| output.until_ms <= now_ms) {
-                container.end_first_output();
+            if container.early_output.as_ref().is_some_and(|output| output.until_ms <= now_ms) {
+                container.take_early_output();
             }
             if container.kill_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
                 container.kill_at_ms = None;
-                container.kill_group();
+                container.kill_cgroup();
             }
         }
     }
@@ -723,11 +726,11 @@ fn is_valid_name(name: &str) -> bool {
 }
 
 /// The streams of a container with a terminal. Its log starts only when the child has sent the terminal.
-fn create_terminal_streams(spec: &ContainerSpec, log_id: u64) -> Result<ContainerStreams, Failure> {
+fn create_terminal_streams(spec: &ContainerSpec, log_id: u64) -> Result<ContainerStreams, SetupError> {
     let mut resources = NewContainer::default();
     let mut task = spec.log.as_ref().map(|log| open_log_task(log_id, log, None)).transpose()?;
     if let Some(task) = &mut task {
-        resources.first_output = FirstOutput::keep(task, spec);
+        resources.early_output = EarlyOutput::keep(task, spec);
         resources.log = Some(log_id);
         resources.progress = Some(task.progress());
     }
@@ -736,10 +739,10 @@ fn create_terminal_streams(spec: &ContainerSpec, log_id: u64) -> Result<Containe
     resources.console = Some(PendingConsole { socket: supervisor_end, task });
 
     // The child replaces these null devices with its terminal.
-    let stdio = Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false };
+    let stdio = Stdio { stdin: open_dev_null()?, stdout: open_dev_null()?, stderr: open_dev_null()?, terminal: false };
     Ok(ContainerStreams { stdio, console: Some(child_end), resources })
 }
 
-fn open_log_task(id: u64, log: &LogSpec, pipes: Option<[OwnedFd; 2]>) -> Result<Box<Task>, Failure> {
-    Task::open(id, log, pipes).node("open log", &log.path)
+fn open_log_task(id: u64, log: &LogSpec, pipes: Option<[OwnedFd; 2]>) -> Result<Box<LogTask>, SetupError> {
+    LogTask::open(id, log, pipes).node("open log", &log.path)
 }

@@ -67,10 +67,10 @@ mod tests {
 
     /// Each entry of `looks` is one check: the time, the number of bytes so far, and whether the pipe is held open.
     /// Returns the time of the first check at which the wait was over.
-    fn given_up(looks: &[(u64, u64, bool)]) -> Option<u64> {
+    fn given_up(checks: &[(u64, u64, bool)]) -> Option<u64> {
         let limits = DrainLimits { idle_ms: 100, held_ms: 1_000 };
         let mut drain = Drain::begin(limits, OutputState { bytes: 7, held_open: true }, 50);
-        looks
+        checks
             .iter()
             .find(|(now_ms, bytes, open)| drain.is_over(OutputState { bytes: *bytes, held_open: *open }, *now_ms))
             .map(|look| look.0)
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn what_flows_is_waited_for() {
-        for (what, looks, expected) in [
+        for (what, checks, expected) in [
             ("nothing comes", &[(149, 7, false), (150, 7, false)][..], Some(150)),
             ("a byte now and then", &[(140, 8, false), (230, 9, false), (320, 10, false), (419, 10, false)], None),
             ("it stops", &[(140, 8, false), (239, 8, false), (240, 8, false)], Some(240)),
@@ -99,7 +99,7 @@ mod tests {
             ),
             ("and lets go before", &[(600, 9, true), (1_050, 11, false), (1_060, 12, false)], None),
         ] {
-            assert_eq!(given_up(looks), expected, "{what}");
+            assert_eq!(given_up(checks), expected, "{what}");
         }
     }
 

@@ -18,11 +18,11 @@ use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags};
 use super::children::Role;
 use super::container::Container;
 use super::drain::{Drain, DrainLimits, OutputState};
-use super::sandbox::{Explain as _, cgroup_refused, null};
+use super::sandbox::{Explain as _, cgroup_refused, open_dev_null};
 use super::{RequestId, Supervisor, Token, now_ms, refused};
-use crate::child::report::{Context as _, Failure, Reporter};
+use crate::child::report::{Context as _, Reporter, SetupError};
 use crate::child::users::node_id;
-use crate::child::{self, Common, ExecChild, Stdio};
+use crate::child::{self, ChildContext, ExecChild, Stdio};
 use crate::client::{Client, ExecSession};
 use crate::terminal;
 
@@ -53,7 +53,7 @@ impl ExecSession {
             exited: None,
             drain: None,
             read_bytes: 0,
-            group: None,
+            cgroup: None,
             attached: None,
             terminal,
             watched: [false; 2],
@@ -62,7 +62,7 @@ impl ExecSession {
     }
 
     /// Whether the buffer for the program's input is below its limit.
-    pub fn has_input_room(&self) -> bool {
+    pub fn has_input_capacity(&self) -> bool {
         self.waiting_input.len() < MAX_WAITING_INPUT_BYTES
     }
 
@@ -87,7 +87,7 @@ impl ExecSession {
         self.drain = Some(Drain::begin(limits, self.output_state(), now_ms()));
     }
 
-    fn is_over(&mut self, has_room: bool, now_ms: u64) -> bool {
+    fn is_over(&mut self, has_capacity: bool, now_ms: u64) -> bool {
         if !self.started || self.exited.is_none() {
             return false;
         }
@@ -95,7 +95,7 @@ impl ExecSession {
         let output_state = self.output_state();
         match &mut self.drain {
             _ if self.outputs.iter().all(Option::is_none) => true,
-            Some(drain) if !has_room => {
+            Some(drain) if !has_capacity => {
                 drain.wait_for_reader(now_ms);
                 false
             }
@@ -108,7 +108,7 @@ impl ExecSession {
 /// The time at which to stop waiting for the output of an ended program. While the client reads slowly there is no such
 /// time, because the output must not be lost.
 pub(super) fn deadline_ms(client: &Client) -> Option<u64> {
-    let exec = client.exec.as_ref().filter(|_| client.has_room())?;
+    let exec = client.exec.as_ref().filter(|_| client.has_capacity())?;
     exec.drain.as_ref().map(Drain::deadline_ms)
 }
 
@@ -159,20 +159,24 @@ impl Supervisor {
         let known =
             self.containers.get(&exec.name).filter(|known| known.attempt() == exec.attempt && known.is_running());
         let container = known.filter(|_| self.stopping.is_none()).ok_or_else(|| refusal("it is not running"))?;
-        let group = container.group().clone();
-        let joins = group.join_files_beside(container.pid()).map_err(|error| cgroup_refused(&error))?;
+        let cgroup = container.cgroup().clone();
+        let cgroup_files = cgroup.join_files_beside(container.pid()).map_err(|error| cgroup_refused(&error))?;
         let spec = container.spec.clone();
         let init = container.init_fd().map_err(|failure| failure.0)?;
-        let session = self.make_exec(request_id, exec, (spec, init, joins)).map_err(|failure| failure.0)?;
-        Ok(ExecSession { group: Some(group), ..session })
+        let session = self.fork_exec(request_id, exec, (spec, init, cgroup_files)).map_err(|failure| failure.0)?;
+        Ok(ExecSession { cgroup: Some(cgroup), ..session })
     }
 
-    fn make_exec(
+    fn fork_exec(
         &mut self,
         request_id: RequestId,
         exec: &Exec,
-        (spec, init, joins): (minipod_podshim::protocol::ContainerSpec, OwnedFd, minipod_podshim::cgroup::JoinFiles),
-    ) -> Result<ExecSession, Failure> {
+        (spec, init, cgroup_files): (
+            minipod_podshim::protocol::ContainerSpec,
+            OwnedFd,
+            minipod_podshim::cgroup::JoinFiles,
+        ),
+    ) -> Result<ExecSession, SetupError> {
         let (report, reporter) = crate::pipe().node("make a pipe", "")?;
         let (stdio, ends) = match &exec.terminal {
             Some(window) => self.terminal_streams(&exec.name, *window, exec.stdin)?,
@@ -192,7 +196,7 @@ impl Supervisor {
             namespaces |= CloneFlags::CLONE_NEWUSER;
         }
 
-        let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
+        let common = ChildContext { cgroup_files, stdio, reporter: Reporter(reporter.into()) };
         let pid = self.in_pid_namespace_of(pid_namespace, |this| {
             this.fork(Role::Exec(request_id.client), CloneFlags::empty(), common, report, |common| {
                 let argv = &exec.argv;
@@ -206,7 +210,7 @@ impl Supervisor {
     }
 
     /// Creates a terminal in the container's own devpts, so that programs in the container find it under its name.
-    fn terminal_streams(&self, name: &str, window: Window, stdin: bool) -> Result<(Stdio, SupervisorEnds), Failure> {
+    fn terminal_streams(&self, name: &str, window: Window, stdin: bool) -> Result<(Stdio, SupervisorEnds), SetupError> {
         let container = self.containers.get(name);
         let owner = container.and_then(|container| container.spec.user.as_ref()).map_or(0, |user| user.uid);
         let owner = node_id(self.sandbox.id_range().as_ref(), owner)?;
@@ -241,7 +245,7 @@ impl Supervisor {
 
     pub(super) fn read_output(&mut self, number: u64, stream_index: usize) {
         let Some(client) = self.clients.get_mut(&number) else { return };
-        let has_room = client.has_room();
+        let has_capacity = client.has_capacity();
         let Some(session) = &mut client.exec else { return };
         let request = session.request;
         let (Some(slot), Some(watched)) =
@@ -251,7 +255,7 @@ impl Supervisor {
         };
 
         let Some(pipe) = slot else { return };
-        if !has_room {
+        if !has_capacity {
             // The client is slow, so the program must wait. `update_exec_interest` watches the pipe again when the
             // client has room.
             let _ = self.epoll.delete(&*pipe);
@@ -281,11 +285,11 @@ impl Supervisor {
     /// Tells epoll which streams to watch: outputs while the client keeps up, and stdin while there is data for it.
     pub(super) fn update_exec_interest(&mut self, number: u64) {
         let Some(client) = self.clients.get_mut(&number) else { return };
-        let has_room = client.has_room();
+        let has_capacity = client.has_capacity();
         let Some(session) = client.exec.as_mut().filter(|session| session.started) else { return };
         for (stream_index, (pipe, watched)) in session.outputs.iter().zip(&mut session.watched).enumerate() {
             if let Some(pipe) = pipe
-                && has_room
+                && has_capacity
                 && !*watched
             {
                 let event = EpollEvent::new(EpollFlags::EPOLLIN, Token::Output(number, stream_index).pack());
@@ -374,7 +378,7 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn exec_ended(&mut self, number: u64, code: i32) {
+    pub(super) fn exec_exited(&mut self, number: u64, code: i32) {
         if let Some(session) = self.clients.get_mut(&number).and_then(|client| client.exec.as_mut()) {
             session.ended(code, DRAIN_LIMITS);
         }
@@ -382,11 +386,11 @@ impl Supervisor {
 
     /// Reports the ends of programs whose output was completely sent. If other processes keep a pipe open for too long,
     /// reports the end without waiting for more output.
-    pub(super) fn end_drained_execs(&mut self, now_ms: u64) {
+    pub(super) fn finish_drained_execs(&mut self, now_ms: u64) {
         for client in self.clients.values_mut() {
-            let has_room = client.has_room();
+            let has_capacity = client.has_capacity();
             let Some(session) = client.exec.as_mut() else { continue };
-            if !session.is_over(has_room, now_ms) {
+            if !session.is_over(has_capacity, now_ms) {
                 continue;
             }
 
@@ -413,7 +417,7 @@ fn pipe_streams(with_input: bool) -> std::io::Result<(Stdio, SupervisorEnds)> {
         fcntl(write.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         (read, Some(write))
     } else {
-        (null().map_err(|failure| std::io::Error::from_raw_os_error(failure.0.errno))?, None)
+        (open_dev_null().map_err(|failure| std::io::Error::from_raw_os_error(failure.0.errno))?, None)
     };
     let stdio = Stdio { stdin, stdout, stderr, terminal: false };
     Ok((stdio, SupervisorEnds { outputs: [Some(out), Some(err)], input }))

@@ -34,12 +34,12 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::timerfd::TimerFd;
 
 use self::children::Child;
-use self::container::{Container, Leftover};
+use self::container::{Container, LeftoverCgroup};
 use self::sandbox::Sandbox;
 use crate::client::Client;
 use crate::journal::{Journal, write_state};
 use crate::logs::Logger;
-use crate::prepared::Prepared;
+use crate::prepared::PreparedResources;
 use crate::{Args, Inherited, sys};
 
 /// The largest number of containers in a pod, including ended ones.
@@ -47,7 +47,7 @@ const MAX_CONTAINERS: usize = 256;
 /// The first pause between two checks whether killed processes have left their cgroup.
 const FIRST_CHECK_MS: u64 = 2;
 /// The longest pause between such checks. A process that hangs in the kernel can stay as long as the machine runs.
-const MAX_CHECK_PAUSE_MS: u64 = 1_000;
+const MAX_CHECK_DELAY_MS: u64 = 1_000;
 /// When all of the pod's processes have ended: how long the supervisor waits for clients that still read output.
 const MAX_READER_WAIT_MS: u64 = 2_000;
 /// After this time without an event, the supervisor releases unused memory.
@@ -129,11 +129,11 @@ pub struct Supervisor {
     inherited: Inherited,
     epoll: Epoll,
     child_signal: SignalFd,
-    pause_program: OwnedFd,
+    pause_binary: OwnedFd,
     own_pid_namespace: File,
-    pod_group: Group,
+    pod_cgroup: Group,
     /// Resources, such as namespaces, that this process has created while it waited for a pod, to speed up the start.
-    prepared: Prepared,
+    prepared: PreparedResources,
     journal: Journal,
     logger: Option<Logger>,
     sandbox: Sandbox,
@@ -145,7 +145,7 @@ pub struct Supervisor {
     /// The number for the next connection or log.
     next_number: u64,
     /// Cgroups of ended containers that could not be removed yet.
-    leftovers: Vec<Leftover>,
+    leftovers: Vec<LeftoverCgroup>,
     /// The time for the next check whether a container, the sandbox or the supervisor can finish.
     next_check_ms: Option<u64>,
     /// The stop request, while the shutdown is in progress.
@@ -163,7 +163,7 @@ impl Supervisor {
     ///
     /// # Errors
     /// If a part of the setup fails. No client is connected yet, so the error is a text for the pod's error file.
-    pub fn new(args: Args, inherited: Inherited, prepared: Prepared) -> Result<Self, String> {
+    pub fn new(args: Args, inherited: Inherited, prepared: PreparedResources) -> Result<Self, String> {
         let mut signals = SigSet::empty();
         signals.add(Signal::SIGCHLD);
         let child_signal = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)
@@ -176,7 +176,7 @@ impl Supervisor {
             Some(cgroups) => cgroups.clone(),
             None => Cgroups::detect().map_err(|error| format!("{error}: {}", error.source))?,
         };
-        let pod_group = cgroups.pod(&args.cgroup_root, &args.uid);
+        let pod_cgroup = cgroups.pod(&args.cgroup_root, &args.uid);
 
         let journal = Journal::begin(&args.dir).map_err(context("begin the journal"))?;
 
@@ -189,9 +189,9 @@ impl Supervisor {
             inherited,
             epoll,
             child_signal,
-            pause_program: pause.into(),
+            pause_binary: pause.into(),
             own_pid_namespace,
-            pod_group,
+            pod_cgroup,
             prepared,
             journal,
             logger: None,
@@ -243,7 +243,7 @@ impl Supervisor {
             }
 
             self.handle_deadlines();
-            self.finish_ended();
+            self.finish_exited();
             self.save_state();
             self.update_clients();
         }
@@ -288,8 +288,8 @@ impl Supervisor {
 
     fn handle_deadlines(&mut self) {
         let now_ms = now_ms();
-        self.end_overdue_containers(now_ms);
-        self.end_drained_execs(now_ms);
+        self.kill_overdue_containers(now_ms);
+        self.finish_drained_execs(now_ms);
 
         if self.next_check_ms.is_some_and(|at_ms| at_ms <= now_ms) {
             self.next_check_ms = None;
@@ -322,16 +322,16 @@ impl Supervisor {
         }
     }
 
-    /// Schedules the next call of [`Self::finish_ended`], in at most `pause_ms`.
-    fn check_again_in(&mut self, pause_ms: u64) {
-        let at_ms = now_ms() + pause_ms;
+    /// Schedules the next call of [`Self::finish_exited`], in at most `delay_ms`.
+    fn check_again_in(&mut self, delay_ms: u64) {
+        let at_ms = now_ms() + delay_ms;
         self.next_check_ms = Some(self.next_check_ms.map_or(at_ms, |scheduled_ms| scheduled_ms.min(at_ms)));
     }
 
     /// Reports the ends of containers and of the sandbox, and completes the shutdown. Each of these happens only when
     /// the processes concerned are gone.
-    fn finish_ended(&mut self) {
-        self.finish_ended_containers();
+    fn finish_exited(&mut self) {
+        self.finish_exited_containers();
         self.finish_sandbox();
         self.finish_stop();
     }
@@ -345,7 +345,7 @@ impl Supervisor {
         self.refuse_waiting_starts("the pod is being stopped");
 
         for container in self.containers.values_mut() {
-            container.end_first_output();
+            container.take_early_output();
         }
         self.kill_all();
     }
@@ -353,7 +353,7 @@ impl Supervisor {
     /// Kills all containers, all programs in them and the infra container.
     fn kill_all(&mut self) {
         for container in self.containers.values_mut() {
-            container.kill_group();
+            container.kill_cgroup();
         }
         for child in self.children.values() {
             let _ = child.pidfd.signal(libc::SIGKILL);
@@ -374,7 +374,7 @@ impl Supervisor {
             return self.check_again_in(until_ms - now_ms);
         }
 
-        let emptied = self.pod_group.kill_until_empty().and_then(|()| self.pod_group.remove_when_empty());
+        let emptied = self.pod_cgroup.kill_until_empty().and_then(|()| self.pod_cgroup.remove_when_empty());
         if let Err(error) = emptied {
             self.stopping = None;
             let mut refused = refused(error.operation, &error.path.to_string_lossy(), Fault::Node);
@@ -424,8 +424,8 @@ pub fn wall_us() -> u64 {
 
 /// The pause before the next check whether killed processes have left their cgroup. It equals the time since the kill,
 /// within limits, so each pause is about twice as long as the previous one.
-fn check_pause_ms(killed_for_ms: u64) -> u64 {
-    killed_for_ms.clamp(FIRST_CHECK_MS, MAX_CHECK_PAUSE_MS)
+fn check_delay_ms(killed_for_ms: u64) -> u64 {
+    killed_for_ms.clamp(FIRST_CHECK_MS, MAX_CHECK_DELAY_MS)
 }
 
 /// Makes a refusal without an error number.
@@ -462,7 +462,7 @@ mod tests {
         let mut age_ms = 0;
         while age_ms < 4_000 {
             check_times_ms.push(age_ms);
-            age_ms += check_pause_ms(age_ms);
+            age_ms += check_delay_ms(age_ms);
         }
         assert_eq!(check_times_ms, [0, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 2_024, 3_024]);
     }

@@ -15,11 +15,11 @@ const MAX_SEARCHES: usize = 16;
 ///
 /// All processes get SIGSTOP before any gets SIGKILL. Otherwise a shell could see one of its programs end and run the
 /// command after `||`.
-pub fn kill(leader: u32, group: &Group) {
+pub fn kill(leader: u32, cgroup: &Group) {
     let mut known = BTreeSet::new();
     let mut stopped: Vec<Pidfd> = Vec::new();
     for _ in 0..MAX_SEARCHES {
-        let all: Vec<ProcessInfo> = group.processes().into_iter().filter_map(ProcessInfo::of).collect();
+        let all: Vec<ProcessInfo> = cgroup.processes().into_iter().filter_map(ProcessInfo::of).collect();
         let new: Vec<ProcessInfo> =
             processes_of(leader, &all).into_iter().filter(|process| known.insert(process.pid)).collect();
         if new.is_empty() {

@@ -9,7 +9,7 @@ use super::{RequestId, Supervisor, refused};
 
 /// One change of a cgroup's limits.
 struct LimitChange<'a> {
-    group: &'a Group,
+    cgroup: &'a Group,
     old: Limits,
     new: Limits,
 }
@@ -34,23 +34,23 @@ impl Supervisor {
             let is_alive = container.attempt() == change.attempt && container.may_have_processes();
             let old = container.spec.limits.clone().unwrap_or_default();
             let new = change.limits.clone().unwrap_or_default();
-            is_alive.then_some((&change.name, LimitChange { group: container.group(), old, new }))
+            is_alive.then_some((&change.name, LimitChange { cgroup: container.cgroup(), old, new }))
         });
         let runs: Vec<(&String, LimitChange)> = runs.collect();
         if let Some(limits) = &request.pod {
-            check_memory("pod", &self.pod_group, limits)?;
+            check_memory("pod", &self.pod_cgroup, limits)?;
         }
         for (name, change) in &runs {
-            check_memory(&format!("container {name:?}"), change.group, &change.new)?;
+            check_memory(&format!("container {name:?}"), change.cgroup, &change.new)?;
         }
 
         let mut changes: Vec<LimitChange> = runs.into_iter().map(|(_, change)| change).collect();
         if let Some(limits) = &request.pod {
-            let group = &self.pod_group;
+            let cgroup = &self.pod_cgroup;
             let old = self.sandbox.spec.as_ref().and_then(|spec| spec.limits.clone()).unwrap_or_default();
-            let widest = group.at_least(limits);
-            changes.insert(0, LimitChange { group, old, new: widest.clone() });
-            changes.push(LimitChange { group, old: widest, new: limits.clone() });
+            let widest = cgroup.at_least(limits);
+            changes.insert(0, LimitChange { cgroup, old, new: widest.clone() });
+            changes.push(LimitChange { cgroup, old: widest, new: limits.clone() });
         }
 
         apply_or_undo(&changes).map_err(|error| cgroup_refused(&error))?;
@@ -74,12 +74,12 @@ impl Supervisor {
 /// because the agent takes a failed resize for one that has changed nothing.
 fn apply_or_undo(changes: &[LimitChange]) -> Result<(), FileError> {
     for (index, change) in changes.iter().enumerate() {
-        let Err(error) = change.group.replace_limits(&change.new) else { continue };
+        let Err(error) = change.cgroup.replace_limits(&change.new) else { continue };
         // The refused change may have written some of its files.
         for begun in changes.iter().take(index + 1).rev() {
-            if check_memory("cgroup", begun.group, &begun.old).is_ok() {
+            if check_memory("cgroup", begun.cgroup, &begun.old).is_ok() {
                 // The first error is the one that the user needs.
-                let _ = begun.group.replace_limits(&begun.old);
+                let _ = begun.cgroup.replace_limits(&begun.old);
             }
         }
         return Err(error);
@@ -90,10 +90,10 @@ fn apply_or_undo(changes: &[LimitChange]) -> Result<(), FileError> {
 
 /// Refuses a memory limit below the memory in use, because the kernel would then kill processes. A limit that is not
 /// lower than the current limit is always accepted.
-fn check_memory(subject: &str, group: &Group, limits: &Limits) -> Result<(), Refused> {
+fn check_memory(subject: &str, cgroup: &Group, limits: &Limits) -> Result<(), Refused> {
     let Some(limit) = limits.memory_limit_bytes else { return Ok(()) };
-    let used = group.working_set_bytes();
-    if used <= limit || group.memory_limit_bytes().is_some_and(|present| present <= limit) {
+    let used = cgroup.working_set_bytes();
+    if used <= limit || cgroup.memory_limit_bytes().is_some_and(|present| present <= limit) {
         return Ok(());
     }
 
@@ -125,9 +125,9 @@ mod tests {
         let second = pod.child("b.0");
 
         // The kernel refuses a quota below 1 ms.
-        let changes = [(&pod, 80_000), (&first, 70_000), (&second, 1)].map(|(group, quota_us)| {
-            group.create(&quota(20_000)).expect("create (needs root and a writable /sys/fs/cgroup)");
-            LimitChange { group, old: quota(20_000), new: quota(quota_us) }
+        let changes = [(&pod, 80_000), (&first, 70_000), (&second, 1)].map(|(cgroup, quota_us)| {
+            cgroup.create(&quota(20_000)).expect("create (needs root and a writable /sys/fs/cgroup)");
+            LimitChange { cgroup, old: quota(20_000), new: quota(quota_us) }
         });
         let result = apply_or_undo(&changes);
         let found = [&pod, &first, &second].map(Group::cpu_quota_us);

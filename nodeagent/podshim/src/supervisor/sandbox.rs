@@ -19,13 +19,13 @@ use nix::sched::{CloneFlags, setns};
 
 use super::children::Role;
 use super::container::Container;
-use super::{RequestId, Supervisor, check_pause_ms, now_ms, refused, wall_us};
-use crate::child::report::{Context as _, Failure, Reporter};
-use crate::child::{self, Common, OwnUsers, PauseChild, SharedMemory, Stdio};
+use super::{RequestId, Supervisor, check_delay_ms, now_ms, refused, wall_us};
+use crate::child::report::{Context as _, Reporter, SetupError};
+use crate::child::{self, ChildContext, PauseChild, SharedMemory, Stdio, UserNamespaceSetup};
 use crate::prepared;
 
 /// The name of the infra container's cgroup. It cannot clash with a container's cgroup, which is `<name>.<attempt>`.
-const PAUSE_GROUP: &str = "pause";
+const PAUSE_CGROUP: &str = "pause";
 
 /// The state of the pod's sandbox.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ pub struct Sandbox {
     /// The time when the infra container ended.
     pub ended_ms: u64,
     /// Whether the end was reported as an event.
-    pub end_reported: bool,
+    pub exit_reported: bool,
     /// The user namespace, if the pod has its own user ids.
     pub user_namespace: Option<OwnedFd>,
     /// Requests to start containers that came before the host name was set.
@@ -74,7 +74,7 @@ impl Sandbox {
     }
 
     /// Whether the containers have shared memory.
-    pub fn has_memory(&self) -> bool {
+    pub fn has_shared_memory(&self) -> bool {
         self.spec.as_ref().is_some_and(|spec| !spec.shared_memory.is_empty())
     }
 
@@ -123,7 +123,7 @@ impl Supervisor {
         match self.sandbox.phase {
             SandboxPhase::Up if self.sandbox.attempt() == spec.attempt => return Ok(self.sandbox.pid),
             SandboxPhase::Up => return Err(refusal("another one is up")),
-            SandboxPhase::Ended if !self.sandbox.end_reported => {
+            SandboxPhase::Ended if !self.sandbox.exit_reported => {
                 return Err(refusal("containers of the former one are still ending"));
             }
             _ if spec.attempt == 0 => return Err(refusal("sandboxes are numbered from 1")),
@@ -144,7 +144,7 @@ impl Supervisor {
             self.watch_deadline()?;
         }
 
-        let joins = self.create_sandbox_cgroups(&spec).map_err(|error| cgroup_refused(&error))?;
+        let cgroup_files = self.create_sandbox_cgroups(&spec).map_err(|error| cgroup_refused(&error))?;
 
         let mut namespaces = own_namespaces(&spec);
         if spec.share_pid {
@@ -156,7 +156,7 @@ impl Supervisor {
 
         let prebuilt = self.take_prepared_namespaces(&spec, namespaces);
         let (pause_pid, user_namespace) =
-            self.fork_pause(&spec, namespaces, prebuilt, joins).map_err(|Failure(error)| error)?;
+            self.fork_pause(&spec, namespaces, prebuilt, cgroup_files).map_err(|SetupError(error)| error)?;
 
         self.sandbox = Sandbox {
             phase: SandboxPhase::Up,
@@ -181,16 +181,16 @@ impl Supervisor {
 
     /// Creates the cgroups of the pod and of its infra container, and opens the files needed to join the latter.
     fn create_sandbox_cgroups(&self, spec: &SandboxSpec) -> Result<JoinFiles, minipod_fs::FileError> {
-        let pause_cgroup = self.pod_group.child(PAUSE_GROUP);
+        let pause_cgroup = self.pod_cgroup.child(PAUSE_CGROUP);
         let limits = spec.limits.clone().unwrap_or_default();
 
         // The cgroup of an earlier sandbox still exists, and the pod may have been resized since. Higher limits need
         // another order of writes than those of a new cgroup.
-        if self.sandbox.attempt() > 0 && !self.pod_group.directories().is_empty() {
-            self.pod_group.replace_limits(&limits)?;
+        if self.sandbox.attempt() > 0 && !self.pod_cgroup.directories().is_empty() {
+            self.pod_cgroup.replace_limits(&limits)?;
         }
 
-        self.pod_group.create(&limits)?;
+        self.pod_cgroup.create(&limits)?;
         pause_cgroup.create(&Limits::default())?;
         pause_cgroup.join_files()
     }
@@ -201,12 +201,13 @@ impl Supervisor {
         spec: &SandboxSpec,
         mut namespaces: CloneFlags,
         prebuilt: prepared::Namespaces,
-        joins: JoinFiles,
-    ) -> Result<(u32, Option<OwnedFd>), Failure> {
+        cgroup_files: JoinFiles,
+    ) -> Result<(u32, Option<OwnedFd>), SetupError> {
         let (report, reporter) = crate::pipe().node("make a pipe", "")?;
-        let stdio = Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false };
-        let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
-        let program = self.pause_program.try_clone().node("make a pipe", "")?;
+        let stdio =
+            Stdio { stdin: open_dev_null()?, stdout: open_dev_null()?, stderr: open_dev_null()?, terminal: false };
+        let common = ChildContext { cgroup_files, stdio, reporter: Reporter(reporter.into()) };
+        let program = self.pause_binary.try_clone().node("make a pipe", "")?;
 
         // The child inherits the prepared namespaces (`run_within` below) and does not enter them itself. So it is in
         // the right namespaces as soon as the agent learns its process id.
@@ -225,7 +226,7 @@ impl Supervisor {
         };
 
         let Some(range) = spec.users else {
-            let child = PauseChild { spec, program: &program, shared_memory, own_users: None };
+            let child = PauseChild { spec, program: &program, shared_memory, userns_setup: None };
             let fork_result = prepared::run_within(&prebuilt.shared, || {
                 self.fork(Role::Pause, namespaces, common, report, |common| child::pause(&child, common))
             });
@@ -235,8 +236,8 @@ impl Supervisor {
 
         let (gate, gate_writer) = nix::unistd::pipe2(OFlag::O_CLOEXEC).node("make a pipe", "")?;
         let proc = crate::sys::new_mount(c"proc", &[], 0).node("make procfs for", "sysctls")?;
-        let own_users = Some(OwnUsers { gate, proc });
-        let child = PauseChild { spec, program: &program, shared_memory, own_users };
+        let userns_setup = Some(UserNamespaceSetup { gate, proc });
+        let child = PauseChild { spec, program: &program, shared_memory, userns_setup };
 
         let clone_flags = namespaces | CloneFlags::CLONE_NEWUSER;
         let pid = self.fork(Role::Pause, clone_flags, common, report, |common| {
@@ -277,7 +278,7 @@ impl Supervisor {
     }
 
     /// Called when the infra container has ended. Kills everything else in the sandbox.
-    pub(super) fn pause_ended(&mut self, code: i32, signal: i32) {
+    pub(super) fn pause_exited(&mut self, code: i32, signal: i32) {
         if self.sandbox.message.is_empty() && self.stopping.is_none() {
             self.sandbox.message = format!("the infra container ended with exit code {code}, signal {signal}");
         }
@@ -301,21 +302,21 @@ impl Supervisor {
     /// processes or cgroups.
     pub(super) fn finish_sandbox(&mut self) {
         if self.sandbox.phase != SandboxPhase::Ended
-            || self.sandbox.end_reported
+            || self.sandbox.exit_reported
             || self.containers.values().any(Container::may_have_processes)
         {
             return;
         }
 
-        let group = self.pod_group.child(PAUSE_GROUP);
-        if group.remove().is_err() {
+        let cgroup = self.pod_cgroup.child(PAUSE_CGROUP);
+        if cgroup.remove().is_err() {
             // The processes were killed but have not left the cgroup yet.
-            group.kill();
+            cgroup.kill();
             let killed_for_ms = now_ms().saturating_sub(self.sandbox.ended_ms);
-            return self.check_again_in(check_pause_ms(killed_for_ms));
+            return self.check_again_in(check_delay_ms(killed_for_ms));
         }
 
-        self.sandbox.end_reported = true;
+        self.sandbox.exit_reported = true;
         let sandbox = self.sandbox.attempt();
         let message = self.sandbox.message.clone();
         self.journal.append(EventKind::SandboxEnded(SandboxEnded { sandbox, message }));
@@ -327,12 +328,12 @@ impl Supervisor {
     pub(super) fn in_pid_namespace_of<T>(
         &mut self,
         process: Option<OwnedFd>,
-        spawn: impl FnOnce(&mut Self) -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
+        spawn: impl FnOnce(&mut Self) -> Result<T, SetupError>,
+    ) -> Result<T, SetupError> {
         let Some(process) = process else { return spawn(self) };
 
         setns(process.as_fd(), CloneFlags::CLONE_NEWPID)
-            .map_err(|errno| Failure::node("enter the PID namespace", "", errno))?;
+            .map_err(|errno| SetupError::node("enter the PID namespace", "", errno))?;
         let result = spawn(self);
 
         if let Err(errno) = setns(self.own_pid_namespace.as_fd(), CloneFlags::CLONE_NEWPID) {
@@ -347,7 +348,7 @@ impl Supervisor {
 
 /// Writes the id maps of the infra container's user namespace, and the process's OOM score adjustment, which only the
 /// node's root may set. Returns a handle on the namespace.
-fn map_users(pid: u32, range: IdRange, oom_score_adj: i32) -> Result<OwnedFd, Failure> {
+fn map_users(pid: u32, range: IdRange, oom_score_adj: i32) -> Result<OwnedFd, SetupError> {
     let dir = Path::new("/proc").join(pid.to_string());
     let map = format!("0 {} {}", range.first, range.count);
     for name in ["uid_map", "gid_map"] {
@@ -365,7 +366,7 @@ fn map_users(pid: u32, range: IdRange, oom_score_adj: i32) -> Result<OwnedFd, Fa
 }
 
 /// Opens the null device.
-pub(super) fn null() -> Result<OwnedFd, Failure> {
+pub(super) fn open_dev_null() -> Result<OwnedFd, SetupError> {
     File::options().read(true).write(true).open("/dev/null").map(OwnedFd::from).node("open", "/dev/null")
 }
 

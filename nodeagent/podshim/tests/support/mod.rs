@@ -23,7 +23,7 @@ use minipod_podshim::{cleanup, fd_passing};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, socketpair};
 
 /// The longest wait for anything.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 const DEFAULT_CAPABILITIES: u64 = 0xa804_25fb;
 
 /// A pod's supervisor and its directories. Dropping this value removes everything, even if the test panics.
@@ -51,7 +51,7 @@ pub struct Agent {
 impl Agent {
     pub fn connect(dir: &Path) -> Self {
         let stream = UnixStream::connect(dir.join(files::SOCKET)).expect("connect to the supervisor");
-        stream.set_read_timeout(Some(PATIENCE)).expect("timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("timeout");
         Self { stream, bytes: Vec::new(), events: VecDeque::new(), next_id: 1 }
     }
 
@@ -65,10 +65,10 @@ impl Agent {
         self.send(RequestKind::ExecInput(ExecInput { input: Some(input) }));
     }
 
-    pub fn send(&mut self, ask: RequestKind) -> u64 {
+    pub fn send(&mut self, request: RequestKind) -> u64 {
         self.next_id += 1;
         let mut bytes = Vec::new();
-        put_frame(&Request { id: self.next_id, kind: Some(ask) }, &mut bytes).expect("short");
+        put_frame(&Request { id: self.next_id, kind: Some(request) }, &mut bytes).expect("short");
         self.stream.write_all(&bytes).expect("send");
         self.next_id
     }
@@ -88,8 +88,8 @@ impl Agent {
         }
     }
 
-    pub fn ask(&mut self, ask: RequestKind) -> ResponseKind {
-        let id = self.send(ask);
+    pub fn request(&mut self, request: RequestKind) -> ResponseKind {
+        let id = self.send(request);
         loop {
             let response = self.next().expect("the supervisor is there");
             match response.kind.expect("something") {
@@ -103,14 +103,14 @@ impl Agent {
     }
 
     pub fn state(&mut self) -> State {
-        match self.ask(RequestKind::State(Empty {})) {
+        match self.request(RequestKind::State(Empty {})) {
             ResponseKind::State(state) => state,
             other => panic!("no state: {other:?}"),
         }
     }
 
     pub fn subscribe(&mut self) -> State {
-        match self.ask(RequestKind::Subscribe(Empty {})) {
+        match self.request(RequestKind::Subscribe(Empty {})) {
             ResponseKind::State(state) => state,
             other => panic!("no state: {other:?}"),
         }
@@ -215,7 +215,7 @@ impl Spare {
     }
 
     /// Assigns a pod to the supervisor, and then closes the sent descriptors, like the agent.
-    pub fn call(&self, dir: &Path, words: &[&str]) {
+    pub fn assign(&self, dir: &Path, words: &[&str]) {
         let listener = UnixListener::bind(dir.join(files::SOCKET)).expect("bind");
         let lock = File::create(dir.join(files::LOCK)).expect("lock");
         lock.try_lock().expect("nobody else has the lock");
@@ -242,7 +242,7 @@ impl Pod {
             let path = dir.to_string_lossy();
             let pause = pause();
             let pause = pause.to_string_lossy();
-            spare.call(dir, &["--dir", &*path, "--uid", uid, "--cgroup-root", root, "--pause", &*pause]);
+            spare.assign(dir, &["--dir", &*path, "--uid", uid, "--cgroup-root", root, "--pause", &*pause]);
             (spare.process, spare.network)
         })
     }
@@ -279,7 +279,7 @@ impl Pod {
             0 => SHARED_MEMORY.to_owned(),
             root => format!("{SHARED_MEMORY},uid={root},gid={root}"),
         };
-        match self.agent.ask(RequestKind::CreateSandbox(spec)) {
+        match self.agent.request(RequestKind::CreateSandbox(spec)) {
             ResponseKind::SandboxStarted(started) => started.pause_pid,
             other => panic!("no sandbox: {other:?}"),
         }
@@ -335,7 +335,7 @@ impl Pod {
     }
 
     pub fn try_start(&mut self, spec: ContainerSpec) -> Result<Started, Refused> {
-        match self.agent.ask(RequestKind::Start(Box::new(spec))) {
+        match self.agent.request(RequestKind::Start(Box::new(spec))) {
             ResponseKind::Started(started) => Ok(started),
             ResponseKind::Refused(refused) => Err(refused),
             other => panic!("neither started nor refused: {other:?}"),
@@ -343,7 +343,7 @@ impl Pod {
     }
 
     pub fn start(&mut self, spec: ContainerSpec) -> Started {
-        self.try_start(spec).unwrap_or_else(|refused| panic!("not started: {refused:?}\n{}", self.complaints()))
+        self.try_start(spec).unwrap_or_else(|refused| panic!("not started: {refused:?}\n{}", self.error_log()))
     }
 
     /// Runs a script until its end. Returns the result and the output.
@@ -382,13 +382,13 @@ impl Pod {
 
     pub fn kill(&mut self, name: &str, attempt: u32, signal: i32, grace_ms: u64) {
         let kill = Kill { name: name.into(), attempt, signal, grace_ms };
-        assert_eq!(self.agent.ask(RequestKind::Kill(kill)), ResponseKind::Done(Empty {}));
+        assert_eq!(self.agent.request(RequestKind::Kill(kill)), ResponseKind::Done(Empty {}));
     }
 
     pub fn stop(&mut self) {
-        assert_eq!(self.agent.ask(RequestKind::Stop(Empty {})), ResponseKind::Done(Empty {}));
+        assert_eq!(self.agent.request(RequestKind::Stop(Empty {})), ResponseKind::Done(Empty {}));
         let status = self.shim.wait().expect("wait");
-        assert!(status.success(), "{status}: {}", self.complaints());
+        assert!(status.success(), "{status}: {}", self.error_log());
         self.check_nothing_left();
     }
 
@@ -455,7 +455,7 @@ impl Pod {
     }
 
     /// The supervisor's error messages.
-    pub fn complaints(&self) -> String {
+    pub fn error_log(&self) -> String {
         fs::read_to_string(self.dir.path().join("shim.log")).unwrap_or_default()
     }
 
@@ -484,7 +484,7 @@ impl Drop for Pod {
             let _ = cgroups.pod(&self.root, "").remove_when_empty();
         }
         if std::thread::panicking() {
-            eprintln!("supervisor's complaints: {}", self.complaints());
+            eprintln!("supervisor's complaints: {}", self.error_log());
         }
     }
 }
@@ -508,7 +508,7 @@ impl Process {
     }
 
     /// Reads stdout until it contains `until`.
-    pub fn shown(&mut self, until: &str) -> String {
+    pub fn read_until(&mut self, until: &str) -> String {
         let mut text = String::new();
         while !text.contains(until) {
             match self.next() {
@@ -557,14 +557,14 @@ pub fn spawn_shim(dir: &Path, uid: &str, root: &str) -> Child {
 }
 
 /// Repeats `look` until its result is `good`. Panics with the last result when the time is up.
-pub fn until<T: std::fmt::Debug>(what: &str, mut look: impl FnMut() -> T, good: impl Fn(&T) -> bool) -> T {
+pub fn until<T: std::fmt::Debug>(what: &str, mut observe: impl FnMut() -> T, good: impl Fn(&T) -> bool) -> T {
     let began = Instant::now();
     loop {
-        let seen = look();
+        let seen = observe();
         if good(&seen) {
             return seen;
         }
-        assert!(began.elapsed() < PATIENCE, "{what}: last seen {seen:?}");
+        assert!(began.elapsed() < TIMEOUT, "{what}: last seen {seen:?}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

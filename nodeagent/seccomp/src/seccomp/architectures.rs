@@ -91,18 +91,19 @@ pub fn is_system_call(name: &str) -> bool {
 mod tests {
     use super::super::bpf::{self, Action, tests::run};
     use super::super::default;
-    use super::super::profile::{Facts, Profile};
+    use super::super::profile::{Profile, ProfileContext};
     use super::*;
 
     const REFUSED: u32 = libc::SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned();
     const UNKNOWN: u32 = libc::SECCOMP_RET_ERRNO | libc::ENOSYS.cast_unsigned();
 
     fn filter(profile: &Profile, processor: &'static Processor) -> Vec<u8> {
-        let tables = profile.tables(Facts { capabilities: 0, kernel: (6, 1), processor }).expect("a valid profile");
+        let tables =
+            profile.tables(ProfileContext { capabilities: 0, kernel: (6, 1), processor }).expect("a valid profile");
         bpf::compile(&tables, Action::KillProcess).expect("a filter")
     }
 
-    fn answer(filter: &[u8], architecture: &Architecture, number: u32) -> u32 {
+    fn filter_action(filter: &[u8], architecture: &Architecture, number: u32) -> u32 {
         run(filter, architecture.audit, number, [0; 6]).0
     }
 
@@ -111,12 +112,13 @@ mod tests {
         let on_arm64 = filter(&default::profile(), &ARM64);
         let on_amd64 = filter(&default::profile(), &AMD64);
         let is_refused_on_amd64 = |name: &str| {
-            let refuses = |known: &Architecture| known.number(name).map(|it| answer(&on_amd64, known, it) == REFUSED);
+            let refuses =
+                |known: &Architecture| known.number(name).map(|it| filter_action(&on_amd64, known, it) == REFUSED);
             AMD64.architectures.iter().find_map(refuses) == Some(true)
         };
 
         let refused: Vec<&str> = syscalls::aarch64::Sysno::iter()
-            .filter(|call| answer(&on_arm64, &ARM64.architectures[0], call.id().cast_unsigned()) == REFUSED)
+            .filter(|call| filter_action(&on_arm64, &ARM64.architectures[0], call.id().cast_unsigned()) == REFUSED)
             .map(|call| call.name())
             .collect();
         assert!(refused.contains(&"mount"), "{refused:?}");
@@ -142,7 +144,7 @@ mod tests {
             (usr26, UNKNOWN),
             (u32::MAX, UNKNOWN),
         ] {
-            assert_eq!(answer(&filter, arm, number), wanted, "system call {number:#x}");
+            assert_eq!(filter_action(&filter, arm, number), wanted, "system call {number:#x}");
         }
     }
 
@@ -151,8 +153,8 @@ mod tests {
         let text = r#"{"defaultAction": "SCMP_ACT_ALLOW",
             "syscalls": [{"names": ["iopl", "cacheflush", "newfstatat"], "action": "SCMP_ACT_ERRNO"}]}"#;
         let profile = Profile::parse(text.as_bytes()).expect("a profile");
-        assert_eq!(answer(&filter(&profile, &AMD64), &AMD64.architectures[0], 262), REFUSED);
-        assert_eq!(answer(&filter(&profile, &ARM64), &ARM64.architectures[0], 79), REFUSED);
-        assert_eq!(answer(&filter(&profile, &ARM64), &ARM64.architectures[1], 0xf_0002), REFUSED);
+        assert_eq!(filter_action(&filter(&profile, &AMD64), &AMD64.architectures[0], 262), REFUSED);
+        assert_eq!(filter_action(&filter(&profile, &ARM64), &ARM64.architectures[0], 79), REFUSED);
+        assert_eq!(filter_action(&filter(&profile, &ARM64), &ARM64.architectures[1], 0xf_0002), REFUSED);
     }
 }

@@ -78,7 +78,7 @@ pub enum Comparison {
     /// At least the value.
     NotLess,
     /// Equal to the value after a bitwise AND with this mask.
-    EqualUnder(u64),
+    MaskedEqual(u64),
 }
 
 /// A condition on one argument.
@@ -119,13 +119,13 @@ pub struct Table {
 /// The filter has too many instructions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the profile needs {0} instructions, the kernel takes {MAX_INSTRUCTIONS}")]
-pub struct TooLong(pub usize);
+pub struct FilterTooLongError(pub usize);
 
 /// Returns the filter as an array of `struct sock_filter`. `foreign` is the action for architectures without a table.
 ///
 /// # Errors
 /// When the filter is too long for the kernel.
-pub fn compile(tables: &[Table], foreign: Action) -> Result<Vec<u8>, TooLong> {
+pub fn compile(tables: &[Table], foreign: Action) -> Result<Vec<u8>, FilterTooLongError> {
     let mut code = Code::default();
     let entries: Vec<(u32, Label)> = tables.iter().map(|table| (table.architecture, code.table(table))).collect();
     let mut otherwise = code.return_label(foreign);
@@ -294,7 +294,7 @@ impl Code {
                 self.branch(IF_EQUAL, high_value, low_half, no);
                 self.push(LOAD, 0, 0, high)
             }
-            Comparison::EqualUnder(mask) => {
+            Comparison::MaskedEqual(mask) => {
                 let (low_mask, high_mask) = halves(mask);
                 self.branch(IF_EQUAL, low_value, yes, no);
                 self.push(AND, 0, 0, low_mask);
@@ -314,9 +314,9 @@ impl Code {
         }
     }
 
-    fn finish(self) -> Result<Vec<u8>, TooLong> {
+    fn finish(self) -> Result<Vec<u8>, FilterTooLongError> {
         if self.backwards.len() > MAX_INSTRUCTIONS {
-            return Err(TooLong(self.backwards.len()));
+            return Err(FilterTooLongError(self.backwards.len()));
         }
         Ok(self.backwards.iter().rev().flatten().copied().collect())
     }
@@ -380,7 +380,13 @@ pub(super) mod tests {
     }
 
     /// Evaluates the rules directly, without a filter.
-    fn meaning(tables: &[Table], foreign: Action, architecture: u32, number: u32, arguments: [u64; 6]) -> Action {
+    fn evaluate_rules(
+        tables: &[Table],
+        foreign: Action,
+        architecture: u32,
+        number: u32,
+        arguments: [u64; 6],
+    ) -> Action {
         let Some(table) = tables.iter().find(|table| table.architecture == architecture) else { return foreign };
         let holds = |condition: &Condition| {
             let argument = arguments[usize::from(condition.argument)];
@@ -391,7 +397,7 @@ pub(super) mod tests {
                 Comparison::NotGreater => argument <= condition.value,
                 Comparison::Greater => argument > condition.value,
                 Comparison::NotLess => argument >= condition.value,
-                Comparison::EqualUnder(mask) => argument & mask == condition.value,
+                Comparison::MaskedEqual(mask) => argument & mask == condition.value,
             }
         };
 
@@ -424,8 +430,8 @@ pub(super) mod tests {
                             Comparison::Greater,
                             Comparison::NotLess,
                         ];
-                        let is = random.choice(all).unwrap_or(Comparison::EqualUnder(mask));
-                        let is = if random.u8(0..7) == 0 { Comparison::EqualUnder(mask) } else { is };
+                        let is = random.choice(all).unwrap_or(Comparison::MaskedEqual(mask));
+                        let is = if random.u8(0..7) == 0 { Comparison::MaskedEqual(mask) } else { is };
                         Condition { argument: random.u8(0..6), comparison: is, value }
                     });
                     let conditions = conditions.collect();
@@ -453,7 +459,7 @@ pub(super) mod tests {
             for number in (0..520).chain([0x4000_0000, 0x4000_0001, u32::MAX]) {
                 let architecture = random.u32(1..=3);
                 let arguments = [0; 6].map(|_: u64| *random.choice(&values).expect("some"));
-                let wanted = meaning(&tables, Action::KillProcess, architecture, number, arguments);
+                let wanted = evaluate_rules(&tables, Action::KillProcess, architecture, number, arguments);
                 let (given, _) = run(&filter, architecture, number, arguments);
                 assert_eq!(given, wanted.value(), "round {round}: {architecture} {number} {arguments:x?}");
                 compared += 1;

@@ -20,14 +20,14 @@ use minipod_proto::v1::{Container, Pod, SeccompProfile};
 
 use crate::privileges::is_privileged;
 use bpf::Action;
-use profile::{Facts, Profile, ProfileError};
+use profile::{Profile, ProfileContext, ProfileError};
 
 /// Size limit for a file with a profile.
 const MAX_PROFILE_BYTES: u64 = 1 << 20;
 
 /// The profile that applies to a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Choice {
+pub enum ProfileChoice {
     /// No filter.
     Unconfined,
     /// The profile for RuntimeDefault.
@@ -39,22 +39,22 @@ pub enum Choice {
 /// The profile for a container: its own, else the pod's, else the node's default. `node_default` says whether the
 /// node's default is RuntimeDefault instead of Unconfined. A privileged container is always unconfined.
 #[must_use]
-pub fn choice(pod: &Pod, container: &Container, node_default: bool) -> Choice {
+pub fn choice(pod: &Pod, container: &Container, node_default: bool) -> ProfileChoice {
     let own = container.security_context.as_deref();
     if own.is_some_and(is_privileged) {
-        return Choice::Unconfined;
+        return ProfileChoice::Unconfined;
     }
 
     let of_pod = || pod.spec.as_ref()?.security_context.as_ref()?.seccomp_profile.as_ref();
     let requested: Option<&SeccompProfile> = own.and_then(|context| context.seccomp_profile.as_ref()).or_else(of_pod);
     match requested {
-        Some(profile) if profile.r#type == "Unconfined" => Choice::Unconfined,
-        Some(profile) if profile.r#type == "Localhost" => Choice::Localhost(profile.localhost_profile.clone()),
+        Some(profile) if profile.r#type == "Unconfined" => ProfileChoice::Unconfined,
+        Some(profile) if profile.r#type == "Localhost" => ProfileChoice::Localhost(profile.localhost_profile.clone()),
         // An unknown type, perhaps of a newer API server, counts as RuntimeDefault, so that the container still has a
         // filter.
-        Some(_) => Choice::RuntimeDefault,
-        None if node_default => Choice::RuntimeDefault,
-        None => Choice::Unconfined,
+        Some(_) => ProfileChoice::RuntimeDefault,
+        None if node_default => ProfileChoice::RuntimeDefault,
+        None => ProfileChoice::Unconfined,
     }
 }
 
@@ -101,14 +101,14 @@ impl Profiles {
     }
 
     /// The filter for a container with these capabilities, as an array of `struct sock_filter`. Empty for no filter.
-    /// For [`Choice::Localhost`] this reads the file each time, so that a changed file applies to the next start.
+    /// For [`ProfileChoice::Localhost`] this reads the file each time, so that a changed file applies to the next start.
     ///
     /// # Errors
     /// See [`SeccompError`].
-    pub fn filter(&self, choice: &Choice, capabilities: u64) -> Result<Arc<Vec<u8>>, SeccompError> {
+    pub fn filter(&self, choice: &ProfileChoice, capabilities: u64) -> Result<Arc<Vec<u8>>, SeccompError> {
         match choice {
-            Choice::Unconfined => Ok(Arc::default()),
-            Choice::RuntimeDefault => {
+            ProfileChoice::Unconfined => Ok(Arc::default()),
+            ProfileChoice::RuntimeDefault => {
                 let mut defaults = self.defaults.lock().unwrap_or_else(PoisonError::into_inner);
                 if let Some(filter) = defaults.get(&capabilities) {
                     return Ok(Arc::clone(filter));
@@ -117,7 +117,7 @@ impl Profiles {
                 defaults.insert(capabilities, Arc::clone(&filter));
                 Ok(filter)
             }
-            Choice::Localhost(name) => {
+            ProfileChoice::Localhost(name) => {
                 let path = Path::new(name);
                 if name.is_empty() || !path.components().all(|part| matches!(part, Component::Normal(_))) {
                     return Err(SeccompError::Name(name.clone()));
@@ -135,8 +135,8 @@ impl Profiles {
 
     fn compile(&self, name: &str, profile: &Profile, capabilities: u64) -> Result<Vec<u8>, SeccompError> {
         let invalid = |source| SeccompError::Profile { name: name.to_owned(), source };
-        let facts = Facts { capabilities, kernel: self.kernel, processor: architectures::NODE };
-        let tables = profile.tables(facts).map_err(invalid)?;
+        let profile_context = ProfileContext { capabilities, kernel: self.kernel, processor: architectures::NODE };
+        let tables = profile.tables(profile_context).map_err(invalid)?;
         // The profile has no rules for other architectures, so it allows none of their system calls.
         bpf::compile(&tables, Action::KillProcess).map_err(|error| invalid(ProfileError::TooLong(error)))
     }
@@ -173,7 +173,7 @@ mod tests {
     #[cfg(target_arch = "aarch64")]
     const HERE: u32 = 0xc000_00b7;
 
-    fn answer(filter: &[u8], call: libc::c_long, first: u64) -> u32 {
+    fn filter_action(filter: &[u8], call: libc::c_long, first: u64) -> u32 {
         run(filter, HERE, u32::try_from(call).expect("a number"), [first, 0, 0, 0, 0, 0]).0
     }
 
@@ -182,7 +182,7 @@ mod tests {
         let profiles = Profiles::new("/nonexistent".into());
         let of = |capabilities: &[&str]| {
             let set = capabilities.iter().map(|name| capability_bit(name).expect("known")).sum();
-            profiles.filter(&Choice::RuntimeDefault, set).expect("a filter")
+            profiles.filter(&ProfileChoice::RuntimeDefault, set).expect("a filter")
         };
         let plain = of(&[]);
         let admin = of(&["SYS_ADMIN"]);
@@ -211,14 +211,14 @@ mod tests {
             (libc::SYS_socket, 1 << 32 | 2, allowed),
             (9999, 0, refused(libc::ENOSYS)),
         ] {
-            assert_eq!(answer(&plain, call, first), wanted, "system call {call} with {first:#x}");
+            assert_eq!(filter_action(&plain, call, first), wanted, "system call {call} with {first:#x}");
         }
 
         for (call, first) in [(libc::SYS_mount, 0), (libc::SYS_clone, 17 | 0x1000_0000), (libc::SYS_clone3, 0)] {
-            assert_eq!(answer(&admin, call, first), allowed);
+            assert_eq!(filter_action(&admin, call, first), allowed);
         }
 
-        assert_eq!(answer(&of(&["SYS_CHROOT"]), libc::SYS_chroot, 0), allowed);
+        assert_eq!(filter_action(&of(&["SYS_CHROOT"]), libc::SYS_chroot, 0), allowed);
         assert_eq!(run(&plain, 0x1234, 0, [0; 6]).0, libc::SECCOMP_RET_KILL_PROCESS);
 
         // Each call needs about a dozen instructions, whatever its number.
@@ -237,11 +237,11 @@ mod tests {
         std::fs::write(dir.path().join("team/a.json"), text).expect("write");
         std::fs::write(dir.path().join("bad.json"), "{}").expect("write");
 
-        let of = |name: &str| profiles.filter(&Choice::Localhost(name.to_owned()), 0);
+        let of = |name: &str| profiles.filter(&ProfileChoice::Localhost(name.to_owned()), 0);
         let filter = of("team/a.json").expect("a filter");
-        assert_eq!(answer(&filter, libc::SYS_read, 0), libc::SECCOMP_RET_ALLOW);
+        assert_eq!(filter_action(&filter, libc::SYS_read, 0), libc::SECCOMP_RET_ALLOW);
         #[cfg(target_arch = "x86_64")]
-        assert_eq!(answer(&filter, libc::SYS_mkdir, 0), libc::SECCOMP_RET_ERRNO | 1);
+        assert_eq!(filter_action(&filter, libc::SYS_mkdir, 0), libc::SECCOMP_RET_ERRNO | 1);
 
         for (name, part) in [
             ("../a.json", "without \"..\""),
@@ -267,12 +267,15 @@ mod tests {
             let container = Container { security_context: Some(Box::new(own)), ..Container::default() };
             choice(&Pod { spec: Some(spec), ..Pod::default() }, &container, default)
         };
-        assert_eq!(made(None, None, false, true), Choice::RuntimeDefault);
-        assert_eq!(made(None, None, false, false), Choice::Unconfined);
-        assert_eq!(made(profile("Unconfined", ""), None, false, true), Choice::Unconfined);
+        assert_eq!(made(None, None, false, true), ProfileChoice::RuntimeDefault);
+        assert_eq!(made(None, None, false, false), ProfileChoice::Unconfined);
+        assert_eq!(made(profile("Unconfined", ""), None, false, true), ProfileChoice::Unconfined);
 
         let own = made(profile("Unconfined", ""), profile("Localhost", "a"), false, true);
-        assert_eq!(own, Choice::Localhost("a".to_owned()));
-        assert_eq!(made(profile("Localhost", "a"), profile("RuntimeDefault", ""), true, true), Choice::Unconfined);
+        assert_eq!(own, ProfileChoice::Localhost("a".to_owned()));
+        assert_eq!(
+            made(profile("Localhost", "a"), profile("RuntimeDefault", ""), true, true),
+            ProfileChoice::Unconfined
+        );
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer};
 
 use super::architectures::{Processor, is_system_call};
-use super::bpf::{Action, Comparison, Condition, Rule, Table, TooLong};
+use super::bpf::{Action, Comparison, Condition, FilterTooLongError, Rule, Table};
 use crate::privileges::capability_bit;
 
 /// A seccomp profile.
@@ -106,7 +106,7 @@ fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T
 
 /// Facts about the container and the node that decide which entries apply.
 #[derive(Debug, Clone, Copy)]
-pub struct Facts {
+pub struct ProfileContext {
     /// The container's capabilities, bit n for capability n.
     pub capabilities: u64,
     /// Major and minor version of the kernel.
@@ -123,7 +123,7 @@ pub enum ProfileError {
     Format(String),
     /// The profile is too long for the kernel.
     #[error(transparent)]
-    TooLong(TooLong),
+    TooLong(FilterTooLongError),
     /// A value that is unknown or not supported.
     #[error("{field} {value:?}: want {wanted}")]
     InvalidValue {
@@ -152,7 +152,7 @@ impl Profile {
     ///
     /// # Errors
     /// When the profile has an unknown value. Such a value is never ignored silently.
-    pub fn tables(&self, facts: Facts) -> Result<Vec<Table>, ProfileError> {
+    pub fn tables(&self, context: ProfileContext) -> Result<Vec<Table>, ProfileError> {
         // Flags change how the filter is loaded. TSYNC makes no difference, because the loading process has a single
         // thread. The other flags are refused: some of them make programs faster and less safe.
         let is_unsupported = |flag: &&String| !matches!(flag.as_str(), "SECCOMP_FILTER_FLAG_TSYNC");
@@ -163,13 +163,13 @@ impl Profile {
         must_have_number("defaultErrno", &self.default_errno, self.default_errno_ret)?;
         let otherwise = action("defaultAction", &self.default_action, self.default_errno_ret)?;
         let mut tables = Vec::new();
-        for known in facts.processor.architectures.iter().filter(|known| self.is_for(facts.processor, known.name)) {
+        for known in context.processor.architectures.iter().filter(|known| self.is_for(context.processor, known.name)) {
             // A system call that is newer than this build fails with ENOSYS. Programs then fall back to an older call,
             // which they would not do after EPERM.
             let unknown = if let Action::Errno(_) = otherwise { Action::Errno(ENOSYS) } else { otherwise };
             let mut calls: BTreeMap<u32, Vec<Rule>> = BTreeMap::new();
             for entry in &self.syscalls {
-                if !entry.applies(facts)? {
+                if !entry.applies(context)? {
                     continue;
                 }
 
@@ -211,12 +211,12 @@ impl Profile {
 }
 
 impl Entry {
-    fn applies(&self, facts: Facts) -> Result<bool, ProfileError> {
+    fn applies(&self, context: ProfileContext) -> Result<bool, ProfileError> {
         let has_capability = |name: &String| {
             let bit = capability_bit(name);
             let wanted = "the name of a capability such as CAP_SYS_ADMIN";
             let bit = bit.ok_or_else(|| invalid("caps", name, wanted))?;
-            Ok(facts.capabilities & bit != 0)
+            Ok(context.capabilities & bit != 0)
         };
 
         let new_enough = |version: &String| {
@@ -224,7 +224,7 @@ impl Entry {
             let numbers = parts.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
             let min_version: (u32, u32) =
                 numbers.ok_or_else(|| invalid("minKernel", version, "major.minor such as 4.8"))?;
-            Ok::<bool, ProfileError>(facts.kernel >= min_version)
+            Ok::<bool, ProfileError>(context.kernel >= min_version)
         };
 
         let includes = &self.includes;
@@ -241,7 +241,7 @@ impl Entry {
             }
         }
 
-        let has_node_arch = |names: &[String]| names.iter().any(|name| name == facts.processor.name);
+        let has_node_arch = |names: &[String]| names.iter().any(|name| name == context.processor.name);
         let right_kernel = includes.min_kernel.as_ref().map_or(Ok(true), new_enough)?;
         let wrong_kernel = excludes.min_kernel.as_ref().map_or(Ok(false), new_enough)?;
         Ok(right_kernel
@@ -271,7 +271,7 @@ fn condition(argument: &Argument) -> Result<Condition, ProfileError> {
         "SCMP_CMP_GE" => plain(Comparison::NotLess),
         "SCMP_CMP_GT" => plain(Comparison::Greater),
         "SCMP_CMP_MASKED_EQ" => {
-            Condition { value: argument.value_two, ..plain(Comparison::EqualUnder(argument.value)) }
+            Condition { value: argument.value_two, ..plain(Comparison::MaskedEqual(argument.value)) }
         }
         other => return Err(invalid("args.op", other, "SCMP_CMP_NE, LT, LE, EQ, GE, GT or MASKED_EQ")),
     })
@@ -311,10 +311,10 @@ mod tests {
     use super::super::architectures::AMD64;
     use super::*;
 
-    const NONE: Facts = Facts { capabilities: 0, kernel: (6, 1), processor: &AMD64 };
+    const NONE: ProfileContext = ProfileContext { capabilities: 0, kernel: (6, 1), processor: &AMD64 };
 
-    fn first(text: &str, facts: Facts) -> Result<Table, ProfileError> {
-        let tables = Profile::parse(text.as_bytes())?.tables(facts)?;
+    fn first(text: &str, context: ProfileContext) -> Result<Table, ProfileError> {
+        let tables = Profile::parse(text.as_bytes())?.tables(context)?;
         Ok(tables.into_iter().next().expect("the node's own"))
     }
 
@@ -347,7 +347,8 @@ mod tests {
         assert_eq!((of("bpf"), of("mount")), (vec![], vec![]));
         assert_eq!((table.otherwise, table.unknown), (Action::Errno(1), Action::Errno(38)));
 
-        let able = Facts { capabilities: capability_bit("SYS_CHROOT").expect("known"), kernel: (4, 7), ..NONE };
+        let able =
+            ProfileContext { capabilities: capability_bit("SYS_CHROOT").expect("known"), kernel: (4, 7), ..NONE };
         let table = first(text, able).expect("a profile");
         assert_eq!((rules(&table, "chroot"), rules(&table, "ptrace")), (vec![Action::Allow], vec![]));
         assert_eq!(Profile::parse(text.as_bytes()).expect("read").tables(NONE).expect("tables").len(), 2);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use minipod_nodeagent_storage::{MountError, MountRequest, Mounted};
+use minipod_nodeagent_storage::{MountError, MountRequest, MountedVolume};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Container, PodVolumeName, Volume};
 
@@ -69,7 +69,7 @@ async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
     let request = MountRequest { name, fs_group: fs_group(&job.pod), given_up: &job.given_up };
     let mounted = match job.host.mounter.mount(request).await {
         Ok(mounted) => mounted,
-        Err(MountError::GivenUp) => return Err(StepError::GivenUp),
+        Err(MountError::Cancelled) => return Err(StepError::GivenUp),
         Err(source) => return Err(VolumeError::Mount { volume, source: Box::new(source) }.into()),
     };
 
@@ -88,8 +88,8 @@ async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
 
 /// Returns the volume's place. As in Kubernetes, the pod starts even if its fsGroup does not get the files, because
 /// many file servers let no client change owners.
-fn make_ready(job: &Job, volume: &str, mounted: Mounted, stop: &AtomicBool) -> Result<PathBuf, VolumeError> {
-    let takes_group = matches!(mounted, Mounted::Directory { takes_group: true, .. });
+fn make_ready(job: &Job, volume: &str, mounted: MountedVolume, stop: &AtomicBool) -> Result<PathBuf, VolumeError> {
+    let takes_group = matches!(mounted, MountedVolume::Directory { takes_group: true, .. });
     let path = external::place(&job.pod, volume, mounted, &job.host.facts(&job.pod))?;
     if takes_group && let Err(error) = external::change_group(&job.pod, &path, &job.host.paths, stop) {
         job.warn("", "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));

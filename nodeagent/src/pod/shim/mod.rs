@@ -26,7 +26,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use minipod_component_base::lock;
-use minipod_podshim::cleanup::{self, Presence};
+use minipod_podshim::cleanup::{self, SupervisorLiveness};
 use minipod_podshim::protocol::{
     self, ContainerSpec, Empty, EventKind, Kill, RequestKind, ResponseKind, SandboxSpec, State,
 };
@@ -148,10 +148,10 @@ impl Shim {
     pub async fn find(paths: &PodPaths) -> FoundShim {
         let began = Instant::now();
         loop {
-            let error = match cleanup::presence(&paths.run) {
-                Ok(Presence::Never) => return FoundShim::Never,
-                Ok(Presence::Dead) => return FoundShim::Dead,
-                Ok(Presence::Live) => match Self::connect(paths.run.join(protocol::files::SOCKET)).await {
+            let error = match cleanup::liveness(&paths.run) {
+                Ok(SupervisorLiveness::Never) => return FoundShim::Never,
+                Ok(SupervisorLiveness::Dead) => return FoundShim::Dead,
+                Ok(SupervisorLiveness::Live) => match Self::connect(paths.run.join(protocol::files::SOCKET)).await {
                     Ok((shim, state, events)) => return FoundShim::Live(shim, state, events),
                     Err(error) => crate::report::chain(&error),
                 },
@@ -317,7 +317,7 @@ impl Shim {
 
     fn has_exited_cleanly(&self) -> bool {
         let dir = self.0.launch_socket.parent();
-        dir.is_some_and(|dir| cleanup::presence(dir).is_ok_and(|presence| presence == Presence::Never))
+        dir.is_some_and(|dir| cleanup::liveness(dir).is_ok_and(|presence| presence == SupervisorLiveness::Never))
     }
 
     fn require_level(&self, since: u32, field: &'static str) -> Result<(), ShimError> {
@@ -418,7 +418,7 @@ pub fn lacks_deadline(dir: &Path, wait_until: Instant) -> bool {
         }
 
         // A supervisor saves its state before it serves a request. So one that has died without it has started nothing.
-        if matches!(cleanup::presence(dir), Ok(Presence::Never | Presence::Dead)) {
+        if matches!(cleanup::liveness(dir), Ok(SupervisorLiveness::Never | SupervisorLiveness::Dead)) {
             return false;
         }
         if Instant::now() >= wait_until {
@@ -433,7 +433,7 @@ pub fn lacks_deadline(dir: &Path, wait_until: Instant) -> bool {
 /// reported yet.
 #[must_use]
 pub fn unread_events(paths: &PodPaths) -> Vec<ShimEvent> {
-    let ends = cleanup::unreported_ends(&paths.run).into_iter();
+    let ends = cleanup::unreported_exits(&paths.run).into_iter();
     // The supervisor counts its events from 1, so the sequence number 0 acknowledges nothing.
     let ends = ends.map(|ended| ShimEvent { sequence: 0, kind: Some(EventKind::Ended(ended)) });
     cleanup::saved_events(&paths.run).into_iter().chain(ends).collect()

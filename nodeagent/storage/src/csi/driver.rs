@@ -24,48 +24,53 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) async fn node_info(&self) -> Result<NodeDriver, MountError> {
-        let info = self.answer("NodeGetInfo", self.client().node_get_info(timed(Empty {}))).await?;
+        let info = self.await_response("NodeGetInfo", self.client().node_get_info(timed(Empty {}))).await?;
         let topology = info.topology.unwrap_or_default().labels;
         Ok(NodeDriver { name: self.name.clone(), node_id: info.node_id, topology, max_volumes: info.max_volumes })
     }
 
     pub(crate) async fn capabilities(&self) -> Result<Vec<Capability>, MountError> {
-        let all = self.answer("NodeGetCapabilities", self.client().node_get_capabilities(timed(Empty {}))).await?;
+        let all =
+            self.await_response("NodeGetCapabilities", self.client().node_get_capabilities(timed(Empty {}))).await?;
         Ok(all.entries.iter().filter_map(|entry| Some(entry.rpc?.capability())).collect())
     }
 
     pub(crate) async fn stage(&self, request: StageRequest) -> Result<(), MountError> {
-        self.answer("NodeStageVolume", self.client().node_stage_volume(timed(request))).await.map(drop)
+        self.await_response("NodeStageVolume", self.client().node_stage_volume(timed(request))).await.map(drop)
     }
 
     pub(crate) async fn publish(&self, request: PublishRequest) -> Result<(), MountError> {
-        self.answer("NodePublishVolume", self.client().node_publish_volume(timed(request))).await.map(drop)
+        self.await_response("NodePublishVolume", self.client().node_publish_volume(timed(request))).await.map(drop)
     }
 
     pub(crate) async fn expand(&self, request: ExpandRequest) -> Result<(), MountError> {
-        self.answer("NodeExpandVolume", self.client().node_expand_volume(timed(request))).await.map(drop)
+        self.await_response("NodeExpandVolume", self.client().node_expand_volume(timed(request))).await.map(drop)
     }
 
     pub(crate) async fn unpublish(&self, handle: &str, target: &Path) -> Result<(), MountError> {
-        undone(self.answer("NodeUnpublishVolume", self.client().node_unpublish_volume(undo(handle, target))).await)
+        ignore_not_found(
+            self.await_response("NodeUnpublishVolume", self.client().node_unpublish_volume(undo(handle, target))).await,
+        )
     }
 
     pub(crate) async fn unstage(&self, handle: &str, staging: &Path) -> Result<(), MountError> {
-        undone(self.answer("NodeUnstageVolume", self.client().node_unstage_volume(undo(handle, staging))).await)
+        ignore_not_found(
+            self.await_response("NodeUnstageVolume", self.client().node_unstage_volume(undo(handle, staging))).await,
+        )
     }
 
     fn client(&self) -> NodeClient<Channel> {
         NodeClient::new(socket::channel(&self.socket))
     }
 
-    async fn answer<T>(
+    async fn await_response<T>(
         &self,
         call: &'static str,
         pending: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, MountError> {
         let late = |_| Err(Status::deadline_exceeded(format!("no answer within {} s", CALL_TIMEOUT.as_secs())));
-        let answer = tokio::time::timeout(CALL_TIMEOUT, pending).await.unwrap_or_else(late);
-        answer.map(Response::into_inner).map_err(|status| MountError::Driver {
+        let response = tokio::time::timeout(CALL_TIMEOUT, pending).await.unwrap_or_else(late);
+        response.map(Response::into_inner).map_err(|status| MountError::Driver {
             driver: self.name.clone(),
             call,
             // Only a failure of the connection has a source.
@@ -88,8 +93,8 @@ fn undo(handle: &str, path: &Path) -> Request<UndoRequest> {
 
 /// A driver does not find a volume with a wrong handle, or an inline volume that it has deleted in an earlier attempt.
 /// The caller still checks that nothing is mounted.
-fn undone(answer: Result<Empty, MountError>) -> Result<(), MountError> {
-    match answer {
+fn ignore_not_found(response: Result<Empty, MountError>) -> Result<(), MountError> {
+    match response {
         Ok(_) | Err(MountError::Driver { code: Code::NotFound, .. }) => Ok(()),
         Err(error) => Err(error),
     }

@@ -103,8 +103,12 @@ mod tests {
             ("DRAPlugin", "a", "1.0.0", Some("type")),
         ] {
             let versions = vec![version.to_owned()];
-            let said = refusal(&Plugin { kind: kind.into(), name: name.into(), versions, endpoint: String::new() });
-            assert_eq!(said.as_deref().and_then(|said| said.split(':').next()), field, "{kind} {name} {version}");
+            let message = refusal(&Plugin { kind: kind.into(), name: name.into(), versions, endpoint: String::new() });
+            assert_eq!(
+                message.as_deref().and_then(|message| message.split(':').next()),
+                field,
+                "{kind} {name} {version}"
+            );
         }
     }
 

@@ -7,13 +7,13 @@ use super::v1::volume_capability::{Access, FileSystem};
 use super::v1::{
     AccessMode, Capability, Empty, ExpandRequest, PublishRequest, StageRequest, VolumeCapability, expand_request,
 };
-use crate::records::Record;
+use crate::records::MountRecord;
 
 /// Makes the requests for one volume of one pod.
 pub(crate) struct Requests<'a> {
     pub volume: &'a VolumeDescription,
     pub csi: &'a DriverVolume,
-    pub record: &'a Record,
+    pub record: &'a MountRecord,
     pub capabilities: &'a [Capability],
 }
 
@@ -100,7 +100,7 @@ mod tests {
             ..DriverVolume::default()
         };
 
-        let record = Record { fs_group: Some(7), ..Record::default() };
+        let record = MountRecord { fs_group: Some(7), ..MountRecord::default() };
         for (mode, capabilities, expected, group) in [
             (ONE_POD, &[][..], AccessMode::OneNode, ""),
             (ONE_POD, &newer, AccessMode::OnePod, "7"),

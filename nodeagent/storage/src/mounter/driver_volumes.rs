@@ -9,23 +9,23 @@ use serde::Serialize;
 use tokio::sync::Notify;
 use tonic::Code;
 
-use super::{Mounted, Mounter, unless};
+use super::{MountedVolume, Mounter, unless_cancelled};
 use crate::csi::driver::Driver;
 use crate::csi::requests::Requests;
 use crate::csi::v1::Capability;
 use crate::error::{MountError, blocking};
-use crate::records::{CsiRecord, Progress, Record};
+use crate::records::{CsiRecord, MountRecord, Progress};
 use crate::{layout, mount_points};
 
 /// Some drivers read this file beside a mount point, to find their mounts after a restart.
-pub(super) const FACTS_FILE: &str = "vol_data.json";
+pub(super) const VOL_DATA_FILE: &str = "vol_data.json";
 /// Far below the ten minutes for which the shortest token is valid.
 const REPUBLISH_EVERY: Duration = Duration::from_secs(60);
 
-/// The content of [`FACTS_FILE`].
+/// The content of [`VOL_DATA_FILE`].
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Facts<'a> {
+struct VolData<'a> {
     driver_name: &'a str,
     volume_handle: &'a str,
     #[serde(rename = "specVolID")]
@@ -37,16 +37,17 @@ struct Facts<'a> {
 impl Mounter {
     pub(super) async fn mount_by_driver(
         &self,
-        record: Record,
+        record: MountRecord,
         volume: &VolumeDescription,
         csi: &DriverVolume,
         given_up: &Notify,
-    ) -> Result<Mounted, MountError> {
-        let driver = unless(given_up, self.registry.driver(&csi.driver)).await?;
-        let capabilities = unless(given_up, driver.capabilities()).await?;
+    ) -> Result<MountedVolume, MountError> {
+        let driver = unless_cancelled(given_up, self.registry.driver(&csi.driver)).await?;
+        let capabilities = unless_cancelled(given_up, driver.capabilities()).await?;
         let takes_group = takes_group(csi, &capabilities);
         let path = (self.on_machine)(&record.target);
-        let mounted = if volume.block { Mounted::Device(path) } else { Mounted::Directory { path, takes_group } };
+        let mounted =
+            if volume.block { MountedVolume::Device(path) } else { MountedVolume::Directory { path, takes_group } };
         if self.confirmed().contains(&record.target) && !self.lacks_mount(&record) {
             return Ok(mounted);
         }
@@ -58,11 +59,11 @@ impl Mounter {
             needs_attachment: csi.needs_attachment,
             size_bytes: csi.size_bytes,
         };
-        let record = Record { csi: Some(of_driver.clone()), ..record };
+        let record = MountRecord { csi: Some(of_driver.clone()), ..record };
         let csi = &if csi.needs_attachment { self.await_attachment(&record, given_up).await? } else { csi.clone() };
 
         let lock = self.volume_locks.of(&of_driver.unique_name());
-        let _volume = unless(given_up, async { Ok(lock.lock().await) }).await?;
+        let _volume = unless_cancelled(given_up, async { Ok(lock.lock().await) }).await?;
         let requests = Requests { volume, csi, record: &record, capabilities: &capabilities };
         self.stage_and_publish(&driver, &requests, of_driver.staging.as_deref()).await?;
         // The pod starts even if its volume cannot grow. The claim and the pod's events have the reason.
@@ -105,14 +106,14 @@ impl Mounter {
         }
 
         if self.lacks_mount(record) {
-            return Err(MountError::Unfit(format!(
+            return Err(MountError::Precondition(format!(
                 "the volume's mount is gone, and the driver {} does not make it again: delete the pod",
                 driver.name
             )));
         }
 
         let is_mount_point = mount_points::is_mounted(&(self.on_machine)(&record.target))?;
-        self.records.save(&Record { progress: Progress::Mounted, is_mount_point, ..record.clone() }).await?;
+        self.records.save(&MountRecord { progress: Progress::Mounted, is_mount_point, ..record.clone() }).await?;
         self.confirmed().insert(record.target.clone());
         Ok(())
     }
@@ -123,51 +124,53 @@ impl Mounter {
     }
 
     /// Whether another pod has the staged volume of this record.
-    fn shares_stage(&self, record: &Record) -> bool {
-        let staging = |record: &Record| record.csi.as_ref().and_then(|csi| csi.staging.clone());
-        let shares = |other: &Record| {
+    fn shares_stage(&self, record: &MountRecord) -> bool {
+        let staging = |record: &MountRecord| record.csi.as_ref().and_then(|csi| csi.staging.clone());
+        let shares = |other: &MountRecord| {
             other.target != record.target && other.progress != Progress::Reserved && staging(other) == staging(record)
         };
         !self.records.select(shares).is_empty()
     }
 
     /// After a call that has left nothing at `path`, the pod can end without its driver.
-    async fn forget_attempt(&self, record: &Record, path: &Path) -> Result<(), MountError> {
+    async fn forget_attempt(&self, record: &MountRecord, path: &Path) -> Result<(), MountError> {
         if self.remove_mount_point(path).await.is_ok() {
-            self.records.save(&Record { progress: Progress::Reserved, ..record.clone() }).await?;
+            self.records.save(&MountRecord { progress: Progress::Reserved, ..record.clone() }).await?;
         }
         Ok(())
     }
 
     /// The report comes first. The API server begins no detach after it, so an attachment that exists then stays.
-    async fn await_attachment(&self, record: &Record, given_up: &Notify) -> Result<DriverVolume, MountError> {
+    async fn await_attachment(&self, record: &MountRecord, given_up: &Notify) -> Result<DriverVolume, MountError> {
         if self.records.get(&record.target).is_none() {
-            self.records.save(&Record { progress: Progress::Reserved, ..record.clone() }).await?;
+            self.records.save(&MountRecord { progress: Progress::Reserved, ..record.clone() }).await?;
         }
         self.report().await?;
-        driver_part(&unless(given_up, self.api.describe_attached(record.name())).await?).cloned()
+        driver_part(&unless_cancelled(given_up, self.api.describe_attached(record.name())).await?).cloned()
     }
 
-    /// Makes `dir`, and writes [`FACTS_FILE`] beside the mount point of a file system.
+    /// Makes `dir`, and writes [`VOL_DATA_FILE`] beside the mount point of a file system.
     async fn prepare_path(&self, dir: &Path, mount_point: &Path, requests: &Requests<'_>) -> Result<(), MountError> {
-        let facts = Facts {
+        let vol_data = VolData {
             driver_name: &requests.csi.driver,
             volume_handle: &requests.csi.handle,
             volume_name: &requests.volume.name,
             node_name: &self.api.node,
             volume_lifecycle_mode: if requests.volume.claim.is_empty() { "Ephemeral" } else { "Persistent" },
         };
-        let facts = serde_json::to_vec(&facts).ok().filter(|_| !requests.volume.block);
+        let vol_data = serde_json::to_vec(&vol_data).ok().filter(|_| !requests.volume.block);
         let dir = (self.on_machine)(dir);
-        let file = (self.on_machine)(mount_point).with_file_name(FACTS_FILE);
+        let file = (self.on_machine)(mount_point).with_file_name(VOL_DATA_FILE);
         blocking(move || {
             mount_points::make(&dir)?;
-            Ok(facts.map_or(Ok(()), |facts| std::fs::write(&file, facts)).map_err(file_error("write", &file))?)
+            Ok(vol_data
+                .map_or(Ok(()), |vol_data| std::fs::write(&file, vol_data))
+                .map_err(file_error("write", &file))?)
         })
         .await
     }
 
-    pub(super) async fn unmount_by_driver(&self, record: &Record, csi: &CsiRecord) -> Result<(), MountError> {
+    pub(super) async fn unmount_by_driver(&self, record: &MountRecord, csi: &CsiRecord) -> Result<(), MountError> {
         // The lock is held until the record is gone. So of two pods that end together, the second unstages the volume.
         let mut _volume = None;
         if record.progress != Progress::Reserved {
@@ -189,7 +192,7 @@ impl Mounter {
     }
 
     /// Expands a mounted volume if its claim has grown, and publishes it again if its driver asks for that.
-    pub(super) async fn refresh(&self, record: &Record, known: &CsiRecord) -> Result<(), MountError> {
+    pub(super) async fn refresh(&self, record: &MountRecord, known: &CsiRecord) -> Result<(), MountError> {
         let _volume = self.volume_locks.of(&known.unique_name()).lock_owned().await;
         let volume = self.api.describe_attached(record.name()).await?;
         let csi = driver_part(&volume)?;
@@ -205,26 +208,28 @@ impl Mounter {
         if csi.requires_republish {
             driver.publish(requests.publish()).await?;
             if !volume.block && takes_group(csi, &capabilities) {
-                self.renew_group(record).await?;
+                self.reapply_fs_group(record).await?;
             }
         }
 
         if has_grown {
             self.expand(&driver, &requests).await?;
             let csi = Some(CsiRecord { size_bytes: csi.size_bytes, ..known.clone() });
-            self.records.save(&Record { csi, ..record.clone() }).await?;
+            self.records.save(&MountRecord { csi, ..record.clone() }).await?;
         }
         Ok(())
     }
 
-    async fn renew_group(&self, record: &Record) -> Result<(), MountError> {
-        let care = self.care.clone();
+    async fn reapply_fs_group(&self, record: &MountRecord) -> Result<(), MountError> {
+        let hooks = self.hooks.clone();
         let name = record.name();
         let dir = (self.on_machine)(&record.target);
-        tokio::task::spawn_blocking(move || care.renew_group(&name, &dir)).await.map_err(|_| MountError::GivenUp)
+        tokio::task::spawn_blocking(move || hooks.reapply_fs_group(&name, &dir))
+            .await
+            .map_err(|_| MountError::Cancelled)
     }
 
-    fn plan_republish(&self, record: &Record, csi: &DriverVolume) {
+    fn plan_republish(&self, record: &MountRecord, csi: &DriverVolume) {
         if csi.requires_republish {
             self.records.check_at(Instant::now() + REPUBLISH_EVERY, |other| other.target == record.target);
         }
@@ -234,7 +239,7 @@ impl Mounter {
         let expanded = match requests.capabilities.contains(&Capability::Expand) {
             true => driver.expand(requests.expand()).await,
             false if requests.csi.awaits_expansion => {
-                Err(MountError::Unfit(format!("the driver {} cannot expand volumes on a node", driver.name)))
+                Err(MountError::Precondition(format!("the driver {} cannot expand volumes on a node", driver.name)))
             }
             false => Ok(()),
         };
@@ -242,7 +247,7 @@ impl Mounter {
         if requests.csi.awaits_expansion {
             let is_infeasible = matches!(
                 expanded,
-                Err(MountError::Unfit(_)
+                Err(MountError::Precondition(_)
                     | MountError::Driver { code: Code::InvalidArgument | Code::OutOfRange | Code::NotFound, .. })
             );
             let report = ExpansionReport {
@@ -265,5 +270,8 @@ fn takes_group(csi: &DriverVolume, capabilities: &[Capability]) -> bool {
 }
 
 fn driver_part(volume: &VolumeDescription) -> Result<&DriverVolume, MountError> {
-    volume.csi.as_ref().ok_or_else(|| MountError::Unfit(format!("persistentvolume {:?} was replaced", volume.name)))
+    volume
+        .csi
+        .as_ref()
+        .ok_or_else(|| MountError::Precondition(format!("persistentvolume {:?} was replaced", volume.name)))
 }

@@ -1,11 +1,11 @@
 //! Mounts and unmounts the volumes of pods. A step first takes the lock of its pod, and then that of its volume.
 
 mod driver_volumes;
-mod local_growth;
+mod local_expansion;
+mod maintenance;
 mod mirrors;
 mod registration;
 mod reports;
-mod upkeep;
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::FileTypeExt;
@@ -22,11 +22,11 @@ use crate::csi::registry::Registry;
 use crate::error::{MountError, blocking};
 use crate::file_systems::{self, Source};
 use crate::locks::Locks;
-use crate::records::{Progress, Record, Records};
-use crate::{OnMachine, layout, mount_points};
+use crate::records::{MountRecord, MountRecords, Progress};
+use crate::{HostPathMapper, layout, mount_points};
 
 /// The inputs of a [`Mounter`].
-pub struct Settings {
+pub struct MounterConfig {
     /// The node's name.
     pub node: String,
     /// The id of this boot of the machine.
@@ -34,19 +34,19 @@ pub struct Settings {
     /// The directory for the records. It must survive a reboot.
     pub records_dir: PathBuf,
     /// Finds the node's `/var/lib/kubelet`.
-    pub on_machine: OnMachine,
+    pub on_machine: HostPathMapper,
     /// The connection of the agent's session, while there is one.
     pub session: watch::Receiver<Option<Channel>>,
     /// Hears what happens to the volumes of running pods.
-    pub care: Arc<dyn PodCare>,
+    pub hooks: Arc<dyn PodVolumeHooks>,
 }
 
 /// The agent's part in the upkeep of mounted volumes.
-pub trait PodCare: Send + Sync {
+pub trait PodVolumeHooks: Send + Sync {
     /// Tells the pod that its volume could not be renewed or expanded.
     fn warn(&self, name: &PodVolumeName, error: &MountError);
     /// Gives the new files in `dir` to the pod's `fsGroup`. May block.
-    fn renew_group(&self, name: &PodVolumeName, dir: &Path);
+    fn reapply_fs_group(&self, name: &PodVolumeName, dir: &Path);
 }
 
 /// Asks for one volume of a pod.
@@ -63,7 +63,7 @@ pub struct MountRequest<'a> {
 
 /// A volume that is ready for containers.
 #[derive(Debug)]
-pub enum Mounted {
+pub enum MountedVolume {
     /// A block device, with its path on the machine.
     Device(PathBuf),
     /// A file system.
@@ -80,10 +80,10 @@ pub enum Mounted {
 /// The mounts and the drivers of a node.
 pub struct Mounter {
     api: Api,
-    care: Arc<dyn PodCare>,
+    hooks: Arc<dyn PodVolumeHooks>,
     boot_id: String,
-    on_machine: OnMachine,
-    records: Records,
+    on_machine: HostPathMapper,
+    records: MountRecords,
     registry: Registry,
     pod_locks: Locks,
     volume_locks: Locks,
@@ -93,7 +93,7 @@ pub struct Mounter {
     /// Held during a report, so that an older list never replaces a newer one.
     reporting: tokio::sync::Mutex<()>,
     report_due: Notify,
-    growth: local_growth::Growth,
+    expansions: local_expansion::PendingExpansions,
     /// Whether the drivers that ran at the agent's start have had the time to register.
     knows_drivers: watch::Sender<bool>,
 }
@@ -109,27 +109,27 @@ impl Mounter {
     ///
     /// # Errors
     /// When a record cannot be read.
-    pub fn load(settings: Settings) -> Result<Arc<Mounter>, FileError> {
+    pub fn load(settings: MounterConfig) -> Result<Arc<Mounter>, FileError> {
         Ok(Arc::new(Mounter {
             api: Api { node: settings.node, session: settings.session },
-            care: settings.care,
+            hooks: settings.hooks,
             boot_id: settings.boot_id,
             on_machine: settings.on_machine,
-            records: Records::load(settings.records_dir)?,
+            records: MountRecords::load(settings.records_dir)?,
             registry: Registry::default(),
             pod_locks: Locks::default(),
             volume_locks: Locks::default(),
             confirmed: Mutex::default(),
             reporting: tokio::sync::Mutex::default(),
             report_due: Notify::new(),
-            growth: local_growth::Growth::default(),
+            expansions: local_expansion::PendingExpansions::default(),
             knows_drivers: watch::Sender::new(false),
         }))
     }
 
     /// Registers drivers, reports to the API server, expands volumes, and unmounts those of the pods whose uid
-    /// `is_gone` selects. The search for drivers begins when `plugin_dirs_exist` is ready. Never returns.
-    pub async fn run(self: &Arc<Self>, plugin_dirs_exist: impl Future<Output = ()>, is_gone: impl Fn(&str) -> bool) {
+    /// `is_deleted` selects. The search for drivers begins when `plugin_dirs_exist` is ready. Never returns.
+    pub async fn run(self: &Arc<Self>, plugin_dirs_exist: impl Future<Output = ()>, is_deleted: impl Fn(&str) -> bool) {
         if !(self.on_machine)(Path::new(layout::REGISTRY)).exists() {
             self.knows_drivers.send_replace(true);
         }
@@ -138,22 +138,22 @@ impl Mounter {
             if self.records.pods().is_empty() {
                 plugin_dirs_exist.await;
             }
-            tokio::join!(self.keep_registered(), self.keep_mounts(&is_gone));
+            tokio::join!(self.run_registration(), self.run_maintenance(&is_deleted));
         };
-        tokio::join!(self.keep_reported(), self.keep_local_volumes_grown(&is_gone), in_use);
+        tokio::join!(self.run_reporting(), self.run_local_expansion(&is_deleted), in_use);
     }
 
     /// Mounts a volume, unless it is mounted. After a failure, the pod needs [`Mounter::unmount`] too.
     ///
     /// # Errors
     /// See [`MountError`].
-    pub async fn mount(&self, request: MountRequest<'_>) -> Result<Mounted, MountError> {
+    pub async fn mount(&self, request: MountRequest<'_>) -> Result<MountedVolume, MountError> {
         let MountRequest { name, fs_group, given_up } = request;
         let _pod = self.pod_locks.of(&name.uid).lock_owned().await;
-        let volume = unless(given_up, self.api.describe(name.clone())).await?;
+        let volume = unless_cancelled(given_up, self.api.describe(name.clone())).await?;
         let target = layout::target(&name.uid, &volume);
         let earlier = self.records.get(&target);
-        let record = Record {
+        let record = MountRecord {
             target,
             is_mount_point: volume.csi.is_none() || earlier.as_ref().is_some_and(|earlier| earlier.is_mount_point),
             namespace: name.namespace,
@@ -163,11 +163,11 @@ impl Mounter {
             claim: volume.claim.clone(),
             fs_group,
             boot_id: self.boot_id.clone(),
-            ..Record::default()
+            ..MountRecord::default()
         };
 
         if let Some(other) = earlier.filter(|other| other.claim != record.claim) {
-            return Err(MountError::Unfit(format!(
+            return Err(MountError::Precondition(format!(
                 "the volume {:?} has the same path on the node, because an inline volume and a PersistentVolume are \
                  both named {:?}: rename the inline volume",
                 other.volume, volume.name
@@ -175,14 +175,14 @@ impl Mounter {
         }
 
         match (&volume.host_path, &volume.csi) {
-            (Some(source), _) => Ok(Mounted::HostPath(source.clone())),
+            (Some(source), _) => Ok(MountedVolume::HostPath(source.clone())),
             (_, Some(csi)) => self.mount_by_driver(record, &volume, csi, given_up).await,
             _ => {
                 let name = record.name();
                 let mounted = self.mount_file_system(record, &volume, given_up).await?;
                 // The pod starts even if its volume cannot grow. The claim and the pod's events have the reason.
                 if volume.grow_to_bytes > 0 && Box::pin(self.grow_local(&name, &volume)).await.is_err() {
-                    self.note_growth(name);
+                    self.queue_expansion(name);
                 }
                 Ok(mounted)
             }
@@ -191,20 +191,20 @@ impl Mounter {
 
     async fn mount_file_system(
         &self,
-        record: Record,
+        record: MountRecord,
         volume: &VolumeDescription,
         given_up: &Notify,
-    ) -> Result<Mounted, MountError> {
+    ) -> Result<MountedVolume, MountError> {
         let is_share = !volume.nfs_share.is_empty();
         let takes_group = !(is_share || volume.read_only);
         let mut source = Source::Share;
         if !is_share {
-            let (path, kind) = unless(given_up, find_local(volume)).await?;
+            let (path, kind) = unless_cancelled(given_up, find_local(volume)).await?;
             if volume.block {
-                return Ok(Mounted::Device(path));
+                return Ok(MountedVolume::Device(path));
             }
             if kind == Source::Directory && volume.mount_options.is_empty() {
-                return Ok(Mounted::Directory { path, takes_group });
+                return Ok(MountedVolume::Directory { path, takes_group });
             }
             if kind == Source::Disk {
                 let _volume = self.volume_locks.of(&path.to_string_lossy()).lock_owned().await;
@@ -215,9 +215,9 @@ impl Mounter {
 
         self.records.save(&record).await?;
         let path = (self.on_machine)(&record.target);
-        unless(given_up, file_systems::mount(source, volume, &path)).await?;
+        unless_cancelled(given_up, file_systems::mount(source, volume, &path)).await?;
         let users = self.records.select(|other| other.namespace == record.namespace && other.claim == record.claim);
-        Ok(Mounted::Directory { path, takes_group: takes_group && users.len() == 1 })
+        Ok(MountedVolume::Directory { path, takes_group: takes_group && users.len() == 1 })
     }
 
     /// The names of the pod's volumes whose mount is gone. [`Mounter::mount`] brings them back.
@@ -227,7 +227,7 @@ impl Mounter {
         records.into_iter().filter(|record| self.lacks_mount(record)).map(|record| record.volume).collect()
     }
 
-    fn lacks_mount(&self, record: &Record) -> bool {
+    fn lacks_mount(&self, record: &MountRecord) -> bool {
         record.is_mount_point && !mount_points::is_mounted(&(self.on_machine)(&record.target)).unwrap_or(false)
     }
 
@@ -249,10 +249,10 @@ impl Mounter {
         failures
     }
 
-    async fn unmount_one(&self, record: &Record) -> Result<(), MountError> {
+    async fn unmount_one(&self, record: &MountRecord) -> Result<(), MountError> {
         if record.progress == Progress::Mounted {
             // This is not saved, because an unmount must work on a full disk.
-            self.records.remember(Record { progress: Progress::Uncertain, ..record.clone() });
+            self.records.remember(MountRecord { progress: Progress::Uncertain, ..record.clone() });
         }
         if let Some(csi) = &record.csi {
             return self.unmount_by_driver(record, csi).await;
@@ -270,7 +270,7 @@ impl Mounter {
         blocking(move || {
             mount_points::remove(&path)?;
             // These steps fail for a file that is missing, and for a directory that other volumes still use.
-            let _ = std::fs::remove_file(path.with_file_name(driver_volumes::FACTS_FILE));
+            let _ = std::fs::remove_file(path.with_file_name(driver_volumes::VOL_DATA_FILE));
             for dir in parents {
                 let _ = std::fs::remove_dir(dir);
             }
@@ -284,10 +284,13 @@ impl Mounter {
     }
 }
 
-async fn unless<T>(given_up: &Notify, wait: impl Future<Output = Result<T, MountError>>) -> Result<T, MountError> {
+async fn unless_cancelled<T>(
+    given_up: &Notify,
+    wait: impl Future<Output = Result<T, MountError>>,
+) -> Result<T, MountError> {
     tokio::select! {
         biased;
-        () = given_up.notified() => Err(MountError::GivenUp),
+        () = given_up.notified() => Err(MountError::Cancelled),
         result = wait => result,
     }
 }
@@ -297,7 +300,7 @@ async fn find_local(volume: &VolumeDescription) -> Result<(PathBuf, Source), Mou
     let stated = volume.local_path.clone();
     let wants_device = volume.block;
     blocking(move || {
-        let unfit = |why: &str| MountError::Unfit(format!("spec.local.path: path {stated:?} {why}"));
+        let unfit = |why: &str| MountError::Precondition(format!("spec.local.path: path {stated:?} {why}"));
         let unreadable = |error: std::io::Error| match error.kind() {
             std::io::ErrorKind::NotFound => {
                 unfit("does not exist on this node: mount its disk or restore it; create it only if the volume is new")

@@ -24,7 +24,7 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(200);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 impl Mounter {
-    pub(super) async fn keep_registered(self: &Arc<Self>) {
+    pub(super) async fn run_registration(self: &Arc<Self>) {
         let dir = (self.on_machine)(Path::new(layout::REGISTRY));
         let began = Instant::now();
 
@@ -49,26 +49,26 @@ impl Mounter {
     }
 
     async fn register(self: Arc<Self>, socket: Socket) {
-        let mut pause = FIRST_RETRY_DELAY;
+        let mut delay = FIRST_RETRY_DELAY;
         let mut logged = String::new();
-        while let Err(error) = self.shake_hands(&socket).await {
+        while let Err(error) = self.handshake(&socket).await {
             if error != logged {
                 tracing::warn!(socket = %socket.path.display(), error, "a plugin is not registered");
                 logged = error;
             }
-            tokio::time::sleep(pause).await;
-            pause = MAX_RETRY_DELAY.min(pause * 2);
+            tokio::time::sleep(delay).await;
+            delay = MAX_RETRY_DELAY.min(delay * 2);
         }
     }
 
-    async fn shake_hands(&self, socket: &Socket) -> Result<(), String> {
+    async fn handshake(&self, socket: &Socket) -> Result<(), String> {
         let mut client = RegistrationClient::new(csi::socket::channel(&socket.path));
-        let plugin = answer(client.get_info(Empty {})).await?;
+        let plugin = await_response(client.get_info(Empty {})).await?;
         let admitted = self.admit(socket, plugin).await;
         let outcome = Outcome { is_registered: admitted.is_ok(), error: admitted.clone().err().unwrap_or_default() };
         // A refused plugin logs the reason and ends, often without an answer.
-        let told = answer(client.notify_registration_status(outcome)).await;
-        admitted.and(told.map(drop))
+        let notified = await_response(client.notify_registration_status(outcome)).await;
+        admitted.and(notified.map(drop))
     }
 
     async fn admit(&self, socket: &Socket, plugin: Plugin) -> Result<(), String> {
@@ -85,9 +85,9 @@ impl Mounter {
         self.registry.insert(socket.clone(), Registered { driver, info });
 
         // Without an API server the driver stays registered, so that pods can end. The report follows later.
-        let mut answer = self.report().await.unwrap_or_default();
+        let mut response = self.report().await.unwrap_or_default();
         self.report_due.notify_one();
-        if let Some(refusal) = answer.refused_drivers.remove(&plugin.name) {
+        if let Some(refusal) = response.refused_drivers.remove(&plugin.name) {
             self.registry.retain(|other| other != socket);
             return Err(refusal);
         }
@@ -97,9 +97,9 @@ impl Mounter {
     }
 }
 
-async fn answer<T>(call: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, String> {
+async fn await_response<T>(call: impl Future<Output = tonic::Result<tonic::Response<T>>>) -> Result<T, String> {
     match tokio::time::timeout(CALL_TIMEOUT, call).await {
-        Ok(answer) => answer.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned()),
+        Ok(response) => response.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned()),
         Err(_) => Err(format!("no answer within {} s", CALL_TIMEOUT.as_secs())),
     }
 }

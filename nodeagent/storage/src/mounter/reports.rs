@@ -9,14 +9,14 @@ use super::Mounter;
 use crate::MountError;
 
 /// The first pause after a failed report. It doubles up to [`REPEAT_EVERY`].
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A node with drivers repeats its report, because somebody may have deleted or changed its CSINode.
 const REPEAT_EVERY: Duration = Duration::from_secs(60);
 
 impl Mounter {
     pub(super) async fn report(&self) -> Result<NodeVolumesAnswer, MountError> {
         // A restart of the agent must not take the drivers out of the CSINode for a moment.
-        self.knows_drivers.subscribe().wait_for(|knows| *knows).await.map(drop).map_err(|_| MountError::GivenUp)?;
+        self.knows_drivers.subscribe().wait_for(|knows| *knows).await.map(drop).map_err(|_| MountError::Cancelled)?;
         let _reporting = self.reporting.lock().await;
         let volumes_in_use = self.records.in_use().into_iter().collect();
         let report = NodeVolumesReport { node: self.api.node.clone(), drivers: self.registry.infos(), volumes_in_use };
@@ -24,23 +24,23 @@ impl Mounter {
     }
 
     /// Reports in each new session, also empty lists: an earlier machine with this name may have left entries.
-    pub(super) async fn keep_reported(&self) {
+    pub(super) async fn run_reporting(&self) {
         let mut session = self.api.session.clone();
-        let mut retry_pause = None;
+        let mut retry_delay = None;
         while session.wait_for(Option::is_some).await.is_ok() {
-            retry_pause = match Box::pin(self.report()).await {
+            retry_delay = match Box::pin(self.report()).await {
                 Ok(_) => None,
                 Err(error) => {
                     tracing::debug!(%error, "the node's drivers and volumes are not reported yet");
-                    Some(retry_pause.map_or(RETRY_PAUSE, |pause: Duration| REPEAT_EVERY.min(pause * 2)))
+                    Some(retry_delay.map_or(RETRY_DELAY, |delay: Duration| REPEAT_EVERY.min(delay * 2)))
                 }
             };
 
-            let repeats = retry_pause.is_some() || !self.registry.infos().is_empty();
+            let repeats = retry_delay.is_some() || !self.registry.infos().is_empty();
             tokio::select! {
                 _ = session.changed() => {}
                 () = self.report_due.notified() => {}
-                () = tokio::time::sleep(retry_pause.unwrap_or(REPEAT_EVERY)), if repeats => {}
+                () = tokio::time::sleep(retry_delay.unwrap_or(REPEAT_EVERY)), if repeats => {}
             }
         }
     }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// The facts about a kept pod that the decision needs.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct KeptShare<'a> {
+pub(super) struct PodUsage<'a> {
     pub has_failed: bool,
     pub namespace_uid: &'a str,
     /// Empty for a pod without a workload.
@@ -29,7 +29,7 @@ type Groups<'a, T> = BTreeMap<&'a str, Group<T>>;
 type Namespaces<'a> = Groups<'a, Groups<'a, VecDeque<usize>>>;
 
 /// The positions of the pods that must go, so that the others fit into `limit`. The oldest pod comes first in `pods`.
-pub(super) fn excess(pods: &[KeptShare], limit: u64) -> Vec<usize> {
+pub(super) fn excess(pods: &[PodUsage], limit: u64) -> Vec<usize> {
     let mut groups: [Group<Namespaces>; 2] = Default::default();
     for (position, pod) in pods.iter().enumerate() {
         let group = &mut groups[usize::from(pod.has_failed)];
@@ -42,17 +42,17 @@ pub(super) fn excess(pods: &[KeptShare], limit: u64) -> Vec<usize> {
     }
 
     let [mut healthy, mut failed] = groups;
-    let mut losers = Vec::new();
+    let mut evicted = Vec::new();
     while healthy.amount + failed.amount > limit {
         let group = if failed.amount > healthy.amount { &mut failed } else { &mut healthy };
         let Some(position) = take_one(group, pods) else { break };
-        losers.push(position);
+        evicted.push(position);
     }
 
-    losers
+    evicted
 }
 
-fn take_one(group: &mut Group<Namespaces>, pods: &[KeptShare]) -> Option<usize> {
+fn take_one(group: &mut Group<Namespaces>, pods: &[PodUsage]) -> Option<usize> {
     let oldest_of = |workload: &Group<VecDeque<usize>>| workload.members.front().copied();
     let namespace = largest(&mut group.members, |namespace| namespace.members.values().filter_map(oldest_of).min())?;
     let workload = largest(&mut namespace.members, oldest_of)?;
@@ -78,8 +78,8 @@ mod tests {
     use super::*;
 
     /// Each word is a pod: its namespace, its workload, its amount, and `!` if it has failed.
-    fn losers(words: &str, limit: u64) -> Vec<usize> {
-        let pods = words.split(' ').map(|word| KeptShare {
+    fn evicted(words: &str, limit: u64) -> Vec<usize> {
+        let pods = words.split(' ').map(|word| PodUsage {
             has_failed: word.ends_with('!'),
             namespace_uid: &word[..1],
             workload: &word[1..2],
@@ -103,7 +103,7 @@ mod tests {
             ("bytes count, and not pods", "ax1 ax1 bx9", 9, &[2]),
             ("no room", "ax1! bx1", 0, &[1, 0]),
         ] {
-            assert_eq!(losers(pods, limit), expected, "{what}");
+            assert_eq!(evicted(pods, limit), expected, "{what}");
         }
     }
 }

@@ -14,17 +14,17 @@ use super::{Mounter, find_local};
 use crate::file_systems::{self, Source};
 use crate::{MountError, layout, mount_points};
 
-const RETRY_PAUSE: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The volumes that may have to grow.
 #[derive(Default)]
-pub(super) struct Growth {
+pub(super) struct PendingExpansions {
     /// By the pod's uid and the volume's name. So there is at most one entry for each volume of a pod.
     waiting: Mutex<BTreeMap<(String, String), PodVolumeName>>,
     is_due: Notify,
 }
 
-impl Growth {
+impl PendingExpansions {
     fn add(&self, name: PodVolumeName) {
         lock(&self.waiting).insert((name.uid.clone(), name.volume.clone()), name);
     }
@@ -32,30 +32,30 @@ impl Growth {
 
 impl Mounter {
     /// Call this for each volume of a pod whose claim waits for a node to expand it.
-    pub fn note_growth(&self, name: PodVolumeName) {
+    pub fn queue_expansion(&self, name: PodVolumeName) {
         let of_driver =
             self.records.select(|it| it.pod_uid == name.uid && it.volume == name.volume && it.csi.is_some());
         if of_driver.is_empty() {
-            self.growth.add(name);
-            self.growth.is_due.notify_one();
+            self.expansions.add(name);
+            self.expansions.is_due.notify_one();
         }
     }
 
-    pub(super) async fn keep_local_volumes_grown(&self, is_gone: impl Fn(&str) -> bool) {
+    pub(super) async fn run_local_expansion(&self, is_deleted: impl Fn(&str) -> bool) {
         loop {
-            let repeats = !lock(&self.growth.waiting).is_empty();
+            let repeats = !lock(&self.expansions.waiting).is_empty();
             tokio::select! {
-                () = self.growth.is_due.notified() => {}
-                () = tokio::time::sleep(RETRY_PAUSE), if repeats => {}
+                () = self.expansions.is_due.notified() => {}
+                () = tokio::time::sleep(RETRY_DELAY), if repeats => {}
             }
 
-            let waiting = std::mem::take(&mut *lock(&self.growth.waiting));
+            let waiting = std::mem::take(&mut *lock(&self.expansions.waiting));
             for name in waiting.into_values() {
-                if !is_gone(&name.uid)
+                if !is_deleted(&name.uid)
                     && let Err(error) = Box::pin(self.grow_in_use(&name)).await
                 {
                     tracing::warn!(name.pod, name.volume, error = chain(&error), "a volume has not grown yet");
-                    self.growth.add(name);
+                    self.expansions.add(name);
                 }
             }
         }
@@ -84,11 +84,11 @@ impl Mounter {
 
             let _volume = self.volume_locks.of(&disk.to_string_lossy()).lock_owned().await;
             let fs_type = file_systems::type_of(&disk).await?;
-            let command = file_systems::growth_command(&fs_type, &disk, &mount_point);
+            let command = file_systems::resize_command(&fs_type, &disk, &mount_point);
             is_infeasible = command.is_none();
             grown = match command {
                 Some(command) => file_systems::grow(command).await,
-                None => Err(MountError::Unfit(format!(
+                None => Err(MountError::Precondition(format!(
                     "{} has the file system {fs_type:?}, and a node grows only ext3, ext4, xfs and btrfs",
                     disk.display()
                 ))),

@@ -15,10 +15,10 @@ use minipod_fs::replace::{Fsync, ReadableBy, replace, replace_by_exchange};
 use minipod_proto::v1::{GoneContainer, GonePod, KeptRun};
 use prost::Message;
 
-use crate::file::end_of;
+use crate::file::read_tail;
 
 const RECORD: &str = "record";
-const NOTE: &str = ".pod";
+const CHECKPOINT: &str = ".pod";
 /// The node keeps the logs of at most this many containers of a pod. So a record stays below
 /// [`minipod_proto::kept_logs::MAX_RECORD_BYTES`].
 const MAX_CONTAINERS: usize = 40;
@@ -28,20 +28,20 @@ const MAX_MESSAGE_BYTES: usize = 300;
 const BLOCK_BYTES: u64 = 4096;
 
 /// Whether a name is one component of a path. Names in a note could be wrong, because a hostPath can show the note.
-pub(super) fn is_plain(name: &str) -> bool {
+pub(super) fn is_path_component(name: &str) -> bool {
     matches!(Path::new(name).components().next(), Some(Component::Normal(first)) if first == name)
 }
 
 fn read(path: &Path) -> Option<GonePod> {
-    GonePod::decode(fs::read(path).ok()?.as_slice()).ok().filter(|pod| is_plain(&pod.uid))
+    GonePod::decode(fs::read(path).ok()?.as_slice()).ok().filter(|pod| is_path_component(&pod.uid))
 }
 
-pub(super) fn read_note(pod_logs: &Path) -> Option<GonePod> {
-    read(&pod_logs.join(NOTE))
+pub(super) fn read_checkpoint(pod_logs: &Path) -> Option<GonePod> {
+    read(&pod_logs.join(CHECKPOINT))
 }
 
-pub(super) fn write_note(pod_logs: &Path, pod: &GonePod) -> io::Result<()> {
-    replace_by_exchange(&pod_logs.join(NOTE), &pod_logs.join(".pod.spare"), &pod.encode_to_vec())
+pub(super) fn write_checkpoint(pod_logs: &Path, pod: &GonePod) -> io::Result<()> {
+    replace_by_exchange(&pod_logs.join(CHECKPOINT), &pod_logs.join(".pod.spare"), &pod.encode_to_vec())
 }
 
 /// `None` if the copy was interrupted, or a power cut has damaged it.
@@ -80,7 +80,7 @@ pub(super) fn complete(pod: &mut GonePod, pod_logs: &Path) {
         (container.last, container.previous) = (newest.next(), newest.next());
     }
 
-    pod.containers.retain(|container| container.last.is_some() && is_plain(&container.name));
+    pod.containers.retain(|container| container.last.is_some() && is_path_component(&container.name));
     if pod.container("").is_none() {
         let failed = pod.containers.iter().find(|container| has_failed(container));
         pod.default_container = failed.or(pod.containers.last()).map(|found| found.name.clone()).unwrap_or_default();
@@ -101,7 +101,8 @@ pub(super) fn complete(pod: &mut GonePod, pod_logs: &Path) {
 /// The runs of a container, the newest first. The newest counts as failed if its end is unknown.
 fn newest_runs(container: &GoneContainer, pod_logs: &Path) -> Vec<KeptRun> {
     let known = || container.last.iter().chain(&container.previous);
-    let mut run_names: Vec<&str> = known().map(|run| run.run_name.as_str()).filter(|name| is_plain(name)).collect();
+    let mut run_names: Vec<&str> =
+        known().map(|run| run.run_name.as_str()).filter(|name| is_path_component(name)).collect();
     run_names.dedup();
     let mut all = Vec::new();
     for run_name in run_names {
@@ -134,7 +135,8 @@ pub(super) fn copy(
     for container in &mut pod.containers {
         for (previous, run) in [(false, &mut container.last), (true, &mut container.previous)] {
             let Some(run) = run else { continue };
-            let (end, is_cut) = end_of(&pod_logs.join(&run.run_name).join(format!("{}.log", run.attempt)), run_bytes)?;
+            let (end, is_cut) =
+                read_tail(&pod_logs.join(&run.run_name).join(format!("{}.log", run.attempt)), run_bytes)?;
             (run.bytes, run.is_cut) = (end.len() as u64, is_cut);
             if !end.is_empty() {
                 make_dir()?;

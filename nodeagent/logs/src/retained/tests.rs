@@ -10,12 +10,12 @@ use crate::{LogOptions, read_log};
 
 const START_MS: i64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
-const LIMITS: KeptLimits = KeptLimits { seconds: 86_400, bytes: 1 << 20, pods: 10, run_bytes: 1_000 };
+const LIMITS: RetentionLimits = RetentionLimits { seconds: 86_400, bytes: 1 << 20, pods: 10, run_bytes: 1_000 };
 
 /// The directories of a node, its agent's kept logs, and a clock that the test moves.
 struct TestNode {
     dir: tempfile::TempDir,
-    kept: KeptLogs,
+    retained: RetainedLogs,
     timers: Timers,
 }
 
@@ -45,20 +45,20 @@ fn pod(uid: &str, exit_code: i32) -> GonePod {
 }
 
 impl TestNode {
-    fn new(limits: KeptLimits) -> Self {
+    fn new(limits: RetentionLimits) -> Self {
         let dir = tempfile::tempdir().expect("tempdir");
-        Self { kept: KeptLogs::new(dir.path().join("kept"), limits), dir, timers: Timers::steady(START_MS) }
+        Self { retained: RetainedLogs::new(dir.path().join("kept"), limits), dir, timers: Timers::steady(START_MS) }
     }
 
     /// Starts another agent when the clock shows `now_ms`.
-    fn restart(&mut self, limits: KeptLimits, now_ms: i64) {
-        self.kept = KeptLogs::new(self.dir.path().join("kept"), limits);
+    fn restart(&mut self, limits: RetentionLimits, now_ms: i64) {
+        self.retained = RetainedLogs::new(self.dir.path().join("kept"), limits);
         self.timers = Timers { now_ms, steady_since_ms: now_ms };
     }
 
     fn wait_hours(&mut self, hours: i64) {
         self.timers = self.timers.after(hours * HOUR_MS, self.timers.now_ms + hours * HOUR_MS);
-        self.kept.tidy(self.timers);
+        self.retained.prune(self.timers);
     }
 
     fn logs_of(&self, uid: &str) -> PathBuf {
@@ -74,27 +74,28 @@ impl TestNode {
     /// The API server sends the pod, and its container writes three lines.
     fn start(&self, uid: &str, namespace_uid: &str) {
         let origin = Origin { pod_uid: uid.into(), namespace_uid: namespace_uid.into(), workload: "CronJob/a".into() };
-        self.kept.take_origins(PodOrigins { pods: vec![origin], ..PodOrigins::default() });
+        self.retained.update_origins(PodOrigins { pods: vec![origin], ..PodOrigins::default() });
         self.write(uid, "app/0.log", &lines(0..3));
     }
 
     fn keep(&self, pod: GonePod) {
-        self.kept.keep(&self.logs_of(&pod.uid), Some(pod), self.timers.now_ms);
+        self.retained.keep(&self.logs_of(&pod.uid), Some(pod), self.timers.now_ms);
     }
 
-    fn live_and_go(&mut self, uid: &str, namespace_uid: &str, exit_code: i32) {
+    fn run_and_delete(&mut self, uid: &str, namespace_uid: &str, exit_code: i32) {
         self.start(uid, namespace_uid);
         self.timers.now_ms += 1;
         self.keep(pod(uid, exit_code));
     }
 
     fn found(&self, namespace_uid: &str) -> Vec<GonePod> {
-        self.kept.find(namespace_uid, &FindGonePodsRequest::default(), self.timers).pods
+        self.retained.find(namespace_uid, &FindGonePodsRequest::default(), self.timers).pods
     }
 
     /// The uids that have a directory, sorted.
     fn on_disk(&self) -> String {
-        let names = self.kept.directories().map(|dir| dir.file_name().expect("a name").to_string_lossy().into_owned());
+        let names =
+            self.retained.directories().map(|dir| dir.file_name().expect("a name").to_string_lossy().into_owned());
         let mut uids: Vec<String> = names.collect();
         uids.sort();
         uids.join(" ")
@@ -102,7 +103,7 @@ impl TestNode {
 
     async fn read(&self, uid: &str, container: &str, previous: bool) -> Result<String, String> {
         let request = LogsRequest { pod: uid.into(), container: container.into(), previous, ..LogsRequest::default() };
-        let path = self.kept.log_file("ns", uid, &request)?;
+        let path = self.retained.log_file("ns", uid, &request)?;
         let chunks: Vec<_> = read_log(path, LogOptions::default(), std::future::pending()).collect().await;
         let bytes = chunks.into_iter().flat_map(|chunk| chunk.expect("readable").data).collect();
         Ok(String::from_utf8(bytes).expect("UTF-8"))
@@ -142,16 +143,16 @@ async fn the_end_of_each_run_is_kept_across_a_rotation_and_a_collector_notices_n
     ] {
         assert_eq!(node.read("p", container, previous).await.as_deref().map_err(String::as_str), expected);
     }
-    let [kept] = &node.found("ns")[..] else { panic!("{:?}", node.found("ns")) };
-    let is_cut = |name, previous| kept.container(name).and_then(|found| found.run(previous)).map(|run| run.is_cut);
-    assert_eq!((kept.has_failed, is_cut("app", false), is_cut("app", true)), (true, Some(true), Some(false)));
-    assert!(!kept.container("log").and_then(|log| log.run(true)).expect("the earlier version").has_failed);
-    assert_eq!(kept.workloads, ["CronJob/a", "Job/job"]);
+    let [retained] = &node.found("ns")[..] else { panic!("{:?}", node.found("ns")) };
+    let is_cut = |name, previous| retained.container(name).and_then(|found| found.run(previous)).map(|run| run.is_cut);
+    assert_eq!((retained.has_failed, is_cut("app", false), is_cut("app", true)), (true, Some(true), Some(false)));
+    assert!(!retained.container("log").and_then(|log| log.run(true)).expect("the earlier version").has_failed);
+    assert_eq!(retained.workloads, ["CronJob/a", "Job/job"]);
 
     let mut rest = String::new();
     collector.read_to_string(&mut rest).expect("read");
     assert_eq!((rest, collector.metadata().expect("stat").nlink()), (lines(100..110), 0));
-    assert_eq!(node.kept.dir.metadata().expect("stat").permissions().mode() & 0o777, 0o700);
+    assert_eq!(node.retained.dir.metadata().expect("stat").permissions().mode() & 0o777, 0o700);
 }
 
 #[test]
@@ -160,7 +161,7 @@ fn a_kept_end_begins_with_a_whole_line_at_each_size() {
     node.write("p", "0.log.1", &lines(0..2));
     node.write("p", "0.log", &lines(2..4));
     for max_bytes in 0..=210 {
-        let (end, is_cut) = crate::file::end_of(&node.logs_of("p").join("0.log"), max_bytes.into()).expect("read");
+        let (end, is_cut) = crate::file::read_tail(&node.logs_of("p").join("0.log"), max_bytes.into()).expect("read");
         let first = 4_u32.saturating_sub(max_bytes / 50);
         assert_eq!((String::from_utf8(end), is_cut), (Ok(lines(first..4)), first > 0), "{max_bytes}");
     }
@@ -169,8 +170,8 @@ fn a_kept_end_begins_with_a_whole_line_at_each_size() {
 #[test]
 fn only_the_same_namespace_and_the_right_name_lead_to_a_log() {
     let mut node = TestNode::new(LIMITS);
-    node.live_and_go("p", "ns", 1);
-    node.live_and_go("q", "other", 1);
+    node.run_and_delete("p", "ns", 1);
+    node.run_and_delete("q", "other", 1);
     for (namespace_uid, uid, name, is_found) in [
         ("ns", "p", "p", true),
         ("new-ns", "p", "p", false),
@@ -180,15 +181,19 @@ fn only_the_same_namespace_and_the_right_name_lead_to_a_log() {
         ("ns", "q/../p", "p", false),
     ] {
         let request = LogsRequest { pod: name.into(), ..LogsRequest::default() };
-        assert_eq!(node.kept.log_file(namespace_uid, uid, &request).is_ok(), is_found, "{namespace_uid} {uid} {name}");
+        assert_eq!(
+            node.retained.log_file(namespace_uid, uid, &request).is_ok(),
+            is_found,
+            "{namespace_uid} {uid} {name}"
+        );
     }
 
     for (pod, workload, count) in
         [("p", "", 1), ("q", "", 0), ("", "CronJob/a", 1), ("", "Job/job", 1), ("", "Job/a", 0)]
     {
         let request = FindGonePodsRequest { pod: pod.into(), workload: workload.into(), ..Default::default() };
-        assert_eq!(node.kept.find("ns", &request, node.timers).pods.len(), count, "{request:?}");
-        assert!(node.kept.find("new-ns", &request, node.timers).pods.is_empty());
+        assert_eq!(node.retained.find("ns", &request, node.timers).pods.len(), count, "{request:?}");
+        assert!(node.retained.find("new-ns", &request, node.timers).pods.is_empty());
     }
 }
 
@@ -199,20 +204,20 @@ fn logs_go_with_their_namespace_also_if_the_node_was_away() {
         all_namespaces: uids.iter().map(|&uid| uid.into()).collect(),
         ..PodOrigins::default()
     };
-    node.kept.take_origins(all(&["default"]));
+    node.retained.update_origins(all(&["default"]));
     for uid in ["a", "b", "c"] {
-        node.live_and_go(uid, uid, 1);
+        node.run_and_delete(uid, uid, 1);
     }
     node.start("late", "b");
-    node.kept.note(&node.logs_of("late"), pod("late", 1));
-    assert!(node.kept.take_origins(PodOrigins { gone_namespaces: vec!["a".into()], ..PodOrigins::default() }));
+    node.retained.note(&node.logs_of("late"), pod("late", 1));
+    assert!(node.retained.update_origins(PodOrigins { gone_namespaces: vec!["a".into()], ..PodOrigins::default() }));
     node.wait_hours(0);
     assert_eq!(node.on_disk(), "b c");
 
     node.restart(LIMITS, START_MS);
     node.wait_hours(0);
     assert_eq!(node.on_disk(), "b c", "no API server has answered yet");
-    assert!(node.kept.take_origins(all(&["default", "c"])));
+    assert!(node.retained.update_origins(all(&["default", "c"])));
     node.wait_hours(0);
     node.keep(pod("late", 1));
     assert_eq!(node.on_disk(), "c");
@@ -241,12 +246,12 @@ fn a_wrong_clock_neither_deletes_logs_at_once_nor_keeps_them_for_ever() {
 #[test]
 fn a_flood_stays_within_the_limits_and_spares_the_crash_of_the_night() {
     // A pod takes three blocks.
-    for limits in [KeptLimits { pods: 3, ..LIMITS }, KeptLimits { bytes: 9 << 12, ..LIMITS }] {
+    for limits in [RetentionLimits { pods: 3, ..LIMITS }, RetentionLimits { bytes: 9 << 12, ..LIMITS }] {
         let mut node = TestNode::new(limits);
-        node.live_and_go("crash", "ns", 1);
-        node.live_and_go("calm", "other", 0);
+        node.run_and_delete("crash", "ns", 1);
+        node.run_and_delete("calm", "other", 0);
         for number in 0..20 {
-            node.live_and_go(&format!("job-{number}"), "ns", 0);
+            node.run_and_delete(&format!("job-{number}"), "ns", 0);
             if number == 10 {
                 node.restart(limits, node.timers.now_ms);
             } else if number == 11 {
@@ -261,21 +266,21 @@ fn a_flood_stays_within_the_limits_and_spares_the_crash_of_the_night() {
 fn lower_limits_hold_after_a_restart_and_a_full_disk_takes_all_logs() {
     let mut node = TestNode::new(LIMITS);
     for (uid, exit_code) in [("a", 1), ("b", 0), ("c", 0), ("d", 0)] {
-        node.live_and_go(uid, "ns", exit_code);
+        node.run_and_delete(uid, "ns", exit_code);
     }
-    node.restart(KeptLimits { pods: 2, ..LIMITS }, START_MS);
+    node.restart(RetentionLimits { pods: 2, ..LIMITS }, START_MS);
     node.wait_hours(0);
     assert_eq!(node.on_disk(), "a d");
-    assert!(node.kept.give_up(node.timers) && !node.kept.give_up(node.timers));
-    node.kept.pause(true);
-    node.live_and_go("e", "ns", 1);
+    assert!(node.retained.evict_all(node.timers) && !node.retained.evict_all(node.timers));
+    node.retained.pause(true);
+    node.run_and_delete("e", "ns", 1);
     assert_eq!(node.on_disk(), "");
-    node.kept.pause(false);
-    node.live_and_go("f", "ns", 1);
+    node.retained.pause(false);
+    node.run_and_delete("f", "ns", 1);
     assert_eq!(node.on_disk(), "f");
 
-    node.restart(KeptLimits { seconds: 0, ..LIMITS }, START_MS);
-    node.live_and_go("g", "ns", 1);
+    node.restart(RetentionLimits { seconds: 0, ..LIMITS }, START_MS);
+    node.run_and_delete("g", "ns", 1);
     assert_eq!(node.on_disk(), "f");
     node.wait_hours(0);
     assert_eq!(node.on_disk(), "");
@@ -285,21 +290,21 @@ fn lower_limits_hold_after_a_restart_and_a_full_disk_takes_all_logs() {
 async fn a_pod_that_was_deleted_during_a_reboot_is_kept_by_its_note() {
     let mut node = TestNode::new(LIMITS);
     node.start("p", "ns");
-    assert!(node.kept.lacks_note(&node.logs_of("p"), "p"));
+    assert!(node.retained.needs_checkpoint(&node.logs_of("p"), "p"));
 
-    node.kept.note(&node.logs_of("p"), pod("p", 3));
-    assert!(!node.kept.lacks_note(&node.logs_of("p"), "p"));
+    node.retained.note(&node.logs_of("p"), pod("p", 3));
+    assert!(!node.retained.needs_checkpoint(&node.logs_of("p"), "p"));
     node.write("p", "app/1.log", &lines(7..8));
     node.write("unknown", "app/0.log", &lines(0..1));
     node.restart(LIMITS, START_MS);
     for uid in ["p", "unknown"] {
-        node.kept.keep(&node.logs_of(uid), None, START_MS);
+        node.retained.keep(&node.logs_of(uid), None, START_MS);
     }
 
-    let [kept] = &node.found("ns")[..] else { panic!("{:?}", node.found("ns")) };
-    assert_eq!((kept.ending().as_str(), node.on_disk().as_str()), ("exit code unknown", "p"));
-    assert_eq!(kept.containers[0].previous.as_ref().map(KeptRun::ending).as_deref(), Some("exit code 3"));
-    assert_eq!(kept.workloads, ["CronJob/a", "Job/job"]);
+    let [retained] = &node.found("ns")[..] else { panic!("{:?}", node.found("ns")) };
+    assert_eq!((retained.ending().as_str(), node.on_disk().as_str()), ("exit code unknown", "p"));
+    assert_eq!(retained.containers[0].previous.as_ref().map(KeptRun::ending).as_deref(), Some("exit code 3"));
+    assert_eq!(retained.workloads, ["CronJob/a", "Job/job"]);
     assert_eq!(node.read("p", "", false).await.as_deref(), Ok("line 0007\n"));
 }
 
@@ -307,37 +312,37 @@ async fn a_pod_that_was_deleted_during_a_reboot_is_kept_by_its_note() {
 async fn an_interrupted_agent_leaves_whole_logs_or_none() {
     let mut node = TestNode::new(LIMITS);
     for uid in ["whole", "no-record", "empty-record", "copied-again"] {
-        node.live_and_go(uid, "ns", 1);
+        node.run_and_delete(uid, "ns", 1);
     }
-    fs::write(node.kept.dir.join("empty-record/record"), "").expect("write");
+    fs::write(node.retained.dir.join("empty-record/record"), "").expect("write");
     for uid in ["no-record", "copied-again"] {
-        fs::remove_file(node.kept.dir.join(uid).join("record")).expect("remove");
+        fs::remove_file(node.retained.dir.join(uid).join("record")).expect("remove");
     }
     node.restart(LIMITS, START_MS);
     // The agent had removed a part of this pod's logs already.
     node.start("whole", "ns");
     node.write("whole", "app/0.log", "");
     node.keep(pod("whole", 1));
-    node.live_and_go("copied-again", "ns", 1);
+    node.run_and_delete("copied-again", "ns", 1);
     assert_eq!((node.found("ns").len(), node.on_disk().as_str()), (2, "copied-again whole"));
     assert_eq!(node.read("whole", "", false).await.expect("kept").lines().count(), 3);
 
-    node.kept.note(&node.logs_of("whole"), pod("whole", 1));
+    node.retained.note(&node.logs_of("whole"), pod("whole", 1));
     assert_eq!(node.found("ns").len(), 2, "a late note deletes nothing");
-    node.kept.forget_logs("whole");
+    node.retained.forget_logs("whole");
     assert_eq!((node.found("ns").len(), node.on_disk().as_str()), (1, "copied-again"), "the pod runs again");
-    assert!(node.kept.leftovers(node.timers).is_empty());
-    fs::create_dir(node.kept.dir.join("lost")).expect("mkdir");
-    assert_eq!(node.kept.leftovers(node.timers), [node.kept.dir.join("lost")]);
-    assert_eq!(node.kept.leftovers(Timers::steady(START_MS + 26 * HOUR_MS)).len(), 2);
+    assert!(node.retained.leftovers(node.timers).is_empty());
+    fs::create_dir(node.retained.dir.join("lost")).expect("mkdir");
+    assert_eq!(node.retained.leftovers(node.timers), [node.retained.dir.join("lost")]);
+    assert_eq!(node.retained.leftovers(Timers::steady(START_MS + 26 * HOUR_MS)).len(), 2);
 }
 
 #[test]
 fn a_failed_copy_and_a_pod_with_nothing_to_tell_leave_no_file() {
     let node = TestNode::new(LIMITS);
     node.start("full", "ns");
-    fs::create_dir_all(node.kept.dir.join("full")).expect("mkdir");
-    std::os::unix::fs::symlink("/dev/full", node.kept.dir.join("full/app.last")).expect("link");
+    fs::create_dir_all(node.retained.dir.join("full")).expect("mkdir");
+    std::os::unix::fs::symlink("/dev/full", node.retained.dir.join("full/app.last")).expect("link");
     node.keep(pod("full", 1));
     for (uid, exit_code) in [("silent", 0), ("silent-crash", 1)] {
         node.start(uid, "ns");
@@ -373,10 +378,14 @@ fn the_largest_pod_has_a_bounded_record_and_bounded_logs() {
     let message = "ö".repeat(999);
     node.keep(GonePod { node: name.clone(), name, containers, workloads, reason, message, ..pod(&uid, 0) });
 
-    let [kept] = &node.found(&uid)[..] else { panic!("not kept") };
-    assert!(kept.encoded_len() <= MAX_RECORD_BYTES, "{}", kept.encoded_len());
-    assert_eq!((kept.containers.len(), kept.container("")), (40, kept.containers.first()), "the one that has failed");
+    let [retained] = &node.found(&uid)[..] else { panic!("not kept") };
+    assert!(retained.encoded_len() <= MAX_RECORD_BYTES, "{}", retained.encoded_len());
+    assert_eq!(
+        (retained.containers.len(), retained.container("")),
+        (40, retained.containers.first()),
+        "the one that has failed"
+    );
 
-    let bytes: u64 = kept.containers.iter().flat_map(|container| &container.last).map(|run| run.bytes).sum();
-    assert!((1..=FULL_RUNS_OF_A_POD * LIMITS.run_bytes).contains(&bytes), "{bytes}");
+    let bytes: u64 = retained.containers.iter().flat_map(|container| &container.last).map(|run| run.bytes).sum();
+    assert!((1..=MAX_FULL_RUNS_PER_POD * LIMITS.run_bytes).contains(&bytes), "{bytes}");
 }

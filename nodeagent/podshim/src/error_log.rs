@@ -3,7 +3,7 @@
 /// Like `eprintln!`, but always writes one line.
 macro_rules! log_error {
     ($($argument:tt)*) => {
-        eprintln!("{}", $crate::complaints::one_line(&format!($($argument)*)))
+        eprintln!("{}", $crate::error_log::one_line(&format!($($argument)*)))
     };
 }
 

@@ -1,11 +1,11 @@
 //! Keeps the ends of the logs of pods that are gone. docs/design/node.md has the reasons.
 //!
-//! [`KeptLogs`] has no task and no timer. Its callers bring the time, and all of its functions block, except
-//! [`KeptLogs::take_origins`], [`KeptLogs::forget_origin`] and [`KeptLogs::pause`]. No function returns an error to a
+//! [`RetainedLogs`] has no task and no timer. Its callers bring the time, and all of its functions block, except
+//! [`RetainedLogs::update_origins`], [`RetainedLogs::forget_origin`] and [`RetainedLogs::pause`]. No function returns an error to a
 //! pod's step: a log that cannot be kept is only lost.
 
+mod eviction;
 mod files;
-mod shares;
 #[cfg(test)]
 mod tests;
 
@@ -21,18 +21,18 @@ use minipod_proto::v1::{
 };
 use prost::Message;
 
-use shares::KeptShare;
+use eviction::PodUsage;
 
-/// All runs of a pod together keep at most this many times [`KeptLimits::run_bytes`]. That bounds a pod's teardown.
-const FULL_RUNS_OF_A_POD: u64 = 8;
-/// A pod takes at most one such part of [`KeptLimits::bytes`], so that the limit always has room for several pods.
-const PARTS_OF_THE_NODE: u64 = 4;
-/// [`KeptLogs::leftovers`] leaves this much time for the next [`KeptLogs::tidy`].
-const TIDY_WITHIN_SECONDS: i64 = 3_600;
+/// All runs of a pod together keep at most this many times [`RetentionLimits::run_bytes`]. That bounds a pod's teardown.
+const MAX_FULL_RUNS_PER_POD: u64 = 8;
+/// A pod takes at most one such part of [`RetentionLimits::bytes`], so that the limit always has room for several pods.
+const POD_SHARE_DIVISOR: u64 = 4;
+/// [`RetainedLogs::leftovers`] leaves this much time for the next [`RetainedLogs::prune`].
+const PRUNE_GRACE_SECONDS: i64 = 3_600;
 
 /// How much a node keeps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct KeptLimits {
+pub struct RetentionLimits {
     /// For how long after a pod's removal. 0: the node keeps nothing.
     pub seconds: i64,
     /// Disk space of all pods together.
@@ -45,13 +45,13 @@ pub struct KeptLimits {
 
 /// The kept logs of a node.
 #[derive(Debug)]
-pub struct KeptLogs {
+pub struct RetainedLogs {
     dir: PathBuf,
-    limits: KeptLimits,
+    limits: RetentionLimits,
     /// No file is read or written under this lock, because the agent's session takes it.
-    state: Mutex<KeptState>,
+    state: Mutex<RetentionState>,
     /// Held while a note is written, because the steps of a pod's containers run at the same time.
-    noting: Mutex<()>,
+    checkpoint_lock: Mutex<()>,
     /// Reads the records of earlier agents. The teardown of a pod does not wait for that.
     loading: Once,
     /// Until then: the pods that this agent has copied. The loading leaves their directories alone.
@@ -59,9 +59,9 @@ pub struct KeptLogs {
 }
 
 #[derive(Debug, Default)]
-struct KeptState {
+struct RetentionState {
     /// The oldest first.
-    pods: Vec<KeptPod>,
+    pods: Vec<RetainedPod>,
     /// For the pods that exist, by uid.
     origins: HashMap<String, Origin>,
     /// The uids of all namespaces. `None` until an API server has sent them.
@@ -71,7 +71,7 @@ struct KeptState {
 
 /// A kept pod in memory.
 #[derive(Debug)]
-struct KeptPod {
+struct RetainedPod {
     /// The record without its containers.
     head: GonePod,
     /// The encoded record, which takes a fraction of the memory of a decoded one.
@@ -79,7 +79,7 @@ struct KeptPod {
     disk_bytes: u64,
 }
 
-impl KeptPod {
+impl RetainedPod {
     fn new(pod: GonePod) -> Self {
         let record = pod.encode_to_vec().into();
         let disk_bytes = files::disk_bytes(&pod);
@@ -95,46 +95,46 @@ impl KeptPod {
     }
 }
 
-impl KeptState {
-    fn is_namespace_gone(&self, uid: &str) -> bool {
+impl RetentionState {
+    fn is_namespace_deleted(&self, uid: &str) -> bool {
         self.namespaces.as_ref().is_some_and(|all| !all.contains(uid))
     }
 
     /// Takes the pods out that do not fit into a limit. `amount_of` gives a pod's part of that limit.
-    fn take_excess(&mut self, limit: u64, amount_of: fn(&KeptPod) -> u64) -> Vec<KeptPod> {
+    fn take_excess(&mut self, limit: u64, amount_of: fn(&RetainedPod) -> u64) -> Vec<RetainedPod> {
         if self.pods.iter().map(amount_of).sum::<u64>() <= limit {
             return Vec::new();
         }
 
-        let shares = self.pods.iter().map(|pod| KeptShare {
+        let shares = self.pods.iter().map(|pod| PodUsage {
             has_failed: pod.head.has_failed,
             namespace_uid: &pod.head.namespace_uid,
             workload: pod.head.workloads.first().map_or("", String::as_str),
             amount: amount_of(pod),
         });
-        let losers: HashSet<usize> = shares::excess(&shares.collect::<Vec<_>>(), limit).into_iter().collect();
+        let evicted: HashSet<usize> = eviction::excess(&shares.collect::<Vec<_>>(), limit).into_iter().collect();
         let mut positions = 0..;
-        self.pods.extract_if(.., |_| positions.next().is_some_and(|position| losers.contains(&position))).collect()
+        self.pods.extract_if(.., |_| positions.next().is_some_and(|position| evicted.contains(&position))).collect()
     }
 
-    fn take_beyond(&mut self, limits: &KeptLimits) -> Vec<KeptPod> {
-        let mut losers = self.take_excess(limits.pods, |_| 1);
-        losers.extend(self.take_excess(limits.bytes, |pod| pod.disk_bytes));
-        losers
+    fn take_beyond(&mut self, limits: &RetentionLimits) -> Vec<RetainedPod> {
+        let mut evicted = self.take_excess(limits.pods, |_| 1);
+        evicted.extend(self.take_excess(limits.bytes, |pod| pod.disk_bytes));
+        evicted
     }
 }
 
-impl KeptLogs {
+impl RetainedLogs {
     /// Touches no file. The directory `dir` is made for the first pod.
     #[must_use]
-    pub fn new(dir: PathBuf, limits: KeptLimits) -> Self {
+    pub fn new(dir: PathBuf, limits: RetentionLimits) -> Self {
         let loading = Once::new();
         let copied_early = Mutex::new(Some(HashSet::new()));
-        Self { dir, limits, state: Mutex::default(), noting: Mutex::default(), loading, copied_early }
+        Self { dir, limits, state: Mutex::default(), checkpoint_lock: Mutex::default(), loading, copied_early }
     }
 
-    /// Takes a message of the API server. Returns whether a namespace may be gone, so that [`Self::tidy`] is due.
-    pub fn take_origins(&self, message: PodOrigins) -> bool {
+    /// Takes a message of the API server. Returns whether a namespace may be gone, so that [`Self::prune`] is due.
+    pub fn update_origins(&self, message: PodOrigins) -> bool {
         let PodOrigins { pods, all_namespaces, gone_namespaces } = message;
         let is_due = !all_namespaces.is_empty() || !gone_namespaces.is_empty();
         let state = &mut *lock(&self.state);
@@ -165,7 +165,7 @@ impl KeptLogs {
 
     /// Deletes the kept logs of a pod that starts on the node. A restored store can bring a gone pod back.
     pub fn forget_logs(&self, uid: &str) {
-        if files::is_plain(uid) && self.dir.join(uid).exists() {
+        if files::is_path_component(uid) && self.dir.join(uid).exists() {
             lock(&self.state).pods.retain(|kept| kept.head.uid != uid);
             self.remove_files(uid);
         }
@@ -173,14 +173,14 @@ impl KeptLogs {
 
     /// Saves the record of a pod that exists, beside its logs. `pod` is as for [`Self::keep`].
     pub fn note(&self, pod_logs: &Path, pod: GonePod) {
-        if self.limits.seconds == 0 || !files::is_plain(&pod.uid) {
+        if self.limits.seconds == 0 || !files::is_path_component(&pod.uid) {
             return;
         }
 
-        let _noting = lock(&self.noting);
-        let noted = files::read_note(pod_logs);
-        if let Some(pod) = self.with_origin(pod, noted.as_ref()).filter(|pod| Some(pod) != noted.as_ref())
-            && let Err(error) = files::write_note(pod_logs, &pod)
+        let _guard = lock(&self.checkpoint_lock);
+        let checkpoint = files::read_checkpoint(pod_logs);
+        if let Some(pod) = self.with_origin(pod, checkpoint.as_ref()).filter(|pod| Some(pod) != checkpoint.as_ref())
+            && let Err(error) = files::write_checkpoint(pod_logs, &pod)
         {
             tracing::debug!(pod = pod.name, %error, "a pod's logs have no note");
         }
@@ -188,23 +188,23 @@ impl KeptLogs {
 
     /// Whether [`Self::note`] was never called for the pod, although its origin is known.
     #[must_use]
-    pub fn lacks_note(&self, pod_logs: &Path, uid: &str) -> bool {
+    pub fn needs_checkpoint(&self, pod_logs: &Path, uid: &str) -> bool {
         let has_origin = lock(&self.state).origins.contains_key(uid);
-        has_origin && pod_logs.exists() && files::read_note(pod_logs).is_none()
+        has_origin && pod_logs.exists() && files::read_checkpoint(pod_logs).is_none()
     }
 
     /// `None` if no API server has named the pod's namespace, so that nobody could read the logs.
-    fn with_origin(&self, mut pod: GonePod, noted: Option<&GonePod>) -> Option<GonePod> {
+    fn with_origin(&self, mut pod: GonePod, checkpoint: Option<&GonePod>) -> Option<GonePod> {
         let origin = lock(&self.state).origins.get(&pod.uid).cloned();
-        let noted = noted.filter(|noted| noted.uid == pod.uid);
+        let checkpoint = checkpoint.filter(|checkpoint| checkpoint.uid == pod.uid);
         let of_origin = origin.as_ref().map(|origin| &origin.namespace_uid);
-        pod.namespace_uid = noted.map(|noted| &noted.namespace_uid).or(of_origin)?.clone();
+        pod.namespace_uid = checkpoint.map(|checkpoint| &checkpoint.namespace_uid).or(of_origin)?.clone();
         let top = origin.map(|origin| origin.workload).filter(|top| !top.is_empty() && !pod.workloads.contains(top));
         pod.workloads.splice(..0, top);
 
         // The owners may have been deleted before the pod.
-        if let Some(noted) = noted.filter(|noted| noted.workloads.len() > pod.workloads.len()) {
-            pod.workloads.clone_from(&noted.workloads);
+        if let Some(checkpoint) = checkpoint.filter(|checkpoint| checkpoint.workloads.len() > pod.workloads.len()) {
+            pod.workloads.clone_from(&checkpoint.workloads);
         }
         Some(pod)
     }
@@ -218,13 +218,16 @@ impl KeptLogs {
             return;
         }
 
-        let noted = files::read_note(pod_logs);
-        let Some(mut pod) = pod.or_else(|| noted.clone()).and_then(|pod| self.with_origin(pod, noted.as_ref())) else {
+        let checkpoint = files::read_checkpoint(pod_logs);
+        let Some(mut pod) =
+            pod.or_else(|| checkpoint.clone()).and_then(|pod| self.with_origin(pod, checkpoint.as_ref()))
+        else {
             return;
         };
 
         let dir = self.dir.join(&pod.uid);
-        let is_unwanted = !files::is_plain(&pod.uid) || lock(&self.state).is_namespace_gone(&pod.namespace_uid);
+        let is_unwanted =
+            !files::is_path_component(&pod.uid) || lock(&self.state).is_namespace_deleted(&pod.namespace_uid);
         if is_unwanted || files::read_record(&dir).is_some() {
             return;
         }
@@ -234,12 +237,12 @@ impl KeptLogs {
 
         pod.removed_at = Some(Time::from_unix_ms(now_ms));
         files::complete(&mut pod, pod_logs);
-        let KeptLimits { bytes, run_bytes, .. } = self.limits;
-        let pod_bytes = run_bytes.saturating_mul(FULL_RUNS_OF_A_POD).min(bytes / PARTS_OF_THE_NODE);
+        let RetentionLimits { bytes, run_bytes, .. } = self.limits;
+        let pod_bytes = run_bytes.saturating_mul(MAX_FULL_RUNS_PER_POD).min(bytes / POD_SHARE_DIVISOR);
         match files::copy(&mut pod, pod_logs, &dir, (run_bytes, pod_bytes)) {
             Ok(true) => self.change(|state| {
                 state.pods.retain(|kept| kept.head.uid != pod.uid);
-                state.pods.push(KeptPod::new(pod));
+                state.pods.push(RetainedPod::new(pod));
                 state.take_beyond(&self.limits)
             }),
             Ok(false) => {}
@@ -251,12 +254,12 @@ impl KeptLogs {
     }
 
     /// Deletes the logs whose time is over, and those of namespaces that are gone.
-    pub fn tidy(&self, timers: Timers) {
+    pub fn prune(&self, timers: Timers) {
         self.load(timers);
         self.change(|state| {
-            let is_over = |pod: &KeptPod| {
+            let is_over = |pod: &RetainedPod| {
                 timers.has_ended(pod.removed_ms(), self.limits.seconds)
-                    || state.is_namespace_gone(&pod.head.namespace_uid)
+                    || state.is_namespace_deleted(&pod.head.namespace_uid)
             };
             let over: HashSet<String> =
                 state.pods.iter().filter(|pod| is_over(pod)).map(|pod| pod.head.uid.clone()).collect();
@@ -265,7 +268,7 @@ impl KeptLogs {
     }
 
     /// Deletes all logs. Returns whether there were any.
-    pub fn give_up(&self, timers: Timers) -> bool {
+    pub fn evict_all(&self, timers: Timers) -> bool {
         self.load(timers);
         let mut pods = 0;
         self.change(|state| {
@@ -283,8 +286,8 @@ impl KeptLogs {
     #[must_use]
     pub fn find(&self, namespace_uid: &str, request: &FindGonePodsRequest, timers: Timers) -> GonePodList {
         self.load(timers);
-        let is_wanted = |pod: &&KeptPod| pod.head.namespace_uid == namespace_uid && request.selects(&pod.head);
-        let pods = lock(&self.state).pods.iter().filter(is_wanted).map(KeptPod::decoded).collect();
+        let is_wanted = |pod: &&RetainedPod| pod.head.namespace_uid == namespace_uid && request.selects(&pod.head);
+        let pods = lock(&self.state).pods.iter().filter(is_wanted).map(RetainedPod::decoded).collect();
         let mut list = GonePodList { pods, ..GonePodList::default() };
         list.shorten();
         list
@@ -297,7 +300,7 @@ impl KeptLogs {
     /// counts as missing, as does one of another namespace.
     pub fn log_file(&self, namespace_uid: &str, uid: &str, request: &LogsRequest) -> Result<PathBuf, String> {
         let dir = self.dir.join(uid);
-        let pod = files::is_plain(uid).then(|| files::read_record(&dir)).flatten();
+        let pod = files::is_path_component(uid).then(|| files::read_record(&dir)).flatten();
         let pod = pod.filter(|pod| pod.namespace_uid == namespace_uid && pod.name == request.pod);
         let pod = pod.ok_or("its node keeps no logs of it (any more)")?;
         let Some(container) = pod.container(&request.container) else {
@@ -313,7 +316,7 @@ impl KeptLogs {
     pub fn leftovers(&self, timers: Timers) -> Vec<PathBuf> {
         self.load(timers);
         let mut dirs: HashSet<PathBuf> = self.directories().collect();
-        let seconds = self.limits.seconds.saturating_add(TIDY_WITHIN_SECONDS);
+        let seconds = self.limits.seconds.saturating_add(PRUNE_GRACE_SECONDS);
         for pod in lock(&self.state).pods.iter().filter(|pod| !timers.has_ended(pod.removed_ms(), seconds)) {
             dirs.remove(&self.dir.join(&pod.head.uid));
         }
@@ -333,7 +336,7 @@ impl KeptLogs {
                 let copied_early = lock(&self.copied_early);
                 match record {
                     _ if copied_early.as_ref().is_some_and(|uids| uids.contains(&*uid)) => {}
-                    Some(pod) => earlier.push(KeptPod::new(pod)),
+                    Some(pod) => earlier.push(RetainedPod::new(pod)),
                     None => self.remove_files(&uid),
                 }
             }
@@ -348,10 +351,10 @@ impl KeptLogs {
         });
     }
 
-    /// Changes the state, and then deletes the files of the pods that `take_losers` has taken out.
-    fn change(&self, take_losers: impl FnOnce(&mut KeptState) -> Vec<KeptPod>) {
-        let losers = take_losers(&mut lock(&self.state));
-        for pod in losers {
+    /// Changes the state, and then deletes the files of the pods that `take_evicted` has taken out.
+    fn change(&self, take_evicted: impl FnOnce(&mut RetentionState) -> Vec<RetainedPod>) {
+        let evicted = take_evicted(&mut lock(&self.state));
+        for pod in evicted {
             self.remove_files(&pod.head.uid);
         }
     }

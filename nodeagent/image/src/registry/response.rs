@@ -8,14 +8,14 @@ use reqwest::{Response, StatusCode};
 use super::error::RegistryError;
 
 /// Maximum number of bytes that are read from the body of an error answer. Registries send a few hundred bytes of JSON.
-const MAX_REFUSAL_BYTES: usize = 4 << 10;
+const MAX_ERROR_BODY_BYTES: usize = 4 << 10;
 /// Maximum number of characters of an error's text that are shown.
 const MAX_SHOWN_CHARS: usize = 200;
 
 /// The whole body of an answer; an error if it has more than `limit` bytes.
-pub(super) async fn body(mut answer: Response, limit: u64) -> Result<Vec<u8>, RegistryError> {
+pub(super) async fn body(mut response: Response, limit: u64) -> Result<Vec<u8>, RegistryError> {
     let mut bytes = Vec::new();
-    while let Some(chunk) = answer.chunk().await? {
+    while let Some(chunk) = response.chunk().await? {
         bytes.extend_from_slice(&chunk);
         if bytes.len() as u64 > limit {
             return Err(RegistryError::TooBig { limit });
@@ -25,21 +25,21 @@ pub(super) async fn body(mut answer: Response, limit: u64) -> Result<Vec<u8>, Re
 }
 
 /// Makes the error for an answer with an unexpected status.
-pub(super) async fn status_error(mut answer: Response) -> RegistryError {
-    let status = answer.status();
-    let retry_after = retry_after(answer.headers(), minipod_clock::now());
-    let kind = answer.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+pub(super) async fn status_error(mut response: Response) -> RegistryError {
+    let status = response.status();
+    let retry_after = retry_after(response.headers(), minipod_clock::now());
+    let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     let is_html = kind.is_some_and(|kind| kind.starts_with("text/html"));
     let mut bytes = Vec::new();
 
     while !is_html
-        && bytes.len() < MAX_REFUSAL_BYTES
-        && let Ok(Some(chunk)) = answer.chunk().await
+        && bytes.len() < MAX_ERROR_BODY_BYTES
+        && let Ok(Some(chunk)) = response.chunk().await
     {
         bytes.extend_from_slice(&chunk);
     }
 
-    bytes.truncate(MAX_REFUSAL_BYTES);
+    bytes.truncate(MAX_ERROR_BODY_BYTES);
     RegistryError::Status { status, reason: reason_in(status, &bytes), retry_after }
 }
 
@@ -59,7 +59,7 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
 /// out.
 fn reason_in(status: StatusCode, text: &[u8]) -> String {
     #[derive(serde::Deserialize)]
-    struct Refusal {
+    struct ErrorResponse {
         errors: Vec<Reason>,
     }
     #[derive(serde::Deserialize)]
@@ -70,8 +70,8 @@ fn reason_in(status: StatusCode, text: &[u8]) -> String {
         message: String,
     }
 
-    let text = match serde_json::from_slice::<Refusal>(text) {
-        Ok(Refusal { errors }) => {
+    let text = match serde_json::from_slice::<ErrorResponse>(text) {
+        Ok(ErrorResponse { errors }) => {
             let reasons =
                 errors.into_iter().map(|Reason { code, message }| if message.is_empty() { code } else { message });
             reasons.collect::<Vec<_>>().join("; ")

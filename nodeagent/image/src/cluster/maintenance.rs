@@ -17,57 +17,57 @@ pub(super) const FIRST_SCRUB_MS: u64 = 3_600_000;
 const SCRUB_EVERY_MS: u64 = 7 * 24 * 3_600_000;
 
 #[derive(Debug)]
-pub(super) struct UpkeepState {
+pub(super) struct MaintenanceState {
     /// The table that the file and the names of the images follow.
-    followed: Arc<ImageTable>,
+    applied: Arc<ImageTable>,
     /// The blobs that the running check has not read yet.
     unchecked: Vec<ImageBlob>,
     next_scrub_ms: u64,
 }
 
-impl UpkeepState {
+impl MaintenanceState {
     pub(super) fn new(saved: Arc<ImageTable>, now_ms: u64) -> Self {
-        Self { followed: saved, unchecked: Vec::new(), next_scrub_ms: now_ms + FIRST_SCRUB_MS }
+        Self { applied: saved, unchecked: Vec::new(), next_scrub_ms: now_ms + FIRST_SCRUB_MS }
     }
 }
 
-/// The result of [`ClusterImageStore::tidy`].
+/// The result of [`ClusterImageStore::reconcile`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct UpkeepFindings {
+pub struct MaintenanceOutcome {
     /// Whether images of the node have got or lost names.
     pub has_renamed: bool,
     /// Whether the cluster counts on a blob that the node lacks.
-    pub lacks_blobs: bool,
+    pub has_missing_blobs: bool,
     /// Whether nothing needs to be done before [`ClusterImageStore::changed`] returns.
     pub is_idle: bool,
 }
 
 impl ClusterImageStore {
-    /// Waits until [`Self::tidy`] has new work. Cancel safe.
+    /// Waits until [`Self::reconcile`] has new work. Cancel safe.
     pub async fn changed(&self) {
         self.blobs.changed.notified().await;
     }
 
     /// Removes the blobs whose time is over, saves the table, and lets the names of the unpacked images follow
     /// it. The next call repeats a step that fails. `now_ms` is on the boot clock. Blocks.
-    pub fn tidy(&self, now_ms: u64) -> UpkeepFindings {
+    pub fn reconcile(&self, now_ms: u64) -> MaintenanceOutcome {
         // The removal comes first, because the other steps may need its room.
         let has_blobs = logged(self.blobs.remove_expired(now_ms));
         let table = self.table();
-        let has_renamed = logged(self.follow(&table));
+        let has_renamed = logged(self.apply_table(&table));
         let has_session = lock(&self.blobs.retention).has_session();
-        let lacks_blobs = has_session && !table.expected_on(&self.node).iter().all(|blob| self.blobs.has(blob));
-        let is_idle = has_blobs == Some(false) && has_renamed.is_some() && !lacks_blobs;
-        UpkeepFindings { has_renamed: has_renamed != Some(false), lacks_blobs, is_idle }
+        let has_missing_blobs = has_session && !table.expected_on(&self.node).iter().all(|blob| self.blobs.has(blob));
+        let is_idle = has_blobs == Some(false) && has_renamed.is_some() && !has_missing_blobs;
+        MaintenanceOutcome { has_renamed: has_renamed != Some(false), has_missing_blobs, is_idle }
     }
 
-    fn follow(&self, table: &Arc<ImageTable>) -> Result<bool, ImageError> {
-        let mut state = lock(&self.upkeep);
-        if Arc::ptr_eq(&state.followed, table) {
+    fn apply_table(&self, table: &Arc<ImageTable>) -> Result<bool, ImageError> {
+        let mut state = lock(&self.maintenance);
+        if Arc::ptr_eq(&state.applied, table) {
             return Ok(false);
         }
 
-        if state.followed != *table {
+        if state.applied != *table {
             let path = &self.table_file;
             let json = serde_json::to_vec(&**table).unwrap_or_default();
             let fsync = if self.store.is_durable() { Fsync::ContentAndName } else { Fsync::Nothing };
@@ -75,15 +75,15 @@ impl ClusterImageStore {
                 .map_err(io_error("write", path))?;
         }
 
-        let has_renamed = self.store.follow_names(table)?;
-        state.followed = table.clone();
+        let has_renamed = self.store.sync_names(table)?;
+        state.applied = table.clone();
         Ok(has_renamed)
     }
 
     /// Reads the next kept blob, if a check is due. So the node notices damage while the other keeper still has a good
     /// copy. Blocks.
     pub fn scrub(&self, now_ms: u64) {
-        let mut state = lock(&self.upkeep);
+        let mut state = lock(&self.maintenance);
         if state.unchecked.is_empty() && now_ms >= state.next_scrub_ms {
             state.unchecked = self.table().kept_by(&self.node).into_iter().collect();
             state.next_scrub_ms = now_ms + SCRUB_EVERY_MS;
