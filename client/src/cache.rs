@@ -23,11 +23,15 @@ use crate::watch::Watch;
 /// the reflector stops reading, and the server ends the watch. The reflector resumes later, so no change is lost and
 /// memory does not grow.
 pub const SUBSCRIBER_QUEUE: usize = 1024;
-/// First and maximum wait after failed calls. A successful call resets the wait.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(5));
-/// First and maximum wait before a new list. Lists are expensive, and the watch may fail although the list succeeds. So
-/// only events of the watch reset this wait.
-const LIST_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(3));
+/// Initial delay after a failed call. A successful call resets the back-off.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+/// Maximum delay after failed calls.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Initial delay before a relist. Lists are expensive, and the watch may keep failing although the list succeeds, so
+/// only watch events reset this back-off.
+const INITIAL_LIST_BACKOFF: Duration = Duration::from_millis(50);
+/// Maximum delay before a relist.
+const MAX_LIST_BACKOFF: Duration = Duration::from_secs(3);
 
 /// A change of the cache.
 #[derive(Debug, Clone, PartialEq)]
@@ -94,7 +98,7 @@ pub struct Reflector<K> {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Status {
     synced: bool,
-    trouble: Option<String>,
+    last_error: Option<String>,
 }
 
 /// Aborts the reflector's task when the last [`Cache`] or [`Deltas`] is dropped.
@@ -141,7 +145,9 @@ impl<K: Resource + Send + Sync + 'static> Reflector<K> {
     /// [`Delta::Modified`]. The other is a deleted object whose deletion the watch has missed.
     #[must_use]
     pub fn start_deltas_only(self) -> Deltas<K> {
-        self.launch_with_deltas(Table { keeps_copies: false, ..Table::default() }).1
+        let table = Table { keeps_copies: false, ..Table::default() };
+        let (_, deltas) = self.launch_with_deltas(table);
+        deltas
     }
 
     fn launch_with_deltas(self, table: Table<K>) -> (Cache<K>, Deltas<K>) {
@@ -159,10 +165,11 @@ impl<K: Resource + Send + Sync + 'static> Reflector<K> {
             table: Arc::clone(&table),
             subscriber,
             status: sender,
-            backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
-            list_backoff: Backoff::new(LIST_BACKOFF.0, LIST_BACKOFF.1),
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
+            list_backoff: Backoff::new(INITIAL_LIST_BACKOFF, MAX_LIST_BACKOFF),
             stream: None,
         };
+
         let task = Arc::new(Task(tokio::spawn(driver.run()).abort_handle()));
         Cache { table, status, _task: task }
     }
@@ -215,7 +222,7 @@ impl<K> Cache<K> {
     /// date.
     #[must_use]
     pub fn trouble(&self) -> Option<String> {
-        self.status.borrow().trouble.clone()
+        self.status.borrow().last_error.clone()
     }
 
     fn read<R>(&self, reader: impl FnOnce(&Table<K>) -> R) -> R {
@@ -277,7 +284,7 @@ impl<K: Resource> Kept<K> {
             Kept::Copy(kept) => (kept.uid(), kept.revision()),
             Kept::Version { uid, revision } => (&**uid, *revision),
         };
-        (uid, revision) == (object.uid(), object.revision()) && revision != 0
+        uid == object.uid() && revision == object.revision() && revision != 0
     }
 
     /// The object with all fields that are known of it.
@@ -285,10 +292,14 @@ impl<K: Resource> Kept<K> {
         match self {
             Kept::Copy(object) => object,
             Kept::Version { uid, revision } => {
-                let (mut object, (namespace, name)) = (K::default(), key.split_once('/').unwrap_or(("", key)));
+                let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+
+                let mut object = K::default();
                 let meta = object.meta_mut();
-                (meta.namespace, meta.name) = (namespace.to_owned(), name.to_owned());
-                (meta.uid, meta.resource_version) = (uid.into(), revision.to_string());
+                meta.namespace = namespace.to_owned();
+                meta.name = name.to_owned();
+                meta.uid = uid.into();
+                meta.resource_version = revision.to_string();
                 Arc::new(object)
             }
         }
@@ -308,7 +319,10 @@ impl<K: Resource> Table<K> {
                 self.revision = revision;
                 let key = object.key();
                 // The event has the object's last state, which is newer than the state in the table.
-                self.objects.remove(&key).map(|_| Delta::Deleted(Arc::new(object))).into_iter().collect()
+                match self.objects.remove(&key) {
+                    Some(_) => vec![Delta::Deleted(Arc::new(object))],
+                    None => Vec::new(),
+                }
             }
             Output::Progress { revision } => {
                 self.revision = revision;
@@ -367,12 +381,12 @@ impl<K: Resource> Table<K> {
         let missing = std::mem::replace(&mut self.objects, objects);
         gone.extend(missing.into_iter().map(|(key, kept)| (key.clone(), kept.into_object(&key))));
         self.revision = revision;
-        gone.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        gone.sort_unstable_by(|(left_key, _), (right_key, _)| left_key.cmp(right_key));
 
         // Deletions come first. A subscriber that adds up the resources of pods must release those of deleted pods
         // before it counts new pods.
-        let gone = gone.into_iter().map(|(_, object)| Delta::Deleted(object));
-        gone.chain(changes).chain([Delta::Synced { revision }]).collect()
+        let deletions = gone.into_iter().map(|(_, object)| Delta::Deleted(object));
+        deletions.chain(changes).chain([Delta::Synced { revision }]).collect()
     }
 }
 
@@ -402,8 +416,10 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
         loop {
             let input = self.perform(&state).await;
             self.reset_after_success(&input);
+
             let (next, output) = state.step(input);
             state = next;
+
             if let Some(output) = output {
                 let changes = self.table.write().unwrap_or_else(PoisonError::into_inner).apply(output);
                 self.notify_subscriber(changes).await;
@@ -418,10 +434,14 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
     async fn perform(&mut self, state: &State<K>) -> Input<K> {
         let Reflector { client, query, .. } = &self.reflector;
         match state {
-            State::Listing { page, .. } => {
-                let page = client.list_page(K::KIND, query, page).await;
-                match page.and_then(|page| Ok((self.typed(page.items)?, page.revision, page.next))) {
-                    Ok((items, revision, next)) => Input::Page { items, revision, next },
+            State::Listing { page: page_token, .. } => {
+                let page = match client.list_page(K::KIND, query, page_token).await {
+                    Ok(page) => page,
+                    Err(error) => return self.failed(&error),
+                };
+
+                match self.typed(page.items) {
+                    Ok(items) => Input::Page { items, revision: page.revision, next: page.next },
                     Err(error) => self.failed(&error),
                 }
             }
@@ -465,7 +485,8 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
         } else {
             tracing::warn!(kind = K::KIND.name(), %error, "list-watch failed: trying again");
         }
-        self.status.send_modify(|status| status.trouble = Some(error.to_string()));
+
+        self.status.send_modify(|status| status.last_error = Some(error.to_string()));
         Input::Failed { expired }
     }
 
@@ -481,7 +502,7 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
         }
 
         // Every successful call removes the error. Even after a list alone, the cache is up to date.
-        self.status.send_if_modified(|status| status.trouble.take().is_some());
+        self.status.send_if_modified(|status| status.last_error.take().is_some());
     }
 
     /// Sends the changes to the subscriber, and waits while its queue is full.

@@ -25,8 +25,10 @@ pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 const RECENT_ANSWER: Duration = Duration::from_secs(4);
 /// Time limit for the answer to a probe: a small request that shows whether the server works.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// First and maximum pause before the client tries all servers again.
-const ROUND_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+/// Initial delay before the client tries all servers again.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+/// Upper limit of that delay.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// A connection to the API servers. Clones share it.
 #[derive(Debug, Clone)]
@@ -176,7 +178,7 @@ impl Client {
         let shared = &self.shared;
         let mut tries = Tries::new(shared.servers.len(), retry);
         let begun = Instant::now();
-        let mut pauses = Backoff::new(ROUND_PAUSE.0, ROUND_PAUSE.1);
+        let mut pauses = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         self.choose().await;
 
         loop {

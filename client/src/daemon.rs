@@ -26,8 +26,10 @@ use crate::servers::Servers;
 
 /// Time limit for a connection, and for an answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// First and longest pause between two attempts to join.
-const JOIN_BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+/// Initial delay between two attempts to join.
+const INITIAL_JOIN_BACKOFF: Duration = Duration::from_millis(500);
+/// Upper limit of that delay.
+const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(30);
 /// Pause after a failed renewal of a valid certificate. Renewal begins ten days or more before the certificate expires.
 const RENEW_RETRY_PAUSE: Duration = Duration::from_secs(600);
 /// Pause after a renewal whose certificate is due at once, because this clock and the API server's differ widely.
@@ -339,7 +341,7 @@ async fn request_certificate(
         ..JoinRequest::default()
     };
 
-    let mut pauses = Backoff::new(JOIN_BACKOFF.0, JOIN_BACKOFF.1);
+    let mut pauses = Backoff::new(INITIAL_JOIN_BACKOFF, MAX_JOIN_BACKOFF);
     loop {
         match ask_each(token, &request).await? {
             Ok(answer) => return Ok((key, answer)),

@@ -125,8 +125,8 @@ impl<T> State<T> {
     #[must_use]
     pub fn step(self, input: Input<T>) -> (State<T>, Option<Output<T>>) {
         match (self, input) {
-            (State::Listing { mut items, .. }, Input::Page { items: more, revision, next }) => {
-                items.extend(more);
+            (State::Listing { mut items, .. }, Input::Page { items: page_items, revision, next }) => {
+                items.extend(page_items);
                 if next.is_empty() {
                     (State::Opening { revision }, Some(Output::Reset { items, revision }))
                 } else {
@@ -137,7 +137,7 @@ impl<T> State<T> {
             (State::Watching { revision }, Input::Event(change)) => {
                 // The revision never goes back. A watch from an earlier revision would only repeat events.
                 let revision = revision.max(change.revision);
-                (State::Watching { revision }, Some(output(change.kind, revision)))
+                (State::Watching { revision }, Some(output_for_change(change.kind, revision)))
             }
             (State::Waiting { revision: Some(revision) }, Input::Waited) => (State::Opening { revision }, None),
             (_, Input::Failed { expired: true }) => (State::Waiting { revision: None }, None),
@@ -149,7 +149,7 @@ impl<T> State<T> {
     }
 }
 
-fn output<T>(kind: ChangeKind<T>, revision: i64) -> Output<T> {
+fn output_for_change<T>(kind: ChangeKind<T>, revision: i64) -> Output<T> {
     match kind {
         ChangeKind::Added(object) | ChangeKind::Modified(object) => Output::Upsert { object, revision },
         ChangeKind::Deleted(object) => Output::Remove { object, revision },

@@ -204,10 +204,8 @@ fn differing_status<'a>(status: &'a PodStatus, container: &Container) -> Option<
 
 /// `allocatedResources` of a container that requested nothing before its pending resize. An empty map cannot say this,
 /// because an empty map means that the requests in the spec count.
-const ZERO_ALLOCATION: (&str, &str) = (CPU, "0");
-
 fn zero_allocation() -> BTreeMap<String, String> {
-    BTreeMap::from([(ZERO_ALLOCATION.0.to_owned(), ZERO_ALLOCATION.1.to_owned())])
+    BTreeMap::from([(CPU.to_owned(), "0".to_owned())])
 }
 
 /// Whether a resize can change this resource.
@@ -287,7 +285,7 @@ pub fn hold_allocated(status: &mut PodStatus, previous: &Pod) {
     fill_zero_allocations(status, previous);
 }
 
-/// Writes [`ZERO_ALLOCATION`] to the status of every container without allocated resources.
+/// Writes `zero_allocation()` to the status of every container without allocated resources.
 fn fill_zero_allocations(status: &mut PodStatus, pod: &Pod) {
     let spec = pod.spec();
     for (containers, statuses) in [

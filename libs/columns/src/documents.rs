@@ -21,13 +21,13 @@ enum Cell {
     /// The values that the path finds, separated by commas.
     Text(&'static str),
     /// As `Text`, with `<none>` for no value.
-    Any(&'static str),
+    TextOrNone(&'static str),
     /// A number, which is 0 if it is absent.
     Count(&'static str),
     /// The number of values that the path finds.
     Length(&'static str),
     /// Two numbers: `2/3`.
-    Share(&'static str, &'static str),
+    Ratio(&'static str, &'static str),
     /// The ready and the wanted replicas, such as `2/3`, and the sleep of the workload.
     ReadyReplicas,
     /// The time since a timestamp, such as `3m20s`, or `<none>`.
@@ -37,11 +37,11 @@ enum Cell {
     /// As `Selector`, with `<all>` for an empty selector.
     SelectorOrAll(&'static str),
     /// A function computes the cell from the object.
-    With(fn(&Json) -> String),
+    Computed(fn(&Json) -> String),
     /// A function computes the cell from the record of a BackupDestination's daily care, and the present time.
-    Care(fn(&CareRecord, Time) -> Option<String>),
+    Maintenance(fn(&CareRecord, Time) -> Option<String>),
 }
-use Cell::{Any, Count, Length, Selector, SelectorOrAll, Share, Since, Text, With};
+use Cell::{Computed, Count, Length, Ratio, Selector, SelectorOrAll, Since, Text, TextOrNone};
 
 type Column = (&'static str, Cell);
 
@@ -54,33 +54,33 @@ const READY: Column = ("READY", Cell::ReadyReplicas);
 
 /// [`columns`] for the kinds that move, back up and restore data.
 fn data_columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
-    const STATUS: Column = ("STATUS", Any(".status.phase"));
-    const MESSAGE: &[Column] = &[("MESSAGE", Any(".status.message"))];
-    const TO: Column = ("TO", Any(".status.toNode"));
+    const STATUS: Column = ("STATUS", TextOrNone(".status.phase"));
+    const MESSAGE: &[Column] = &[("MESSAGE", TextOrNone(".status.message"))];
+    const TO: Column = ("TO", TextOrNone(".status.toNode"));
     match kind {
         Kind::VolumeMove => {
-            (&[("CLAIM", Text(".spec.claim")), ("FROM", Any(".status.fromNode")), TO, STATUS, AGE], MESSAGE)
+            (&[("CLAIM", Text(".spec.claim")), ("FROM", TextOrNone(".status.fromNode")), TO, STATUS, AGE], MESSAGE)
         }
         Kind::VolumeRestore => {
             (&[("BACKUP", Text(".spec.backup")), ("CLAIMS", Text(".spec.claims[*].name")), TO, STATUS, AGE], MESSAGE)
         }
         Kind::BackupDestination => (
             &[
-                ("NODE", Any(".spec.directory.node")),
-                ("PATH", Any(".spec.directory.path")),
-                ("BUCKET", Any(".spec.s3.bucket")),
-                ("USED", Cell::Care(|care, _| care.cared_at.map(|_| size(care.used_bytes)))),
-                ("LAST CHECK", Cell::Care(last_check)),
+                ("NODE", TextOrNone(".spec.directory.node")),
+                ("PATH", TextOrNone(".spec.directory.path")),
+                ("BUCKET", TextOrNone(".spec.s3.bucket")),
+                ("USED", Cell::Maintenance(|care, _| care.cared_at.map(|_| size(care.used_bytes)))),
+                ("LAST CHECK", Cell::Maintenance(last_check)),
                 AGE,
             ],
-            &[("ENDPOINT", Any(".spec.s3.endpoint")), ("PREFIX", Any(".spec.s3.prefix"))],
+            &[("ENDPOINT", TextOrNone(".spec.s3.endpoint")), ("PREFIX", TextOrNone(".spec.s3.prefix"))],
         ),
         _ => (
             &[
                 ("DESTINATION", Text(".spec.destination")),
-                ("SCHEDULE", Any(".spec.schedule")),
+                ("SCHEDULE", TextOrNone(".spec.schedule")),
                 ("LAST BACKUP", Since(".status.lastBackupAt")),
-                ("STATUS", With(cells::plan_status)),
+                ("STATUS", Computed(cells::plan_status)),
                 AGE,
             ],
             MESSAGE,
@@ -89,15 +89,16 @@ fn data_columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
 }
 
 /// The columns of a kind that follow the column NAME, and the additional columns of `-o wide`.
+#[expect(clippy::too_many_lines, reason = "a lookup table with one entry for each kind")]
 fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
     match kind {
         Kind::ServiceAccount => (&[("SECRETS", Length(".secrets[*]")), AGE], &[]),
         Kind::RoleBinding | Kind::ClusterRoleBinding => (
-            &[("ROLE", With(cells::role)), AGE],
+            &[("ROLE", Computed(cells::role)), AGE],
             &[
-                ("USERS", With(|binding| cells::subjects(binding, "User"))),
-                ("GROUPS", With(|binding| cells::subjects(binding, "Group"))),
-                ("SERVICEACCOUNTS", With(|binding| cells::subjects(binding, "ServiceAccount"))),
+                ("USERS", Computed(|binding| cells::subjects(binding, "User"))),
+                ("GROUPS", Computed(|binding| cells::subjects(binding, "Group"))),
+                ("SERVICEACCOUNTS", Computed(|binding| cells::subjects(binding, "ServiceAccount"))),
             ],
         ),
         Kind::Role | Kind::ClusterRole | Kind::CustomResourceDefinition => {
@@ -108,10 +109,10 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             (&[("WEBHOOKS", Length(".webhooks[*]")), AGE], &[])
         }
         Kind::MutatingAdmissionPolicy => {
-            (&[("MUTATIONS", Length(".spec.mutations[*]")), ("PARAMKIND", With(cells::param_kind)), AGE], &[])
+            (&[("MUTATIONS", Length(".spec.mutations[*]")), ("PARAMKIND", Computed(cells::param_kind)), AGE], &[])
         }
         Kind::MutatingAdmissionPolicyBinding => {
-            (&[("POLICYNAME", Text(".spec.policyName")), ("PARAMREF", With(cells::param_ref)), AGE], &[])
+            (&[("POLICYNAME", Text(".spec.policyName")), ("PARAMREF", Computed(cells::param_ref)), AGE], &[])
         }
         Kind::Deployment => (
             &[
@@ -145,13 +146,15 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             TEMPLATE,
         ),
         Kind::ControllerRevision => {
-            (&[("CONTROLLER", With(cells::controller)), ("REVISION", Count(".revision")), AGE], &[])
+            (&[("CONTROLLER", Computed(cells::controller)), ("REVISION", Count(".revision")), AGE], &[])
         }
-        Kind::Job => (&[("STATUS", With(cells::job_status)), ("COMPLETIONS", With(cells::completions)), AGE], TEMPLATE),
+        Kind::Job => {
+            (&[("STATUS", Computed(cells::job_status)), ("COMPLETIONS", Computed(cells::completions)), AGE], TEMPLATE)
+        }
         Kind::CronJob => (
             &[
                 ("SCHEDULE", Text(".spec.schedule")),
-                ("TIMEZONE", Any(".spec.timeZone")),
+                ("TIMEZONE", TextOrNone(".spec.timeZone")),
                 ("SUSPEND", Text(".spec.suspend")),
                 ("ACTIVE", Length(".status.active[*]")),
                 ("LAST SCHEDULE", Since(".status.lastScheduleTime")),
@@ -160,21 +163,21 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             &[CONTAINERS, IMAGES],
         ),
         Kind::APIService => {
-            (&[("SERVICE", With(cells::api_backend)), ("AVAILABLE", With(cells::availability)), AGE], &[])
+            (&[("SERVICE", Computed(cells::api_backend)), ("AVAILABLE", Computed(cells::availability)), AGE], &[])
         }
         Kind::CertificateSigningRequest => (
             &[
                 AGE,
                 ("SIGNERNAME", Text(".spec.signerName")),
                 ("REQUESTOR", Text(".spec.username")),
-                ("CONDITION", With(cells::request_state)),
+                ("CONDITION", Computed(cells::request_state)),
             ],
             &[],
         ),
         Kind::HorizontalPodAutoscaler => (
             &[
-                ("REFERENCE", With(cells::scale_target)),
-                ("TARGETS", With(cells::targets)),
+                ("REFERENCE", Computed(cells::scale_target)),
+                ("TARGETS", Computed(cells::targets)),
                 ("MINPODS", Count(".spec.minReplicas")),
                 ("MAXPODS", Count(".spec.maxReplicas")),
                 ("REPLICAS", Count(".status.currentReplicas")),
@@ -185,55 +188,57 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::Service => (
             &[
                 ("TYPE", Text(".spec.type")),
-                ("CLUSTER-IP", Any(".spec.clusterIP")),
-                ("EXTERNAL-IP", With(cells::external_addresses)),
-                ("PORT(S)", With(cells::ports)),
+                ("CLUSTER-IP", TextOrNone(".spec.clusterIP")),
+                ("EXTERNAL-IP", Computed(cells::external_addresses)),
+                ("PORT(S)", Computed(cells::ports)),
                 AGE,
             ],
             &[SELECTOR],
         ),
-        Kind::Endpoints => (&[("ENDPOINTS", With(cells::endpoints)), AGE], &[]),
+        Kind::Endpoints => (&[("ENDPOINTS", Computed(cells::endpoints)), AGE], &[]),
         Kind::EndpointSlice => (
             &[
                 ("ADDRESSTYPE", Text(".addressType")),
-                ("PORTS", Any(".ports[*].port")),
-                ("ENDPOINTS", Any(".endpoints[*].addresses[*]")),
+                ("PORTS", TextOrNone(".ports[*].port")),
+                ("ENDPOINTS", TextOrNone(".endpoints[*].addresses[*]")),
                 AGE,
             ],
             &[],
         ),
         Kind::Ingress => (
             &[
-                ("CLASS", Any(".spec.ingressClassName")),
-                ("HOSTS", Any(".spec.rules[*].host")),
+                ("CLASS", TextOrNone(".spec.ingressClassName")),
+                ("HOSTS", TextOrNone(".spec.rules[*].host")),
                 ("ADDRESS", Text(".status..ip")),
                 AGE,
             ],
             &[],
         ),
-        Kind::ResourceQuota => (&[("USED", With(cells::used)), AGE], &[]),
+        Kind::ResourceQuota => (&[("USED", Computed(cells::used)), AGE], &[]),
         Kind::IngressClass => (&[("CONTROLLER", Text(".spec.controller")), AGE], &[]),
         Kind::NetworkPolicy => (&[("POD-SELECTOR", Selector(".spec.podSelector")), AGE], &[]),
         Kind::StorageClass => (
             &[("PROVISIONER", Text(".provisioner")), ("RECLAIMPOLICY", Text(".reclaimPolicy")), AGE],
             &[
                 ("VOLUMEBINDINGMODE", Text(".volumeBindingMode")),
-                ("ALLOWVOLUMEEXPANSION", Any(".allowVolumeExpansion")),
+                ("ALLOWVOLUMEEXPANSION", TextOrNone(".allowVolumeExpansion")),
             ],
         ),
         Kind::PersistentVolume => (
             &[
                 ("CAPACITY", Text(".spec.capacity.storage")),
-                ("ACCESS MODES", With(cells::access_modes)),
+                ("ACCESS MODES", Computed(cells::access_modes)),
                 ("RECLAIM POLICY", Text(".spec.persistentVolumeReclaimPolicy")),
-                ("STATUS", With(cells::volume_status)),
-                ("CLAIM", With(cells::claim_of_volume)),
+                ("STATUS", Computed(cells::volume_status)),
+                ("CLAIM", Computed(cells::claim_of_volume)),
                 ("STORAGECLASS", Text(".spec.storageClassName")),
                 AGE,
             ],
             &[("VOLUMEMODE", Text(".spec.volumeMode"))],
         ),
-        Kind::ComponentStatus => (&[("STATUS", With(cells::health)), ("MESSAGE", Text(".conditions[0].message"))], &[]),
+        Kind::ComponentStatus => {
+            (&[("STATUS", Computed(cells::health)), ("MESSAGE", Text(".conditions[0].message"))], &[])
+        }
         Kind::VolumeAttachment => (
             &[
                 ("ATTACHER", Text(".spec.attacher")),
@@ -244,9 +249,9 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             ],
             &[],
         ),
-        Kind::CSINode => (&[("DRIVERS", Any(".spec.drivers[*].name")), AGE], &[]),
+        Kind::CSINode => (&[("DRIVERS", TextOrNone(".spec.drivers[*].name")), AGE], &[]),
         Kind::VolumeAttributesClass => (&[("DRIVERNAME", Text(".driverName")), AGE], &[]),
-        Kind::ResourceClaim => (&[("STATE", With(cells::claim_state)), AGE], &[]),
+        Kind::ResourceClaim => (&[("STATE", Computed(cells::claim_state)), AGE], &[]),
         Kind::ResourceSlice => (
             &[
                 ("NODE", Text(".spec.nodeName")),
@@ -260,13 +265,13 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::ServiceCIDR => (&[("CIDRS", Text(".spec.cidrs[*]")), AGE], &[]),
         Kind::Sidecar | Kind::ClusterSidecar => (
             &[
-                ("READY", Share(".status.readyPods", ".status.pods")),
+                ("READY", Ratio(".status.readyPods", ".status.pods")),
                 ("UP-TO-DATE", Count(".status.updatedPods")),
                 ("WAITING", Count(".status.waitingPods")),
                 ("SKIPPED", Count(".status.skippedPods")),
                 ("LEFT-OUT", Count(".status.leftOutPods")),
                 ("REVISION", Count(".status.revision")),
-                ("STATUS", With(cells::release_status)),
+                ("STATUS", Computed(cells::release_status)),
                 AGE,
             ],
             &[
@@ -283,19 +288,19 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::AlarmTarget => (
             &[
                 ("FORMAT", Text(".spec.format")),
-                ("NAMESPACES", Any(".spec.namespaces[*]")),
+                ("NAMESPACES", TextOrNone(".spec.namespaces[*]")),
                 ("DELIVERED", Since(".status.deliveredAt")),
                 ("FAILING", Since(".status.failingSince")),
                 AGE,
             ],
-            &[("SECRET", Text(".spec.secretName")), ("FAILURE", Any(".status.failure"))],
+            &[("SECRET", Text(".spec.secretName")), ("FAILURE", TextOrNone(".status.failure"))],
         ),
         Kind::ClusterImage => (
             &[
                 ("IMAGE", Text(".spec.image")),
                 ("VERSIONS", Length(".status.versions[*]")),
-                ("AVAILABLE", Any(r#".status.conditions[?(@.type=="Available")].status"#)),
-                ("REDUNDANT", Any(r#".status.conditions[?(@.type=="Redundant")].status"#)),
+                ("AVAILABLE", TextOrNone(r#".status.conditions[?(@.type=="Available")].status"#)),
+                ("REDUNDANT", TextOrNone(r#".status.conditions[?(@.type=="Redundant")].status"#)),
                 AGE,
             ],
             &[],
@@ -318,7 +323,8 @@ pub fn last_check(care: &CareRecord, now: Time) -> Option<String> {
 
 fn shown(kind: Kind, is_wide: bool) -> impl Iterator<Item = &'static Column> {
     let (narrow, wide) = columns(kind);
-    narrow.iter().chain(wide.iter().filter(move |_| is_wide))
+    let extra: &'static [Column] = if is_wide { wide } else { &[] };
+    narrow.iter().chain(extra)
 }
 
 /// The titles of the columns that follow the column NAME.
@@ -335,10 +341,10 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
     let labels = |path: &str| find(path).first().and_then(|value| selector(value)).unwrap_or_default();
     let cell = |(_, cell): &Column| match *cell {
         Text(path) => text(path),
-        Any(path) => or_none(&text(path)),
+        TextOrNone(path) => or_none(&text(path)),
         Count(path) => count(path).to_string(),
         Length(path) => find(path).len().to_string(),
-        Share(part, all) => format!("{}/{}", count(part), count(all)),
+        Ratio(part, all) => format!("{}/{}", count(part), count(all)),
         Cell::ReadyReplicas => {
             let sleep = match CannotWake::while_down(&object["status"]) {
                 Some(obstacle) => Some(format!("cannot wake: {}", obstacle.cause.reason())),
@@ -352,8 +358,8 @@ pub(super) fn cells(document: &Document, is_wide: bool, now: Time) -> Vec<String
         Selector(path) => or_none(&labels(path)),
         SelectorOrAll(path) if labels(path).is_empty() => "<all>".to_owned(),
         SelectorOrAll(path) => labels(path),
-        With(make) => make(&object),
-        Cell::Care(make) => {
+        Computed(make) => make(&object),
+        Cell::Maintenance(make) => {
             let care = document.read::<BackupDestination>().unwrap_or_default().care();
             or_none(&make(&care, now).unwrap_or_default())
         }

@@ -162,8 +162,11 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
             Vec::new()
         }
         Some(object::Kind::PriorityClass(class)) => {
-            let policy = Some(class.preemption_policy.clone()).filter(|policy| !policy.is_empty());
-            let policy = policy.unwrap_or_else(|| "PreemptLowerPriority".to_owned());
+            let policy = if class.preemption_policy.is_empty() {
+                "PreemptLowerPriority".to_owned()
+            } else {
+                class.preemption_policy.clone()
+            };
             cells.extend([name, class.value.to_string(), class.global_default.to_string(), old, policy]);
             Vec::new()
         }
@@ -174,21 +177,22 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
             let least = amount(&spec.min_available);
             let most = amount(&spec.max_unavailable);
             cells.extend([name, least, most, status.disruptions_allowed.to_string(), old]);
+
             let counts = [status.current_healthy, status.desired_healthy, status.expected_pods];
             counts.iter().map(ToString::to_string).chain([budget_selector(budget)]).collect()
         }
         Some(object::Kind::PersistentVolumeClaim(claim)) => {
-            let modes = claim.spec.iter().flat_map(|spec| &spec.access_modes).map(|mode| short_mode(mode));
             let node = claim.node().unwrap_or_default();
             let capacity = claim.status.as_ref().and_then(|status| status.capacity.get(claims::STORAGE));
             let size = capacity.map(String::as_str).or(claims::size(claim)).unwrap_or_default();
-            let modes = modes.collect::<Vec<_>>().join(",");
-            cells.extend([name, claim_status(claim), or_none(node), size.to_owned(), modes, old]);
+
+            cells.extend([name, claim_status(claim), or_none(node), size.to_owned(), access_modes(claim), old]);
             vec![or_none(claim.volume_name()), or_none(claim.class())]
         }
         Some(object::Kind::Document(document)) => {
             let marked = meta.annotations.get("storageclass.kubernetes.io/is-default-class");
-            let is_default = object.kind_of() == Some(Kind::StorageClass) && marked.is_some_and(|it| it == "true");
+            let is_default =
+                object.kind_of() == Some(Kind::StorageClass) && marked.is_some_and(|value| value == "true");
             cells.push(if is_default { format!("{name} (default)") } else { name });
             cells.extend(documents::cells(document, columns.wide, now));
             Vec::new()
@@ -247,10 +251,12 @@ fn roles(node: &Node, api_servers: &[String]) -> String {
     let mut roles: BTreeSet<&str> =
         labels.keys().filter_map(|key| key.strip_prefix("node-role.kubernetes.io/")).collect();
     roles.extend(labels.get("kubernetes.io/role").map(String::as_str));
+
     let mut hosts = api_servers.iter().filter_map(|server| Some(server.rsplit_once(':')?.0.trim_matches(['[', ']'])));
     if hosts.any(|host| host == node.name() || node.status().addresses.iter().any(|own| own.address == host)) {
         roles.insert("control-plane");
     }
+
     or_none(&roles.into_iter().filter(|role| !role.is_empty()).collect::<Vec<_>>().join(","))
 }
 
@@ -305,6 +311,11 @@ pub fn claim_status(claim: &PersistentVolumeClaim) -> String {
     claim.status.as_ref().map(|status| status.phase.clone()).unwrap_or_default()
 }
 
+/// The abbreviated access modes of a PVC, such as `RWO,ROX`.
+fn access_modes(claim: &PersistentVolumeClaim) -> String {
+    claim.spec.iter().flat_map(|spec| &spec.access_modes).map(|mode| short_mode(mode)).collect::<Vec<_>>().join(",")
+}
+
 /// An access mode without an abbreviation stays as it is.
 fn short_mode(mode: &str) -> &str {
     SHORT_MODES.into_iter().find(|(long, _)| *long == mode).map_or(mode, |(_, short)| short)
@@ -333,7 +344,8 @@ pub fn size(bytes: u64) -> String {
     let mut unit = 0;
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     while whole >= 1024 && unit + 1 < units.len() {
-        (rest, whole) = (whole % 1024, whole / 1024);
+        rest = whole % 1024;
+        whole /= 1024;
         unit += 1;
     }
 

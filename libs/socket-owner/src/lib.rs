@@ -19,7 +19,7 @@ const CGROUP_ID: u16 = 21;
 /// `INET_DIAG_NOCOOKIE` in both halves of the cookie. It matches any socket with the given addresses.
 const ANY_COOKIE: [u8; 8] = [0xff; 8];
 /// Size of the receive buffer. An answer has roughly 100 bytes.
-const ANSWER_BYTES: usize = 4 << 10;
+const RESPONSE_BYTES: usize = 4 << 10;
 
 /// The kernel's description of a client's socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,13 +55,14 @@ pub fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Result<Optio
     // The kernel answers before `send` returns. If it does not, an error is better than waiting.
     socket.set_non_blocking(true)?;
     socket.send(&encode_request(client, server), 0)?;
-    let mut answer = Vec::with_capacity(ANSWER_BYTES);
-    socket.recv(&mut answer, 0)?;
 
-    let answer = NetlinkMessage::<SockDiagMessage>::deserialize(&answer).map_err(io::Error::other)?;
-    match answer.payload {
-        NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(found)) => Ok(Some(parse_response(&found))),
-        NetlinkPayload::Error(refusal) => match refusal.to_io() {
+    let mut buffer = Vec::with_capacity(RESPONSE_BYTES);
+    socket.recv(&mut buffer, 0)?;
+
+    let message = NetlinkMessage::<SockDiagMessage>::deserialize(&buffer).map_err(io::Error::other)?;
+    match message.payload {
+        NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(response)) => Ok(Some(parse_response(&response))),
+        NetlinkPayload::Error(error_message) => match error_message.to_io() {
             error if error.kind() == io::ErrorKind::NotFound => Ok(None),
             error => Err(error),
         },
@@ -92,20 +93,26 @@ fn encode_request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     header.flags = NLM_F_REQUEST;
     let mut message = NetlinkMessage::new(header, SockDiagMessage::InetRequest(request).into());
     message.finalize();
+
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
     bytes
 }
 
-fn parse_response(found: &InetResponse) -> ClientSocket {
-    let InetResponse { header, nlas } = found;
-    let cgroup = nlas.iter().find_map(|attribute| match attribute {
+fn parse_response(response: &InetResponse) -> ClientSocket {
+    let InetResponse { header, nlas } = response;
+    let cgroup = nlas.iter().find_map(cgroup_id);
+    ClientSocket { state: header.state, uid: header.uid, inode: header.inode, cgroup }
+}
+
+/// The cgroup id in a netlink attribute; `None` for any other attribute.
+fn cgroup_id(attribute: &Nla) -> Option<u64> {
+    match attribute {
         Nla::Other(other) if other.kind() == CGROUP_ID && other.value_len() == size_of::<u64>() => {
             let mut id = [0; size_of::<u64>()];
             other.emit_value(&mut id);
             Some(u64::from_ne_bytes(id))
         }
         _ => None,
-    });
-    ClientSocket { state: header.state, uid: header.uid, inode: header.inode, cgroup }
+    }
 }

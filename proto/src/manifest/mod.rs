@@ -55,10 +55,12 @@ fn read(text: &str, mut checker: Checker) -> Result<Vec<Object>, Problems> {
     if text.len() > MAX_FILE_BYTES {
         return Err(tree::too_large(MAX_FILE_BYTES).into());
     }
+
     let mut objects = Vec::new();
-    for document in documents(&spaces::without_marks(text))? {
+    for document in parse_documents(&spaces::without_marks(text))? {
         read_document(&mut checker, &document, None, &mut objects);
     }
+
     checker.problems.into_result()?;
     Ok(objects)
 }
@@ -83,7 +85,7 @@ pub fn from_value(kind: Kind, json: Json) -> Result<Object, Problems> {
 pub fn from_request(kind: Kind, json: Json) -> Result<Object, Problems> {
     let mut checker = Checker::default();
     let node = Node::from_value(json, 0)?;
-    let object = checker.exported(|checker| object(checker, kind, &node));
+    let object = checker.exported(|checker| read_object(checker, kind, &node));
     checker.problems.into_result()?;
     object.ok_or_else(|| Problem::new("", format!("want a {kind}")).into())
 }
@@ -97,20 +99,21 @@ pub fn parse_value(text: &str) -> Result<Json, Problems> {
     if text.len() > MAX_BYTES {
         return Err(tree::too_large(MAX_BYTES).into());
     }
-    match documents(&spaces::without_marks(text))?.as_slice() {
+
+    match parse_documents(&spaces::without_marks(text))?.as_slice() {
         [] => Ok(Json::Null),
         [node] => Ok(node.to_value()),
         more => Err(Problem::new("", format!("found {} documents, want one", more.len())).into()),
     }
 }
 
-fn documents(text: &str) -> Result<Vec<Node>, Problem> {
+fn parse_documents(text: &str) -> Result<Vec<Node>, Problem> {
     // A text that begins with `{` can be JSON or YAML in flow style. If its first value is neither, the YAML parser's
     // error is reported.
     if text.trim_start().starts_with('{')
-        && let Some(read) = json::several(text)
+        && let Some(result) = json::several(text)
     {
-        return read;
+        return result;
     }
     yaml::read(text)
 }
@@ -137,41 +140,64 @@ fn read_document(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, ob
     }
 
     if let Some(kind) = Kind::from_name(&kind) {
-        match api_version {
-            Some((found, _)) if kind == Kind::HorizontalPodAutoscaler && found == autoscaler_v1::API_VERSION => {
-                let mut json = node.to_value();
-                autoscaler_v1::to_v2(&mut json);
-                return match Node::from_value(json, 0) {
-                    Ok(converted) => objects.extend(read_manifest_or_export(checker, kind, &converted)),
-                    Err(problem) => checker.problem(node.line, problem.message),
-                };
-            }
-            Some((found, line)) if found != kind.api_version() => checker.within("apiVersion", |checker| {
-                checker.problem(line, format!("found {found:?}, want {} for a {kind}", kind.api_version()));
-            }),
-            Some(_) => {}
-            None => checker.problem(node.line, format!("apiVersion is missing: want {}", kind.api_version())),
-        }
-        return objects.extend(read_manifest_or_export(checker, kind, node));
+        return objects.extend(read_built_in(checker, kind, api_version, node));
     }
 
-    let listed = kind.strip_suffix("List").filter(|_| !checker.is_nested());
-    match listed.map(|listed| (listed.is_empty(), Kind::from_name(listed))) {
-        Some((true, _)) => list(checker, map, None, objects),
-        Some((false, Some(item_kind))) => list(checker, map, Some(item_kind), objects),
-        _ => checker.problem_at("kind", kind_line, unknown_kind(&kind)),
+    // Lists cannot be nested.
+    if let Some(item_name) = kind.strip_suffix("List")
+        && !checker.is_nested()
+    {
+        if item_name.is_empty() {
+            return read_list(checker, map, None, objects);
+        }
+        if let Some(item_kind) = Kind::from_name(item_name) {
+            return read_list(checker, map, Some(item_kind), objects);
+        }
+    }
+
+    checker.problem_at("kind", kind_line, unknown_kind(&kind));
+}
+
+/// Reads an object of a built-in kind, after checking its `apiVersion`, which is given with its line number.
+fn read_built_in(checker: &mut Checker, kind: Kind, api_version: Option<(String, u32)>, node: &Node) -> Option<Object> {
+    match api_version {
+        Some((found, _)) if kind == Kind::HorizontalPodAutoscaler && found == autoscaler_v1::API_VERSION => {
+            return read_autoscaler_v1(checker, node);
+        }
+        Some((found, line)) if found != kind.api_version() => checker.within("apiVersion", |checker| {
+            checker.problem(line, format!("found {found:?}, want {} for a {kind}", kind.api_version()));
+        }),
+        Some(_) => {}
+        None => checker.problem(node.line, format!("apiVersion is missing: want {}", kind.api_version())),
+    }
+
+    read_manifest_or_export(checker, kind, node)
+}
+
+/// Reads an `autoscaling/v1` HorizontalPodAutoscaler by converting it to `autoscaling/v2`, the stored version.
+fn read_autoscaler_v1(checker: &mut Checker, node: &Node) -> Option<Object> {
+    let mut json = node.to_value();
+    autoscaler_v1::to_v2(&mut json);
+
+    match Node::from_value(json, 0) {
+        Ok(converted) => read_manifest_or_export(checker, Kind::HorizontalPodAutoscaler, &converted),
+        Err(problem) => {
+            checker.problem(node.line, problem.message);
+            None
+        }
     }
 }
 
-fn list(checker: &mut Checker, map: &Map, item_kind: Option<Kind>, objects: &mut Vec<Object>) {
+/// Reads the items of a `List`, or of a typed list such as `PodList`.
+fn read_list(checker: &mut Checker, map: &Map, item_kind: Option<Kind>, objects: &mut Vec<Object>) {
     checker.duplicates(map);
     for (key, value) in map {
         match (key.name.as_str(), &value.tree) {
             ("apiVersion" | "kind", _) | ("metadata", Tree::Map(_) | Tree::Null) | ("items", Tree::Null) => {}
             ("items", Tree::List(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    checker
-                        .within(&format!("items[{index}]"), |checker| read_document(checker, item, item_kind, objects));
+                    let path = format!("items[{index}]");
+                    checker.within(&path, |checker| read_document(checker, item, item_kind, objects));
                 }
             }
             (name @ ("items" | "metadata"), found) => {
@@ -212,13 +238,14 @@ fn unknown_kind(kind: &str) -> String {
 /// `export` recognises an export, which may contain fields that the cluster has added.
 fn read_manifest_or_export(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
     if !export::is_one(node) {
-        return object(checker, kind, node);
+        return read_object(checker, kind, node);
     }
+
     let without_token = if kind == Kind::Pod { export::without_token(node) } else { None };
-    checker.exported(|checker| object(checker, kind, without_token.as_ref().unwrap_or(node)))
+    checker.exported(|checker| read_object(checker, kind, without_token.as_ref().unwrap_or(node)))
 }
 
-fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
+fn read_object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
     let json = checker.object(kind, node);
     if !checker.problems.is_empty() {
         return None;
@@ -230,10 +257,16 @@ fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
             if has_empty_class {
                 claim_class::mark_empty(&mut object);
             }
-            let more_checks = checker.more_checks.filter(|_| kind != Kind::Custom && kind.is_open());
-            for Problem { path, message, .. } in more_checks.map(|check| check(&object)).unwrap_or_default() {
-                checker.problem_at(&path, node.line_of(&path), message);
+
+            if let Some(check) = checker.more_checks
+                && kind != Kind::Custom
+                && kind.is_open()
+            {
+                for Problem { path, message, .. } in check(&object) {
+                    checker.problem_at(&path, node.line_of(&path), message);
+                }
             }
+
             Some(object)
         }
         // This should not happen: it needs a difference between the schema and the Rust types, but both are generated
@@ -287,7 +320,7 @@ pub fn merge_patch(object: &Object, patch_json: &[u8]) -> Result<Object, Problem
         }
     }
 
-    let result = self::object(&mut checker, kind, &node);
+    let result = read_object(&mut checker, kind, &node);
     checker.problems.into_result()?;
     result.ok_or_else(|| Problem::new("", "the patch leaves no object").into())
 }
