@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use minipod_api_types::WebhookClientConfig;
-use minipod_apiserver_auth::Access;
+use minipod_apiserver_auth::AccessControl;
 use minipod_apiserver_binding::Binder;
 use minipod_apiserver_cache::{Cache, Limits, feed};
 use minipod_apiserver_pki::PkiSlot;
@@ -44,7 +44,7 @@ impl TestChain {
         tokio::spawn(feed::follow(Arc::clone(&cache), storage.clone(), shutdown));
         until(|| cache.trouble().is_none()).await;
 
-        let access = Access::new(Arc::clone(&cache), PkiSlot::default(), None);
+        let access = AccessControl::new(Arc::clone(&cache), PkiSlot::default(), None);
         let registry = Arc::new(Registry::new(storage, cache, &metrics));
         let (recorder, events) = Recorder::new(&metrics);
         let binder = Arc::new(Binder::new(Arc::clone(&registry), recorder.clone(), Arc::clone(&metrics)));

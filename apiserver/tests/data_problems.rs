@@ -45,7 +45,7 @@ async fn failing_snapshots_an_expired_certificate_and_a_full_store_are_listed() 
         store: StoreAt::Embedded(dir.path().join("store")),
         store_quota_bytes: 4 << 20,
         // A snapshot has the cluster's keys.
-        pki: minipod_apiserver_pki::Settings { dir: dir.path().join("pki"), ..Default::default() },
+        pki: minipod_apiserver_pki::PkiSettings { dir: dir.path().join("pki"), ..Default::default() },
         snapshots: Some(Schedule { timing: Timing::Every(Duration::from_secs(1)), keep: 1, dir: snapshots.clone() }),
         node_grace: Duration::from_millis(600),
         problem_patience: Patience::divided_by(1_000),

@@ -10,7 +10,7 @@ use std::{
 };
 
 use minipod_apiserver::serve::{Config, SecureListen};
-use minipod_apiserver_pki::Settings;
+use minipod_apiserver_pki::PkiSettings;
 use minipod_client::daemon;
 use minipod_identity::{
     KeyAndCertificate, NODE_REMOVED,
@@ -53,7 +53,7 @@ impl Secure {
         let cluster = Cluster::with(|config| {
             let address = SocketAddr::from(([127, 0, 0, 1], 0));
             config.secure = Some(SecureListen { address, or_any_port: false });
-            config.pki = Settings { dir: files.path().join("pki"), ..Settings::default() };
+            config.pki = PkiSettings { dir: files.path().join("pki"), ..PkiSettings::default() };
             change(config);
         });
         let cluster = cluster.await;
@@ -336,7 +336,7 @@ async fn a_second_server_gets_the_same_ca() {
     let mut config = support::config(&secure.cluster.etcd);
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
     config.secure = Some(SecureListen { address, or_any_port: false });
-    config.pki = Settings { dir: files.path().join("pki"), ..Settings::default() };
+    config.pki = PkiSettings { dir: files.path().join("pki"), ..PkiSettings::default() };
 
     let second = support::Server::start(config).await;
     let pki = tokio::time::timeout(PATIENCE, second.pki.wait()).await.expect("the CA in time");

@@ -7,24 +7,24 @@ use minipod_identity::{
 use minipod_proto::{Kind, references::Reference};
 use tonic::Status;
 
-use crate::{Access, table::Right};
+use crate::{AccessControl, permissions::Permission};
 
-impl Access {
+impl AccessControl {
     /// Checks that a user has all these rights.
     ///
     /// # Errors
     /// PERMISSION_DENIED for the first missing right; the message names a role that would grant it. An empty `rights`
     /// is refused too.
-    pub fn check(&self, user: &User, rights: &[Right]) -> Result<(), Status> {
-        if rights.is_empty() {
+    pub fn check(&self, user: &User, permissions: &[Permission]) -> Result<(), Status> {
+        if permissions.is_empty() {
             return Err(Status::permission_denied("the request names no object, so no role allows it"));
         }
 
-        for right in rights {
-            if user.node_name() == Some(right.pods_of_node.as_str()) {
+        for permission in permissions {
+            if user.node_name() == Some(permission.pods_of_node.as_str()) {
                 continue;
             }
-            let Right { verb, group, resource, subresource, namespace, name, .. } = right;
+            let Permission { verb, group, resource, subresource, namespace, name, .. } = permission;
             let question = Question { user, verb, group, resource, subresource, namespace, name };
             if let Decision::Denied { reason } = self.authorize(&question) {
                 return Err(Status::permission_denied(reason));

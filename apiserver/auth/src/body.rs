@@ -16,7 +16,7 @@ use tonic::{
 };
 
 /// Size of the prefix of each gRPC message: one byte that says whether it is compressed, and four for its length.
-pub const HEAD: usize = 5;
+pub const PREFIX_BYTES: usize = 5;
 
 /// Whether the content type of a request is gRPC.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
@@ -30,7 +30,7 @@ pub fn is_grpc(headers: &HeaderMap) -> bool {
 /// When the message is compressed, too large or incomplete, or the request breaks off.
 pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
     let mut read = BytesMut::new();
-    let mut wanted = HEAD;
+    let mut wanted = PREFIX_BYTES;
     while read.len() < wanted {
         let frame = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
         let Some(frame) = frame else { break };
@@ -39,8 +39,8 @@ pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
         // A request has no trailers in gRPC.
         let Ok(data) = frame.into_data() else { break };
         read.extend_from_slice(&data);
-        if wanted == HEAD && read.len() >= HEAD {
-            let mut head = read.get(..HEAD).unwrap_or_default();
+        if wanted == PREFIX_BYTES && read.len() >= PREFIX_BYTES {
+            let mut head = read.get(..PREFIX_BYTES).unwrap_or_default();
             if head.get_u8() != 0 {
                 return Err(Status::unimplemented("this server takes no compressed messages"));
             }
@@ -50,7 +50,7 @@ pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
                 let text = format!("the message has {length} bytes, {REQUEST_LIMIT_BYTES} at the most");
                 return Err(Status::out_of_range(text));
             }
-            wanted = HEAD + length;
+            wanted = PREFIX_BYTES + length;
         }
     }
 
@@ -58,7 +58,7 @@ pub async fn first_message(mut body: Body) -> Result<(Bytes, Body), Status> {
     let message = match read.len() {
         0 => Bytes::new(),
         length if length < wanted => return Err(Status::invalid_argument("the first message is incomplete")),
-        _ => read.slice(HEAD..wanted),
+        _ => read.slice(PREFIX_BYTES..wanted),
     };
     Ok((message, Body::new(Replay { read, rest: body })))
 }
@@ -101,9 +101,9 @@ mod tests {
     use super::*;
 
     /// A body that arrives in these pieces.
-    struct Pieces(Vec<Bytes>);
+    struct Chunks(Vec<Bytes>);
 
-    impl http_body::Body for Pieces {
+    impl http_body::Body for Chunks {
         type Data = Bytes;
         type Error = Status;
 
@@ -125,8 +125,8 @@ mod tests {
     async fn the_body_stays_whole_however_it_arrives() {
         let whole: Vec<u8> = [&[0, 0, 0, 0, 3][..], b"abc", &[0, 0, 0, 0, 1], b"d"].concat();
         for size in 1..=whole.len() {
-            let pieces = Pieces(whole.chunks(size).map(Bytes::copy_from_slice).collect());
-            let (message, body) = first_message(Body::new(pieces)).await.expect("a message");
+            let chunks = Chunks(whole.chunks(size).map(Bytes::copy_from_slice).collect());
+            let (message, body) = first_message(Body::new(chunks)).await.expect("a message");
             assert_eq!((&message[..], all(body).await), (&b"abc"[..], whole.clone()), "pieces of {size}");
         }
         let (message, body) = first_message(Body::empty()).await.expect("nothing");
@@ -141,8 +141,8 @@ mod tests {
             (&[0, 0, 0], "incomplete"),
             (&[0, 0, 0, 0, 2, 7], "incomplete"),
         ] {
-            let pieces = Pieces(vec![Bytes::copy_from_slice(bytes)]);
-            let status = first_message(Body::new(pieces)).await.expect_err("refused");
+            let chunks = Chunks(vec![Bytes::copy_from_slice(bytes)]);
+            let status = first_message(Body::new(chunks)).await.expect_err("refused");
             assert!(status.message().contains(why), "{status}");
         }
     }

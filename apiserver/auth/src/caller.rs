@@ -12,7 +12,7 @@ use tonic::Status;
 
 /// The login that belongs to the connection itself. In addition, each request can carry a bearer token.
 #[derive(Debug, Clone)]
-pub enum Login {
+pub enum PeerCredentials {
     /// The port without TLS has admitted the client, which therefore has all rights. That port admits root on this
     /// machine, or everybody if the operator has named its address.
     Root,
@@ -29,21 +29,21 @@ pub enum Login {
     Refused(Arc<str>),
 }
 
-impl Login {
+impl PeerCredentials {
     /// The login of a client that has proved in the TLS handshake that it has the key of the first certificate.
-    pub(crate) fn of(clients: &ClientCertificates, shown: &[CertificateDer<'_>], now: SystemTime) -> Login {
-        let Some(own) = shown.first() else { return Login::None };
+    pub(crate) fn of(clients: &ClientCertificates, shown: &[CertificateDer<'_>], now: SystemTime) -> PeerCredentials {
+        let Some(own) = shown.first() else { return PeerCredentials::None };
         let refusal = match clients.check(shown, now) {
-            Ok(certificate) => return Login::Certificate(Arc::new(certificate)),
+            Ok(certificate) => return PeerCredentials::Certificate(Arc::new(certificate)),
             Err(refusal) => refusal,
         };
 
         // webpki stops at wrong dates before it looks at the signature. So check again, at a time within the validity.
         let outdated = Certificate::from_der(own).ok().filter(|unchecked| !unchecked.is_valid_at(now));
         match outdated.map(|unchecked| clients.check(shown, unchecked.not_after)) {
-            Some(Ok(certificate)) => Login::Outdated(Arc::new(certificate), refusal),
-            Some(Err(other)) => Login::Refused(other.to_string().into()),
-            None => Login::Refused(refusal.to_string().into()),
+            Some(Ok(certificate)) => PeerCredentials::Outdated(Arc::new(certificate), refusal),
+            Some(Err(other)) => PeerCredentials::Refused(other.to_string().into()),
+            None => PeerCredentials::Refused(refusal.to_string().into()),
         }
     }
 
@@ -51,7 +51,7 @@ impl Login {
     #[must_use]
     pub fn certificate(&self) -> Option<&Certificate> {
         match self {
-            Login::Certificate(certificate) | Login::Outdated(certificate, _) => Some(certificate),
+            PeerCredentials::Certificate(certificate) | PeerCredentials::Outdated(certificate, _) => Some(certificate),
             _ => None,
         }
     }
@@ -63,7 +63,7 @@ pub struct Peer {
     /// The address of the client.
     pub address: Option<SocketAddr>,
     /// The client's login.
-    pub login: Login,
+    pub login: PeerCredentials,
 }
 
 /// The caller of a request. The middleware in [`super::guard`] adds it to each request that it lets through.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_http::Call;
+use minipod_apiserver_http::ResourceRequest;
 use minipod_identity::{
     User,
     rbac::{
@@ -18,45 +18,53 @@ use minipod_proto::names;
 use tonic::{Status, codegen::http::request::Parts};
 
 use crate::{
-    Access,
+    AccessControl,
     body::is_grpc,
+    permissions::{AccessRequirement, Permission, of_call},
     reviews::Review,
-    table::{Needs, Right, of_call},
 };
 
 /// The extra fact of a token that names the node of its pod.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 
 /// An identity that a user wants to take in one mode.
-pub(super) struct Disguise {
+pub(super) struct AssumedIdentity {
     pub mode: Mode,
     /// The user that the request is made as.
     pub user: Arc<User>,
     /// The rights that the identity needs.
-    pub rights: Vec<Right>,
+    pub permissions: Vec<Permission>,
 }
 
 /// The modes that fit an impersonation, the narrowest first. `rights` are those that the verb `impersonate` would need
 /// for `wanted`: one for the name, and then one for each further header.
-pub(super) fn disguises(requester: &User, wanted: &Arc<User>, rights: &[Right]) -> Vec<Disguise> {
-    let in_mode = |mode: Mode, right: &Right| Right { verb: mode.verb(), group: GROUP.to_owned(), ..right.clone() };
-    let with_same_names = |mode| Disguise {
+pub(super) fn candidate_identities(
+    requester: &User,
+    wanted: &Arc<User>,
+    permissions: &[Permission],
+) -> Vec<AssumedIdentity> {
+    let in_mode = |mode: Mode, permission: &Permission| Permission {
+        verb: mode.verb(),
+        group: GROUP.to_owned(),
+        ..permission.clone()
+    };
+    let with_same_names = |mode| AssumedIdentity {
         mode,
         user: Arc::clone(wanted),
-        rights: rights.iter().map(|right| in_mode(mode, right)).collect(),
+        permissions: permissions.iter().map(|permission| in_mode(mode, permission)).collect(),
     };
 
     // The groups of nodes and service accounts follow from their names.
-    let has_only_name = rights.len() == 1;
+    let has_only_name = permissions.len() == 1;
     if let Some(node) = wanted.name.strip_prefix("system:node:") {
         if !has_only_name || names::dns_subdomain(node).is_err() {
             return Vec::new();
         }
 
-        let of_node = |mode: Mode, name: &str| Disguise {
+        let of_node = |mode: Mode, name: &str| AssumedIdentity {
             mode,
             user: Arc::new(User::node(node)),
-            rights: vec![Right { name: name.to_owned(), ..Right::new(mode.verb(), GROUP, "nodes") }],
+            permissions: vec![Permission { name: name.to_owned(), ..Permission::new(mode.verb(), GROUP, "nodes") }],
         };
 
         let is_associated = requester.name.starts_with(SERVICE_ACCOUNT)
@@ -67,7 +75,7 @@ pub(super) fn disguises(requester: &User, wanted: &Arc<User>, rights: &[Right]) 
         return associated.into_iter().chain([of_node(Mode::ArbitraryNode, node)]).collect();
     }
 
-    if rights.first().is_some_and(|right| right.resource == "serviceaccounts") {
+    if permissions.first().is_some_and(|permission| permission.resource == "serviceaccounts") {
         return has_only_name.then(|| with_same_names(Mode::ServiceAccount)).into_iter().collect();
     }
 
@@ -86,7 +94,7 @@ fn is_key_of_a_domain(key: &str) -> bool {
 /// The work of a request, in the terms of roles.
 pub(super) enum Action {
     /// The request needs these rights. It needs none if every caller gets the same answer.
-    Objects(Vec<Right>),
+    Objects(Vec<Permission>),
     /// The request is for a path that names no object.
     Path { verb: String, path: String },
 }
@@ -94,21 +102,20 @@ pub(super) enum Action {
 impl Action {
     /// The action of a request whose head says it all. `None` if the rights are in the first message, and for the calls
     /// of nodes and API servers: no role describes these, so no role can constrain them.
-    pub fn of_head(needed: Option<Needs>, head: &Parts) -> Option<Action> {
+    pub fn of_head(needed: Option<AccessRequirement>, head: &Parts) -> Option<Action> {
         let path = head.uri.path();
         let of_path = || Action::Path { verb: head.method.as_str().to_ascii_lowercase(), path: path.to_owned() };
-        let of_review = |review: Review| Action::Objects(vec![review.right()]);
+        let of_review = |review: Review| Action::Objects(vec![review.permission()]);
         Some(match (needed, is_grpc(&head.headers)) {
-            (None, false) => {
-                Call::parse(&head.method, &head.uri).map_or_else(of_path, |call| Action::Objects(vec![of_call(&call)]))
-            }
-            (Some(Needs::Review(review)), _) => of_review(review),
-            (Some(Needs::Login), false) => of_path(),
-            (Some(Needs::Login), true) => match path {
+            (None, false) => ResourceRequest::parse(&head.method, &head.uri)
+                .map_or_else(of_path, |call| Action::Objects(vec![of_call(&call)])),
+            (Some(AccessRequirement::Review(review)), _) => of_review(review),
+            (Some(AccessRequirement::Authentication), false) => of_path(),
+            (Some(AccessRequirement::Authentication), true) => match path {
                 "/minipod.v1.Identities/WhoAmI" => of_review(Review::SelfSubject),
                 "/minipod.v1.Identities/CanI" => of_review(Review::SelfSubjectAccess),
                 // The answer tells of objects of many kinds.
-                "/minipod.v1.Problems/List" => Action::Objects(vec![Right::new("list", "*", "*")]),
+                "/minipod.v1.Problems/List" => Action::Objects(vec![Permission::new("list", "*", "*")]),
                 _ => Action::Objects(Vec::new()),
             },
             _ => return None,
@@ -120,33 +127,33 @@ impl Action {
 pub(super) struct Constraint {
     /// The user who has logged in.
     pub requester: Arc<User>,
-    pub disguise: Disguise,
+    pub assumed: AssumedIdentity,
     pub action: Arc<Action>,
 }
 
 impl Constraint {
     /// Checks the requester's rights for the identity and for the action.
-    pub fn check(&self, access: &Access) -> Result<(), Status> {
-        access.check(&self.requester, &self.disguise.rights)?;
-        self.action.check(access, &self.requester, self.disguise.mode)
+    pub fn check(&self, access: &AccessControl) -> Result<(), Status> {
+        access.check(&self.requester, &self.assumed.permissions)?;
+        self.action.check(access, &self.requester, self.assumed.mode)
     }
 }
 
-impl Disguise {
+impl AssumedIdentity {
     /// Whether a user has a part of the rights of this mode: that for the name, or that for the action.
-    pub fn is_partly_allowed(&self, access: &Access, user: &User, action: Option<&Action>) -> bool {
-        self.rights.first().is_some_and(|name| access.check(user, std::slice::from_ref(name)).is_ok())
-            || action.is_some_and(|action| action.has_rights() && action.check(access, user, self.mode).is_ok())
+    pub fn is_partly_allowed(&self, access: &AccessControl, user: &User, action: Option<&Action>) -> bool {
+        self.permissions.first().is_some_and(|name| access.check(user, std::slice::from_ref(name)).is_ok())
+            || action.is_some_and(|action| action.has_permissions() && action.check(access, user, self.mode).is_ok())
     }
 }
 
 impl Action {
-    fn has_rights(&self) -> bool {
-        !matches!(self, Action::Objects(rights) if rights.is_empty())
+    fn has_permissions(&self) -> bool {
+        !matches!(self, Action::Objects(permissions) if permissions.is_empty())
     }
 
     /// Checks that a user may do this under an identity of a mode.
-    fn check(&self, access: &Access, user: &User, mode: Mode) -> Result<(), Status> {
+    fn check(&self, access: &AccessControl, user: &User, mode: Mode) -> Result<(), Status> {
         let result = |decision| match decision {
             Decision::Allowed => Ok(()),
             Decision::Denied { reason } => Err(Status::permission_denied(reason)),
@@ -154,8 +161,8 @@ impl Action {
 
         let policy = access.roles.policy();
         match self {
-            Action::Objects(rights) => rights.iter().try_for_each(|right| {
-                let Right { verb, group, resource, subresource, namespace, name, .. } = right;
+            Action::Objects(permissions) => permissions.iter().try_for_each(|permission| {
+                let Permission { verb, group, resource, subresource, namespace, name, .. } = permission;
                 let verb = &mode.verb_on(verb);
                 result(policy.authorize(&Question { user, verb, group, resource, subresource, namespace, name }))
             }),
@@ -171,7 +178,7 @@ mod tests {
     use tonic::codegen::http::{HeaderMap, Request};
 
     use super::*;
-    use crate::{identify::impersonation, table::needs};
+    use crate::{authenticate::impersonation, permissions::requirement_of};
 
     #[test]
     fn the_headers_choose_the_modes() {
@@ -196,16 +203,22 @@ mod tests {
                 (format!("impersonate-{name}").parse().expect("a name"), value.parse().expect("a value"))
             };
             let map: HeaderMap = headers.split(' ').map(header).collect();
-            let (wanted, rights) = impersonation(&map).expect("valid").expect("another user");
-            let shown = |disguise: &Disguise| {
-                assert_eq!(disguise.user.node_name().is_some(), headers.contains("system:node:"));
-                let shown = |right: &Right| {
-                    assert_eq!(right.group, GROUP);
-                    format!("{} {} {}", right.verb.trim_start_matches("impersonate:"), right.resource, right.name)
+            let (wanted, permissions) = impersonation(&map).expect("valid").expect("another user");
+            let shown = |assumed: &AssumedIdentity| {
+                assert_eq!(assumed.user.node_name().is_some(), headers.contains("system:node:"));
+                let shown = |permission: &Permission| {
+                    assert_eq!(permission.group, GROUP);
+                    format!(
+                        "{} {} {}",
+                        permission.verb.trim_start_matches("impersonate:"),
+                        permission.resource,
+                        permission.name
+                    )
                 };
-                disguise.rights.iter().map(shown).collect::<Vec<_>>().join(", ")
+                assumed.permissions.iter().map(shown).collect::<Vec<_>>().join(", ")
             };
-            let found: Vec<String> = disguises(requester, &Arc::new(wanted), &rights).iter().map(shown).collect();
+            let found: Vec<String> =
+                candidate_identities(requester, &Arc::new(wanted), &permissions).iter().map(shown).collect();
             assert_eq!(found.join("; "), want, "{headers}");
         }
     }
@@ -223,7 +236,7 @@ mod tests {
         ] {
             let request = Request::post(format!("/minipod.v1.{call}")).header("content-type", "application/grpc");
             let (head, ()) = request.body(()).expect("a request").into_parts();
-            assert_eq!(Action::of_head(needs(head.uri.path()), &head).is_some(), has_action, "{call}");
+            assert_eq!(Action::of_head(requirement_of(head.uri.path()), &head).is_some(), has_action, "{call}");
         }
     }
 }

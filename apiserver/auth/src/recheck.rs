@@ -16,7 +16,7 @@ use minipod_identity::{Certificate, User, token::Bound};
 use tokio::{sync::oneshot, time::MissedTickBehavior};
 use tonic::{Status, body::Body, codegen::http::HeaderMap};
 
-use crate::{Access, constrained::Constraint, table::Right};
+use crate::{AccessControl, constrained::Constraint, permissions::Permission};
 
 /// The time between two checks of a call. Users can rely on 5 s, which includes the way of a change to this server.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -30,17 +30,17 @@ pub(super) struct RecheckInputs {
     pub token: Option<Bound>,
     /// The checked rights, each with the user who needs them. With impersonation there are up to two users: the one who
     /// has logged in, and the impersonated one.
-    pub rights: Vec<(Arc<User>, Vec<Right>)>,
+    pub permissions: Vec<(Arc<User>, Vec<Permission>)>,
     /// The rights of a constrained impersonation.
     pub constraint: Option<Box<Constraint>>,
 }
 
 impl RecheckInputs {
-    fn check(&self, access: &Access) -> Result<(), Status> {
+    fn check(&self, access: &AccessControl) -> Result<(), Status> {
         self.certificate.iter().try_for_each(|certificate| access.check_revoked(certificate))?;
         self.token.iter().try_for_each(|objects| access.check_objects(objects)).map_err(Status::unauthenticated)?;
         self.constraint.iter().try_for_each(|constraint| constraint.check(access))?;
-        self.rights.iter().try_for_each(|(user, rights)| access.check(user, rights))
+        self.permissions.iter().try_for_each(|(user, permissions)| access.check(user, permissions))
     }
 }
 
@@ -54,7 +54,7 @@ pub(super) struct LongCall {
 }
 
 /// Checks the long calls again and again, until there is none.
-async fn check_calls(access: Arc<Access>) {
+async fn check_calls(access: Arc<AccessControl>) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -80,12 +80,12 @@ async fn check_calls(access: Arc<Access>) {
 
 /// Lets the server check the `RecheckInputs` of one call again and again.
 #[derive(Clone)]
-pub struct Recheck(pub(super) Arc<Access>, pub(super) Arc<RecheckInputs>);
+pub struct Recheck(pub(super) Arc<AccessControl>, pub(super) Arc<RecheckInputs>);
 
 impl Recheck {
     /// Waits until the caller has lost the right to the call, and returns the refusal.
     pub async fn until_refused(self) -> Status {
-        self.refusal().await.unwrap_or_else(going_down)
+        self.refusal().await.unwrap_or_else(shutdown_error)
     }
 
     /// Begins the checks. They end when the receiver is dropped.
@@ -106,7 +106,7 @@ impl Recheck {
     /// Wraps a body, so that reading it fails once the caller has lost the right. A request's body needs this too,
     /// because the end of the answer has no effect while the caller does not read the answer.
     #[must_use]
-    pub fn breaking(&self, body: Body) -> Body {
+    pub fn wrap_body(&self, body: Body) -> Body {
         self.follow(body, Err)
     }
 
@@ -124,7 +124,7 @@ impl Recheck {
 }
 
 /// The refusal for a call that nobody checks any more.
-fn going_down(_: oneshot::error::RecvError) -> Status {
+fn shutdown_error(_: oneshot::error::RecvError) -> Status {
     Status::unavailable("this server is going down")
 }
 
@@ -144,7 +144,7 @@ impl http_body::Body for CheckedBody {
             && let Poll::Ready(refusal) = Pin::new(&mut self.refusal).poll(context)
         {
             self.body = Body::empty();
-            return Poll::Ready(Some((self.last_frame)(refusal.unwrap_or_else(going_down))));
+            return Poll::Ready(Some((self.last_frame)(refusal.unwrap_or_else(shutdown_error))));
         }
         Pin::new(&mut self.body).poll_frame(context)
     }

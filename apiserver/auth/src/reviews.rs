@@ -1,7 +1,7 @@
 //! Serves Kubernetes' TokenReview and access reviews over HTTPS. With them, other services ask which user a
 //! token belongs to, and what a user may do.
 
-use minipod_apiserver_http::{Answer, Failure, answer, body};
+use minipod_apiserver_http::{HttpError, HttpResponse, body, response};
 use minipod_identity::{
     User,
     rbac::{Decision, PathRequest, Request as Question},
@@ -17,7 +17,7 @@ use tonic::{
     codegen::http::{Method, Request},
 };
 
-use crate::{Access, plain_http::without_final_slash, table::Right, tokens};
+use crate::{AccessControl, permissions::Permission, public_endpoints::without_final_slash, tokens};
 
 /// The kinds of reviews.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,18 +96,18 @@ impl Review {
 
     /// The right that a caller needs for this review.
     #[must_use]
-    pub fn right(self) -> Right {
+    pub fn permission(self) -> Permission {
         let (group, resource, _) = self.names();
-        Right::new("create", group, resource)
+        Permission::new("create", group, resource)
     }
 
     /// Answers a review. `namespace` is the namespace in the URL; empty if the URL has none.
-    pub async fn answer(
+    pub async fn respond(
         self,
-        access: &Access,
+        access: &AccessControl,
         (caller, namespace): (&User, &str),
         request: Request<Body>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<HttpResponse, HttpError> {
         let (group, _, kind) = self.names();
         if request.method() != Method::POST {
             return Err(Status::unimplemented(format!("method: found {}: want POST", request.method())).into());
@@ -116,7 +116,7 @@ impl Review {
         minipod_apiserver_http::accept::check(request.headers(), &[])?;
         let given = body::object(request, kind).await?;
         let spec = Option::<Spec>::deserialize(&given["spec"]);
-        let spec = spec.map_err(|error| Failure::bad_request(format!("spec: {error}")))?.unwrap_or_default();
+        let spec = spec.map_err(|error| HttpError::bad_request(format!("spec: {error}")))?.unwrap_or_default();
         access.roles.known().await?;
 
         let status = match self {
@@ -127,7 +127,7 @@ impl Review {
             Review::LocalSubjectAccess
                 if spec.resource_attributes.as_ref().is_none_or(|it| it.namespace != namespace) =>
             {
-                return Err(Failure::bad_request(format!(
+                return Err(HttpError::bad_request(format!(
                     "spec.resourceAttributes.namespace: want {namespace:?}, as in the URL"
                 )));
             }
@@ -138,7 +138,7 @@ impl Review {
                     ..User::default()
                 };
                 if user == User::default() {
-                    return Err(Failure::bad_request("spec.user: missing: want a user, or spec.groups"));
+                    return Err(HttpError::bad_request("spec.user: missing: want a user, or spec.groups"));
                 }
                 access_status(access, &user, &spec)?
             }
@@ -149,12 +149,12 @@ impl Review {
         if let Some(spec) = given.get("spec") {
             review["spec"] = spec.clone();
         }
-        Ok(answer::json(201, &review))
+        Ok(response::json(201, &review))
     }
 }
 
 /// The rules of all roles that a user has in a namespace.
-fn rules_status(access: &Access, user: &User, namespace: &str) -> Json {
+fn rules_status(access: &AccessControl, user: &User, namespace: &str) -> Json {
     let policy = access.roles.policy();
     let rules = policy.rules_of(user, namespace).map(|rule| json!(rule));
     let (mut paths, mut resources): (Vec<Json>, Vec<Json>) =
@@ -166,7 +166,7 @@ fn rules_status(access: &Access, user: &User, namespace: &str) -> Json {
     json!({"resourceRules": resources, "nonResourceRules": paths, "incomplete": false})
 }
 
-async fn token_status(access: &Access, spec: Spec) -> Result<Json, Status> {
+async fn token_status(access: &AccessControl, spec: Spec) -> Result<Json, Status> {
     if spec.token.is_empty() {
         return Err(Status::invalid_argument("spec.token: missing: want the token to check"));
     }
@@ -189,7 +189,7 @@ fn user_info(user: &User) -> Json {
     info
 }
 
-fn access_status(access: &Access, user: &User, spec: &Spec) -> Result<Json, Status> {
+fn access_status(access: &AccessControl, user: &User, spec: &Spec) -> Result<Json, Status> {
     let decision = match (&spec.resource_attributes, &spec.non_resource_attributes) {
         (Some(Attributes { verb, group, resource, subresource, namespace, name, .. }), None) => {
             access.authorize(&Question { user, verb, group, resource, subresource, namespace, name })
@@ -205,7 +205,7 @@ fn access_status(access: &Access, user: &User, spec: &Spec) -> Result<Json, Stat
     })
 }
 
-impl Access {
+impl AccessControl {
     /// Finds the user of a token. The token must be valid for one of `audiences`; an empty list means the API server.
     pub async fn review_token(&self, token: &str, audiences: Vec<String>) -> ReviewTokenResponse {
         match self.user_of_token(token, audiences).await {

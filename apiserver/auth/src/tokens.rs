@@ -15,15 +15,15 @@ use minipod_proto::{
 use sha2::{Digest, Sha256};
 use tonic::Status;
 
-use crate::Access;
+use crate::AccessControl;
 
 /// How long a request waits for the objects of its token to appear in the cache. Another API server may have created
 /// them a moment ago.
-const CATCH_UP: Duration = Duration::from_secs(1);
+const CACHE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The parameters of a new token.
 #[derive(Debug, Clone, Default)]
-pub struct WantedToken {
+pub struct TokenParams {
     /// The service account, and optionally a pod, Secret or node. The token ends when one of them is deleted.
     pub objects: Bound,
     /// The services that will check the token; empty: the API server.
@@ -32,12 +32,12 @@ pub struct WantedToken {
     pub seconds: i64,
 }
 
-impl Access {
+impl AccessControl {
     /// Makes a token. The caller has checked that the objects exist.
     ///
     /// # Errors
     /// When the lifetime is outside the limits, or this server lacks the signing key.
-    pub fn make_token(&self, wanted: WantedToken) -> Result<TokenResponse, Status> {
+    pub fn make_token(&self, wanted: TokenParams) -> Result<TokenResponse, Status> {
         let seconds = if wanted.seconds == 0 { DEFAULT_LIFE_S } else { wanted.seconds };
         if !LIFE_S.contains(&seconds) {
             let least = LIFE_S.start();
@@ -53,16 +53,16 @@ impl Access {
     ///
     /// # Errors
     /// When this server lacks the signing key.
-    pub fn make_lasting_token(&self, objects: Bound) -> Result<String, Status> {
+    pub fn make_non_expiring_token(&self, objects: Bound) -> Result<String, Status> {
         self.sign(objects, Vec::new(), None).map(|made| made.token)
     }
 
-    fn sign(&self, objects: Bound, audiences: Vec<String>, life_s: Option<i64>) -> Result<TokenResponse, Status> {
+    fn sign(&self, objects: Bound, audiences: Vec<String>, lifetime_s: Option<i64>) -> Result<TokenResponse, Status> {
         let pki = self.pki.get().ok_or_else(|| Status::unavailable("this API server has no key for tokens yet"))?;
         let now = now_s();
         let claims = Claims {
             aud: if audiences.is_empty() { vec![API.to_owned()] } else { audiences },
-            exp: life_s.map(|seconds| now + seconds),
+            exp: lifetime_s.map(|seconds| now + seconds),
             iat: now,
             iss: API.to_owned(),
             jti: uuid::Uuid::new_v4().to_string(),
@@ -95,7 +95,7 @@ impl Access {
                 self.cache.passed(revision).await;
             }
         };
-        let _ = tokio::time::timeout(CATCH_UP, found).await;
+        let _ = tokio::time::timeout(CACHE_CATCH_UP_TIMEOUT, found).await;
         self.check_objects(&claims.kubernetes).map(|()| claims)
     }
 
@@ -138,7 +138,9 @@ impl Access {
             let ObjectId { name, uid } = id?;
             let key = if kind.namespaced() { format!("{namespace}/{name}") } else { name.clone() };
             match self.cache.get(kind, &key).filter(|entry| entry.object.meta().uid == *uid) {
-                Some(entry) => ends_tokens(&entry.object, now).then_some(Deleted { kind, name, is_marked: true }),
+                Some(entry) => {
+                    invalidates_tokens(&entry.object, now).then_some(Deleted { kind, name, is_marked: true })
+                }
                 None => Some(Deleted { kind, name, is_marked: false }),
             }
         })
@@ -158,7 +160,7 @@ struct Deleted<'a> {
 /// Finalizers do not count, because the holder of a token may be able to add one. A pod keeps its tokens while its
 /// containers have time to stop.
 #[must_use]
-pub fn ends_tokens(object: &Object, now: Time) -> bool {
+pub fn invalidates_tokens(object: &Object, now: Time) -> bool {
     let meta = object.meta();
     let Some(deadline) = meta.deletion_timestamp else { return false };
     let has_grace = meta.deletion_grace_period_seconds != Some(0) && now.seconds <= deadline.seconds;
@@ -218,7 +220,7 @@ mod tests {
             }
 
             assert_eq!(
-                ends_tokens(&object, Time::from_unix(100, 0)),
+                invalidates_tokens(&object, Time::from_unix(100, 0)),
                 ends,
                 "{kind} {phase} {deadline_s:?} {grace_s:?}"
             );

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::{StreamExt, stream};
 use minipod_api_types::ClusterView;
-use minipod_apiserver_auth::{Caller, table::Right};
+use minipod_apiserver_auth::{Caller, permissions::Permission};
 use minipod_apiserver_storage::keys;
 use minipod_backup::Manifest;
 use minipod_component_base::grpc_service;
@@ -151,7 +151,7 @@ impl ClaimDataApi {
         let destination = self.open(&request).await?;
         if !request.namespace.is_empty() && request.name.starts_with(CLUSTER_PREFIX) {
             // A part outlives its backup while it has the last copies of a claim.
-            let of_cluster = Right::new("delete", Kind::BackupPlan.group(), "backups");
+            let of_cluster = Permission::new("delete", Kind::BackupPlan.group(), "backups");
             let is_allowed = self.0.chain.access.check(&user, &[of_cluster]).is_ok();
             if !is_allowed || destination.backups("").await?.iter().any(|whole| whole.name == request.name) {
                 return Err(Status::failed_precondition(

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use minipod_apiserver_auth::node_logins::revoked;
+use minipod_apiserver_auth::node_certificates::revoked;
 use minipod_apiserver_cache::NodeIdentity;
 use minipod_apiserver_storage::{CommitOutcome, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_write::registry::Registry;

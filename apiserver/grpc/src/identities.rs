@@ -7,7 +7,7 @@ use minipod_apiserver_auth::{
     Caller, Peer,
     join_tokens::{Daemon, TokenRecord, USED},
     reviews::Review,
-    tokens::WantedToken,
+    tokens::TokenParams,
 };
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_members::Members;
@@ -199,7 +199,7 @@ impl IdentitiesApi {
         tokio::time::timeout(KEY_TIMEOUT, self.pki.wait()).await.map_err(no_key)?;
         let objects = self.chain.token_objects_of(pod).await?;
         let audiences = Some(audience).filter(|audience| !audience.is_empty()).into_iter().collect();
-        self.chain.access.make_token(WantedToken { objects, audiences, seconds })
+        self.chain.access.make_token(TokenParams { objects, audiences, seconds })
     }
 }
 
@@ -242,7 +242,7 @@ impl IdentitiesApi {
         let user = if request.user.is_empty() {
             caller.user
         } else {
-            self.chain.access.check(&caller.user, &[Review::SubjectAccess.right()])?;
+            self.chain.access.check(&caller.user, &[Review::SubjectAccess.permission()])?;
             Arc::new(User::new(request.user, request.groups))
         };
         let question = Question {

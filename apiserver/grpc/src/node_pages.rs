@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_auth::Access;
+use minipod_apiserver_auth::AccessControl;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{ReviewPageRequest, ReviewPageResponse, node_pages_server::NodePages};
 use tonic::{Code, Request, Response, Status};
 
 /// The service NodePages.
-pub struct NodePagesApi(pub Arc<Access>);
+pub struct NodePagesApi(pub Arc<AccessControl>);
 
 grpc_service! {
     impl NodePages for NodePagesApi {

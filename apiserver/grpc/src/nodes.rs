@@ -3,7 +3,7 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use minipod_apiserver_auth::{Access, Caller, Peer};
+use minipod_apiserver_auth::{AccessControl, Caller, Peer};
 use minipod_apiserver_cache::wire;
 use minipod_apiserver_nodes::{
     labels,
@@ -59,7 +59,7 @@ pub struct NodesApi {
     /// Registers the nodes.
     pub registrar: Registrar,
     /// Decides what a caller may do.
-    pub access: Arc<Access>,
+    pub access: Arc<AccessControl>,
     /// The state that all sessions share.
     pub shared: Arc<Shared>,
     /// Requests reach the agents through these.

@@ -2,14 +2,14 @@
 
 use tonic::codegen::http::{HeaderMap, header::ACCEPT};
 
-use crate::{Failure, answer::JSON};
+use crate::{HttpError, response::JSON};
 
 /// The media type of YAML.
 pub const YAML: &str = "application/yaml";
 
 /// One form that a client accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Offer<'a> {
+pub struct AcceptedFormat<'a> {
     /// The encoding, such as `application/json`.
     pub media_type: &'a str,
     /// The kind that the answer is converted to, such as `Table`; empty for the object itself.
@@ -21,37 +21,38 @@ pub struct Offer<'a> {
 }
 
 /// The forms that a client accepts, in its order.
-pub fn offers(headers: &HeaderMap) -> impl Iterator<Item = Offer<'_>> {
+pub fn accepted_formats(headers: &HeaderMap) -> impl Iterator<Item = AcceptedFormat<'_>> {
     let header = headers.get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     header.split(',').map(|one| {
         let mut parts = one.split(';').map(str::trim);
         let media_type = parts.next().unwrap_or_default();
         let parameter = |name: &str| parts.clone().find_map(|part| part.strip_prefix(name)).unwrap_or_default();
-        Offer { media_type, kind: parameter("as="), group: parameter("g="), version: parameter("v=") }
+        AcceptedFormat { media_type, kind: parameter("as="), group: parameter("g="), version: parameter("v=") }
     })
 }
 
 /// Whether a client prefers YAML to JSON.
 #[must_use]
 pub fn prefers_yaml(headers: &HeaderMap) -> bool {
-    offers(headers).map(|offer| offer.media_type).find(|name| [JSON, YAML, "*/*"].contains(name)) == Some(YAML)
+    accepted_formats(headers).map(|offer| offer.media_type).find(|name| [JSON, YAML, "*/*"].contains(name))
+        == Some(YAML)
 }
 
 /// Whether a client's first choice is Kubernetes' protobuf. Such a client decodes answers into Go's types.
 #[must_use]
 pub fn prefers_protobuf(headers: &HeaderMap) -> bool {
-    offers(headers).next().is_some_and(|offer| offer.media_type == "application/vnd.kubernetes.protobuf")
+    accepted_formats(headers).next().is_some_and(|offer| offer.media_type == "application/vnd.kubernetes.protobuf")
 }
 
 /// Checks that a client accepts the object itself, or one of the `kinds` that the server can convert it to.
 ///
 /// # Errors
 /// When the client accepts only other kinds.
-pub fn check(headers: &HeaderMap, kinds: &[&str]) -> Result<(), Failure> {
-    if offers(headers).any(|offer| offer.kind.is_empty() || kinds.contains(&offer.kind)) {
+pub fn check(headers: &HeaderMap, kinds: &[&str]) -> Result<(), HttpError> {
+    if accepted_formats(headers).any(|offer| offer.kind.is_empty() || kinds.contains(&offer.kind)) {
         return Ok(());
     }
-    let kind = offers(headers).next().map_or("", |offer| offer.kind);
+    let kind = accepted_formats(headers).next().map_or("", |offer| offer.kind);
     let message = format!("Accept: this resource cannot be shown as a {kind:.100}: want also {JSON}");
-    Err(Failure::new(406, "NotAcceptable", message))
+    Err(HttpError::new(406, "NotAcceptable", message))
 }

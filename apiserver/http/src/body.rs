@@ -11,7 +11,7 @@ use tonic::{
     codegen::http::{HeaderMap, Request, header::CONTENT_TYPE},
 };
 
-use crate::{Failure, accept::YAML, answer::JSON, json, notes};
+use crate::{HttpError, accept::YAML, json, notes, response::JSON};
 
 /// Time limit for a whole body.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,7 +32,7 @@ pub fn media_type(headers: &HeaderMap) -> &str {
 ///
 /// # Errors
 /// When the body is too large, too slow, or breaks off.
-pub async fn bytes(mut body: Body) -> Result<Bytes, Failure> {
+pub async fn bytes(mut body: Body) -> Result<Bytes, HttpError> {
     match tokio::time::timeout(TIMEOUT, Limited::new(&mut body, MAX_BYTES).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
@@ -40,16 +40,16 @@ pub async fn bytes(mut body: Body) -> Result<Bytes, Failure> {
             let mut rest = Limited::new(body, 4 * MAX_BYTES);
             let discard = async { while let Some(Ok(_)) = rest.frame().await {} };
             let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard).await;
-            Err(Failure::new(413, "RequestEntityTooLarge", format!("body: want at most {} MiB", MAX_BYTES >> 20)))
+            Err(HttpError::new(413, "RequestEntityTooLarge", format!("body: want at most {} MiB", MAX_BYTES >> 20)))
         }
-        Ok(Err(error)) => Err(Failure::bad_request(format!("body: it broke off: {error}"))),
-        Err(_) => Err(Failure::new(408, "Timeout", format!("body: want all of it within {} s", TIMEOUT.as_secs()))),
+        Ok(Err(error)) => Err(HttpError::bad_request(format!("body: it broke off: {error}"))),
+        Err(_) => Err(HttpError::new(408, "Timeout", format!("body: want all of it within {} s", TIMEOUT.as_secs()))),
     }
 }
 
 /// The content of a body.
 #[derive(Debug, Default)]
-pub struct Sent {
+pub struct ParsedBody {
     /// The object or the patch.
     pub json: Json,
     /// The keys that the text has twice.
@@ -58,9 +58,9 @@ pub struct Sent {
     pub is_typed: bool,
 }
 
-impl From<manifest::Body> for Sent {
-    fn from(body: manifest::Body) -> Sent {
-        Sent { json: body.json, duplicates: body.duplicates, is_typed: false }
+impl From<manifest::Body> for ParsedBody {
+    fn from(body: manifest::Body) -> ParsedBody {
+        ParsedBody { json: body.json, duplicates: body.duplicates, is_typed: false }
     }
 }
 
@@ -69,7 +69,7 @@ impl From<manifest::Body> for Sent {
 ///
 /// # Errors
 /// As [`bytes()`], and when the body is no such object.
-pub async fn object(request: Request<Body>, kind: &str) -> Result<Json, Failure> {
+pub async fn object(request: Request<Body>, kind: &str) -> Result<Json, HttpError> {
     Ok(sent_object(request, kind).await?.json)
 }
 
@@ -77,31 +77,33 @@ pub async fn object(request: Request<Body>, kind: &str) -> Result<Json, Failure>
 ///
 /// # Errors
 /// As [`object`].
-pub async fn sent_object(request: Request<Body>, kind: &str) -> Result<Sent, Failure> {
+pub async fn sent_object(request: Request<Body>, kind: &str) -> Result<ParsedBody, HttpError> {
     let (head, body) = request.into_parts();
     let body = bytes(body).await?;
     let parsed = match media_type(&head.headers) {
-        _ if body.is_empty() => Ok(Sent { json: serde_json::Map::new().into(), ..Sent::default() }),
-        JSON => json::parse(&body).map(Sent::from).map_err(|error| error.to_string()),
+        _ if body.is_empty() => Ok(ParsedBody { json: serde_json::Map::new().into(), ..ParsedBody::default() }),
+        JSON => json::parse(&body).map(ParsedBody::from).map_err(|error| error.to_string()),
         YAML | APPLY => std::str::from_utf8(&body)
             .map_err(|error| error.to_string())
-            .and_then(|text| manifest::parse_body(text).map(Sent::from).map_err(|problems| problems.to_string())),
-        PROTOBUF => {
-            minipod_kube_schema::protobuf::to_json(&body).map(|json| Sent { json, is_typed: true, ..Sent::default() })
-        }
-        other => return Err(Failure::media_type(other, &format!("{JSON}, {YAML} or {PROTOBUF}"))),
+            .and_then(|text| manifest::parse_body(text).map(ParsedBody::from).map_err(|problems| problems.to_string())),
+        PROTOBUF => minipod_kube_schema::protobuf::to_json(&body).map(|json| ParsedBody {
+            json,
+            is_typed: true,
+            ..ParsedBody::default()
+        }),
+        other => return Err(HttpError::media_type(other, &format!("{JSON}, {YAML} or {PROTOBUF}"))),
     };
 
-    let wrong = |why: String| Failure::bad_request(format!("body: {why}: want a {kind}"));
+    let wrong = |why: String| HttpError::bad_request(format!("body: {why}: want a {kind}"));
     let sent = parsed.map_err(wrong)?;
     match sent.json.as_object().ok_or_else(|| wrong("it is no object".into()))?.get("kind") {
         Some(found) if found != kind && !found.is_null() && found != "" => {
             Err(wrong(format!("found the kind {:.100}", found.to_string())))
         }
         _ => {
-            notes::audit(|facts| {
-                sent.json["metadata"]["name"].as_str().unwrap_or_default().clone_into(&mut facts.name);
-                facts.sent = (facts.wants_sent && !body.is_empty()).then(|| sent.json.clone());
+            notes::audit(|details| {
+                sent.json["metadata"]["name"].as_str().unwrap_or_default().clone_into(&mut details.name);
+                details.sent = (details.wants_sent && !body.is_empty()).then(|| sent.json.clone());
             });
             Ok(sent)
         }
@@ -112,9 +114,10 @@ pub async fn sent_object(request: Request<Body>, kind: &str) -> Result<Sent, Fai
 ///
 /// # Errors
 /// As [`bytes()`], and when the body is no JSON.
-pub async fn patch(body: Body) -> Result<Sent, Failure> {
+pub async fn patch(body: Body) -> Result<ParsedBody, HttpError> {
     let parsed = json::parse(&bytes(body).await?);
-    let sent = Sent::from(parsed.map_err(|error| Failure::bad_request(format!("body: {error}: want a patch")))?);
-    notes::audit(|facts| facts.sent = facts.wants_sent.then(|| sent.json.clone()));
+    let sent =
+        ParsedBody::from(parsed.map_err(|error| HttpError::bad_request(format!("body: {error}: want a patch")))?);
+    notes::audit(|details| details.sent = details.wants_sent.then(|| sent.json.clone()));
     Ok(sent)
 }

@@ -123,11 +123,11 @@ mod tests {
 
     #[test]
     fn any_text_that_serde_json_reads_gives_the_same_value() {
-        let pieces = ["{", "}", "[", "]", ",", "\"a\":", "\"", "\\", "\\ud83d", "\\ude00", "é", "-1", "0.5", "null"];
+        let chunks = ["{", "}", "[", "]", ",", "\"a\":", "\"", "\\", "\\ud83d", "\\ude00", "é", "-1", "0.5", "null"];
         let mut random = fastrand::Rng::with_seed(35);
         let mut valid = 0;
         for _ in 0..50_000 {
-            let text: String = (0..random.usize(1..8)).map(|_| pieces[random.usize(..pieces.len())]).collect();
+            let text: String = (0..random.usize(1..8)).map(|_| chunks[random.usize(..chunks.len())]).collect();
             let ours = parse(text.as_bytes()).ok().map(|body| body.json);
             if let Ok(theirs) = serde_json::from_str::<Json>(&text) {
                 assert_eq!(ours, Some(theirs), "{text}");

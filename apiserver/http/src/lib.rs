@@ -3,15 +3,15 @@
 #![forbid(unsafe_code)]
 
 pub mod accept;
-pub mod answer;
 pub mod body;
-mod call;
 mod causes;
 mod json;
 pub mod notes;
 pub mod operations;
 mod query;
+mod resource_request;
+pub mod response;
 
-pub use answer::{Answer, Failure};
-pub use call::Call;
 pub use query::Query;
+pub use resource_request::ResourceRequest;
+pub use response::{HttpError, HttpResponse};

@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 
 /// The remarks on one request.
 #[derive(Debug, Default)]
-pub struct Notes {
+pub struct RequestNotes {
     /// Warnings for the caller.
     pub warnings: Vec<String>,
     /// The time that the request has waited for admission webhooks.
@@ -37,10 +37,10 @@ pub struct AuditDetails {
     pub wants_sent: bool,
     /// Kubernetes' HTTP API: the object or patch in the request.
     pub sent: Option<Json>,
-    /// Whether the log wants [`AuditDetails::answered`].
-    pub wants_answered: bool,
+    /// Whether the log wants [`AuditDetails::response_object`].
+    pub wants_response_object: bool,
     /// Kubernetes' HTTP API: the object in the answer.
-    pub answered: Option<Json>,
+    pub response_object: Option<Json>,
 }
 
 /// The audit log shares the facts with the call, so that it has them even if the caller leaves before the answer.
@@ -49,8 +49,8 @@ pub struct SharedAuditDetails(Arc<Mutex<AuditDetails>>);
 
 impl SharedAuditDetails {
     /// Shares these facts.
-    pub fn new(facts: AuditDetails) -> SharedAuditDetails {
-        SharedAuditDetails(Arc::new(Mutex::new(facts)))
+    pub fn new(details: AuditDetails) -> SharedAuditDetails {
+        SharedAuditDetails(Arc::new(Mutex::new(details)))
     }
 
     /// The facts, for reading or changing.
@@ -73,26 +73,26 @@ pub struct Violation {
 }
 
 tokio::task_local! {
-    static NOTES: RefCell<Notes>;
+    static NOTES: RefCell<RequestNotes>;
 }
 
 /// Runs a request. Returns its result and the remarks on it. `audit` gets the facts for the audit log.
-pub async fn collect<T>(audit: Option<SharedAuditDetails>, request: impl Future<Output = T>) -> (T, Notes) {
-    let notes = RefCell::new(Notes { audit, ..Notes::default() });
+pub async fn collect<T>(audit: Option<SharedAuditDetails>, request: impl Future<Output = T>) -> (T, RequestNotes) {
+    let notes = RefCell::new(RequestNotes { audit, ..RequestNotes::default() });
     NOTES.scope(notes, async { (request.await, NOTES.with(RefCell::take)) }).await
 }
 
 /// Adds remarks to the request that this task runs. Does nothing outside of `collect`, as in the server's background
 /// tasks.
-pub fn add(write: impl FnOnce(&mut Notes)) {
+pub fn add(write: impl FnOnce(&mut RequestNotes)) {
     let _ = NOTES.try_with(|notes| write(&mut notes.borrow_mut()));
 }
 
 /// Adds facts about the request that this task runs. Does nothing if the audit log leaves the request out.
 pub fn audit(write: impl FnOnce(&mut AuditDetails)) {
     add(|notes| {
-        if let Some(facts) = &notes.audit {
-            write(&mut facts.lock());
+        if let Some(details) = &notes.audit {
+            write(&mut details.lock());
         }
     });
 }

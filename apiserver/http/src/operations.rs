@@ -39,26 +39,26 @@ pub fn run(operations: &[PatchOperation], object: Json) -> Result<Json, String> 
 pub fn run_if_tests_hold(operations: &[PatchOperation], object: Json) -> Result<Option<Json>, String> {
     match run_all(operations, object) {
         Ok(patched) => Ok(Some(patched)),
-        Err(Failure { is_of_test: true, .. }) => Ok(None),
-        Err(Failure { message, .. }) => Err(message),
+        Err(PatchError { is_of_test: true, .. }) => Ok(None),
+        Err(PatchError { message, .. }) => Err(message),
     }
 }
 
-struct Failure {
+struct PatchError {
     is_of_test: bool,
     message: String,
 }
 
-fn run_all(operations: &[PatchOperation], object: Json) -> Result<Json, Failure> {
+fn run_all(operations: &[PatchOperation], object: Json) -> Result<Json, PatchError> {
     if operations.len() > MAX_OPERATIONS {
         let message = format!("it has {} operations: want at most {MAX_OPERATIONS}", operations.len());
-        return Err(Failure { is_of_test: false, message });
+        return Err(PatchError { is_of_test: false, message });
     }
 
     let mut patched = Patched { object, placed_bytes: 0 };
     for (number, operation) in (1..).zip(operations) {
         let path = operation.path().as_str();
-        patched.run(operation, path).map_err(|why| Failure {
+        patched.run(operation, path).map_err(|why| PatchError {
             is_of_test: matches!(operation, PatchOperation::Test(_)),
             message: format!("operation {number} at {path:.200?}: {why}"),
         })?;

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::Failure;
+use crate::HttpError;
 
 /// The names and values of a query, decoded.
 #[derive(Debug, Clone, Default)]
@@ -37,16 +37,16 @@ impl Query {
     ///
     /// # Errors
     /// When the value cannot be parsed.
-    pub fn parsed<T: FromStr>(&self, name: &str, wanted: &str) -> Result<Option<T>, Failure> {
+    pub fn parsed<T: FromStr>(&self, name: &str, wanted: &str) -> Result<Option<T>, HttpError> {
         let text = Some(self.text(name)).filter(|text| !text.is_empty());
-        text.map(|text| text.parse().map_err(|_| Failure::found(name, text, wanted))).transpose()
+        text.map(|text| text.parse().map_err(|_| HttpError::found(name, text, wanted))).transpose()
     }
 
     /// The value of a parameter that is a count or a revision; `None` if it is absent or empty.
     ///
     /// # Errors
     /// When the value is negative or is not a whole number.
-    pub fn number(&self, name: &str) -> Result<Option<i64>, Failure> {
+    pub fn number(&self, name: &str) -> Result<Option<i64>, HttpError> {
         let number = self.parsed::<u64>(name, "a whole number that is not negative")?;
         Ok(number.map(|number| i64::try_from(number).unwrap_or(i64::MAX)))
     }
@@ -55,10 +55,10 @@ impl Query {
     ///
     /// # Errors
     /// When `dryRun` has a value other than `All`.
-    pub fn is_dry_run(&self) -> Result<bool, Failure> {
+    pub fn is_dry_run(&self) -> Result<bool, HttpError> {
         self.all("dryRun").try_fold(false, |_, value| match value {
             "All" => Ok(true),
-            other => Err(Failure::found("dryRun", other, "All")),
+            other => Err(HttpError::found("dryRun", other, "All")),
         })
     }
 }

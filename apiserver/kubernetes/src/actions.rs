@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
-use minipod_apiserver_http::{Answer, Call, Failure, answer, body};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, body, response};
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
@@ -20,9 +20,9 @@ use crate::{KubernetesApi, Request, until_refused, user};
 const FIRST_CHUNK: Duration = Duration::from_millis(500);
 
 impl KubernetesApi {
-    pub(super) async fn logs(&self, call: Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn logs(&self, call: ResourceRequest, request: Request) -> Result<HttpResponse, HttpError> {
         let refused = until_refused(&request);
-        let Call { namespace, name: pod, query, .. } = call;
+        let ResourceRequest { namespace, name: pod, query, .. } = call;
         let wanted = LogsRequest {
             namespace,
             pod,
@@ -43,18 +43,18 @@ impl KubernetesApi {
         // cannot change after the answer has begun.
         let first = tokio::time::timeout(FIRST_CHUNK, chunks.try_next()).await.unwrap_or(Ok(None))?;
         let chunks = tokio_stream::iter(first.map(Ok)).chain(chunks);
-        Ok(answer::streamed(answer::TEXT, chunks.map_ok(|chunk| chunk.data).take_until(refused)))
+        Ok(response::streamed(response::TEXT, chunks.map_ok(|chunk| chunk.data).take_until(refused)))
     }
 
     /// Binds a pod to a node, with the same checks as for minipod's scheduler.
-    pub(super) async fn bind(&self, call: Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn bind(&self, call: ResourceRequest, request: Request) -> Result<HttpResponse, HttpError> {
         if call.query.is_dry_run()? {
-            return Err(Failure::bad_request("dryRun: a binding has none"));
+            return Err(HttpError::bad_request("dryRun: a binding has none"));
         }
 
         let user = user(&request)?;
         let mut binding = body::object(request, "Binding").await?;
-        let Call { namespace, name, .. } = call;
+        let ResourceRequest { namespace, name, .. } = call;
         let name = if name.is_empty() { text(&binding["metadata"]["name"]) } else { name };
         let get = GetRequest { kind: Kind::Pod.name().into(), namespace: namespace.clone(), name: name.clone() };
         let uid = match text(&binding["metadata"]["uid"]) {
@@ -72,18 +72,18 @@ impl KubernetesApi {
         let scheduler = "a client of Kubernetes' API".into();
         let mut results = self.chain.binder.bind(BindBatchRequest { items: vec![item], scheduler, mode: 0 }).await?;
         match results.pop().map(|result| (result.code(), result.message)) {
-            Some((Code::Bound, _)) => Ok(answer::created()),
-            Some((Code::PodGone, why)) => Err(Failure::new(404, "NotFound", why)),
-            Some((Code::UnknownOutcome, why)) => Err(Failure::new(503, "ServiceUnavailable", why)),
-            other => Err(Failure::new(409, "Conflict", other.unwrap_or_default().1)),
+            Some((Code::Bound, _)) => Ok(response::created()),
+            Some((Code::PodGone, why)) => Err(HttpError::new(404, "NotFound", why)),
+            Some((Code::UnknownOutcome, why)) => Err(HttpError::new(503, "ServiceUnavailable", why)),
+            other => Err(HttpError::new(409, "Conflict", other.unwrap_or_default().1)),
         }
     }
 
-    pub(super) async fn token(&self, call: Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn token(&self, call: ResourceRequest, request: Request) -> Result<HttpResponse, HttpError> {
         let user = user(&request)?;
         let spec = body::object(request, "TokenRequest").await?["spec"].take();
         let wanted = serde_json::from_value::<Option<TokenSpec>>(spec.clone());
-        let wanted = wanted.map_err(|error| Failure::bad_request(format!("spec: {error}")))?.unwrap_or_default();
+        let wanted = wanted.map_err(|error| HttpError::bad_request(format!("spec: {error}")))?.unwrap_or_default();
         let metadata = json!({"name": call.name, "namespace": call.namespace});
         let bound = &wanted.bound_object_ref;
         let request = CreateTokenRequest {
@@ -99,7 +99,7 @@ impl KubernetesApi {
         let status = json!({"token": issued.token, "expirationTimestamp": issued.expires});
         let version = "authentication.k8s.io/v1";
         let token = json!({"kind": "TokenRequest", "apiVersion": version, "metadata": metadata, "spec": spec, "status": status});
-        Ok(answer::json(201, &token))
+        Ok(response::json(201, &token))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds what Kubernetes finds while it decodes a body: values of a wrong type, unknown fields and duplicate keys. The
 //! messages have Kubernetes' phrases, because programs search for them.
 
-use minipod_apiserver_http::{Call, Failure, body::Sent, notes};
+use minipod_apiserver_http::{HttpError, ResourceRequest, body::ParsedBody, notes};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::resource::ApiResource;
 use minipod_kube_schema::decodable;
@@ -34,12 +34,12 @@ pub struct Decoding {
 
 impl Decoding {
     /// Splits a body into its content and its checks.
-    pub fn of(sent: Sent, call: &Call) -> Result<(Json, Decoding), Failure> {
+    pub fn of(sent: ParsedBody, call: &ResourceRequest) -> Result<(Json, Decoding), HttpError> {
         let validation = match call.query.text("fieldValidation") {
             "Strict" => FieldValidation::Strict,
             "" | "Warn" => FieldValidation::Warn,
             "Ignore" => FieldValidation::Ignore,
-            other => return Err(Failure::found("fieldValidation", other, "Strict, Warn or Ignore")),
+            other => return Err(HttpError::found("fieldValidation", other, "Strict, Warn or Ignore")),
         };
         let decoding = Decoding {
             validation,

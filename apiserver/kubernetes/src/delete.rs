@@ -1,6 +1,6 @@
 //! Deletes objects, and evicts pods.
 
-use minipod_apiserver_http::{Answer, Call, Failure, Query, answer, body, notes};
+use minipod_apiserver_http::{HttpError, HttpResponse, Query, ResourceRequest, body, notes, response};
 use minipod_apiserver_kinds::facts_of;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{registry::delete::DeleteOptions, request::Operation};
@@ -38,21 +38,21 @@ struct Preconditions {
 
 /// Parses the options of a deletion from the request's body (`options`) and its query. Also returns whether the
 /// deletion is a dry run.
-fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, bool), Failure> {
+fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, bool), HttpError> {
     let options = Option::<Options>::deserialize(options);
-    let options = options.map_err(|error| Failure::bad_request(format!("body: {error}")))?.unwrap_or_default();
+    let options = options.map_err(|error| HttpError::bad_request(format!("body: {error}")))?.unwrap_or_default();
     let Preconditions { uid, resource_version } = options.preconditions.unwrap_or_default();
     for (field, value) in [("UID", &uid), ("ResourceVersion", &resource_version)] {
         // The chain takes an empty text for no precondition, and would delete any object.
         if value.as_deref() == Some("") {
             let message = format!("the {field} in the precondition () does not match that of any object: leave it out");
-            return Err(Failure::new(409, "Conflict", message));
+            return Err(HttpError::new(409, "Conflict", message));
         }
     }
 
     let dry_run = options.dry_run.unwrap_or_default();
     if let Some(other) = dry_run.iter().find(|value| *value != "All") {
-        return Err(Failure::found("dryRun", other, "All"));
+        return Err(HttpError::found("dryRun", other, "All"));
     }
 
     let (policy, orphan_dependents) = match (options.propagation_policy.as_deref(), options.orphan_dependents) {
@@ -63,7 +63,7 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, boo
         (policy, orphans) => (policy.unwrap_or_default(), orphans),
     };
 
-    let invalid = |problem: Problem| Failure::of_options("DeleteOptions", &problem);
+    let invalid = |problem: Problem| HttpError::of_options("DeleteOptions", &problem);
     if !policy.is_empty() && orphan_dependents.is_some() {
         let why = "orphanDependents and deletionPropagation cannot be both set: leave orphanDependents out";
         return Err(invalid(Problem::invalid("propagationPolicy", policy, why)));
@@ -95,7 +95,12 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, boo
 
 impl KubernetesApi {
     /// Deletes one object, or all objects that match the selectors.
-    pub(super) async fn delete(&self, scope: RequestScope, call: Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn delete(
+        &self,
+        scope: RequestScope,
+        call: ResourceRequest,
+        request: Request,
+    ) -> Result<HttpResponse, HttpError> {
         let params = WriteParams::read(&call, &request)?;
         let encoding = ListEncoding::wanted(&scope, &call, &request);
         let (deletion, dry_run) =
@@ -106,14 +111,14 @@ impl KubernetesApi {
             let DeleteResponse { object, gone } = self.chain.delete(&request, &scope.key(&call)?, &deletion).await?;
             let object = object.unwrap_or_default();
             if gone && !facts_of(scope.resource.kind()).is_shown_when_gone {
-                let mut status = answer::success();
-                status["details"] = answer::details(call.group(), &call.resource, &call.name);
+                let mut status = response::success();
+                status["details"] = response::details(call.group(), &call.resource, &call.name);
                 status["details"]["uid"] = object.meta().uid.as_str().into();
-                return Ok(answer::json(200, &status));
+                return Ok(response::json(200, &status));
             }
 
             let object = self.chain.extensions.convert_one(scope.resource.custom(), object).await?;
-            return Ok(encoding.format.answer(200, &scope, object, self.chain.registry.now()));
+            return Ok(encoding.format.respond(200, &scope, object, self.chain.registry.now()));
         }
 
         let list = self.select(&scope, &call).await?;
@@ -130,15 +135,15 @@ impl KubernetesApi {
     }
 
     /// Deletes a pod if its disruption budgets allow that.
-    pub(super) async fn evict(&self, call: Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn evict(&self, call: ResourceRequest, request: Request) -> Result<HttpResponse, HttpError> {
         let user = user(&request)?;
         let eviction = body::object(request, "Eviction").await?;
         let (DeleteOptions { grace_period_seconds, uid, resource_version, .. }, dry_run) =
             read(Kind::Pod, &eviction["deleteOptions"], &call.query)?;
-        let Call { namespace, name: pod, .. } = call;
+        let ResourceRequest { namespace, name: pod, .. } = call;
         self.chain
             .evict(&user, EvictRequest { namespace, pod, grace_period_seconds, uid, resource_version, dry_run })
             .await?;
-        Ok(answer::created())
+        Ok(response::created())
     }
 }

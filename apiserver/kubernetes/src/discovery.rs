@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use minipod_apiserver_auth::plain_http;
-use minipod_apiserver_http::{Answer, Failure, answer};
+use minipod_apiserver_auth::public_endpoints;
+use minipod_apiserver_http::{HttpError, HttpResponse, response};
 use minipod_apiserver_outbound::aggregated::ResourcesByVersion;
 use minipod_apiserver_write::resource::{ApiResource, CustomVersion};
 use minipod_kube_schema::openapi::{self, Described, old, prefix};
@@ -23,7 +23,7 @@ const AGGREGATED: [(&str, &str); 2] = [
 ];
 
 impl KubernetesApi {
-    pub(super) async fn discover(&self, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn discover(&self, request: Request) -> Result<HttpResponse, HttpError> {
         let path = request.uri().path().trim_end_matches('/');
         let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let aggregated = AGGREGATED.into_iter().find(|(media_type, _)| accepted.contains(media_type));
@@ -41,24 +41,26 @@ impl KubernetesApi {
         let found = match (path, aggregated) {
             _ if request.method() != Method::GET => None,
             ("/healthz", _) => {
-                let answer = plain_http::health(request.uri(), self.chain.registry.cache.trouble());
-                return answer.ok_or_else(|| Failure::nothing_at(path));
+                let answer = public_endpoints::health(request.uri(), self.chain.registry.cache.trouble());
+                return answer.ok_or_else(|| HttpError::nothing_at(path));
             }
-            ("/metrics/slis", _) => return Ok(answer::text(200, &health_metrics(self.chain.registry.cache.trouble()))),
+            ("/metrics/slis", _) => {
+                return Ok(response::text(200, &health_metrics(self.chain.registry.cache.trouble())));
+            }
             ("/statusz", _) => return self.process.statusz(request.headers()),
             ("/flagz", _) => return self.process.flagz(request.headers()),
-            ("/metrics", _) => return Ok(answer::text(200, &self.metrics.render())),
+            ("/metrics", _) => return Ok(response::text(200, &self.metrics.render())),
             ("/openapi/v2", _) => {
                 let custom = served.iter().filter_map(|served| self.described(served)).map(old::simplified);
                 let document =
                     old::document(&openapi::document(Kind::ALL.map(Described::from).into_iter().chain(custom)));
                 if accepted.ends_with("protobuf") {
-                    return Ok(answer::whole(200, "application/octet-stream", old::to_protobuf(&document)));
+                    return Ok(response::buffered(200, "application/octet-stream", old::to_protobuf(&document)));
                 }
                 Some(document)
             }
             ("/api" | "/apis", Some((media_type, version))) => {
-                return Ok(answer::whole(200, media_type, everything(&all, path == "/api", version).to_string()));
+                return Ok(response::buffered(200, media_type, everything(&all, path == "/api", version).to_string()));
             }
             ("/api", None) => {
                 let entry = |address| json!({"clientCIDR": "0.0.0.0/0", "serverAddress": address});
@@ -74,7 +76,7 @@ impl KubernetesApi {
                 None => resource_list(&all, path).or_else(|| group(&all, path.strip_prefix("/apis/")?)),
             },
         };
-        found.map(|found| answer::json(200, &found)).ok_or_else(|| Failure::nothing_at(path))
+        found.map(|found| response::json(200, &found)).ok_or_else(|| HttpError::nothing_at(path))
     }
 
     /// The OpenAPI document for the kinds below a path.
@@ -105,7 +107,7 @@ fn built_in_kinds<'a>() -> impl Iterator<Item = Described<'a>> {
 fn health_metrics(trouble: Option<String>) -> String {
     let page = minipod_component_base::metrics::Registry::default();
     for endpoint in ["healthz", "livez", "readyz"] {
-        for (name, trouble) in plain_http::checks(endpoint, trouble.clone()) {
+        for (name, trouble) in public_endpoints::checks(endpoint, trouble.clone()) {
             let labels = [("name", name), ("type", endpoint)];
             page.gauge("kubernetes_healthcheck", &labels, "1 if the check passes now.").set(trouble.is_none().into());
         }

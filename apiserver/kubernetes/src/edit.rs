@@ -2,7 +2,7 @@
 //! checked as strictly as a manifest.
 
 use minipod_apiserver_http::{
-    Call, Failure,
+    HttpError, ResourceRequest,
     body::{self, APPLY},
     operations,
 };
@@ -50,21 +50,23 @@ impl Edit {
     pub async fn read(
         scope: &RequestScope,
         kind: &str,
-        call: &Call,
+        call: &ResourceRequest,
         request: Request,
-    ) -> Result<(Edit, Decoding), Failure> {
+    ) -> Result<(Edit, Decoding), HttpError> {
         let media_type = body::media_type(request.headers());
-        let edit: fn(Json) -> Result<Edit, Failure> = match media_type {
+        let edit: fn(Json) -> Result<Edit, HttpError> = match media_type {
             _ if call.verb == "update" => |json| Ok(Edit::Replace(json)),
             APPLY => |json| Ok(Edit::Apply(json)),
             MERGE => |json| Ok(Edit::Merge(json)),
             OPERATIONS => |json| match json {
                 Json::Array(list) => Ok(Edit::Operations(list)),
-                _ => Err(Failure::bad_request("body: it is no list of operations: want a patch")),
+                _ => Err(HttpError::bad_request("body: it is no list of operations: want a patch")),
             },
             STRATEGIC if scope.resource.custom().is_none() => |json| Ok(Edit::Strategic(json)),
-            STRATEGIC => return Err(Failure::media_type(STRATEGIC, &format!("{MERGE} for a custom resource"))),
-            other => return Err(Failure::media_type(other, &format!("{MERGE}, {STRATEGIC}, {OPERATIONS} or {APPLY}"))),
+            STRATEGIC => return Err(HttpError::media_type(STRATEGIC, &format!("{MERGE} for a custom resource"))),
+            other => {
+                return Err(HttpError::media_type(other, &format!("{MERGE}, {STRATEGIC}, {OPERATIONS} or {APPLY}")));
+            }
         };
 
         if call.verb == "patch" {
@@ -103,7 +105,7 @@ impl Edit {
     pub fn update(
         &self,
         scope: &RequestScope,
-        call: &Call,
+        call: &ResourceRequest,
         decoding: &Decoding,
         old: &Object,
     ) -> Result<Object, ApiError> {
@@ -138,7 +140,7 @@ impl Edit {
 /// A server-side apply.
 pub struct Apply<'a> {
     scope: &'a RequestScope,
-    call: &'a Call,
+    call: &'a ResourceRequest,
     fields: Json,
     writer: Writer,
 }
@@ -147,7 +149,7 @@ impl<'a> Apply<'a> {
     /// Checks the body of the request, and keeps the part of it that the request can change.
     pub fn new(
         scope: &'a RequestScope,
-        call: &'a Call,
+        call: &'a ResourceRequest,
         mut fields: Json,
         writer: Writer,
     ) -> Result<Apply<'a>, ApiError> {

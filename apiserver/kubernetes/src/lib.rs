@@ -51,7 +51,7 @@ use std::{
 
 use futures_util::future::{BoxFuture, Either};
 use minipod_apiserver_auth::{Caller, Recheck, is_grpc, reviews::Review};
-use minipod_apiserver_http::{Answer, Call, Failure, accept};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, accept};
 use minipod_apiserver_nodes::pod_streams::PodStreams;
 use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_storage::error::ApiError;
@@ -82,17 +82,17 @@ pub struct KubernetesApi {
 }
 
 impl KubernetesApi {
-    async fn answer(self: Arc<Self>, mut request: Request) -> Answer {
-        let is_long = |call: &Call| call.verb == "watch" || call.subresource == "proxy";
+    async fn respond(self: Arc<Self>, mut request: Request) -> HttpResponse {
+        let is_long = |call: &ResourceRequest| call.verb == "watch" || call.subresource == "proxy";
         let wants_yaml = accept::prefers_yaml(request.headers()) && !request.extensions().get().is_some_and(is_long);
         if wants_yaml {
             request.headers_mut().remove(http::header::ACCEPT_ENCODING);
         }
-        let answer = self.carry_out(request).await.unwrap_or_else(|failure| failure.answer());
+        let answer = self.carry_out(request).await.unwrap_or_else(|failure| failure.respond());
         if wants_yaml { Box::pin(output::as_yaml(answer)).await } else { answer }
     }
 
-    async fn carry_out(self: Arc<Self>, mut request: Request) -> Result<Answer, Failure> {
+    async fn carry_out(self: Arc<Self>, mut request: Request) -> Result<HttpResponse, HttpError> {
         // Health, metrics and the version must answer also without a store.
         if ["/api", "/openapi"].iter().any(|prefix| request.uri().path().starts_with(prefix)) {
             self.chain.extensions.until_loaded().await?;
@@ -101,7 +101,7 @@ impl KubernetesApi {
             return Box::pin(self.aggregate(server, request)).await;
         }
 
-        let Some(call) = request.extensions_mut().remove::<Call>() else {
+        let Some(call) = request.extensions_mut().remove::<ResourceRequest>() else {
             return Box::pin(self.discover(request)).await;
         };
         let served = self.chain.extensions.custom_version(&call.api_version, &call.resource).await?;
@@ -145,13 +145,13 @@ impl KubernetesApi {
     }
 
     /// Answers a call for a resource whose objects are not stored.
-    async fn without_objects(&self, call: Call, request: Request) -> Result<Answer, Failure> {
+    async fn without_objects(&self, call: ResourceRequest, request: Request) -> Result<HttpResponse, HttpError> {
         match call.resource.as_str() {
             "bindings" => self.bind(call, request).await,
             "pods" | "nodes" => self.metrics(&call).await,
             _ => {
                 let user = user(&request)?;
-                Review::LocalSubjectAccess.answer(&self.chain.access, (&*user, &call.namespace), request).await
+                Review::LocalSubjectAccess.respond(&self.chain.access, (&*user, &call.namespace), request).await
             }
         }
     }
@@ -190,10 +190,10 @@ pub struct BothApis<S> {
     grpc: S,
 }
 
-impl<S: Service<Request, Response = Answer, Error = Infallible>> Service<Request> for BothApis<S> {
-    type Response = Answer;
+impl<S: Service<Request, Response = HttpResponse, Error = Infallible>> Service<Request> for BothApis<S> {
+    type Response = HttpResponse;
     type Error = Infallible;
-    type Future = Either<S::Future, BoxFuture<'static, Result<Answer, Infallible>>>;
+    type Future = Either<S::Future, BoxFuture<'static, Result<HttpResponse, Infallible>>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.grpc.poll_ready(context)
@@ -204,6 +204,6 @@ impl<S: Service<Request, Response = Answer, Error = Infallible>> Service<Request
             return Either::Left(self.grpc.call(request));
         }
         let api = Arc::clone(&self.kubernetes);
-        Either::Right(Box::pin(async { Ok(api.answer(request).await) }))
+        Either::Right(Box::pin(async { Ok(api.respond(request).await) }))
     }
 }

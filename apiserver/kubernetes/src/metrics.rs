@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_apiserver_http::{Answer, Call, Failure, answer, notes};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, notes, response};
 use minipod_proto::v1::{Amounts, UsageRequest};
 use serde_json::{Value as Json, json};
 
@@ -13,9 +13,9 @@ use crate::KubernetesApi;
 const WINDOW: &str = "1s";
 
 impl KubernetesApi {
-    pub(super) async fn metrics(&self, call: &Call) -> Result<Answer, Failure> {
+    pub(super) async fn metrics(&self, call: &ResourceRequest) -> Result<HttpResponse, HttpError> {
         if !call.query.text("fieldSelector").is_empty() {
-            return Err(Failure::found("fieldSelector", call.query.text("fieldSelector"), "only a labelSelector"));
+            return Err(HttpError::found("fieldSelector", call.query.text("fieldSelector"), "only a labelSelector"));
         }
 
         let namespace = call.namespace.clone();
@@ -53,11 +53,11 @@ impl KubernetesApi {
         if call.name.is_empty() {
             let list =
                 json!({"kind": format!("{kind}List"), "apiVersion": call.api_version, "metadata": {}, "items": items});
-            return Ok(answer::json(200, &list));
+            return Ok(response::json(200, &list));
         }
 
-        let missing = || Failure::new(404, "NotFound", format!("there are no figures of {}", call.name));
-        Ok(answer::json(200, &items.pop().ok_or_else(missing)?))
+        let missing = || HttpError::new(404, "NotFound", format!("there are no figures of {}", call.name));
+        Ok(response::json(200, &items.pop().ok_or_else(missing)?))
     }
 }
 

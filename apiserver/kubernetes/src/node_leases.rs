@@ -11,7 +11,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Cache, Delivery, Filter, entry::CachedObject, wire::EncodedList};
-use minipod_apiserver_http::{Call, Failure};
+use minipod_apiserver_http::{HttpError, ResourceRequest};
 use minipod_apiserver_tunnels::sessions::Sessions;
 use minipod_proto::{
     Kind,
@@ -44,11 +44,11 @@ impl NodeLeases {
     }
 
     /// Refuses to patch or delete such a Lease.
-    pub(super) fn check_write(&self, kind: Kind, call: &Call) -> Result<(), Failure> {
+    pub(super) fn check_write(&self, kind: Kind, call: &ResourceRequest) -> Result<(), HttpError> {
         let is_change = call.namespace == NAMESPACE && matches!(call.verb, "patch" | "delete");
         if is_change && self.get(kind, &format!("{NAMESPACE}/{}", call.name)).is_some() {
             let message = format!("lease {} only shows the heartbeats of its node, and goes with that node", call.name);
-            return Err(Failure::new(405, "MethodNotAllowed", message));
+            return Err(HttpError::new(405, "MethodNotAllowed", message));
         }
         Ok(())
     }

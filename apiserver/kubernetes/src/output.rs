@@ -3,9 +3,9 @@
 
 use http_body_util::BodyExt;
 use minipod_apiserver_http::{
-    Answer, Failure, Query,
+    HttpError, HttpResponse, Query,
     accept::{self, YAML},
-    answer,
+    response,
 };
 use minipod_apiserver_write::resource::ApiResource;
 use minipod_columns::{Columns, number_columns};
@@ -53,7 +53,8 @@ impl OutputFormat {
             _ => RowObject::Metadata,
         };
 
-        let mut offers = accept::offers(headers).filter(|offer| [answer::JSON, YAML].contains(&offer.media_type));
+        let mut offers =
+            accept::accepted_formats(headers).filter(|offer| [response::JSON, YAML].contains(&offer.media_type));
         let format = offers.find_map(|offer| match (offer.kind, offer.version) {
             ("", _) => Some(OutputFormat::Whole),
             ("Table", "v1") => Some(OutputFormat::Table { api_version: META, row_object, has_columns: true }),
@@ -67,13 +68,13 @@ impl OutputFormat {
     }
 
     /// The answer with one object.
-    pub fn answer(self, code: u16, scope: &RequestScope, object: Object, now: Time) -> Answer {
+    pub fn respond(self, code: u16, scope: &RequestScope, object: Object, now: Time) -> HttpResponse {
         minipod_apiserver_http::notes::audit(|facts| {
-            facts.answered = facts.wants_answered.then(|| scope.resource.encode(&object))
+            facts.response_object = facts.wants_response_object.then(|| scope.resource.encode(&object))
         });
         let mut out = Vec::new();
         self.write_one(&mut out, scope, object, now);
-        answer::whole(code, answer::JSON, out)
+        response::buffered(code, response::JSON, out)
     }
 
     /// Writes one object. In a table it is the only row.
@@ -163,19 +164,19 @@ impl OutputFormat {
 }
 
 /// Converts an answer of JSON to YAML. Other answers stay as they are.
-pub async fn as_yaml(answer: Answer) -> Answer {
-    if answer.headers().get(CONTENT_TYPE).is_none_or(|media_type| media_type != answer::JSON) {
+pub async fn as_yaml(answer: HttpResponse) -> HttpResponse {
+    if answer.headers().get(CONTENT_TYPE).is_none_or(|media_type| media_type != response::JSON) {
         return answer;
     }
 
     let code = answer.status().as_u16();
     let bytes = match answer.into_body().collect().await {
         Ok(body) => body.to_bytes(),
-        Err(status) => return Failure::from(status).answer(),
+        Err(status) => return HttpError::from(status).respond(),
     };
     match serde_json::from_slice::<Json>(&bytes) {
-        Ok(json) => answer::whole(code, YAML, manifest::value_to_yaml(json)),
-        Err(_) => answer::whole(code, answer::JSON, bytes),
+        Ok(json) => response::buffered(code, YAML, manifest::value_to_yaml(json)),
+        Err(_) => response::buffered(code, response::JSON, bytes),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
-use minipod_apiserver_http::{Answer, Failure, accept, answer};
+use minipod_apiserver_http::{HttpError, HttpResponse, accept, response};
 use minipod_component_base::version;
 use minipod_proto::{api_level::MINOR, manifest, v1::Time};
 use serde_json::{Value as Json, json};
@@ -30,7 +30,7 @@ impl ProcessPages {
         ProcessPages { started: minipod_clock::now().into(), since: Instant::now(), flags }
     }
 
-    pub(super) fn statusz(&self, headers: &HeaderMap) -> Result<Answer, Failure> {
+    pub(super) fn statusz(&self, headers: &HeaderMap) -> Result<HttpResponse, HttpError> {
         let started = Time::from_unix(self.started.seconds, 0);
         let up_s = self.since.elapsed().as_secs();
         let binary = format!("1.{MINOR}.0+minipod.{}", version::VERSION);
@@ -51,36 +51,36 @@ impl ProcessPages {
         page(headers, "Statusz", &text, fields)
     }
 
-    pub(super) fn flagz(&self, headers: &HeaderMap) -> Result<Answer, Failure> {
+    pub(super) fn flagz(&self, headers: &HeaderMap) -> Result<HttpResponse, HttpError> {
         let lines: Vec<String> = self.flags.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
         page(headers, "Flagz", &lines.concat(), json!({"flags": self.flags}))
     }
 }
 
 /// Answers in the first form that the client accepts. As in Kubernetes, a client must name the kind to get an object.
-fn page(headers: &HeaderMap, kind: &str, text: &str, mut fields: Json) -> Result<Answer, Failure> {
-    let is_served = |offer: &accept::Offer| match offer.media_type {
+fn page(headers: &HeaderMap, kind: &str, text: &str, mut fields: Json) -> Result<HttpResponse, HttpError> {
+    let is_served = |offer: &accept::AcceptedFormat| match offer.media_type {
         "" | "*/*" | "text/*" | "text/plain" if offer.kind.is_empty() => true,
-        answer::JSON | accept::YAML | "application/*" | "*/*" => {
+        response::JSON | accept::YAML | "application/*" | "*/*" => {
             offer.group == GROUP && offer.kind == kind && matches!(offer.version, "v1beta1" | "v1alpha1")
         }
         _ => false,
     };
-    let offer = accept::offers(headers).find(is_served).ok_or_else(|| {
-        let message = format!("Accept: want text/plain or {};g={GROUP};v=v1beta1;as={kind}", answer::JSON);
-        Failure::new(406, "NotAcceptable", message)
+    let offer = accept::accepted_formats(headers).find(is_served).ok_or_else(|| {
+        let message = format!("Accept: want text/plain or {};g={GROUP};v=v1beta1;as={kind}", response::JSON);
+        HttpError::new(406, "NotAcceptable", message)
     })?;
     if offer.kind.is_empty() {
         let warning = "Warning: This endpoint is not meant to be machine parseable. Its form may change.";
-        return Ok(answer::text(200, &format!("\n{COMPONENT} {}\n{warning}\n{text}", kind.to_ascii_lowercase())));
+        return Ok(response::text(200, &format!("\n{COMPONENT} {}\n{warning}\n{text}", kind.to_ascii_lowercase())));
     }
 
     fields["kind"] = kind.into();
     fields["apiVersion"] = format!("{GROUP}/{}", offer.version).into();
     fields["metadata"] = json!({"name": COMPONENT});
     let mut answer = match offer.media_type {
-        accept::YAML => answer::whole(200, accept::YAML, manifest::value_to_yaml(fields)),
-        _ => answer::json(200, &fields),
+        accept::YAML => response::buffered(200, accept::YAML, manifest::value_to_yaml(fields)),
+        _ => response::json(200, &fields),
     };
     if offer.version == "v1alpha1" {
         let warning = HeaderValue::from_static("299 - \"config.k8s.io/v1alpha1 is deprecated; use v1beta1\"");
@@ -118,7 +118,7 @@ mod tests {
             for (answer, want) in
                 [pages.statusz(&headers("Statusz")), pages.flagz(&headers("Flagz"))].into_iter().zip(want)
             {
-                let answer = answer.unwrap_or_else(|failure| failure.answer());
+                let answer = answer.unwrap_or_else(|failure| failure.respond());
                 assert_eq!(answer.headers().contains_key(WARNING), accepted.contains("v1alpha1"), "{accepted}");
                 let body = answer.into_body().collect().await.expect("a body").to_bytes();
                 let body = String::from_utf8_lossy(&body);

@@ -5,7 +5,7 @@ use std::{io::Write, sync::Arc};
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use minipod_apiserver_cache::{entry::CachedObject, wire::EncodedList};
-use minipod_apiserver_http::{Answer, Call, Failure, accept, answer};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, accept, response};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{extensions::Extensions, resource::ApiResource};
 use minipod_proto::v1::{ListRequest, Object};
@@ -41,7 +41,7 @@ pub struct ListEncoding {
 }
 
 impl ListEncoding {
-    pub fn wanted(scope: &RequestScope, call: &Call, request: &Request) -> ListEncoding {
+    pub fn wanted(scope: &RequestScope, call: &ResourceRequest, request: &Request) -> ListEncoding {
         let headers = request.headers();
         let format = OutputFormat::wanted(headers, &call.query);
         let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
@@ -60,12 +60,17 @@ impl ListEncoding {
 
 impl KubernetesApi {
     /// The object that a call names, in the client's version.
-    pub(super) async fn read(&self, scope: &RequestScope, call: &Call) -> Result<Object, ApiError> {
+    pub(super) async fn read(&self, scope: &RequestScope, call: &ResourceRequest) -> Result<Object, ApiError> {
         let stored = self.chain.registry.get_by_key(scope.resource.kind(), &scope.key(call)?).await?;
         self.chain.extensions.convert_one(scope.resource.custom(), stored).await
     }
 
-    pub(super) async fn get(&self, scope: &RequestScope, call: &Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn get(
+        &self,
+        scope: &RequestScope,
+        call: &ResourceRequest,
+        request: Request,
+    ) -> Result<HttpResponse, HttpError> {
         let format = OutputFormat::wanted(request.headers(), &call.query);
         let object = match self.read(scope, call).await {
             Err(ApiError::NotFound { kind, key }) => {
@@ -76,17 +81,22 @@ impl KubernetesApi {
             read => read?,
         };
         scope.warn_reader();
-        Ok(format.answer(200, scope, object, self.chain.registry.now()))
+        Ok(format.respond(200, scope, object, self.chain.registry.now()))
     }
 
-    pub(super) async fn list(&self, scope: RequestScope, call: Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn list(
+        &self,
+        scope: RequestScope,
+        call: ResourceRequest,
+        request: Request,
+    ) -> Result<HttpResponse, HttpError> {
         let encoding = ListEncoding::wanted(&scope, &call, &request);
         let mut list = match (self.select(&scope, &call).await, call.query.text("continue").split_once('/')) {
             // As in Kubernetes, a client that needs no consistent list may go on after the last object that it has.
             (Err(expired), Some((_, key))) if expired.code == 410 => {
                 let mut status = expired.status();
                 status["metadata"]["continue"] = format!("{PRESENT}{key}").into();
-                return Ok(answer::json(410, &status));
+                return Ok(response::json(410, &status));
             }
             (list, _) => list?,
         };
@@ -102,7 +112,7 @@ impl KubernetesApi {
     }
 
     /// The objects that match the selectors of a call, up to the call's limit.
-    pub(super) async fn select(&self, scope: &RequestScope, call: &Call) -> Result<EncodedList, Failure> {
+    pub(super) async fn select(&self, scope: &RequestScope, call: &ResourceRequest) -> Result<EncodedList, HttpError> {
         let query = &call.query;
         let revision = query.number("resourceVersion")?;
         options::check_list(query)?;
@@ -110,7 +120,7 @@ impl KubernetesApi {
             let present = self.chain.registry.storage.revision().await.map_err(ApiError::from)?;
             if wanted > present {
                 let message = format!("Timeout: {TOO_LARGE}: {wanted}, current: {present}; list again without it");
-                return Err(Failure::new(504, "Timeout", message).with_cause("ResourceVersionTooLarge", TOO_LARGE));
+                return Err(HttpError::new(504, "Timeout", message).with_cause("ResourceVersionTooLarge", TOO_LARGE));
             }
         }
 
@@ -135,7 +145,7 @@ impl KubernetesApi {
         scope: RequestScope,
         list: EncodedList,
         encoding: ListEncoding,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<HttpResponse, HttpError> {
         let ListEncoding { format, accepts_gzip, .. } = encoding;
         let EncodedList { items, revision, next, remaining, .. } = list;
         let mut metadata = json!({"resourceVersion": revision.to_string()});
@@ -177,7 +187,7 @@ impl KubernetesApi {
             gzip.write_all(&piece).and_then(|()| if is_last { gzip.try_finish() } else { Ok(()) })?;
             Ok(std::mem::take(gzip.get_mut()).into())
         });
-        let mut answer = answer::streamed(answer::JSON, pieces);
+        let mut answer = response::streamed(response::JSON, pieces);
         answer
             .headers_mut()
             .extend(is_compressed.then(|| (header::CONTENT_ENCODING, HeaderValue::from_static("gzip"))));

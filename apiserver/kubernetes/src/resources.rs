@@ -3,8 +3,8 @@
 
 use std::sync::LazyLock;
 
-use minipod_apiserver_auth::{reviews::Review, table::METRICS};
-use minipod_apiserver_http::{Call, Failure};
+use minipod_apiserver_auth::{permissions::METRICS, reviews::Review};
+use minipod_apiserver_http::{HttpError, ResourceRequest};
 use minipod_apiserver_kinds::{Subresource, facts_of};
 use minipod_apiserver_write::resource::{ApiResource, CustomVersion};
 use minipod_kube_schema::{elements, text};
@@ -152,13 +152,13 @@ fn texts(list: &Json) -> Vec<String> {
 
 /// Checks that the resource of a call exists, has the call's scope, and supports the call's verb. `served` is set for a
 /// custom resource.
-pub fn check(call: &Call, served: Option<&CustomVersion>, path: &str) -> Result<(), Failure> {
+pub fn check(call: &ResourceRequest, served: Option<&CustomVersion>, path: &str) -> Result<(), HttpError> {
     let is_meant = |one: &&Resource| {
         one.plural == call.resource && one.subresource == call.subresource && one.api_version == call.api_version
     };
     let custom = served.map(custom);
     let resource =
-        custom.as_ref().unwrap_or(&BUILT_IN).iter().find(is_meant).ok_or_else(|| Failure::nothing_at(path))?;
+        custom.as_ref().unwrap_or(&BUILT_IN).iter().find(is_meant).ok_or_else(|| HttpError::nothing_at(path))?;
     let is_of_all_namespaces = call.name.is_empty() && matches!(call.verb, "list" | "watch");
     let is_right_scope = if call.namespace.is_empty() {
         !resource.is_namespaced || is_of_all_namespaces
@@ -167,11 +167,11 @@ pub fn check(call: &Call, served: Option<&CustomVersion>, path: &str) -> Result<
     };
     if !is_right_scope && call.namespace.is_empty() && call.verb == "deletecollection" {
         let message = format!("{} belong to a namespace: delete them in one namespace at a time", resource.plural);
-        return Err(Failure::new(405, "MethodNotAllowed", message));
+        return Err(HttpError::new(405, "MethodNotAllowed", message));
     }
 
     if !is_right_scope {
-        let mut failure = Failure::nothing_at(path);
+        let mut failure = HttpError::nothing_at(path);
         let scope = if resource.is_namespaced { "a namespace" } else { "no namespace" };
         failure.message += &format!(": {} belong to {scope}", resource.plural);
         return Err(failure);
@@ -188,5 +188,5 @@ pub fn check(call: &Call, served: Option<&CustomVersion>, path: &str) -> Result<
 
     let message =
         format!("this server cannot {} at {path}; the verbs of the resource are: {}", call.verb, resource.verbs);
-    Err(Failure::new(405, "MethodNotAllowed", message))
+    Err(HttpError::new(405, "MethodNotAllowed", message))
 }

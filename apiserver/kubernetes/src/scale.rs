@@ -1,6 +1,6 @@
 //! The subresource `scale`: reads and sets the number of replicas of a workload or a custom resource.
 
-use minipod_apiserver_http::{Answer, Call, Failure, answer};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, response};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{extensions::scale, request::Operation};
 use minipod_kube_schema::text;
@@ -10,7 +10,12 @@ use serde_json::{Value as Json, json};
 use crate::{KubernetesApi, Request, edit::Edit, scope::RequestScope, write::WriteParams};
 
 impl KubernetesApi {
-    pub(super) async fn scale(&self, scope: &RequestScope, call: &Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn scale(
+        &self,
+        scope: &RequestScope,
+        call: &ResourceRequest,
+        request: Request,
+    ) -> Result<HttpResponse, HttpError> {
         let object = if call.verb == "get" {
             self.read(scope, call).await?
         } else {
@@ -18,13 +23,13 @@ impl KubernetesApi {
             let (edit, _) = Edit::read(scope, "Scale", call, request).await?;
             self.set_replicas(scope, call, &params, &edit).await.map_err(|error| scope.failure(error, &call.name))?
         };
-        Ok(answer::json(200, &scale::of(&object, &scope.resource)))
+        Ok(response::json(200, &scale::of(&object, &scope.resource)))
     }
 
     async fn set_replicas(
         &self,
         scope: &RequestScope,
-        call: &Call,
+        call: &ResourceRequest,
         params: &WriteParams,
         edit: &Edit,
     ) -> Result<Object, ApiError> {

@@ -1,7 +1,7 @@
 //! The resource that a call is about, and the checks of a body against the call's URL.
 
 use minipod_apiserver_cache::Filter;
-use minipod_apiserver_http::{Call, Failure, notes};
+use minipod_apiserver_http::{HttpError, ResourceRequest, notes};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::resource::{ApiResource, CustomVersion};
 use minipod_proto::{
@@ -23,7 +23,7 @@ pub struct RequestScope {
 impl RequestScope {
     /// The scope of a call; `None` if the resource has no stored objects. If the call uses a deprecated version, this
     /// adds a warning to the answer.
-    pub fn of(call: &Call, served: Option<CustomVersion>) -> Option<RequestScope> {
+    pub fn of(call: &ResourceRequest, served: Option<CustomVersion>) -> Option<RequestScope> {
         let resource = match served {
             Some(custom) => {
                 notes::add(|notes| notes.warnings.extend(custom.version().warning.clone()));
@@ -39,7 +39,7 @@ impl RequestScope {
     }
 
     /// The key of the object that a call names.
-    pub fn key(&self, call: &Call) -> Result<String, ApiError> {
+    pub fn key(&self, call: &ResourceRequest) -> Result<String, ApiError> {
         let key = match self.resource.custom() {
             Some(served) => keys::custom_key(&served.key_prefix(), &call.namespace, &call.name),
             None => keys::object_key(self.resource.kind(), &call.namespace, &call.name),
@@ -58,7 +58,7 @@ impl RequestScope {
     }
 
     /// The filter for the namespace and the selectors of a call.
-    pub fn filter(&self, call: &Call) -> Result<Filter, ApiError> {
+    pub fn filter(&self, call: &ResourceRequest) -> Result<Filter, ApiError> {
         let mut fields = call.field_selector();
         if let ApiResource::EventsV1 = self.resource {
             fields = with_fields_of_core_events(&fields);
@@ -79,11 +79,11 @@ impl RequestScope {
     }
 
     /// Converts the error of a write into the failure for the client. `name` is the object's name.
-    pub fn failure(&self, error: ApiError, name: &str) -> Failure {
+    pub fn failure(&self, error: ApiError, name: &str) -> HttpError {
         // The refusals of webhooks and policies have their own words.
         let lacks_name = matches!(error, ApiError::Forbidden(_) | ApiError::Precondition(_));
-        let failure = Failure::of_write(error, (self.resource.group(), self.resource.kind_name()), name);
-        if lacks_name { failure.naming(self.resource.group(), self.resource.plural(), name) } else { failure }
+        let failure = HttpError::of_write(error, (self.resource.group(), self.resource.kind_name()), name);
+        if lacks_name { failure.with_object(self.resource.group(), self.resource.plural(), name) } else { failure }
     }
 
     /// Warns a reader if minipod stores objects of this kind but does not act on them.
@@ -93,7 +93,7 @@ impl RequestScope {
 
     /// Parses a client's JSON into an object. Unknown fields must already be removed. The object gets the namespace of
     /// the URL. Its `apiVersion`, kind, namespace and name must not differ from those in the URL.
-    pub fn object(&self, mut json: Json, call: &Call) -> Result<Object, ApiError> {
+    pub fn object(&self, mut json: Json, call: &ResourceRequest) -> Result<Object, ApiError> {
         let differs = |field: &str, wanted: &str| bad_request(format!("{field}: want {wanted:?}, as in the URL"));
         let fields = json.as_object_mut().ok_or_else(|| ApiError::Invalid("patch: its result is no object".into()))?;
         for (name, wanted) in [("apiVersion", self.resource.api_version()), ("kind", self.resource.kind_name())] {

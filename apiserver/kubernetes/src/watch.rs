@@ -10,7 +10,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use minipod_apiserver_cache::{Cut, Delivery, Subscription};
-use minipod_apiserver_http::{Answer, Call, Failure, answer};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, response};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::resource::ApiResource;
 use minipod_proto::{
@@ -41,9 +41,9 @@ impl KubernetesApi {
     pub(super) async fn watch(
         self: Arc<Self>,
         scope: RequestScope,
-        call: Call,
+        call: ResourceRequest,
         request: Request,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<HttpResponse, HttpError> {
         let query = &call.query;
         options::check_watch(query)?;
         let seconds = query.number("timeoutSeconds")?.filter(|seconds| *seconds > 0);
@@ -51,7 +51,7 @@ impl KubernetesApi {
         let marks_initial_events = query.is_on("sendInitialEvents");
 
         // Kubernetes has this code here, although the mistake is the client's.
-        let resumed = query.number("resourceVersion").map_err(|wrong| Failure::new(500, "", wrong.message))?;
+        let resumed = query.number("resourceVersion").map_err(|wrong| HttpError::new(500, "", wrong.message))?;
         let resumed = resumed.filter(|_| !marks_initial_events).unwrap_or(0);
         let from = if resumed == 0 && !marks_initial_events && !query.text("sendInitialEvents").is_empty() {
             self.chain.registry.storage.revision().await.map_err(ApiError::from)?
@@ -75,11 +75,11 @@ impl KubernetesApi {
             // Kubernetes stays silent in this case. A longer watch gets the error, so that its client lists again.
             Err(ApiError::Expired(_)) if resumed > self.chain.registry.cache.revision() && timeout <= SHORTEST => {
                 tokio::time::sleep(timeout).await;
-                return Ok(answer::whole(200, answer::JSON, ""));
+                return Ok(response::buffered(200, response::JSON, ""));
             }
             // Clients expect this error as a watch event, not as an HTTP status.
             Err(error @ ApiError::Expired(_)) => {
-                return Ok(answer::whole(200, answer::JSON, error_event(&error.into())));
+                return Ok(response::buffered(200, response::JSON, error_event(&error.into())));
             }
             other => other?,
         };
@@ -117,7 +117,7 @@ impl KubernetesApi {
                 Err(end) => (Ok(error_event(&end?)), None),
             })
         });
-        Ok(answer::streamed(answer::JSON, pieces))
+        Ok(response::streamed(response::JSON, pieces))
     }
 }
 
@@ -138,12 +138,12 @@ struct Watch {
     /// Whether the next bookmark gets the annotation [`INITIAL_EVENTS_END`].
     marks_initial_events: bool,
     /// Completes when the watch must end. Its result is the error for the client, if any.
-    end: BoxFuture<'static, Option<Failure>>,
+    end: BoxFuture<'static, Option<HttpError>>,
 }
 
 impl Watch {
     /// Waits for events, and returns their lines. An error is the end of the watch, see [`Watch::end`].
-    async fn next_piece(&mut self) -> Result<Bytes, Option<Failure>> {
+    async fn next_piece(&mut self) -> Result<Bytes, Option<HttpError>> {
         let mut out = Vec::new();
         while out.is_empty() {
             // All arms are cancel safe.
@@ -246,6 +246,6 @@ impl Watch {
     }
 }
 
-fn error_event(failure: &Failure) -> Bytes {
+fn error_event(failure: &HttpError) -> Bytes {
     format!("{}\n", json!({"type": "ERROR", "object": failure.status()})).into()
 }

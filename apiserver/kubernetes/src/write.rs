@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_http::{Answer, Call, Failure, body, notes};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, body, notes};
 use minipod_apiserver_kinds::{Subresource, facts_of};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
@@ -32,7 +32,7 @@ pub struct WriteParams {
 }
 
 impl WriteParams {
-    pub fn read(call: &Call, request: &Request) -> Result<WriteParams, Failure> {
+    pub fn read(call: &ResourceRequest, request: &Request) -> Result<WriteParams, HttpError> {
         let header = |name: &str| request.headers().get(name).and_then(|value| value.to_str().ok());
         let field_manager = match call.query.text("fieldManager") {
             "" => header(USER_AGENT.as_str()).and_then(|agent| agent.split('/').next()).unwrap_or("unknown"),
@@ -62,7 +62,12 @@ impl WriteParams {
 }
 
 impl KubernetesApi {
-    pub(super) async fn create(&self, scope: &RequestScope, call: &Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn create(
+        &self,
+        scope: &RequestScope,
+        call: &ResourceRequest,
+        request: Request,
+    ) -> Result<HttpResponse, HttpError> {
         let params = WriteParams::read(call, &request)?;
         let format = OutputFormat::wanted(request.headers(), &call.query);
         let (mut json, decoding) = Decoding::of(body::sent_object(request, scope.resource.kind_name()).await?, call)?;
@@ -72,7 +77,7 @@ impl KubernetesApi {
             self.store_new(&params.request(Operation::Create, scope), scope.object(json, call)?).await
         };
         let object = created.await.map_err(|error| scope.failure(error, &name))?;
-        Ok(format.answer(201, scope, object, self.chain.registry.now()))
+        Ok(format.respond(201, scope, object, self.chain.registry.now()))
     }
 
     /// `request` is a creation, or an update that has not found its object.
@@ -89,7 +94,12 @@ impl KubernetesApi {
     }
 
     /// Updates, patches or applies an object, or a part of it.
-    pub(super) async fn change(&self, scope: &RequestScope, call: &Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn change(
+        &self,
+        scope: &RequestScope,
+        call: &ResourceRequest,
+        request: Request,
+    ) -> Result<HttpResponse, HttpError> {
         let params = WriteParams::read(call, &request)?;
         let format = OutputFormat::wanted(request.headers(), &call.query);
         let (edit, decoding) = Edit::read(scope, scope.resource.kind_name(), call, request).await?;
@@ -112,14 +122,14 @@ impl KubernetesApi {
             notes::add(|notes| notes.warnings.extend(scope.resource.kind().idle_warning()));
         }
 
-        Ok(format.answer(code, scope, object, self.chain.registry.now()))
+        Ok(format.respond(code, scope, object, self.chain.registry.now()))
     }
 
     /// Changes an object by a server-side apply, or creates it. Returns the HTTP code too.
     pub(super) async fn apply(
         &self,
         scope: &RequestScope,
-        call: &Call,
+        call: &ResourceRequest,
         params: &WriteParams,
         body: Json,
     ) -> Result<(u16, Object), ApiError> {
@@ -143,7 +153,7 @@ impl KubernetesApi {
     async fn replace(
         &self,
         scope: &RequestScope,
-        call: &Call,
+        call: &ResourceRequest,
         params: &WriteParams,
         edit: &Edit,
         decoding: &Decoding,

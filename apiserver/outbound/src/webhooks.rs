@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use minipod_api_types::WebhookClientConfig;
-use minipod_apiserver_http::answer::JSON;
+use minipod_apiserver_http::response::JSON;
 use minipod_apiserver_tunnels::Tenant;
 use minipod_apiserver_write::extensions::{SendError, WebhookSender};
 use serde_json::Value as Json;

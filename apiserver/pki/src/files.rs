@@ -19,7 +19,7 @@ use crate::keyring::Keyring;
 
 /// Files that the operator has named with flags.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Given {
+pub struct ProvidedFiles {
     /// `--ca-cert`
     pub authority_certificate: PathBuf,
     /// `--ca-key`
@@ -41,9 +41,9 @@ pub struct FilesError {
 
 /// The directory with the shared files. Several servers may use the same one.
 #[derive(Debug, Clone)]
-pub struct Directory(pub PathBuf);
+pub struct PkiDirectory(pub PathBuf);
 
-impl Given {
+impl ProvidedFiles {
     /// Reads the files.
     ///
     /// # Errors
@@ -58,7 +58,7 @@ impl Given {
     }
 }
 
-impl Directory {
+impl PkiDirectory {
     /// Reads the files; `None` if the CA's certificate or key is missing. Any other missing file is read as empty.
     ///
     /// # Errors
@@ -95,7 +95,7 @@ impl Directory {
         self.write_locked(files, &self.lock()?)
     }
 
-    /// As [`Directory::write`], but does nothing if the directory has a CA. Another server may have just written one.
+    /// As [`PkiDirectory::write`], but does nothing if the directory has a CA. Another server may have just written one.
     ///
     /// # Errors
     /// When a file cannot be written.
@@ -180,7 +180,7 @@ impl Directory {
     ///
     /// # Errors
     /// When it cannot be written.
-    pub fn write_login(&self, name: &str, text: &str) -> Result<(), FilesError> {
+    pub fn write_kubeconfig(&self, name: &str, text: &str) -> Result<(), FilesError> {
         let _lock = self.lock()?;
         self.write_file(name, text)
     }
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn files_are_read_as_they_were_written_and_only_root_can_read_them() {
         let dir = tempfile::tempdir().expect("a directory");
-        let directory = Directory(dir.path().join("pki"));
+        let directory = PkiDirectory(dir.path().join("pki"));
         assert!(directory.read().expect("nothing").is_none());
 
         let files = create(SystemTime::now()).expect("new files");
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn the_files_of_other_clusters_replace_no_key() {
         let dir = tempfile::tempdir().expect("a directory");
-        let directory = Directory(dir.path().to_owned());
+        let directory = PkiDirectory(dir.path().to_owned());
         let all = [(); 3].map(|()| create(SystemTime::now()).expect("new files"));
         for files in all.iter().chain(all.last()) {
             directory.write(files).expect("written");
@@ -254,7 +254,7 @@ mod tests {
     #[test]
     fn a_half_written_directory_counts_as_empty() {
         let dir = tempfile::tempdir().expect("a directory");
-        let directory = Directory(dir.path().to_owned());
+        let directory = PkiDirectory(dir.path().to_owned());
         directory.write_file(AUTHORITY_KEY, "x").expect("written");
         assert!(directory.read().expect("nothing").is_none());
         directory.write_file(AUTHORITY_CERTIFICATE, "x").expect("written");

@@ -8,7 +8,7 @@
 
 mod files;
 pub mod keyring;
-pub mod logins;
+pub mod kubeconfigs;
 mod serving;
 #[cfg(test)]
 #[path = "../../tests/support/test_rng.rs"]
@@ -31,7 +31,7 @@ use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 use tokio::sync::watch;
 
 use crate::keyring::{KeyError, SharedKeyring};
-pub use files::{Directory, FilesError, Given, create};
+pub use files::{FilesError, PkiDirectory, ProvidedFiles, create};
 pub use serving::hosts;
 
 /// Everything that needs the CA. It exists once this server has the shared files.
@@ -169,16 +169,16 @@ impl PkiSlot {
 
 /// The settings of the PKI.
 #[derive(Debug, Clone, Default)]
-pub struct Settings {
+pub struct PkiSettings {
     /// The directory of the shared files and of `admin.conf`; empty: the server has none.
     pub dir: PathBuf,
     /// Shared files that the operator has named.
-    pub given: Option<Given>,
+    pub given: Option<ProvidedFiles>,
     /// Additional names and addresses for this server's certificate.
     pub names: Vec<String>,
 }
 
-impl Settings {
+impl PkiSettings {
     /// Reads the shared files: those in `given`, or else those in `dir`. `None` if `dir` is read and has no CA.
     ///
     /// # Errors
@@ -186,7 +186,7 @@ impl Settings {
     pub fn shared_files(&self) -> Result<Option<SharedFiles>, FilesError> {
         match &self.given {
             Some(given) => given.read().map(Some),
-            None => Directory(self.dir.clone()).read(),
+            None => PkiDirectory(self.dir.clone()).read(),
         }
     }
 }

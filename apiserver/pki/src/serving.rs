@@ -9,7 +9,7 @@ use minipod_identity::{
 };
 
 /// The names by which pods reach the API, as in Kubernetes.
-const OF_SERVICE: [&str; 4] =
+const SERVICE_DNS_NAMES: [&str; 4] =
     ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"];
 
 /// All names and addresses by which clients may reach this server: those of the machine, of the flags, and of the
@@ -17,7 +17,7 @@ const OF_SERVICE: [&str; 4] =
 #[must_use]
 pub fn hosts(listen: SocketAddr, advertise: &str, names: &[String]) -> Vec<String> {
     let mut hosts: BTreeSet<String> = names.iter().cloned().collect();
-    hosts.extend(OF_SERVICE.map(str::to_owned));
+    hosts.extend(SERVICE_DNS_NAMES.map(str::to_owned));
     hosts.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
     hosts.insert(listen.ip().to_canonical().to_string());
     if listen.ip().is_unspecified() {

@@ -64,9 +64,9 @@ impl Headers {
 /// The client has broken the protocol. The connection cannot go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("SPDY: {0}")]
-pub struct Broken(&'static str);
+pub struct ProtocolError(&'static str);
 
-const SHORT: Broken = Broken("a frame is too short");
+const FRAME_TOO_SHORT: ProtocolError = ProtocolError("a frame is too short");
 
 /// Parses the bytes from a client into frames.
 #[derive(Default)]
@@ -87,13 +87,13 @@ impl Decoder {
     ///
     /// # Errors
     /// When the bytes are not valid SPDY, or exceed a size limit.
-    pub fn next_frame(&mut self) -> Result<Option<Frame>, Broken> {
+    pub fn next_frame(&mut self) -> Result<Option<Frame>, ProtocolError> {
         while let Some(mut head) = self.buffer.get(..HEAD_BYTES) {
             let first = head.get_u32();
             let flags = head.get_u8();
             let length = head.get_uint(3) as usize;
             if length > MAX_FRAME_BYTES {
-                return Err(Broken("a frame is larger than 1 MiB"));
+                return Err(ProtocolError("a frame is larger than 1 MiB"));
             }
             if self.buffer.len() < HEAD_BYTES + length {
                 break;
@@ -106,14 +106,14 @@ impl Decoder {
                 return Ok(Some(Frame::Data { stream: first, bytes: rest, is_last: flags & FIN != 0 }));
             }
             if version != CONTROL {
-                return Err(Broken("the version is not 3"));
+                return Err(ProtocolError("the version is not 3"));
             }
 
-            let number = rest.try_get_u32().map_err(|_| SHORT)?;
+            let number = rest.try_get_u32().map_err(|_| FRAME_TOO_SHORT)?;
             match kind {
                 // Skip the 6 bytes before the headers: the associated stream's id, the priority and the slot.
                 SYN_STREAM => {
-                    let compressed = rest.get(6..).ok_or(SHORT)?;
+                    let compressed = rest.get(6..).ok_or(FRAME_TOO_SHORT)?;
                     return Ok(Some(Frame::Open(number, self.headers(compressed)?)));
                 }
                 RST_STREAM => return Ok(Some(Frame::Reset(number))),
@@ -128,11 +128,11 @@ impl Decoder {
         Ok(None)
     }
 
-    fn headers(&mut self, mut compressed: &[u8]) -> Result<Headers, Broken> {
+    fn headers(&mut self, mut compressed: &[u8]) -> Result<Headers, ProtocolError> {
         let inflater = match &mut self.inflater {
             Some(inflater) => inflater,
             None => {
-                compressed = compressed.get(ZLIB_HEAD.len()..).ok_or(SHORT)?;
+                compressed = compressed.get(ZLIB_HEAD.len()..).ok_or(FRAME_TOO_SHORT)?;
                 // flate2 supports a preset dictionary only with a C library. Inflating the dictionary first has the
                 // same effect.
                 let inflater = self.inflater.insert(Decompress::new(false));
@@ -143,7 +143,7 @@ impl Decoder {
 
         let inflated = inflate(inflater, compressed)?;
         let mut unread = inflated.as_slice();
-        let count = unread.try_get_u32().map_err(|_| SHORT)?;
+        let count = unread.try_get_u32().map_err(|_| FRAME_TOO_SHORT)?;
 
         let mut headers = Vec::new();
         for _ in 0..count {
@@ -156,19 +156,19 @@ impl Decoder {
 }
 
 /// Reads a length-prefixed string, and advances `bytes` past it.
-fn read_string(bytes: &mut &[u8]) -> Result<String, Broken> {
-    let length = bytes.try_get_u32().map_err(|_| SHORT)? as usize;
-    let string = bytes.split_off(..length).ok_or(SHORT)?;
+fn read_string(bytes: &mut &[u8]) -> Result<String, ProtocolError> {
+    let length = bytes.try_get_u32().map_err(|_| FRAME_TOO_SHORT)? as usize;
+    let string = bytes.split_off(..length).ok_or(FRAME_TOO_SHORT)?;
     Ok(String::from_utf8_lossy(string).into_owned())
 }
 
-fn inflate(inflater: &mut Decompress, compressed: &[u8]) -> Result<Vec<u8>, Broken> {
+fn inflate(inflater: &mut Decompress, compressed: &[u8]) -> Result<Vec<u8>, ProtocolError> {
     let mut plain = Vec::with_capacity(MAX_HEADER_BYTES);
     inflater
         .decompress_vec(compressed, &mut plain, FlushDecompress::Sync)
-        .map_err(|_| Broken("headers cannot be decompressed"))?;
+        .map_err(|_| ProtocolError("headers cannot be decompressed"))?;
 
-    if plain.len() < MAX_HEADER_BYTES { Ok(plain) } else { Err(Broken("headers are larger than 16 KiB")) }
+    if plain.len() < MAX_HEADER_BYTES { Ok(plain) } else { Err(ProtocolError("headers are larger than 16 KiB")) }
 }
 
 /// Wraps the bytes in a stored (uncompressed) block of a deflate stream (RFC 1951, section 3.2.4).
@@ -247,11 +247,11 @@ mod tests {
         [open(1, COMPRESSED[0]), settings, open(3, COMPRESSED[1]), data(3, b"text", true), ping(7), reset].concat()
     }
 
-    fn decode(bytes: &[u8], mut piece: impl FnMut() -> usize) -> Result<Vec<Frame>, Broken> {
+    fn decode(bytes: &[u8], mut chunk_size: impl FnMut() -> usize) -> Result<Vec<Frame>, ProtocolError> {
         let mut decoder = Decoder::default();
         let mut frames = Vec::new();
         let mut rest = bytes;
-        while let Some(some) = rest.split_off(..piece().min(rest.len())).filter(|some| !some.is_empty()) {
+        while let Some(some) = rest.split_off(..chunk_size().min(rest.len())).filter(|some| !some.is_empty()) {
             decoder.push(some);
             while let Some(frame) = decoder.next_frame()? {
                 frames.push(frame);
@@ -288,7 +288,7 @@ mod tests {
     #[test]
     fn limits_hold() {
         let many = [&ZLIB_HEAD[..], &uncompressed_block(&[0; MAX_HEADER_BYTES + 1])].concat();
-        assert_eq!(decode(&open(1, &many), || usize::MAX), Err(Broken("headers are larger than 16 KiB")));
-        assert_eq!(decode(&[0, 0, 0, 1, 0, 0xff, 0, 0], || 8), Err(Broken("a frame is larger than 1 MiB")));
+        assert_eq!(decode(&open(1, &many), || usize::MAX), Err(ProtocolError("headers are larger than 16 KiB")));
+        assert_eq!(decode(&[0, 0, 0, 1, 0, 0xff, 0, 0], || 8), Err(ProtocolError("a frame is larger than 1 MiB")));
     }
 }

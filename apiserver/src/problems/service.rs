@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_auth::{Access, Caller};
+use minipod_apiserver_auth::{AccessControl, Caller};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_component_base::grpc_service;
 use minipod_proto::{
@@ -16,7 +16,7 @@ use super::{ProblemFinder, visible::Viewer};
 /// The service Problems.
 pub struct ProblemsApi {
     pub finder: Arc<ProblemFinder>,
-    pub access: Arc<Access>,
+    pub access: Arc<AccessControl>,
 }
 
 grpc_service! {

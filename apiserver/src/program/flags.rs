@@ -8,7 +8,7 @@ use std::{
 };
 
 use clap::Parser;
-use minipod_apiserver_auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs};
+use minipod_apiserver_auth::{audit::AuditArgs, listener::PlaintextAccess, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
 use minipod_apiserver_problems::Patience;
@@ -224,10 +224,10 @@ impl Args {
     }
 
     /// The address of the plain port, and which clients it admits; `None` if the port is off.
-    fn plain(&self) -> Option<(SocketAddr, PlainRule)> {
+    fn plain(&self) -> Option<(SocketAddr, PlaintextAccess)> {
         match self.listen {
-            None => Some(((Ipv4Addr::LOCALHOST, self.local_port).into(), PlainRule::LocalRoot)),
-            Some(Port::At(address)) => Some((address, PlainRule::Everybody)),
+            None => Some(((Ipv4Addr::LOCALHOST, self.local_port).into(), PlaintextAccess::LocalRoot)),
+            Some(Port::At(address)) => Some((address, PlaintextAccess::Everybody)),
             Some(Port::Off) => None,
         }
     }
@@ -246,9 +246,9 @@ impl Args {
         }
     }
 
-    fn pki(&self) -> pki::Settings {
+    fn pki(&self) -> pki::PkiSettings {
         let given = match (&self.ca_cert, &self.ca_key, &self.secrets_key) {
-            (Some(certificate), Some(key), Some(secrets)) => Some(pki::Given {
+            (Some(certificate), Some(key), Some(secrets)) => Some(pki::ProvidedFiles {
                 authority_certificate: certificate.clone(),
                 authority_key: key.clone(),
                 secrets_keys: secrets.clone(),
@@ -256,7 +256,7 @@ impl Args {
             }),
             _ => None,
         };
-        pki::Settings { dir: self.data_dir.join("pki"), given, names: self.tls_san.clone() }
+        pki::PkiSettings { dir: self.data_dir.join("pki"), given, names: self.tls_san.clone() }
     }
 
     fn store_at(&self) -> Result<StoreAt, FlagsError> {

@@ -3,7 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use minipod_apiserver_auth::door::PlainRule;
+use minipod_apiserver_auth::listener::PlaintextAccess;
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_component_base::ip;
 use minipod_store::peer::tls::{PeerTls, check_urls};
@@ -49,7 +49,7 @@ pub fn identity(
     }
 
     // Other API servers can use the plain port only if the operator has opened it for them.
-    let is_open = matches!(config.listen, Some((_, PlainRule::Everybody)));
+    let is_open = matches!(config.listen, Some((_, PlaintextAccess::Everybody)));
     if is_open || secure.is_empty() {
         let is_unspecified = config.listen.is_some_and(|(listen, _)| listen.ip().is_unspecified());
         if matches!(config.store, StoreAt::Etcd(_)) && config.advertise.is_empty() && is_unspecified {

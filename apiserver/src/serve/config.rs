@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
-use minipod_apiserver_auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs};
+use minipod_apiserver_auth::{audit::AuditArgs, listener::PlaintextAccess, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
 use minipod_apiserver_problems::Patience;
@@ -115,14 +115,14 @@ pub struct Config {
     /// Maximum number of operations that the store accepts in a transaction.
     pub max_txn_ops: usize,
     /// The address of the plain port (no TLS, no login), and who may use it. `None`: there is no plain port.
-    pub listen: Option<(SocketAddr, PlainRule)>,
+    pub listen: Option<(SocketAddr, PlaintextAccess)>,
     /// The secure port; `None`: there is none.
     pub secure: Option<SecureListen>,
     /// Whether the ports at `::` take IPv4 and IPv6, and the server names an address of each. Otherwise the kernel's
     /// `net.ipv6.bindv6only` decides, and the server names one address.
     pub serves_both_families: bool,
     /// The cluster's CA and this server's certificate.
-    pub pki: pki::Settings,
+    pub pki: pki::PkiSettings,
     /// The address at which clients and other API servers reach this server; empty: the listen address.
     pub advertise: String,
     /// The address on which to serve /healthz and /metrics, if at all.

@@ -5,7 +5,7 @@
 
 use std::{io, time::Duration};
 
-use minipod_apiserver_auth::door::{Connection, Door, Doors};
+use minipod_apiserver_auth::listener::{Acceptor, Connection, ListenerKind};
 use minipod_apiserver_members::growth::MemberRecord;
 use minipod_apiserver_pki::{Pki, tls_certificates};
 use minipod_apiserver_write::settings::SettingsSlot;
@@ -23,11 +23,11 @@ const OPEN_FOR: Duration = Duration::from_secs(30);
 
 /// Accepts connections with the CA in this server's files, and holds them back.
 pub struct EarlyDoor {
-    door: Door,
+    door: ListenerKind,
     /// The certificate of that CA.
     authority: String,
     closes_at: Instant,
-    doors: Doors,
+    doors: Acceptor,
     held: mpsc::Receiver<io::Result<Connection>>,
 }
 
@@ -46,8 +46,8 @@ impl EarlyDoor {
 
     fn of(authority: &Authority, hosts: Vec<String>) -> Option<EarlyDoor> {
         let (own, clients) = tls_certificates(authority, hosts).ok()?;
-        let door = Door::secure(own, clients).ok()?;
-        let (doors, held) = Doors::new();
+        let door = ListenerKind::secure(own, clients).ok()?;
+        let (doors, held) = Acceptor::new();
         Some(EarlyDoor {
             door,
             authority: authority.certificate().to_owned(),
@@ -70,7 +70,7 @@ impl EarlyDoor {
 
     /// Passes the connections on to `doors` if `pki` has the same CA, and otherwise closes them. Returns when the last
     /// handshake has ended.
-    pub async fn hand_over(self, pki: &Pki, doors: &Doors) {
+    pub async fn hand_over(self, pki: &Pki, doors: &Acceptor) {
         let EarlyDoor { authority, doors: early_doors, mut held, .. } = self;
         drop(early_doors);
         while authority == pki.authority.certificate()
@@ -111,7 +111,7 @@ mod tests {
             };
             let mut client = early.accept_during(&listener, handshake).await.expect("a handshake");
 
-            let (doors, mut connections) = Doors::new();
+            let (doors, mut connections) = Acceptor::new();
             early.hand_over(confirmed, &doors).await;
             assert_eq!(connections.try_recv().is_ok(), is_served);
             assert!(!matches!(client.read(&mut [0]).await, Ok(1)), "the connection is closed by now");

@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use minipod_apiserver_auth::{door::Connection, guard::GuardLayer};
+use minipod_apiserver_auth::{listener::Connection, middleware::AuthLayer};
 use minipod_apiserver_claim_data::service::ClaimDataApi;
 use minipod_apiserver_grpc::{
     REQUEST_LIMIT_BYTES,
@@ -78,7 +78,7 @@ pub struct Services(Routes, KubernetesLayer);
 pub async fn serve(
     connections: mpsc::Receiver<io::Result<Connection>>,
     Services(services, kubernetes): Services,
-    guard: GuardLayer,
+    guard: AuthLayer,
     shutdown: Shutdown,
 ) -> Result<(), tonic::transport::Error> {
     let whole_api = guard.layer(kubernetes.layer(services.clone().prepare()));

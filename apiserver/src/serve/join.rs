@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use minipod_apiserver_members::growth::{MemberRecord, has_log};
-use minipod_apiserver_pki::Directory;
+use minipod_apiserver_pki::PkiDirectory;
 use minipod_client::{Servers, daemon};
 use minipod_identity::{join::JoinToken, tls::fingerprint};
 use minipod_proto::v1::JoiningMachine;
@@ -44,7 +44,7 @@ impl JoinFlags {
     /// be read or written.
     pub async fn join_cluster(&self, config: &Config) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let Some(token) = &self.join else { return Ok(()) };
-        let directory = Directory(config.pki.dir.clone());
+        let directory = PkiDirectory(config.pki.dir.clone());
         let other_cluster =
             |dir: &Path, what| format!("{} has {what} of another cluster; use an empty --data-dir", dir.display());
         if let Some(own) = directory.read()? {

@@ -39,10 +39,10 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_auth::{
-    Access,
+    AccessControl,
     audit::AuditLog,
-    door::{Connection, PlainRule},
-    guard::GuardLayer,
+    listener::{Connection, PlaintextAccess},
+    middleware::AuthLayer,
     oidc::Provider,
 };
 use minipod_apiserver_binding::Binder;
@@ -182,7 +182,7 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
     tasks::spawn(moved::watch(&config, sessions.identity()), &shutdown);
-    let access = Access::new(Arc::clone(&cache), slot.clone(), provider);
+    let access = AccessControl::new(Arc::clone(&cache), slot.clone(), provider);
     let storage = store.storage.with_keys(slot.keys.clone());
     let keeper = Arc::new(Keeper {
         storage: storage.clone(),
@@ -266,8 +266,8 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     let services = grpc::services(&parts, &config, of_sessions, reporter)?;
     parts.start_pki(&config, &shutdown);
     let connections = ports.open(parts.pki.clone(), &shutdown);
-    let open_port = plain.filter(|_| matches!(config.listen, Some((_, PlainRule::Everybody))));
-    let guard = GuardLayer::new(Arc::clone(&parts.chain.access), audit, open_port, Arc::clone(&parts.metrics));
+    let open_port = plain.filter(|_| matches!(config.listen, Some((_, PlaintextAccess::Everybody))));
+    let guard = AuthLayer::new(Arc::clone(&parts.chain.access), audit, open_port, Arc::clone(&parts.metrics));
     let ended = tokio::spawn(serve(connections, (services, guard), store.embedded, shutdown));
     // The fallback is never used, because `Ports::bind` refuses a configuration without any port.
     let address = plain.or(secure).unwrap_or(SocketAddr::from(([0, 0, 0, 0], 0)));
@@ -277,7 +277,7 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
 /// Serves the API until the shutdown, or until the embedded store ends.
 async fn serve(
     connections: mpsc::Receiver<io::Result<Connection>>,
-    (services, guard): (grpc::Services, GuardLayer),
+    (services, guard): (grpc::Services, AuthLayer),
     embedded: Option<Store>,
     shutdown: Shutdown,
 ) -> Result<(), ServeError> {

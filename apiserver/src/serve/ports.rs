@@ -4,7 +4,7 @@
 use std::{io, net::SocketAddr};
 
 use futures_util::future::OptionFuture;
-use minipod_apiserver_auth::door::{Connection, Door, Doors, PlainRule};
+use minipod_apiserver_auth::listener::{Acceptor, Connection, ListenerKind, PlaintextAccess};
 use minipod_apiserver_pki::PkiSlot;
 use minipod_component_base::{ip, shutdown::Shutdown};
 use tokio::{net::TcpListener, sync::mpsc};
@@ -14,7 +14,7 @@ use crate::tasks;
 
 /// The bound ports.
 pub struct Ports {
-    plain: Option<(TcpListener, PlainRule)>,
+    plain: Option<(TcpListener, PlaintextAccess)>,
     secure: Option<TcpListener>,
     early: Option<EarlyDoor>,
     /// The address of the plain port.
@@ -40,7 +40,7 @@ impl Ports {
         let plain_address = plain.as_ref().and_then(|(listener, _)| address(listener));
         let secure_address = secure.as_ref().and_then(address);
 
-        if let (Some(address), Some((_, PlainRule::Everybody))) = (plain_address, &plain) {
+        if let (Some(address), Some((_, PlaintextAccess::Everybody))) = (plain_address, &plain) {
             tracing::warn!(
                 %address,
                 "--listen needs no login: everybody who reaches this address is root on every node; remove the flag when all \
@@ -63,19 +63,19 @@ impl Ports {
     /// Accepts connections until the shutdown. The secure port opens as soon as this server has the cluster's CA. Until
     /// then its clients wait.
     pub fn open(mut self, pki: PkiSlot, shutdown: &Shutdown) -> mpsc::Receiver<io::Result<Connection>> {
-        let (doors, connections) = Doors::new();
+        let (doors, connections) = Acceptor::new();
         if let Some((listener, rule)) = self.plain.take() {
             let doors = doors.clone();
-            tasks::spawn(async move { doors.accept(&listener, Door::Plain(rule)).await }, shutdown);
+            tasks::spawn(async move { doors.accept(&listener, ListenerKind::Plaintext(rule)).await }, shutdown);
         }
         tasks::spawn(self.open_secure(pki, doors), shutdown);
         connections
     }
 
-    async fn open_secure(self, pki: PkiSlot, doors: Doors) {
+    async fn open_secure(self, pki: PkiSlot, doors: Acceptor) {
         let Some(listener) = &self.secure else { return };
         let pki = self.prepare_during(pki.wait()).await;
-        let door = match Door::secure(pki.own.clone(), pki.clients.clone()) {
+        let door = match ListenerKind::secure(pki.own.clone(), pki.clients.clone()) {
             Ok(door) => door,
             Err(error) => return tracing::error!(%error, "the secure port stays closed"),
         };

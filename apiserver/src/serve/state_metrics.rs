@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, sync::Arc, time::Duration};
 
-use minipod_apiserver_auth::plain_http;
+use minipod_apiserver_auth::public_endpoints;
 use minipod_apiserver_cache::Cache;
 use minipod_component_base::{exposition::Exposition, metrics::Registry};
 use minipod_decisions::Conditions;
@@ -31,7 +31,7 @@ pub(super) fn register(metrics: &Registry, cache: Arc<Cache>) {
 }
 
 fn build(page: &Registry) {
-    let version = plain_http::version();
+    let version = public_endpoints::version();
     let labels = [
         ("compiler", "compiler"),
         ("git_commit", "gitCommit"),

@@ -9,8 +9,8 @@ use hyper_util::{
     server::conn::auto::Builder,
     service::TowerToHyperService,
 };
-use minipod_apiserver_auth::door::Connection;
-use minipod_apiserver_http::Answer;
+use minipod_apiserver_auth::listener::Connection;
+use minipod_apiserver_http::HttpResponse;
 use minipod_apiserver_kubernetes::MayUpgrade;
 use tonic::{body::Body, codegen::http::Request, transport::server::Connected};
 use tower::{Service, ServiceExt};
@@ -26,7 +26,7 @@ pub const HEADER_LIMIT_BYTES: u32 = 256 << 10;
 /// Answers the requests of one connection, until it ends or switches to another protocol.
 pub async fn serve<S>(connection: Connection, api: S)
 where
-    S: Service<Request<Body>, Response = Answer, Error = Infallible> + Clone + Send + 'static,
+    S: Service<Request<Body>, Response = HttpResponse, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send,
 {
     let peer = connection.connect_info();

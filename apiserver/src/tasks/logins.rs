@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use minipod_apiserver_members::cluster_keys::Keeper;
-use minipod_apiserver_pki::logins;
+use minipod_apiserver_pki::kubeconfigs;
 use tokio::sync::watch;
 
 /// The record of a dead server is deleted some time after `running` has changed, so the task also looks regularly.
@@ -19,7 +19,7 @@ pub async fn run(keeper: Arc<Keeper>, mut running: watch::Receiver<Vec<String>>)
             let secure = keeper.cache.replicas().into_values().map(|seen| seen.secure);
             let addresses: BTreeSet<String> = secure.filter(|address| !address.is_empty()).collect();
             let servers: Vec<String> = addresses.iter().map(|address| format!("https://{address}")).collect();
-            if let Err(error) = logins::set_servers(&pki.authority, &keeper.directory(), &servers) {
+            if let Err(error) = kubeconfigs::set_servers(&pki.authority, &keeper.directory(), &servers) {
                 tracing::warn!(%error, "the administrator's kubeconfig does not name all API servers");
             }
         }

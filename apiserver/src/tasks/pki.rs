@@ -9,7 +9,7 @@ use std::{
 use super::{data_facts::OwnFailures, retry::retry, snapshots::Snapshotter};
 use minipod_apiserver_members::cluster_keys::Keeper;
 use minipod_apiserver_nodes::moving_addresses::AddressLists;
-use minipod_apiserver_pki::{Pki, logins};
+use minipod_apiserver_pki::{Pki, kubeconfigs};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::settings::SettingsSlot;
 
@@ -44,7 +44,8 @@ pub async fn run(
     let get = || async { Ok::<_, ApiError>(Pki::new(keeper.agree().await?, certified_hosts.clone())?) };
     let pki = retry("the secure port and the tokens of pods wait for the cluster's CA", get).await;
     let renew_logins = |pki: &Pki| {
-        let error = logins::renew(&pki.authority, &keeper.directory(), url.as_ref()?, minipod_clock::now()).err()?;
+        let error =
+            kubeconfigs::renew(&pki.authority, &keeper.directory(), url.as_ref()?, minipod_clock::now()).err()?;
         tracing::warn!(%error, "the kubeconfig files of the administrator and the scheduler are not written");
         Some(format!("the API server cannot renew admin.conf and scheduler.conf: {error}"))
     };

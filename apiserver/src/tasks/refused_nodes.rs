@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use minipod_apiserver_auth::Access;
+use minipod_apiserver_auth::AccessControl;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_proto::{
     Kind, node_loss,
@@ -15,7 +15,7 @@ const SEPARATOR: &str = "; the API server has refused its agent: ";
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Runs for ever. It drops a refusal that it cannot write yet, because the agent tries again every few seconds.
-pub async fn run(registry: Arc<Registry>, access: Arc<Access>) {
+pub async fn run(registry: Arc<Registry>, access: Arc<AccessControl>) {
     loop {
         for (node, refusal) in access.next_refusals().await {
             let decide =

@@ -69,7 +69,7 @@ pub enum StoreError {
         found: Option<String>,
     },
     /// This server lacks a key for Secrets. Nothing was written.
-    #[error("this API server has no key to {action}: {}", minipod_apiserver_pki::keyring::PUT_BACK)]
+    #[error("this API server has no key to {action}: {}", minipod_apiserver_pki::keyring::RESTORE_KEYS_ADVICE)]
     NoKey {
         /// The action that needs the key, such as `encrypt Secrets`.
         action: String,

@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::SystemTime};
 
-use minipod_apiserver_auth::{Access, Login, Peer, guard::GuardLayer};
+use minipod_apiserver_auth::{AccessControl, Peer, PeerCredentials, middleware::AuthLayer};
 use minipod_apiserver_cache::{Cache, Limits};
 use minipod_apiserver_pki::PkiSlot;
 use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
@@ -238,12 +238,12 @@ async fn constrained_impersonation_needs_rights_for_the_identity_and_the_request
 
 #[tokio::test]
 async fn a_server_that_has_not_read_its_store_decides_nothing() {
-    let access = Access::new(Cache::new(Limits::default(), &Default::default()), PkiSlot::default(), None);
+    let access = AccessControl::new(Cache::new(Limits::default(), &Default::default()), PkiSlot::default(), None);
     let service = tower::service_fn(|_| async { Ok::<_, Infallible>(Status::ok("").into_http::<Body>()) });
-    let guard = GuardLayer::new(access, None, None, Default::default()).layer(service);
+    let guard = AuthLayer::new(access, None, None, Default::default()).layer(service);
     let code = async |user, call: &str| {
         let now = SystemTime::now();
-        let login = Login::Certificate(Arc::new(Certificate {
+        let login = PeerCredentials::Certificate(Arc::new(Certificate {
             user,
             not_before: now,
             not_after: now,

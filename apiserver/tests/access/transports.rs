@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, time::SystemTime};
 
 use http_body_util::BodyExt;
-use minipod_apiserver_http::answer::code_and_reason;
+use minipod_apiserver_http::response::code_and_reason;
 use minipod_identity::user::MASTERS;
 use minipod_proto::{
     Kind, manifest,

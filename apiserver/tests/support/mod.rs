@@ -13,7 +13,7 @@ use std::{
 };
 
 use minipod_apiserver::serve::{self, Config, Running, StoreAt};
-use minipod_apiserver_auth::door::PlainRule;
+use minipod_apiserver_auth::listener::PlaintextAccess;
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::{RawEvent, Storage};
@@ -154,10 +154,10 @@ pub fn config(etcd: &Etcd) -> Config {
         store_listen: None,
         store_quota_bytes: 2 << 30,
         max_txn_ops: 128,
-        listen: Some((SocketAddr::from(([127, 0, 0, 1], 0)), PlainRule::Everybody)),
+        listen: Some((SocketAddr::from(([127, 0, 0, 1], 0)), PlaintextAccess::Everybody)),
         secure: None,
         serves_both_families: false,
-        pki: minipod_apiserver_pki::Settings::default(),
+        pki: minipod_apiserver_pki::PkiSettings::default(),
         advertise: String::new(),
         metrics_listen: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
         settings: Chosen { named: Setting::ALL.into(), ..Chosen::default() },

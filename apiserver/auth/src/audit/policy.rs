@@ -4,7 +4,7 @@ use minipod_identity::User;
 use minipod_proto::manifest;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
-use crate::table::Right;
+use crate::permissions::Permission;
 
 /// How much detail an event contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ pub struct RequestAttributes<'a> {
     pub verb: &'a str,
     pub path: &'a str,
     /// `None` for a request that is not about objects.
-    pub object: Option<&'a Right>,
+    pub object: Option<&'a Permission>,
 }
 
 impl Policy {
@@ -140,7 +140,7 @@ impl Rule {
 }
 
 impl Resources {
-    fn matches(&self, object: &Right) -> bool {
+    fn matches(&self, object: &Permission) -> bool {
         let is_resource = |pattern: &String| match pattern.split_once('/') {
             None => pattern == "*" || (*pattern == object.resource && object.subresource.is_empty()),
             Some((resource, "*")) => resource == object.resource,

@@ -10,8 +10,8 @@ use std::{
 use bytes::Bytes;
 use http_body::Frame;
 use minipod_apiserver_http::{
-    answer,
     notes::{AuditDetails, SharedAuditDetails, Violation},
+    response,
 };
 use minipod_identity::User;
 use minipod_proto::v1::{CreateManyResponse, CreateResult, MicroTime, Object, Time};
@@ -28,7 +28,7 @@ use super::{
     policy::{Level, RequestAttributes, Stage},
     targets::{self, Target},
 };
-use crate::{Login, Peer, admit::AuthCheck, body::HEAD};
+use crate::{Peer, PeerCredentials, body::PREFIX_BYTES, check::AuthCheck};
 
 /// Maximum number of objects that are logged for one request. The services refuse a request with more objects.
 const MAX_TARGETS: usize = 8_192;
@@ -39,7 +39,7 @@ const MAX_REFUSED_TARGETS: usize = 8;
 const MAX_CHARS: usize = 1_024;
 
 /// A request that has not ended. Dropping it writes the last events, so a caller who leaves early is in the log too.
-pub struct Record {
+pub struct AuditRecord {
     log: Arc<AuditLog>,
     /// The fields that all events of the request have.
     common: Json,
@@ -48,9 +48,9 @@ pub struct Record {
     is_long: bool,
     /// The present value of `responseStatus`.
     status: Json,
-    answer_type: AnswerType,
+    response_type: ResponseType,
     answer: Vec<u8>,
-    pub facts: SharedAuditDetails,
+    pub details: SharedAuditDetails,
 }
 
 /// A target that the policy wants in the log.
@@ -63,7 +63,7 @@ struct Entry {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum AnswerType {
+enum ResponseType {
     Object,
     CreateResults,
     /// The log does not read this answer.
@@ -78,17 +78,17 @@ impl AuditLog {
         head: &Parts,
         admission: AuthCheck,
         refusal: Option<&Status>,
-    ) -> Option<Box<Record>> {
+    ) -> Option<Box<AuditRecord>> {
         let path = head.uri.path();
         let method = head.method.as_str().to_ascii_lowercase();
         let call = path.strip_prefix("/minipod.v1.Objects/").unwrap_or_default();
         let user = admission.user.unwrap_or_else(|| User::anonymous().into());
-        let allowed = admission.rights.first().filter(|_| refusal.is_none());
-        let all = allowed.and_then(|right| targets::of_message(call, &admission.message, right));
-        let all = all.unwrap_or_else(|| targets::of_rights(admission.rights));
+        let allowed = admission.permissions.first().filter(|_| refusal.is_none());
+        let all = allowed.and_then(|permission| targets::of_message(call, &admission.message, permission));
+        let all = all.unwrap_or_else(|| targets::of_permissions(admission.permissions));
         let entries = all.into_iter().enumerate().filter_map(|(index, target)| {
-            let object = target.right.as_ref();
-            let verb = object.map_or(method.as_str(), |right| right.verb);
+            let object = target.permission.as_ref();
+            let verb = object.map_or(method.as_str(), |permission| permission.verb);
             let (level, omitted) = self.policy.decide(&RequestAttributes { user: &user, verb, path, object })?;
             Some(Entry { index, target, level, omitted })
         });
@@ -99,9 +99,9 @@ impl AuditLog {
         }
 
         let wants = |level| entries.iter().any(|entry| entry.level >= level && entry.target.may_show_content());
-        let facts = AuditDetails {
+        let details = AuditDetails {
             wants_sent: wants(Level::Request),
-            wants_answered: wants(Level::RequestResponse),
+            wants_response_object: wants(Level::RequestResponse),
             ..AuditDetails::default()
         };
 
@@ -110,30 +110,30 @@ impl AuditLog {
             common["authenticationMetadata"] = json!({"impersonationConstraint": mode.verb()});
         }
 
-        let record = Box::new(Record {
+        let record = Box::new(AuditRecord {
             log: Arc::clone(self),
             common,
             entries,
-            is_long: crate::table::is_long(path),
+            is_long: crate::permissions::is_long_running(path),
             status: status_of(Code::Cancelled, ""),
-            answer_type: AnswerType::of(call),
+            response_type: ResponseType::of(call),
             answer: Vec::new(),
-            facts: SharedAuditDetails::new(facts),
+            details: SharedAuditDetails::new(details),
         });
         record.write(Stage::RequestReceived);
         Some(record)
     }
 }
 
-impl AnswerType {
+impl ResponseType {
     /// `call` is the name of a method of the service `Objects`, such as `Get`.
-    fn of(call: &str) -> AnswerType {
+    fn of(call: &str) -> ResponseType {
         match call {
             "Create" | "Get" | "Update" | "UpdateStatus" | "UpdateEphemeralContainers" | "Patch" | "Resize" => {
-                AnswerType::Object
+                ResponseType::Object
             }
-            "CreateMany" => AnswerType::CreateResults,
-            _ => AnswerType::Other,
+            "CreateMany" => ResponseType::CreateResults,
+            _ => ResponseType::Other,
         }
     }
 }
@@ -161,14 +161,14 @@ fn common_fields(head: &Parts, user: &User, impersonated: Option<&User>, refusal
     if let Some(refusal) = refusal {
         fields["annotations"]["authorization.k8s.io/reason"] = truncate(refusal.message()).into();
     }
-    if peer.is_some_and(|peer| matches!(peer.login, Login::Root)) {
+    if peer.is_some_and(|peer| matches!(peer.login, PeerCredentials::Root)) {
         fields["annotations"]["minipod.dev/port"] = "plain".into();
     }
 
     fields
 }
 
-impl Record {
+impl AuditRecord {
     /// Records the status of the answer. If a gRPC answer has its status in the trailers, this wraps the body, so that
     /// the last events are written when the body ends. Otherwise they are written at once.
     pub fn follow(mut self: Box<Self>, answer: Response<Body>, is_grpc: bool) -> Response<Body> {
@@ -190,9 +190,9 @@ impl Record {
 
     /// Writes an event for each target.
     fn write(&self, stage: Stage) {
-        let answer = |wanted| self.answer.get(HEAD..).filter(|_| self.answer_type == wanted);
-        let object = answer(AnswerType::Object).and_then(|bytes| Object::decode(bytes).ok());
-        let many = answer(AnswerType::CreateResults).and_then(|bytes| CreateManyResponse::decode(bytes).ok());
+        let message = |wanted| self.answer.get(PREFIX_BYTES..).filter(|_| self.response_type == wanted);
+        let object = message(ResponseType::Object).and_then(|bytes| Object::decode(bytes).ok());
+        let many = message(ResponseType::CreateResults).and_then(|bytes| CreateManyResponse::decode(bytes).ok());
         let results = many.unwrap_or_default().results;
         for entry in self.entries.iter().filter(|entry| !entry.omitted.contains(&stage)) {
             self.log.write(&self.event(stage, entry, object.as_ref(), results.get(entry.index)));
@@ -207,8 +207,8 @@ impl Record {
 
         // Prefer the name in the answer: with `generateName`, the request has none.
         let name = answer.map(|object| &object.meta().name).or(result.map(|result| &result.name));
-        let facts = self.facts.lock();
-        self.describe(&mut event, &entry.target, name.filter(|name| !name.is_empty()), &facts);
+        let details = self.details.lock();
+        self.describe(&mut event, &entry.target, name.filter(|name| !name.is_empty()), &details);
         if stage == Stage::RequestReceived {
             return event;
         }
@@ -216,13 +216,13 @@ impl Record {
         event["responseStatus"] =
             result.map_or_else(|| self.status.clone(), |one| status_of(one.code.into(), &one.message));
         if entry.level >= Level::Request
-            && let Some(sent) = entry.target.sent().or_else(|| facts.sent.clone())
+            && let Some(sent) = entry.target.sent().or_else(|| details.sent.clone())
         {
             event["requestObject"] = sent;
         }
 
         if entry.level == Level::RequestResponse
-            && let Some(answer) = answer.and_then(targets::shown).or_else(|| facts.answered.clone())
+            && let Some(answer) = answer.and_then(targets::loggable_json).or_else(|| details.response_object.clone())
         {
             event["responseObject"] = answer;
         }
@@ -230,41 +230,44 @@ impl Record {
     }
 
     /// Adds the fields that say which object the event is about.
-    fn describe(&self, event: &mut Json, target: &Target, stored_name: Option<&String>, facts: &AuditDetails) {
-        let Some(right) = &target.right else { return };
-        let given_name = if right.name.is_empty() && right.verb == "create" { &facts.name } else { &right.name };
+    fn describe(&self, event: &mut Json, target: &Target, stored_name: Option<&String>, details: &AuditDetails) {
+        let Some(permission) = &target.permission else { return };
+        let given_name =
+            if permission.name.is_empty() && permission.verb == "create" { &details.name } else { &permission.name };
         let name = stored_name.unwrap_or(given_name);
         let fields = [
-            ("apiGroup", right.group.as_str()),
-            ("resource", &right.resource),
-            ("subresource", right.subresource),
-            ("namespace", &right.namespace),
+            ("apiGroup", permission.group.as_str()),
+            ("resource", &permission.resource),
+            ("subresource", permission.subresource),
+            ("namespace", &permission.namespace),
             ("name", name),
         ];
 
-        event["verb"] = right.verb.into();
+        event["verb"] = permission.verb.into();
         event["objectRef"] =
             fields.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key, truncate(text))).collect();
-        if target.is_dry_run || facts.is_dry_run {
+        if target.is_dry_run || details.is_dry_run {
             event["annotations"]["minipod.dev/dry-run"] = "true".into();
         }
-        for (key, value) in &facts.annotations {
+        for (key, value) in &details.annotations {
             event["annotations"][key] = value.as_str().into();
         }
 
         // Only `CreateMany` has several objects. In the other calls, a refused object with `generateName` has no name
         // by which its violation could be found.
         let is_about_target = |one: &&Violation| {
-            self.answer_type != AnswerType::CreateResults
-                || (one.kind.plural() == right.resource && one.namespace == right.namespace && one.name == *name)
+            self.response_type != ResponseType::CreateResults
+                || (one.kind.plural() == permission.resource
+                    && one.namespace == permission.namespace
+                    && one.name == *name)
         };
-        if let Some(violation) = facts.violations.iter().rfind(is_about_target) {
+        if let Some(violation) = details.violations.iter().rfind(is_about_target) {
             event["annotations"]["pod-security.kubernetes.io/audit-violations"] = violation.text.as_str().into();
         }
     }
 }
 
-impl Drop for Record {
+impl Drop for AuditRecord {
     fn drop(&mut self) {
         self.write(Stage::ResponseComplete);
     }
@@ -272,7 +275,7 @@ impl Drop for Record {
 
 /// The value of `responseStatus`. Only a denial keeps its message: other errors may quote a Secret or a token.
 fn status_of(code: Code, message: &str) -> Json {
-    let (number, reason) = answer::code_and_reason(code);
+    let (number, reason) = response::code_and_reason(code);
     let mut status = json!({"metadata": {}, "code": number});
     if code != Code::Ok {
         status["status"] = "Failure".into();
@@ -296,7 +299,7 @@ fn now() -> MicroTime {
 /// The body of a gRPC answer. It passes the data and the final status from the trailers to the record.
 struct AuditedBody {
     body: Body,
-    record: Option<Box<Record>>,
+    record: Option<Box<AuditRecord>>,
 }
 
 impl http_body::Body for AuditedBody {
@@ -306,7 +309,7 @@ impl http_body::Body for AuditedBody {
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let next = ready!(Pin::new(&mut self.body).poll_frame(context));
         if let (Some(Ok(frame)), Some(record)) = (&next, &mut self.record) {
-            if let Some(data) = frame.data_ref().filter(|_| record.answer_type != AnswerType::Other) {
+            if let Some(data) = frame.data_ref().filter(|_| record.response_type != ResponseType::Other) {
                 record.answer.extend_from_slice(data);
             }
             if let Some(status) = frame.trailers_ref().and_then(Status::from_header_map) {

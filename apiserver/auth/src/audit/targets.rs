@@ -8,13 +8,13 @@ use minipod_proto::{
 use prost::Message;
 use serde_json::Value as Json;
 
-use crate::table::{Right, of_object};
+use crate::permissions::{Permission, of_object};
 
 /// An object that a request is about.
 #[derive(Default)]
 pub struct Target {
     /// The right that the request needs, which names the verb and the object. `None`: the request is not about objects.
-    pub right: Option<Right>,
+    pub permission: Option<Permission>,
     pub is_dry_run: bool,
     object: Option<Object>,
     patch: Option<Json>,
@@ -24,32 +24,35 @@ impl Target {
     /// Whether the bodies of a call of Kubernetes' HTTP API may be logged. Such a call reads its body only if the
     /// resource exists.
     pub fn may_show_content(&self) -> bool {
-        self.right.as_ref().is_some_and(|right| right.resource != Kind::Secret.plural())
+        self.permission.as_ref().is_some_and(|permission| permission.resource != Kind::Secret.plural())
     }
 
     /// The object or the patch that the caller has sent, if it may be logged.
     pub fn sent(&self) -> Option<Json> {
-        self.object.as_ref().and_then(shown).or_else(|| self.patch.clone())
+        self.object.as_ref().and_then(loggable_json).or_else(|| self.patch.clone())
     }
 }
 
 /// Makes one target for each right that a request needs. Without rights, it makes one empty target.
-pub fn of_rights(rights: Vec<Right>) -> Vec<Target> {
-    if rights.is_empty() {
+pub fn of_permissions(permissions: Vec<Permission>) -> Vec<Target> {
+    if permissions.is_empty() {
         return vec![Target::default()];
     }
-    rights.into_iter().map(|right| Target { right: Some(right), ..Target::default() }).collect()
+    permissions.into_iter().map(|permission| Target { permission: Some(permission), ..Target::default() }).collect()
 }
 
 /// Reads the targets from the message of a call of the service Objects. `right` is the first right that the call needs.
-/// `None` if the message adds nothing to [`of_rights`].
-pub fn of_message(call: &str, message: &[u8], right: &Right) -> Option<Vec<Target>> {
+/// `None` if the message adds nothing to [`of_permissions`].
+pub fn of_message(call: &str, message: &[u8], permission: &Permission) -> Option<Vec<Target>> {
     let target_with_object = |object: Object, is_dry_run| {
-        let right = Right { name: object.meta().name.clone(), ..of_object(right.verb, right.subresource, &object) };
-        Target { right: Some(right), is_dry_run, object: Some(object), patch: None }
+        let permission = Permission {
+            name: object.meta().name.clone(),
+            ..of_object(permission.verb, permission.subresource, &object)
+        };
+        Target { permission: Some(permission), is_dry_run, object: Some(object), patch: None }
     };
 
-    let target_by_name = |is_dry_run| Target { right: Some(right.clone()), is_dry_run, ..Target::default() };
+    let target_by_name = |is_dry_run| Target { permission: Some(permission.clone()), is_dry_run, ..Target::default() };
     Some(match call {
         "Create" => {
             let request = CreateRequest::decode(message).ok()?;
@@ -75,7 +78,7 @@ pub fn of_message(call: &str, message: &[u8], right: &Right) -> Option<Vec<Targe
 }
 
 /// An object as JSON, if its content may be logged.
-pub fn shown(object: &Object) -> Option<Json> {
+pub fn loggable_json(object: &Object) -> Option<Json> {
     may_log(object.kind_of()).then(|| serde_json::to_value(object).ok()).flatten()
 }
 

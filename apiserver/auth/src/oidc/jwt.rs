@@ -15,10 +15,10 @@ pub struct Jwt<'a> {
 /// A public key of the OpenID Connect provider that issues the tokens.
 pub struct Key {
     id: Json,
-    numbers: Numbers,
+    numbers: KeyMaterial,
 }
 
-enum Numbers {
+enum KeyMaterial {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
     P256(UnparsedPublicKey<Vec<u8>>),
 }
@@ -40,8 +40,10 @@ impl Jwt<'_> {
         let signed = self.signed.as_bytes();
         let signature = &self.signature;
         match (self.head["alg"].as_str(), &key.numbers) {
-            (Some("RS256"), Numbers::Rsa(key)) => key.verify(&RSA_PKCS1_2048_8192_SHA256, signed, signature).is_ok(),
-            (Some("ES256"), Numbers::P256(key)) => key.verify(signed, signature).is_ok(),
+            (Some("RS256"), KeyMaterial::Rsa(key)) => {
+                key.verify(&RSA_PKCS1_2048_8192_SHA256, signed, signature).is_ok()
+            }
+            (Some("ES256"), KeyMaterial::P256(key)) => key.verify(signed, signature).is_ok(),
             _ => false,
         }
     }
@@ -55,11 +57,11 @@ impl Key {
         let number = |name| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
         let numbers = match key["kty"].as_str()? {
             _ if key.get("use").is_some_and(|purpose| purpose != "sig") => return None,
-            "RSA" => Numbers::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? }),
+            "RSA" => KeyMaterial::Rsa(RsaPublicKeyComponents { n: number("n")?, e: number("e")? }),
             "EC" if key["crv"] == "P-256" => {
                 // An uncompressed point: the byte 4, then both coordinates.
                 let point = [vec![4], bytes("x")?, bytes("y")?].concat();
-                Numbers::P256(UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point))
+                KeyMaterial::P256(UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point))
             }
             _ => return None,
         };

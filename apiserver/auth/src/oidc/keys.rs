@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use tonic::Status;
 
 use super::jwt::{Jwt, Key};
-use crate::{FlagError, plain_http::ISSUER};
+use crate::{FlagError, public_endpoints::ISSUER};
 
 /// Shortest pause between two fetches, so that forged tokens cannot flood the provider.
 const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(2);

@@ -23,7 +23,7 @@ use minipod_socket_owner::ClientSocket;
 
 /// Id of the topmost cgroup. Kernels before 5.15 can give this id to sockets of all cgroups, once something has used
 /// the controllers net_cls or net_prio of version 1. So for this id, the search in /proc decides.
-const TOPMOST: u64 = 1;
+const ROOT_CGROUP_ID: u64 = 1;
 
 /// Caches the ids of cgroups that are outside of pods. An entry never becomes wrong: the kernel does not reuse an id,
 /// and cgroups of version 2 cannot be renamed or moved.
@@ -39,7 +39,7 @@ const MAX_OUTSIDE: usize = 1000;
 pub(super) fn is_outside_of_pods(socket: &ClientSocket) -> io::Result<bool> {
     let own_cgroups = fs::read_to_string("/proc/self/cgroup")?;
     match socket.cgroup {
-        Some(id) if id != TOPMOST && has_only_version_2(&own_cgroups) => is_outside_by_id(id),
+        Some(id) if id != ROOT_CGROUP_ID && has_only_version_2(&own_cgroups) => is_outside_by_id(id),
         _ => is_outside_by_process(socket.inode),
     }
 }
@@ -98,10 +98,10 @@ fn has_cgroup_outside_of_pods(top: &Path, id: u64) -> bool {
     }
 
     let mut folders = vec![top.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-            let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            if !is_folder || has_pod_uid(&entry.file_name().to_string_lossy()) {
+    while let Some(directory) = folders.pop() {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
+            if !is_directory || has_pod_uid(&entry.file_name().to_string_lossy()) {
                 continue;
             }
             if entry.ino() == id {

@@ -23,7 +23,7 @@ use tokio::{net::TcpStream, task};
     "the plain port serves only processes of root outside of pods, and {0}; use the secure port (https://…:6443) with \
      a login"
 )]
-pub struct Refused(Reason);
+pub struct PlaintextAccessError(Reason);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 enum Reason {
@@ -44,12 +44,12 @@ enum Reason {
 ///
 /// # Errors
 /// When the client is not a process of root outside of pods, and whenever that is uncertain.
-pub async fn admits(stream: &TcpStream) -> Result<(), Refused> {
-    let unknown = |error: &dyn ToString| Refused(Reason::Unknown(error.to_string()));
+pub async fn admits(stream: &TcpStream) -> Result<(), PlaintextAccessError> {
+    let unknown = |error: &dyn ToString| PlaintextAccessError(Reason::Unknown(error.to_string()));
     let client = stream.peer_addr().map_err(|error| unknown(&error))?;
     let server = stream.local_addr().map_err(|error| unknown(&error))?;
     let check = move || decide(client.ip(), client_socket(client, server), cgroup::is_outside_of_pods);
-    task::spawn_blocking(check).await.map_err(|error| unknown(&error))?.map_err(Refused)
+    task::spawn_blocking(check).await.map_err(|error| unknown(&error))?.map_err(PlaintextAccessError)
 }
 
 /// `socket` is the kernel's description of the client's socket. `is_outside_of_pods` can take long, so it is called

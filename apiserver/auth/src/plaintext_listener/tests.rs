@@ -45,7 +45,7 @@ fn only_an_open_socket_of_root_outside_of_pods_is_admitted() {
         assert_eq!(decide(client, socket, |_| is_outside), wanted, "{case}");
     }
 
-    let text = Refused(Reason::User(1000)).to_string();
+    let text = PlaintextAccessError(Reason::User(1000)).to_string();
     assert!(text.contains("only processes of root outside of pods, and this client runs as user 1000; use "), "{text}");
 }
 
@@ -65,7 +65,7 @@ async fn root_is_admitted_with_both_address_families() {
         assert_eq!(admits(&accepted).await, Ok(()), "{client:?}: run this test as root, outside of pods");
         // A child that another test has just forked has a copy of the socket, so a close alone may leave it open.
         client.into_std().and_then(|client| client.shutdown(Shutdown::Both)).expect("shut the socket down");
-        assert_eq!(admits(&accepted).await, Err(Refused(Reason::Closed)), "{server}");
+        assert_eq!(admits(&accepted).await, Err(PlaintextAccessError(Reason::Closed)), "{server}");
     }
 }
 
@@ -73,14 +73,14 @@ async fn root_is_admitted_with_both_address_families() {
 async fn other_users_are_refused() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listen");
     let _client = connect(&listener, 1000, None);
-    assert_eq!(admits(&accept(&listener).await).await, Err(Refused(Reason::User(1000))));
+    assert_eq!(admits(&accept(&listener).await).await, Err(PlaintextAccessError(Reason::User(1000))));
 }
 
 #[tokio::test]
 async fn root_in_a_pod_is_refused() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("listen");
     let hierarchy = mounted("cgroup", "pids").or_else(|| mounted("cgroup2", "")).expect("cgroups are mounted");
-    for (name, wanted) in [(UID, Err(Refused(Reason::Hidden))), ("service", Ok(()))] {
+    for (name, wanted) in [(UID, Err(PlaintextAccessError(Reason::Hidden))), ("service", Ok(()))] {
         let group = Group::create(&hierarchy, "in", name);
         let _client = connect(&listener, 0, Some(&group));
         let accepted = accept(&listener).await;

@@ -1,6 +1,6 @@
 //! Gives a request the labels that Kubernetes' API server would give it.
 
-use minipod_apiserver_http::Call;
+use minipod_apiserver_http::ResourceRequest;
 use tonic::codegen::http::{Method, header::CONTENT_TYPE, request::Parts};
 
 /// The paths without objects that appear in the label `subresource`.
@@ -21,7 +21,7 @@ pub(super) struct Labels {
 
 impl Labels {
     /// The labels of a request of Kubernetes' HTTP API.
-    pub fn of_http(head: &Parts, call: Option<&Call>) -> Labels {
+    pub fn of_http(head: &Parts, call: Option<&ResourceRequest>) -> Labels {
         let Some(call) = call else {
             let known = ["GET", "POST", "PUT", "PATCH", "DELETE"].into_iter().find(|verb| head.method == *verb);
             let path = PATHS.into_iter().find(|path| head.uri.path() == *path).unwrap_or_default();

@@ -13,12 +13,12 @@ use std::{
 
 use http_body_util::BodyExt;
 use labels::Labels;
-use minipod_apiserver_http::{Answer, Call, answer::code_and_reason};
+use minipod_apiserver_http::{HttpResponse, ResourceRequest, response::code_and_reason};
 use minipod_component_base::metrics::{Counter, Gauge, Histogram, Registry};
 use minipod_proto::Kind;
 use tonic::{Code, body::Body, codegen::http::request::Parts};
 
-use crate::{Login, Peer, is_grpc};
+use crate::{Peer, PeerCredentials, is_grpc};
 
 /// The usual alerts read the buckets of 1, 5 and 30 s.
 const DURATIONS_S: &[f64] = &[
@@ -39,20 +39,20 @@ const TERMINATED: u16 = 504;
 
 pub(super) struct RequestMetrics {
     registry: Arc<Registry>,
-    known: RwLock<Known>,
+    known: RwLock<KnownSeries>,
     reading: Arc<Gauge>,
     mutating: Arc<Gauge>,
     certificates: Arc<Histogram>,
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownSeries {
     /// By the labels and the HTTP code.
     series: HashMap<(Labels, u16), Arc<Series>>,
     targets: HashSet<String>,
 }
 
-impl Known {
+impl KnownSeries {
     fn may_name(&self, labels: &Labels, code: u16) -> bool {
         let [group, version, resource, subresource] = labels.parts();
         let is_meant = |kind: Kind| {
@@ -85,8 +85,8 @@ impl RequestMetrics {
     }
 
     /// Begins to follow a request that has arrived at `begun`.
-    pub fn observe(&self, head: &Parts, call: Option<&Call>, begun: Instant) -> Observation<'_> {
-        if let Some(Peer { login: Login::Certificate(certificate), .. }) = head.extensions.get() {
+    pub fn observe(&self, head: &Parts, call: Option<&ResourceRequest>, begun: Instant) -> Observation<'_> {
+        if let Some(Peer { login: PeerCredentials::Certificate(certificate), .. }) = head.extensions.get() {
             self.certificates.observe(certificate.not_after.duration_since(minipod_clock::now()).unwrap_or_default());
         }
 
@@ -96,7 +96,7 @@ impl RequestMetrics {
         };
 
         let gauge = |it: &Labels| if matches!(it.verb, "GET" | "LIST") { &self.reading } else { &self.mutating };
-        let in_flight = labels.as_ref().filter(|it| !it.is_long).map(|it| Open::new(Arc::clone(gauge(it))));
+        let in_flight = labels.as_ref().filter(|it| !it.is_long).map(|it| GaugeGuard::new(Arc::clone(gauge(it))));
         Observation { metrics: self, labels, begun, webhook_time: Duration::ZERO, _in_flight: in_flight }
     }
 
@@ -144,16 +144,16 @@ fn dry_run(labels: &Labels) -> (&'static str, &'static str) {
 }
 
 /// Counts in a gauge until it is dropped.
-struct Open(Arc<Gauge>);
+struct GaugeGuard(Arc<Gauge>);
 
-impl Open {
-    fn new(gauge: Arc<Gauge>) -> Open {
+impl GaugeGuard {
+    fn new(gauge: Arc<Gauge>) -> GaugeGuard {
         gauge.add(1);
-        Open(gauge)
+        GaugeGuard(gauge)
     }
 }
 
-impl Drop for Open {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.add(-1);
     }
@@ -166,18 +166,21 @@ pub(super) struct Observation<'a> {
     labels: Option<Labels>,
     begun: Instant,
     pub webhook_time: Duration,
-    _in_flight: Option<Open>,
+    _in_flight: Option<GaugeGuard>,
 }
 
 impl Observation<'_> {
     /// Records the answer. A watch or a log counts as open until its body is dropped.
-    pub fn finish(mut self, answer: Answer) -> Answer {
+    pub fn finish(mut self, answer: HttpResponse) -> HttpResponse {
         let of_grpc = answer.headers().get("grpc-status").map(|it| code_and_reason(Code::from_bytes(it.as_bytes())).0);
         let code = of_grpc.unwrap_or(answer.status().as_u16());
         let Some(series) = self.record(code).filter(|it| it.labels.is_long && code == 200) else { return answer };
         let help = "Open watches, logs and answers of the subresource proxy.";
-        let open =
-            Open::new(self.metrics.registry.gauge("apiserver_longrunning_requests", &series.labels.pairs(&[]), help));
+        let open = GaugeGuard::new(self.metrics.registry.gauge(
+            "apiserver_longrunning_requests",
+            &series.labels.pairs(&[]),
+            help,
+        ));
         answer.map(|body| {
             Body::new(body.map_err(move |error| {
                 let _owned_by_the_body = &open;
@@ -212,14 +215,14 @@ impl Drop for Observation<'_> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_apiserver_http::answer;
+    use minipod_apiserver_http::response;
     use tonic::codegen::http::Request;
 
     use super::*;
 
     fn begin<'a>(metrics: &'a RequestMetrics, path: &str) -> Observation<'a> {
         let (head, ()) = Request::get(path).body(()).expect("a request").into_parts();
-        metrics.observe(&head, Call::parse(&head.method, &head.uri).as_ref(), Instant::now())
+        metrics.observe(&head, ResourceRequest::parse(&head.method, &head.uri).as_ref(), Instant::now())
     }
 
     fn values(metrics: &RequestMetrics, name: &str) -> Vec<f64> {
@@ -232,7 +235,7 @@ mod tests {
         for (code, want) in [(404, 1), (200, MAX_SERIES + 1)] {
             let metrics = RequestMetrics::new(Arc::default());
             for number in 0..MAX_SERIES + 9 {
-                begin(&metrics, &format!("/apis/example.com/v1/a{number}?watch=1")).finish(answer::text(code, ""));
+                begin(&metrics, &format!("/apis/example.com/v1/a{number}?watch=1")).finish(response::text(code, ""));
             }
             let totals = values(&metrics, "apiserver_request_total");
             assert_eq!((totals.len(), totals.iter().sum::<f64>() as usize), (want, MAX_SERIES + 9));
@@ -245,7 +248,7 @@ mod tests {
         let names = ["current_inflight_requests", "longrunning_requests", "request_terminations_total"];
         let sums = || names.map(|name| values(&metrics, &format!("apiserver_{name}")).iter().sum::<f64>());
         let list = begin(&metrics, "/api/v1/pods");
-        let watch = begin(&metrics, "/api/v1/pods?watch=1").finish(answer::text(200, "events"));
+        let watch = begin(&metrics, "/api/v1/pods?watch=1").finish(response::text(200, "events"));
         assert_eq!(sums(), [1.0, 1.0, 0.0]);
         drop((list, watch));
         assert_eq!(sums(), [0.0, 0.0, 1.0]);

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::StreamExt;
-use minipod_apiserver_auth::table::Right;
+use minipod_apiserver_auth::permissions::Permission;
 use minipod_apiserver_nodes::pod_streams::{Outputs, PodStreams};
 use minipod_identity::User;
 use minipod_proto::{
@@ -31,7 +31,7 @@ pub async fn run_hook(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
 pub fn permit_exec(run: &Run, namespace: &str, pod: &str) -> Attempt<User> {
     let namespace = namespace.to_owned();
     let name = pod.to_owned();
-    let right = Right { subresource: "exec", namespace, name, ..Right::new("create", "", "pods") };
+    let right = Permission { subresource: "exec", namespace, name, ..Permission::new("create", "", "pods") };
     let author = run.author()?;
     run.cluster.chain.access.check(&author, &[right])?;
     Ok(author)

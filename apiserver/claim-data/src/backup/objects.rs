@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io::Cursor};
 
-use minipod_apiserver_auth::table::Right;
+use minipod_apiserver_auth::permissions::Permission;
 use minipod_backup::Manifest;
 use minipod_identity::User;
 use minipod_proto::{Kind, data_kinds::OBJECTS_FILE};
@@ -21,15 +21,15 @@ pub struct SavedObject {
 
 impl SavedObject {
     /// The right that lets a user read this object of a namespace.
-    pub fn right(&self, namespace: &str) -> Right {
+    pub fn right(&self, namespace: &str) -> Permission {
         right_to_read(&self.group, &self.resource, namespace)
     }
 }
 
-pub fn right_to_read(group: &str, resource: &str, namespace: &str) -> Right {
+pub fn right_to_read(group: &str, resource: &str, namespace: &str) -> Permission {
     let is_namespace = group.is_empty() && resource == Kind::Namespace.plural();
     let (verb, name) = if is_namespace { ("get", namespace) } else { ("list", "") };
-    Right { namespace: namespace.to_owned(), name: name.to_owned(), ..Right::new(verb, group, resource) }
+    Permission { namespace: namespace.to_owned(), name: name.to_owned(), ..Permission::new(verb, group, resource) }
 }
 
 pub async fn save(run: &Run, into: &LockedRepository, mut manifest: Manifest) -> Attempt<Manifest> {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use minipod_apiserver_auth::table::Right;
+use minipod_apiserver_auth::permissions::Permission;
 use minipod_apiserver_images::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_cluster_images::ImageBlob;
@@ -125,10 +125,11 @@ impl Origin for Run {
     fn permit(&self, namespace: &str) -> Attempt<()> {
         let kind = self.plan.kind();
         let own = &self.plan.metadata.namespace;
-        let mut rights = vec![Right { namespace: own.clone(), ..Right::new("create", kind.group(), kind.plural()) }];
+        let mut rights =
+            vec![Permission { namespace: own.clone(), ..Permission::new("create", kind.group(), kind.plural()) }];
         if namespace.is_empty() {
-            rights.push(Right::new("create", kind.group(), "stores"));
-            rights.push(Right::new("export", kind.group(), "clusterkeys"));
+            rights.push(Permission::new("create", kind.group(), "stores"));
+            rights.push(Permission::new("export", kind.group(), "clusterkeys"));
         } else {
             rights.push(objects::right_to_read("", Kind::PersistentVolumeClaim.plural(), namespace));
         }

@@ -1,6 +1,6 @@
 //! Begins a restore, or the undo of one.
 
-use minipod_apiserver_auth::table::Right;
+use minipod_apiserver_auth::permissions::Permission;
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Kind, Resource,
@@ -136,9 +136,9 @@ impl Beginning<'_> {
     fn check_rights(&self, spec: &RestoreSpec) -> Attempt<()> {
         let author = self.cluster.author(&self.status.meta)?;
         let group = Kind::VolumeRestore.group();
-        let read = Right { name: spec.backup.clone(), ..Right::new("get", group, "backups") };
-        let rights = [read, Right::new("create", group, Kind::VolumeRestore.plural())];
-        let rights = rights.map(|right| Right { namespace: spec.from_namespace.clone(), ..right });
+        let read = Permission { name: spec.backup.clone(), ..Permission::new("get", group, "backups") };
+        let rights = [read, Permission::new("create", group, Kind::VolumeRestore.plural())];
+        let rights = rights.map(|right| Permission { namespace: spec.from_namespace.clone(), ..right });
         Ok(self.cluster.chain.access.check(&author, &rights)?)
     }
 

@@ -6,7 +6,7 @@ mod access_log;
 use std::sync::Arc;
 
 use minipod_api_types::{ClusterView, SharedObject};
-use minipod_apiserver_auth::{caller::Caller, table::Right};
+use minipod_apiserver_auth::{caller::Caller, permissions::Permission};
 use minipod_apiserver_ingress::{
     explain::{self, ExplanationFacts, IngressSummary, RequestUrl},
     table::GatewayTable,
@@ -89,12 +89,12 @@ impl GatewayApi {
             let may_read = |kind: Kind, key: &str| {
                 let right = match Source::parse(key).filter(|_| kind == Kind::Custom) {
                     Some(Source { kind, namespace, name }) => {
-                        Right { namespace, name, ..Right::new("get", GROUP, kind.plural()) }
+                        Permission { namespace, name, ..Permission::new("get", GROUP, kind.plural()) }
                     }
                     None => {
                         let (namespace, name) = key.split_once('/').unwrap_or(("", key));
-                        let right = Right::new("get", kind.group(), kind.plural());
-                        Right { namespace: namespace.to_owned(), name: name.to_owned(), ..right }
+                        let right = Permission::new("get", kind.group(), kind.plural());
+                        Permission { namespace: namespace.to_owned(), name: name.to_owned(), ..right }
                     }
                 };
                 chain.access.check(&user, &[right]).is_ok()

@@ -4,7 +4,7 @@ use std::io::Read;
 
 use flate2::read::GzDecoder;
 use http_body_util::{BodyExt, Limited};
-use minipod_apiserver_http::{Answer, Failure};
+use minipod_apiserver_http::{HttpError, HttpResponse};
 use tonic::{
     body::Body,
     codegen::http::{HeaderValue, StatusCode, header},
@@ -19,7 +19,7 @@ const URL_ATTRIBUTES: &str =
     "action background cite classid codebase data formaction href icon longdesc manifest poster profile src usemap";
 
 /// Rewrites an answer. `prefix` is the path of the proxy, without a final slash.
-pub async fn rewrite(answer: Answer, prefix: &str, is_head: bool) -> Result<Answer, Failure> {
+pub async fn rewrite(answer: HttpResponse, prefix: &str, is_head: bool) -> Result<HttpResponse, HttpError> {
     let (mut head, body) = answer.into_parts();
     let location = head.headers.get(header::LOCATION).and_then(|url| rewritten(url.as_bytes(), prefix));
     if let Some(Ok(location)) = location.map(HeaderValue::try_from) {
@@ -31,11 +31,11 @@ pub async fn rewrite(answer: Answer, prefix: &str, is_head: bool) -> Result<Answ
     let is_whole = !is_head && !matches!(head.status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
     let is_gzip = match text(header::CONTENT_ENCODING) {
         encoding @ ("" | "gzip") if is_page && is_whole => !encoding.is_empty(),
-        _ => return Ok(Answer::from_parts(head, body)),
+        _ => return Ok(HttpResponse::from_parts(head, body)),
     };
 
     let failed =
-        |why: &dyn std::fmt::Display| Failure::new(502, "InternalError", format!("read the pod's page: {why}"));
+        |why: &dyn std::fmt::Display| HttpError::new(502, "InternalError", format!("read the pod's page: {why}"));
     let mut page = Limited::new(body, MAX_PAGE_BYTES).collect().await.map_err(|why| failed(&why))?.to_bytes();
     if is_gzip {
         let mut plain = Vec::new();
@@ -44,7 +44,7 @@ pub async fn rewrite(answer: Answer, prefix: &str, is_head: bool) -> Result<Answ
             .read_to_end(&mut plain)
             .map_err(|why| failed(&why))?;
         if plain.len() > MAX_PAGE_BYTES {
-            return Ok(Answer::from_parts(head, Body::new(http_body_util::Full::new(page))));
+            return Ok(HttpResponse::from_parts(head, Body::new(http_body_util::Full::new(page))));
         }
         page = plain.into();
     }
@@ -52,7 +52,7 @@ pub async fn rewrite(answer: Answer, prefix: &str, is_head: bool) -> Result<Answ
     head.headers.remove(header::CONTENT_ENCODING);
     head.headers.remove(header::CONTENT_LENGTH);
     let page = bytes::Bytes::from(rewritten_page(&page, prefix));
-    Ok(Answer::from_parts(head, Body::new(http_body_util::Full::new(page))))
+    Ok(HttpResponse::from_parts(head, Body::new(http_body_util::Full::new(page))))
 }
 
 /// The URL through the proxy; `None` if the URL is relative, leads to another host, or has the prefix already.

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use hyper::body::Incoming;
 use minipod_apiserver_auth::Recheck;
-use minipod_apiserver_http::{Answer, Call, Failure, answer};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, response};
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_outbound::{
     aggregated::AggregatedServer,
@@ -28,12 +28,14 @@ use tonic::{
 use crate::{KubernetesApi, Request, until_refused, user};
 
 impl KubernetesApi {
-    pub(super) async fn proxy(&self, call: Call, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn proxy(&self, call: ResourceRequest, request: Request) -> Result<HttpResponse, HttpError> {
         let (scheme, name, port) = match call.name.split(':').collect::<Vec<_>>()[..] {
             [name] => ("", name, ""),
             [name, port] => ("", name, port),
             [scheme @ ("" | "http" | "https"), name, port] => (scheme, name, port),
-            _ => return Err(Failure::found("name", &call.name, "NAME, NAME:PORT, http:NAME:PORT or https:NAME:PORT")),
+            _ => {
+                return Err(HttpError::found("name", &call.name, "NAME, NAME:PORT, http:NAME:PORT or https:NAME:PORT"));
+            }
         };
 
         let kind = call.kind().unwrap_or(Kind::Pod);
@@ -54,7 +56,7 @@ impl KubernetesApi {
 
         // The relative links of a page work only if its URL ends with a slash.
         if call.rest.is_empty() && protocol.is_none() && matches!(*request.method(), Method::GET | Method::HEAD) {
-            let mut answer = answer::text(301, "");
+            let mut answer = response::text(301, "");
             let location = HeaderValue::try_from(format!("{prefix}/{}", query_of(&request)));
             answer.headers_mut().extend(location.map(|location| (header::LOCATION, location)));
             return Ok(answer);
@@ -75,7 +77,7 @@ impl KubernetesApi {
         let unreachable = |why: String| {
             let why = of_agent.get().unwrap_or(&why);
             let message = format!("{kind} {key} does not answer: {why}; check that its program runs and has this port");
-            Failure::new(503, "ServiceUnavailable", message)
+            HttpError::new(503, "ServiceUnavailable", message)
         };
         let connection: Box<dyn Connection> = match scheme {
             "https" => Box::new(tls::connect(connection).await.map_err(unreachable)?),
@@ -108,8 +110,8 @@ impl KubernetesApi {
         let rest = parts.next().unwrap_or_default();
 
         // Every user may read paths that are no call. So of these, only the discovery may reach the server.
-        let is_checked =
-            request.extensions().get::<Call>().is_some() || (rest.is_empty() && request.method() == Method::GET);
+        let is_checked = request.extensions().get::<ResourceRequest>().is_some()
+            || (rest.is_empty() && request.method() == Method::GET);
 
         // The server might resolve `..`, and reach other objects than the guard has allowed.
         let has_dots =
@@ -117,13 +119,17 @@ impl KubernetesApi {
         self.outbound.server_of(group, version).filter(|_| is_checked && !has_dots())
     }
 
-    pub(super) async fn aggregate(&self, server: AggregatedServer, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn aggregate(
+        &self,
+        server: AggregatedServer,
+        request: Request,
+    ) -> Result<HttpResponse, HttpError> {
         let user = user(&request)?;
         let path = request.uri().path().to_owned();
         let send = |request| async move {
             self.outbound.forward(&server, &user, request).await.map_err(|why| {
                 let message = format!("the server of {} does not answer: {why}", server.api_version);
-                Failure::new(503, "ServiceUnavailable", message)
+                HttpError::new(503, "ServiceUnavailable", message)
             })
         };
         while_allowed(for_pod(request, &path)?, send).await
@@ -132,26 +138,26 @@ impl KubernetesApi {
 
 /// Passes a request on with `send`. When the caller loses the right to the request, the wait for the answer ends, and
 /// both bodies break off.
-async fn while_allowed<F>(mut request: Request, send: impl FnOnce(Request) -> F) -> Result<Answer, Failure>
+async fn while_allowed<F>(mut request: Request, send: impl FnOnce(Request) -> F) -> Result<HttpResponse, HttpError>
 where
-    F: Future<Output = Result<Response<Incoming>, Failure>>,
+    F: Future<Output = Result<Response<Incoming>, HttpError>>,
 {
     let Some(recheck) = request.extensions_mut().remove::<Recheck>() else {
         return Ok(for_client(send(request).await?).map(Body::new));
     };
     // Dropping the first arm closes the connection to the pod.
     let answer = tokio::select! {
-        answer = send(request.map(|body| recheck.breaking(body))) => answer?,
+        answer = send(request.map(|body| recheck.wrap_body(body))) => answer?,
         refusal = recheck.clone().until_refused() => return Err(refusal.into()),
     };
-    Ok(for_client(answer).map(|body| recheck.breaking(Body::new(body))))
+    Ok(for_client(answer).map(|body| recheck.wrap_body(Body::new(body))))
 }
 
 /// The request as a pod gets it: with HTTP/1.1, with this path, and without the caller's login.
-fn for_pod(mut request: Request, path: &str) -> Result<Request, Failure> {
+fn for_pod(mut request: Request, path: &str) -> Result<Request, HttpError> {
     let query = query_of(&request);
     let uri = Uri::builder().path_and_query(format!("{path}{query}")).build();
-    *request.uri_mut() = uri.map_err(|error| Failure::found("path", path, error))?;
+    *request.uri_mut() = uri.map_err(|error| HttpError::found("path", path, error))?;
     *request.version_mut() = Version::HTTP_11;
     dial::keep_headers(request.headers_mut(), |name| name != "authorization" && !name.starts_with("impersonate-"));
     Ok(request)

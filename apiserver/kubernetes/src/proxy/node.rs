@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use minipod_apiserver_auth::Recheck;
-use minipod_apiserver_http::{Answer, Call, Failure, answer};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, response};
 use minipod_apiserver_tunnels::{Tenant, Tunnel};
 use minipod_proto::{
     Resource,
@@ -26,14 +26,14 @@ impl KubernetesApi {
         &self,
         node: &Node,
         port: &str,
-        call: &Call,
+        call: &ResourceRequest,
         mut request: Request,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<HttpResponse, HttpError> {
         check_port(node, port)?;
-        let page = Page::at(&call.rest).map_err(|why| Failure::new(404, "NotFound", why))?;
+        let page = Page::at(&call.rest).map_err(|why| HttpError::new(404, "NotFound", why))?;
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let message = format!("method: found {}: want GET, because a node's pages only read", request.method());
-            return Err(Failure::new(405, "MethodNotAllowed", message));
+            return Err(HttpError::new(405, "MethodNotAllowed", message));
         }
 
         let query = request.uri().query().unwrap_or_default().to_owned();
@@ -44,27 +44,31 @@ impl KubernetesApi {
         // The HTTP code depends on the first frame, which may be the agent's refusal.
         let first = next_piece(&mut tunnel).await.map_err(|status| failure_of(node.name(), status))?;
         let Some(first) = first.filter(|_| request.method() == Method::GET) else {
-            return Ok(answer::whole(200, page.media_type(), ""));
+            return Ok(response::buffered(200, page.media_type(), ""));
         };
 
         let rest = stream::try_unfold(tunnel, |mut tunnel| async move {
             Ok(next_piece(&mut tunnel).await?.map(|piece| (piece, tunnel)))
         });
-        let answer = answer::streamed(page.media_type(), stream::iter([Ok(first)]).chain(rest));
+        let answer = response::streamed(page.media_type(), stream::iter([Ok(first)]).chain(rest));
         Ok(match request.extensions_mut().remove::<Recheck>() {
-            Some(recheck) => answer.map(|body| recheck.breaking(body)),
+            Some(recheck) => answer.map(|body| recheck.wrap_body(body)),
             None => answer,
         })
     }
 }
 
-fn check_port(node: &Node, port: &str) -> Result<(), Failure> {
+fn check_port(node: &Node, port: &str) -> Result<(), HttpError> {
     let endpoint = node.status().daemon_endpoints.as_ref().and_then(|all| all.kubelet_endpoint.as_ref());
     let is_kubelet = |number: u16| number == KUBELET_PORT || endpoint.is_some_and(|it| it.port == i32::from(number));
     if port.is_empty() || port.parse().is_ok_and(is_kubelet) {
         return Ok(());
     }
-    Err(Failure::found("port", port, format!("none or {KUBELET_PORT}; for another program, use the proxy of its pod")))
+    Err(HttpError::found(
+        "port",
+        port,
+        format!("none or {KUBELET_PORT}; for another program, use the proxy of its pod"),
+    ))
 }
 
 async fn next_piece(tunnel: &mut Tunnel) -> Result<Option<Bytes>, Status> {
@@ -78,7 +82,7 @@ async fn next_piece(tunnel: &mut Tunnel) -> Result<Option<Bytes>, Status> {
     }
 }
 
-fn failure_of(node: &str, status: Status) -> Failure {
+fn failure_of(node: &str, status: Status) -> HttpError {
     if status.code() != Code::Unimplemented {
         return Status::new(status.code(), format!("node {node}: {}", status.message())).into();
     }
@@ -87,7 +91,7 @@ fn failure_of(node: &str, status: Status) -> Failure {
         "node {node} cannot serve this page: its agent, or the API server that it is connected to, is too old; upgrade \
          minipod there"
     );
-    Failure::new(503, "ServiceUnavailable", message)
+    HttpError::new(503, "ServiceUnavailable", message)
 }
 
 #[cfg(test)]

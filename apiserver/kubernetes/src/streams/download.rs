@@ -1,7 +1,7 @@
 //! Sends the body of a long answer over WebSocket, if the client asks for that.
 
 use http_body_util::BodyExt;
-use minipod_apiserver_http::{Answer, Failure};
+use minipod_apiserver_http::{HttpError, HttpResponse};
 use tonic::body::Body;
 
 use super::{
@@ -25,18 +25,18 @@ pub async fn download<F>(
     mut request: Request,
     content: Content,
     answer: impl FnOnce(Request) -> F,
-) -> Result<Answer, Failure>
+) -> Result<HttpResponse, HttpError>
 where
-    F: Future<Output = Result<Answer, Failure>>,
+    F: Future<Output = Result<HttpResponse, HttpError>>,
 {
     if !wants_websocket(request.headers()) {
-        return answer(request).await;
+        return respond(request).await;
     }
     let mut upgrade = Upgrade::accept(&mut request, &PROTOCOLS, "")?;
     if content == Content::Events {
         upgrade.framing = Framing::Text;
     }
-    let body = answer(request).await?.into_body();
+    let body = respond(request).await?.into_body();
     Ok(upgrade.then(move |link| send(body, content, link)))
 }
 

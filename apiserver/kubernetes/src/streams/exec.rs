@@ -6,7 +6,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use bytes::Bytes;
-use minipod_apiserver_http::{Answer, Call, Failure, answer};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, response};
 use minipod_apiserver_nodes::pod_streams::{Detach, Outputs};
 use minipod_apiserver_tunnels::streams::Output;
 use minipod_proto::v1::{AttachStart, ExecFrame, ExecStart, TerminalSize, exec_frame::Frame};
@@ -49,7 +49,7 @@ enum Channel {
 }
 
 impl KubernetesApi {
-    pub(crate) async fn exec(&self, call: &Call, mut request: Request) -> Result<Answer, Failure> {
+    pub(crate) async fn exec(&self, call: &ResourceRequest, mut request: Request) -> Result<HttpResponse, HttpError> {
         let user = crate::user(&request)?;
         let upgrade = Upgrade::accept(&mut request, &IN_WEBSOCKET, V4)?;
         let [stdin, stdout, stderr, tty] = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.is_on(name));
@@ -220,13 +220,13 @@ async fn next_output(output: &mut Output<ExecFrame>, is_attached: bool) -> (Chan
             Some(Ok(Some(Frame::Stdout(bytes)))) => return (Channel::Stdout, bytes),
             Some(Ok(Some(Frame::Stderr(bytes)))) => return (Channel::Stderr, bytes),
             // `kubectl run` reads the exit code from the pod. After a failed attach, it would print the output again.
-            Some(Ok(Some(Frame::ExitCode(_)))) if is_attached => break answer::success(),
+            Some(Ok(Some(Frame::ExitCode(_)))) if is_attached => break response::success(),
             Some(Ok(Some(Frame::ExitCode(code)))) => break exit_status(code),
-            Some(Ok(Some(Frame::Error(why)))) => break Failure::new(500, "InternalError", why).status(),
+            Some(Ok(Some(Frame::Error(why)))) => break HttpError::new(500, "InternalError", why).status(),
             Some(Ok(_)) => {}
-            Some(Err(status)) => break Failure::from(status).status(),
+            Some(Err(status)) => break HttpError::from(status).status(),
             None => {
-                break Failure::new(500, "InternalError", "the node has ended the stream without an exit code")
+                break HttpError::new(500, "InternalError", "the node has ended the stream without an exit code")
                     .status();
             }
         }
@@ -236,10 +236,10 @@ async fn next_output(output: &mut Output<ExecFrame>, is_attached: bool) -> (Chan
 
 fn exit_status(code: i32) -> Json {
     if code == 0 {
-        return answer::success();
+        return response::success();
     }
     let message = format!("command terminated with non-zero exit code: exit code {code}");
-    Failure::new(500, "NonZeroExitCode", message).with_cause("ExitCode", &code.to_string()).status()
+    HttpError::new(500, "NonZeroExitCode", message).with_cause("ExitCode", &code.to_string()).status()
 }
 
 /// Passes the client's input to the node.

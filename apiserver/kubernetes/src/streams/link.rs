@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{SinkExt, StreamExt, future::BoxFuture};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
-use minipod_apiserver_http::{Answer, Failure};
+use minipod_apiserver_http::{HttpError, HttpResponse};
 use minipod_apiserver_tunnels::streams::READY;
 use minipod_proto::base64;
 use minipod_spdy::{self as spdy, Frame};
@@ -52,7 +52,7 @@ pub struct Upgrade {
     /// The protocol within WebSocket; `None` for SPDY.
     pub websocket: Option<&'static str>,
     pub framing: Framing,
-    answer: Answer,
+    answer: HttpResponse,
     connection: OnUpgrade,
     refused: BoxFuture<'static, Status>,
 }
@@ -64,7 +64,7 @@ impl Upgrade {
         request: &mut Request,
         in_websocket: &[&'static str],
         in_spdy: &'static str,
-    ) -> Result<Upgrade, Failure> {
+    ) -> Result<Upgrade, HttpError> {
         let headers = request.headers();
         let wanted = offers(headers, header::UPGRADE.as_str()).next().unwrap_or_default();
         let answer = Response::builder().status(StatusCode::SWITCHING_PROTOCOLS).header(header::CONNECTION, "Upgrade");
@@ -82,14 +82,14 @@ impl Upgrade {
                 answer.header(header::UPGRADE, SPDY).header(SPDY_PROTOCOL, choose(headers, SPDY_PROTOCOL, &[in_spdy])?),
             )
         } else {
-            return Err(Failure::found("Upgrade", wanted, format!("websocket or {SPDY}, with HTTP/1.1")));
+            return Err(HttpError::found("Upgrade", wanted, format!("websocket or {SPDY}, with HTTP/1.1")));
         };
 
         if request.extensions().get::<MayUpgrade>().is_none() {
-            return Err(Failure::bad_request("WebSocket and SPDY need the secure port: use a kubeconfig"));
+            return Err(HttpError::bad_request("WebSocket and SPDY need the secure port: use a kubeconfig"));
         }
 
-        let answer = answer.body(Body::empty()).map_err(|error| Failure::bad_request(error.to_string()))?;
+        let answer = answer.body(Body::empty()).map_err(|error| HttpError::bad_request(error.to_string()))?;
         Ok(Upgrade {
             websocket,
             framing: Framing::of(websocket.unwrap_or_default()),
@@ -101,7 +101,7 @@ impl Upgrade {
 
     /// Returns the answer that switches the protocol. Spawns a task that runs `serve` on the connection after the
     /// switch.
-    pub fn then<F>(self, serve: impl FnOnce(Link) -> F + Send + 'static) -> Answer
+    pub fn then<F>(self, serve: impl FnOnce(Link) -> F + Send + 'static) -> HttpResponse
     where
         F: Future<Output = ()> + Send,
     {
@@ -146,13 +146,13 @@ pub fn wants_websocket(headers: &HeaderMap) -> bool {
 }
 
 /// The client's first protocol that the server supports.
-fn choose(headers: &HeaderMap, name: &str, ours: &[&'static str]) -> Result<&'static str, Failure> {
+fn choose(headers: &HeaderMap, name: &str, ours: &[&'static str]) -> Result<&'static str, HttpError> {
     let mut theirs: Vec<&str> = offers(headers, name).collect();
     if theirs.is_empty() {
         theirs.push(UNNAMED);
     }
     let common = theirs.iter().find_map(|wanted| ours.iter().copied().find(|protocol| protocol == wanted));
-    common.ok_or_else(|| Failure::found(name, &theirs.join(", "), ours.join(" or ").trim_end_matches(" or ")))
+    common.ok_or_else(|| HttpError::found(name, &theirs.join(", "), ours.join(" or ").trim_end_matches(" or ")))
 }
 
 /// A connection after the switch. With WebSocket each item is a message, and with SPDY a piece of the byte stream.

@@ -7,7 +7,7 @@
 use std::{collections::HashMap, sync::Arc};
 
 use bytes::Bytes;
-use minipod_apiserver_http::{Answer, Call, Failure};
+use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest};
 use minipod_apiserver_tunnels::streams::Input;
 use minipod_identity::User;
 use minipod_proto::v1::{PortFrame, PortStart, port_frame::Frame};
@@ -34,18 +34,22 @@ const MAX_CONNECTIONS: usize = 4_096;
 const INPUT_BYTES: usize = 32 << 10;
 
 impl KubernetesApi {
-    pub(crate) fn port_forward(self: Arc<Self>, call: Call, mut request: Request) -> Result<Answer, Failure> {
+    pub(crate) fn port_forward(
+        self: Arc<Self>,
+        call: ResourceRequest,
+        mut request: Request,
+    ) -> Result<HttpResponse, HttpError> {
         let user = user(&request)?;
         let upgrade = Upgrade::accept(&mut request, &IN_WEBSOCKET, IN_SPDY)?;
         let ports = call.query.all("ports").flat_map(|ports| ports.split(','));
-        let ports = ports.map(|port| port.parse().map_err(|_| Failure::found("ports", port, "a number up to 65535")));
+        let ports = ports.map(|port| port.parse().map_err(|_| HttpError::found("ports", port, "a number up to 65535")));
         let ports: Vec<u16> = ports.collect::<Result<_, _>>()?;
         let pod = Pod { api: self, user, namespace: call.namespace, name: call.name };
 
         match upgrade.websocket {
             None | Some(SPDY_IN_WEBSOCKET) => Ok(upgrade.then(|link| pod.over_spdy(link))),
             Some(_) if !(1..=MAX_PORTS).contains(&ports.len()) => {
-                Err(Failure::bad_request(format!("ports: found {} ports: want 1 to {MAX_PORTS}", ports.len())))
+                Err(HttpError::bad_request(format!("ports: found {} ports: want 1 to {MAX_PORTS}", ports.len())))
             }
             Some(_) => Ok(upgrade.then(|link| pod.over_channels(ports, link))),
         }

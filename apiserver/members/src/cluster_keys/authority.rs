@@ -6,7 +6,7 @@
 
 use minipod_apiserver_pki::{
     PkiError, create,
-    keyring::{Key, PUT_BACK},
+    keyring::{Key, RESTORE_KEYS_ADVICE},
 };
 use minipod_apiserver_storage::{CommitOutcome, Encryption, Guard, KeyWrite, error::ApiError, keys};
 use minipod_identity::{authority::Authority, tls::fingerprint, token::TokenKey};
@@ -82,7 +82,10 @@ impl Keeper {
     }
 
     pub(super) fn no_authority(&self) -> ApiError {
-        ApiError::Unavailable(format!("{} lacks the CA of this cluster: {PUT_BACK}", self.settings.dir.display()))
+        ApiError::Unavailable(format!(
+            "{} lacks the CA of this cluster: {RESTORE_KEYS_ADVICE}",
+            self.settings.dir.display()
+        ))
     }
 
     /// Creates and saves new shared files. If saving fails, a new cluster leaves its Secrets unencrypted: with a key

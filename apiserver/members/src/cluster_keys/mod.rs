@@ -18,7 +18,7 @@ mod rotation;
 use std::{fs, path::PathBuf, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_pki::{Directory, FilesError, PkiError, PkiSlot, Settings, keyring::Keyring};
+use minipod_apiserver_pki::{FilesError, PkiDirectory, PkiError, PkiSettings, PkiSlot, keyring::Keyring};
 use minipod_apiserver_storage::{Encryption, Storage, StoreError, error::ApiError};
 use minipod_apiserver_tunnels::{relay::Dialer, sessions::Identity};
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
@@ -46,7 +46,7 @@ pub struct Keeper {
     /// The keys that this server has in memory.
     pub slot: PkiSlot,
     /// The paths of the key files.
-    pub settings: Settings,
+    pub settings: PkiSettings,
     /// `--node-grace`. A running API server writes a heartbeat into the store at least three times in this period.
     pub grace: Duration,
 }
@@ -57,8 +57,8 @@ fn keys_of(files: &SharedFiles) -> Result<Keyring, PkiError> {
 
 impl Keeper {
     /// The directory of the shared files.
-    pub fn directory(&self) -> Directory {
-        Directory(self.settings.dir.clone())
+    pub fn directory(&self) -> PkiDirectory {
+        PkiDirectory(self.settings.dir.clone())
     }
 
     /// Loads the keys that encrypt Secrets from this server's files into memory.

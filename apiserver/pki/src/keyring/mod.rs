@@ -22,7 +22,7 @@ use tokio::sync::watch;
 const MAGIC: [u8; 2] = [0, 1];
 
 /// Advice for the users of a server that lacks a key.
-pub const PUT_BACK: &str = "start an API server that has the cluster's keys, or put secrets.key, tokens.key, ca-key.pem and ca.pem (or a \
+pub const RESTORE_KEYS_ADVICE: &str = "start an API server that has the cluster's keys, or put secrets.key, tokens.key, ca-key.pem and ca.pem (or a \
     backup's FILE.keys, as backup.keys) back into the directory pki of --data-dir; if they are lost for good: minictl secrets rotate-key --discard-lost";
 
 /// The keys that this server has. Keys are added, but never removed.

@@ -76,7 +76,8 @@ fn filled(chain: &WriteChain, pki: &Pki, secret: &Secret, account: &ObjectMeta) 
     let is_copy = pki.tokens.verify(&token, &[API], 0).is_ok_and(|it| it.exp.is_none() && it.kubernetes != objects);
     let mut filled = secret.clone();
     if token.is_empty() || is_copy {
-        let token = chain.access.make_lasting_token(objects).map_err(|status| ApiError::Relayed(Box::new(status)))?;
+        let token =
+            chain.access.make_non_expiring_token(objects).map_err(|status| ApiError::Relayed(Box::new(status)))?;
         filled.data.insert(SECRET_KEY.to_owned(), token.into());
     }
 

@@ -2,7 +2,7 @@
 //! rights, or `externalIPs`. With such an address, a Service gets the packets that pods and nodes send to it.
 
 use minipod_api_types::Service;
-use minipod_apiserver_auth::{Access, roles, table::Right};
+use minipod_apiserver_auth::{AccessControl, permissions::Permission, roles};
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::exposure::{Exposure, Place};
@@ -11,7 +11,12 @@ use minipod_proto::Kind;
 use serde::de::DeserializeOwned;
 
 /// Checks a valid object. `old` is the stored object of an update.
-pub fn check(access: &Access, user: &User, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), ApiError> {
+pub fn check(
+    access: &AccessControl,
+    user: &User,
+    old: Option<&ObjectDraft>,
+    new: &ObjectDraft,
+) -> Result<(), ApiError> {
     match new.kind_of() {
         Some(Kind::Service) if !user.is_in(MASTERS) => check_external_ips(access, user, old, new),
         // An update that changes nothing grants nothing.
@@ -20,7 +25,12 @@ pub fn check(access: &Access, user: &User, old: Option<&ObjectDraft>, new: &Obje
     }
 }
 
-fn check_grants(access: &Access, user: &User, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), ApiError> {
+fn check_grants(
+    access: &AccessControl,
+    user: &User,
+    old: Option<&ObjectDraft>,
+    new: &ObjectDraft,
+) -> Result<(), ApiError> {
     let policy = access.roles.policy();
     let decision = match new.kind_of() {
         Some(Kind::Role) => policy.may_write_role(user, old.and_then(|old| old.read().ok()).as_ref(), &read(new)?),
@@ -42,7 +52,7 @@ fn read<T: DeserializeOwned>(object: &ObjectDraft) -> Result<T, ApiError> {
 
 /// A write needs the right for each external IP that it adds, and for all of them if it adds a port.
 fn check_external_ips(
-    access: &Access,
+    access: &AccessControl,
     user: &User,
     old: Option<&ObjectDraft>,
     new: &ObjectDraft,
@@ -56,8 +66,8 @@ fn check_external_ips(
     for ip in after.external_ips().filter(|ip| has_new_port || !before.places.contains(&Place::Address(*ip))) {
         let namespace = new.meta().namespace.clone();
         let name = ip.to_string();
-        let right = Right { namespace, name, ..Right::new("use", "minipod.dev", "externalips") };
-        let checked = access.check(user, &[right]);
+        let permission = Permission { namespace, name, ..Permission::new("use", "minipod.dev", "externalips") };
+        let checked = access.check(user, &[permission]);
         checked.map_err(|denied| ApiError::Forbidden(format!("spec.externalIPs: {}", denied.message())))?;
     }
 

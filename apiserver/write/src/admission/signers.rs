@@ -1,7 +1,7 @@
 //! Checks the rights `approve` and `sign` on the signer of a CertificateSigningRequest.
 
 use minipod_api_types::{CertificateSigningRequest, dormant};
-use minipod_apiserver_auth::{Access, table::Right};
+use minipod_apiserver_auth::{AccessControl, permissions::Permission};
 use minipod_apiserver_kinds::{ObjectDraft, Subresource};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::{User, user::MASTERS};
@@ -11,7 +11,7 @@ use crate::request::WriteRequest;
 /// Refuses a write of the approval or the status without its right. Also sets the annotation without which minipod
 /// signs nothing: earlier releases took approvals without this check, so only a user with the right can add it.
 pub fn admit(
-    access: &Access,
+    access: &AccessControl,
     request: &WriteRequest,
     old: Option<&ObjectDraft>,
     new: &mut ObjectDraft,
@@ -38,11 +38,12 @@ pub fn admit(
 }
 
 /// A role may name the signer, or all signers of its domain as `example.com/*`.
-fn check(access: &Access, user: &User, verb: &'static str, signer: &str) -> Result<(), ApiError> {
+fn check(access: &AccessControl, user: &User, verb: &'static str, signer: &str) -> Result<(), ApiError> {
     if user.is_in(MASTERS) {
         return Ok(());
     }
-    let has = |name| access.check(user, &[Right { name, ..Right::new(verb, "certificates.k8s.io", "signers") }]);
+    let has =
+        |name| access.check(user, &[Permission { name, ..Permission::new(verb, "certificates.k8s.io", "signers") }]);
     let domain = signer.split('/').next().unwrap_or_default();
     has(format!("{domain}/*")).or_else(|_| has(signer.to_owned())).map_err(|denied| {
         let advice = denied.message();

@@ -38,7 +38,7 @@ impl WriteChain {
     ) -> BoxFuture<'a, Result<DeleteResponse, ApiError>> {
         Box::pin(async move {
             let deleted = self.delete_with_retries(request, key, options).await?;
-            minipod_apiserver_auth::lingering::warn(&deleted);
+            minipod_apiserver_auth::deletion_warning::warn(&deleted);
             self.warn_of_stopped_holder(&deleted);
             self.until_in_effect(request).await;
 

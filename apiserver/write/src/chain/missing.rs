@@ -1,6 +1,6 @@
 //! Creates the object that a client's update has not found. gRPC and Kubernetes' HTTP API share these rules.
 
-use minipod_apiserver_auth::table::Right;
+use minipod_apiserver_auth::permissions::Permission;
 use minipod_apiserver_kinds::{Subresource, facts_of};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{manifest, v1::Object};
@@ -40,12 +40,14 @@ impl WriteChain {
         }
 
         // The guard of the call has checked only the right to the update.
-        let right = Right {
+        let permission = Permission {
             namespace: if resource.is_namespaced() { meta.namespace.clone() } else { String::new() },
             name: meta.name.clone(),
-            ..Right::new("create", resource.group(), resource.plural())
+            ..Permission::new("create", resource.group(), resource.plural())
         };
-        self.access.check(update.user, &[right]).map_err(|status| ApiError::Forbidden(status.message().to_owned()))?;
+        self.access
+            .check(update.user, &[permission])
+            .map_err(|status| ApiError::Forbidden(status.message().to_owned()))?;
 
         let request = WriteRequest { operation: Operation::Create, ..update.clone() };
         self.create(&request, manifest::for_creation(new)).await

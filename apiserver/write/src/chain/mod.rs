@@ -28,7 +28,7 @@ mod update;
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
-use minipod_apiserver_auth::{Access, roles};
+use minipod_apiserver_auth::{AccessControl, roles};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
     Kind,
@@ -74,7 +74,7 @@ pub struct WriteChain {
     pub registry: Arc<Registry>,
     pub binder: Arc<dyn PodBinder>,
     pub recorder: Recorder,
-    pub access: Arc<Access>,
+    pub access: Arc<AccessControl>,
     pub extensions: Arc<Extensions>,
     pub injectors: Injectors,
 }

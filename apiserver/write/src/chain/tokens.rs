@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_auth::tokens::{WantedToken, ends_tokens};
+use minipod_apiserver_auth::tokens::{TokenParams, invalidates_tokens};
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
@@ -46,7 +46,7 @@ impl WriteChain {
         let key = keys::object_key(Kind::ServiceAccount, &request.namespace, &request.name)?;
         self.admit_action(&admission, &key, &token_request(&request)).await?;
 
-        let wanted = WantedToken { objects, audiences: request.audiences, seconds: request.expiration_seconds };
+        let wanted = TokenParams { objects, audiences: request.audiences, seconds: request.expiration_seconds };
         self.access.make_token(wanted).map_err(|status| ApiError::Relayed(Box::new(status)))
     }
 
@@ -90,7 +90,7 @@ impl WriteChain {
     /// # Errors
     /// When the deletion of the object has ended its tokens.
     pub fn check_not_deleted(&self, kind: Kind, entry: &CachedObject) -> Result<(), ApiError> {
-        if ends_tokens(&entry.object, self.registry.now()) {
+        if invalidates_tokens(&entry.object, self.registry.now()) {
             return Err(ApiError::Precondition(format!("{kind} {} was deleted, and gets no new tokens", entry.key)));
         }
         Ok(())
@@ -112,8 +112,8 @@ fn invalid_bound_kind(request: &CreateTokenRequest) -> ApiError {
 
 /// Kubernetes' `TokenRequest`, for webhooks and policies.
 fn token_request(request: &CreateTokenRequest) -> Json {
-    let life_s = if request.expiration_seconds == 0 { DEFAULT_LIFE_S } else { request.expiration_seconds };
-    let mut spec = json!({"audiences": request.audiences, "expirationSeconds": life_s});
+    let lifetime_s = if request.expiration_seconds == 0 { DEFAULT_LIFE_S } else { request.expiration_seconds };
+    let mut spec = json!({"audiences": request.audiences, "expirationSeconds": lifetime_s});
     if !request.bound_kind.is_empty() {
         spec["boundObjectRef"] = json!({
             "apiVersion": "v1",

@@ -41,7 +41,7 @@ use std::{
 };
 
 use minipod_api_types::{MutatingAdmissionPolicySpec, ValidatingAdmissionPolicySpec};
-use minipod_apiserver_auth::Access;
+use minipod_apiserver_auth::AccessControl;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_custom::Definition;
 use minipod_apiserver_policies::Webhook;
@@ -73,7 +73,7 @@ fn is_exempt(kind: Kind) -> bool {
 pub struct Extensions {
     registry: Arc<Registry>,
     sender: Arc<dyn WebhookSender>,
-    access: Arc<Access>,
+    access: Arc<AccessControl>,
     mutating_policies: policies::Policies<MutatingAdmissionPolicySpec>,
     validating_policies: policies::Policies<ValidatingAdmissionPolicySpec>,
     definitions: Parsed<Definition>,
@@ -89,7 +89,7 @@ impl Extensions {
     pub fn new(
         registry: Arc<Registry>,
         sender: Arc<dyn WebhookSender>,
-        access: Arc<Access>,
+        access: Arc<AccessControl>,
         metrics: Arc<Metrics>,
     ) -> Extensions {
         Extensions {

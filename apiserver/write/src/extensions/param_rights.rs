@@ -5,7 +5,7 @@ use minipod_api_types::{
     MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamKind, ParamRef, ValidatingAdmissionPolicy,
     ValidatingAdmissionPolicyBinding,
 };
-use minipod_apiserver_auth::table::Right;
+use minipod_apiserver_auth::permissions::Permission;
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::User;
@@ -22,7 +22,7 @@ impl Extensions {
         old: Option<&ObjectDraft>,
         new: &ObjectDraft,
     ) -> Result<(), ApiError> {
-        let (field, right) = match new.kind_of() {
+        let (field, permission) = match new.kind_of() {
             Some(Kind::MutatingAdmissionPolicy | Kind::ValidatingAdmissionPolicy) => {
                 ("spec.paramKind", self.right_for_policy(old, new))
             }
@@ -31,17 +31,17 @@ impl Extensions {
             }
             _ => return Ok(()),
         };
-        let Some(right) = right else { return Ok(()) };
-        let checked = self.access.check(user, &[right]);
+        let Some(permission) = permission else { return Ok(()) };
+        let checked = self.access.check(user, &[permission]);
         checked.map_err(|denied| ApiError::Forbidden(format!("{field}: {}", denied.message())))
     }
 
-    fn right_for_policy(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Option<Right> {
+    fn right_for_policy(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Option<Permission> {
         let wanted = param_kind_of(new)?;
         (old.and_then(param_kind_of).as_ref() != Some(&wanted)).then(|| self.right_on("get", Some(&wanted)))
     }
 
-    fn right_for_binding(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Option<Right> {
+    fn right_for_binding(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Option<Permission> {
         let bound = policy_and_params_of(new)?;
         if old.and_then(policy_and_params_of).as_ref() == Some(&bound) {
             return None;
@@ -55,16 +55,16 @@ impl Extensions {
             let policy = self.registry.cache.get(Kind::ValidatingAdmissionPolicy, &policy_name);
             policy.and_then(|entry| ValidatingAdmissionPolicy::of(&entry.object).spec.param_kind)
         };
-        let right = self.right_on(if reference.name.is_empty() { "list" } else { "get" }, wanted.as_ref());
-        Some(Right { namespace: reference.namespace, name: reference.name, ..right })
+        let permission = self.right_on(if reference.name.is_empty() { "list" } else { "get" }, wanted.as_ref());
+        Some(Permission { namespace: reference.namespace, name: reference.name, ..permission })
     }
 
     /// The right on all objects of a kind. If the kind is not known yet, the right on all kinds that it may become.
-    fn right_on(&self, verb: &'static str, wanted: Option<&ParamKind>) -> Right {
-        let Some(wanted) = wanted else { return Right::new(verb, "*", "*") };
+    fn right_on(&self, verb: &'static str, wanted: Option<&ParamKind>) -> Permission {
+        let Some(wanted) = wanted else { return Permission::new(verb, "*", "*") };
         let group = wanted.api_version.split_once('/').unwrap_or_default().0;
         let resource = self.resource_of_params(wanted);
-        Right::new(verb, group, resource.as_ref().map_or("*", |resource| resource.plural()))
+        Permission::new(verb, group, resource.as_ref().map_or("*", |resource| resource.plural()))
     }
 }
 

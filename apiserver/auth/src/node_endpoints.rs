@@ -9,9 +9,9 @@ use tonic::{
     codegen::http::{HeaderMap, HeaderValue, header::AUTHORIZATION},
 };
 
-use crate::{Access, Login, recheck::RecheckInputs, table::Right};
+use crate::{AccessControl, PeerCredentials, permissions::Permission, recheck::RecheckInputs};
 
-impl Access {
+impl AccessControl {
     /// Checks the login and the rights of a node's client.
     ///
     /// # Errors
@@ -20,12 +20,13 @@ impl Access {
         let page = Page::at(&request.path).map_err(Status::invalid_argument)?;
         let mut headers = HeaderMap::new();
         headers.extend(HeaderValue::from_bytes(&request.authorization).map(|value| (AUTHORIZATION, value)));
-        let user = self.identify(&self.login_of(request)?, &headers, &mut RecheckInputs::default()).await?;
+        let user = self.identify(&self.credentials_of(request)?, &headers, &mut RecheckInputs::default()).await?;
         let mut first_refusal = None;
 
         for subresource in page.subresources() {
-            let right = Right { subresource, name: request.node.clone(), ..Right::new("get", "", "nodes") };
-            match self.check(&user, &[right]) {
+            let permission =
+                Permission { subresource, name: request.node.clone(), ..Permission::new("get", "", "nodes") };
+            match self.check(&user, &[permission]) {
                 Ok(()) => return Ok(()),
                 Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
             }
@@ -34,15 +35,15 @@ impl Access {
         Err(first_refusal.unwrap_or_else(|| Status::permission_denied("no role allows this page")))
     }
 
-    fn login_of(&self, request: &ReviewPageRequest) -> Result<Login, Status> {
+    fn credentials_of(&self, request: &ReviewPageRequest) -> Result<PeerCredentials, Status> {
         if request.certificates.is_empty() {
-            return Ok(Login::None);
+            return Ok(PeerCredentials::None);
         }
         let pki = self.pki.get().ok_or_else(|| Status::unavailable("this API server lacks the cluster's CA"))?;
         let chain: Vec<CertificateDer> = request.certificates.iter().map(|der| der.as_ref().into()).collect();
         Ok(match pki.clients.check(&chain, minipod_clock::now()) {
-            Ok(certificate) => Login::Certificate(Arc::new(certificate)),
-            Err(refusal) => Login::Refused(refusal.to_string().into()),
+            Ok(certificate) => PeerCredentials::Certificate(Arc::new(certificate)),
+            Err(refusal) => PeerCredentials::Refused(refusal.to_string().into()),
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Answers to the HTTP requests that need no role: the version, the health of the server, and the keys of tokens.
 
-use minipod_apiserver_http::{Answer, Call, Failure, Query, answer};
+use minipod_apiserver_http::{HttpError, HttpResponse, Query, ResourceRequest, response};
 use minipod_component_base::version;
 use minipod_identity::token::{API, TokenKey};
 use minipod_proto::{api_level::MINOR, duration};
@@ -15,10 +15,10 @@ pub const KEYS: &str = "/openid/v1/jwks";
 /// The answer for the paths [`ISSUER`] and [`KEYS`], which need a login. `None` for other paths, and while this server
 /// has no key for tokens.
 #[must_use]
-pub fn with_login(path: &str, tokens: Option<&TokenKey>) -> Option<Answer> {
+pub fn token_discovery(path: &str, tokens: Option<&TokenKey>) -> Option<HttpResponse> {
     let tokens = tokens?;
     match without_final_slash(path) {
-        ISSUER => Some(answer::json(
+        ISSUER => Some(response::json(
             200,
             &json!({
                 "issuer": API,
@@ -28,7 +28,7 @@ pub fn with_login(path: &str, tokens: Option<&TokenKey>) -> Option<Answer> {
                 "id_token_signing_alg_values_supported": ["ES256"],
             }),
         )),
-        KEYS => Some(answer::json(200, &tokens.public_keys())),
+        KEYS => Some(response::json(200, &tokens.public_keys())),
         _ => None,
     }
 }
@@ -36,33 +36,34 @@ pub fn with_login(path: &str, tokens: Option<&TokenKey>) -> Option<Answer> {
 /// The answer to a request whose parameter `timeout` is no duration. A long call may pass the parameter on to another
 /// server, so it is not checked.
 #[must_use]
-pub fn refusal_of_timeout(method: &Method, uri: &Uri) -> Option<Answer> {
+pub fn reject_invalid_timeout(method: &Method, uri: &Uri) -> Option<HttpResponse> {
     let query = Query::parse(uri.query().filter(|query| query.contains("timeout="))?);
     let text = Some(query.text("timeout")).filter(|text| !text.is_empty())?;
     let wrong = duration::parse(text.strip_prefix(['-', '+']).unwrap_or(text)).err()?;
-    let is_long = Call::parse(method, uri).is_some_and(|call| call.is_long());
-    (!is_long).then(|| Failure::bad_request(format!("invalid timeout specified in the request URL: {wrong}")).answer())
+    let is_long = ResourceRequest::parse(method, uri).is_some_and(|call| call.is_long());
+    (!is_long)
+        .then(|| HttpError::bad_request(format!("invalid timeout specified in the request URL: {wrong}")).respond())
 }
 
 /// The answer to a request for a path that needs no login, as in Kubernetes; `None` for other paths. `trouble`: the
 /// reason why the server cannot work now.
 #[must_use]
-pub fn public(uri: &Uri, trouble: Option<String>) -> Option<Answer> {
+pub fn public(uri: &Uri, store_error: Option<String>) -> Option<HttpResponse> {
     match without_final_slash(uri.path()) {
-        "/version" => Some(answer::json(200, &version())),
+        "/version" => Some(response::json(200, &version())),
         // This path needs a login.
         "/healthz" => None,
-        _ => health(uri, trouble),
+        _ => health(uri, store_error),
     }
 }
 
 /// The answer for `/livez`, `/readyz` and `/healthz`, and for one of their checks, such as `/livez/ping`. `None` for
 /// other paths.
 #[must_use]
-pub fn health(uri: &Uri, trouble: Option<String>) -> Option<Answer> {
+pub fn health(uri: &Uri, store_error: Option<String>) -> Option<HttpResponse> {
     let path = without_final_slash(uri.path()).strip_prefix('/')?;
     let (endpoint, only) = path.split_once('/').unwrap_or((path, ""));
-    let mut checks = checks(endpoint, trouble);
+    let mut checks = checks(endpoint, store_error);
     let parameters = || uri.query().unwrap_or_default().split('&');
     checks.retain(|(name, _)| only.is_empty() || only == *name);
     if checks.is_empty() {
@@ -70,27 +71,27 @@ pub fn health(uri: &Uri, trouble: Option<String>) -> Option<Answer> {
     }
 
     checks.retain(|(name, _)| !parameters().any(|one| one.strip_prefix("exclude=") == Some(name)));
-    let failure = checks.iter().find_map(|(_, trouble)| trouble.as_deref());
+    let failure = checks.iter().find_map(|(_, store_error)| store_error.as_deref());
     let code = if failure.is_some() { 500 } else { 200 };
     if !parameters().any(|one| one.split('=').next() == Some("verbose")) {
-        return Some(answer::text(code, failure.unwrap_or("ok")));
+        return Some(response::text(code, failure.unwrap_or("ok")));
     }
 
-    let line = |(name, trouble): &(&str, Option<String>)| match trouble {
+    let line = |(name, store_error): &(&str, Option<String>)| match store_error {
         None => format!("[+]{name} ok\n"),
         Some(why) => format!("[-]{name} failed: {why}\n"),
     };
     let lines: String = checks.iter().map(line).collect();
-    Some(answer::text(code, &format!("{lines}{endpoint} check {}\n", if code == 200 { "passed" } else { "failed" })))
+    Some(response::text(code, &format!("{lines}{endpoint} check {}\n", if code == 200 { "passed" } else { "failed" })))
 }
 
 /// The checks of `livez`, `readyz` or `healthz`, each with the reason why it fails.
 #[must_use]
-pub fn checks(endpoint: &str, trouble: Option<String>) -> Vec<(&'static str, Option<String>)> {
+pub fn checks(endpoint: &str, store_error: Option<String>) -> Vec<(&'static str, Option<String>)> {
     match endpoint {
         // A restart does not help a server that cannot reach its store, so `/livez` does not ask for the store.
         "livez" => vec![("ping", None)],
-        "readyz" | "healthz" => vec![("ping", None), ("etcd", trouble)],
+        "readyz" | "healthz" => vec![("ping", None), ("etcd", store_error)],
         _ => Vec::new(),
     }
 }
@@ -135,7 +136,7 @@ mod tests {
             ("/version?timeout=", None),
             ("/api/v1/namespaces/a/pods/b/proxy/c?timeout=never", None),
         ] {
-            let answer = refusal_of_timeout(&Method::GET, &Uri::from_static(uri));
+            let answer = reject_invalid_timeout(&Method::GET, &Uri::from_static(uri));
             assert_eq!(answer.map(|answer| answer.status().as_u16()), code, "{uri}");
         }
     }

@@ -1,7 +1,7 @@
 //! Accepts connections, and finds out who is at the other end.
 //!
 //! A *door* is a listening port. The secure port speaks TLS. The plain port has no TLS and exists for programs of
-//! version 0.1.0, see [`PlainRule`]. A refused client keeps its connection, so that its requests get an error with the
+//! version 0.1.0, see [`PlaintextAccess`]. A refused client keeps its connection, so that its requests get an error with the
 //! reason.
 
 use std::{
@@ -24,15 +24,15 @@ use tokio::{
 use tokio_rustls::{TlsAcceptor, rustls::ServerConfig};
 use tonic::transport::server::Connected;
 
-use crate::caller::{Login, Peer};
+use crate::caller::{Peer, PeerCredentials};
 use crate::plaintext_listener;
 
 /// Time limit for the TLS handshake of a client.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection with an outdated certificate lasts this long, which is enough for a refusal or a renewal.
-const OUTDATED_CONNECTION_LIFE: Duration = Duration::from_secs(10);
+const OUTDATED_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
 /// Pause after a failed `accept`. The usual cause is that the process has too many open files.
-const PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Maximum number of accepted connections that wait for the server to take them.
 const ACCEPT_QUEUE_LENGTH: usize = 64;
 /// The first byte of every TLS connection: the type of a handshake record.
@@ -40,7 +40,7 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 /// The clients that the plain port accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PlainRule {
+pub enum PlaintextAccess {
     /// Processes of this machine that run as root and are not in a pod. This is the rule for the default address.
     LocalRoot,
     /// Everybody who can reach the port. This is the rule for an address that the operator has named.
@@ -49,9 +49,9 @@ pub enum PlainRule {
 
 /// A port of the API.
 #[derive(Clone)]
-pub enum Door {
+pub enum ListenerKind {
     /// A port without TLS.
-    Plain(PlainRule),
+    Plaintext(PlaintextAccess),
     /// A port with TLS.
     Secure {
         /// The server's certificate, and the versions of TLS.
@@ -76,16 +76,16 @@ impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for T {}
 
 /// Collects the connections of one or several ports into one stream.
 #[derive(Clone)]
-pub struct Doors {
+pub struct Acceptor {
     sender: mpsc::Sender<io::Result<Connection>>,
 }
 
-impl Doors {
+impl Acceptor {
     /// Returns a `Doors` without ports, and the stream from which the server takes the connections.
     #[must_use]
-    pub fn new() -> (Doors, mpsc::Receiver<io::Result<Connection>>) {
+    pub fn new() -> (Acceptor, mpsc::Receiver<io::Result<Connection>>) {
         let (sender, receiver) = mpsc::channel(ACCEPT_QUEUE_LENGTH);
-        (Doors { sender }, receiver)
+        (Acceptor { sender }, receiver)
     }
 
     /// Adds a connection that was accepted elsewhere.
@@ -95,7 +95,7 @@ impl Doors {
     }
 
     /// Accepts connections at a port until the server ends. Cancel safe.
-    pub async fn accept(&self, listener: &TcpListener, door: Door) {
+    pub async fn accept(&self, listener: &TcpListener, door: ListenerKind) {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
@@ -106,7 +106,7 @@ impl Doors {
                 Ok((stream, client)) => (stream, SocketAddr::new(client.ip().to_canonical(), client.port())),
                 Err(error) => {
                     tracing::warn!(%error, "a connection cannot be accepted");
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
                     continue;
                 }
             };
@@ -125,13 +125,13 @@ impl Doors {
     }
 }
 
-impl Door {
+impl ListenerKind {
     /// A port with TLS.
     ///
     /// # Errors
     /// When the versions of TLS cannot be used.
-    pub fn secure(own: Arc<OwnCertificate>, clients: Arc<ClientCertificates>) -> Result<Door, TlsError> {
-        Ok(Door::Secure { config: tls::server(own, clients.clone())?, clients })
+    pub fn secure(own: Arc<OwnCertificate>, clients: Arc<ClientCertificates>) -> Result<ListenerKind, TlsError> {
+        Ok(ListenerKind::Secure { config: tls::server(own, clients.clone())?, clients })
     }
 
     async fn open(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Connection> {
@@ -141,28 +141,31 @@ impl Door {
         };
         let plain = |stream: TcpStream, login| connection(Box::new(Coalesced::new(stream)), login, false);
         let (config, clients) = match self {
-            Door::Plain(PlainRule::Everybody) => return plain(stream, Login::Root),
-            Door::Plain(PlainRule::LocalRoot) => {
+            ListenerKind::Plaintext(PlaintextAccess::Everybody) => return plain(stream, PeerCredentials::Root),
+            ListenerKind::Plaintext(PlaintextAccess::LocalRoot) => {
                 let login = match plaintext_listener::admits(&stream).await {
-                    Ok(()) => Login::Root,
-                    Err(refused) => Login::Refused(refused.to_string().into()),
+                    Ok(()) => PeerCredentials::Root,
+                    Err(refused) => PeerCredentials::Refused(refused.to_string().into()),
                 };
                 return plain(stream, login);
             }
-            Door::Secure { config, clients } => (config, clients),
+            ListenerKind::Secure { config, clients } => (config, clients),
         };
 
         let mut first = [0];
         let late = |_| io::Error::from(io::ErrorKind::TimedOut);
         timeout(HANDSHAKE_TIMEOUT, stream.peek(&mut first)).await.map_err(late)??;
         if first != [TLS_HANDSHAKE] {
-            return plain(stream, Login::WithoutTls);
+            return plain(stream, PeerCredentials::WithoutTls);
         }
 
         let acceptor = TlsAcceptor::from(Arc::clone(config));
         let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.map_err(late)??;
-        let login =
-            Login::of(clients, stream.get_ref().1.peer_certificates().unwrap_or_default(), minipod_clock::now());
+        let login = PeerCredentials::of(
+            clients,
+            stream.get_ref().1.peer_certificates().unwrap_or_default(),
+            minipod_clock::now(),
+        );
         let may_upgrade = stream.get_ref().1.alpn_protocol() != Some(b"h2");
         connection(Box::new(Coalesced::new(stream)), login, may_upgrade)
     }
@@ -178,8 +181,8 @@ impl Connection {
     /// Whether the client must connect again. By then it may have a renewed certificate, or the clock may be right.
     fn needs_new_handshake(&self) -> bool {
         match &self.peer.login {
-            Login::Certificate(shown) => shown.not_after < minipod_clock::now(),
-            Login::Outdated(..) => self.opened.elapsed() > OUTDATED_CONNECTION_LIFE,
+            PeerCredentials::Certificate(shown) => shown.not_after < minipod_clock::now(),
+            PeerCredentials::Outdated(..) => self.opened.elapsed() > OUTDATED_CONNECTION_LIFETIME,
             _ => false,
         }
     }

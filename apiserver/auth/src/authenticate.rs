@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_http::{Answer, Failure};
+use minipod_apiserver_http::{HttpError, HttpResponse};
 use minipod_identity::{
     IMPERSONATE_GROUP, IMPERSONATE_USER, USE_TLS, User,
     user::{ANONYMOUS, MASTERS, SERVICE_ACCOUNT},
@@ -14,36 +14,36 @@ use tonic::{
 };
 
 use crate::{
-    Access, Caller, Login, Peer,
-    plain_http::without_final_slash,
+    AccessControl, Caller, Peer, PeerCredentials,
+    permissions::Permission,
+    public_endpoints::without_final_slash,
     recheck::RecheckInputs,
     roles::{FIRST_READ_TIMEOUT, FIRST_READ_TIMEOUT_OF_NODES},
-    table::Right,
     tokens,
 };
 
-const NO_LOGIN: &str =
+const NO_CREDENTIALS: &str =
     "a login is needed: a client certificate or a token; `minictl --kubeconfig FILE` uses those of a file";
 
-impl Access {
+impl AccessControl {
     /// Finds the user by the connection's certificate, or else by the request's bearer token. Records the certificate
     /// or the token's objects in `recheck_inputs`, so that a long call can check them again.
     pub(super) async fn identify(
         &self,
-        login: &Login,
+        login: &PeerCredentials,
         headers: &HeaderMap,
         recheck_inputs: &mut RecheckInputs,
     ) -> Result<Arc<User>, Status> {
         match login {
-            Login::Root => Ok(Caller::root().user),
-            Login::Refused(why) => Err(Status::unauthenticated(why.as_ref())),
-            Login::Outdated(certificate, why) => Err(self.refusal_of_outdated(certificate, why)),
-            Login::WithoutTls => {
+            PeerCredentials::Root => Ok(Caller::root().user),
+            PeerCredentials::Refused(why) => Err(Status::unauthenticated(why.as_ref())),
+            PeerCredentials::Outdated(certificate, why) => Err(self.outdated_certificate_error(certificate, why)),
+            PeerCredentials::WithoutTls => {
                 let mut refusal = Status::unauthenticated("this port speaks TLS: use https:// in the server's address");
                 refusal.metadata_mut().insert(USE_TLS, MetadataValue::from_static("true"));
                 Err(refusal)
             }
-            Login::Certificate(certificate) => {
+            PeerCredentials::Certificate(certificate) => {
                 // Administrators skip these checks, which need data from the store: they must be able to log in and
                 // repair a store that is down.
                 if !certificate.user.is_in(MASTERS) {
@@ -56,8 +56,8 @@ impl Access {
                 }
                 Ok(Arc::new(certificate.user.clone()))
             }
-            Login::None => {
-                let header = headers.get(AUTHORIZATION).ok_or_else(|| Status::unauthenticated(NO_LOGIN))?;
+            PeerCredentials::None => {
+                let header = headers.get(AUTHORIZATION).ok_or_else(|| Status::unauthenticated(NO_CREDENTIALS))?;
                 self.roles.known().await?;
                 let token = std::str::from_utf8(header.as_bytes()).ok().and_then(bearer_token);
                 let token = token.ok_or_else(|| Status::unauthenticated("authorization: want \"Bearer TOKEN\""))?;
@@ -79,14 +79,14 @@ impl Access {
 
     /// The answer to a request for `/version` with an invalid token. The path needs no login, but clients use it to try
     /// theirs.
-    pub(super) async fn refusal_of_version(&self, head: &Parts) -> Option<Answer> {
+    pub(super) async fn reject_version_request(&self, head: &Parts) -> Option<HttpResponse> {
         let login = &head.extensions.get::<Peer>()?.login;
         bearer_token(head.headers.get(AUTHORIZATION)?.to_str().ok()?)?;
-        if without_final_slash(head.uri.path()) != "/version" || !matches!(login, Login::None) {
+        if without_final_slash(head.uri.path()) != "/version" || !matches!(login, PeerCredentials::None) {
             return None;
         }
         let refusal = self.identify(login, &head.headers, &mut RecheckInputs::default()).await.err()?;
-        (refusal.code() == Code::Unauthenticated).then(|| Failure::from(refusal).answer())
+        (refusal.code() == Code::Unauthenticated).then(|| HttpError::from(refusal).respond())
     }
 
     /// The user of a token of the OpenID Connect provider; `None` if no provider is configured, or the token does not
@@ -105,57 +105,60 @@ fn bearer_token(header: &str) -> Option<&str> {
 }
 
 /// The user that a request wants to act as, and the rights that this needs; `None` without impersonation headers.
-pub(super) fn impersonation(headers: &HeaderMap) -> Result<Option<(User, Vec<Right>)>, Status> {
-    let names = texts(headers, IMPERSONATE_USER)?;
-    let groups = texts(headers, IMPERSONATE_GROUP)?;
+pub(super) fn impersonation(headers: &HeaderMap) -> Result<Option<(User, Vec<Permission>)>, Status> {
+    let names = header_values(headers, IMPERSONATE_USER)?;
+    let groups = header_values(headers, IMPERSONATE_GROUP)?;
     let name = match names.as_slice() {
         [] if groups.is_empty() => return Ok(None),
         [name] => name,
         _ => return Err(Status::invalid_argument(format!("{IMPERSONATE_USER}: found {names:?}: want one user"))),
     };
-    let right = |resource, name: &str| Right { name: name.to_owned(), ..Right::new("impersonate", "", resource) };
+    let permission =
+        |resource, name: &str| Permission { name: name.to_owned(), ..Permission::new("impersonate", "", resource) };
     let account = name.strip_prefix(SERVICE_ACCOUNT).and_then(|account| account.split_once(':'));
-    let mut rights = vec![match account {
-        Some((namespace, account)) => Right { namespace: namespace.to_owned(), ..right("serviceaccounts", account) },
-        None => right("users", name),
+    let mut permissions = vec![match account {
+        Some((namespace, account)) => {
+            Permission { namespace: namespace.to_owned(), ..permission("serviceaccounts", account) }
+        }
+        None => permission("users", name),
     }];
-    rights.extend(groups.iter().map(|group| right("groups", group)));
+    permissions.extend(groups.iter().map(|group| permission("groups", group)));
 
     let mut user = match account {
         Some((namespace, account)) if groups.is_empty() => User::service_account(namespace, account),
         _ if name == ANONYMOUS && groups.is_empty() => User::anonymous(),
         _ => User::new(name, groups),
     };
-    rights.extend(impersonate_details(headers, &mut user)?);
-    Ok(Some((user, rights)))
+    permissions.extend(impersonate_details(headers, &mut user)?);
+    Ok(Some((user, permissions)))
 }
 
 /// Gives an impersonated user the uid and the extra facts from the headers. Returns the rights that this needs.
-fn impersonate_details(headers: &HeaderMap, user: &mut User) -> Result<Vec<Right>, Status> {
-    let right = |resource: String, name: &str| Right {
+fn impersonate_details(headers: &HeaderMap, user: &mut User) -> Result<Vec<Permission>, Status> {
+    let permission = |resource: String, name: &str| Permission {
         resource,
         name: name.to_owned(),
-        ..Right::new("impersonate", "authentication.k8s.io", "")
+        ..Permission::new("impersonate", "authentication.k8s.io", "")
     };
 
-    let mut rights = Vec::new();
-    if let Some(uid) = texts(headers, "impersonate-uid")?.into_iter().next() {
-        rights.push(right("uids".to_owned(), &uid));
+    let mut permissions = Vec::new();
+    if let Some(uid) = header_values(headers, "impersonate-uid")?.into_iter().next() {
+        permissions.push(permission("uids".to_owned(), &uid));
         user.uid = uid;
     }
 
     for header in headers.keys().map(|name| name.as_str()) {
         let Some(key) = header.strip_prefix("impersonate-extra-") else { continue };
         let key = percent_encoding::percent_decode_str(key).decode_utf8_lossy().into_owned();
-        let values = texts(headers, header)?;
-        rights.extend(values.iter().map(|value| right(format!("userextras/{key}"), value)));
+        let values = header_values(headers, header)?;
+        permissions.extend(values.iter().map(|value| permission(format!("userextras/{key}"), value)));
         user.extra.insert(key, values);
     }
 
-    Ok(rights)
+    Ok(permissions)
 }
 
-fn texts(headers: &HeaderMap, name: &str) -> Result<Vec<String>, Status> {
+fn header_values(headers: &HeaderMap, name: &str) -> Result<Vec<String>, Status> {
     let texts = headers.get_all(name).iter().map(|value| match std::str::from_utf8(value.as_bytes()) {
         Ok(text) if !text.is_empty() => Ok(text.to_owned()),
         _ => Err(Status::invalid_argument(format!("{name}: found {value:?}: want a name in UTF-8"))),
@@ -168,15 +171,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_impersonated_uid_and_each_extra_value_need_a_right() {
+    fn an_impersonated_uid_and_each_extra_value_need_a_permission() {
         let mut headers = HeaderMap::new();
         for (name, value) in [(IMPERSONATE_USER, "a"), ("impersonate-uid", "1"), ("impersonate-extra-b%2fc", "d")] {
             headers.insert(name, value.parse().expect("a value"));
         }
-        let (user, rights) = impersonation(&headers).expect("valid").expect("another user");
+        let (user, permissions) = impersonation(&headers).expect("valid").expect("another user");
         assert_eq!((user.uid.as_str(), user.extra["b/c"].join(",")), ("1", "d".to_owned()));
-        let rights: Vec<_> = rights.iter().map(|right| format!("{} {}", right.resource, right.name)).collect();
-        assert_eq!(rights, ["users a", "uids 1", "userextras/b/c d"]);
+        let permissions: Vec<_> =
+            permissions.iter().map(|permission| format!("{} {}", permission.resource, permission.name)).collect();
+        assert_eq!(permissions, ["users a", "uids 1", "userextras/b/c d"]);
     }
 
     #[test]

@@ -9,14 +9,14 @@ use minipod_proto::{Kind, v1::Time};
 use tokio::sync::Notify;
 use tonic::{Code, Status, metadata::MetadataValue};
 
-use crate::{Access, Peer};
+use crate::{AccessControl, Peer};
 
 /// A kept refusal has at most this many characters, because it can quote the request.
 const MAX_REFUSAL_CHARS: usize = 500;
 
 /// The last refusal of each node, until a task takes it.
 #[derive(Default)]
-pub(super) struct Refusals {
+pub(super) struct NodeRejections {
     by_node: Mutex<HashMap<String, String>>,
     added: Notify,
 }
@@ -32,7 +32,7 @@ pub fn revoked(node: &str) -> Status {
     refusal
 }
 
-impl Access {
+impl AccessControl {
     /// Refuses a node's certificate if the node was deleted after the certificate was issued.
     pub(super) fn check_revoked(&self, certificate: &Certificate) -> Result<(), Status> {
         match certificate.user.node_name() {
@@ -64,7 +64,7 @@ impl Access {
     }
 
     /// The answer to an outdated certificate, for every request but a renewal.
-    pub(super) fn refusal_of_outdated(&self, certificate: &Certificate, why: &Refusal) -> Status {
+    pub(super) fn outdated_certificate_error(&self, certificate: &Certificate, why: &Refusal) -> Status {
         let advice = "the daemon renews it by itself when its clock and the API server's agree, and its disk has room";
         self.check_renewable(certificate, why).err().unwrap_or_else(|| outdated(certificate, why, advice))
     }

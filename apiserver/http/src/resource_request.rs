@@ -11,7 +11,7 @@ const SUBRESOURCES: &str = "approval attach binding ephemeralcontainers eviction
 
 /// A request about objects.
 #[derive(Debug, Clone)]
-pub struct Call {
+pub struct ResourceRequest {
     /// The verb as roles name it, such as `list`.
     pub verb: &'static str,
     /// The API group and its version, such as `v1` or `policy/v1`.
@@ -30,10 +30,10 @@ pub struct Call {
     pub query: Query,
 }
 
-impl Call {
+impl ResourceRequest {
     /// The call of a request; `None` if the request is not about objects.
     #[must_use]
-    pub fn parse(method: &Method, uri: &Uri) -> Option<Call> {
+    pub fn parse(method: &Method, uri: &Uri) -> Option<ResourceRequest> {
         let (path, rest) = split_at_proxy(uri.path());
         let parts = path.strip_prefix('/')?.trim_end_matches('/').split('/');
         let parts: Vec<_> = parts.map(|part| percent_decode_str(part).decode_utf8().ok()).collect::<Option<_>>()?;
@@ -88,7 +88,7 @@ impl Call {
             _ => return None,
         };
         let [namespace, name, rest] = [namespace, name, rest].map(str::to_owned);
-        Some(Call { verb, api_version, resource, subresource, namespace, name, rest, query })
+        Some(ResourceRequest { verb, api_version, resource, subresource, namespace, name, rest, query })
     }
 
     /// The API group; empty for Kubernetes' core.
@@ -176,10 +176,11 @@ mod tests {
             ("TRACE /api/v1/pods", ""),
         ] {
             let (method, uri) = request.split_once(' ').expect("two words");
-            let call = Call::parse(&method.parse().expect("a method"), &uri.parse().expect("a URL"));
-            let shown = call.map(|Call { verb, api_version, resource, subresource, namespace, name, .. }| {
-                format!("{verb} {api_version} {resource}/{subresource} in {namespace} {name}")
-            });
+            let call = ResourceRequest::parse(&method.parse().expect("a method"), &uri.parse().expect("a URL"));
+            let shown =
+                call.map(|ResourceRequest { verb, api_version, resource, subresource, namespace, name, .. }| {
+                    format!("{verb} {api_version} {resource}/{subresource} in {namespace} {name}")
+                });
             assert_eq!(shown.unwrap_or_default(), want, "{request}");
         }
     }

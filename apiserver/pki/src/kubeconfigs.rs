@@ -15,13 +15,13 @@ use minipod_identity::{
     user::{MASTERS, SCHEDULER},
 };
 
-use crate::Directory;
+use crate::PkiDirectory;
 
 /// For each kubeconfig: the file's name, the user, and the user's group (empty: none).
-const LOGINS: [(&str, &str, &str); 2] = [("admin.conf", "admin", MASTERS), ("scheduler.conf", SCHEDULER, "")];
+const KUBECONFIGS: [(&str, &str, &str); 2] = [("admin.conf", "admin", MASTERS), ("scheduler.conf", SCHEDULER, "")];
 
 /// Two tasks read the files and write them again. Neither may undo the change of the other.
-static CHANGE: Mutex<()> = Mutex::new(());
+static UPDATE_LOCK: Mutex<()> = Mutex::new(());
 
 /// Writes the files that are missing or outdated. `server` is the URL of this API server. A file keeps its other
 /// servers.
@@ -30,12 +30,12 @@ static CHANGE: Mutex<()> = Mutex::new(());
 /// When a certificate cannot be issued, or a file cannot be written.
 pub fn renew(
     authority: &Authority,
-    directory: &Directory,
+    directory: &PkiDirectory,
     server: &str,
     now: SystemTime,
 ) -> Result<(), Box<dyn Error>> {
-    let _changing = CHANGE.lock().unwrap_or_else(PoisonError::into_inner);
-    for (file, user, group) in LOGINS {
+    let _changing = UPDATE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    for (file, user, group) in KUBECONFIGS {
         let present = read(&directory.0.join(file), authority);
         if present.as_ref().is_some_and(|present| is_current(present, server, now)) {
             continue;
@@ -44,7 +44,7 @@ pub fn renew(
         let servers: Vec<String> = std::iter::once(server.to_owned()).chain(others).collect();
         let subject = Subject { name: user.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime: YEAR };
         let login = Kubeconfig::new(&servers, authority.certificate(), user, &authority.issue(&subject, now)?);
-        directory.write_login(file, &login.to_yaml())?;
+        directory.write_kubeconfig(file, &login.to_yaml())?;
     }
 
     Ok(())
@@ -55,9 +55,9 @@ pub fn renew(
 ///
 /// # Errors
 /// When a file cannot be written.
-pub fn set_servers(authority: &Authority, directory: &Directory, servers: &[String]) -> Result<(), Box<dyn Error>> {
-    let _changing = CHANGE.lock().unwrap_or_else(PoisonError::into_inner);
-    for (file, user, _) in LOGINS {
+pub fn set_servers(authority: &Authority, directory: &PkiDirectory, servers: &[String]) -> Result<(), Box<dyn Error>> {
+    let _changing = UPDATE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    for (file, user, _) in KUBECONFIGS {
         let Some(mut context) = read(&directory.0.join(file), authority) else { continue };
         let before = std::mem::take(&mut context.other_servers);
         context.add_servers(servers.iter().cloned());
@@ -65,7 +65,7 @@ pub fn set_servers(authority: &Authority, directory: &Directory, servers: &[Stri
             && context.other_servers != before
         {
             let login = Kubeconfig::new(&context.servers(), authority.certificate(), user, own);
-            directory.write_login(file, &login.to_yaml())?;
+            directory.write_kubeconfig(file, &login.to_yaml())?;
         }
     }
 
@@ -91,10 +91,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_administrators_login_is_renewed_after_two_thirds_of_a_year() {
+    fn the_admin_kubeconfig_is_renewed_after_two_thirds_of_a_year() {
         let (dir, now) = (tempfile::tempdir().expect("a directory"), SystemTime::now());
         let authority = Authority::create(now).expect("a CA");
-        let directory = Directory(dir.path().to_owned());
+        let directory = PkiDirectory(dir.path().to_owned());
         let [first, early, late] = [0, 230, 250].map(|days| {
             let then = now + Duration::from_secs(days * 86_400);
             renew(&authority, &directory, "https://localhost:1", then).expect("written");
@@ -104,11 +104,11 @@ mod tests {
     }
 
     #[test]
-    fn the_login_names_the_other_servers_also_after_a_renewal() {
+    fn the_kubeconfig_still_lists_the_other_servers_after_a_renewal() {
         let dir = tempfile::tempdir().expect("a directory");
         let now = SystemTime::now();
         let authority = Authority::create(now).expect("a CA");
-        let directory = Directory(dir.path().to_owned());
+        let directory = PkiDirectory(dir.path().to_owned());
         let present = || read(&dir.path().join("admin.conf"), &authority).expect("a login");
         renew(&authority, &directory, "https://b:1", now).expect("written");
         let alone = present();
@@ -123,13 +123,13 @@ mod tests {
     }
 
     #[test]
-    fn both_logins_are_valid_after_each_jump_of_the_clock() {
+    fn both_kubeconfigs_are_valid_after_each_clock_jump() {
         let dir = tempfile::tempdir().expect("a directory");
         let authority = Authority::create(SystemTime::now()).expect("a CA");
         for day in [20_400, 20_000, 20_001, 20_000, 0, 20_000, 19_997] {
             let now = SystemTime::UNIX_EPOCH + Duration::from_secs(day * 86_400);
-            renew(&authority, &Directory(dir.path().to_owned()), "https://localhost:1", now).expect("written");
-            for (file, _, _) in LOGINS {
+            renew(&authority, &PkiDirectory(dir.path().to_owned()), "https://localhost:1", now).expect("written");
+            for (file, _, _) in KUBECONFIGS {
                 let own = read(&dir.path().join(file), &authority).and_then(|file| file.login.certificate).expect(file);
                 assert!(Certificate::from_pem(&own.certificate).expect(file).is_valid_at(now), "{file} on day {day}");
             }

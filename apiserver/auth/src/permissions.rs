@@ -2,7 +2,7 @@
 //!
 //! A call that is missing here is refused, and a test compares this table with the API's definition.
 
-use minipod_apiserver_http::Call;
+use minipod_apiserver_http::ResourceRequest;
 use minipod_identity::user::SCHEDULER;
 use minipod_proto::{
     Kind, Resource,
@@ -23,11 +23,11 @@ use minipod_proto::{
 use minipod_routing::gateway_api;
 use prost::{DecodeError, Message};
 
-use crate::{join_tokens::Daemon, plain_http, reviews::Review};
+use crate::{join_tokens::Daemon, public_endpoints, reviews::Review};
 
 /// A right: a verb for a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Right {
+pub struct Permission {
     /// The verb, such as `get`.
     pub verb: &'static str,
     /// The API group; empty for Kubernetes' core.
@@ -45,28 +45,28 @@ pub struct Right {
     pub pods_of_node: String,
 }
 
-impl Right {
+impl Permission {
     /// A right for all objects of a resource, in all namespaces.
     #[must_use]
-    pub fn new(verb: &'static str, group: &str, resource: &str) -> Right {
-        Right { verb, group: group.to_owned(), resource: resource.to_owned(), ..Right::default() }
+    pub fn new(verb: &'static str, group: &str, resource: &str) -> Permission {
+        Permission { verb, group: group.to_owned(), resource: resource.to_owned(), ..Permission::default() }
     }
 }
 
 /// The login or the rights that a call needs.
 #[derive(Clone, Copy)]
-pub enum Needs {
+pub enum AccessRequirement {
     /// Nothing. The service checks the caller.
     Nothing,
     /// Any login.
-    Login,
+    Authentication,
     /// A login with the caller's own certificate. This protects the renewal of certificates: a caller must not be able
     /// to turn a short-lived token or an impersonation into a long-lived certificate.
     Certificate,
     /// The right to create this review (such as a TokenReview). Reviews come as JSON over HTTPS, not as gRPC.
     Review(Review),
     /// All rights that the function reads from the call's first message.
-    Rights(fn(&[u8]) -> Result<Vec<Right>, DecodeError>),
+    Permissions(fn(&[u8]) -> Result<Vec<Permission>, DecodeError>),
     /// The certificate of the node that the function reads from the call's first message.
     Node(fn(&[u8]) -> Result<String, DecodeError>),
     /// The certificate of any node. The service checks that the call belongs to the node.
@@ -77,14 +77,14 @@ pub enum Needs {
 }
 
 /// minipod's own API group, for resources that Kubernetes does not have.
-const OWN: &str = "minipod.dev";
+const MINIPOD_GROUP: &str = "minipod.dev";
 
 /// The API group that reports the usage of CPU and memory.
 pub const METRICS: &str = "metrics.k8s.io";
 
 /// Whether the call at this path can last as long as its caller likes.
 #[must_use]
-pub fn is_long(path: &str) -> bool {
+pub fn is_long_running(path: &str) -> bool {
     const CALLS: [&str; 16] = [
         "RestoreImages",
         "Read",
@@ -109,68 +109,68 @@ pub fn is_long(path: &str) -> bool {
 /// The needs of the call at this path; `None` if there is no such call.
 #[must_use]
 #[expect(clippy::too_many_lines, reason = "a lookup table with one entry for each API call")]
-pub fn needs(path: &str) -> Option<Needs> {
-    use Needs::{AnyNode, ApiServer, Login, Node, Rights};
+pub fn requirement_of(path: &str) -> Option<AccessRequirement> {
+    use AccessRequirement::{AnyNode, ApiServer, Authentication, Node, Permissions};
     if let Some(call) = path.strip_prefix("/minipod.v1.") {
         return Some(match call {
-            "Objects/Create" => Rights(|bytes| {
+            "Objects/Create" => Permissions(|bytes| {
                 let request = CreateRequest::decode(bytes)?;
                 Ok(of_objects("create", "", request.object.iter()))
             }),
-            "Objects/CreateMany" => Rights(|bytes| {
+            "Objects/CreateMany" => Permissions(|bytes| {
                 let request = CreateManyRequest::decode(bytes)?;
                 Ok(of_objects("create", "", request.objects.iter()))
             }),
-            "Objects/Get" => Rights(|bytes| {
+            "Objects/Get" => Permissions(|bytes| {
                 let GetRequest { kind, namespace, name } = GetRequest::decode(bytes)?;
                 Ok(vec![of_kind("get", &kind, "", namespace, name)])
             }),
-            "Objects/List" => Rights(|bytes| {
+            "Objects/List" => Permissions(|bytes| {
                 let request = ListRequest::decode(bytes)?;
                 Ok(vec![selected("list", &request.kind, request.namespace, &request.field_selector)])
             }),
-            "Objects/Watch" => Rights(|bytes| {
+            "Objects/Watch" => Permissions(|bytes| {
                 let request = WatchRequest::decode(bytes)?;
                 Ok(vec![selected("watch", &request.kind, request.namespace, &request.field_selector)])
             }),
-            "Objects/Update" => Rights(|bytes| updated(bytes, "")),
-            "Objects/UpdateStatus" => Rights(|bytes| updated(bytes, "status")),
-            "Objects/UpdateEphemeralContainers" => Rights(|bytes| updated(bytes, "ephemeralcontainers")),
-            "Objects/Patch" => Rights(|bytes| {
+            "Objects/Update" => Permissions(|bytes| updated(bytes, "")),
+            "Objects/UpdateStatus" => Permissions(|bytes| updated(bytes, "status")),
+            "Objects/UpdateEphemeralContainers" => Permissions(|bytes| updated(bytes, "ephemeralcontainers")),
+            "Objects/Patch" => Permissions(|bytes| {
                 let request = PatchRequest::decode(bytes)?;
                 let part = if request.status { "status" } else { "" };
                 Ok(vec![of_kind("patch", &request.kind, part, request.namespace, request.name)])
             }),
-            "Objects/Resize" => Rights(|bytes| {
+            "Objects/Resize" => Permissions(|bytes| {
                 let request = ResizeRequest::decode(bytes)?;
                 Ok(vec![of_pod("patch", "resize", request.namespace, request.name)])
             }),
-            "Objects/Delete" => Rights(|bytes| {
+            "Objects/Delete" => Permissions(|bytes| {
                 let request = DeleteRequest::decode(bytes)?;
                 Ok(vec![of_kind("delete", &request.kind, "", request.namespace, request.name)])
             }),
-            "Objects/Evict" => Rights(|bytes| {
+            "Objects/Evict" => Permissions(|bytes| {
                 let request = EvictRequest::decode(bytes)?;
                 Ok(vec![of_pod("create", "eviction", request.namespace, request.pod)])
             }),
-            "Workloads/Wake" => Rights(|bytes| {
+            "Workloads/Wake" => Permissions(|bytes| {
                 let request = WakeWorkloadRequest::decode(bytes)?;
                 Ok(vec![of_kind("patch", &request.kind, "", request.namespace, request.name)])
             }),
 
-            "PodAccess/Logs" => Rights(|bytes| {
+            "PodAccess/Logs" => Permissions(|bytes| {
                 let request = LogsRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
             }),
-            "KeptLogs/Find" => Rights(|bytes| {
+            "KeptLogs/Find" => Permissions(|bytes| {
                 let request = FindGonePodsRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
             }),
-            "KeptLogs/Logs" => Rights(|bytes| {
+            "KeptLogs/Logs" => Permissions(|bytes| {
                 let request = GonePodLogsRequest::decode(bytes)?.logs.unwrap_or_default();
                 Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
             }),
-            "PodAccess/Exec" | "PodAccess/Attach" => Rights(|bytes| {
+            "PodAccess/Exec" | "PodAccess/Attach" => Permissions(|bytes| {
                 Ok(vec![match ExecFrame::decode(bytes)?.frame {
                     Some(exec_frame::Frame::Start(start)) => of_pod("create", "exec", start.namespace, start.pod),
                     Some(exec_frame::Frame::Attach(start)) => of_pod("create", "attach", start.namespace, start.pod),
@@ -178,14 +178,14 @@ pub fn needs(path: &str) -> Option<Needs> {
                     _ => of_pod("create", "exec", String::new(), String::new()),
                 }])
             }),
-            "PodAccess/PortForward" => Rights(|bytes| {
+            "PodAccess/PortForward" => Permissions(|bytes| {
                 let (namespace, pod) = match PortFrame::decode(bytes)?.frame {
                     Some(port_frame::Frame::Start(start)) => (start.namespace, start.pod),
                     _ => Default::default(),
                 };
                 Ok(vec![of_pod("create", "portforward", namespace, pod)])
             }),
-            "PodAccess/Copy" => Rights(|bytes| {
+            "PodAccess/Copy" => Permissions(|bytes| {
                 let (namespace, pod) = match CopyFrame::decode(bytes)?.frame {
                     Some(copy_frame::Frame::Start(start)) => (start.namespace, start.pod),
                     _ => Default::default(),
@@ -193,98 +193,100 @@ pub fn needs(path: &str) -> Option<Needs> {
                 Ok(vec![of_pod("create", "copy", namespace, pod)])
             }),
 
-            "Scheduling/BindBatch" => Rights(|bytes| {
+            "Scheduling/BindBatch" => Permissions(|bytes| {
                 let request = BindBatchRequest::decode(bytes)?;
                 Ok(distinct(request.items.into_iter().map(|item| item.namespace), |namespace| {
                     of_pod("create", "binding", namespace, String::new())
                 }))
             }),
-            "Scheduling/ReportUnschedulable" => Rights(|bytes| {
+            "Scheduling/ReportUnschedulable" => Permissions(|bytes| {
                 let request = ReportUnschedulableRequest::decode(bytes)?;
                 Ok(distinct(request.items.into_iter().map(|item| item.namespace), |namespace| {
                     of_pod("update", "status", namespace, String::new())
                 }))
             }),
-            "Scheduling/Preempt" => Rights(|bytes| {
+            "Scheduling/Preempt" => Permissions(|bytes| {
                 let request = PreemptRequest::decode(bytes)?;
-                let mut rights = distinct(request.victims.into_iter().map(|victim| victim.namespace), |namespace| {
-                    of_pod("delete", "", namespace, String::new())
-                });
-                rights.extend(distinct(request.nominees.into_iter().map(|nominee| nominee.namespace), |namespace| {
-                    of_pod("update", "status", namespace, String::new())
-                }));
-                Ok(rights)
+                let mut permissions =
+                    distinct(request.victims.into_iter().map(|victim| victim.namespace), |namespace| {
+                        of_pod("delete", "", namespace, String::new())
+                    });
+                permissions
+                    .extend(distinct(request.nominees.into_iter().map(|nominee| nominee.namespace), |namespace| {
+                        of_pod("update", "status", namespace, String::new())
+                    }));
+                Ok(permissions)
             }),
-            "Explaining/Explain" => Rights(|bytes| {
+            "Explaining/Explain" => Permissions(|bytes| {
                 let ExplainRequest { namespace, pod } = ExplainRequest::decode(bytes)?;
-                Ok(vec![Right { namespace, name: pod, ..own("get", "schedulings") }])
+                Ok(vec![Permission { namespace, name: pod, ..of_minipod_group("get", "schedulings") }])
             }),
-            "Explaining/Fit" => Rights(|bytes| {
+            "Explaining/Fit" => Permissions(|bytes| {
                 let pods = FitRequest::decode(bytes)?.pods;
                 let namespaces = pods.iter().map(|pod| or_default(pod.namespace()));
-                Ok(distinct(namespaces, |namespace| Right { namespace, ..own("fit", "schedulings") }))
+                Ok(distinct(namespaces, |namespace| Permission { namespace, ..of_minipod_group("fit", "schedulings") }))
             }),
-            "Explaining/Answer" => Rights(|_| Ok(vec![own("update", "schedulings")])),
+            "Explaining/Answer" => Permissions(|_| Ok(vec![of_minipod_group("update", "schedulings")])),
 
-            "Timelines/GetUse" => Rights(|bytes| {
+            "Timelines/GetUse" => Permissions(|bytes| {
                 let request = PodUseRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "", request.namespace, request.pod)])
             }),
-            "Timelines/Get" => Rights(|bytes| {
+            "Timelines/Get" => Permissions(|bytes| {
                 let request = TimelineRequest::decode(bytes)?;
                 Ok(vec![of_pod("get", "", request.namespace, request.pod)])
             }),
 
             // The service checks the right for each other object that its answer names.
-            "Gateway/Explain" => Rights(|bytes| {
+            "Gateway/Explain" => Permissions(|bytes| {
                 let ExplainRouteRequest { namespace, name, kind, .. } = ExplainRouteRequest::decode(bytes)?;
                 Ok(vec![of_route(&kind, namespace, name)])
             }),
             // The log has clients' addresses and paths, as the logs of the pods behind the Ingress do.
-            "Gateway/AccessLog" => Rights(|bytes| {
+            "Gateway/AccessLog" => Permissions(|bytes| {
                 let AccessLogRequest { namespace, name, kind, .. } = AccessLogRequest::decode(bytes)?;
                 let logs = of_pod("get", "log", namespace.clone(), String::new());
                 Ok(vec![of_route(&kind, namespace, name), logs])
             }),
 
-            "Usage/Nodes" => Rights(|_| Ok(vec![Right::new("list", "", "nodes")])),
+            "Usage/Nodes" => Permissions(|_| Ok(vec![Permission::new("list", "", "nodes")])),
             "Usage/Pods" => {
-                Rights(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
+                Permissions(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
             }
-            "Versions/Get" => Login,
+            "Versions/Get" => Authentication,
             // The service checks the right for each problem, and refuses a caller who may see none.
-            "Problems/List" => Login,
+            "Problems/List" => Authentication,
             // A target that is not stored can have any URL, as a new one with its Secret can.
-            "Alarms/Test" => Rights(|bytes| {
+            "Alarms/Test" => Permissions(|bytes| {
                 let AlarmTestRequest { name, target, .. } = AlarmTestRequest::decode(bytes)?;
                 let test = of_kind("create", Kind::AlarmTarget.name(), "test", String::new(), name);
                 let secret = of_kind("create", Kind::Secret.name(), "", SECRETS_NAMESPACE.into(), String::new());
-                let creation = target.map(|_| [own("create", Kind::AlarmTarget.plural()), secret]);
+                let creation = target.map(|_| [of_minipod_group("create", Kind::AlarmTarget.plural()), secret]);
                 Ok([test].into_iter().chain(creation.into_iter().flatten()).collect())
             }),
 
-            "ClaimData/Measure" => Rights(|bytes| {
+            "ClaimData/Measure" => Permissions(|bytes| {
                 let MeasureClaimsRequest { namespace, claim } = MeasureClaimsRequest::decode(bytes)?;
                 let verb = if claim.is_empty() { "list" } else { "get" };
                 Ok(vec![of_kind(verb, Kind::PersistentVolumeClaim.name(), "", namespace, claim)])
             }),
-            "ClaimData/Discard" => Rights(|bytes| {
+            "ClaimData/Discard" => Permissions(|bytes| {
                 let DiscardCopiesRequest { namespace, claim } = DiscardCopiesRequest::decode(bytes)?;
                 Ok(vec![of_kind("delete", Kind::PersistentVolumeClaim.name(), "", namespace, claim)])
             }),
-            "ClaimData/ListBackups" => Rights(|bytes| of_backup(bytes, "list", "backups")),
-            "ClaimData/ReadBackup" => Rights(|bytes| of_backup(bytes, "get", "backups")),
-            "ClaimData/DeleteBackup" => Rights(|bytes| of_backup(bytes, "delete", "backups")),
+            "ClaimData/ListBackups" => Permissions(|bytes| of_backup(bytes, "list", "backups")),
+            "ClaimData/ReadBackup" => Permissions(|bytes| of_backup(bytes, "get", "backups")),
+            "ClaimData/DeleteBackup" => Permissions(|bytes| of_backup(bytes, "delete", "backups")),
             // The verb is not `get`, so that a role that may read everything does not allow this call.
-            "ClaimData/Password" => Rights(|bytes| of_backup(bytes, "export", "backuppasswords")),
+            "ClaimData/Password" => Permissions(|bytes| of_backup(bytes, "export", "backuppasswords")),
             "BackupCare/Destinations" | "BackupCare/Usage" => {
-                Rights(|bytes| Ok(of_repository("list", BackupName::decode(bytes)?)))
+                Permissions(|bytes| Ok(of_repository("list", BackupName::decode(bytes)?)))
             }
             // A check removes damaged blocks from the repository.
-            "BackupCare/Verify" => Rights(|bytes| {
+            "BackupCare/Verify" => Permissions(|bytes| {
                 Ok(of_repository("delete", VerifyBackupsRequest::decode(bytes)?.repository.unwrap_or_default()))
             }),
-            "BackupCare/Prune" => Rights(|bytes| Ok(of_repository("delete", BackupName::decode(bytes)?))),
+            "BackupCare/Prune" => Permissions(|bytes| Ok(of_repository("delete", BackupName::decode(bytes)?))),
 
             "NodeImages/Named" => Node(|bytes| Ok(NamedImagesRequest::decode(bytes)?.node)),
             "ImageBlobs/Read" => Node(|bytes| Ok(ReadBlobRequest::decode(bytes)?.node)),
@@ -293,42 +295,52 @@ pub fn needs(path: &str) -> Option<Needs> {
             "NodeVolumes/Report" => Node(|bytes| Ok(NodeVolumesReport::decode(bytes)?.node)),
             "NodeVolumes/ReportExpansion" => Node(|bytes| Ok(ExpansionReport::decode(bytes)?.node)),
 
-            "NodeAccess/Accept" => Rights(|bytes| {
+            "NodeAccess/Accept" => Permissions(|bytes| {
                 let AcceptNodeRequest { node } = AcceptNodeRequest::decode(bytes)?;
-                Ok(vec![Right { subresource: "accept", name: node, ..own("update", "nodes") }])
+                Ok(vec![Permission { subresource: "accept", name: node, ..of_minipod_group("update", "nodes") }])
             }),
-            "ClusterImages/Load" | "Images/Load" | "Images/Pull" => Rights(|_| Ok(vec![own("create", "images")])),
-            "ImageRecovery/RestoreImages" => {
-                Rights(|_| Ok(vec![own("get", "clusterbackups"), own("create", "images")]))
+            "ClusterImages/Load" | "Images/Load" | "Images/Pull" => {
+                Permissions(|_| Ok(vec![of_minipod_group("create", "images")]))
             }
-            "Images/List" => Rights(|_| Ok(vec![own("list", "images")])),
-            "Images/Save" => Rights(|_| Ok(vec![own("get", "images")])),
-            "Images/Prune" | "Images/Remove" => Rights(|_| Ok(vec![own("delete", "images")])),
-            // The answer contains whole pods and nodes, so the caller also needs the right to list them.
-            "Inspections/Store" => Rights(|_| {
-                Ok(vec![own("get", "inspections"), Right::new("list", "", "pods"), Right::new("list", "", "nodes")])
+            "ImageRecovery/RestoreImages" => Permissions(|_| {
+                Ok(vec![of_minipod_group("get", "clusterbackups"), of_minipod_group("create", "images")])
             }),
-            "Inspections/Members" | "Inspections/Node" => Rights(|_| Ok(vec![own("get", "inspections")])),
-            "Encryption/GetStage" => Rights(|_| Ok(vec![own("get", "networks")])),
-            "Encryption/SetStage" => Rights(|_| Ok(vec![own("update", "networks")])),
-            "Stores/Status" => Rights(|_| Ok(vec![own("get", "stores")])),
+            "Images/List" => Permissions(|_| Ok(vec![of_minipod_group("list", "images")])),
+            "Images/Save" => Permissions(|_| Ok(vec![of_minipod_group("get", "images")])),
+            "Images/Prune" | "Images/Remove" => Permissions(|_| Ok(vec![of_minipod_group("delete", "images")])),
+            // The answer contains whole pods and nodes, so the caller also needs the right to list them.
+            "Inspections/Store" => Permissions(|_| {
+                Ok(vec![
+                    of_minipod_group("get", "inspections"),
+                    Permission::new("list", "", "pods"),
+                    Permission::new("list", "", "nodes"),
+                ])
+            }),
+            "Inspections/Members" | "Inspections/Node" => {
+                Permissions(|_| Ok(vec![of_minipod_group("get", "inspections")]))
+            }
+            "Encryption/GetStage" => Permissions(|_| Ok(vec![of_minipod_group("get", "networks")])),
+            "Encryption/SetStage" => Permissions(|_| Ok(vec![of_minipod_group("update", "networks")])),
+            "Stores/Status" => Permissions(|_| Ok(vec![of_minipod_group("get", "stores")])),
             // The verb is not `get`, because a snapshot contains all data, including Secrets.
-            "StoreAdmin/Snapshot" => Rights(|_| Ok(vec![own("create", "stores")])),
-            "StoreAdmin/AddMember" | "StoreAdmin/RemoveMember" => Rights(|_| Ok(vec![own("update", "stores")])),
+            "StoreAdmin/Snapshot" => Permissions(|_| Ok(vec![of_minipod_group("create", "stores")])),
+            "StoreAdmin/AddMember" | "StoreAdmin/RemoveMember" => {
+                Permissions(|_| Ok(vec![of_minipod_group("update", "stores")]))
+            }
 
-            "Identities/WhoAmI" | "Identities/CanI" => Login,
-            "Identities/Renew" => Needs::Certificate,
+            "Identities/WhoAmI" | "Identities/CanI" => Authentication,
+            "Identities/Renew" => AccessRequirement::Certificate,
             // The service checks the join token in the message.
-            "Identities/Join" => Needs::Nothing,
-            "Identities/CreateToken" => Rights(|bytes| {
+            "Identities/Join" => AccessRequirement::Nothing,
+            "Identities/CreateToken" => Permissions(|bytes| {
                 let CreateTokenRequest { namespace, name, .. } = CreateTokenRequest::decode(bytes)?;
                 Ok(vec![of_kind("create", Kind::ServiceAccount.name(), "token", namespace, name)])
             }),
             "Identities/PodToken" => Node(|bytes| Ok(PodTokenRequest::decode(bytes)?.node)),
-            "Identities/ReviewToken" => Rights(|_| Ok(vec![Review::Token.right()])),
-            "Identities/CreateJoinToken" => Rights(join_token),
-            "Identities/ListJoinTokens" => Rights(|_| Ok(vec![own("list", "jointokens")])),
-            "Identities/DeleteJoinToken" => Rights(|_| Ok(vec![own("delete", "jointokens")])),
+            "Identities/ReviewToken" => Permissions(|_| Ok(vec![Review::Token.permission()])),
+            "Identities/CreateJoinToken" => Permissions(join_token),
+            "Identities/ListJoinTokens" => Permissions(|_| Ok(vec![of_minipod_group("list", "jointokens")])),
+            "Identities/DeleteJoinToken" => Permissions(|_| Ok(vec![of_minipod_group("delete", "jointokens")])),
 
             "Nodes/Register" => Node(|bytes| {
                 let node = RegisterRequest::decode(bytes)?.node.unwrap_or_default();
@@ -342,32 +354,37 @@ pub fn needs(path: &str) -> Option<Needs> {
             }),
             "Nodes/Tunnel" => AnyNode,
             "NodePages/Review" => Node(|bytes| Ok(ReviewPageRequest::decode(bytes)?.node)),
-            "ClusterKeys/Rotate" => Rights(|_| Ok(vec![own("update", "clusterkeys")])),
+            "ClusterKeys/Rotate" => Permissions(|_| Ok(vec![of_minipod_group("update", "clusterkeys")])),
             // These calls return the CA's private key. The verb is not `get`, so that a role that may read everything
             // does not allow them. API servers need the right too: the secret in their requests is no proof, because
             // every backup of the store has it.
-            "ClusterKeys/Export" | "KeyPeers/SharedFiles" => Rights(|_| Ok(vec![own("export", "clusterkeys")])),
+            "ClusterKeys/Export" | "KeyPeers/SharedFiles" => {
+                Permissions(|_| Ok(vec![of_minipod_group("export", "clusterkeys")]))
+            }
             "Relays/Relay" | "KeyPeers/KeyState" | "StorePeers/Status" | "StorePeers/Hash" => ApiServer,
             _ => return None,
         });
     }
 
     if let Some(review) = Review::at(path) {
-        return Some(Needs::Review(review));
+        return Some(AccessRequirement::Review(review));
     }
 
     // Any user who has logged in may read the issuer and the keys of service account tokens, the health of this server,
     // and the definition of its API.
-    if [plain_http::ISSUER, plain_http::KEYS].contains(&plain_http::without_final_slash(path)) {
-        return Some(Login);
+    if [public_endpoints::ISSUER, public_endpoints::KEYS].contains(&public_endpoints::without_final_slash(path)) {
+        return Some(Authentication);
     }
-    ["/grpc.health.v1.Health/", "/grpc.reflection."].iter().any(|prefix| path.starts_with(prefix)).then_some(Login)
+    ["/grpc.health.v1.Health/", "/grpc.reflection."]
+        .iter()
+        .any(|prefix| path.starts_with(prefix))
+        .then_some(Authentication)
 }
 
 /// The right that a call of Kubernetes' HTTP API needs. It is the same as that of the matching call of gRPC.
 #[must_use]
-pub fn of_call(call: &Call) -> Right {
-    let Call { verb, subresource, namespace, name, .. } = call.clone();
+pub fn of_call(call: &ResourceRequest) -> Permission {
+    let ResourceRequest { verb, subresource, namespace, name, .. } = call.clone();
     // The metrics for `kubectl top` need the same rights as the pods or nodes that they describe.
     let measured = Kind::ALL.into_iter().find(|kind| call.group() == METRICS && kind.plural() == call.resource);
     match (call.kind(), measured) {
@@ -378,7 +395,7 @@ pub fn of_call(call: &Call) -> Right {
         (None, None) => {
             let can_select = name.is_empty() && matches!(verb, "list" | "watch");
             let name = if can_select { selected_name(&call.field_selector()).unwrap_or_default() } else { name };
-            Right { subresource, namespace, name, ..Right::new(verb, call.group(), &call.resource) }
+            Permission { subresource, namespace, name, ..Permission::new(verb, call.group(), &call.resource) }
         }
     }
 }
@@ -392,24 +409,26 @@ fn selected_name(fields: &str) -> Option<String> {
 
 /// The rights to create a join token. A token lets its holder log in as a scheduler or an API server, so the creator
 /// must already have that power. For an API server this means every right, because it gets the CA's key.
-fn join_token(bytes: &[u8]) -> Result<Vec<Right>, DecodeError> {
+fn join_token(bytes: &[u8]) -> Result<Vec<Permission>, DecodeError> {
     let of_daemon = match Daemon::parse(&CreateJoinTokenRequest::decode(bytes)?.daemon) {
-        Some(Daemon::ApiServer | Daemon::Machine) => Some(Right::new("*", "*", "*")),
-        Some(Daemon::Scheduler) => Some(Right { name: SCHEDULER.to_owned(), ..Right::new("impersonate", "", "users") }),
+        Some(Daemon::ApiServer | Daemon::Machine) => Some(Permission::new("*", "*", "*")),
+        Some(Daemon::Scheduler) => {
+            Some(Permission { name: SCHEDULER.to_owned(), ..Permission::new("impersonate", "", "users") })
+        }
         Some(Daemon::Node) | None => None,
     };
-    Ok([own("create", "jointokens")].into_iter().chain(of_daemon).collect())
+    Ok([of_minipod_group("create", "jointokens")].into_iter().chain(of_daemon).collect())
 }
 
 /// The right for a list or a watch. A field selector can narrow it to one name, or to the pods of one node.
-fn selected(verb: &'static str, kind: &str, namespace: String, fields: &str) -> Right {
+fn selected(verb: &'static str, kind: &str, namespace: String, fields: &str) -> Permission {
     let selector = Kind::from_name(kind).and_then(|kind| FieldSelector::parse(kind, fields).ok());
     let exact = |field| selector.as_ref().and_then(|selector| selector.exact(field)).unwrap_or_default().to_owned();
     let pods_of_node = if kind == Kind::Pod.name() { exact("spec.nodeName") } else { String::new() };
-    Right { pods_of_node, ..of_kind(verb, kind, "", namespace, exact("metadata.name")) }
+    Permission { pods_of_node, ..of_kind(verb, kind, "", namespace, exact("metadata.name")) }
 }
 
-fn updated(bytes: &[u8], subresource: &'static str) -> Result<Vec<Right>, DecodeError> {
+fn updated(bytes: &[u8], subresource: &'static str) -> Result<Vec<Permission>, DecodeError> {
     Ok(of_objects("update", subresource, UpdateRequest::decode(bytes)?.object.iter()))
 }
 
@@ -419,14 +438,14 @@ fn of_objects<'a>(
     verb: &'static str,
     subresource: &'static str,
     objects: impl Iterator<Item = &'a Object>,
-) -> Vec<Right> {
-    let mut rights: Vec<Right> = objects.map(|object| of_object(verb, subresource, object)).collect();
-    rights.sort();
-    rights.dedup();
-    rights
+) -> Vec<Permission> {
+    let mut permissions: Vec<Permission> = objects.map(|object| of_object(verb, subresource, object)).collect();
+    permissions.sort();
+    permissions.dedup();
+    permissions
 }
 
-pub(super) fn of_object(verb: &'static str, subresource: &'static str, object: &Object) -> Right {
+pub(super) fn of_object(verb: &'static str, subresource: &'static str, object: &Object) -> Permission {
     let name = if verb == "create" { String::new() } else { object.meta().name.clone() };
     of_kind(verb, object.kind_of().map_or("", Kind::name), subresource, or_default(&object.meta().namespace), name)
 }
@@ -436,7 +455,7 @@ fn or_default(namespace: &str) -> String {
     if namespace.is_empty() { defaults::NAMESPACE } else { namespace }.to_owned()
 }
 
-fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace: String, name: String) -> Right {
+fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace: String, name: String) -> Permission {
     let known = Kind::from_name(kind);
     let namespace = match known {
         // As in Kubernetes, a role in a namespace can grant the right to read that Namespace object.
@@ -448,50 +467,50 @@ fn of_kind(verb: &'static str, kind: &str, subresource: &'static str, namespace:
 
     // The service refuses an unknown kind.
     let (group, resource) = known.map_or(("", kind), |kind| (kind.group(), kind.plural()));
-    Right { subresource, namespace, name, ..Right::new(verb, group, resource) }
+    Permission { subresource, namespace, name, ..Permission::new(verb, group, resource) }
 }
 
 /// The right to read an Ingress, or the object of the Gateway API with this kind.
-fn of_route(kind: &str, namespace: String, name: String) -> Right {
+fn of_route(kind: &str, namespace: String, name: String) -> Permission {
     match gateway_api::ApiKind::parse(kind) {
-        Some(kind) => Right { namespace, name, ..Right::new("get", gateway_api::GROUP, kind.plural()) },
+        Some(kind) => Permission { namespace, name, ..Permission::new("get", gateway_api::GROUP, kind.plural()) },
         // The service refuses an unknown kind.
         None => of_kind("get", Kind::Ingress.name(), "", namespace, name),
     }
 }
 
-fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name: String) -> Right {
+fn of_pod(verb: &'static str, subresource: &'static str, namespace: String, name: String) -> Permission {
     of_kind(verb, Kind::Pod.name(), subresource, namespace, name)
 }
 
 /// A right for a resource of minipod's own API group, in all namespaces.
-fn own(verb: &'static str, resource: &str) -> Right {
-    Right::new(verb, OWN, resource)
+fn of_minipod_group(verb: &'static str, resource: &str) -> Permission {
+    Permission::new(verb, MINIPOD_GROUP, resource)
 }
 
 /// The right for a call about backups. The cluster's repository is a resource of its own, because a role for all
 /// namespaces must not open the store and the keys.
-fn of_backup(bytes: &[u8], verb: &'static str, resource: &str) -> Result<Vec<Right>, DecodeError> {
+fn of_backup(bytes: &[u8], verb: &'static str, resource: &str) -> Result<Vec<Permission>, DecodeError> {
     let BackupName { namespace, name, .. } = BackupName::decode(bytes)?;
     let scope = if namespace.is_empty() { "cluster" } else { "" };
-    Ok(vec![Right { namespace, name, ..own(verb, &format!("{scope}{resource}")) }])
+    Ok(vec![Permission { namespace, name, ..of_minipod_group(verb, &format!("{scope}{resource}")) }])
 }
 
 /// The right for all backups of a repository. A role for one backup is not enough, whatever name the request has.
-fn of_repository(verb: &'static str, repository: BackupName) -> Vec<Right> {
+fn of_repository(verb: &'static str, repository: BackupName) -> Vec<Permission> {
     let resource = if repository.namespace.is_empty() { "clusterbackups" } else { "backups" };
-    vec![Right { namespace: repository.namespace, ..own(verb, resource) }]
+    vec![Permission { namespace: repository.namespace, ..of_minipod_group(verb, resource) }]
 }
 
 /// One right for each distinct namespace. If `namespaces` is empty, the result is the right in all namespaces.
-fn distinct(namespaces: impl Iterator<Item = String>, right: impl Fn(String) -> Right) -> Vec<Right> {
+fn distinct(namespaces: impl Iterator<Item = String>, permission: impl Fn(String) -> Permission) -> Vec<Permission> {
     let mut namespaces: Vec<String> = namespaces.collect();
     if namespaces.is_empty() {
         namespaces.push(String::new());
     }
     namespaces.sort();
     namespaces.dedup();
-    namespaces.into_iter().map(right).collect()
+    namespaces.into_iter().map(permission).collect()
 }
 
 #[cfg(test)]
@@ -513,12 +532,12 @@ mod tests {
 
                     // The services of tunnels and relays check their callers themselves.
                     if (method.client_streaming() || method.server_streaming())
-                        && matches!(needs(&path), Some(Needs::Rights(_)))
+                        && matches!(requirement_of(&path), Some(AccessRequirement::Permissions(_)))
                     {
-                        assert!(is_long(&path), "{path} must end when its caller loses the right");
+                        assert!(is_long_running(&path), "{path} must end when its caller loses the right");
                     }
 
-                    if needs(&path).is_none() {
+                    if requirement_of(&path).is_none() {
                         missing.push(path);
                     }
                 }
@@ -527,13 +546,15 @@ mod tests {
 
         assert!(calls > 30, "{calls}");
         assert!(missing.is_empty(), "say in table.rs which rights these calls need: {missing:#?}");
-        assert!(needs("/minipod.v1.Objects/Format").is_none() && needs("/other").is_none());
+        assert!(requirement_of("/minipod.v1.Objects/Format").is_none() && requirement_of("/other").is_none());
     }
 
     #[test]
-    fn rights_are_read_from_the_first_message() {
-        let read = |path: &str, message: Vec<u8>| match needs(path) {
-            Some(Needs::Rights(read)) => read(&message).expect("a message").iter().map(shown).collect::<Vec<_>>(),
+    fn permissions_are_read_from_the_first_message() {
+        let read = |path: &str, message: Vec<u8>| match requirement_of(path) {
+            Some(AccessRequirement::Permissions(read)) => {
+                read(&message).expect("a message").iter().map(shown).collect::<Vec<_>>()
+            }
             _ => panic!("{path} needs no rights"),
         };
 
@@ -565,7 +586,7 @@ mod tests {
     }
 
     #[test]
-    fn a_selector_for_one_name_needs_only_the_right_for_that_name() {
+    fn a_selector_for_one_name_needs_only_the_permission_for_that_name() {
         let things = "/apis/example.com/v1/namespaces/a/things?";
         let events = "/apis/events.k8s.io/v1/namespaces/a/events?";
         for (method, path, fields, wanted) in [
@@ -584,18 +605,19 @@ mod tests {
             ("DELETE", things, "metadata.name=x", "deletecollection example.com/things in a"),
         ] {
             let uri = format!("{path}fieldSelector={fields}");
-            let call = Call::parse(&method.parse().expect("a method"), &uri.parse().expect("a URI")).expect("a call");
+            let call = ResourceRequest::parse(&method.parse().expect("a method"), &uri.parse().expect("a URI"))
+                .expect("a call");
             assert_eq!(shown(&of_call(&call)), wanted, "{method} {uri}");
         }
     }
 
-    fn shown(right: &Right) -> String {
+    fn shown(permission: &Permission) -> String {
         let slash = |before: &str, after: &str| match (before, after) {
             ("", only) | (only, "") => only.to_owned(),
             (before, after) => format!("{before}/{after}"),
         };
-        let resource = slash(&right.group, &slash(&right.resource, right.subresource));
-        let name = if right.name.is_empty() { String::new() } else { format!(" {}", right.name) };
-        format!("{} {resource} in {}{name}", right.verb, right.namespace)
+        let resource = slash(&permission.group, &slash(&permission.resource, permission.subresource));
+        let name = if permission.name.is_empty() { String::new() } else { format!(" {}", permission.name) };
+        format!("{} {resource} in {}{name}", permission.verb, permission.namespace)
     }
 }

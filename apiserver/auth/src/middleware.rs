@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_util::{TryFutureExt, future::BoxFuture};
-use minipod_apiserver_http::{Call, Failure, notes};
+use minipod_apiserver_http::{HttpError, ResourceRequest, notes};
 use minipod_component_base::metrics::Registry;
 use minipod_identity::{OPEN_PORT, WARNING};
 use tonic::{
@@ -23,8 +23,8 @@ use tonic::{
 use tower::Layer;
 
 use crate::{
-    Access, Caller, admit::AuthCheck, audit::AuditLog, body::is_grpc, plain_http, request_metrics::RequestMetrics,
-    reviews::Review, table::needs,
+    AccessControl, Caller, audit::AuditLog, body::is_grpc, check::AuthCheck, permissions::requirement_of,
+    public_endpoints, request_metrics::RequestMetrics, reviews::Review,
 };
 
 /// Maximum number of warnings in one response. They are sent as headers, and some clients accept only 8 KiB of headers.
@@ -34,27 +34,27 @@ const MAX_WARNING_CHARS: usize = 1_500;
 
 /// A tower layer that puts the guard in front of all services.
 #[derive(Clone)]
-pub struct GuardLayer(Arc<Shared>);
+pub struct AuthLayer(Arc<Shared>);
 
 struct Shared {
-    access: Arc<Access>,
+    access: Arc<AccessControl>,
     audit: Option<Arc<AuditLog>>,
     open_port: Option<HeaderValue>,
     metrics: RequestMetrics,
 }
 
-impl GuardLayer {
+impl AuthLayer {
     /// A guard that decides by `access`. `open_port` is the address of a port that needs no login, if there is one.
     /// Answers to `List` carry this address in a header, so that clients can warn about the open port.
     #[must_use]
     pub fn new(
-        access: Arc<Access>,
+        access: Arc<AccessControl>,
         audit: Option<AuditLog>,
         open_port: Option<SocketAddr>,
         metrics: Arc<Registry>,
-    ) -> GuardLayer {
+    ) -> AuthLayer {
         let open_port = open_port.and_then(|address| address.to_string().parse().ok());
-        GuardLayer(Arc::new(Shared {
+        AuthLayer(Arc::new(Shared {
             access,
             audit: audit.map(Arc::new),
             open_port,
@@ -63,22 +63,22 @@ impl GuardLayer {
     }
 }
 
-impl<S> Layer<S> for GuardLayer {
-    type Service = Guard<S>;
+impl<S> Layer<S> for AuthLayer {
+    type Service = AuthMiddleware<S>;
 
-    fn layer(&self, inner: S) -> Guard<S> {
-        Guard { shared: Arc::clone(&self.0), inner }
+    fn layer(&self, inner: S) -> AuthMiddleware<S> {
+        AuthMiddleware { shared: Arc::clone(&self.0), inner }
     }
 }
 
 /// A service behind the guard.
 #[derive(Clone)]
-pub struct Guard<S> {
+pub struct AuthMiddleware<S> {
     shared: Arc<Shared>,
     inner: S,
 }
 
-impl<S> Service<Request<Body>> for Guard<S>
+impl<S> Service<Request<Body>> for AuthMiddleware<S>
 where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
     S::Future: Send,
@@ -102,17 +102,17 @@ where
     }
 }
 
-impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> Guard<S> {
+impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> AuthMiddleware<S> {
     async fn handle(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
-        let Guard { shared, mut inner } = self;
+        let AuthMiddleware { shared, mut inner } = self;
         let begun = Instant::now();
         let (mut head, mut body) = request.into_parts();
         let is_grpc = is_grpc(&head.headers);
-        if !is_grpc && let Some(refusal) = plain_http::refusal_of_timeout(&head.method, &head.uri) {
+        if !is_grpc && let Some(refusal) = public_endpoints::reject_invalid_timeout(&head.method, &head.uri) {
             return Ok(shared.metrics.observe(&head, None, begun).finish(refusal));
         }
-        if !is_grpc && let Some(answer) = plain_http::public(&head.uri, shared.access.cache.trouble()) {
-            let answer = Box::pin(shared.access.refusal_of_version(&head)).await.unwrap_or(answer);
+        if !is_grpc && let Some(answer) = public_endpoints::public(&head.uri, shared.access.cache.trouble()) {
+            let answer = Box::pin(shared.access.reject_version_request(&head)).await.unwrap_or(answer);
             return Ok(shared.metrics.observe(&head, None, begun).finish(answer));
         }
 
@@ -129,19 +129,19 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
 
         // The checks parse no call for a review.
         let parsed = (call.is_none() && !is_grpc && admitted.is_ok())
-            .then(|| Call::parse(&head.method, &head.uri).map(Box::new))
+            .then(|| ResourceRequest::parse(&head.method, &head.uri).map(Box::new))
             .flatten();
         let mut observation = shared.metrics.observe(&head, call.as_ref().or(parsed.as_deref()), begun);
         let record = shared.audit.as_ref().and_then(|log| log.begin(&head, admission, admitted.as_ref().err()));
         let answer = match admitted {
             Err(status) if is_grpc => status.into_http(),
             Err(status) => match &call {
-                Some(call) => Failure::from(status).naming(call.group(), &call.resource, &call.name).answer(),
-                None => Failure::from(status).answer(),
+                Some(call) => HttpError::from(status).with_object(call.group(), &call.resource, &call.name).respond(),
+                None => HttpError::from(status).respond(),
             },
             // Boxed, because this future is large and rarely needed.
-            Ok(caller) if !is_grpc && needs(head.uri.path()).is_some() => {
-                Box::pin(answer_own(&shared.access, &caller, Request::from_parts(head, body))).await
+            Ok(caller) if !is_grpc && requirement_of(head.uri.path()).is_some() => {
+                Box::pin(serve_auth_endpoint(&shared.access, &caller, Request::from_parts(head, body))).await
             }
             Ok(caller) => {
                 let open_port = shared.open_port.as_ref().filter(|_| head.uri.path() == "/minipod.v1.Objects/List");
@@ -157,11 +157,12 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
                     head.extensions.insert(recheck);
                 }
                 if let Some(recheck) = &recheck {
-                    body = recheck.breaking(body);
+                    body = recheck.wrap_body(body);
                 }
 
-                let facts = record.as_ref().map(|record| record.facts.clone());
-                let (Ok(mut answer), notes) = notes::collect(facts, inner.call(Request::from_parts(head, body))).await;
+                let details = record.as_ref().map(|record| record.details.clone());
+                let (Ok(mut answer), notes) =
+                    notes::collect(details, inner.call(Request::from_parts(head, body))).await;
                 if let Some(recheck) = &recheck {
                     answer = answer.map(|body| recheck.wrap_grpc_response(body));
                 }
@@ -184,13 +185,13 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
 
 /// Answers an admitted HTTP request that the guard serves itself: a review, or a request for the issuer or the public
 /// keys of tokens.
-async fn answer_own(access: &Access, caller: &Caller, request: Request<Body>) -> Response<Body> {
+async fn serve_auth_endpoint(access: &AccessControl, caller: &Caller, request: Request<Body>) -> Response<Body> {
     let path = request.uri().path();
     if let Some(review) = Review::at(path) {
-        return review.answer(access, (&caller.user, ""), request).await.unwrap_or_else(|failure| failure.answer());
+        return review.respond(access, (&caller.user, ""), request).await.unwrap_or_else(|failure| failure.respond());
     }
-    let answer = plain_http::with_login(path, access.pki.get().as_ref().map(|pki| &pki.tokens));
-    answer.unwrap_or_else(|| Failure::nothing_at(path).answer())
+    let answer = public_endpoints::token_discovery(path, access.pki.get().as_ref().map(|pki| &pki.tokens));
+    answer.unwrap_or_else(|| HttpError::nothing_at(path).respond())
 }
 
 fn add_warnings(headers: &mut HeaderMap, mut warnings: Vec<String>, is_grpc: bool) {

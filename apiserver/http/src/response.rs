@@ -19,22 +19,22 @@ pub const JSON: &str = "application/json";
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
 /// The answer to an HTTP request.
-pub type Answer = http::Response<Body>;
+pub type HttpResponse = http::Response<Body>;
 
 /// An answer with this HTTP code and a body of JSON.
 #[must_use]
-pub fn json(code: u16, value: &Json) -> Answer {
-    whole(code, JSON, format!("{value}\n"))
+pub fn json(code: u16, value: &Json) -> HttpResponse {
+    buffered(code, JSON, format!("{value}\n"))
 }
 
 /// An answer with this HTTP code and a body of text.
 #[must_use]
-pub fn text(code: u16, text: &str) -> Answer {
-    whole(code, TEXT, text.to_owned())
+pub fn text(code: u16, text: &str) -> HttpResponse {
+    buffered(code, TEXT, text.to_owned())
 }
 
 /// An answer with this HTTP code, and a body of this media type.
-pub fn whole(code: u16, media_type: &'static str, body: impl Into<Bytes>) -> Answer {
+pub fn buffered(code: u16, media_type: &'static str, body: impl Into<Bytes>) -> HttpResponse {
     with_body(code, media_type, Body::new(http_body_util::Full::new(body.into())))
 }
 
@@ -42,12 +42,12 @@ pub fn whole(code: u16, media_type: &'static str, body: impl Into<Bytes>) -> Ans
 /// complete one.
 pub fn streamed(
     media_type: &'static str,
-    pieces: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
-) -> Answer {
-    with_body(200, media_type, Body::new(http_body_util::StreamBody::new(pieces.map_ok(Frame::data))))
+    chunks: impl Stream<Item = Result<Bytes, Status>> + Send + 'static,
+) -> HttpResponse {
+    with_body(200, media_type, Body::new(http_body_util::StreamBody::new(chunks.map_ok(Frame::data))))
 }
 
-fn with_body(code: u16, media_type: &'static str, body: Body) -> Answer {
+fn with_body(code: u16, media_type: &'static str, body: Body) -> HttpResponse {
     let mut answer = http::Response::new(body);
     *answer.status_mut() = http::StatusCode::from_u16(code).unwrap_or(http::StatusCode::INTERNAL_SERVER_ERROR);
     let headers = answer.headers_mut();
@@ -65,7 +65,7 @@ pub fn success() -> Json {
 
 /// The answer to a creation that leaves no object, such as an eviction.
 #[must_use]
-pub fn created() -> Answer {
+pub fn created() -> HttpResponse {
     let mut status = success();
     status["code"] = 201.into();
     json(201, &status)
@@ -108,7 +108,7 @@ pub fn code_and_reason(code: Code) -> (u16, &'static str) {
 
 /// The reason why a request has failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failure {
+pub struct HttpError {
     /// The HTTP code.
     pub code: u16,
     /// A webhook chooses its own word, or none.
@@ -119,54 +119,61 @@ pub struct Failure {
     details: Option<Box<Json>>,
 }
 
-impl Failure {
+impl HttpError {
     /// A failure with an HTTP code, and Kubernetes' word for the reason.
-    pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> Failure {
-        Failure { code, reason: reason.into(), message: message.into(), details: None }
+    pub fn new(code: u16, reason: &'static str, message: impl Into<String>) -> HttpError {
+        HttpError { code, reason: reason.into(), message: message.into(), details: None }
     }
 
     /// The request is malformed.
-    pub fn bad_request(message: impl Into<String>) -> Failure {
-        Failure::new(400, "BadRequest", message)
+    pub fn bad_request(message: impl Into<String>) -> HttpError {
+        HttpError::new(400, "BadRequest", message)
     }
 
     /// A parameter or a header has a wrong value.
-    pub fn found(name: &str, value: &str, wanted: impl Display) -> Failure {
-        Failure::bad_request(format!("{name}: found {:?}: want {wanted}", value.chars().take(100).collect::<String>()))
+    pub fn found(name: &str, value: &str, wanted: impl Display) -> HttpError {
+        HttpError::bad_request(format!(
+            "{name}: found {:?}: want {wanted}",
+            value.chars().take(100).collect::<String>()
+        ))
     }
 
     /// The body has a media type that this server does not read.
-    pub fn media_type(found: &str, wanted: &str) -> Failure {
-        Failure { code: 415, reason: "UnsupportedMediaType".into(), ..Failure::found("Content-Type", found, wanted) }
+    pub fn media_type(found: &str, wanted: &str) -> HttpError {
+        HttpError {
+            code: 415,
+            reason: "UnsupportedMediaType".into(),
+            ..HttpError::found("Content-Type", found, wanted)
+        }
     }
 
     /// This server has nothing at a path.
     #[must_use]
-    pub fn nothing_at(path: &str) -> Failure {
-        Failure::new(404, "NotFound", format!("this server has nothing at {path}"))
+    pub fn nothing_at(path: &str) -> HttpError {
+        HttpError::new(404, "NotFound", format!("this server has nothing at {path}"))
     }
 
     /// The failure of a write of an object. For `ApiError::Invalid`, each line of the error has the form
     /// `FIELD: PROBLEM` and becomes one entry of `causes`.
     #[must_use]
-    pub fn of_write(error: ApiError, (group, kind): (&str, &str), name: &str) -> Failure {
+    pub fn of_write(error: ApiError, (group, kind): (&str, &str), name: &str) -> HttpError {
         let ApiError::Invalid(message) = error else { return error.into() };
         let causes: Vec<Cause> = message.lines().map(Cause::of_line).collect();
         let mut details = details(group, kind, name);
         details["causes"] = json!(causes);
         let message = format!("{} {name:?} is invalid: {}", with_group(kind, group), causes::joined(&causes));
-        Failure { code: 422, reason: "Invalid".into(), message, details: Some(Box::new(details)) }
+        HttpError { code: 422, reason: "Invalid".into(), message, details: Some(Box::new(details)) }
     }
 
     /// The options of a request do not go together. `kind` is their kind in Kubernetes, such as `ListOptions`.
     #[must_use]
-    pub fn of_options(kind: &str, problem: &Problem) -> Failure {
-        Failure::of_write(ApiError::Invalid(problem.to_string()), ("meta.k8s.io", kind), "")
+    pub fn of_options(kind: &str, problem: &Problem) -> HttpError {
+        HttpError::of_write(ApiError::Invalid(problem.to_string()), ("meta.k8s.io", kind), "")
     }
 
     /// Adds Kubernetes' words and details to a refusal that does not name its object yet.
     #[must_use]
-    pub fn naming(mut self, group: &str, plural: &str, name: &str) -> Failure {
+    pub fn with_object(mut self, group: &str, plural: &str, name: &str) -> HttpError {
         let resource = with_group(plural, group);
         let object = if name.is_empty() { resource } else { format!("{resource} {name:?}") };
         self.message = match self.code {
@@ -182,17 +189,17 @@ impl Failure {
 
     /// The same failure with one cause, by which programs tell it from others with the same code.
     #[must_use]
-    pub fn with_cause(self, reason: &str, message: &str) -> Failure {
+    pub fn with_cause(self, reason: &str, message: &str) -> HttpError {
         self.with_details(json!({"causes": [{"reason": reason, "message": message}]}))
     }
 
-    fn with_details(mut self, details: Json) -> Failure {
+    fn with_details(mut self, details: Json) -> HttpError {
         self.details = Some(Box::new(details));
         self
     }
 
     /// The failure of a server-side apply, in Kubernetes' words.
-    fn of_conflicts(conflicts: &[Conflict]) -> Failure {
+    fn of_conflicts(conflicts: &[Conflict]) -> HttpError {
         let cause = |Conflict { owner, field }: &Conflict| json!({"reason": "FieldManagerConflict", "message": format!("conflict with {owner}"), "field": field});
         let lines = conflicts.chunk_by(|a, b| a.owner == b.owner).map(|some| {
             let fields: Vec<&str> = some.iter().map(|conflict| conflict.field.as_str()).collect();
@@ -203,20 +210,25 @@ impl Failure {
             _ => format!("Apply failed with {} conflicts: {}", conflicts.len(), lines.collect::<Vec<_>>().join("\n")),
         };
         let details = json!({"causes": conflicts.iter().map(cause).collect::<Json>()});
-        Failure { code: 409, reason: "Conflict".into(), message, details: Some(Box::new(details)) }
+        HttpError { code: 409, reason: "Conflict".into(), message, details: Some(Box::new(details)) }
     }
 
     /// Kubernetes' controllers look for this cause, and then stop trying.
-    fn of_terminating_namespace(namespace: &str) -> Failure {
+    fn of_terminating_namespace(namespace: &str) -> HttpError {
         let message = format!("unable to create new content in namespace {namespace} because it is being terminated");
         let cause = json!({"reason": "NamespaceTerminating", "message": message, "field": "metadata.namespace"});
-        Failure { code: 403, reason: "Forbidden".into(), message, details: Some(Box::new(json!({"causes": [cause]}))) }
+        HttpError {
+            code: 403,
+            reason: "Forbidden".into(),
+            message,
+            details: Some(Box::new(json!({"causes": [cause]}))),
+        }
     }
 
     /// The object of the kind `Status`.
     #[must_use]
     pub fn status(&self) -> Json {
-        let Failure { code, reason, message, details } = self;
+        let HttpError { code, reason, message, details } = self;
         let mut status = json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {},
             "status": "Failure", "message": message, "reason": reason,
@@ -235,24 +247,24 @@ impl Failure {
 
     /// The answer with the `Status`.
     #[must_use]
-    pub fn answer(&self) -> Answer {
+    pub fn respond(&self) -> HttpResponse {
         json(self.code, &self.status())
     }
 }
 
-impl From<Status> for Failure {
-    fn from(status: Status) -> Failure {
+impl From<Status> for HttpError {
+    fn from(status: Status) -> HttpError {
         let (code, reason) = code_and_reason(status.code());
         match status.code() {
             // Kubernetes' whole message is this word, and clients look for it.
-            Code::Unauthenticated => Failure::new(code, reason, format!("{reason}: {}", status.message())),
-            _ => Failure::new(code, reason, status.message()),
+            Code::Unauthenticated => HttpError::new(code, reason, format!("{reason}: {}", status.message())),
+            _ => HttpError::new(code, reason, status.message()),
         }
     }
 }
 
-impl From<ApiError> for Failure {
-    fn from(error: ApiError) -> Failure {
+impl From<ApiError> for HttpError {
+    fn from(error: ApiError) -> HttpError {
         // The messages for `NotFound` and `Exists` use Kubernetes' wording, because scripts look for it.
         let about = |kind: Kind, key: &str, (code, reason), words: &str| {
             let name = key.rsplit('/').next().unwrap_or(key);
@@ -261,13 +273,13 @@ impl From<ApiError> for Failure {
                 _ => (kind.group(), kind.plural()),
             };
             let message = format!("{} {name:?} {words}", with_group(plural, group));
-            Failure::new(code, reason, message).with_details(details(group, plural, name))
+            HttpError::new(code, reason, message).with_details(details(group, plural, name))
         };
         let (code, reason) = match &error {
             ApiError::NotFound { kind, key } => return about(*kind, key, (404, "NotFound"), "not found"),
             ApiError::Exists { kind, key } => return about(*kind, key, (409, "AlreadyExists"), "already exists"),
-            ApiError::Conflicts(conflicts) => return Failure::of_conflicts(conflicts),
-            ApiError::NamespaceTerminating { namespace } => return Failure::of_terminating_namespace(namespace),
+            ApiError::Conflicts(conflicts) => return HttpError::of_conflicts(conflicts),
+            ApiError::NamespaceTerminating { namespace } => return HttpError::of_terminating_namespace(namespace),
             ApiError::NamespaceProtected { namespace } => {
                 let words = "is forbidden: this namespace may not be deleted";
                 return about(Kind::Namespace, namespace, (403, "Forbidden"), words);
@@ -284,12 +296,12 @@ impl From<ApiError> for Failure {
             ApiError::Budget { pod, detail } => {
                 let message =
                     format!("Cannot evict pod as it would violate the pod's disruption budget. Pod {pod}: {detail}");
-                return Failure::new(429, "TooManyRequests", message).with_cause("DisruptionBudget", detail);
+                return HttpError::new(429, "TooManyRequests", message).with_cause("DisruptionBudget", detail);
             }
             ApiError::Denied(denial) => {
                 let details = serde_json::from_str(&denial.details_json).ok();
                 let reason = denial.reason.clone().into();
-                return Failure { code: denial.code, reason, message: error.to_string(), details };
+                return HttpError { code: denial.code, reason, message: error.to_string(), details };
             }
             ApiError::Refused { code: 400, .. } => (400, "BadRequest"),
             ApiError::Refused { code: 403, .. } => (403, "Forbidden"),
@@ -302,6 +314,6 @@ impl From<ApiError> for Failure {
             ApiError::StoreFull(_) | ApiError::Store(StoreError::Full { .. }) => (507, "InsufficientStorage"),
             _ => return Status::from(error).into(),
         };
-        Failure::new(code, reason, error.to_string())
+        HttpError::new(code, reason, error.to_string())
     }
 }
