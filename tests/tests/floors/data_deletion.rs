@@ -12,7 +12,7 @@ const LINK_MIDDLE: &str = "`](../../";
 #[test]
 fn each_deleter_names_tests_that_exist() {
     let page = fs::read_to_string(root().join(PAGE)).expect("the page");
-    let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("| ") && !line.ends_with("| test |")).collect();
+    let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("| ") && !line.ends_with("| Test |")).collect();
     assert!(rows.len() > 30, "{PAGE} has only {} rows", rows.len());
 
     for row in rows {
