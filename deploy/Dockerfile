@@ -1,5 +1,6 @@
-# The images of deploy/compose.yaml: static binaries on nothing. Built by `cargo xtask compose`, which lays out the
-# context; by hand: docker build --target node -f deploy/Dockerfile target/compose/context
+# Images for deploy/compose.yaml: static binaries on scratch. `cargo xtask compose` prepares the context and builds
+# them. To build manually:
+#   docker build --target node -f deploy/Dockerfile target/compose/context
 FROM scratch AS etcd
 COPY etcd/ /
 ENTRYPOINT ["/usr/bin/etcd"]
@@ -16,7 +17,7 @@ FROM scratch AS scheduler
 COPY scheduler/ /
 ENTRYPOINT ["/minipod-scheduler"]
 
-# The agent, its supervisor and pause, and nft with its libraries for masquerading.
+# The node agent, pod supervisor (shim) and pause binaries, plus nft and its libraries for masquerading.
 FROM scratch AS node
 COPY node/ /
 ENTRYPOINT ["/usr/bin/minipod-nodeagent"]

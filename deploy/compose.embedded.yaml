@@ -1,5 +1,5 @@
-# With deploy/compose.yaml: each API server carries a replica of the store. They speak TLS to each other, with the certificates in
-# the volume certs, which `cargo xtask compose up` fills.
+# Override for deploy/compose.yaml: each API server embeds a datastore replica. Replicas connect over TLS, using the
+# certificates that `cargo xtask compose up` copies into the certs volume.
 
 x-member: &member
   MINIPOD_STORE: embedded

@@ -1,5 +1,5 @@
-# With deploy/compose.yaml: the objects are in an etcd, which the API servers share. The etcd accepts only clients with a
-# certificate from the volume certs, which `cargo xtask compose up` fills.
+# Override for deploy/compose.yaml: the API servers share an external etcd. It requires the client certificates that
+# `cargo xtask compose up` copies into the certs volume.
 
 x-client: &client
   MINIPOD_STORE: etcd://etcd:2379
@@ -26,7 +26,7 @@ services:
       - --client-cert-auth
     volumes: ["etcd:/data", "certs:/certs:ro"]
 
-  # The API servers pass requests for nodes on to each other, at the addresses in MINIPOD_ADVERTISE. /data keeps rotated keys.
+  # API servers forward node requests to each other at MINIPOD_ADVERTISE. /data stores rotated keys.
   api-1:
     depends_on: [etcd]
     environment:

@@ -1,22 +1,22 @@
-# A cluster in containers: three API servers, two schedulers, five nodes, a registry. A second file chooses the store:
+# A cluster in containers: three API servers, two schedulers, five nodes and a registry. A second file selects the
+# datastore:
 #
-#   compose.embedded.yaml   the API servers carry the store together: any one may die
-#   compose.etcd.yaml       an etcd, which all three share
+#   compose.embedded.yaml   replicated across the API servers; tolerates one failure
+#   compose.etcd.yaml       a shared etcd
 #
-#   cargo xtask compose up [--store embedded|etcd]     builds the images and starts it; prints how to reach it
-#   cargo xtask compose test [--store embedded|etcd]   starts it, runs the helloworld example from outside, checks it on its node,
-#                                                      kills what may die, takes it down
-#   cargo xtask compose chaos [--minutes N] [--seed S]   starts it, breaks and heals it under load, checks it, takes it down
-#   cargo xtask compose down                           takes it down, with what the nodes left in the host's cgroups
+#   cargo xtask compose up [--store embedded|etcd]       builds and starts the cluster, and prints how to connect
+#   cargo xtask compose test [--store embedded|etcd]     runs and verifies helloworld, kills components, and tears down
+#   cargo xtask compose chaos [--minutes N] [--seed S]   injects failures under load, checks recovery, and tears down
+#   cargo xtask compose down                             removes the cluster and its leftover host cgroups
 #
-# All connections use TLS. `cargo xtask compose up` copies certificates into volumes, starts the API servers, and writes join
-# tokens into node.env and scheduler.env of the directory MINIPOD_CERTS. After that, Compose works by hand too (Debian 12 calls
-# it docker-compose):
+# All connections use TLS. `cargo xtask compose up` copies certificates into volumes, starts the API servers, and writes
+# join tokens to node.env and scheduler.env in MINIPOD_CERTS. You can then run Compose directly (docker-compose on
+# Debian 12):
 #
 #   MINIPOD_CERTS=$PWD/target/compose/certs docker compose -p minipod -f deploy/compose.yaml -f deploy/compose.embedded.yaml ps
 #
-# A node container is a machine of its own: agent, pods, their images and volumes live and die with it. It gets the
-# capabilities that it needs by name and is not privileged.
+# Each node container acts as a machine: its agent, pods, images and volumes share its lifetime. It runs unprivileged,
+# with an explicit list of capabilities.
 
 x-servers: &servers --server=https://api-1:6443,https://api-2:6443,https://api-3:6443
 
@@ -36,7 +36,7 @@ x-node: &node
   depends_on: [api-1, api-2, api-3]
   restart: unless-stopped
   env_file: ["${MINIPOD_CERTS}/node.env"]
-  init: true  # reaps what a killed podshim leaves: a PID namespace does not end while an unreaped process is in it
+  init: true  # reaps a killed podshim's orphans: a PID namespace cannot be destroyed while it contains zombies
   cap_add:
     - SYS_ADMIN   # namespaces, mounts
     - NET_ADMIN   # veth, bridge, routes, nftables
@@ -67,7 +67,7 @@ services:
     container_name: minipod-api-3
     ports: ["127.0.0.1:${MINIPOD_PORT_3:-7652}:6443"]
 
-  # The nodes pull the images minipod.local/NAME from here. It has an authority of its own, which the nodes trust.
+  # Nodes pull minipod.local/NAME images from here. The registry has its own CA, which they trust.
   registry:
     image: minipod.local/compose/registry
     container_name: minipod-registry
@@ -76,7 +76,7 @@ services:
     networks: {default: {aliases: [minipod.local]}}
     volumes: ["registry:/data"]
 
-  # Two of them without an election: the binding transaction decides between them.
+  # Two schedulers without leader election: the binding transaction resolves conflicts.
   scheduler-1:
     <<: *scheduler
     container_name: minipod-scheduler-1
@@ -86,7 +86,7 @@ services:
     container_name: minipod-scheduler-2
     volumes: ["scheduler-2:/data"]
 
-  # All nodes share one disk with whatever else is on the machine: its fill is no reason to end their pods or remove their images.
+  # All nodes share the host's disk, so its usage must not trigger evictions or image garbage collection.
   node-1:
     <<: *node
     container_name: minipod-node-1

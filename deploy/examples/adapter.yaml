@@ -1,8 +1,8 @@
-# A helper that gives an app the face that others expect (adapter). The app writes its status in a form of its own into a
-# shared volume; the adapter reads it and answers http://POD:9100/metrics in Prometheus' text format. The app knows nothing of
-# Prometheus, and the monitoring knows nothing of the app.
+# The adapter pattern. The app writes its status to a shared volume in a custom format, and the adapter container serves
+# it at http://POD:9100/cgi-bin/metrics in the Prometheus text format. Neither the app nor Prometheus needs to know
+# about the other.
 #
-#   minictl apply -f deploy/examples/adapter.yaml
+#   minictl apply -f /usr/share/minipod/examples/adapter.yaml
 #   minictl exec adapter -c adapter -- wget -q -O - http://127.0.0.1:9100/cgi-bin/metrics
 apiVersion: v1
 kind: Pod

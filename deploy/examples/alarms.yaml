@@ -1,9 +1,9 @@
-# A target that tells a team's channel of Slack about the problems of the namespace shop: docs/guides/alarms.md.
-# The URL is a password, so it is in no manifest.
+# Sends alerts for the shop namespace to a Slack channel. See docs/guides/alarms.md. The webhook URL is a credential, so
+# it is stored in a Secret instead of this manifest.
 #
 #   minictl create secret generic alarm-shop -n kube-system --from-file=url=slack.url
-#   minictl apply -f deploy/examples/alarms.yaml
-#   minictl alarms test shop
+#   minictl apply -f /usr/share/minipod/examples/alarms.yaml
+#   minictl alerts test shop
 apiVersion: minipod.dev/v1
 kind: AlarmTarget
 metadata:

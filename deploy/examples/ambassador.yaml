@@ -1,8 +1,8 @@
-# A proxy in front of an app that speaks only to its own machine (ambassador). The app listens on 127.0.0.1, so nobody
-# outside of the pod reaches it; the proxy shares its localhost and answers on the pod's address. What the proxy does (here
-# it only carries bytes; elsewhere TLS, limits, retries) is no business of the app, and another app can use the same proxy.
+# The ambassador pattern. The app listens on 127.0.0.1 and is unreachable from outside the pod. A proxy shares its
+# network namespace and exposes it on the pod IP. This proxy only forwards bytes, but could add TLS, rate limits or
+# retries to any app without changing it.
 #
-#   minictl apply -f deploy/examples/ambassador.yaml
+#   minictl apply -f /usr/share/minipod/examples/ambassador.yaml
 #   minictl get pod ambassador -o wide     # its address
 apiVersion: v1
 kind: Pod
@@ -13,7 +13,7 @@ metadata:
 spec:
   terminationGracePeriodSeconds: 5
   initContainers:
-    # A sidecar: it is there before the app and ends after it, so no request finds a closed door.
+    # A sidecar starts before the app and stops after it, so the port is open whenever the app runs.
     - name: proxy
       image: minipod.local/busybox
       imagePullPolicy: IfNotPresent
@@ -41,7 +41,7 @@ spec:
           echo "hello from an app that knows only localhost" > /www/index.html
           httpd -f -p 127.0.0.1:8080 -h /www &
           wait
-      # The node asks as everybody does: by way of the proxy.
+      # The probe goes through the proxy, like any other client.
       readinessProbe:
         httpGet: {port: 80, path: /}
         periodSeconds: 1

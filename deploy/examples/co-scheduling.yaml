@@ -1,10 +1,10 @@
-# An app and its log collector belong on one machine, together: a pod is the unit of scheduling.
+# Atomic scheduling: an app and its log collector must share a node, so the pod is the unit of scheduling.
 #
-# The app needs 1Gi, the collector 512Mi: 1.5Gi in one place. On a cluster of node-a (1.25Gi) and node-b (2Gi) a
-# scheduler that placed containers one by one could put the app on node-a and find no room beside it. minipod places the
-# pod as a whole: always node-b, never node-a; and when node-b is full the pod waits, with the reason, and reserves nothing.
+# The app needs 1Gi and the collector 512Mi. Given node-a (1.25Gi) and node-b (2Gi), a scheduler that placed containers
+# individually could put the app on node-a, where the collector does not fit. minipod always places the whole pod on
+# node-b. If node-b is full, the pod stays pending, reports why and reserves nothing.
 #
-#   minictl apply -f deploy/examples/co-scheduling.yaml
+#   minictl apply -f /usr/share/minipod/examples/co-scheduling.yaml
 #   minictl why co-scheduling
 apiVersion: v1
 kind: Pod

@@ -1,13 +1,13 @@
-# A disruption budget: of the pods with app=web at least two stay ready whatever is drained, evicted or preempted on purpose.
+# A PodDisruptionBudget keeps at least two app=web pods ready during drains, evictions and preemption.
 #
-#   minictl apply -f deploy/examples/disruption-budget.yaml
+#   minictl apply -f /usr/share/minipod/examples/disruption-budget.yaml
 #   minictl get pdb                # ALLOWED DISRUPTIONS: 1 when all three are ready
-#   minictl evict web-1            # goes
+#   minictl evict web-1            # succeeds
 #   minictl evict web-2            # refused: the budget needs 2 healthy pods and has 2 currently
-#   minictl drain node-a           # evicts what it may, and waits for the rest
+#   minictl drain node-a           # evicts what the budget allows, and waits for the rest
 #
-# These pods have no controller, so nothing replaces an evicted one. For such pods, give `minAvailable` as a number. A percentage and
-# `maxUnavailable` would count from the pods that are left.
+# These pods have no controller, so evicted ones are not replaced. For such pods, set `minAvailable` to a number. A
+# percentage or `maxUnavailable` would be relative to the remaining pods.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

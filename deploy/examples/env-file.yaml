@@ -1,6 +1,6 @@
-# Variables that an init container finds out: it writes them into a file of a volume, and the app has them in its environment without
-# ever seeing the volume. A line of the file is NAME='value', taken as it is. A file or key that is missing keeps the app waiting, unless the
-# reference says optional.
+# An init container computes environment variables and writes them to a file in a volume. The app receives them without
+# mounting the volume. Each line is NAME='value', taken literally. A missing file or key blocks the app, unless the
+# reference is optional.
 apiVersion: v1
 kind: Pod
 metadata:

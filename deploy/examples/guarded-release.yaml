@@ -1,6 +1,7 @@
-# An app whose bad releases go back by themselves: docs/guides/releases.md. A change of its ConfigMap is a release too.
+# A Deployment that rolls back automatically when a rollout fails. Changing its ConfigMap also triggers a rollout. See
+# docs/guides/releases.md.
 #
-#   minictl apply -f deploy/examples/guarded-release.yaml
+#   minictl apply -f /usr/share/minipod/examples/guarded-release.yaml
 #   minictl patch configmap greeter -p '{"data":{"PORT":"eighty"}}'
 #   minictl rollout status deployment/greeter   # fails, and the old pods still serve
 #   minictl why deployment/greeter

@@ -1,13 +1,13 @@
-# Four containers that make one small application. They are one pod, so they share
-#   - localhost: `main` asks `api` over 127.0.0.1, and nobody outside the pod can;
-#   - memory and sockets through volumes: `main` asks `compute` over a unix socket in the volume `ipc`;
-#   - files: `main` writes its journal into the volume `shared`, `log` prints it.
-# They do not share root file systems or (by default) process trees: in every container the own process is PID 1.
+# Four containers that form one application. Because they are in one pod, they share:
+#   - localhost: `main` calls `api` on 127.0.0.1, which is unreachable from outside the pod;
+#   - memory and sockets, through volumes: `main` calls `compute` over a Unix socket in the `ipc` volume;
+#   - files: `main` writes its journal to the `shared` volume, and `log` prints it.
+# Each has its own root file system and, by default, its own PID namespace, in which it is PID 1.
 #
-#   minictl apply -f deploy/examples/helloworld.yaml
+#   minictl apply -f /usr/share/minipod/examples/helloworld.yaml
 #   minictl logs helloworld -c log -f
 #
-# Kill `main` and only `main` starts again; the other three do not even notice.
+# If you kill `main`, it restarts without affecting the other three.
 #
 # The shells trap TERM because the kernel drops a signal to PID 1 that has no handler.
 apiVersion: v1
@@ -24,7 +24,7 @@ spec:
     - name: ipc
       emptyDir: {}
   containers:
-    # Answers http://127.0.0.1:8080/cgi-bin/hello. Bound to localhost: the pod's address does not serve it.
+    # Serves http://127.0.0.1:8080/cgi-bin/hello, on localhost only.
     - name: api
       image: minipod.local/busybox
       imagePullPolicy: IfNotPresent
@@ -46,9 +46,9 @@ spec:
         requests: {cpu: 50m, memory: 16Mi}
         limits: {memory: 64Mi}
 
-    # Squares the numbers that come in over the unix socket, one line each way.
+    # Squares each number received on the Unix socket, one per line.
     - name: compute
-      # busybox with OpenBSD's nc, which knows unix sockets. By its path: by name alone the shell takes busybox' own.
+      # busybox plus OpenBSD nc, which supports Unix sockets. Use its full path, or the shell runs the busybox applet.
       image: minipod.local/toolbox
       imagePullPolicy: IfNotPresent
       command: ["sh", "-c"]

@@ -1,5 +1,5 @@
-# A volume that shows an image: the files of one image in a container of another, without a copy. Nobody can write to it or
-# run programs from it. New data is a new image; the program's image stays.
+# An image volume mounts one image's files into a container of another, without copying them. It is read-only and
+# noexec. You can ship new data without rebuilding the app image.
 apiVersion: v1
 kind: Pod
 metadata:

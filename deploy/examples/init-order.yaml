@@ -1,9 +1,9 @@
-# Init containers run one after the other, each to its successful end, before any app container starts.
+# Init containers run in order, and all must succeed before any app container starts.
 #
-# Each of the three writes its name into the volume `work`. The second fails at its first attempt: the third and the app
-# wait, the second is started again, and only it; the first is not run twice.
+# Each of the three writes its name to the `work` volume. The second fails once and is restarted, while the third and
+# the app wait. The first does not run again.
 #
-#   minictl apply -f deploy/examples/init-order.yaml
+#   minictl apply -f /usr/share/minipod/examples/init-order.yaml
 #   minictl get pod init-order -w          # Init:0/3, Init:1/3, Init:Error, Init:2/3, PodInitializing, Running
 #   minictl logs init-order -c app
 apiVersion: v1

@@ -1,11 +1,11 @@
-# A LoadBalancer for the clients of one network. Each node answers with its own pod, and tells an outside balancer
-# whether it has one. busybox's web server plays the app, so the example needs no registry.
+# A LoadBalancer restricted to one client network. Each node routes to its local pod and reports its health to an
+# external load balancer. The app is busybox's web server, so no registry is needed.
 #
-#   minictl apply -f deploy/examples/limited-balancer.yaml
+#   minictl apply -f /usr/share/minipod/examples/limited-balancer.yaml
 #   minictl rollout status daemonset/intranet
-#   minictl get service intranet -o 'jsonpath={.spec.healthCheckNodePort}'   # http://NODE:PORT/ has the health
+#   minictl get service intranet -o 'jsonpath={.spec.healthCheckNodePort}'   # health check: http://NODE:PORT/
 #   minictl patch service intranet -p '{"spec":{"loadBalancerSourceRanges":["10.0.0.0/8"]}}'   # your network
-#   minictl delete -f deploy/examples/limited-balancer.yaml
+#   minictl delete -f /usr/share/minipod/examples/limited-balancer.yaml
 apiVersion: v1
 kind: Service
 metadata:
@@ -15,13 +15,13 @@ spec:
   selector: {app: intranet}
   ports:
     - {port: 8088, targetPort: http}
-  # The nodes drop the packets of all other clients.
+  # Nodes drop traffic from all other clients.
   loadBalancerSourceRanges: [203.0.113.0/24]
   # A node port would be open to everybody.
   allocateLoadBalancerNodePorts: false
-  # Clients from outside stay on the node that they call. The Service gets a healthCheckNodePort.
+  # External traffic stays on the node that receives it. The Service gets a healthCheckNodePort.
   externalTrafficPolicy: Local
-  # Pods that call the cluster IP stay on their node, as long as it has a ready pod.
+  # Traffic to the cluster IP stays on the caller's node if it has a ready pod.
   trafficDistribution: PreferSameNode
 ---
 apiVersion: apps/v1

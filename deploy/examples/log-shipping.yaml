@@ -1,15 +1,14 @@
-# A log collector that ships to a sink in another pod, so that the logs outlive the app's pod. The app appends to a file in a shared
-# volume and knows nothing of it; the collector, a sidecar, sends what is new to the sink over HTTP.
+# Ships logs to a sink in another pod, so that they outlive the app's pod. The app appends to a file in a shared volume,
+# and a collector sidecar sends new data to the sink over HTTP.
 #
-# What it guarantees: every byte of the file arrives once and in order, whichever of app, collector and sink is killed and started
-# again, and when the pod is ended in good order. The sink's own file is the only record of how far it is: it takes what begins where
-# its file ends and answers with that file's length, so a repeated request changes nothing and a lost answer loses nothing. Lost is only
-# what was not yet sent when the pod's volume goes without that end (its node dies, or the grace period is too short), and what the
-# sink had when its own pod is deleted. The app must append: a file that is cut is an error, not a new beginning.
+# Every byte arrives exactly once and in order, across crashes of the app, collector or sink and across graceful pod
+# termination. The sink's file length is the only checkpoint: the sink accepts data only at that offset and returns the
+# new length, so retries are idempotent. Unsent data is lost if the node fails or the grace period is too short, and
+# stored data is lost if the sink's pod is deleted. The app must only append: truncation is an error.
 #
-# The sink's address is a ConfigMap, whose volume follows it: give the sink another address, and the collector goes on there.
+# The sink's address comes from a ConfigMap volume. Update it, and the running collector switches to the new address.
 #
-#   minictl apply -f deploy/examples/log-shipping.yaml
+#   minictl apply -f /usr/share/minipod/examples/log-shipping.yaml
 #   minictl get pod log-sink -o wide           # its address, for the ConfigMap:
 #   sed "s/ADDRESS/10.42.0.7/" <<'EOF' | minictl apply -f -
 #   {apiVersion: v1, kind: ConfigMap, metadata: {name: log-sink}, data: {address: "ADDRESS:9000"}}
@@ -93,7 +92,7 @@ spec:
         name: log-sink
         optional: true
   initContainers:
-    # Started before the app and ended after it: the last line is shipped too.
+    # Starts before the app and stops after it, so the last line is shipped too.
     - name: collector
       image: minipod.local/busybox
       imagePullPolicy: IfNotPresent

@@ -1,11 +1,10 @@
-# A pod that moves to another node when its own is lost, and never runs twice. docs/guides/lost-nodes.md has the
-# details.
+# A pod that fails over when its node is lost, and never runs on two nodes at once. See docs/guides/lost-nodes.md.
 #
-#   minictl apply -f deploy/examples/move.yaml
+#   minictl apply -f /usr/share/minipod/examples/move.yaml
 #   minictl get pods -o wide       # then switch off the pod's node, or pull its cable
 #   minictl why mover              # after 15 s: when it will move; after 30 s: where it came from
 #
-# The price: the pod also ends when no API server answers for about 20 s. It starts again when one is back.
+# The trade-off: the pod also stops if no API server responds for about 20 s, and restarts when one returns.
 apiVersion: v1
 kind: Pod
 metadata:

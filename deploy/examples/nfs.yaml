@@ -1,9 +1,9 @@
-# Pods on all nodes share a directory of your NAS. Each node needs the package nfs-common.
-# Put the address of your server and its exported path into the PersistentVolume. Then:
+# Pods on all nodes share an NFS export. Install nfs-common on each node, and set your server's address and export path
+# in the PersistentVolume. Then run:
 #
-#   minictl apply -f deploy/examples/nfs.yaml
-#   minictl logs -l app=guests     # each pod has signed the same file
-#   minictl delete -f deploy/examples/nfs.yaml   # the files stay on the server
+#   minictl apply -f /usr/share/minipod/examples/nfs.yaml
+#   minictl logs -l app=guests     # each pod has appended to the same file
+#   minictl delete -f /usr/share/minipod/examples/nfs.yaml   # the files stay on the server
 apiVersion: v1
 kind: PersistentVolume
 metadata:
@@ -43,7 +43,7 @@ spec:
           image: minipod.local/busybox:latest
           imagePullPolicy: IfNotPresent
           command: [sh, -c, 'hostname >> /data/guests; cat /data/guests; touch /signed; exec sleep infinity']
-          # The next pod starts when this one has signed. On NFS, two nodes that append at once can lose a line.
+          # The next pod starts after this one has written. On NFS, concurrent appends from two nodes can lose a line.
           startupProbe: {exec: {command: [test, -e, /signed]}, periodSeconds: 1, failureThreshold: 300}
           volumeMounts:
             - {name: data, mountPath: /data}

@@ -1,12 +1,13 @@
-# Data that outlives its pods. A claim is a directory on the node of the first pod that uses it, and every later one goes there.
+# Data that outlives its pods. The PersistentVolumeClaim (PVC) is a directory on the node of the first pod that uses it,
+# and later pods are scheduled there.
 #
-#   minictl apply -f deploy/examples/persistent-data.yaml
+#   minictl apply -f /usr/share/minipod/examples/persistent-data.yaml
 #   minictl get pvc                # visits: Bound, and on which node
-#   minictl delete pod visits && minictl apply -f deploy/examples/persistent-data.yaml
+#   minictl delete pod visits && minictl apply -f /usr/share/minipod/examples/persistent-data.yaml
 #   minictl logs visits            # start 2
-#   minictl delete pod/visits pvc/visits   # the data too. Without the pod's end the claim stays, Terminating, and minictl waits
+#   minictl delete pod/visits pvc/visits   # deletes the data. The PVC stays Terminating while a pod uses it
 #
-# A database wants accessModes: [ReadWriteOncePod]. Then a second pod with the claim waits until the first one has ended.
+# For a database, use accessModes: [ReadWriteOncePod], so that a second pod waits until the first has terminated.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,9 +1,9 @@
-# A notebook whose data outlives its machine: a second node keeps a copy, and a plan backs it up every night.
-# It needs two nodes with the package btrfs-progs, and a destination with the name nas (docs/guides/backups.md).
+# A notebook app whose data survives a node failure, with a standby copy on a second node and a nightly BackupPlan.
+# Requires two nodes with btrfs-progs and a backup destination named nas (docs/guides/backups.md).
 #
-#   minictl apply -f deploy/examples/protected-data.yaml
+#   minictl apply -f /usr/share/minipod/examples/protected-data.yaml
 #   minictl volume list            # the copy's node and age
-#   minictl volume move notes      # changes to the copy's node, and loses nothing
+#   minictl volume move notes      # switches to the standby node without data loss
 #   minictl get backupplans
 apiVersion: storage.k8s.io/v1
 kind: StorageClass

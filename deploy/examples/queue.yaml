@@ -1,6 +1,7 @@
-# A pod that begins anew for every item of a queue, in the sandbox that it has: same node, same address, same volume. The init container
-# takes the next item; the worker ends with 88 when there are more, and its rule restarts all containers, the init container first. With the
-# last item it ends with 0, and restartPolicy Never lets the pod be done. From the third round on the kubelet's back-off holds it back.
+# A pod that restarts in place for each queue item, keeping its node, IP address and volume. The init container takes
+# the next item. The worker exits with 88 if more remain, and its restart rule reruns all containers, starting with the
+# init container. After the last item it exits with 0, and the pod completes because restartPolicy is Never. The usual
+# restart back-off applies from the third round.
 apiVersion: v1
 kind: Pod
 metadata:

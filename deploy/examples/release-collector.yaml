@@ -1,21 +1,21 @@
-# A log collector for all pods of a namespace gets a new version, and the apps keep running. The Sidecar belongs to the
-# platform team. The manifests of the apps do not mention it. A visitor sends requests all the time, and prints the
-# number of failed requests and of the app's restarts.
+# Updates a log collector in all pods of a namespace while the apps keep running. The platform team owns the Sidecar,
+# and the app manifests do not mention it. A visitor pod sends requests continuously, and counts failed requests and app
+# restarts.
 #
 #   minictl create namespace blog
-#   minictl -n blog apply -f deploy/examples/release-collector.yaml
+#   minictl -n blog apply -f /usr/share/minipod/examples/release-collector.yaml
 #   minictl -n blog rollout status deployment/blog
 #   minictl -n blog wait pod/visitor --for=condition=Ready
 #   minictl -n blog patch sidecar logs -p '{"spec":{"files":{"/etc/version":"2"}}}'
 #   minictl -n blog rollout status sidecar/logs
 #   minictl -n blog logs visitor -c app --tail=3
 #
-# release-proxy.yaml goes on from here. `minictl delete namespace blog` removes both examples.
+# Continue with release-proxy.yaml. `minictl delete namespace blog` removes both examples.
 apiVersion: minipod.dev/v1
 kind: Sidecar
 metadata: {name: logs}
 spec:
-  # Only pods that are created after the Sidecar get its helper, so the Sidecar comes first in this file.
+  # Only pods created after the Sidecar are injected, so it comes first in this file.
   selector: {}
   rollout: {steps: [1, 100%], pauseSeconds: 1}
   container:
@@ -27,7 +27,7 @@ spec:
       # This volume belongs to the pod.
       - {name: log, mountPath: /log, readOnly: true}
       - {name: position, mountPath: /position}
-  # This volume outlives a release, so the new version goes on after the last line of the old one.
+  # This volume survives rollouts, so the new version resumes where the old one stopped.
   volumes: [{name: position, emptyDir: {}}]
   files:
     /etc/version: "1"

@@ -1,5 +1,5 @@
-# nginx joins the running pods of release-collector.yaml as their proxy, and then gets a new version. The visitor counts
-# no failed request and no restart. `cargo xtask images` builds the image from Debian's nginx.
+# Injects an nginx proxy into the running pods of release-collector.yaml, then updates it with no failed requests or
+# restarts. Run this from a checkout, where `cargo xtask images` builds the image from Debian's nginx.
 #
 #   minictl image load target/images/nginx.oci.tar
 #   minictl -n blog apply -f deploy/examples/release-proxy.yaml
@@ -15,7 +15,7 @@ spec:
   selector:
     matchLabels: {app: blog}
   attach: Running
-  # The old version ends when the new one is ready.
+  # The old version stops once the new one is ready.
   handover: Overlap
   rollout: {steps: [1, 100%], pauseSeconds: 1}
   container:
@@ -23,7 +23,7 @@ spec:
     image: minipod.local/nginx
     imagePullPolicy: IfNotPresent
     ports: [{containerPort: 8000}]
-    # With SIGQUIT nginx answers the connections that it has accepted. With SIGTERM it drops them.
+    # On SIGQUIT, nginx finishes serving accepted connections. On SIGTERM, it drops them.
     lifecycle: {stopSignal: SIGQUIT}
   files:
     /etc/nginx/version.conf: set $version 1;

@@ -1,11 +1,11 @@
 # A pod that calls the API. Its service account may read the pods of its namespace, and nothing else.
-# minictl is one file without libraries, so you can copy it into the pod:
+# minictl is a static binary, so you can copy it into the pod:
 #
-#   minictl apply -f deploy/examples/service-account.yaml
+#   minictl apply -f /usr/share/minipod/examples/service-account.yaml
 #   minictl wait pod/reader --for=condition=Ready
 #   minictl cp "$(which minictl)" reader:/bin/minictl
 #   minictl exec reader -- minictl get pods
-#   minictl exec reader -- minictl get secrets     # is refused
+#   minictl exec reader -- minictl get secrets     # forbidden
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -47,7 +47,7 @@ spec:
       env:
         - name: MINIPOD_KUBECONFIG
           value: /tmp/kubeconfig
-      # Writes a login from the variables and files that every pod gets.
+      # Builds a kubeconfig from the environment variables and files that every pod gets.
       command:
         - sh
         - -c

@@ -1,11 +1,11 @@
 # What two containers of a pod share, and what they do not.
 #
 #   shared:    the volume `html`, the network: one interface, one address, one MAC, one localhost, one set of ports
-#   separate:  the root file systems (each writes its own /who-am-i) and the process trees (each is PID 1 of its own)
+#   separate:  root file systems (each writes its own /who-am-i) and PID namespaces (each is PID 1)
 #
-# `$$` is written `$$$$` because a pair of dollars stands for one in args, so that $(NAME) can be written as text.
+# The shell's `$$` is written `$$$$`, because in args `$$` is the escape for a literal `$`.
 #
-#   minictl apply -f deploy/examples/shared-data.yaml
+#   minictl apply -f /usr/share/minipod/examples/shared-data.yaml
 #   minictl logs shared-data -c reader
 #   minictl exec shared-data -c reader -- cat /html/index.html
 apiVersion: v1
@@ -40,7 +40,7 @@ spec:
         - name: html
           mountPath: /html
           readOnly: true
-    # Writes the page and reads it back from localhost: that is the reader's port.
+    # Writes the page and fetches it from the reader over localhost.
     - name: writer
       image: minipod.local/busybox
       imagePullPolicy: IfNotPresent

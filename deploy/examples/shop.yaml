@@ -1,15 +1,15 @@
 # A web shop: a Deployment behind a Service, a database in a StatefulSet, and a CronJob for backups.
-# busybox's web server plays all parts, so the example needs no registry.
+# All components use busybox's web server, so no registry is needed.
 #
-#   minictl apply -f deploy/examples/shop.yaml
+#   minictl apply -f /usr/share/minipod/examples/shop.yaml
 #   minictl rollout status deployment/shop
-#   minictl get services           # shop answers on its node port at every node
+#   minictl get services           # shop is reachable on every node's node port
 #   minictl expose deployment/shop --host shop.localhost   # a host name: docs/guides/ingress.md
 #   minictl patch deployment shop -p '{"spec":{"template":{"metadata":{"labels":{"version":"2"}}}}}'
 #   minictl why deployment/shop
-#   minictl volume move data-db-0  # the database changes its node, with its data
+#   minictl volume move data-db-0  # moves the database and its data to another node
 #   minictl backup create          # needs a destination: docs/guides/backups.md
-#   minictl delete -f deploy/examples/shop.yaml   # the claim data-db-0 stays
+#   minictl delete -f /usr/share/minipod/examples/shop.yaml   # keeps the PVC data-db-0
 apiVersion: v1
 kind: Service
 metadata:

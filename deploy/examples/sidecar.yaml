@@ -1,9 +1,9 @@
 # A log collector as a sidecar: an init container that keeps running (restartPolicy: Always).
 #
-# It is started before the app, so that no line is missed; it is ended after the app, so that the last line is collected
-# too; and it does not hold the pod open: the app's end is the pod's end, here Succeeded.
+# It starts before the app and stops after it, so no line is missed. It does not keep the pod running: when the app
+# exits, the pod completes, here as Succeeded.
 #
-#   minictl apply -f deploy/examples/sidecar.yaml
+#   minictl apply -f /usr/share/minipod/examples/sidecar.yaml
 #   minictl get pod sidecar -w
 #   minictl logs sidecar -c log-collector
 apiVersion: v1

@@ -1,8 +1,8 @@
-# Two apps that sleep while nobody uses them: docs/guides/sleep.md. The times are short so that you can watch it.
+# Two apps that pause or scale to zero when idle, with short timeouts for the demo. See docs/guides/sleep.md.
 #
-#   minictl apply -f deploy/examples/sleep.yaml
-#   minictl get deployments -w     # after some seconds both are sleeping
-#   minictl get services           # a request to the node port of one wakes it
+#   minictl apply -f /usr/share/minipod/examples/sleep.yaml
+#   minictl get deployments -w     # both are asleep after a few seconds
+#   minictl get services           # a request to an app's node port wakes it
 #   minictl wake deployment/wiki   # so does this
 #   minictl why deployment/wiki
 apiVersion: apps/v1
@@ -10,7 +10,7 @@ kind: Deployment
 metadata:
   name: notes
   annotations:
-    # The default depth freezes the processes, which keep their memory.
+    # The default mode, Freeze, pauses the processes and keeps their memory.
     minipod.dev/sleep-after: 10s
 spec:
   selector:
@@ -41,7 +41,7 @@ metadata:
   name: wiki
   annotations:
     minipod.dev/sleep-after: 10s
-    # The pods end, and the next connection starts new ones.
+    # Scale to zero: the pods are deleted, and the next connection starts new ones.
     minipod.dev/sleep-depth: Stop
 spec:
   selector:

@@ -1,9 +1,9 @@
-# A pod to sit down at: its container has a terminal, whose shell goes on when you leave and is there when you come back.
+# An interactive pod. Its shell has a terminal and keeps running when you disconnect, so you can attach again.
 #
-#   minictl apply -f deploy/examples/terminal.yaml
-#   minictl attach -it desk                      # ends with the shell: exit, or ctrl-d
-#   minictl cp notes.txt desk:/root/             # beside it, from another window
-#   minictl debug desk -it --image=minipod.local/busybox --target=shell   # a second one among the first one's processes
+#   minictl apply -f /usr/share/minipod/examples/terminal.yaml
+#   minictl attach -it desk                      # leave the shell with exit or Ctrl-D
+#   minictl cp notes.txt desk:/root/             # from another terminal
+#   minictl debug desk -it --image=minipod.local/busybox --target=shell   # a second shell that sees the first's processes
 apiVersion: v1
 kind: Pod
 metadata:

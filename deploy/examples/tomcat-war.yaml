@@ -1,13 +1,13 @@
-# The application and its server are two images, so that each can be replaced without the other: an init container copies the war from
-# its own image into a volume of the pod, and Tomcat, whose image has nothing to serve, finds it there.
+# The application and its server are separate images, so each can be updated independently. An init container copies the
+# WAR file from its image into a shared volume, from which Tomcat serves it.
 #
-# The images are made by `cargo xtask images`. Put them into the registry that your nodes ask for minipod.local
+# In a checkout, build the images with `cargo xtask images`. Push them to your mirror for minipod.local
 # (minipod-nodeagent --registry-mirror=minipod.local=HOST:PORT), or load them:
 #
 #   minictl image load target/images/tomcat.oci.tar
 #   minictl image load target/images/sample.oci.tar
 #   minictl apply -f deploy/examples/tomcat-war.yaml
-#   minictl port-forward tomcat-war 8080:8080    # and http://127.0.0.1:8080/sample/ in a browser
+#   minictl port-forward tomcat-war 8080:8080    # then open http://127.0.0.1:8080/sample/
 apiVersion: v1
 kind: Pod
 metadata:
@@ -31,7 +31,7 @@ spec:
         requests: {cpu: 10m, memory: 8Mi}
         limits: {memory: 32Mi}
   containers:
-    # What it runs, and as whom, its image says.
+    # The command and user come from the image.
     - name: tomcat
       image: minipod.local/tomcat
       imagePullPolicy: IfNotPresent

@@ -1,4 +1,4 @@
-# A custom kind, and one object of it. `minictl get backups` shows it with the columns of the definition.
+# A CustomResourceDefinition and one custom resource. `minictl get backups` shows the CRD's printer columns.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:

@@ -1,5 +1,5 @@
 # Fluent Bit on every node. It reads the logs of all containers, adds the labels of their pods, and prints the records.
-# Replace the section OUTPUT to send them to a store. docs/guides/logs.md shows its use.
+# Replace the OUTPUT section to send them to your log backend. See docs/guides/logs.md.
 apiVersion: v1
 kind: Namespace
 metadata:

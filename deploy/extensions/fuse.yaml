@@ -1,5 +1,5 @@
 # A device plugin that offers /dev/fuse to ten containers on every node, as the resource squat.ai/fuse.
-# docs/guides/add-ons.md shows its use.
+# See docs/guides/add-ons.md.
 apiVersion: v1
 kind: Namespace
 metadata:

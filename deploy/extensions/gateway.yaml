@@ -1,5 +1,4 @@
-# A Gateway and a route for the example shop. docs/guides/gateway-api.md has the steps, and the definitions that must
-# come first.
+# A Gateway and a route for the shop example. Install the Gateway API CRDs first: see docs/guides/gateway-api.md.
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata:

@@ -1,8 +1,8 @@
-# Two apps in two namespaces that share one wildcard certificate. Their `tls` names no Secret, and only leads HTTP to
-# HTTPS. docs/guides/home.md gets the wildcard from a public CA. Here the cluster's own CA signs it:
+# Two apps in different namespaces share a wildcard certificate. Their `tls` sections have no Secret and only enable the
+# HTTPS redirect. For a public CA, see docs/guides/home.md. These commands use the cluster's own CA:
 #
 #   minictl gateway set 'default-certificate=*.home.example.org' private-domains=home.example.org
-#   minictl apply -f deploy/extensions/home.yaml
+#   minictl apply -f /usr/share/minipod/extensions/home.yaml
 #   minictl describe ingress photos -n photos
 apiVersion: v1
 kind: Namespace

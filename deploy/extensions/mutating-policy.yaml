@@ -1,5 +1,4 @@
-# Gives each container of a new pod with the label `proxied` the address of a proxy. The address is a parameter, in a
-# ConfigMap.
+# Adds a proxy address to every container of new pods labelled `proxied`. A ConfigMap parameter supplies the address.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: proxy, namespace: default}

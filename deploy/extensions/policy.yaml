@@ -1,4 +1,4 @@
-# Limits the replicas of the Deployments with the label `limited`. The limit is a parameter, in a ConfigMap.
+# Limits the replicas of Deployments labelled `limited`. A ConfigMap parameter supplies the limit.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: replica-limit, namespace: default}

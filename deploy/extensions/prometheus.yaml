@@ -1,5 +1,5 @@
-# Prometheus, with the metrics of API servers, nodes and containers, and of each pod and Service that has the annotation
-# prometheus.io/scrape: "true". The nodes need no option for this. docs/guides/monitoring.md shows its use.
+# Prometheus, scraping API servers, nodes, containers, and every pod and Service annotated with prometheus.io/scrape:
+# "true". Nodes need no extra configuration. See docs/guides/monitoring.md.
 apiVersion: v1
 kind: Namespace
 metadata: {name: monitoring}

@@ -1,4 +1,4 @@
-# No user gets a service account's token for more than 24 hours. The tokens that pods mount are not affected.
+# Limits the lifetime of user-requested service account tokens to 24 hours. Tokens mounted in pods are unaffected.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -20,7 +20,7 @@ spec:
   policyName: token-life
   validationActions: [Deny]
 ---
-# The token of a token Secret never expires.
+# Tokens stored in token Secrets never expire.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:

@@ -1,4 +1,4 @@
-# The ingress controller traefik, at the ports 80 and 443 of every node. See docs/guides/move-ingresses.md.
+# The traefik ingress controller, on ports 80 and 443 of every node. See docs/guides/move-ingresses.md.
 apiVersion: v1
 kind: Namespace
 metadata: {name: traefik}

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs or upgrades minipod from the files of a release, and may start it.
+# Installs or upgrades minipod from release files, and optionally starts it.
 set -eu
 
 usage() {
@@ -21,7 +21,7 @@ fail() {
     exit 1
 }
 
-# Copies a file of the source into the working directory.
+# Fetches a release file into the working directory.
 fetch() {
     case $from in
     http://* | https://*)
@@ -46,8 +46,8 @@ choose_file() {
     aarch64) architecture=arm64 ;;
     *) architecture=$(uname -m) ;;
     esac
-    # A machine that has the archive gets its upgrades from the archive.
-    # So does a 32-bit system on a 64-bit kernel, such as Raspberry Pi OS: apt would refuse the package.
+    # A machine installed from the archive is also upgraded from the archive.
+    # So is a 32-bit system on a 64-bit kernel, such as Raspberry Pi OS: apt would reject the package.
     if [ -z "$kind" ] && command -v apt-get >/dev/null && [ ! -e /usr/local/share/minipod/files ] &&
         [ "$(dpkg --print-architecture)" = "$architecture" ]; then
         kind=deb
@@ -62,7 +62,7 @@ install_package() {
     chmod -R a+rX "$work"
     export DEBIAN_FRONTEND=noninteractive
     set -- install --yes --quiet --quiet --no-install-recommends "$work/$file"
-    # A new machine may have no lists of packages, or outdated ones.
+    # A new machine's package lists may be missing or outdated.
     apt-get "$@" || { apt-get update && apt-get "$@"; }
     minictl=/usr/bin/minictl
 }
@@ -141,5 +141,5 @@ main() {
     esac
 }
 
-# With this call at the end, a shell runs nothing of a download that was cut off.
+# This call comes last so that a truncated download runs nothing.
 main "$@"

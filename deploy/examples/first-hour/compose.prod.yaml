@@ -1,4 +1,4 @@
-# Additions for three machines: three pods, and a name with HTTPS.
+# Overrides for a three-node cluster: three replicas, and a hostname with HTTPS.
 services:
   web:
     deploy: {replicas: 3}
