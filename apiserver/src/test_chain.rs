@@ -6,9 +6,9 @@ use futures_util::future::BoxFuture;
 use minipod_api_types::WebhookClientConfig;
 use minipod_apiserver_auth::AccessControl;
 use minipod_apiserver_binding::Binder;
-use minipod_apiserver_cache::{Cache, Limits, feed};
+use minipod_apiserver_cache::{Cache, Limits, reflector};
 use minipod_apiserver_pki::PkiSlot;
-use minipod_apiserver_storage::{Storage, following};
+use minipod_apiserver_storage::{Storage, watch_client_options};
 use minipod_apiserver_write::{
     chain::WriteChain,
     events::{Queue, Recorder},
@@ -36,13 +36,13 @@ impl TestChain {
         let dir = tempfile::tempdir().expect("a directory");
         let store = Store::open(Config::alone(dir.path().join("store"))).await.expect("a new store");
         let client = store.client(None).await.expect("a client");
-        let follower = store.client(Some(following())).await.expect("a client");
+        let follower = store.client(Some(watch_client_options())).await.expect("a client");
         let storage = Storage::from_clients(&client, &follower, 128);
         let metrics = Arc::new(Metrics::default());
         let cache = Cache::new(Limits::default(), &metrics);
         let (trigger, shutdown) = Shutdown::manual();
-        tokio::spawn(feed::follow(Arc::clone(&cache), storage.clone(), shutdown));
-        until(|| cache.trouble().is_none()).await;
+        tokio::spawn(reflector::sync_with_store(Arc::clone(&cache), storage.clone(), shutdown));
+        until(|| cache.unhealthy_reason().is_none()).await;
 
         let access = AccessControl::new(Arc::clone(&cache), PkiSlot::default(), None);
         let registry = Arc::new(Registry::new(storage, cache, &metrics));

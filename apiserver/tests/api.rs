@@ -369,7 +369,7 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
                 let revision = storage.put(vec![KeyWrite::Put(key.clone(), b"x".to_vec())]).await.expect("written");
                 let (item, _) = storage.get(key).await.expect("read");
                 assert_eq!(item.expect("it is there").revision, revision);
-                let mut feed = storage.feed(revision).await.expect("followed");
+                let mut feed = storage.watch_from(revision).await.expect("followed");
                 assert_eq!(feed.next().await.expect("told").revision, revision);
             }
         }
@@ -391,9 +391,10 @@ async fn a_feed_does_not_miss_a_deletion_at_the_revision_of_a_compaction() {
     storage.compact_now(deleted).await.expect("compacted");
     let written = storage.put(vec![KeyWrite::Put(key, b"y".to_vec())]).await.expect("written");
 
-    let first = storage.feed(deleted).await.expect("followed").next().await;
+    let first = storage.watch_from(deleted).await.expect("followed").next().await;
     assert!(matches!(first, Err(StoreError::Compacted { .. })), "{first:?}");
-    let first = storage.feed(written).await.expect("followed").next().await.expect("the next revision is complete");
+    let first =
+        storage.watch_from(written).await.expect("followed").next().await.expect("the next revision is complete");
     assert_eq!(first.events.iter().map(|event| event.revision).collect::<Vec<_>>(), [written]);
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use minipod_apiserver_storage::{
     RawEvent,
-    keys::{self, Parsed},
+    keys::{self, ParsedKey},
     ledger::{self, Ledger},
 };
 use minipod_proto::{
@@ -84,7 +84,7 @@ struct World {
 impl World {
     fn apply(&mut self, event: &RawEvent) {
         match (keys::parse(&event.key), &event.value) {
-            (Parsed::Object(Kind::Pod, key), Some(value)) => {
+            (ParsedKey::Object(Kind::Pod, key), Some(value)) => {
                 let object = Object::decode_inner(Kind::Pod, value).expect("a pod");
                 let pod = Pod::try_from(object).expect("a pod");
                 if let Some(node) = pod.node_name() {
@@ -94,11 +94,11 @@ impl World {
                 }
                 self.pods.insert(key.to_owned(), pod);
             }
-            (Parsed::Object(Kind::Pod, key), None) => drop(self.pods.remove(key)),
-            (Parsed::Ledger(node), Some(value)) => {
+            (ParsedKey::Object(Kind::Pod, key), None) => drop(self.pods.remove(key)),
+            (ParsedKey::Ledger(node), Some(value)) => {
                 self.ledgers.insert(node.to_owned(), Ledger::decode(value.as_slice()).expect("a ledger"));
             }
-            (Parsed::Ledger(node), None) => drop(self.ledgers.remove(node)),
+            (ParsedKey::Ledger(node), None) => drop(self.ledgers.remove(node)),
             _ => {}
         }
     }

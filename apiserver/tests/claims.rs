@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
-use minipod_apiserver_storage::keys::{self, Parsed};
+use minipod_apiserver_storage::keys::{self, ParsedKey};
 use minipod_proto::{
     Kind, Resource, claim_class, claims,
     v1::{
@@ -104,14 +104,14 @@ async fn whoever_binds_a_claim_is_on_one_node() {
         for event in &events {
             let Some(value) = &event.value else { continue };
             match keys::parse(&event.key) {
-                Parsed::Object(Kind::PersistentVolumeClaim, _) => {
+                ParsedKey::Object(Kind::PersistentVolumeClaim, _) => {
                     let claim = <PersistentVolumeClaim as prost::Message>::decode(value.as_slice()).expect("a claim");
                     if let Some(node) = claim.node() {
                         let home = homes.entry(claim.name().to_owned()).or_insert_with(|| node.to_owned());
                         assert_eq!(home, node, "{} has moved at revision {revision}", claim.name());
                     }
                 }
-                Parsed::Object(Kind::Pod, _) => {
+                ParsedKey::Object(Kind::Pod, _) => {
                     bound.push(<Pod as prost::Message>::decode(value.as_slice()).expect("a pod"));
                 }
                 _ => {}

@@ -15,7 +15,7 @@ const KEYS: usize = 12;
 async fn open(dir: &Path) -> (Store, Storage) {
     let store = Store::open(Config::alone(dir.to_owned())).await.expect("a new store");
     let client = store.client(None).await.expect("a client");
-    let follower = store.client(Some(storage::following())).await.expect("a client");
+    let follower = store.client(Some(storage::watch_client_options())).await.expect("a client");
     let storage = Storage::from_clients(&client, &follower, 128);
     (store, storage)
 }
@@ -54,7 +54,7 @@ async fn a_transaction_ends_the_same_with_and_without_a_client_between() {
     let dirs = [tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory")];
     let (_one, by_client) = open(dirs[0].path()).await;
     let (two, storage) = open(dirs[1].path()).await;
-    let own = storage.with_own(two.transactor());
+    let own = storage.with_embedded(two.transactor());
     let mut test_rng = TestRng(7);
     let mut done = 0;
     let mut lost = 0;
@@ -80,7 +80,7 @@ async fn a_transaction_ends_the_same_with_and_without_a_client_between() {
         for end in &ends[0] {
             match end {
                 CommitOutcome::Done { .. } => done += 1,
-                CommitOutcome::Lost { present } => lost += usize::from(present.iter().any(Option::is_some)),
+                CommitOutcome::Conflict { present } => lost += usize::from(present.iter().any(Option::is_some)),
             }
         }
     }

@@ -14,7 +14,7 @@ use std::{
 use minipod_apiserver::serve::StoreAt;
 use minipod_apiserver_storage::{
     RawEvent, Storage,
-    keys::{self, Parsed},
+    keys::{self, ParsedKey},
 };
 use minipod_proto::{
     Kind, Resource,
@@ -160,7 +160,7 @@ impl History {
     }
 
     fn apply(&mut self, event: &RawEvent) {
-        let (Parsed::Object(Kind::Pod, key), Some(value)) = (keys::parse(&event.key), &event.value) else { return };
+        let (ParsedKey::Object(Kind::Pod, key), Some(value)) = (keys::parse(&event.key), &event.value) else { return };
         let object = Object::decode_inner(Kind::Pod, value).expect("a pod");
         let pod = Pod::try_from(object).expect("a pod");
         let Some(node) = pod.node_name().map(str::to_owned) else { return };

@@ -61,6 +61,6 @@ impl AccessControl {
             _ => return false,
         };
         let pods = self.cache.pods_of(node);
-        pods.iter().any(|pod| pod.namespace() == namespace && pod.outline.references.contains(&wanted))
+        pods.iter().any(|pod| pod.namespace() == namespace && pod.summary.references.contains(&wanted))
     }
 }

@@ -111,7 +111,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> A
         if !is_grpc && let Some(refusal) = public_endpoints::reject_invalid_timeout(&head.method, &head.uri) {
             return Ok(shared.metrics.observe(&head, None, begun).finish(refusal));
         }
-        if !is_grpc && let Some(answer) = public_endpoints::public(&head.uri, shared.access.cache.trouble()) {
+        if !is_grpc && let Some(answer) = public_endpoints::public(&head.uri, shared.access.cache.unhealthy_reason()) {
             let answer = Box::pin(shared.access.reject_version_request(&head)).await.unwrap_or(answer);
             return Ok(shared.metrics.observe(&head, None, begun).finish(answer));
         }

@@ -49,7 +49,7 @@ impl AccessControl {
             return if is_renewable { Ok(()) } else { Err(Status::unauthenticated(why.to_string())) };
         };
 
-        if let Some(trouble) = self.cache.trouble() {
+        if let Some(trouble) = self.cache.unhealthy_reason() {
             return Err(Status::unavailable(trouble));
         }
 

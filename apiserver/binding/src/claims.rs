@@ -14,7 +14,7 @@ use minipod_proto::{Kind, Resource, claims, v1::PersistentVolumeClaim};
 use super::{
     Binder,
     execute::Candidate,
-    volumes::{Selection, Volumes},
+    volumes::{NodeSelection, Volumes},
 };
 
 /// A claim in the store.
@@ -110,7 +110,7 @@ impl Claims {
     }
 
     /// The placed pods that must get volumes before they can be bound.
-    pub(super) fn take_selections(&mut self) -> Vec<Selection> {
+    pub(super) fn take_selections(&mut self) -> Vec<NodeSelection> {
         self.volumes.as_mut().map(|volumes| std::mem::take(&mut volumes.selections)).unwrap_or_default()
     }
 
@@ -186,7 +186,7 @@ impl Binder {
         if has_volumes || known.values().any(|known| known.claim.is_for_one_pod()) {
             // The checks search the server's cache, which may lag. So wait until the cache has the store's current
             // revision. It then shows every pod that was bound, or had ended, when the claims were read.
-            self.reach(self.registry.storage.revision().await?).await?;
+            self.wait_for_revision(self.registry.storage.revision().await?).await?;
             for (key, known) in known.iter_mut().filter(|(_, known)| known.claim.is_for_one_pod()) {
                 known.user = self.user_of(key)?;
             }

@@ -16,7 +16,7 @@ use minipod_proto::{
 
 use super::{
     Binder, decide,
-    execute::{Candidate, Lane},
+    execute::{BatchSequence, Candidate},
 };
 
 impl Binder {
@@ -34,7 +34,7 @@ impl Binder {
 
         // The transaction fails unless the namespace has the revision that the cache shows. So wait until the cache has
         // caught up with the store.
-        self.reach(self.registry.storage.revision().await?).await?;
+        self.wait_for_revision(self.registry.storage.revision().await?).await?;
         let namespace = self.registry.namespace_guard(kind, &key).await?;
         if dry_run {
             return Stored::new(kind, key, object, 0);
@@ -51,7 +51,7 @@ impl Binder {
         let candidate =
             Candidate::new(CachedObject::decode(kind, &key, &encode(kind, &key, object)?, 0)?, node, needs, namespace);
         let conflict_keys = self.conflict_keys_for(&self.registry.cache.rule_keys(), &candidate);
-        let results = self.bind_lane(Lane { batches: vec![vec![candidate]], conflict_keys }, false).await;
+        let results = self.bind_sequence(BatchSequence { batches: vec![vec![candidate]], conflict_keys }, false).await;
         let Some((_, result)) = results.into_iter().next() else {
             return Err(ApiError::Unavailable("the binding has no result".into()));
         };
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_named_node_is_asked_what_a_kubelet_asks() {
+    fn a_pod_with_a_node_name_gets_the_kubelets_checks() {
         let node = "{apiVersion: v1, kind: Node, metadata: {name: a, labels: {disk: ssd}}, spec: {taints: [TAINT]}}";
         let refused = |spec: &str, taint: &str| {
             let text = format!(

@@ -8,7 +8,7 @@ use minipod_apiserver_cache::{
     entry::CachedObject,
     rules::{PodRules, batch_rules::BatchRules},
 };
-use minipod_apiserver_storage::ledger::{self, Charge, Ledger, Refusal};
+use minipod_apiserver_storage::ledger::{self, Charge, Ledger, NodeFitError};
 use minipod_proto::{
     Resource, claims,
     v1::{BindResult, Pod, bind_batch_request::Item, bind_result::Code},
@@ -18,7 +18,7 @@ use super::claims::Claims;
 
 /// The needs of a pod. They do not depend on the node.
 #[derive(Debug, Clone)]
-pub struct PodNeeds {
+pub struct PodRequirements {
     /// The pod's resource requests and host ports.
     pub charge: Charge,
     /// The pod's rules about other pods, if it has any.
@@ -38,7 +38,7 @@ pub fn result(code: Code, message: impl Into<String>) -> BindResult {
 ///
 /// # Errors
 /// The refusal to send to the scheduler, if the pod may not be bound.
-pub fn check_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodNeeds, Box<BindResult>> {
+pub fn check_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodRequirements, Box<BindResult>> {
     let refuse = |code, message: String| Err(Box::new(result(code, message)));
     let Some((entry, pod)) = entry.and_then(|entry| Some((entry, entry.object.as_pod()?))) else {
         return refuse(Code::PodGone, format!("pod {}/{} does not exist", item.namespace, item.pod));
@@ -88,7 +88,7 @@ pub fn is_final(result: &BindResult) -> bool {
 /// # Errors
 /// The refusal to send to the scheduler, if the pod's requests or rules are invalid. Validation normally keeps such a
 /// pod out of the store.
-pub fn needs_of(pod: &Pod, key: &str) -> Result<PodNeeds, Box<BindResult>> {
+pub fn needs_of(pod: &Pod, key: &str) -> Result<PodRequirements, Box<BindResult>> {
     let cannot = |what: &str, error: &dyn std::fmt::Display| {
         Box::new(result(Code::PodChanged, format!("the {what} of pod {key} cannot be {error}")))
     };
@@ -99,15 +99,17 @@ pub fn needs_of(pod: &Pod, key: &str) -> Result<PodNeeds, Box<BindResult>> {
     // A pod that names its node is bound at its creation, before it can own a claim.
     names.retain(|name| pod.node_name().is_none() || !claims::is_ephemeral(pod, name));
     let claims = names.into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect();
-    Ok(PodNeeds { charge, pod_rules, claims, has_own_storage: minipod_volume_binding::has_own_storage(pod) })
+    Ok(PodRequirements { charge, pod_rules, claims, has_own_storage: minipod_volume_binding::has_own_storage(pod) })
 }
 
 /// Converts the refusal of a node's ledger into the result for the scheduler.
-pub fn refused(node: &str, refusal: Refusal) -> BindResult {
+pub fn refused(node: &str, refusal: NodeFitError) -> BindResult {
     match refusal {
-        Refusal::Gone => result(Code::NodeGone, format!("node {node} does not exist")),
-        Refusal::Unschedulable(why) => result(Code::NodeUnschedulable, format!("node {node} takes no pods: {why}")),
-        Refusal::NoFit(short) => result(Code::NoFit, format!("{node}: {short}")),
+        NodeFitError::Gone => result(Code::NodeGone, format!("node {node} does not exist")),
+        NodeFitError::Unschedulable(why) => {
+            result(Code::NodeUnschedulable, format!("node {node} takes no pods: {why}"))
+        }
+        NodeFitError::NoFit(short) => result(Code::NoFit, format!("{node}: {short}")),
     }
 }
 
@@ -144,7 +146,7 @@ pub fn plan<'a, 'l>(
     let mut plan = BatchDecision::default();
     for (position, (node, charge)) in proposals.into_iter().enumerate() {
         let present = plan.ledgers.get(node).or_else(|| ledger_of(node));
-        let by_ledger = present.map_or(Err(Refusal::Gone), |ledger| ledger.admits(charge));
+        let by_ledger = present.map_or(Err(NodeFitError::Gone), |ledger| ledger.admits(charge));
         let by_rules = || batch_rules.as_ref().map_or(Ok(()), |batch_rules| batch_rules.admits(position, node));
         let admitted = by_ledger
             .map_err(|refusal| refused(node, refusal))
@@ -174,13 +176,13 @@ pub fn plan<'a, 'l>(
     if all_or_none && !plan.refused.is_empty() {
         let others = std::mem::take(&mut plan.granted);
         plan.ledgers.clear();
-        plan.refused.extend(others.into_iter().map(|position| (position, gang())));
+        plan.refused.extend(others.into_iter().map(|position| (position, gang_refusal())));
     }
     plan
 }
 
 /// The result of a pod that fails only because another pod of its all-or-none batch (a gang) cannot be bound.
-pub fn gang() -> BindResult {
+pub fn gang_refusal() -> BindResult {
     result(Code::Gang, "another pod of the batch could not be bound")
 }
 

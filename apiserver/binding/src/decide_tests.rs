@@ -196,7 +196,7 @@ fn pod_entry(change: impl FnOnce(&mut Pod)) -> CachedObject {
 }
 
 #[test]
-fn pods_are_judged_by_their_newest_state() {
+fn pods_are_checked_in_their_newest_state() {
     let item = |revision| Item { namespace: "d".into(), pod: "p".into(), uid: "u".into(), revision, node: "n".into() };
     let judge = |revision, entry: Option<CachedObject>| match check_pod(&item(revision), entry.as_ref()) {
         Ok(needs) => format!("{}m {} port", needs.charge.requests.cpu_milli, needs.charge.ports.len()),

@@ -16,12 +16,12 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use minipod_apiserver_cache::{
-    DecodedValue, WriteNote,
+    DecodedValue, PendingWriteGuard,
     entry::CachedObject,
     rules::registered_rules::{self, ConflictKeys},
 };
 use minipod_apiserver_storage::{
-    CommitOutcome, Guard, KeyWrite, Part, StoreError, error::ApiError, keys, ledger::Ledger, planted::Bug,
+    CommitOutcome, Guard, KeyWrite, Part, StoreError, error::ApiError, injected_bugs::Bug, keys, ledger::Ledger,
 };
 use minipod_apiserver_write::registry::decode_ledger;
 use minipod_component_base::{
@@ -37,18 +37,18 @@ use prost::Message;
 use super::{
     Binder,
     batches::{self, BindingLoad, TransactionLimits},
-    decide::{self, BatchDecision, PodNeeds},
-    hold::{Contention, write_conflict_keys},
+    decide::{self, BatchDecision, PodRequirements},
+    reservation::{Contention, write_conflict_keys},
     rule_snapshot::MinRevision,
-    volumes::Selection,
+    volumes::NodeSelection,
 };
 
 /// Maximum number of attempts for a transaction. After that, its items go back to their scheduler.
-pub(super) const ATTEMPTS: u32 = 16;
+pub(super) const MAX_ATTEMPTS: u32 = 16;
 
 /// Maximum number of transactions that one call runs concurrently. This is enough to keep the store's disk busy while
 /// other transactions wait for their answers.
-const IN_FLIGHT: usize = 4;
+const MAX_IN_FLIGHT: usize = 4;
 
 /// Maximum number of bytes of pods and ledgers in one transaction: half of etcd's limit for a request, as in
 /// [`minipod_apiserver_write::registry`].
@@ -65,14 +65,14 @@ pub(super) struct Candidate {
     item: Arc<Item>,
     /// The pod's state in the store. A pod that does not exist yet has the revision 0.
     pub(super) pod: Arc<CachedObject>,
-    pub(super) needs: PodNeeds,
+    pub(super) needs: PodRequirements,
     /// For a new pod: a guard that fails the transaction if the namespace has been deleted meanwhile.
     namespace: Option<Guard>,
 }
 
 impl Candidate {
     /// A new pod that names its node.
-    pub(super) fn new(pod: CachedObject, node: &str, needs: PodNeeds, namespace: Option<Guard>) -> Candidate {
+    pub(super) fn new(pod: CachedObject, node: &str, needs: PodRequirements, namespace: Option<Guard>) -> Candidate {
         let meta = pod.object.meta();
         let uid = meta.uid.clone();
         let name = meta.name.clone();
@@ -92,7 +92,7 @@ impl Candidate {
 
 /// Batches that are written one after the other, because each may change the decision on the next. Different lanes are
 /// written concurrently.
-pub(super) struct Lane {
+pub(super) struct BatchSequence {
     pub(super) batches: Vec<Vec<Candidate>>,
     pub(super) conflict_keys: ConflictKeys,
 }
@@ -110,14 +110,15 @@ impl Binder {
         all_or_none: bool,
     ) -> Result<Vec<BindResult>, ApiError> {
         let (candidates, mut done) = self.candidates(items, &keys).await?;
-        let lanes = if all_or_none { vec![self.one_lane(items, candidates)?] } else { self.lanes(candidates) };
+        let sequences =
+            if all_or_none { vec![self.single_transaction(items, candidates)?] } else { self.sequences(candidates) };
         if all_or_none && !done.is_empty() {
-            let rest = lanes.iter().flat_map(|lane| lane.batches.iter().flatten());
-            done.extend(rest.map(|candidate| (candidate.index, decide::gang())));
+            let rest = sequences.iter().flat_map(|sequence| sequence.batches.iter().flatten());
+            done.extend(rest.map(|candidate| (candidate.index, decide::gang_refusal())));
         } else {
             // The lanes may end in any order, because each result carries its position.
-            let running = stream::iter(lanes).map(|lane| self.bind_lane(lane, all_or_none));
-            done.extend(running.buffer_unordered(IN_FLIGHT).concat().await);
+            let running = stream::iter(sequences).map(|sequence| self.bind_sequence(sequence, all_or_none));
+            done.extend(running.buffer_unordered(MAX_IN_FLIGHT).concat().await);
         }
 
         let mut results = vec![BindResult::default(); items.len()];
@@ -168,7 +169,7 @@ impl Binder {
     /// Distributes items over lanes. Pods that are not affected by any rule between pods may be written concurrently.
     /// The other pods share one lane and keep the scheduler's order, because the scheduler chose each pod's node as if
     /// the earlier pods were already placed.
-    fn lanes(&self, candidates: Vec<Candidate>) -> Vec<Lane> {
+    fn sequences(&self, candidates: Vec<Candidate>) -> Vec<BatchSequence> {
         let rule_keys = self.registry.cache.rule_keys();
         let limit = self.registry.storage.max_ops();
         let mut without_rules = Vec::new();
@@ -185,19 +186,20 @@ impl Binder {
         let limits =
             |reserved_keys: usize| TransactionLimits { keys: limit.saturating_sub(reserved_keys), bytes: BATCH_BYTES };
         let without_rules = batches::by_node(without_rules, load, limits(1)).into_iter();
-        let mut lanes: Vec<Lane> = without_rules.map(|batch| Lane { batches: vec![batch], conflict_keys: 0 }).collect();
+        let mut sequences: Vec<BatchSequence> =
+            without_rules.map(|batch| BatchSequence { batches: vec![batch], conflict_keys: 0 }).collect();
         if !with_rules.is_empty() {
             let batches = batches::in_order(with_rules, load, limits(1 + registered_rules::CONFLICT_KEYS));
             // This lane takes longest, so it starts first.
-            lanes.insert(0, Lane { batches, conflict_keys });
+            sequences.insert(0, BatchSequence { batches, conflict_keys });
         }
 
-        lanes
+        sequences
     }
 
     /// Puts an all-or-none request into one transaction. A request that does not fit is an error, even if its items
     /// would be refused anyway.
-    fn one_lane(&self, items: &[Arc<Item>], candidates: Vec<Candidate>) -> Result<Lane, ApiError> {
+    fn single_transaction(&self, items: &[Arc<Item>], candidates: Vec<Candidate>) -> Result<BatchSequence, ApiError> {
         let rule_keys = self.registry.cache.rule_keys();
         let limit = self.registry.storage.max_ops();
         let conflict_keys =
@@ -216,22 +218,22 @@ impl Binder {
             )));
         }
 
-        Ok(Lane { batches: vec![candidates], conflict_keys })
+        Ok(BatchSequence { batches: vec![candidates], conflict_keys })
     }
 
-    pub(super) async fn bind_lane(&self, lane: Lane, all_or_none: bool) -> Results {
+    pub(super) async fn bind_sequence(&self, sequence: BatchSequence, all_or_none: bool) -> Results {
         let mut done = Results::new();
         // A lane locks its conflict keys before its nodes, each in a fixed order, so that two lanes cannot deadlock.
         // Correctness needs neither kind of lock. The locks only keep the calls of one server from making each other's
         // transactions fail.
         let mut locks = Vec::new();
-        for conflict_key in registered_rules::numbers(lane.conflict_keys) {
+        for conflict_key in registered_rules::numbers(sequence.conflict_keys) {
             if let Some(lock) = self.conflict_key_locks.get(conflict_key) {
                 locks.push(lock.lock().await);
             }
         }
 
-        for batch in lane.batches {
+        for batch in sequence.batches {
             let mut contention = Contention::default();
             let spans = begin_spans(&batch);
             let results = self.bind_batch(batch, &mut contention, all_or_none).await;
@@ -257,9 +259,9 @@ impl Binder {
         let mut min_revision = MinRevision::default();
         let mut done = Results::new();
         let mut backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
-        let mut failure = decide::result(Code::Conflict, format!("the store was contended {ATTEMPTS} times"));
+        let mut failure = decide::result(Code::Conflict, format!("the store was contended {MAX_ATTEMPTS} times"));
 
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..MAX_ATTEMPTS {
             if batch.is_empty() {
                 return done;
             }
@@ -358,7 +360,7 @@ impl Binder {
         let guarded: Vec<String> = known
             .keys()
             .filter(|node| plan.ledgers.contains_key(*node) || refusing.contains(node.as_str()))
-            .filter(|_| !Bug::LedgerNotCompared.is_planted())
+            .filter(|_| !Bug::LedgerNotCompared.is_injected())
             .cloned()
             .collect();
 
@@ -373,13 +375,13 @@ impl Binder {
         let mut writes = Vec::with_capacity(guards.len());
         let mut notes = Vec::with_capacity(guards.len());
         let mut write = |key: Vec<u8>, value: Vec<u8>, decoded| {
-            notes.push(self.registry.cache.note(key.clone(), &value, decoded));
+            notes.push(self.registry.cache.register_write(key.clone(), &value, decoded));
             writes.push(KeyWrite::Put(key, value));
         };
 
         for (candidate, position) in granted.iter().zip(&plan.granted) {
             let Some(mut pod) = bound(&candidate.pod.object, &candidate.item.node, now) else { continue };
-            let are_shared = claims.are_shared(*position) && !candidate.pod.outline.has_ephemeral_volumes;
+            let are_shared = claims.are_shared(*position) && !candidate.pod.summary.has_ephemeral_volumes;
             node_loss::record_claims(&mut pod, are_shared, now);
             if claims.fail_over(*position) {
                 node_loss::require_lease(&mut pod, now);
@@ -405,21 +407,21 @@ impl Binder {
         let pods = granted.len();
         match self.registry.write_batched(Part { guards, writes }).await? {
             CommitOutcome::Done { revision } => {
-                notes.into_iter().for_each(WriteNote::written);
+                notes.into_iter().for_each(PendingWriteGuard::written);
                 self.note_written(conflict_keys, revision);
                 contention.note_written(conflict_keys);
                 for (node, ledger) in ledgers {
-                    self.registry.write_locks.wrote(&node, Some(ledger), revision);
+                    self.registry.write_locks.record_write(&node, Some(ledger), revision);
                 }
                 record_results(batch, plan, revision, done);
             }
-            CommitOutcome::Lost { present } => {
+            CommitOutcome::Conflict { present } => {
                 let mut present = present.into_iter();
                 let fresh: Vec<_> = present.by_ref().take(pods).collect();
                 for (node, item) in guarded.into_iter().zip(present.by_ref()) {
                     let ledger = item.as_ref().and_then(|item| decode_ledger(&node, item).ok().map(Arc::new));
                     if item.is_none() {
-                        self.registry.write_locks.wrote(&node, None, 0);
+                        self.registry.write_locks.record_write(&node, None, 0);
                     }
                     known.insert(node, (ledger, item.map_or(0, |item| item.revision)));
                 }
@@ -430,8 +432,8 @@ impl Binder {
                 let conflict_revision = rule_snapshot.conflict_revision(&present);
                 min_revision.next_attempt = min_revision.next_attempt.max(conflict_revision);
                 if conflict_revision > 0 {
-                    let hold_revision = self.handle_conflict(contention, &rule_snapshot, &present).await?;
-                    min_revision.next_attempt = min_revision.next_attempt.max(hold_revision);
+                    let reservation_revision = self.handle_conflict(contention, &rule_snapshot, &present).await?;
+                    min_revision.next_attempt = min_revision.next_attempt.max(reservation_revision);
                 }
 
                 let newer = plan.granted.iter().zip(fresh).filter_map(|(position, item)| {
@@ -453,7 +455,7 @@ impl Binder {
     /// binds the other pods, and a new pod that names its node.
     async fn select_nodes(
         &self,
-        selections: Vec<Selection>,
+        selections: Vec<NodeSelection>,
         batch: &mut Vec<Candidate>,
         done: &mut Results,
         all_or_none: bool,
@@ -475,7 +477,7 @@ impl Binder {
             waiting.insert(candidate.index, result);
         }
 
-        settle(batch, waiting, done, all_or_none);
+        record_refusals(batch, waiting, done, all_or_none);
         Ok(())
     }
 
@@ -532,14 +534,19 @@ fn recheck_pods(
         }
     }
 
-    settle(batch, refusals, done, all_or_none);
+    record_refusals(batch, refusals, done, all_or_none);
 }
 
 /// Moves the refused items to `done`, and with `all_or_none` the others too. `refusals` is by [`Candidate::index`].
-fn settle(batch: &mut Vec<Candidate>, refusals: BTreeMap<usize, BindResult>, done: &mut Results, all_or_none: bool) {
+fn record_refusals(
+    batch: &mut Vec<Candidate>,
+    refusals: BTreeMap<usize, BindResult>,
+    done: &mut Results,
+    all_or_none: bool,
+) {
     batch.retain(|candidate| !refusals.contains_key(&candidate.index));
     if all_or_none && !refusals.is_empty() {
-        done.extend(batch.drain(..).map(|candidate| (candidate.index, decide::gang())));
+        done.extend(batch.drain(..).map(|candidate| (candidate.index, decide::gang_refusal())));
     }
     done.extend(refusals);
 }

@@ -26,7 +26,7 @@ mod claims;
 mod create;
 mod decide;
 mod execute;
-mod hold;
+mod reservation;
 mod rule_snapshot;
 #[cfg(test)]
 #[path = "../../tests/support/test_rng.rs"]
@@ -60,7 +60,7 @@ const ITEMS_LIMIT: usize = 4_096;
 
 /// Binds pods to nodes.
 pub struct Binder {
-    /// This server's id. The server writes it into a conflict key to ask other servers to wait, see [`hold`].
+    /// This server's id. The server writes it into a conflict key to ask other servers to wait, see [`reservation`].
     id: String,
     registry: Arc<Registry>,
     recorder: Recorder,
@@ -74,8 +74,8 @@ pub struct Binder {
     caught_up: tokio::sync::OnceCell<()>,
     metrics: Arc<Metrics>,
     retries: Arc<Counter>,
-    announcements: Arc<Counter>,
-    holds: Arc<Counter>,
+    registrations: Arc<Counter>,
+    reservations: Arc<Counter>,
 }
 
 impl Binder {
@@ -84,9 +84,9 @@ impl Binder {
         let help = "Binding transactions decided again because something had changed.";
         let retries = metrics.counter("minipod_bind_retries_total", &[], help);
         let help = "Announcements of rules between pods that were written.";
-        let announcements = metrics.counter("minipod_bind_announcements_total", &[], help);
+        let registrations = metrics.counter("minipod_bind_announcements_total", &[], help);
         let help = "Times that conflict keys were held because a batch had lost them again and again.";
-        let holds = metrics.counter("minipod_bind_holds_total", &[], help);
+        let reservations = metrics.counter("minipod_bind_holds_total", &[], help);
         Binder {
             id: uuid::Uuid::new_v4().to_string(),
             registry,
@@ -97,8 +97,8 @@ impl Binder {
             caught_up: tokio::sync::OnceCell::new(),
             metrics,
             retries,
-            announcements,
-            holds,
+            registrations,
+            reservations,
         }
     }
 }

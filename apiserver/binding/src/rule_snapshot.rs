@@ -15,7 +15,7 @@ use minipod_apiserver_cache::{
         PodRules,
         batch_rules::{BatchPod, BatchRules},
         counter_cache::ClusterView,
-        registered_rules::{self, Announcement, ConflictKeys, RegisteredRules},
+        registered_rules::{self, ConflictKeys, RegisteredRules, RuleSelector},
     },
 };
 use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, StoreError, error::ApiError, keys};
@@ -23,7 +23,7 @@ use minipod_proto::{Kind, Resource, rules::Labels};
 
 use super::{
     Binder,
-    execute::{ATTEMPTS, Candidate},
+    execute::{Candidate, MAX_ATTEMPTS},
 };
 
 /// Revisions that the cache must reach before the next decision on a batch.
@@ -69,9 +69,9 @@ impl Binder {
     /// The conflict keys that a pod's binding writes, according to the announcements in the cache.
     pub(super) fn conflict_keys_for(&self, rule_keys: &RuleKeys, candidate: &Candidate) -> ConflictKeys {
         let own =
-            candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors()).filter_map(Announcement::of);
-        let own = own.map(|announcement| {
-            rule_keys.registered_rules.covering(&announcement).unwrap_or_else(|| announcement.conflict_key())
+            candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors()).filter_map(RuleSelector::of);
+        let own = own.map(|rule_selector| {
+            rule_keys.registered_rules.covering(&rule_selector).unwrap_or_else(|| rule_selector.conflict_key())
         });
         own.fold(matching_conflict_keys(&rule_keys.registered_rules, candidate), |all, conflict_keys| {
             all | conflict_keys
@@ -85,9 +85,9 @@ impl Binder {
         batch: &[Candidate],
         mut min_revision: i64,
     ) -> Result<RuleSnapshot, StoreError> {
-        self.caught_up.get_or_try_init(|| self.announce_existing_rules()).await?;
-        for _ in 0..ATTEMPTS {
-            self.reach(min_revision).await?;
+        self.caught_up.get_or_try_init(|| self.register_existing_rules()).await?;
+        for _ in 0..MAX_ATTEMPTS {
+            self.wait_for_revision(min_revision).await?;
             // Read the keys before the pods. A binding between the two reads then fails the transaction. In the other
             // order it would go unnoticed.
             let rule_keys = self.registry.cache.rule_keys();
@@ -97,22 +97,22 @@ impl Binder {
             for candidate in batch {
                 let mut conflict_keys = matching_conflict_keys(&rule_keys.registered_rules, candidate);
                 let selectors = candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors());
-                for announcement in selectors.filter_map(Announcement::of) {
-                    match rule_keys.registered_rules.covering(&announcement) {
+                for rule_selector in selectors.filter_map(RuleSelector::of) {
+                    match rule_keys.registered_rules.covering(&rule_selector) {
                         Some(own) => conflict_keys |= own,
-                        None => drop(missing.insert(announcement)),
+                        None => drop(missing.insert(rule_selector)),
                     }
                 }
                 keys_by_pod.push(conflict_keys);
             }
 
             if !missing.is_empty() {
-                min_revision = min_revision.max(self.announce(&missing).await?);
+                min_revision = min_revision.max(self.register_selectors(&missing).await?);
                 continue;
             }
 
             let all = keys_by_pod.iter().fold(0, |all, conflict_keys| all | conflict_keys);
-            if self.wait_for_holds(&rule_keys, all).await {
+            if self.wait_for_reservations(&rule_keys, all).await {
                 continue;
             }
 
@@ -124,10 +124,10 @@ impl Binder {
             }
 
             let has_rules = all != 0 || batch.iter().any(|candidate| candidate.needs.pod_rules.is_some());
-            let announcements = Guard::new(keys::registered_rules(), rule_keys.announced_at);
+            let registrations = Guard::new(keys::registered_rules(), rule_keys.registered_at);
             return Ok(RuleSnapshot {
                 revision: rule_keys.revision,
-                guards: std::iter::once(announcements).chain(conflict_guards(&rule_keys, all)).collect(),
+                guards: std::iter::once(registrations).chain(conflict_guards(&rule_keys, all)).collect(),
                 conflict_keys: all,
                 keys_by_pod,
                 batch_rules: has_rules.then(|| self.batch_rules(batch)),
@@ -162,17 +162,17 @@ impl Binder {
 
     /// Announces the rules of pods that servers of an older version bound without announcing them. Runs once, before
     /// this server's first binding.
-    async fn announce_existing_rules(&self) -> Result<(), StoreError> {
-        self.reach(self.registry.storage.revision().await?).await?;
+    async fn register_existing_rules(&self) -> Result<(), StoreError> {
+        self.wait_for_revision(self.registry.storage.revision().await?).await?;
         let registered_rules = self.registry.cache.rule_keys().registered_rules;
-        let mut missing = self.needed_announcements();
-        missing.retain(|announcement| registered_rules.covering(announcement).is_none());
-        self.announce(&missing).await.map(drop)
+        let mut missing = self.needed_selectors();
+        missing.retain(|rule_selector| registered_rules.covering(rule_selector).is_none());
+        self.register_selectors(&missing).await.map(drop)
     }
 
     /// Adds announcements to the store. Returns the revision at which the store has them.
-    async fn announce(&self, additions: &BTreeSet<Announcement>) -> Result<i64, StoreError> {
-        for attempt in 0..ATTEMPTS {
+    async fn register_selectors(&self, additions: &BTreeSet<RuleSelector>) -> Result<i64, StoreError> {
+        for attempt in 0..MAX_ATTEMPTS {
             // Read the keys before the pods, so that a binding between the two reads fails the transaction.
             let rule_keys = self.registry.cache.rule_keys();
             let (item, _) = self.registry.storage.get(keys::registered_rules()).await?;
@@ -180,16 +180,16 @@ impl Binder {
             let known = item.map_or_else(RegisteredRules::default, |item| {
                 RegisteredRules::decode(&item.value).unwrap_or_else(|_| RegisteredRules::everything())
             });
-            let additions: Vec<Announcement> =
-                additions.iter().filter(|announcement| known.covering(announcement).is_none()).cloned().collect();
+            let additions: Vec<RuleSelector> =
+                additions.iter().filter(|rule_selector| known.covering(rule_selector).is_none()).cloned().collect();
             if additions.is_empty() {
                 return Ok(list_revision);
             }
 
             // Only the first attempts remove unused announcements. A removal compares conflict keys, so it might never
             // succeed while other servers keep writing these keys.
-            let prunes = known.is_to_prune(additions.len()) && attempt < ATTEMPTS / 4;
-            let needed = prunes.then(|| self.needed_announcements());
+            let prunes = known.should_prune(additions.len()) && attempt < MAX_ATTEMPTS / 4;
+            let needed = prunes.then(|| self.needed_selectors());
             let (next, dropped) = known.with(&additions, needed.as_ref());
             let mut guards = vec![Guard::new(keys::registered_rules(), list_revision)];
 
@@ -199,12 +199,13 @@ impl Binder {
             let write = KeyWrite::Put(keys::registered_rules(), next.encode());
             match self.registry.storage.txn(guards, vec![write]).await? {
                 CommitOutcome::Done { revision } => {
-                    tracing::debug!(announcements = next.len(), revision, "rules between pods are announced");
-                    self.announcements.increment();
+                    tracing::debug!(registrations = next.len(), revision, "rules between pods are announced");
+                    self.registrations.increment();
                     return Ok(revision);
                 }
-                CommitOutcome::Lost { present } => {
-                    self.reach(present.iter().flatten().map(|item| item.revision).max().unwrap_or(0)).await?;
+                CommitOutcome::Conflict { present } => {
+                    self.wait_for_revision(present.iter().flatten().map(|item| item.revision).max().unwrap_or(0))
+                        .await?;
                 }
             }
         }
@@ -213,20 +214,20 @@ impl Binder {
     }
 
     /// Announcements for the rules of all pods that have not ended.
-    fn needed_announcements(&self) -> BTreeSet<Announcement> {
+    fn needed_selectors(&self) -> BTreeSet<RuleSelector> {
         let pods = self.registry.cache.all(Kind::Pod);
         let living = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| !pod.is_terminal());
         // A pod with invalid rules was never bound.
         let all_rules = living.filter_map(|pod| PodRules::of(pod).ok().flatten());
-        all_rules.flat_map(|pod_rules| pod_rules.selectors().filter_map(Announcement::of).collect::<Vec<_>>()).collect()
+        all_rules.flat_map(|pod_rules| pod_rules.selectors().filter_map(RuleSelector::of).collect::<Vec<_>>()).collect()
     }
 
     /// Waits until the cache has reached a revision.
-    pub(super) async fn reach(&self, revision: i64) -> Result<(), StoreError> {
+    pub(super) async fn wait_for_revision(&self, revision: i64) -> Result<(), StoreError> {
         if self.registry.cache.revision() >= revision {
             return Ok(());
         }
-        let reached = self.registry.cache.reach(revision).await;
+        let reached = self.registry.cache.wait_for_revision(revision).await;
         reached.map_err(|error: ApiError| StoreError::Unavailable {
             operation: "follow the store",
             detail: error.to_string(),
@@ -271,5 +272,5 @@ fn matching_conflict_keys(registered_rules: &RegisteredRules, candidate: &Candid
 }
 
 fn contended(operation: &'static str, what: &str) -> StoreError {
-    StoreError::Unavailable { operation, detail: format!("{what} {ATTEMPTS} times meanwhile") }
+    StoreError::Unavailable { operation, detail: format!("{what} {MAX_ATTEMPTS} times meanwhile") }
 }

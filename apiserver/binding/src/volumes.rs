@@ -29,18 +29,18 @@ pub(super) struct Volumes {
     /// The proposed nodes, each with the claims of its pods. A binding compares the node's ledger, so it fails if the
     /// node has got another pod.
     nodes: BTreeMap<String, (Host, Vec<Claim>)>,
-    pub(super) selections: Vec<Selection>,
+    pub(super) selections: Vec<NodeSelection>,
 }
 
 /// The claims and volumes that change for one pod.
 #[derive(Debug)]
-pub(super) struct Selection {
+pub(super) struct NodeSelection {
     /// The pod's position in the batch.
     pub(super) position: usize,
     objects: Vec<(Kind, Object)>,
 }
 
-impl Selection {
+impl NodeSelection {
     /// Writes the objects, unless one of them has changed.
     pub(super) fn transaction(&self) -> Result<Part, ApiError> {
         let mut part = Part::default();
@@ -112,7 +112,7 @@ impl Volumes {
         for choice in choices {
             let Some(claim) = self.claims.get_mut(&choice.claim) else { continue };
             claim.select_node(node);
-            claim.meta_mut().annotations.insert(SELECTED_FOR.to_owned(), pod.outline.uid.to_string());
+            claim.meta_mut().annotations.insert(SELECTED_FOR.to_owned(), pod.summary.uid.to_string());
             objects.push((Kind::PersistentVolumeClaim, claim.clone().into()));
             if let Some(volume) = choice.volume.and_then(|name| self.inventory.reserve(&name, claim)) {
                 objects.push((Kind::PersistentVolume, to_object(&volume)));
@@ -120,7 +120,7 @@ impl Volumes {
         }
 
         if !objects.is_empty() {
-            self.selections.push(Selection { position, objects });
+            self.selections.push(NodeSelection { position, objects });
         }
         if let Some((_, present)) = self.nodes.get_mut(node) {
             present.extend(keys.iter().filter_map(|key| self.claims.get(key)).cloned());
@@ -132,7 +132,7 @@ impl Volumes {
 fn claims_on(cache: &Cache, node: &str) -> Vec<Claim> {
     let mut found = Vec::new();
     for entry in cache.pods_of(node) {
-        for reference in &entry.outline.references {
+        for reference in &entry.summary.references {
             if let Reference::Claim(name) = reference
                 && entry.object.as_pod().is_some_and(|pod| !pod.is_terminal())
                 && let Some(claim) = cache.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", entry.namespace()))

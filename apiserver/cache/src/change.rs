@@ -34,7 +34,7 @@ impl CacheChange {
     /// If a write replaces an object by one with the same name and another uid, splits the change into a deletion and a
     /// creation. This happens when a pod moves away from a lost node.
     pub(crate) fn per_object(mut self) -> impl Iterator<Item = CacheChange> {
-        let replaced = self.before.take_if(|old| old.outline.uid != self.last.outline.uid);
+        let replaced = self.before.take_if(|old| old.summary.uid != self.last.summary.uid);
         let deletion = replaced.map(|old| CacheChange::deletion(self.revision, old));
         deletion.into_iter().chain([self])
     }

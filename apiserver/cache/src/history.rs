@@ -2,7 +2,7 @@
 //!
 //! A decoded object takes about ten times the memory of its encoded bytes, so the history has only the bytes, and a
 //! resumed watch decodes them again. The code that checks rules between pods, such as anti-affinity, reads changes many
-//! times a second. While it does, the latest changes also stay decoded ([`Recent`]).
+//! times a second. While it does, the latest changes also stay decoded ([`RecentChanges`]).
 
 use std::{
     collections::VecDeque,
@@ -22,9 +22,9 @@ use crate::{Limits, change::CacheChange, entry::CachedObject, filter::Filter, ru
 /// rounded up.
 const CHANGE_BYTES: usize = 256;
 
-/// Maximum number of changes of a kind that stay decoded in [`Recent`]: more than happen between two bindings of a busy
+/// Maximum number of changes of a kind that stay decoded in [`RecentChanges`]: more than happen between two bindings of a busy
 /// cluster, and at most some 15 MB.
-pub(super) const RECENT: usize = 1_024;
+pub(super) const MAX_RECENT_CHANGES: usize = 1_024;
 
 /// The state of an object at a revision, encoded.
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Version {
 
 /// One change of one object, encoded.
 #[derive(Debug)]
-pub struct Past {
+pub struct HistoryEntry {
     /// The revision of the change.
     pub revision: i64,
     key: Box<str>,
@@ -52,9 +52,9 @@ pub struct Past {
     after: Option<Version>,
 }
 
-impl Past {
-    fn of(change: &CacheChange) -> Past {
-        Past {
+impl HistoryEntry {
+    fn of(change: &CacheChange) -> HistoryEntry {
+        HistoryEntry {
             revision: change.revision,
             key: change.last().key.as_str().into(),
             before: change.before.as_deref().map(Version::of),
@@ -73,7 +73,7 @@ impl Past {
     ///
     /// # Errors
     /// When a version cannot be decoded.
-    pub fn seen(&self, kind: Kind, filter: &Filter) -> Result<Option<(Type, Arc<CachedObject>)>, ApiError> {
+    pub fn event_for(&self, kind: Kind, filter: &Filter) -> Result<Option<(Type, Arc<CachedObject>)>, ApiError> {
         if !filter.has_key(&self.key) {
             return Ok(None);
         }
@@ -99,7 +99,7 @@ impl Past {
 /// The past changes of one kind.
 #[derive(Debug, Default)]
 struct Changes {
-    queue: VecDeque<Arc<Past>>,
+    queue: VecDeque<Arc<HistoryEntry>>,
     bytes: usize,
     /// `queue` has every change after this revision.
     oldest: i64,
@@ -149,7 +149,7 @@ impl ChangeHistory {
     }
 
     /// The changes of a kind after a revision.
-    pub fn after(&self, kind: Kind, revision: i64) -> VecDeque<Arc<Past>> {
+    pub fn after(&self, kind: Kind, revision: i64) -> VecDeque<Arc<HistoryEntry>> {
         let queue = &self.kinds[kind as usize].queue;
         queue.range(queue.partition_point(|past| past.revision <= revision)..).cloned().collect()
     }
@@ -157,7 +157,7 @@ impl ChangeHistory {
     /// Adds a change. If the history exceeds a limit, it drops the oldest changes of the kind that takes the most
     /// memory. So an object that is written again and again does not shorten the history of other kinds.
     pub fn keep(&mut self, kind: Kind, change: &CacheChange, limits: Limits) {
-        let past = Past::of(change);
+        let past = HistoryEntry::of(change);
         let changes = &mut self.kinds[kind as usize];
         changes.bytes += past.bytes();
         self.bytes += past.bytes();
@@ -176,22 +176,22 @@ impl ChangeHistory {
 
 /// The latest changes of one kind, decoded. They are kept only while somebody reads them.
 #[derive(Debug, Default)]
-pub struct Recent {
+pub struct RecentChanges {
     changes: VecDeque<(i64, counter::PodChange)>,
     /// All changes after this revision are in `changes`.
     since: i64,
-    /// Calls of [`Recent::tick`] until the changes are dropped. Each read resets it. At 0, no changes are recorded.
+    /// Calls of [`RecentChanges::tick`] until the changes are dropped. Each read resets it. At 0, no changes are recorded.
     ticks_left: AtomicU8,
 }
 
-impl Recent {
+impl RecentChanges {
     /// Drops all changes up to `revision`, which must be the present one.
     pub fn restart(&mut self, revision: i64) {
         self.changes = VecDeque::new();
         self.since = revision;
     }
 
-    /// The changes after a revision; `None` if some of them are missing. The call also makes [`Recent::keep`] keep
+    /// The changes after a revision; `None` if some of them are missing. The call also makes [`RecentChanges::keep`] keep
     /// changes for a while.
     pub fn after(&self, revision: i64) -> Option<Vec<counter::PodChange>> {
         self.ticks_left.store(2, Ordering::Relaxed);
@@ -207,7 +207,7 @@ impl Recent {
         }
 
         self.changes.push_back((change.revision, (change.before.clone(), change.after.clone())));
-        if self.changes.len() > RECENT
+        if self.changes.len() > MAX_RECENT_CHANGES
             && let Some((dropped, _)) = self.changes.pop_front()
         {
             self.since = dropped;

@@ -21,7 +21,7 @@ pub struct LeaseRecord {
 
 /// The newest lease of a node.
 #[derive(Debug, Clone)]
-pub struct LeaseSeen {
+pub struct ObservedLease {
     /// The revision of the record.
     pub revision: i64,
     /// The boot id of the machine that has the lease.
@@ -30,9 +30,9 @@ pub struct LeaseSeen {
     lasts: Duration,
 }
 
-impl LeaseSeen {
-    pub(super) fn new(record: LeaseRecord, revision: i64) -> LeaseSeen {
-        LeaseSeen {
+impl ObservedLease {
+    pub(super) fn new(record: LeaseRecord, revision: i64) -> ObservedLease {
+        ObservedLease {
             revision,
             boot_id: record.boot_id,
             seen_at: Instant::now(),
@@ -48,7 +48,7 @@ impl LeaseSeen {
 
 impl Cache {
     /// The lease of a node. A node that has never had a movable pod has none.
-    pub fn lease_of(&self, node: &str) -> Option<LeaseSeen> {
+    pub fn lease_of(&self, node: &str) -> Option<ObservedLease> {
         self.read().leases.get(node).cloned()
     }
 

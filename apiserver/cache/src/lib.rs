@@ -8,7 +8,7 @@
 //!                                             └▸ Follower: changes with the state before, for the server's tasks
 //! ```
 //!
-//! - [`feed`] is the only task and the only writer. It follows the store in the order of the revisions.
+//! - [`reflector`] is the only task and the only writer. It follows the store in the order of the revisions.
 //! - [`entry`] has the state of one object. Readers share it through an `Arc`. Only objects that were written or read
 //!   lately are decoded in memory; the indexes use each object's [`entry::Outline`].
 //! - `groups` finds objects by a label, an owner or a port, without a pass over their kind.
@@ -25,20 +25,20 @@ mod change;
 mod counts;
 mod encryption_stage;
 pub mod entry;
-pub mod feed;
 mod field_numbers;
 mod filter;
-mod followers;
-mod groups;
 mod history;
 mod leases;
+mod listeners;
 mod listing;
 mod locked;
 mod node_identity;
 mod pending_writes;
 mod records;
+pub mod reflector;
+mod routine_filter;
 pub mod rules;
-mod skipping;
+mod secondary_index;
 mod state;
 mod subscription;
 #[cfg(test)]
@@ -63,19 +63,19 @@ use tokio::sync::{Notify, watch};
 pub use change::CacheChange;
 pub use encryption_stage::StoredStage;
 pub use filter::Filter;
-pub use followers::{Follower, States};
-pub use leases::{LeaseRecord, LeaseSeen};
+pub use leases::{LeaseRecord, ObservedLease};
+pub use listeners::{ChangeListener, States};
 use listing::DecodedList;
-pub use locked::Locked;
+pub use locked::LockedSecrets;
 pub use node_identity::NodeIdentity;
 use pending_writes::PendingWrites;
-pub use pending_writes::{DecodedValue, WriteNote};
+pub use pending_writes::{DecodedValue, PendingWriteGuard};
 pub use records::{ReplicaSummary, ServerFailure, SessionRecord};
-pub use skipping::Skipping;
+pub use routine_filter::RoutineChangeFilter;
 use state::{CacheState, key_prefix};
 pub use subscription::Subscription;
-pub use view::{LeaderSeen, uid_digest};
-pub use watcher::{Cut, Delivery};
+pub use view::{ObservedLeader, uid_digest};
+pub use watcher::{Delivery, WatchTermination};
 
 use crate::{
     entry::CachedObject,
@@ -86,11 +86,11 @@ use crate::{
 };
 
 /// How long a reader waits for the cache to reach the store's revision. Normally the cache has it already.
-const CATCH_UP: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The last summary of an API server, see [`ReplicaSummary`].
 #[derive(Debug, Clone)]
-pub struct ReplicaSeen {
+pub struct ObservedReplica {
     /// The address at which clients reach it.
     pub address: String,
     /// Nodes whose sessions it holds.
@@ -125,7 +125,7 @@ pub struct ReplicaSeen {
 
 /// The API server that began a node's session last.
 #[derive(Debug, Clone)]
-pub struct SessionSeen {
+pub struct ObservedSession {
     /// The server, and how other servers reach it.
     pub record: Arc<SessionRecord>,
     /// The revision at which the session began.
@@ -144,16 +144,16 @@ pub struct RuleKeys {
     /// The label selectors of all rules that are registered in the store.
     pub registered_rules: Arc<RegisteredRules>,
     /// The revision at which `registered_rules` was written last; 0: never.
-    pub announced_at: i64,
+    pub registered_at: i64,
     /// The revision of each conflict key's last write; 0: never.
     pub conflict_keys: [i64; CONFLICT_KEYS],
     /// The servers that hold conflict keys, by key.
-    pub held: [Option<Reservation>; CONFLICT_KEYS],
+    pub reserved: [Option<ConflictKeyReservation>; CONFLICT_KEYS],
 }
 
 /// The reservation of a conflict key by an API server whose bindings keep losing against those of faster servers.
 #[derive(Debug, Clone)]
-pub struct Reservation {
+pub struct ConflictKeyReservation {
     /// The id of the server's binder.
     pub by: Arc<[u8]>,
     /// When this server learned of it, by its own clock.
@@ -161,10 +161,10 @@ pub struct Reservation {
 }
 
 /// A disruption budget with the counts of its pods.
-pub type Budgeted = (Arc<CachedObject>, Counted);
+pub type BudgetWithCounts = (Arc<CachedObject>, Counted);
 
 /// Objects, and their kind.
-pub type OfKind = (Kind, Vec<Arc<CachedObject>>);
+pub type ObjectsOfKind = (Kind, Vec<Arc<CachedObject>>);
 
 /// Limits on the memory of the cache.
 #[derive(Debug, Clone, Copy)]
@@ -192,9 +192,9 @@ pub struct Cache {
     state: RwLock<CacheState>,
     revision: watch::Sender<i64>,
     /// Why the feed from the store is broken; `None` while it runs.
-    trouble: RwLock<Option<String>>,
-    /// See [`Cache::send_watchers_away`].
-    is_left: watch::Sender<bool>,
+    sync_error: RwLock<Option<String>>,
+    /// See [`Cache::disconnect_watchers`].
+    is_rejecting_watches: watch::Sender<bool>,
     pending_writes: Arc<PendingWrites>,
     /// See [`Cache::encryption_changed`].
     encryption: Notify,
@@ -210,24 +210,28 @@ pub struct Cache {
 struct Metrics {
     revision: Arc<Gauge>,
     watchers: Arc<Gauge>,
-    cut: Arc<Counter>,
+    termination: Arc<Counter>,
     relists: Arc<Counter>,
 }
 
 impl Cache {
-    /// An empty cache; [`feed::follow`] fills it.
+    /// An empty cache; [`reflector::follow`] fills it.
     pub fn new(limits: Limits, registry: &Registry) -> Arc<Cache> {
         let metrics = Metrics {
             revision: registry.gauge("minipod_cache_revision", &[], "The store's revision that the cache has reached."),
             watchers: registry.gauge("minipod_watchers", &[], "Open watches, those of node sessions included."),
-            cut: registry.counter("minipod_watchers_cut_total", &[], "Watches ended because they were too slow."),
+            termination: registry.counter(
+                "minipod_watchers_cut_total",
+                &[],
+                "Watches ended because they were too slow.",
+            ),
             relists: registry.counter("minipod_cache_lists_total", &[], "Times that the cache was filled by a list."),
         };
         Arc::new(Cache {
             state: RwLock::new(CacheState::new(limits)),
             revision: watch::Sender::new(0),
-            trouble: RwLock::new(Some("the first list of the store is not done yet".into())),
-            is_left: watch::Sender::new(false),
+            sync_error: RwLock::new(Some("the first list of the store is not done yet".into())),
+            is_rejecting_watches: watch::Sender::new(false),
             pending_writes: Arc::default(),
             encryption: Notify::new(),
             settings: Notify::new(),
@@ -252,34 +256,34 @@ impl Cache {
     }
 
     /// Why the feed from the store is broken; `None` when it runs.
-    pub fn trouble(&self) -> Option<String> {
-        self.trouble.read().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn unhealthy_reason(&self) -> Option<String> {
+        self.sync_error.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn set_trouble(&self, trouble: Option<String>) {
-        let mut present = self.trouble.write().unwrap_or_else(PoisonError::into_inner);
-        if trouble.is_none() {
-            self.is_left.send_replace(false);
+    fn set_sync_error(&self, sync_error: Option<String>) {
+        let mut present = self.sync_error.write().unwrap_or_else(PoisonError::into_inner);
+        if sync_error.is_none() {
+            self.is_rejecting_watches.send_replace(false);
         }
-        *present = trouble;
+        *present = sync_error;
     }
 
     /// Ends the watches of clients, and refuses new ones until the feed runs again. Otherwise a watcher would not learn
     /// that the cluster goes on at the other API servers. A server that knows of no other one keeps its watches.
-    pub fn send_watchers_away(&self) {
+    pub fn disconnect_watchers(&self) {
         // A server that has restarted may still have the summary of its earlier process, with the same address.
         let relays: Vec<String> = self.replicas().into_values().map(|seen| seen.relay).collect();
         // The lock keeps the feed from coming back between the check and the change.
-        let trouble = self.trouble.read().unwrap_or_else(PoisonError::into_inner);
-        if trouble.is_some() && relays.windows(2).any(|pair| pair[0] != pair[1]) {
-            self.is_left.send_replace(true);
+        let sync_error = self.sync_error.read().unwrap_or_else(PoisonError::into_inner);
+        if sync_error.is_some() && relays.windows(2).any(|pair| pair[0] != pair[1]) {
+            self.is_rejecting_watches.send_replace(true);
         }
     }
 
-    /// Waits until the clients' watches must end, see [`Cache::send_watchers_away`]. Returns the error for them.
-    pub async fn until_left(&self) -> ApiError {
+    /// Waits until the clients' watches must end, see [`Cache::disconnect_watchers`]. Returns the error for them.
+    pub async fn watchers_disconnected(&self) -> ApiError {
         // This cannot fail: the cache owns the sender.
-        let _ = self.is_left.subscribe().wait_for(|is_left| *is_left).await;
+        let _ = self.is_rejecting_watches.subscribe().wait_for(|is_rejecting_watches| *is_rejecting_watches).await;
         ApiError::Unavailable("this API server cannot reach its store: watch at another one".into())
     }
 
@@ -287,15 +291,15 @@ impl Cache {
     ///
     /// # Errors
     /// When it takes longer than 5 s. The message tells a slow feed from one that stands still.
-    pub async fn reach(&self, revision: i64) -> Result<(), ApiError> {
+    pub async fn wait_for_revision(&self, revision: i64) -> Result<(), ApiError> {
         let before = self.revision();
         let mut known = self.revision.subscribe();
-        let reached = tokio::time::timeout(CATCH_UP, known.wait_for(|known| *known >= revision)).await;
+        let reached = tokio::time::timeout(CATCH_UP_TIMEOUT, known.wait_for(|known| *known >= revision)).await;
         if matches!(reached, Ok(Ok(_))) {
             return Ok(());
         }
 
-        let why = self.trouble().unwrap_or_else(|| match self.revision() {
+        let why = self.unhealthy_reason().unwrap_or_else(|| match self.revision() {
             now if now == before => format!("the cache is behind, and stands still at revision {now}"),
             now => format!("the cache is behind, and has only come from revision {before} to {now}"),
         });
@@ -340,15 +344,15 @@ impl Cache {
     }
 
     /// The nodes that have a `NoExecute` taint or are marked as silent, in the order of their names.
-    pub fn troubled_nodes(&self) -> Vec<Arc<CachedObject>> {
+    pub fn evicting_nodes(&self) -> Vec<Arc<CachedObject>> {
         let state = self.read();
-        state.troubled_nodes.iter().filter_map(|name| state.kind(Kind::Node).get(name).cloned()).collect()
+        state.evicting_nodes.iter().filter_map(|name| state.kind(Kind::Node).get(name).cloned()).collect()
     }
 
     /// Frees the decoded objects of each kind that has many of them. Readers decode those again that they need.
     pub fn drop_decoded(&self) {
         /// The cache is locked for so many objects at a time.
-        const AT_ONCE: usize = 256;
+        const CHUNK_SIZE: usize = 256;
         for kind in [Kind::Custom].into_iter().chain(Kind::ALL) {
             let state = self.read();
             let objects = &state.kind(kind).objects;
@@ -357,7 +361,7 @@ impl Cache {
             drop(state);
 
             if decoded.len() > limit {
-                for some in decoded.chunks(AT_ONCE) {
+                for some in decoded.chunks(CHUNK_SIZE) {
                     let mut state = self.write();
                     some.iter().for_each(|entry| state.drop_decoded(kind, entry));
                 }
@@ -390,7 +394,7 @@ impl Cache {
 
     /// The disruption budgets of a namespace, each with the counts of its pods, and one pod. All are of
     /// the same revision.
-    pub fn budgeted(&self, namespace: &str, pod: &str) -> (Vec<Budgeted>, Option<Arc<CachedObject>>) {
+    pub fn budgets_and_pod(&self, namespace: &str, pod: &str) -> (Vec<BudgetWithCounts>, Option<Arc<CachedObject>>) {
         let state = self.read();
         let prefix = format!("{namespace}/");
         let budgets = state.kind(Kind::PodDisruptionBudget).with_prefix(&prefix);
@@ -407,13 +411,13 @@ impl Cache {
     /// the search, so the objects may be of different revisions.
     pub fn all_where(&self, kind: Kind, is_wanted: impl Fn(&CachedObject) -> bool) -> Vec<Arc<CachedObject>> {
         /// The cache is locked for so many objects at a time.
-        const AT_ONCE: usize = 1_024;
+        const CHUNK_SIZE: usize = 1_024;
         let mut wanted = Vec::new();
         let mut start = Bound::<Arc<str>>::Unbounded;
         loop {
             let state = self.read();
             let mut rest = state.kind(kind).objects.range::<Arc<str>, _>((start, Bound::Unbounded));
-            let entries = rest.by_ref().take(AT_ONCE).map(|(_, entry)| entry);
+            let entries = rest.by_ref().take(CHUNK_SIZE).map(|(_, entry)| entry);
             wanted.extend(entries.filter(|entry| is_wanted(entry)).cloned());
             let Some((next, _)) = rest.next() else { return wanted };
             start = Bound::Included(Arc::clone(next));
@@ -431,7 +435,7 @@ impl Cache {
     }
 
     /// The objects of all kinds in a namespace. For the empty name, these are all objects of the cluster.
-    pub fn in_namespace(&self, namespace: &str) -> Vec<OfKind> {
+    pub fn in_namespace(&self, namespace: &str) -> Vec<ObjectsOfKind> {
         let state = self.read();
         let prefix = key_prefix(namespace);
         let of_kind = |kind: Kind| {
@@ -485,22 +489,22 @@ impl Cache {
         let begun = state.sessions.get(node).filter(|seen| seen.record.replica != own).map(|seen| seen.at);
 
         // An agent registers before its session begins. The only trace of that is the end of the node's mark.
-        let returned = state.node_returns.get(node).copied();
+        let returned = state.node_recoveries.get(node).copied();
         holding.map(|(_, seen)| seen.at).chain(begun).chain(returned).max()
     }
 
     /// The last summaries of all API servers, this one included, by id.
-    pub fn replicas(&self) -> HashMap<String, ReplicaSeen> {
+    pub fn replicas(&self) -> HashMap<String, ObservedReplica> {
         self.read().replicas.clone()
     }
 
     /// Whether the last summary of any API server meets a condition.
-    pub fn has_replica(&self, condition: impl Fn(&ReplicaSeen) -> bool) -> bool {
+    pub fn has_replica(&self, condition: impl Fn(&ObservedReplica) -> bool) -> bool {
         self.read().replicas.values().any(condition)
     }
 
     /// The API server that began a node's session last.
-    pub fn session_of(&self, node: &str) -> Option<SessionSeen> {
+    pub fn session_of(&self, node: &str) -> Option<ObservedSession> {
         self.read().sessions.get(node).cloned()
     }
 
@@ -540,8 +544,8 @@ impl Cache {
 
     /// Notes a value that is about to be written, so that the feed need not decode it. `decoded` must be what `value`
     /// decodes to.
-    pub fn note(&self, key: Vec<u8>, value: &[u8], decoded: DecodedValue) -> WriteNote {
-        self.pending_writes.note(key, value, decoded)
+    pub fn register_write(&self, key: Vec<u8>, value: &[u8], decoded: DecodedValue) -> PendingWriteGuard {
+        self.pending_writes.register_write(key, value, decoded)
     }
 
     /// Replaces the content by that of a list. The changes in between are unknown, so all watches end and their clients
@@ -563,14 +567,14 @@ impl Cache {
         self.network_stage.notify_one();
         self.metrics.relists.increment();
         self.metrics.revision.set(revision);
-        if !self.shows_the_past(revision) {
+        if !self.is_replaying(revision) {
             self.revision.send_replace(revision);
         }
     }
 
     /// Whether the cache, at this revision, still replays the changes from before the start of this server. Readers
     /// must wait as long: the past lacks new roles and objects, and has those that were deleted since.
-    fn shows_the_past(&self, revision: i64) -> bool {
+    fn is_replaying(&self, revision: i64) -> bool {
         self.revision() == 0 && revision < self.read().replayed_until
     }
 
@@ -587,15 +591,15 @@ impl Cache {
         let decoded = records::decode_events(events, &self.pending_writes);
         let mut state = self.write();
         let stage = state.encryption_stage;
-        let cut = state.apply(decoded, revision);
+        let termination = state.apply(decoded, revision);
         if state.encryption_stage != stage {
             self.network_stage.notify_one();
         }
 
         drop(state);
-        self.metrics.cut.add(cut);
+        self.metrics.termination.add(termination);
         self.metrics.revision.set(revision);
-        if self.shows_the_past(revision) {
+        if self.is_replaying(revision) {
             return;
         }
 

@@ -5,7 +5,7 @@ use minipod_apiserver_storage::Item;
 use tokio::task::JoinHandle;
 
 use crate::{
-    Locked,
+    LockedSecrets,
     records::{self, DecodedChange},
 };
 
@@ -22,7 +22,7 @@ pub(super) struct ListDecoder {
 #[derive(Default)]
 pub(super) struct DecodedList {
     pub records: Vec<DecodedChange>,
-    pub locked: Locked,
+    pub locked: LockedSecrets,
 }
 
 impl ListDecoder {
@@ -33,7 +33,7 @@ impl ListDecoder {
     /// Begins to decode the next page.
     pub fn add(&mut self, mut page: Vec<Item>) {
         self.items += page.len();
-        self.locked.extend(Locked::take_from(&mut page));
+        self.locked.extend(LockedSecrets::take_from(&mut page));
         let keeps_decoded = self.items <= self.max_decoded;
         self.pages.push(tokio::spawn(async move { records::decode_items(page, keeps_decoded) }));
     }

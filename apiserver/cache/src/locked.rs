@@ -13,19 +13,19 @@ use crate::{Cache, state::key_prefix};
 
 /// The Secrets that this server cannot decrypt, as `namespace/name`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Locked(Arc<BTreeSet<String>>);
+pub struct LockedSecrets(Arc<BTreeSet<String>>);
 
 fn name(key: &[u8]) -> Option<&str> {
     std::str::from_utf8(key.strip_prefix(SECRETS.as_bytes())?).ok()
 }
 
-impl FromIterator<String> for Locked {
-    fn from_iter<I: IntoIterator<Item = String>>(secrets: I) -> Locked {
-        Locked(Arc::new(secrets.into_iter().collect()))
+impl FromIterator<String> for LockedSecrets {
+    fn from_iter<I: IntoIterator<Item = String>>(secrets: I) -> LockedSecrets {
+        LockedSecrets(Arc::new(secrets.into_iter().collect()))
     }
 }
 
-impl Locked {
+impl LockedSecrets {
     /// Takes the locked Secrets out of a list of the store, and returns their names.
     pub(super) fn take_from(items: &mut Vec<Item>) -> Vec<String> {
         let locked = items.extract_if(.., |item| is_locked(&item.key, &item.value));
@@ -57,7 +57,7 @@ impl Locked {
 
 impl Cache {
     /// The Secrets that this server cannot decrypt now.
-    pub fn locked(&self) -> Locked {
+    pub fn locked(&self) -> LockedSecrets {
         self.read().locked.clone()
     }
 
@@ -65,7 +65,7 @@ impl Cache {
     ///
     /// # Errors
     /// UNAVAILABLE if they were not.
-    pub fn check_locked(&self, before: &Locked) -> Result<(), ApiError> {
+    pub fn check_locked(&self, before: &LockedSecrets) -> Result<(), ApiError> {
         if Arc::ptr_eq(&self.read().locked.0, &before.0) {
             return Ok(());
         }
@@ -77,7 +77,7 @@ impl Cache {
     ///
     /// # Errors
     /// UNAVAILABLE if this server cannot decrypt one of the objects.
-    pub fn completely<T>(&self, kind: Kind, namespace: &str, read: impl FnOnce() -> T) -> Result<T, ApiError> {
+    pub fn read_unless_locked<T>(&self, kind: Kind, namespace: &str, read: impl FnOnce() -> T) -> Result<T, ApiError> {
         if kind != Kind::Secret {
             return Ok(read());
         }

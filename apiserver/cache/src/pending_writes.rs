@@ -16,7 +16,7 @@ use minipod_apiserver_storage::ledger::Ledger;
 use minipod_component_base::lock;
 use minipod_proto::v1::Object;
 
-use crate::entry::{Outline, SUFFIX_BYTES};
+use crate::entry::{ObjectSummary, SUFFIX_BYTES};
 
 /// Maximum number of notes, about as many as fit into the transactions under way. The feed decodes the values for which
 /// there is no note.
@@ -28,7 +28,7 @@ pub enum DecodedValue {
     /// An object, without resourceVersion, like the value in the store.
     Object(Box<Object>),
     /// Only the outline of an object. The cache then keeps the object's bytes, and decodes them at their first use.
-    Outline(Outline),
+    Summary(ObjectSummary),
     /// A node's ledger.
     Ledger(Arc<Ledger>),
 }
@@ -53,9 +53,9 @@ struct Write {
     decoded: DecodedValue,
 }
 
-/// The writer's handle for a note. Dropping it removes the note, unless [`WriteNote::written`] was called.
+/// The writer's handle for a note. Dropping it removes the note, unless [`PendingWriteGuard::written`] was called.
 #[derive(Debug)]
-pub struct WriteNote {
+pub struct PendingWriteGuard {
     pending: Arc<PendingWrites>,
     /// `None`: there is no note to remove.
     key: Option<Vec<u8>>,
@@ -63,18 +63,23 @@ pub struct WriteNote {
 }
 
 impl PendingWrites {
-    pub fn note(self: &Arc<PendingWrites>, key: Vec<u8>, value: &[u8], decoded: DecodedValue) -> WriteNote {
+    pub fn register_write(
+        self: &Arc<PendingWrites>,
+        key: Vec<u8>,
+        value: &[u8],
+        decoded: DecodedValue,
+    ) -> PendingWriteGuard {
         let mut writes = lock(&self.writes);
         let number = writes.next;
         writes.next += 1;
         if writes.by_key.len() >= LIMIT {
-            return WriteNote { pending: Arc::clone(self), key: None, number };
+            return PendingWriteGuard { pending: Arc::clone(self), key: None, number };
         }
 
         let mut copy = Vec::with_capacity(value.len() + SUFFIX_BYTES);
         copy.extend_from_slice(value);
         writes.by_key.insert(key.clone(), Write { number, value: copy, decoded });
-        WriteNote { pending: Arc::clone(self), key: Some(key), number }
+        PendingWriteGuard { pending: Arc::clone(self), key: Some(key), number }
     }
 
     /// Removes the note of a value. Returns the decoded form, and the value with spare capacity for its
@@ -93,14 +98,14 @@ impl PendingWrites {
     }
 }
 
-impl WriteNote {
+impl PendingWriteGuard {
     /// Leaves the note to the feed, because the value was written.
     pub fn written(mut self) {
         self.key = None;
     }
 }
 
-impl Drop for WriteNote {
+impl Drop for PendingWriteGuard {
     fn drop(&mut self) {
         let Some(key) = self.key.take() else { return };
         let mut writes = lock(&self.pending.writes);
@@ -121,7 +126,7 @@ mod tests {
     #[test]
     fn the_same_bytes_are_taken_once_and_others_never() {
         let pending = Arc::new(PendingWrites::default());
-        pending.note(b"a".to_vec(), b"one", ledger()).written();
+        pending.register_write(b"a".to_vec(), b"one", ledger()).written();
         assert!(pending.take(b"b", b"one").is_none());
         assert!(pending.take(b"a", b"another's").is_none());
         let (_, value) = pending.take(b"a", b"one").expect("it is there after others' writes of the key");
@@ -130,16 +135,16 @@ mod tests {
     }
 
     #[test]
-    fn a_note_goes_with_the_write_that_came_to_nothing() {
+    fn a_failed_write_removes_its_pending_entry() {
         let pending = Arc::new(PendingWrites::default());
-        let first = pending.note(b"a".to_vec(), b"one", ledger());
-        let second = pending.note(b"a".to_vec(), b"two", ledger());
+        let first = pending.register_write(b"a".to_vec(), b"one", ledger());
+        let second = pending.register_write(b"a".to_vec(), b"two", ledger());
         drop(first);
         assert!(pending.take(b"a", b"one").is_none(), "the later note has its place");
 
         drop(second);
         assert!(pending.take(b"a", b"two").is_none());
-        pending.note(b"a".to_vec(), b"three", ledger()).written();
+        pending.register_write(b"a".to_vec(), b"three", ledger()).written();
         pending.clear();
         assert!(pending.take(b"a", b"three").is_none());
     }
@@ -148,7 +153,7 @@ mod tests {
     fn there_are_never_more_than_the_limit() {
         let pending = Arc::new(PendingWrites::default());
         for index in 0..=LIMIT {
-            pending.note(index.to_string().into_bytes(), b"", ledger()).written();
+            pending.register_write(index.to_string().into_bytes(), b"", ledger()).written();
         }
         assert_eq!(lock(&pending.writes).by_key.len(), LIMIT);
         assert!(pending.take(LIMIT.to_string().as_bytes(), b"").is_none());

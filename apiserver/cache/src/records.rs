@@ -5,7 +5,7 @@ use std::sync::Arc;
 use minipod_apiserver_storage::{
     Item, RawEvent,
     error::ApiError,
-    keys::{self, Parsed},
+    keys::{self, ParsedKey},
     ledger::Ledger,
 };
 use minipod_proto::Kind;
@@ -135,13 +135,13 @@ fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<DecodedCh
     let (decoded, value) = pending.take(&event.key, event.value.as_deref()?)?;
     let stored = |kind, key: &str, entry| StoreRecord::Object(kind, key.into(), Some(Arc::new(entry)));
     let content = match (keys::parse(&event.key), decoded) {
-        (Parsed::Object(kind, key), DecodedValue::Object(object)) => {
+        (ParsedKey::Object(kind, key), DecodedValue::Object(object)) => {
             stored(kind, key, CachedObject::from_decoded(kind, key, *object, value, event.revision))
         }
-        (Parsed::Object(kind, key), DecodedValue::Outline(outline)) => {
-            stored(kind, key, CachedObject::from_outline(kind, key, outline, value, event.revision))
+        (ParsedKey::Object(kind, key), DecodedValue::Summary(summary)) => {
+            stored(kind, key, CachedObject::from_summary(kind, key, summary, value, event.revision))
         }
-        (Parsed::Ledger(node), DecodedValue::Ledger(ledger)) => StoreRecord::Ledger(node.to_owned(), Some(ledger)),
+        (ParsedKey::Ledger(node), DecodedValue::Ledger(ledger)) => StoreRecord::Ledger(node.to_owned(), Some(ledger)),
         _ => return None,
     };
     Some(DecodedChange { revision: event.revision, content })
@@ -149,39 +149,39 @@ fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<DecodedCh
 
 fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> Option<DecodedChange> {
     let content = match keys::parse(key) {
-        Parsed::Object(kind, key) => {
+        ParsedKey::Object(kind, key) => {
             let entry = value.map(|value| entry(kind, key, value, revision)).transpose();
             // The cache skips a damaged value: it keeps the earlier state of the object, or has no such object.
             let entry = entry.inspect_err(|error| tracing::error!(%error, "an object is not served")).ok()?;
             StoreRecord::Object(kind, key.into(), entry.map(Arc::new))
         }
-        Parsed::Ledger(node) => {
+        ParsedKey::Ledger(node) => {
             let ledger = value.map(|value| Ledger::decode(value).map(Arc::new)).transpose();
             StoreRecord::Ledger(
                 node.to_owned(),
                 ledger.inspect_err(|error| tracing::error!(node, %error, "ledger")).ok()?,
             )
         }
-        Parsed::Replica(id) => StoreRecord::Replica(id.to_owned(), decode_message(key, value)?),
-        Parsed::Session(node) => StoreRecord::Session(node.to_owned(), decode_message(key, value)?),
-        Parsed::NodeLease(node) => StoreRecord::NodeLease(node.to_owned(), decode_message(key, value)?),
-        Parsed::NodeIdentity(node) => StoreRecord::NodeIdentity(node.to_owned(), decode_message(key, value)?),
+        ParsedKey::Replica(id) => StoreRecord::Replica(id.to_owned(), decode_message(key, value)?),
+        ParsedKey::Session(node) => StoreRecord::Session(node.to_owned(), decode_message(key, value)?),
+        ParsedKey::NodeLease(node) => StoreRecord::NodeLease(node.to_owned(), decode_message(key, value)?),
+        ParsedKey::NodeIdentity(node) => StoreRecord::NodeIdentity(node.to_owned(), decode_message(key, value)?),
         // If the registered rules cannot be decoded, the safe assumption is that they match every pod.
-        Parsed::RegisteredRules => StoreRecord::RegisteredRules(value.map(|value| {
+        ParsedKey::RegisteredRules => StoreRecord::RegisteredRules(value.map(|value| {
             RegisteredRules::decode(value).unwrap_or_else(|error| {
                 tracing::error!(%error, "the registered rules are damaged: every binding writes the same conflict key");
                 RegisteredRules::everything()
             })
         })),
-        Parsed::ConflictKey(number) => StoreRecord::ConflictKey(
+        ParsedKey::ConflictKey(number) => StoreRecord::ConflictKey(
             number.parse().ok().filter(|number| *number < CONFLICT_KEYS)?,
             value.map(<[u8]>::to_vec),
         ),
-        Parsed::Leader => StoreRecord::Leader(value.map(|holder| String::from_utf8_lossy(holder).into_owned())),
-        Parsed::EncryptionStage => {
+        ParsedKey::Leader => StoreRecord::Leader(value.map(|holder| String::from_utf8_lossy(holder).into_owned())),
+        ParsedKey::EncryptionStage => {
             StoreRecord::EncryptionStage(value.map(|value| StoredStage::decode(value, revision)))
         }
-        Parsed::PodCidr(_) | Parsed::Unknown => return None,
+        ParsedKey::PodCidr(_) | ParsedKey::Unknown => return None,
     };
     Some(DecodedChange { revision, content })
 }

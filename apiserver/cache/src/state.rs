@@ -19,19 +19,20 @@ use minipod_proto::{
 use tokio::sync::mpsc;
 
 use crate::{
-    Cache, Follower, LeaderSeen, Limits, Locked, ReplicaSeen, Reservation, RuleKeys, SessionSeen, StoredStage,
+    Cache, ChangeListener, ConflictKeyReservation, Limits, LockedSecrets, ObservedLeader, ObservedReplica,
+    ObservedSession, RuleKeys, StoredStage,
     change::CacheChange,
     counts::BudgetCounts,
     entry::CachedObject,
     filter::Filter,
-    groups::{GroupIndex, ObjectGroup},
-    history::{ChangeHistory, Recent},
-    leases::LeaseSeen,
+    history::{ChangeHistory, RecentChanges},
+    leases::ObservedLease,
     node_identity::NodeIdentity,
     records::{DecodedChange, StoreRecord},
     rules::counter::ChangesSince,
+    secondary_index::{IndexKey, SecondaryIndex},
     subscription::Subscription,
-    watcher::{self, Cut, Delivery, WatchSender},
+    watcher::{self, Delivery, WatchSender, WatchTermination},
 };
 
 /// The objects of one kind, and the watchers of that kind.
@@ -41,8 +42,8 @@ pub(super) struct KindState {
     pub objects: BTreeMap<Arc<str>, Arc<CachedObject>>,
     /// See [`Cache::changed_at`].
     pub changed_at: i64,
-    groups: GroupIndex,
-    recent: Recent,
+    groups: SecondaryIndex,
+    recent: RecentChanges,
     pub watchers: HashMap<u64, WatchSender>,
     /// Ids of the watchers that watch only the pods of one node, by node.
     by_node: HashMap<String, HashSet<u64>>,
@@ -65,17 +66,17 @@ pub(super) struct CacheState {
     /// The entries that were written last, oldest first. They stay decoded, because they are often written again soon.
     decoded: VecDeque<(Kind, Weak<CachedObject>)>,
     /// Names of the nodes that have a `NoExecute` taint or are marked as silent.
-    pub troubled_nodes: BTreeSet<String>,
+    pub evicting_nodes: BTreeSet<String>,
     /// When this server last saw each node return from silence.
-    pub node_returns: HashMap<String, Instant>,
+    pub node_recoveries: HashMap<String, Instant>,
     /// Keys of the bound pods, by node.
     pub pods_by_node: HashMap<String, BTreeSet<Arc<str>>>,
     pub ledgers: HashMap<String, (Arc<Ledger>, i64)>,
-    pub replicas: HashMap<String, ReplicaSeen>,
+    pub replicas: HashMap<String, ObservedReplica>,
     /// The API server that each node's agent is connected to, by node name.
-    pub sessions: HashMap<String, SessionSeen>,
+    pub sessions: HashMap<String, ObservedSession>,
     /// The leases, during which a node's pods must not move to other nodes, by node name.
-    pub leases: HashMap<String, LeaseSeen>,
+    pub leases: HashMap<String, ObservedLease>,
     /// The machine and the revoked certificates of each node, by node name.
     pub identities: HashMap<String, NodeIdentity>,
     /// Counts of the pods of disruption budgets.
@@ -84,12 +85,12 @@ pub(super) struct CacheState {
     pub rule_keys: RuleKeys,
     /// The revision at which the labels of any namespace changed last.
     pub namespaces_relabelled: i64,
-    pub locked: Locked,
+    pub locked: LockedSecrets,
     /// See [`Cache::set_old_dependents`].
     pub old_dependents: Option<HashSet<[u8; 8]>>,
-    pub leader: Option<LeaderSeen>,
+    pub leader: Option<ObservedLeader>,
     pub encryption_stage: StoredStage,
-    pub followers: Vec<Arc<Follower>>,
+    pub listeners: Vec<Arc<ChangeListener>>,
     next_watcher: u64,
 }
 
@@ -110,7 +111,7 @@ impl KindState {
     }
 
     /// The objects in a group whose keys begin with `prefix`.
-    pub fn in_group<'a>(&'a self, group: ObjectGroup, prefix: &'a str) -> impl Iterator<Item = &'a Arc<CachedObject>> {
+    pub fn in_group<'a>(&'a self, group: IndexKey, prefix: &'a str) -> impl Iterator<Item = &'a Arc<CachedObject>> {
         self.groups.keys(group, prefix).filter_map(|key| self.get(key))
     }
 
@@ -258,17 +259,17 @@ impl CacheState {
 
     pub fn replace(&mut self, decoded: Vec<DecodedChange>, revision: i64) {
         for watcher in self.kinds.iter().flat_map(|state| state.watchers.values()) {
-            watcher.cut(Cut::Relisted { oldest: revision });
+            watcher.terminate(WatchTermination::Relisted { oldest: revision });
         }
 
-        self.followers.iter().for_each(|follower| follower.miss());
+        self.listeners.iter().for_each(|listener| listener.miss());
         *self = CacheState {
             revision,
             namespaces_relabelled: revision,
             identities: std::mem::take(&mut self.identities),
             locked: self.locked.clone(),
             old_dependents: self.old_dependents.take(),
-            followers: std::mem::take(&mut self.followers),
+            listeners: std::mem::take(&mut self.listeners),
             replayed_until: self.replayed_until,
             next_watcher: self.next_watcher,
             ..CacheState::new(self.limits)
@@ -297,7 +298,7 @@ impl CacheState {
     /// Applies changes and sends their events. Returns the number of watches that it has ended, because their clients
     /// were too slow or gone.
     pub fn apply(&mut self, decoded: Vec<DecodedChange>, revision: i64) -> u64 {
-        let mut cut = 0;
+        let mut termination = 0;
         let now_us = minipod_component_base::clock::wall_us();
         let mut decoded = decoded.into_iter().peekable();
         while let Some(first) = decoded.next() {
@@ -310,13 +311,13 @@ impl CacheState {
             // After a break of the feed, the store may repeat changes that the cache has already.
             if at > self.revision {
                 let seen_us = if at > self.replayed_until { now_us } else { 0 };
-                cut += self.apply_transaction(group, at, seen_us);
+                termination += self.apply_transaction(group, at, seen_us);
                 self.revision = at;
             }
         }
 
         self.revision = self.revision.max(revision);
-        cut
+        termination
     }
 
     /// `seen_us` is the time of the transaction for [`CachedObject::committed_us`].
@@ -333,12 +334,12 @@ impl CacheState {
             let state = &mut self.kinds[kind as usize];
             state.changed_at = revision;
             for change in change.per_object() {
-                self.followers.iter().for_each(|follower| follower.offer(kind, &change, has_policies));
+                self.listeners.iter().for_each(|listener| listener.offer(kind, &change, has_policies));
                 for id in state.concerned(&change) {
                     let Some(watcher) = state.watchers.get(&id).filter(|watcher| watcher.from < revision) else {
                         continue;
                     };
-                    if let Some((event, entry)) = watcher::seen(&watcher.filter, &change) {
+                    if let Some((event, entry)) = watcher::event_for_change(&watcher.filter, &change) {
                         let delivery = Delivery { kind: event, entry: Some(entry), revision };
                         pending.entry((kind, id)).or_default().push(delivery);
                     }
@@ -349,18 +350,18 @@ impl CacheState {
             }
         }
 
-        let mut cut = 0;
+        let mut termination = 0;
         for ((kind, id), mut deliveries) in pending {
-            watcher::seal(&mut deliveries, revision);
+            watcher::set_resume_revisions(&mut deliveries, revision);
             let state = &mut self.kinds[kind as usize];
             let keep = state.watchers.get_mut(&id).is_none_or(|watcher| watcher.offer(deliveries, revision));
             if !keep {
                 state.remove(id);
-                cut += 1;
+                termination += 1;
             }
         }
 
-        cut
+        termination
     }
 
     fn change_object(
@@ -380,7 +381,7 @@ impl CacheState {
 
         // Most writes of a running pod are reports, which edit its bytes. So a large cache frees the decoded pod as
         // soon as the watchers have it.
-        let keeps_bytes = entry.outline.has_container_statuses && objects.len() > self.limits.decoded;
+        let keeps_bytes = entry.summary.has_container_statuses && objects.len() > self.limits.decoded;
         let kept =
             |entry: &Arc<CachedObject>| if keeps_bytes { Arc::new(entry.undecoded()) } else { Arc::clone(entry) };
 
@@ -391,14 +392,14 @@ impl CacheState {
             btree_map::Entry::Occupied(mut present) => {
                 let before = present.get();
                 let after = &entry;
-                let old = &before.outline;
-                let new = &after.outline;
+                let old = &before.summary;
+                let new = &after.summary;
                 let same_object = old.uid == new.uid;
                 let same_generation = old.generation == new.generation;
 
                 // `get_mut` always succeeds, because the new entry is not shared yet.
                 if let Some(after) = Arc::get_mut(&mut entry) {
-                    after.is_routine = after.follows_routinely(before);
+                    after.is_routine = after.is_routine_update_of(before);
                     after.committed_us = if same_object { before.committed_us } else { seen_us };
                     if same_object && same_generation {
                         after.spec_revision = before.spec_revision;
@@ -471,22 +472,22 @@ impl CacheState {
 
     /// Updates the set of troubled nodes, and the times of their returns.
     fn index_node(&mut self, name: &str, before: Option<&CachedObject>, after: Option<&CachedObject>) {
-        if after.is_some_and(|entry| entry.outline.is_troubled_node) {
-            self.troubled_nodes.insert(name.to_owned());
+        if after.is_some_and(|entry| entry.summary.is_evicting_node) {
+            self.evicting_nodes.insert(name.to_owned());
         } else {
-            self.troubled_nodes.remove(name);
+            self.evicting_nodes.remove(name);
         }
 
         if after.is_none() {
-            self.node_returns.remove(name);
-        } else if before.is_some_and(has_mark_of_silence) && !after.is_some_and(has_mark_of_silence) {
-            self.node_returns.insert(name.to_owned(), Instant::now());
+            self.node_recoveries.remove(name);
+        } else if before.is_some_and(is_marked_unreachable_node) && !after.is_some_and(is_marked_unreachable_node) {
+            self.node_recoveries.insert(name.to_owned(), Instant::now());
         }
     }
 
     /// Updates the indexes by group and by node.
     fn index(&mut self, kind: Kind, key: &Arc<str>, before: Option<&CachedObject>, after: Option<&CachedObject>) {
-        let [old, new] = [before, after].map(|state| state.map_or(&[][..], |entry| &*entry.outline.groups));
+        let [old, new] = [before, after].map(|state| state.map_or(&[][..], |entry| &*entry.summary.groups));
         self.kinds[kind as usize].groups.change(key, old, new);
         if kind == Kind::Node {
             self.index_node(key, before, after);
@@ -515,7 +516,7 @@ impl CacheState {
         match content {
             StoreRecord::Ledger(node, ledger) => set(&mut self.ledgers, node, ledger.map(|ledger| (ledger, revision))),
             StoreRecord::Replica(id, summary) => {
-                let seen = summary.map(|summary| ReplicaSeen {
+                let seen = summary.map(|summary| ObservedReplica {
                     address: summary.address,
                     nodes: summary.nodes.into(),
                     relay: summary.relay,
@@ -535,22 +536,26 @@ impl CacheState {
                 set(&mut self.replicas, id, seen);
             }
             StoreRecord::Session(node, record) => {
-                set(&mut self.sessions, node, record.map(|record| SessionSeen { record: record.into(), revision, at }));
+                set(
+                    &mut self.sessions,
+                    node,
+                    record.map(|record| ObservedSession { record: record.into(), revision, at }),
+                );
             }
             StoreRecord::NodeLease(node, record) => {
-                set(&mut self.leases, node, record.map(|record| LeaseSeen::new(record, revision)));
+                set(&mut self.leases, node, record.map(|record| ObservedLease::new(record, revision)));
             }
             StoreRecord::NodeIdentity(node, record) => set(&mut self.identities, node, record),
             StoreRecord::RegisteredRules(rules) => {
-                self.rule_keys.announced_at = if rules.is_some() { revision } else { 0 };
+                self.rule_keys.registered_at = if rules.is_some() { revision } else { 0 };
                 self.rule_keys.registered_rules = Arc::new(rules.unwrap_or_default());
             }
             StoreRecord::ConflictKey(number, holder) => {
                 self.rule_keys.conflict_keys[number] = if holder.is_some() { revision } else { 0 };
                 let holder = holder.filter(|holder| !holder.is_empty());
-                self.rule_keys.held[number] = holder.map(|by| Reservation { by: by.into(), seen: at });
+                self.rule_keys.reserved[number] = holder.map(|by| ConflictKeyReservation { by: by.into(), seen: at });
             }
-            StoreRecord::Leader(holder) => self.leader = holder.map(|holder| LeaderSeen { holder, revision, at }),
+            StoreRecord::Leader(holder) => self.leader = holder.map(|holder| ObservedLeader { holder, revision, at }),
             StoreRecord::EncryptionStage(stage) => self.encryption_stage = stage.unwrap_or_default(),
             StoreRecord::Object(..) => {}
         }
@@ -570,7 +575,7 @@ fn pod_of(entry: Option<&CachedObject>) -> Option<&Pod> {
 }
 
 /// A node that is not ready for another reason has only the taint.
-fn has_mark_of_silence(entry: &CachedObject) -> bool {
+fn is_marked_unreachable_node(entry: &CachedObject) -> bool {
     let is_marked = |node| node_loss::is_marked_silent(node) || node_loss::unreachable(node).is_some();
-    entry.outline.is_troubled_node && entry.object.as_node().is_some_and(is_marked)
+    entry.summary.is_evicting_node && entry.object.as_node().is_some_and(is_marked)
 }

@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 use crate::{
     Cache,
     filter::Filter,
-    history::Past,
-    watcher::{Cut, Delivery, seal},
+    history::HistoryEntry,
+    watcher::{Delivery, WatchTermination, set_resume_revisions},
 };
 
 /// An open watch. Dropping it ends the watch.
@@ -25,9 +25,9 @@ pub struct Subscription {
     /// The objects that were present when the watch began.
     pub(super) backlog: VecDeque<Vec<Delivery>>,
     /// Changes before the watch began, in the order of their revisions.
-    pub(super) past: VecDeque<Arc<Past>>,
+    pub(super) past: VecDeque<Arc<HistoryEntry>>,
     pub(super) queue: mpsc::Receiver<Vec<Delivery>>,
-    pub(super) end: Arc<Mutex<Option<Cut>>>,
+    pub(super) end: Arc<Mutex<Option<WatchTermination>>>,
     /// The revision of the cache when the watch began. The objects in `backlog` are of this revision.
     pub revision: i64,
 }
@@ -46,7 +46,7 @@ impl Subscription {
     ///
     /// # Errors
     /// When the server has ended the watch. All events that were queued before come first.
-    pub async fn next(&mut self) -> Result<Vec<Delivery>, Cut> {
+    pub async fn next(&mut self) -> Result<Vec<Delivery>, WatchTermination> {
         if let Some(deliveries) = self.backlog.pop_front() {
             return Ok(deliveries);
         }
@@ -63,26 +63,26 @@ impl Subscription {
         match self.queue.recv().await {
             Some(deliveries) => Ok(deliveries),
             None => {
-                let cut = self.end.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                Err(cut.unwrap_or(Cut::Slow { resume: self.revision }))
+                let termination = self.end.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                Err(termination.unwrap_or(WatchTermination::Slow { resume: self.revision }))
             }
         }
     }
 
     /// The events of the next past transaction, perhaps none; `None` after the last transaction.
-    fn next_past(&mut self) -> Result<Option<Vec<Delivery>>, Cut> {
+    fn next_past(&mut self) -> Result<Option<Vec<Delivery>>, WatchTermination> {
         let Some(revision) = self.past.front().map(|past| past.revision) else { return Ok(None) };
         let mut deliveries = Vec::new();
         while let Some(past) = self.past.pop_front_if(|past| past.revision == revision) {
-            let seen = past.seen(self.kind, &self.filter).map_err(|error| {
+            let seen = past.event_for(self.kind, &self.filter).map_err(|error| {
                 // This should not happen, because the cache has decoded these bytes before.
                 tracing::error!(%error, "a past change cannot be told");
-                Cut::Relisted { oldest: self.revision }
+                WatchTermination::Relisted { oldest: self.revision }
             })?;
             deliveries.extend(seen.map(|(kind, entry)| Delivery { kind, entry: Some(entry), revision }));
         }
 
-        seal(&mut deliveries, revision);
+        set_resume_revisions(&mut deliveries, revision);
         Ok(Some(deliveries))
     }
 }

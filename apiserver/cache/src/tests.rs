@@ -2,10 +2,10 @@ use minipod_apiserver_storage::Item;
 use minipod_proto::v1::{Node, Object, Pod, Time, watch_event::Type};
 
 use super::*;
-use crate::entry::Outline;
+use crate::entry::ObjectSummary;
 
 /// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn cache(limits: Limits) -> Arc<Cache> {
     let cache = Cache::new(limits, &Registry::default());
@@ -58,10 +58,10 @@ fn shown(deliveries: &[Delivery]) -> String {
 }
 
 async fn next(subscription: &mut Subscription) -> String {
-    let next = tokio::time::timeout(PATIENCE, subscription.next()).await.expect("an event in time");
+    let next = tokio::time::timeout(TIMEOUT, subscription.next()).await.expect("an event in time");
     match next {
         Ok(deliveries) => shown(&deliveries),
-        Err(cut) => format!("{cut:?}"),
+        Err(termination) => format!("{termination:?}"),
     }
 }
 
@@ -179,7 +179,7 @@ async fn a_pod_with_a_damaged_container_is_not_served() {
 }
 
 #[tokio::test]
-async fn a_slow_watcher_is_cut_and_can_resume() {
+async fn a_slow_watcher_is_disconnected_and_can_resume() {
     let cache = cache(Limits { history: 100, queue: 2, ..Limits::default() });
     let mut slow = cache.subscribe(Kind::Pod, pods("", "", ""), 10).expect("opens");
     let mut other = cache.subscribe(Kind::Pod, pods("d", "", ""), 10).expect("opens");
@@ -193,7 +193,7 @@ async fn a_slow_watcher_is_cut_and_can_resume() {
     assert_eq!(next(&mut other).await, "~a@13>13", "the slow one blocks nobody");
     assert_eq!(next(&mut slow).await, "+a@11>11");
     assert_eq!(next(&mut slow).await, "~a@12>12");
-    assert_eq!(slow.next().await.expect_err("cut"), Cut::Slow { resume: 12 });
+    assert_eq!(slow.next().await.expect_err("cut"), WatchTermination::Slow { resume: 12 });
 
     let mut resumed = cache.subscribe(Kind::Pod, pods("", "", ""), 12).expect("opens");
     assert_eq!(next(&mut resumed).await, "~a@13>13");
@@ -212,14 +212,14 @@ async fn what_is_forgotten_cannot_be_resumed() {
     // After a gap the cache is filled by a list, and the changes in between are unknown.
     cache.replace(DecodedList::default(), 40);
     assert_eq!(next(&mut oldest).await, "~a@15>15");
-    assert_eq!(oldest.next().await.expect_err("cut"), Cut::Relisted { oldest: 40 });
+    assert_eq!(oldest.next().await.expect_err("cut"), WatchTermination::Relisted { oldest: 40 });
     assert!(cache.subscribe(Kind::Pod, pods("", "", ""), 39).is_err());
     assert!(cache.subscribe(Kind::Pod, pods("", "", ""), 40).is_ok());
 }
 
 /// A resumed watch gets the same events as one that was open all the time.
 #[tokio::test]
-async fn the_past_is_told_as_it_was_when_it_happened() {
+async fn a_resumed_watch_gets_the_same_events_as_a_live_one() {
     let cache = cache(Limits::default());
     let filters =
         [("", "", ""), ("d", "app=x", ""), ("", "app!=x", ""), ("", "", "spec.nodeName=n"), ("other", "", "")];
@@ -241,7 +241,7 @@ async fn the_past_is_told_as_it_was_when_it_happened() {
     let mut told = 0;
     for (filter, (open, resumed)) in filters.into_iter().zip(open.iter_mut().zip(&mut resumed)) {
         while let Ok(deliveries) = open.queue.try_recv() {
-            let again = tokio::time::timeout(PATIENCE, resumed.next()).await;
+            let again = tokio::time::timeout(TIMEOUT, resumed.next()).await;
             let again = again.expect("as much as before").expect("kept");
             assert_eq!(shown(&again), shown(&deliveries), "{filter:?}");
             let inner = |deliveries: &[Delivery]| {
@@ -261,7 +261,7 @@ async fn the_past_is_told_as_it_was_when_it_happened() {
 }
 
 #[tokio::test]
-async fn the_past_takes_so_many_bytes_and_the_largest_kind_gives_way() {
+async fn the_history_is_bounded_and_trims_the_largest_kind() {
     let limits = Limits { history_bytes: 64 << 10, ..Limits::default() };
     let cache = cache(limits);
     let namespace = minipod_proto::v1::Namespace::default();
@@ -288,7 +288,7 @@ async fn the_past_takes_so_many_bytes_and_the_largest_kind_gives_way() {
 
 /// The decoded form of a deleted or changed object is dropped.
 #[test]
-fn the_past_is_kept_encoded() {
+fn the_history_is_stored_encoded() {
     let cache = cache(Limits::default());
     cache.apply(vec![put(11, "a", "n", "x"), put(11, "b", "n", "x")], 11);
     let old = ["d/a", "d/b"].map(|key| Arc::downgrade(&cache.get(Kind::Pod, key).expect("there")));
@@ -345,7 +345,7 @@ impl DecodeFrom for Pod {
 }
 
 #[test]
-fn news_are_what_has_happened_since() {
+fn changes_since_returns_the_changes_after_a_revision() {
     let cache = cache(Limits::default());
     let told = |changes: ChangesSince| match changes {
         ChangesSince::Changes(changes, at) => format!("{} changes up to {at}", changes.len()),
@@ -365,9 +365,12 @@ fn news_are_what_has_happened_since() {
     assert_eq!(told(cache.changes_since(Kind::Pod, 12)), "2 changes up to 14");
     assert_eq!(told(cache.changes_since(Kind::Pod, 13)), "1 changes up to 14");
 
-    let last = 14 + history::RECENT as i64;
+    let last = 14 + history::MAX_RECENT_CHANGES as i64;
     cache.apply((15..=last).map(|revision| put(revision, "c", "n1", "web")).collect(), last);
-    assert_eq!(told(cache.changes_since(Kind::Pod, 14)), format!("{} changes up to {last}", history::RECENT));
+    assert_eq!(
+        told(cache.changes_since(Kind::Pod, 14)),
+        format!("{} changes up to {last}", history::MAX_RECENT_CHANGES)
+    );
     assert_eq!(told(cache.changes_since(Kind::Pod, 13)), format!("all 2 at {last}"));
 }
 
@@ -538,12 +541,12 @@ async fn a_large_cache_keeps_the_bytes_of_a_running_pod() {
 }
 
 #[test]
-fn a_write_with_a_noted_outline_is_not_decoded() {
+fn a_pending_write_with_a_summary_is_not_decoded() {
     let cache = cache(Limits::default());
     let value = running_pod_bytes();
     let whole = CachedObject::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
     let event = RawEvent { value: Some(value.clone()), ..gone(11, "a") };
-    cache.note(event.key.clone(), &value, DecodedValue::Outline(Outline::of(&whole.object))).written();
+    cache.register_write(event.key.clone(), &value, DecodedValue::Summary(ObjectSummary::of(&whole.object))).written();
     cache.apply(vec![event], 11);
 
     let kept = cache.pods_of("n").remove(0);
@@ -613,14 +616,14 @@ async fn a_watch_can_skip_the_changes_that_mean_nothing_to_a_scheduler() {
     let cache = cache(Limits::default());
     let mut watch = cache.subscribe(Kind::Pod, pods("", "", ""), 10).expect("a watch");
     let mut pod = Pod::decode(running_pod_bytes().as_slice()).expect("a pod");
-    let mut skipping = Skipping::default();
+    let mut skipping = RoutineChangeFilter::default();
     let mut revision = 10;
     let mut events_after = async |change: fn(&mut Pod)| {
         change(&mut pod);
         revision += 1;
         cache.apply(vec![RawEvent { value: Some(pod.encode_to_vec()), ..gone(revision, "a") }], revision);
         let mut deliveries = watch.next().await.expect("an event");
-        skipping.thin_out(&mut deliveries);
+        skipping.remove_routine(&mut deliveries);
         shown(&deliveries)
     };
     let restart = |pod: &mut Pod| pod.status_mut().container_statuses[0].restart_count += 1;
@@ -646,10 +649,10 @@ async fn a_watch_can_skip_the_changes_that_mean_nothing_to_a_scheduler() {
 #[tokio::test]
 async fn a_cache_that_is_behind_says_whether_it_moves() {
     let [stuck, slow] = [(); 2].map(|()| cache(Limits::default()));
-    stuck.set_trouble(None);
-    slow.set_trouble(None);
+    stuck.set_sync_error(None);
+    slow.set_sync_error(None);
     let one_change = async { slow.apply(vec![put(11, "a", "", "web")], 11) };
-    let (stuck, slow, ()) = tokio::join!(biased; stuck.reach(12), slow.reach(12), one_change);
+    let (stuck, slow, ()) = tokio::join!(biased; stuck.wait_for_revision(12), slow.wait_for_revision(12), one_change);
     let [stuck, slow] = [stuck, slow].map(|result| result.expect_err("revision 12 never comes").to_string());
     assert!(stuck.contains("stands still at revision 10"), "{stuck}");
     assert!(slow.contains("from revision 10 to 11"), "{slow}");
@@ -667,7 +670,7 @@ fn put_node(revision: i64, (ready, is_tainted): (&str, bool)) -> RawEvent {
 }
 
 #[test]
-fn the_end_of_a_nodes_silence_counts_as_a_contact() {
+fn the_recovery_of_an_unreachable_node_counts_as_contact() {
     for (before, after, is_contact) in [
         (("Unknown", true), ("True", false), true),
         (("False", true), ("True", false), true),

@@ -11,11 +11,11 @@ use minipod_proto::{
 };
 use sha2::{Digest, Sha256};
 
-use crate::{Cache, entry::CachedObject, groups::ObjectGroup, state::key_prefix};
+use crate::{Cache, entry::CachedObject, secondary_index::IndexKey, state::key_prefix};
 
 /// The record that says which API server runs the controllers.
 #[derive(Debug, Clone)]
-pub struct LeaderSeen {
+pub struct ObservedLeader {
     /// The server's id and address, with a blank between them.
     pub holder: String,
     /// The revision of the record.
@@ -36,16 +36,16 @@ fn shared<'a>(entries: impl Iterator<Item = &'a Arc<CachedObject>>) -> Vec<Share
 impl Cache {
     /// The claims whose directory is on a node.
     pub fn claims_on(&self, node: &str) -> Vec<Arc<CachedObject>> {
-        self.read().kind(Kind::PersistentVolumeClaim).in_group(ObjectGroup::ClaimsOn(node), "").cloned().collect()
+        self.read().kind(Kind::PersistentVolumeClaim).in_group(IndexKey::ClaimsOn(node), "").cloned().collect()
     }
 
     /// The Ingresses that have a rule for this host, in the order of their keys. The host may be empty.
     pub fn ingresses_with_host(&self, host: &str) -> Vec<Arc<CachedObject>> {
-        self.read().kind(Kind::Ingress).in_group(ObjectGroup::WithHost(host), "").cloned().collect()
+        self.read().kind(Kind::Ingress).in_group(IndexKey::WithHost(host), "").cloned().collect()
     }
 
     /// The API server that has run the controllers last.
-    pub fn leader(&self) -> Option<LeaderSeen> {
+    pub fn leader(&self) -> Option<ObservedLeader> {
         self.read().leader.clone()
     }
 
@@ -59,8 +59,8 @@ impl Cache {
     pub fn owned_where(&self, is_wanted: impl Fn(&Object) -> bool) -> Option<Vec<Arc<CachedObject>>> {
         self.read().old_dependents.as_ref()?;
         let all = self.in_namespace("").into_iter().flat_map(|(_, entries)| entries);
-        let owned = all.filter(|entry| entry.outline.has_owners);
-        Some(owned.filter(|entry| is_wanted(&entry.object.peek_head())).collect())
+        let owned = all.filter(|entry| entry.summary.has_owners);
+        Some(owned.filter(|entry| is_wanted(&entry.object.peek_metadata())).collect())
     }
 }
 
@@ -77,20 +77,20 @@ impl ClusterView for Cache {
 
     fn pods_with_helper(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
         shared(self.read().kind(Kind::Pod).with_prefix(&key_prefix(namespace)).filter(|entry| {
-            entry.outline.helpers.iter().flat_map(|helpers| &helpers.sources).any(|other| other == source)
+            entry.summary.helpers.iter().flat_map(|helpers| &helpers.sources).any(|other| other == source)
         }))
     }
 
     fn asking_for_sleep(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
-        shared(self.read().kind(kind).in_group(ObjectGroup::AskingForSleep, &key_prefix(namespace)))
+        shared(self.read().kind(kind).in_group(IndexKey::SleepEnabled, &key_prefix(namespace)))
     }
 
     fn services_with_port(&self, number: u64) -> Vec<SharedObject> {
-        shared(self.read().kind(Kind::Service).in_group(ObjectGroup::WithOuterPort(number), ""))
+        shared(self.read().kind(Kind::Service).in_group(IndexKey::WithExternalPort(number), ""))
     }
 
     fn exposed_services(&self) -> Vec<SharedObject> {
-        shared(self.read().kind(Kind::Service).in_group(ObjectGroup::Exposed, ""))
+        shared(self.read().kind(Kind::Service).in_group(IndexKey::Exposed, ""))
     }
 
     fn pods_of_budget(&self, budget: &PodDisruptionBudget) -> Option<Counted> {
@@ -104,7 +104,7 @@ impl ClusterView for Cache {
     fn dependents(&self, uid: &str) -> Vec<SharedObject> {
         let state = self.read();
         let kinds = state.kinds.iter().filter(|kind| !kind.objects.is_empty());
-        shared(kinds.flat_map(|kind| kind.in_group(ObjectGroup::OwnedBy(uid), "")))
+        shared(kinds.flat_map(|kind| kind.in_group(IndexKey::OwnedBy(uid), "")))
     }
 
     fn is_locked_secret(&self, key: &str) -> bool {

@@ -24,7 +24,7 @@ pub struct Delivery {
 
 /// Why the server ended a watch.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Cut {
+pub enum WatchTermination {
     /// The client did not read fast enough.
     Slow {
         /// The revision to resume from. All events up to it were delivered.
@@ -37,11 +37,11 @@ pub enum Cut {
     },
 }
 
-impl From<Cut> for ApiError {
-    fn from(cut: Cut) -> ApiError {
-        match cut {
-            Cut::Slow { resume } => ApiError::Stalled(resume),
-            Cut::Relisted { oldest } => expired(oldest),
+impl From<WatchTermination> for ApiError {
+    fn from(termination: WatchTermination) -> ApiError {
+        match termination {
+            WatchTermination::Slow { resume } => ApiError::Stalled(resume),
+            WatchTermination::Relisted { oldest } => expired(oldest),
         }
     }
 }
@@ -63,7 +63,7 @@ pub(super) fn event(before: bool, after: bool) -> Option<Type> {
 }
 
 /// The event that a watcher with this filter gets for a change; `None` if it gets none.
-pub(super) fn seen(filter: &Filter, change: &CacheChange) -> Option<(Type, Arc<CachedObject>)> {
+pub(super) fn event_for_change(filter: &Filter, change: &CacheChange) -> Option<(Type, Arc<CachedObject>)> {
     let matches = |entry: &Option<Arc<CachedObject>>| entry.as_ref().is_some_and(|entry| filter.matches(entry));
     let event = event(matches(&change.before), matches(&change.after))?;
     let shown = if event == Type::Deleted { change.departed()? } else { change.last() };
@@ -71,7 +71,7 @@ pub(super) fn seen(filter: &Filter, change: &CacheChange) -> Option<(Type, Arc<C
 }
 
 /// Makes the deliveries of one transaction resumable, see [`Delivery::revision`].
-pub(super) fn seal(deliveries: &mut [Delivery], revision: i64) {
+pub(super) fn set_resume_revisions(deliveries: &mut [Delivery], revision: i64) {
     let count = deliveries.len();
     for (position, delivery) in deliveries.iter_mut().enumerate() {
         delivery.revision = if position + 1 == count { revision } else { revision - 1 };
@@ -86,7 +86,7 @@ pub(super) struct WatchSender {
     /// The last revision whose events are all in the queue.
     pub delivered: i64,
     pub queue: mpsc::Sender<Vec<Delivery>>,
-    pub end: Arc<Mutex<Option<Cut>>>,
+    pub end: Arc<Mutex<Option<WatchTermination>>>,
     pub wants_bookmarks: bool,
 }
 
@@ -99,7 +99,7 @@ impl WatchSender {
                 true
             }
             Err(mpsc::error::TrySendError::Full(_)) => {
-                self.cut(Cut::Slow { resume: self.delivered });
+                self.terminate(WatchTermination::Slow { resume: self.delivered });
                 false
             }
             // The reader is gone. Its subscription is being dropped.
@@ -107,7 +107,7 @@ impl WatchSender {
         }
     }
 
-    pub fn cut(&self, cut: Cut) {
-        *self.end.lock().unwrap_or_else(PoisonError::into_inner) = Some(cut);
+    pub fn terminate(&self, termination: WatchTermination) {
+        *self.end.lock().unwrap_or_else(PoisonError::into_inner) = Some(termination);
     }
 }

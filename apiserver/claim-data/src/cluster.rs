@@ -9,7 +9,7 @@ use std::{
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_images::ImageKeepers;
 use minipod_apiserver_members::cluster_keys::Keeper;
-use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError, keys, planted};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError, injected_bugs, keys};
 use minipod_apiserver_tunnels::{Tunnels, sessions::Sessions};
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -211,8 +211,8 @@ impl Cluster {
             }
 
             match self.registry().storage.txn(all_guards, writes).await.map_err(ApiError::from)? {
-                CommitOutcome::Done { revision } => return Ok(self.cache().reach(revision).await?),
-                CommitOutcome::Lost { present } => {
+                CommitOutcome::Done { revision } => return Ok(self.cache().wait_for_revision(revision).await?),
+                CommitOutcome::Conflict { present } => {
                     let revisions = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
                     if guards.iter().zip(revisions).any(|(guard, revision)| guard.revision != revision) {
                         return Err(Setback::Wait("the claim's node has changed".to_owned()));
@@ -237,7 +237,7 @@ impl Cluster {
             Ok(if next == *stored { UpdateDecision::Keep } else { UpdateDecision::put(next) })
         });
         match written.await {
-            Ok(written) => Ok(self.cache().reach(written.revision).await?),
+            Ok(written) => Ok(self.cache().wait_for_revision(written.revision).await?),
             Err(ApiError::NotFound { .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -273,9 +273,9 @@ pub(crate) fn reading_turns(claims: &[Claim]) -> Vec<String> {
     claims.iter().map(|claim| format!("read {}", claim.uid())).collect()
 }
 
-/// Waits at a step of a job while a chaos test asks for that. See [`planted::steps_dir`].
+/// Waits at a step of a job while a chaos test asks for that. See [`injected_bugs::steps_dir`].
 pub(crate) async fn at_step(step: &str, subject: &str) {
-    let Some(dir) = planted::steps_dir() else { return };
+    let Some(dir) = injected_bugs::steps_dir() else { return };
     let file = Path::new(&dir).join(format!("{step}.{subject}"));
     if file.exists() {
         // The test finds the leading API server by its process id.

@@ -113,7 +113,7 @@ impl Holder {
                         let _ = tell.send(());
                     }
                 }
-                Ok(CommitOutcome::Lost { present }) => match present.into_iter().flatten().next() {
+                Ok(CommitOutcome::Conflict { present }) => match present.into_iter().flatten().next() {
                     Some(item) if item.value == self.token => revision = item.revision,
                     _ if tell.is_none() => return,
                     Some(item) if item.revision != foreign.0 => foreign = (item.revision, Instant::now()),

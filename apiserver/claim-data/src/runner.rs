@@ -133,7 +133,7 @@ impl Jobs {
 }
 
 fn object_of(cluster: &Cluster, job: &Job) -> Option<Arc<CachedObject>> {
-    cluster.cache().get(job.kind, &job.key).filter(|entry| *entry.outline.uid == *job.uid)
+    cluster.cache().get(job.kind, &job.key).filter(|entry| *entry.summary.uid == *job.uid)
 }
 
 /// Does a job. Returns it with the pause before it may run again.

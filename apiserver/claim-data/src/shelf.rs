@@ -170,5 +170,5 @@ pub async fn change_record(
         Ok(UpdateDecision::put(next))
     };
     let written = cluster.registry().modify_without_admission(Kind::BackupDestination, destination, write).await?;
-    Ok(cluster.cache().reach(written.revision).await?)
+    Ok(cluster.cache().wait_for_revision(written.revision).await?)
 }

@@ -64,7 +64,7 @@ pub(crate) async fn tell_losses(cluster: &Cluster, claim: &Claim) -> Attempt<()>
 
 pub(crate) async fn delete(cluster: &Cluster, kind: Kind, meta: &ObjectMeta) -> Attempt<()> {
     let entry = cluster.cache().get(kind, &keys::object_key(kind, &meta.namespace, &meta.name)?);
-    if let Some(entry) = entry.filter(|entry| *entry.outline.uid == *meta.uid) {
+    if let Some(entry) = entry.filter(|entry| *entry.summary.uid == *meta.uid) {
         cluster.chain.delete_entry(WriteRequest::by_server(Operation::Delete, kind), entry).await?;
     }
     Ok(cluster.registry().catch_up().await?)

@@ -342,7 +342,7 @@ impl IdentitiesApi {
         let write = KeyWrite::Put(key.clone(), record.encode_to_vec());
         let written =
             self.chain.registry.storage.txn(vec![Guard::new(key, 0)], vec![write]).await.map_err(ApiError::from)?;
-        if let CommitOutcome::Lost { .. } = written {
+        if let CommitOutcome::Conflict { .. } = written {
             return Err(Status::unavailable("another token has the same id; try again"));
         }
 

@@ -7,7 +7,7 @@ use minipod_apiserver_members::Members;
 use minipod_apiserver_storage::{
     self as storage, Item, Storage,
     error::ApiError,
-    keys::{self, Parsed},
+    keys::{self, ParsedKey},
     ledger::Ledger,
 };
 use minipod_apiserver_tunnels::{Tunnels, servers};
@@ -143,11 +143,11 @@ async fn send_store(storage: &Storage, empty: &StorePiece, sender: &PieceSender)
 
 fn add(piece: &mut StorePiece, Item { key, value, revision }: Item) {
     match keys::parse(&key) {
-        Parsed::Object(kind, key) => {
+        ParsedKey::Object(kind, key) => {
             let list = if kind == Kind::Node { &mut piece.nodes } else { &mut piece.pods };
             list.push(StoredObject { key: key.to_owned(), value: value.into(), revision });
         }
-        Parsed::Ledger(node) => piece.ledgers.push(stored_ledger(node.to_owned(), &value)),
+        ParsedKey::Ledger(node) => piece.ledgers.push(stored_ledger(node.to_owned(), &value)),
         _ => {}
     }
 }

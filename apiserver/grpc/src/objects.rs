@@ -5,7 +5,7 @@ use std::{pin::Pin, sync::Arc};
 use futures_util::StreamExt;
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_cache::{
-    Cache, Filter, Skipping, Subscription,
+    Cache, Filter, RoutineChangeFilter, Subscription,
     wire::{self, EncodedEvent, EncodedList, EncodedObject},
 };
 use minipod_apiserver_kinds::{Subresource, with_stored_metadata};
@@ -117,7 +117,7 @@ impl ObjectsApi {
         let filter = Filter::parse(kind, &request.namespace, &request.label_selector, &request.field_selector)?;
         let subscription = self.registry.subscribe(kind, filter, request.revision).await?;
         let (sender, receiver) = mpsc::channel(READY_EVENTS);
-        let skipping = request.skip_routine_changes.then(Skipping::default);
+        let skipping = request.skip_routine_changes.then(RoutineChangeFilter::default);
         tokio::spawn(forward(kind, Arc::clone(&self.registry.cache), (subscription, skipping), sender));
         Ok(ReceiverStream::new(receiver))
     }
@@ -148,10 +148,10 @@ fn created(stored: Result<Stored, ApiError>) -> CreateResult {
 async fn forward(
     kind: Kind,
     cache: Arc<Cache>,
-    (mut subscription, mut skipping): (Subscription, Option<Skipping>),
+    (mut subscription, mut skipping): (Subscription, Option<RoutineChangeFilter>),
     out: mpsc::Sender<Result<EncodedEvent, Status>>,
 ) {
-    let mut left = std::pin::pin!(cache.until_left());
+    let mut left = std::pin::pin!(cache.watchers_disconnected());
     loop {
         // All arms are cancel safe. The second one ends the watch of a closed connection even if there are no events.
         let next = tokio::select! {
@@ -168,7 +168,7 @@ async fn forward(
             }
         };
         if let Some(skipping) = &mut skipping {
-            skipping.thin_out(&mut deliveries);
+            skipping.remove_routine(&mut deliveries);
         }
 
         for delivery in deliveries {

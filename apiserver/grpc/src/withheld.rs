@@ -11,7 +11,7 @@ use futures_util::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
-use minipod_apiserver_cache::{Cache, Locked, entry::CachedObject, wire::EncodedMessage};
+use minipod_apiserver_cache::{Cache, LockedSecrets, entry::CachedObject, wire::EncodedMessage};
 use minipod_apiserver_nodes::session;
 use minipod_proto::references::Reference;
 use tonic::Status;
@@ -21,7 +21,7 @@ pub type MessageStream = BoxStream<'static, Result<EncodedMessage, Status>>;
 
 /// Filters the messages of a session. The caller must read `locked` before the session begins, so that the filter
 /// notices every later change of the locked Secrets.
-pub fn filter(messages: session::MessageStream, cache: Arc<Cache>, locked: Locked) -> MessageStream {
+pub fn filter(messages: session::MessageStream, cache: Arc<Cache>, locked: LockedSecrets) -> MessageStream {
     let before = locked.clone();
     let checked = messages.map(move |message| cache.check_locked(&before).map_err(Status::from).and(message));
     if locked.is_empty() {
@@ -37,14 +37,14 @@ pub fn filter(messages: session::MessageStream, cache: Arc<Cache>, locked: Locke
 
 /// The messages to send in place of `message`. They leave out pods that need a locked Secret, unless such a pod is
 /// being deleted.
-fn without_withheld_pods(message: EncodedMessage, locked: &Locked) -> Vec<EncodedMessage> {
+fn without_withheld_pods(message: EncodedMessage, locked: &LockedSecrets) -> Vec<EncodedMessage> {
     let pods = match message {
         EncodedMessage::Snapshot(pods) if pods.iter().any(|pod| lacks_secret(pod, locked)) => pods,
         EncodedMessage::Upsert(pod) => vec![pod],
         other => return vec![other],
     };
 
-    let waits = |pod: &Arc<CachedObject>| !pod.outline.is_terminating && lacks_secret(pod, locked);
+    let waits = |pod: &Arc<CachedObject>| !pod.summary.is_terminating && lacks_secret(pod, locked);
     let (waiting, others): (Vec<_>, Vec<_>) = pods.into_iter().partition(waits);
     for pod in waiting {
         tracing::warn!(pod = pod.key, "the node does not get this pod until this server can decrypt its Secrets");
@@ -52,8 +52,8 @@ fn without_withheld_pods(message: EncodedMessage, locked: &Locked) -> Vec<Encode
     others.into_iter().map(EncodedMessage::Upsert).collect()
 }
 
-fn lacks_secret(pod: &CachedObject, locked: &Locked) -> bool {
-    pod.outline.references.iter().any(|reference| match reference {
+fn lacks_secret(pod: &CachedObject, locked: &LockedSecrets) -> bool {
+    pod.summary.references.iter().any(|reference| match reference {
         Reference::Secret(name) => locked.contains(&format!("{}/{name}", pod.namespace())),
         _ => false,
     })

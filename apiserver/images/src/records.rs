@@ -108,7 +108,7 @@ impl ImageKeepers {
             })
         };
         let written = self.registry.modify_without_admission(Kind::ClusterImage, name, decide).await?;
-        self.registry.cache.reach(written.revision).await?;
+        self.registry.cache.wait_for_revision(written.revision).await?;
         Ok(edited)
     }
 

@@ -17,7 +17,7 @@ pub fn get(cache: &Cache, kind: Kind, key: &str) -> Option<Object> {
     if kind != Kind::ComponentStatus || key != STORE {
         return None;
     }
-    let condition = match cache.trouble() {
+    let condition = match cache.unhealthy_reason() {
         None => json!({"type": "Healthy", "status": "True", "message": "ok"}),
         Some(trouble) => json!({"type": "Healthy", "status": "False", "message": trouble}),
     };

@@ -41,11 +41,11 @@ impl KubernetesApi {
         let found = match (path, aggregated) {
             _ if request.method() != Method::GET => None,
             ("/healthz", _) => {
-                let answer = public_endpoints::health(request.uri(), self.chain.registry.cache.trouble());
+                let answer = public_endpoints::health(request.uri(), self.chain.registry.cache.unhealthy_reason());
                 return answer.ok_or_else(|| HttpError::nothing_at(path));
             }
             ("/metrics/slis", _) => {
-                return Ok(response::text(200, &health_metrics(self.chain.registry.cache.trouble())));
+                return Ok(response::text(200, &health_metrics(self.chain.registry.cache.unhealthy_reason())));
             }
             ("/statusz", _) => return self.process.statusz(request.headers()),
             ("/flagz", _) => return self.process.flagz(request.headers()),

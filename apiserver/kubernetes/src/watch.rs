@@ -9,7 +9,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
-use minipod_apiserver_cache::{Cut, Delivery, Subscription};
+use minipod_apiserver_cache::{Delivery, Subscription, WatchTermination};
 use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, response};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::resource::ApiResource;
@@ -89,7 +89,7 @@ impl KubernetesApi {
         let end = async move {
             tokio::select! {
                 () = tokio::time::sleep(timeout) => None,
-                error = cache.until_left() => Some(error.into()),
+                error = cache.watchers_disconnected() => Some(error.into()),
                 refusal = refused => Some(refusal.into()),
             }
         };
@@ -156,7 +156,7 @@ impl Watch {
                         self.waiting = deliveries.into();
                     }
                     // End the watch without an error. The slow client then resumes it, and need not list again.
-                    Err(Cut::Slow { .. }) => return Err(None),
+                    Err(WatchTermination::Slow { .. }) => return Err(None),
                     Err(cut) => return Err(Some(ApiError::from(cut).into())),
                 },
                 deliveries = self.renewals.next(), if self.waiting.is_empty() => self.waiting = deliveries.into(),

@@ -93,7 +93,7 @@ impl GonePods {
         self.registry.catch_up().await?;
         let found = self.registry.cache.get(Kind::Namespace, &key);
         let found = found.ok_or(ApiError::NotFound { kind: Kind::Namespace, key })?;
-        Ok(KeptLogsQuestion { namespace_uid: found.outline.uid.to_string(), question: Some(question) })
+        Ok(KeptLogsQuestion { namespace_uid: found.summary.uid.to_string(), question: Some(question) })
     }
 
     async fn open(&self, party: Tenant, node: &str, question: KeptLogsQuestion) -> Result<Tunnel, ApiError> {

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use minipod_apiserver_cache::{Cache, Cut, Filter, Subscription, wire::EncodedMessage};
+use minipod_apiserver_cache::{Cache, Filter, Subscription, WatchTermination, wire::EncodedMessage};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_cluster_images::{ClusterImage, ImageRow};
 use minipod_decisions::cluster_images::{can_keep, versions_told_to};
@@ -36,7 +36,7 @@ impl AgentImages {
     }
 
     /// Waits for a change, and returns the messages for it. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Vec<EncodedMessage>, Cut> {
+    pub(super) async fn next(&mut self) -> Result<Vec<EncodedMessage>, WatchTermination> {
         self.watch.next().await?;
         Ok(self.unsent())
     }

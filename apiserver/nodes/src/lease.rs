@@ -114,9 +114,9 @@ async fn renew(
         return Err(ApiError::Overtaken(format!("the session or the lease of node {node} has changed")));
     };
 
-    cache.reach(revision).await?;
+    cache.wait_for_revision(revision).await?;
     let entries = cache.pods_of(node);
-    let bound_uids: HashSet<&str> = entries.iter().map(|entry| &*entry.outline.uid).collect();
+    let bound_uids: HashSet<&str> = entries.iter().map(|entry| &*entry.summary.uid).collect();
     pods.retain(|uid| bound_uids.contains(uid.as_str()));
     Ok(pods)
 }

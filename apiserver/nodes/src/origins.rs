@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_cache::{Cache, Cut, Delivery, Filter, Subscription, entry::CachedObject, wire::EncodedMessage};
+use minipod_apiserver_cache::{
+    Cache, Delivery, Filter, Subscription, WatchTermination, entry::CachedObject, wire::EncodedMessage,
+};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::owner::top_workload;
 use minipod_proto::{
@@ -39,25 +41,26 @@ impl AgentOrigins {
         let added = deliveries.iter().filter(|delivery| delivery.kind == Type::Added);
         let pods = added.filter_map(|delivery| self.origin_of(delivery.entry.as_ref()?)).collect();
         let all = if is_snapshot { self.cache.all(Kind::Namespace) } else { Vec::new() };
-        let all_namespaces = all.iter().map(|namespace| namespace.outline.uid.to_string()).collect();
+        let all_namespaces = all.iter().map(|namespace| namespace.summary.uid.to_string()).collect();
         message(PodOrigins { pods, all_namespaces, gone_namespaces: Vec::new() })
     }
 
     /// Waits for a change of the namespaces, and returns the message for it. Cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Option<EncodedMessage>, Cut> {
+    pub(super) async fn next(&mut self) -> Result<Option<EncodedMessage>, WatchTermination> {
         let deleted = self.namespaces.next().await?.into_iter().filter(|delivery| delivery.kind == Type::Deleted);
-        let gone_namespaces = deleted.filter_map(|delivery| Some(delivery.entry?.outline.uid.to_string())).collect();
+        let gone_namespaces = deleted.filter_map(|delivery| Some(delivery.entry?.summary.uid.to_string())).collect();
         Ok(message(PodOrigins { gone_namespaces, ..PodOrigins::default() }))
     }
 
     fn origin_of(&self, pod: &CachedObject) -> Option<Origin> {
         let namespace = self.cache.get(Kind::Namespace, pod.namespace())?;
         // The session may lag behind the cache. If the pod is gone by now, the name may belong to a new namespace.
-        self.cache.get(Kind::Pod, &pod.key).filter(|now| now.outline.uid == pod.outline.uid)?;
-        let top = pod.outline.has_owners.then(|| top_workload(pod.object.peek_head().meta(), &*self.cache)).flatten();
+        self.cache.get(Kind::Pod, &pod.key).filter(|now| now.summary.uid == pod.summary.uid)?;
+        let top =
+            pod.summary.has_owners.then(|| top_workload(pod.object.peek_metadata().meta(), &*self.cache)).flatten();
         Some(Origin {
-            pod_uid: pod.outline.uid.to_string(),
-            namespace_uid: namespace.outline.uid.to_string(),
+            pod_uid: pod.summary.uid.to_string(),
+            namespace_uid: namespace.summary.uid.to_string(),
             workload: top.map(|owner| kept_logs::workload(&owner.kind, &owner.name)).unwrap_or_default(),
         })
     }

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use minipod_apiserver_cache::{Cache, Follower};
+use minipod_apiserver_cache::{Cache, ChangeListener};
 use minipod_decisions::policies::resolved;
 use minipod_proto::{
     policies::PolicySet,
@@ -31,7 +31,7 @@ pub struct PolicyTables {
     /// The present table.
     pub table: watch::Receiver<PolicyTable>,
     /// Says how many changes of policies the cache has seen.
-    pub follower: Arc<Follower>,
+    pub follower: Arc<ChangeListener>,
 }
 
 /// The policies and their last changes.
@@ -40,7 +40,7 @@ pub struct PolicyTable {
     set: PolicySet,
     /// The number of changes of `set` so far.
     number: u64,
-    /// The value of [`Follower::policy_changes`] up to which the table has all policies.
+    /// The value of [`ChangeListener::policy_changes`] up to which the table has all policies.
     policy_changes: u64,
     recent: VecDeque<Change>,
     recent_bytes: usize,

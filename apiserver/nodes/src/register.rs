@@ -275,10 +275,10 @@ impl Registrar {
                 }
                 // Another server has changed one of these keys. Before the next attempt, the cache must show that
                 // change.
-                CommitOutcome::Lost { present } => {
+                CommitOutcome::Conflict { present } => {
                     self.ranges.forget();
                     if let Some(newest) = present.iter().flatten().map(|item| item.revision).max() {
-                        self.registry.cache.reach(newest).await?;
+                        self.registry.cache.wait_for_revision(newest).await?;
                     }
                 }
             }
@@ -298,7 +298,7 @@ impl Registrar {
         let write = KeyWrite::Put(key.clone(), name.as_bytes().to_vec());
         let revision = match self.registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![write]).await? {
             CommitOutcome::Done { revision } => Some(revision),
-            CommitOutcome::Lost { present } => {
+            CommitOutcome::Conflict { present } => {
                 present.iter().flatten().find(|item| item.value[..] == *name.as_bytes()).map(|item| item.revision)
             }
         };
@@ -310,7 +310,7 @@ impl Registrar {
         let (items, _) = self.registry.storage.all(&keys::pod_cidr_prefix(), 0).await?;
         let mut given = Given::new();
         for item in items {
-            if let keys::Parsed::PodCidr(index) = keys::parse(&item.key)
+            if let keys::ParsedKey::PodCidr(index) = keys::parse(&item.key)
                 && let Ok(index) = index.parse::<u32>()
             {
                 given.insert(index, (String::from_utf8_lossy(&item.value).into_owned(), item.revision));

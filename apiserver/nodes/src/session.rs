@@ -24,7 +24,7 @@ use futures_util::{
     future::{BoxFuture, OptionFuture},
     stream::FuturesUnordered,
 };
-use minipod_apiserver_cache::{Cut, Delivery, Filter, Subscription, wire::EncodedMessage};
+use minipod_apiserver_cache::{Delivery, Filter, Subscription, WatchTermination, wire::EncodedMessage};
 use minipod_apiserver_kinds::pod::merge_report;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, StoreError, error::ApiError, keys};
 use minipod_apiserver_tunnels::{
@@ -140,7 +140,7 @@ pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool
     // The session first sends a snapshot: the list of all pods of the node. The agent ends every pod that is not in it.
     // So the cache must have caught up with the store before the snapshot is taken.
     let now = shared.registry.storage.revision().await?;
-    shared.registry.cache.reach(now).await?;
+    shared.registry.cache.wait_for_revision(now).await?;
 
     let revoked_before_us = is_node.then(|| shared.registry.cache.revoked_before_us(&node));
     if !shared.registry.cache.has(Kind::Node, &node) {
@@ -166,7 +166,9 @@ async fn write_record(shared: &Shared, node: &str) -> Result<Guard, ApiError> {
         CommitOutcome::Done { revision } => Ok(Guard::new(keys::session(node), revision)),
         // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
         // guards.
-        CommitOutcome::Lost { .. } => Err(ApiError::Unavailable(format!("the session of node {node} was not written"))),
+        CommitOutcome::Conflict { .. } => {
+            Err(ApiError::Unavailable(format!("the session of node {node} was not written")))
+        }
     }
 }
 
@@ -523,7 +525,7 @@ impl Session<'_> {
     /// The messages for the next events of the pods' watch.
     fn messages_of(
         &self,
-        next: Result<Vec<Delivery>, Cut>,
+        next: Result<Vec<Delivery>, WatchTermination>,
         sources: &mut Sources,
         origins: Option<&AgentOrigins>,
         is_snapshot: bool,
@@ -560,7 +562,7 @@ impl Session<'_> {
     async fn is_stored_as_connected(&self) -> bool {
         let cache = &self.shared.registry.cache;
         let is_connected = |node: &Node| node.condition("Ready").is_some() && !is_marked_silent(node);
-        cache.reach(self.guard.revision).await.is_ok()
+        cache.wait_for_revision(self.guard.revision).await.is_ok()
             && cache.get(Kind::Node, self.node).is_some_and(|entry| entry.object.as_node().is_some_and(is_connected))
     }
 
@@ -685,7 +687,7 @@ impl Session<'_> {
     /// `None` if the report needs [`Session::write_any_report`], which also finds the reason to refuse it.
     fn as_usual(&self, key: &str, report: &Report) -> Option<UsualReport> {
         let pod = self.shared.registry.cache.get(Kind::Pod, key)?;
-        if report.finished || *pod.outline.uid != report.uid || pod.node() != self.node {
+        if report.finished || *pod.summary.uid != report.uid || pod.node() != self.node {
             return None;
         }
         let status = decode_status(report.status.as_ref()?).ok().filter(|status| !is_stopped_by_shutdown(status))?;
@@ -769,7 +771,7 @@ fn pod_messages(
     for delivery in &deliveries {
         let Some(entry) = &delivery.entry else { continue };
         if delivery.kind == Type::Deleted {
-            sources.pod_gone(&entry.outline.uid);
+            sources.pod_gone(&entry.summary.uid);
         } else {
             messages.extend(sources.before(entry)?);
         }
@@ -824,7 +826,7 @@ impl WaitingResizes {
         let mut waiting = lock(&self.waiting);
         for delivery in deliveries {
             let Some(pod) = &delivery.entry else { continue };
-            if let Some(priority) = pod.outline.waiting_resize_priority.filter(|_| delivery.kind != Type::Deleted) {
+            if let Some(priority) = pod.summary.waiting_resize_priority.filter(|_| delivery.kind != Type::Deleted) {
                 waiting.0.insert(pod.key.clone(), priority);
                 waiting.1 += 1;
                 self.more.notify_one();

@@ -36,7 +36,7 @@ pub(super) async fn move_pod(
 ) -> Result<(), ApiError> {
     // Another machine with the same node name may hold the lease and run the pod. Earlier sessions cannot change the
     // lease once this session has begun, so it is enough that the cache reaches this session's revision.
-    registry.cache.reach(session.revision).await?;
+    registry.cache.wait_for_revision(session.revision).await?;
     if registry.cache.lease_of(node).is_none_or(|lease| lease.boot_id != boot_id) {
         return Ok(());
     }

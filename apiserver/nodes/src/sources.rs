@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures_util::future::select_all;
-use minipod_apiserver_cache::{Cache, Cut, Delivery, Filter, Subscription, entry::CachedObject, wire::EncodedMessage};
+use minipod_apiserver_cache::{
+    Cache, Delivery, Filter, Subscription, WatchTermination, entry::CachedObject, wire::EncodedMessage,
+};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
     Kind,
@@ -52,14 +54,14 @@ impl Sources {
     /// When the objects cannot be watched.
     pub fn before(&mut self, pod: &CachedObject) -> Result<Vec<EncodedMessage>, ApiError> {
         let namespace = pod.namespace();
-        let uid = &*pod.outline.uid;
+        let uid = &*pod.summary.uid;
         let source = |reference: &Reference| match reference {
             Reference::ConfigMap(name) => (Kind::ConfigMap, format!("{namespace}/{name}")),
             Reference::Secret(name) => (Kind::Secret, format!("{namespace}/{name}")),
             Reference::Claim(name) => (Kind::PersistentVolumeClaim, format!("{namespace}/{name}")),
         };
-        let mut wanted: BTreeSet<Source> = pod.outline.references.iter().map(source).collect();
-        let pull_secrets = pod.outline.helpers.iter().flat_map(|helpers| &helpers.pull_secrets);
+        let mut wanted: BTreeSet<Source> = pod.summary.references.iter().map(source).collect();
+        let pull_secrets = pod.summary.helpers.iter().flat_map(|helpers| &helpers.pull_secrets);
         wanted.extend(pull_secrets.map(|key| (Kind::Secret, key.clone())));
 
         let mut messages = Vec::new();
@@ -121,7 +123,7 @@ impl Sources {
     }
 
     /// Waits for the next changes of needed objects. Cancel safe, as [`Subscription::next`] is.
-    pub async fn changed(&mut self) -> Result<Vec<EncodedMessage>, Cut> {
+    pub async fn changed(&mut self) -> Result<Vec<EncodedMessage>, WatchTermination> {
         if self.watches.is_empty() {
             return std::future::pending().await;
         }

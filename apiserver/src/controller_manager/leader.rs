@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_cache::LeaderSeen;
+use minipod_apiserver_cache::ObservedLeader;
 use minipod_apiserver_claim_data::runner::Lead;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, keys};
 use minipod_apiserver_tunnels::sessions::Identity;
@@ -43,7 +43,7 @@ impl Leader {
         Leader { registry, name, term, found: OnceLock::new(), renewed: Mutex::default() }
     }
 
-    fn is_free(&self, seen: Option<&LeaderSeen>) -> bool {
+    fn is_free(&self, seen: Option<&ObservedLeader>) -> bool {
         let found = *self.found.get_or_init(|| seen.map_or(0, |seen| seen.revision));
         seen.is_none_or(|seen| {
             // If the key is unchanged since this server's start and has this server's address, the previous process of
@@ -67,7 +67,7 @@ impl Leader {
 impl Lead for Leader {
     /// Whether no other server leads, as far as the cache knows.
     fn may_lead(&self) -> bool {
-        self.registry.cache.trouble().is_none() && self.is_free(self.registry.cache.leader().as_ref())
+        self.registry.cache.unhealthy_reason().is_none() && self.is_free(self.registry.cache.leader().as_ref())
     }
 
     /// Takes or renews the lead if that is needed. Returns whether a plan that was made just now may be performed.
@@ -86,7 +86,7 @@ impl Lead for Leader {
         let written =
             self.registry.storage.txn(vec![guard], vec![KeyWrite::Put(keys::leader(), self.name.clone().into())]).await;
         let Ok(CommitOutcome::Done { revision }) = written else { return false };
-        *renewed = self.registry.cache.reach(revision).await.ok().map(|()| sent);
+        *renewed = self.registry.cache.wait_for_revision(revision).await.ok().map(|()| sent);
 
         // Right after a takeover this returns false, because the plan may have missed the previous leader's last
         // writes.

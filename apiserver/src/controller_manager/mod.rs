@@ -146,7 +146,7 @@ impl Controllers {
             | Kind::MutatingAdmissionPolicy
             | Kind::MutatingAdmissionPolicyBinding => lock(&self.brakes).drain().map(|(task, _)| task).collect(),
             // An object that named its owner before the owner's kind was defined has no other trigger.
-            Kind::CustomResourceDefinition if changed.outline.is_terminating => {
+            Kind::CustomResourceDefinition if changed.summary.is_terminating => {
                 let needs_it =
                     |object: &_| minipod_controllers::collector::needs_definition(self.cache(), object, &changed.key);
                 let dependents = self.cache().owned_where(needs_it).unwrap_or_default();
@@ -259,7 +259,7 @@ impl Controller for Controllers {
     }
 
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<ControllerTask>) {
-        let [old, new] = [change.before, change.after].map(|state| state.map(|entry| entry.object.peek_head()));
+        let [old, new] = [change.before, change.after].map(|state| state.map(|entry| entry.object.peek_metadata()));
         let entry = change.last;
         if change.after.is_none()
             && let Some(kind) = old.as_ref().and_then(|object| object.kind_of())
@@ -271,7 +271,7 @@ impl Controller for Controllers {
         self.forget_last_lines(old.as_deref(), new.as_deref());
 
         // The Sidecar of a helper may be gone, or no longer select the pod.
-        let sources = entry.outline.helpers.iter().flat_map(|helpers| &helpers.sources);
+        let sources = entry.summary.helpers.iter().flat_map(|helpers| &helpers.sources);
         let pod = new.as_ref().or(old.as_ref()).and_then(|object| object.as_pod());
         for task in sources.filter_map(|source| sidecar::task_of_source(source, entry.namespace())) {
             if pod.is_some_and(|pod| pod.is_terminal()) && self.leader.may_lead() {
@@ -293,7 +293,7 @@ impl Controller for Controllers {
 /// and Services, but these trigger their own tasks too. That leaves the garbage collector and deleted Sidecars.
 fn has_own_task(entry: &CachedObject) -> bool {
     !matches!(entry.object.stored_kind(), Kind::Node | Kind::Pod)
-        || entry.outline.has_owners
-        || entry.outline.is_terminating
-        || entry.outline.helpers.is_some()
+        || entry.summary.has_owners
+        || entry.summary.is_terminating
+        || entry.summary.helpers.is_some()
 }

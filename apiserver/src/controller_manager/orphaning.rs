@@ -46,7 +46,7 @@ impl Controllers {
     /// Makes the garbage collector's plan for the object of `task`.
     pub(super) fn plan_collection(&self, task: &ControllerTask, kind: Kind, key: &str) -> ControllerPlan {
         // The order matters: a controller that starts after these checks sees the deletion, and adds no dependent.
-        let is_terminating = self.cache().get(kind, key).is_some_and(|entry| entry.outline.is_terminating);
+        let is_terminating = self.cache().get(kind, key).is_some_and(|entry| entry.summary.is_terminating);
         let knows_all_dependents =
             is_terminating && !self.running.contains(&ControllerTask::Control(kind, key.to_owned()));
 

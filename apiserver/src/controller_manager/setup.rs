@@ -116,7 +116,9 @@ async fn persist<F: Future<Output = Result<(), ApiError>>>(registry: &Registry, 
     // The controllers must not wait for space in the store, because it may be their deletions that free it.
     let attempt = || async {
         match write().await {
-            Err(error @ (ApiError::Store(_) | ApiError::Unavailable(_))) if registry.space.trouble().is_none() => {
+            Err(error @ (ApiError::Store(_) | ApiError::Unavailable(_)))
+                if registry.space.unhealthy_reason().is_none() =>
+            {
                 Err(error)
             }
             result => Ok(result),

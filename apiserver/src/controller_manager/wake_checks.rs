@@ -206,7 +206,7 @@ fn digest_of_rules(view: &dyn ClusterView, namespace: &str) -> u64 {
 fn has_room(cache: &Cache, node: &str, pod: &Pod, leaving: &[SharedObject]) -> bool {
     let stored = cache.ledgers(std::iter::once(node)).pop().flatten();
     let (Some((stored, _)), Ok(charge)) = (stored, ledger::charge(pod)) else { return true };
-    let fits = |room: &ledger::Ledger| !matches!(room.admits(&charge), Err(ledger::Refusal::NoFit(_)));
+    let fits = |room: &ledger::Ledger| !matches!(room.admits(&charge), Err(ledger::NodeFitError::NoFit(_)));
     if fits(&stored) {
         return true;
     }

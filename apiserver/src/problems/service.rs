@@ -41,7 +41,7 @@ impl ProblemsApi {
         let list = viewer.select(&found.problems);
         if list.problems.is_empty() && cache.revision() == 0 {
             // The client then tries its next API server.
-            let why = cache.trouble().unwrap_or_default();
+            let why = cache.unhealthy_reason().unwrap_or_default();
             return Err(Status::unavailable(format!("this API server has not read its store yet: {why}")));
         }
 

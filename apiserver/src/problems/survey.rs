@@ -141,7 +141,7 @@ impl LookInputs {
         let changed_at = changes.max().unwrap_or(0);
         LookInputs {
             is_filled: cache.revision() > 0,
-            is_cut_off: cache.trouble().is_some(),
+            is_cut_off: cache.unhealthy_reason().is_some(),
             steady_since_ms: timers.steady_since_ms,
             changed_at,
             data: Arc::clone(&sources.data.borrow()),
@@ -239,7 +239,7 @@ fn all_kinds() -> impl Iterator<Item = Kind> {
 
 /// False for nearly all pods, which therefore need not be decoded.
 fn may_be_suspect(entry: &CachedObject) -> bool {
-    !entry.outline.is_calm_pod || entry.outline.is_terminating
+    !entry.summary.is_healthy_pod || entry.summary.is_terminating
 }
 
 /// The wall clock would also count the time in which a busy machine runs other threads.

@@ -53,7 +53,7 @@ impl EtcdFlags {
 
         let from_file = self.etcd_password_file.as_deref().map(read_password).transpose()?;
         if let Some((user, password)) = self.etcd_user.clone().zip(from_file.or_else(|| self.etcd_password.clone())) {
-            access = access.with_login(user, Secret(password));
+            access = access.with_credentials(user, Secret(password));
         }
         Ok(access)
     }

@@ -46,7 +46,7 @@ use minipod_apiserver_auth::{
     oidc::Provider,
 };
 use minipod_apiserver_binding::Binder;
-use minipod_apiserver_cache::{Cache, feed};
+use minipod_apiserver_cache::{Cache, reflector};
 use minipod_apiserver_claim_data as claim_data;
 use minipod_apiserver_grpc::{explaining::SchedulerLink, usage::UsageApi};
 use minipod_apiserver_images::{ImageKeepers, ImageUpkeep};
@@ -412,8 +412,10 @@ impl Parts {
         let cache = Arc::clone(&self.registry.cache);
         let registry = Arc::clone(&self.registry);
         http::Checks {
-            health: Arc::new(move || cache.trouble().map_or(Ok(()), Err)),
-            ready: Arc::new(move || registry.cache.trouble().or_else(|| registry.space.trouble()).map_or(Ok(()), Err)),
+            health: Arc::new(move || cache.unhealthy_reason().map_or(Ok(()), Err)),
+            ready: Arc::new(move || {
+                registry.cache.unhealthy_reason().or_else(|| registry.space.unhealthy_reason()).map_or(Ok(()), Err)
+            }),
         }
     }
 
@@ -431,7 +433,7 @@ impl Parts {
         if let Some(snapshots) = self.snapshots.clone() {
             tasks::spawn(snapshots.run(recorder(), Arc::clone(&self.own_failures)), shutdown);
         }
-        tokio::spawn(feed::follow(cache(), storage(), shutdown.clone()));
+        tokio::spawn(reflector::sync_with_store(cache(), storage(), shutdown.clone()));
         tasks::spawn(tasks::settings::run(registry(), sessions(), recorder(), config.settings.clone()), shutdown);
         let members = self.members.clone();
         let grace = config.node_grace;

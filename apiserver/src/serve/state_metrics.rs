@@ -20,7 +20,7 @@ pub(super) fn register(metrics: &Registry, cache: Arc<Cache>) {
         let page = Registry::default();
         build(&page);
         process(&page, started);
-        if cache.trouble().is_none() {
+        if cache.unhealthy_reason().is_none() {
             objects(&page, &cache);
             api_services(&page, &cache);
             super::workload_metrics::add(&page, &*cache);

@@ -69,8 +69,8 @@ pub async fn open(
     };
 
     let client = store.client(None).await?;
-    let follower = store.client(Some(storage::following())).await?;
-    let storage = Storage::from_clients(&client, &follower, config.max_txn_ops).with_own(store.transactor());
+    let follower = store.client(Some(storage::watch_client_options())).await?;
+    let storage = Storage::from_clients(&client, &follower, config.max_txn_ops).with_embedded(store.transactor());
     Ok(OpenStore { storage, members, embedded: Some(store) })
 }
 

@@ -47,7 +47,7 @@ impl Controller for AccountController {
 
     async fn reconcile(&self, namespace: &String, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         let authority = self.pki.wait().await.authority.certificate().to_owned();
-        if self.chain.registry.cache.get(Kind::Namespace, namespace).is_none_or(|known| known.outline.is_terminating) {
+        if self.chain.registry.cache.get(Kind::Namespace, namespace).is_none_or(|known| known.summary.is_terminating) {
             return Ok(TaskOutcome::DONE);
         }
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_storage::error::{ApiError, unless_gone};
+use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_component_base::lock;
 use minipod_proto::{
@@ -60,7 +60,7 @@ impl Controller for BudgetController {
         }
 
         // A budget may count the replicas of a workload, but not the workload's status.
-        let generations = [change.before, change.after].map(|state| state.map(|entry| entry.outline.generation));
+        let generations = [change.before, change.after].map(|state| state.map(|entry| entry.summary.generation));
         if scopes.is_empty() || (change.kind != Kind::Pod && generations[0] == generations[1]) {
             return;
         }
@@ -108,7 +108,7 @@ async fn update_status(registry: &Registry, entry: &CachedObject) -> Result<(), 
         budget.status = Some(counts.status(&budget, now));
         Ok(UpdateDecision::put(budget))
     });
-    unless_gone(written.await)
+    ignore_not_found(written.await)
 }
 
 /// The counts of a budget, according to the pods in the cache. A budget that no longer exists counts no pods.

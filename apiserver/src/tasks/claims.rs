@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_claim_data::remove_spares_of_deleted;
-use minipod_apiserver_storage::error::{ApiError, unless_gone};
+use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_controllers::volumes::{self, StorageQuery};
@@ -35,7 +35,7 @@ pub(crate) struct ClaimRemovalController {
 
 impl ClaimRemovalController {
     fn deleted_claim(&self, key: &str) -> Option<Arc<CachedObject>> {
-        self.registry.cache.get(Kind::PersistentVolumeClaim, key).filter(|entry| entry.outline.is_terminating)
+        self.registry.cache.get(Kind::PersistentVolumeClaim, key).filter(|entry| entry.summary.is_terminating)
     }
 }
 
@@ -51,9 +51,9 @@ impl Controller for ClaimRemovalController {
 
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<String>) {
         if change.kind == Kind::PersistentVolumeClaim {
-            return queue.extend(change.last.outline.is_terminating.then(|| change.last.key.clone()));
+            return queue.extend(change.last.summary.is_terminating.then(|| change.last.key.clone()));
         }
-        for reference in &change.last.outline.references {
+        for reference in &change.last.summary.references {
             if let Reference::Claim(name) = reference {
                 let key = format!("{}/{name}", change.last.namespace());
                 queue.extend(self.deleted_claim(&key).map(|_| key));
@@ -75,7 +75,7 @@ impl Controller for ClaimRemovalController {
             return Ok(TaskOutcome::again_after(HOLDER_CHECK_PAUSE));
         }
 
-        unless_gone(remove(&self.registry, &self.tunnels, claim).await).map(|()| TaskOutcome::DONE)
+        ignore_not_found(remove(&self.registry, &self.tunnels, claim).await).map(|()| TaskOutcome::DONE)
     }
 }
 

@@ -70,7 +70,7 @@ impl ContactTask {
         let every = (self.grace / 3).clamp(Duration::from_millis(100), Duration::from_secs(5));
         loop {
             // While the feed from the store is broken, a write would fail too.
-            let outcome = match self.registry.cache.trouble() {
+            let outcome = match self.registry.cache.unhealthy_reason() {
                 None => self.write_summary(every).await,
                 Some(trouble) => Err(ApiError::Unavailable(trouble)),
             };
@@ -146,11 +146,11 @@ impl ContactTask {
             let _ = Timers::now();
 
             // While the feed is broken, this server does not hear of contacts at other servers.
-            if registry.cache.trouble().is_some() {
+            if registry.cache.unhealthy_reason().is_some() {
                 if broken_since.get_or_insert_with(Instant::now).elapsed() > grace / 2 {
                     // This makes agents and watchers connect to another API server, which may still reach the store.
                     sessions.end_all(Ending::NoStore);
-                    registry.cache.send_watchers_away();
+                    registry.cache.disconnect_watchers();
                 }
                 continue;
             }
@@ -215,7 +215,7 @@ impl ContactTask {
         let sessions = &self.sessions;
         let grace = self.grace;
         let now = Instant::now();
-        for entry in registry.cache.troubled_nodes() {
+        for entry in registry.cache.evicting_nodes() {
             // Another server may have marked the node because it learned of the contact too late. The agent does not
             // correct the mark, because its session continues and it reports only changes.
             if sessions.silence(&entry.key, now) < grace

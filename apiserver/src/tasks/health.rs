@@ -14,7 +14,8 @@ pub async fn run(reporter: HealthReporter, cache: Arc<Cache>) {
     let mut reported = None;
     loop {
         tick.tick().await;
-        let status = if cache.trouble().is_none() { ServingStatus::Serving } else { ServingStatus::NotServing };
+        let status =
+            if cache.unhealthy_reason().is_none() { ServingStatus::Serving } else { ServingStatus::NotServing };
         if reported != Some(status) {
             reporter.set_service_status("", status).await;
             reported = Some(status);

@@ -15,7 +15,7 @@ pub async fn run(keeper: Arc<Keeper>, mut running: watch::Receiver<Vec<String>>)
     loop {
         // The records in the store count, not `running`. A server that is cut off hears none of the others, and just
         // then its administrator needs their addresses.
-        if keeper.cache.trouble().is_none() {
+        if keeper.cache.unhealthy_reason().is_none() {
             let secure = keeper.cache.replicas().into_values().map(|seen| seen.secure);
             let addresses: BTreeSet<String> = secure.filter(|address| !address.is_empty()).collect();
             let servers: Vec<String> = addresses.iter().map(|address| format!("https://{address}")).collect();

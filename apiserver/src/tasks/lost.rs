@@ -13,7 +13,7 @@ use std::{
 
 use minipod_api_types::{ClusterView as _, Job, PodReplacementPolicy};
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys, planted::Bug};
+use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, injected_bugs::Bug, keys};
 use minipod_apiserver_write::registry::{Registry, UpdateDecision, delete::ORPHAN_GRACE};
 use minipod_clock::Timers;
 use minipod_proto::{
@@ -41,7 +41,7 @@ impl<'a> Remover<'a> {
     /// Moves or deletes the pods that must leave lost nodes now. The next call retries after a failure.
     pub(super) async fn empty_lost(&mut self) -> Result<(), ApiError> {
         let ContactTask { registry, sessions, recorder, grace, .. } = self.task;
-        let nodes = &registry.cache.troubled_nodes();
+        let nodes = &registry.cache.evicting_nodes();
         let already_reported = std::mem::take(&mut self.blocked_nodes);
         let mut heard = None;
         for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node()?))) {
@@ -113,7 +113,7 @@ impl<'a> Remover<'a> {
     fn guards_if_lost(&self, node: &str, revision: i64, silence: Duration) -> Option<[Guard; 2]> {
         let lease = self.task.registry.cache.lease_of(node);
         let rest =
-            lease.as_ref().map(|seen| if Bug::MoveBeforeDeadline.is_planted() { Duration::ZERO } else { seen.rest() });
+            lease.as_ref().map(|seen| if Bug::MoveBeforeDeadline.is_injected() { Duration::ZERO } else { seen.rest() });
         is_lost(rest, silence, self.task.grace).then(|| {
             let no_new_lease = Guard::new(keys::node_lease(node), lease.map_or(0, |seen| seen.revision));
             [no_new_lease, Guard::new(keys::object(Kind::Node, node), revision)]

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_cache::{Follower, States, entry::CachedObject};
+use minipod_apiserver_cache::{ChangeListener, States, entry::CachedObject};
 use minipod_apiserver_nodes::policies::{PolicyTable, PolicyTables};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::shutdown::Shutdown;
@@ -29,7 +29,7 @@ pub fn start(registry: Arc<Registry>, shutdown: &Shutdown) -> PolicyTables {
     PolicyTables { table, follower }
 }
 
-async fn run(registry: Arc<Registry>, follower: Arc<Follower>, table: watch::Sender<PolicyTable>) {
+async fn run(registry: Arc<Registry>, follower: Arc<ChangeListener>, table: watch::Sender<PolicyTable>) {
     let cache = &*registry.cache;
     super::retry::caught_up(&registry).await;
     let mut resolver = Resolver::default();
@@ -71,7 +71,7 @@ fn concerned((before, after): &States) -> Option<(Kind, &str)> {
     let entry = after.as_ref().or(before.as_ref())?;
     let kind = entry.object.kind_of()?;
     let ignored = |entry: Option<&Arc<CachedObject>>| {
-        entry.map(|entry| Ignored::of(entry.object.peek_head().meta())).unwrap_or_default()
+        entry.map(|entry| Ignored::of(entry.object.peek_metadata().meta())).unwrap_or_default()
     };
     let matters = match kind {
         Kind::NetworkPolicy => true,

@@ -75,7 +75,7 @@ impl Controller for ServiceRangeController {
             }
         }
 
-        let awaits_services = registry.cache.all(Kind::ServiceCIDR).iter().any(|entry| entry.outline.is_terminating);
+        let awaits_services = registry.cache.all(Kind::ServiceCIDR).iter().any(|entry| entry.summary.is_terminating);
         Ok(if awaits_services { TaskOutcome::Waiting } else { TaskOutcome::DONE })
     }
 }

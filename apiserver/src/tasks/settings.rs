@@ -5,7 +5,7 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use minipod_apiserver_storage::{
     CommitOutcome, Guard, Item, KeyWrite, Storage, StoreError,
-    keys::{self, Parsed},
+    keys::{self, ParsedKey},
 };
 use minipod_apiserver_tunnels::sessions::{Ending, Sessions};
 use minipod_apiserver_write::{
@@ -63,7 +63,7 @@ impl SettingsTask {
                 let unchanged = Guard::new(keys::SETTINGS, item.map_or(0, |item| item.revision));
                 match storage.txn(vec![unchanged], vec![KeyWrite::Put(keys::SETTINGS.into(), chosen.encode())]).await {
                     Ok(CommitOutcome::Done { .. }) => {}
-                    Ok(CommitOutcome::Lost { .. }) => continue,
+                    Ok(CommitOutcome::Conflict { .. }) => continue,
                     Err(StoreError::Full { .. }) => {
                         // The server must work all the same, because users free the store through it.
                         self.adopt(chosen.values);
@@ -159,7 +159,7 @@ async fn read_in_use(storage: &Storage) -> Result<InUse, StoreError> {
     let (reserved, revision) = storage.all(&keys::pod_cidr_prefix(), 0).await?;
     let mut indices: HashMap<&[u8], u32> = HashMap::new();
     for item in &reserved {
-        if let Parsed::PodCidr(index) = keys::parse(&item.key)
+        if let ParsedKey::PodCidr(index) = keys::parse(&item.key)
             && let Ok(index) = index.parse()
         {
             indices.insert(&item.value, index);

@@ -3,14 +3,14 @@
 use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_members::Members;
-use minipod_apiserver_storage::space::{self, Space};
+use minipod_apiserver_storage::space::{self, SpaceMonitor};
 use minipod_store::remote::MemberStatus;
 
 /// Interval between two checks.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// Keeps `space` up to date.
-pub async fn run(space: Arc<Space>, members: Members) {
+pub async fn run(space: Arc<SpaceMonitor>, members: Members) {
     let mut tick = tokio::time::interval(CHECK_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -19,7 +19,7 @@ pub async fn run(space: Arc<Space>, members: Members) {
             members.statuses().await.into_iter().filter_map(|(_, report)| report.ok()).collect();
         // If no member of the store answers, `space` keeps its value. The store accepts no writes then anyway.
         if !reports.is_empty() {
-            space.set(space::judge(&reports));
+            space.set(space::evaluate(&reports));
         }
     }
 }

@@ -71,7 +71,8 @@ impl Controller for TaintController {
             return Ok(if has_evicting_taint(&subject) { TaskOutcome::Waiting } else { TaskOutcome::DONE });
         }
 
-        match (cache.get(Kind::Node, subject.node()).filter(|node| has_evicting_taint(node)), cache.trouble()) {
+        match (cache.get(Kind::Node, subject.node()).filter(|node| has_evicting_taint(node)), cache.unhealthy_reason())
+        {
             (None, _) => Ok(TaskOutcome::DONE),
             (Some(_), Some(_)) => Ok(TaskOutcome::again_after(TROUBLE_PAUSE)),
             (Some(node), None) => evict_if_due(&self.chain, &node, &subject).await,
@@ -80,7 +81,7 @@ impl Controller for TaintController {
 }
 
 fn has_evicting_taint(entry: &CachedObject) -> bool {
-    entry.outline.is_troubled_node
+    entry.summary.is_evicting_node
         && entry.object.as_node().is_some_and(|node| node_loss::evicting_taints(node).next().is_some())
 }
 
@@ -231,7 +232,7 @@ mod tests {
         assert!(event.reason == "FailedEviction" && event.message.contains("guard.example.com"), "{event:?}");
 
         test.store.shutdown().await;
-        until(|| registry.cache.trouble().is_some()).await;
+        until(|| registry.cache.unhealthy_reason().is_some()).await;
         expect_pause(&controller, "due", 1).await;
         assert!(test.events.receiver.try_recv().is_err(), "no deletion is tried without the store");
     }

@@ -18,7 +18,7 @@ pub(super) async fn write_unless_changed(
         Ok(if is_unchanged { verdict(object.clone()) } else { UpdateDecision::Keep })
     });
     match written.await {
-        Ok(written) => registry.cache.reach(written.revision).await.map(|()| is_unchanged),
+        Ok(written) => registry.cache.wait_for_revision(written.revision).await.map(|()| is_unchanged),
         Err(ApiError::NotFound { .. }) => Ok(false),
         Err(error) => Err(error),
     }

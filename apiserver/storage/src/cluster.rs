@@ -26,7 +26,7 @@ impl Storage {
         let found = match (self.get(key()).await?.0, known) {
             (Some(item), _) => text(item),
             (None, Some(known)) => return Err(StoreError::Replaced { known: known.clone(), found: None }),
-            (None, None) => match self.name_cluster().await {
+            (None, None) => match self.create_cluster_id().await {
                 Err(StoreError::Full { .. }) => return Ok(None),
                 named => named?,
             },
@@ -40,12 +40,12 @@ impl Storage {
     }
 
     /// Writes a random id and returns it. If another API server has just written an id, returns that id instead.
-    async fn name_cluster(&self) -> Result<String, StoreError> {
+    async fn create_cluster_id(&self) -> Result<String, StoreError> {
         let id = uuid::Uuid::new_v4().to_string();
         let write = KeyWrite::Put(key(), id.clone().into_bytes());
         match self.txn(vec![Guard::new(key(), 0)], vec![write]).await? {
             CommitOutcome::Done { .. } => Ok(id),
-            CommitOutcome::Lost { present } => present.into_iter().flatten().next().map(text).ok_or_else(|| {
+            CommitOutcome::Conflict { present } => present.into_iter().flatten().next().map(text).ok_or_else(|| {
                 let detail = "the cluster's id was there and is gone again".to_owned();
                 StoreError::Unavailable { operation: "read the cluster's id", detail }
             }),

@@ -84,7 +84,7 @@ impl Storage {
     }
 
     pub(super) fn decrypted_outcome(&self, mut outcome: CommitOutcome) -> CommitOutcome {
-        if let CommitOutcome::Lost { present } = &mut outcome {
+        if let CommitOutcome::Conflict { present } = &mut outcome {
             present.iter_mut().flatten().for_each(|item| decrypt(&self.keys, &item.key, &mut item.value));
         }
         outcome

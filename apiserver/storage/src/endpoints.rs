@@ -16,7 +16,7 @@ use tokio::{
 };
 
 use crate::{
-    ANSWER_LIMIT_BYTES, EtcdAccess, PATIENCE, StoreError,
+    EtcdAccess, REQUEST_TIMEOUT, RESPONSE_LIMIT_BYTES, StoreError,
     store_error::{read_error, write_error},
 };
 
@@ -42,12 +42,12 @@ struct Clients {
     /// The client for reads and writes.
     kv: KvClient,
     /// The client for watches.
-    follower: Client,
+    watcher: Client,
 }
 
 impl Clients {
-    fn new(client: &Client, follower: Client) -> Clients {
-        Clients { kv: client.kv_client().max_decoding_message_size(ANSWER_LIMIT_BYTES), follower }
+    fn new(client: &Client, watcher: Client) -> Clients {
+        Clients { kv: client.kv_client().max_decoding_message_size(RESPONSE_LIMIT_BYTES), watcher }
     }
 }
 
@@ -60,13 +60,13 @@ impl Endpoint {
 
         let make = || async {
             let client = self.access.client(&self.address, ConnectOptions::new()).await?;
-            let follower = self.access.client(&self.address, ConnectOptions::new().with_require_leader(true)).await?;
-            Ok(Clients::new(&client, follower))
+            let watcher = self.access.client(&self.address, ConnectOptions::new().with_require_leader(true)).await?;
+            Ok(Clients::new(&client, watcher))
         };
 
         // Boxed, because this large future is rarely needed and would otherwise enlarge the future of every request.
         let made = timeout_at(deadline, Box::pin(self.clients.get_or_try_init(make))).await;
-        made.map_err(|_| late("log in", Request::Read))?.map_err(|error| read_error("log in", &error))
+        made.map_err(|_| timeout_error("log in", Request::Read))?.map_err(|error| read_error("log in", &error))
     }
 }
 
@@ -106,8 +106,8 @@ impl Endpoints {
     }
 
     /// One endpoint with clients that exist already: `client` reads and writes, and `follower` watches.
-    pub fn of(client: &Client, follower: &Client) -> Endpoints {
-        let clients = Clients::new(client, follower.clone()).into();
+    pub fn of(client: &Client, watcher: &Client) -> Endpoints {
+        let clients = Clients::new(client, watcher.clone()).into();
         let endpoints = vec![Endpoint { address: String::new(), access: EtcdAccess::default(), clients }];
         Endpoints(Arc::new(Shared { endpoints, current: AtomicUsize::new(0) }))
     }
@@ -137,12 +137,12 @@ impl Endpoints {
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
         let open = |clients: &Clients| {
-            let follower = clients.follower.clone();
-            let watch = call(follower.watch_client().max_decoding_message_size(ANSWER_LIMIT_BYTES));
+            let watcher = clients.watcher.clone();
+            let watch = call(watcher.watch_client().max_decoding_message_size(RESPONSE_LIMIT_BYTES));
             async move {
                 // Renew the login token first. etcd reports an expired one inside the watch stream, where etcd-client
                 // does not notice it.
-                follower.refresh_token().await?;
+                watcher.refresh_token().await?;
                 watch.await
             }
         };
@@ -158,7 +158,7 @@ impl Endpoints {
     where
         F: Future<Output = Result<T, etcd_client::Error>>,
     {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         let mut attempts_left = self.0.endpoints.len();
         loop {
             let index = self.0.current.load(Ordering::Relaxed);
@@ -168,7 +168,7 @@ impl Endpoints {
                     Ok(Ok(answer)) => return Ok((answer, index)),
                     Ok(Err(error)) if request == Request::Write => write_error(operation, &error),
                     Ok(Err(error)) => read_error(operation, &error),
-                    Err(_) => late(operation, request),
+                    Err(_) => timeout_error(operation, request),
                 },
             };
 
@@ -198,8 +198,8 @@ impl Endpoints {
 }
 
 /// The error for a request that got no answer in time.
-pub fn late(operation: &'static str, request: Request) -> StoreError {
-    let detail = format!("no answer within {} s", PATIENCE.as_secs());
+pub fn timeout_error(operation: &'static str, request: Request) -> StoreError {
+    let detail = format!("no answer within {} s", REQUEST_TIMEOUT.as_secs());
     match request {
         Request::Read => StoreError::Unavailable { operation, detail },
         Request::Write => StoreError::Uncertain { operation, detail },

@@ -191,7 +191,7 @@ impl ApiError {
 ///
 /// # Errors
 /// All errors of the write but [`ApiError::NotFound`].
-pub fn unless_gone<T>(written: Result<T, ApiError>) -> Result<(), ApiError> {
+pub fn ignore_not_found<T>(written: Result<T, ApiError>) -> Result<(), ApiError> {
     match written {
         Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
         Err(error) => Err(error),

@@ -30,7 +30,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 pub struct EtcdAccess {
     tls: Option<Arc<Reloaded<Arc<ClientConfig>>>>,
     /// The user's name and password.
-    login: Option<(String, Secret)>,
+    credentials: Option<(String, Secret)>,
 }
 
 /// A connection with or without TLS.
@@ -44,8 +44,8 @@ impl EtcdAccess {
     ///
     /// # Errors
     /// When a file cannot be read or is invalid.
-    pub fn with_tls(self, authority: PathBuf, own: Option<[PathBuf; 2]>) -> Result<EtcdAccess, LoadError> {
-        let paths = [authority].into_iter().chain(own.into_iter().flatten()).collect();
+    pub fn with_tls(self, ca_file: PathBuf, own: Option<[PathBuf; 2]>) -> Result<EtcdAccess, LoadError> {
+        let paths = [ca_file].into_iter().chain(own.into_iter().flatten()).collect();
         let config = Reloaded::new(paths, |texts| {
             let own = match texts {
                 [_, certificate, key] => Some(KeyAndCertificate { certificate: certificate.clone(), key: key.clone() }),
@@ -58,8 +58,8 @@ impl EtcdAccess {
 
     /// Sets the user and the password with which clients log in to the etcd.
     #[must_use]
-    pub fn with_login(self, user: String, password: Secret) -> EtcdAccess {
-        EtcdAccess { login: Some((user, password)), ..self }
+    pub fn with_credentials(self, user: String, password: Secret) -> EtcdAccess {
+        EtcdAccess { credentials: Some((user, password)), ..self }
     }
 
     /// The URL of the member at `host:port`.
@@ -83,7 +83,7 @@ impl EtcdAccess {
                 Some(config) => connect::changing_channel(&url, move || config.current(), None, set_up)?,
                 None => set_up(Endpoint::from_shared(url)?).connect_lazy(),
             };
-            if let Some((user, Secret(password))) = &self.login {
+            if let Some((user, Secret(password))) = &self.credentials {
                 options = options.with_user(user, password).with_auto_token_refresh(true);
             }
             Client::from_channel(etcd_client::Channel::Tonic(channel), Some(options)).await

@@ -26,7 +26,7 @@ pub const ATTACHMENTS: &str = "/minipod/attachments";
 
 /// The meaning of a key. In each variant, the text is the rest of the key, such as a node's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Parsed<'a> {
+pub enum ParsedKey<'a> {
     /// An object: its kind, and `namespace/name` or `name`. A custom resource has `GROUP/PLURAL/` before that.
     Object(Kind, &'a str),
     /// A node's ledger (its allocatable and used resources); the node's name.
@@ -74,7 +74,7 @@ pub fn object(kind: Kind, key: &str) -> Vec<u8> {
 }
 
 /// Key of the certificate of the cluster's CA, PEM.
-pub fn authority() -> Vec<u8> {
+pub fn ca_certificate() -> Vec<u8> {
     format!("{PREFIX}ca").into_bytes()
 }
 
@@ -180,38 +180,38 @@ pub fn service_address(address: &str) -> Vec<u8> {
 }
 
 /// Parses a key of the store.
-pub fn parse(key: &[u8]) -> Parsed<'_> {
+pub fn parse(key: &[u8]) -> ParsedKey<'_> {
     let text = std::str::from_utf8(key).ok().and_then(|text| text.strip_prefix(PREFIX));
-    let Some((group, rest)) = text.and_then(|text| text.split_once('/')) else { return Parsed::Unknown };
+    let Some((group, rest)) = text.and_then(|text| text.split_once('/')) else { return ParsedKey::Unknown };
     match group {
-        "ledger" => Parsed::Ledger(rest),
-        "replicas" => Parsed::Replica(rest),
-        "sessions" => Parsed::Session(rest),
-        "nodeleases" => Parsed::NodeLease(rest),
-        "identities" => Parsed::NodeIdentity(rest),
-        "podcidrs" => Parsed::PodCidr(rest),
-        "rules" if rest == "announced" => Parsed::RegisteredRules,
-        "controllers" if rest == "leader" => Parsed::Leader,
-        "network" if rest == "stage" => Parsed::EncryptionStage,
-        "turns" => Parsed::ConflictKey(rest),
+        "ledger" => ParsedKey::Ledger(rest),
+        "replicas" => ParsedKey::Replica(rest),
+        "sessions" => ParsedKey::Session(rest),
+        "nodeleases" => ParsedKey::NodeLease(rest),
+        "identities" => ParsedKey::NodeIdentity(rest),
+        "podcidrs" => ParsedKey::PodCidr(rest),
+        "rules" if rest == "announced" => ParsedKey::RegisteredRules,
+        "controllers" if rest == "leader" => ParsedKey::Leader,
+        "network" if rest == "stage" => ParsedKey::EncryptionStage,
+        "turns" => ParsedKey::ConflictKey(rest),
         DOCUMENTS => {
             let Some((group, (plural, key))) =
                 rest.split_once('/').and_then(|(group, rest)| Some((group, rest.split_once('/')?)))
             else {
-                return Parsed::Unknown;
+                return ParsedKey::Unknown;
             };
 
             let group = if group == CORE { "" } else { group };
             let is_it = |kind: &Kind| kind.is_document() && (kind.group(), kind.plural()) == (group, plural);
             match Kind::ALL.into_iter().find(is_it) {
-                Some(kind) => Parsed::Object(kind, key),
-                None if Kind::is_custom_group(group) => Parsed::Object(Kind::Custom, rest),
-                None => Parsed::Unknown,
+                Some(kind) => ParsedKey::Object(kind, key),
+                None if Kind::is_custom_group(group) => ParsedKey::Object(Kind::Custom, rest),
+                None => ParsedKey::Unknown,
             }
         }
         _ => {
             let kind = Kind::ALL.into_iter().find(|kind| !kind.is_document() && kind.plural() == group);
-            kind.map_or(Parsed::Unknown, |kind| Parsed::Object(kind, rest))
+            kind.map_or(ParsedKey::Unknown, |kind| ParsedKey::Object(kind, rest))
         }
     }
 }
@@ -317,35 +317,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_there_and_back() {
+    fn keys_round_trip() {
         let key = object(Kind::Pod, "default/a");
-        assert_eq!(parse(&key), Parsed::Object(Kind::Pod, "default/a"));
-        assert_eq!(parse(&object(Kind::Node, "n")), Parsed::Object(Kind::Node, "n"));
+        assert_eq!(parse(&key), ParsedKey::Object(Kind::Pod, "default/a"));
+        assert_eq!(parse(&object(Kind::Node, "n")), ParsedKey::Object(Kind::Node, "n"));
         assert_eq!(object(Kind::Lease, "a/b"), b"/minipod/documents/coordination.k8s.io/leases/a/b");
 
         for (kind, key) in [(Kind::ServiceAccount, "default/a"), (Kind::ClusterRole, "system:node")] {
-            assert_eq!(parse(&object(kind, key)), Parsed::Object(kind, key));
+            assert_eq!(parse(&object(kind, key)), ParsedKey::Object(kind, key));
         }
 
         let custom = custom_key("example.com/widgets/", "a", "b").expect("a key");
-        assert_eq!(parse(b"/minipod/documents/example.com/widgets/a/b"), Parsed::Object(Kind::Custom, &custom));
+        assert_eq!(parse(b"/minipod/documents/example.com/widgets/a/b"), ParsedKey::Object(Kind::Custom, &custom));
         assert_eq!((namespace_of(Kind::Custom, &custom), namespace_of(Kind::Custom, "a.b/c/d")), (Some("a"), None));
-        assert_eq!(parse(b"/minipod/roles/a/b"), Parsed::Unknown);
-        assert_eq!(parse(b"/minipod/documents/core/roles/a/b"), Parsed::Unknown);
-        assert_eq!(parse(&ledger("n")), Parsed::Ledger("n"));
-        assert_eq!(parse(&session("n")), Parsed::Session("n"));
-        assert_eq!(parse(&node_identity("n")), Parsed::NodeIdentity("n"));
-        assert_eq!(parse(&registered_rules()), Parsed::RegisteredRules);
-        assert_eq!(parse(&conflict_key(7)), Parsed::ConflictKey("07"));
-        assert_eq!(parse(ENCRYPTION_STAGE.as_bytes()), Parsed::EncryptionStage);
-        assert_eq!(parse(b"/minipod/rules/else"), Parsed::Unknown);
-        assert_eq!(parse(b"/minipod/widgets/a"), Parsed::Unknown);
-        assert_eq!(parse(b"/minipod/"), Parsed::Unknown);
-        assert_eq!(parse(&[0xff, 0xfe]), Parsed::Unknown);
+        assert_eq!(parse(b"/minipod/roles/a/b"), ParsedKey::Unknown);
+        assert_eq!(parse(b"/minipod/documents/core/roles/a/b"), ParsedKey::Unknown);
+        assert_eq!(parse(&ledger("n")), ParsedKey::Ledger("n"));
+        assert_eq!(parse(&session("n")), ParsedKey::Session("n"));
+        assert_eq!(parse(&node_identity("n")), ParsedKey::NodeIdentity("n"));
+        assert_eq!(parse(&registered_rules()), ParsedKey::RegisteredRules);
+        assert_eq!(parse(&conflict_key(7)), ParsedKey::ConflictKey("07"));
+        assert_eq!(parse(ENCRYPTION_STAGE.as_bytes()), ParsedKey::EncryptionStage);
+        assert_eq!(parse(b"/minipod/rules/else"), ParsedKey::Unknown);
+        assert_eq!(parse(b"/minipod/widgets/a"), ParsedKey::Unknown);
+        assert_eq!(parse(b"/minipod/"), ParsedKey::Unknown);
+        assert_eq!(parse(&[0xff, 0xfe]), ParsedKey::Unknown);
     }
 
     #[test]
-    fn names_cannot_walk() {
+    fn names_cannot_escape_their_key_prefix() {
         for bad in
             ["", ".", "..", "../x", "a/b", "a/../b", "A", "-a", "a-", "a..b", ".a", "a\0", "ä", "a b", &"a".repeat(254)]
         {

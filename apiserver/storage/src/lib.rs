@@ -1,24 +1,24 @@
 //! Reads, writes and watches the keys of the store. All other modules do this through [`Storage`]. It uses an etcd
 //! client, both for an etcd and for the embedded store. Only transactions and reads of one key bypass the client,
-//! if the store is embedded ([`direct`]).
+//! if the store is embedded ([`embedded`]).
 //!
 //! A transaction has guards and writes. A guard ([`Guard`]) demands that a key has not changed since a revision. If all
 //! guards hold, the store carries out all writes, and otherwise none.
 #![forbid(unsafe_code)]
 
 mod cluster;
-mod direct;
+mod embedded;
 mod encryption;
 mod endpoints;
 pub mod error;
 mod etcd_access;
-mod feed;
+pub mod injected_bugs;
 pub mod keys;
 pub mod ledger;
-pub mod planted;
 pub mod space;
 mod store_error;
 mod transaction;
+mod watch;
 
 use std::{
     sync::{Arc, OnceLock},
@@ -30,12 +30,12 @@ use minipod_apiserver_pki::keyring::SharedKeyring;
 use minipod_store::direct::Transactor;
 
 pub use encryption::{ENCRYPTION, Encryption, SECRETS, is_locked};
-use endpoints::{Endpoints, Request, late};
+use endpoints::{Endpoints, Request, timeout_error};
 pub use etcd_access::EtcdAccess;
-pub use feed::{Batch, Feed, RawEvent, following};
 use store_error::read_error;
 pub use store_error::{ADVICE, ETCD_ADVICE, StoreError};
 pub use transaction::{CommitOutcome, Guard, KeyWrite, Part};
+pub use watch::{EventBatch, RawEvent, StoreWatch, watch_client_options};
 
 /// The prefix of all of minipod's keys.
 pub const PREFIX: &str = "/minipod/";
@@ -49,11 +49,11 @@ pub const DEFAULT_MAX_OPS: usize = 128;
 pub const EMBEDDED_MAX_OPS: usize = 1_024;
 
 /// The time limit of a read or a write.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The largest answer that is accepted from the store: a page of the largest objects, or a burst of changes on the
 /// watch.
-const ANSWER_LIMIT_BYTES: usize = 512 * 1024 * 1024;
+const RESPONSE_LIMIT_BYTES: usize = 512 * 1024 * 1024;
 
 /// A key with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,7 +84,7 @@ pub struct Page {
 pub struct Storage {
     endpoints: Endpoints,
     /// The embedded store, if there is one. Transactions and reads of one key go straight to it.
-    own: Option<Transactor>,
+    embedded: Option<Transactor>,
     max_ops: usize,
     /// The id of the cluster that the store held at the first call of [`Storage::cluster`].
     cluster: Arc<OnceLock<String>>,
@@ -103,15 +103,15 @@ impl Storage {
     }
 
     /// Uses clients that exist already, for a store that is not reached over TCP: `client` reads and writes, and
-    /// `follower` watches. `follower` needs the options of [`following`].
-    pub fn from_clients(client: &Client, follower: &Client, max_ops: usize) -> Storage {
-        Storage::at(Endpoints::of(client, follower), max_ops)
+    /// `follower` watches. `follower` needs the options of [`watch_client_options`].
+    pub fn from_clients(client: &Client, watcher: &Client, max_ops: usize) -> Storage {
+        Storage::at(Endpoints::of(client, watcher), max_ops)
     }
 
     fn at(endpoints: Endpoints, max_ops: usize) -> Storage {
         Storage {
             endpoints,
-            own: None,
+            embedded: None,
             max_ops: max_ops.max(2),
             cluster: Arc::default(),
             keys: SharedKeyring::default(),
@@ -120,8 +120,8 @@ impl Storage {
 
     /// Sends transactions straight to the embedded store, and not through a client.
     #[must_use]
-    pub fn with_own(self, own: Transactor) -> Storage {
-        Storage { own: Some(own), ..self }
+    pub fn with_embedded(self, embedded: Transactor) -> Storage {
+        Storage { embedded: Some(embedded), ..self }
     }
 
     /// Maximum number of guards, and of writes, in one transaction.
@@ -139,11 +139,11 @@ impl Storage {
     }
 
     async fn read_key(&self, operation: &'static str, key: Vec<u8>) -> Result<(Option<Item>, i64), StoreError> {
-        if let Some(own) = &self.own {
-            let read = tokio::time::timeout(PATIENCE, own.txn(&direct::get(&key))).await;
-            let read = read.map_err(|_| late(operation, Request::Read))?;
+        if let Some(embedded) = &self.embedded {
+            let read = tokio::time::timeout(REQUEST_TIMEOUT, embedded.txn(&embedded::get(&key))).await;
+            let read = read.map_err(|_| timeout_error(operation, Request::Read))?;
             let (revision, answer) = read.map_err(|status| read_error(operation, &Error::GRpcStatus(status)))?;
-            return Ok((direct::items(answer).next().flatten(), revision));
+            return Ok((embedded::items(answer).next().flatten(), revision));
         }
 
         let get = self.endpoints.keys(operation, Request::Read, |mut kv| {

@@ -41,7 +41,7 @@ pub enum StoreSpace {
 }
 
 /// Derives the store's space from the status of its members. The store counts as full if any one member is full.
-pub fn judge<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> StoreSpace {
+pub fn evaluate<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> StoreSpace {
     let mut space = StoreSpace::Enough;
     for member in statuses {
         let advice = if member.is_ours() { ADVICE } else { ETCD_ADVICE };
@@ -66,15 +66,15 @@ pub fn judge<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> StoreS
 
 /// The last known space. Everything that creates objects shares it.
 #[derive(Debug, Default)]
-pub struct Space(RwLock<StoreSpace>);
+pub struct SpaceMonitor(RwLock<StoreSpace>);
 
-impl Space {
+impl SpaceMonitor {
     /// Records the current space, and logs it if it has changed.
     pub fn set(&self, space: StoreSpace) {
         let mut seen = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut *seen, space) != space {
             drop(seen);
-            match self.trouble() {
+            match self.unhealthy_reason() {
                 Some(trouble) => tracing::warn!("{trouble}"),
                 None => tracing::info!("the store has room"),
             }
@@ -82,7 +82,7 @@ impl Space {
     }
 
     /// The problem and advice, if the store is full or nearly full.
-    pub fn trouble(&self) -> Option<String> {
+    pub fn unhealthy_reason(&self) -> Option<String> {
         match *self.0.read().unwrap_or_else(PoisonError::into_inner) {
             StoreSpace::Enough => None,
             StoreSpace::Scarce { advice, used_bytes, quota_bytes } => Some(format!(
@@ -99,7 +99,7 @@ impl Space {
     /// # Errors
     /// [`ApiError::StoreFull`] if they may not, with advice.
     pub fn admit(&self) -> Result<(), ApiError> {
-        self.trouble().map_or(Ok(()), |trouble| Err(ApiError::StoreFull(trouble)))
+        self.unhealthy_reason().map_or(Ok(()), |trouble| Err(ApiError::StoreFull(trouble)))
     }
 }
 
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_what_the_fullest_member_has() {
+    fn the_fullest_member_determines_the_free_space() {
         let full =
             MemberStatus { alarms: vec![Alarm { member_id: 1, kind: "NOSPACE".into() }], ..status_of(2, 1, 100) };
         let corrupt =
@@ -151,13 +151,13 @@ mod tests {
             ("an etcd's alarm", vec![alarmed], StoreSpace::None { advice: ETCD_ADVICE }),
             ("another alarm", vec![corrupt], StoreSpace::Enough),
         ] {
-            assert_eq!(judge(&members), space, "{what}");
+            assert_eq!(evaluate(&members), space, "{what}");
         }
     }
 
     #[test]
-    fn trouble_says_how_full_it_is_and_what_to_do() {
-        let space = Space::default();
+    fn the_unhealthy_reason_includes_usage_and_advice() {
+        let space = SpaceMonitor::default();
         assert!(space.admit().is_ok());
         space.set(StoreSpace::Scarce { advice: ADVICE, used_bytes: 1_992_294_400, quota_bytes: 2 << 30 });
         let told = space.admit().expect_err("refused").to_string();

@@ -7,8 +7,8 @@ use minipod_store::{
 };
 
 use crate::{
-    ADVICE, Item, PATIENCE, Storage, StoreError, direct,
-    endpoints::{Request, late},
+    ADVICE, Item, REQUEST_TIMEOUT, Storage, StoreError, embedded,
+    endpoints::{Request, timeout_error},
     read_item,
     store_error::write_error,
 };
@@ -58,7 +58,7 @@ pub enum CommitOutcome {
         revision: i64,
     },
     /// A guard did not hold, and nothing was written.
-    Lost {
+    Conflict {
         /// The present items of the guards' keys, in the order of the guards.
         present: Vec<Option<Item>>,
     },
@@ -71,9 +71,9 @@ impl Storage {
     /// [`StoreError::Uncertain`] if the writes may have happened. After any other error they have not.
     pub async fn txn(&self, guards: Vec<Guard>, writes: Vec<KeyWrite>) -> Result<CommitOutcome, StoreError> {
         let part = Part { guards, writes };
-        if let Some(own) = &self.own {
-            let (revision, answer) = transact_embedded(own, &direct::txn(&part)).await?;
-            return Ok(self.decrypted_outcome(direct::outcome(answer, revision)));
+        if let Some(embedded) = &self.embedded {
+            let (revision, answer) = transact_embedded(embedded, &embedded::txn(&part)).await?;
+            return Ok(self.decrypted_outcome(embedded::outcome(answer, revision)));
         }
         let answer = self.send("write", Request::Write, transaction(part)).await?;
         let revision = answer.header().map_or(0, |header| header.revision());
@@ -89,7 +89,7 @@ impl Storage {
             CommitOutcome::Done { revision } => Ok(revision),
             // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
             // guards.
-            CommitOutcome::Lost { .. } => {
+            CommitOutcome::Conflict { .. } => {
                 let detail = "a transaction without a condition did not hold".to_owned();
                 Err(StoreError::Refused { operation: "write", detail })
             }
@@ -103,9 +103,9 @@ impl Storage {
     /// # Errors
     /// As [`Storage::txn`], for all parts together.
     pub async fn txn_each(&self, parts: &[Part]) -> Result<Vec<CommitOutcome>, StoreError> {
-        let outcomes: Vec<CommitOutcome> = if let Some(own) = &self.own {
-            let (revision, answer) = transact_embedded(own, &direct::each(parts)).await?;
-            direct::outcomes(answer, revision).collect()
+        let outcomes: Vec<CommitOutcome> = if let Some(embedded) = &self.embedded {
+            let (revision, answer) = transact_embedded(embedded, &embedded::each(parts)).await?;
+            embedded::outcomes(answer, revision).collect()
         } else {
             let each: Vec<TxnOp> = parts.iter().map(|part| TxnOp::txn(transaction(part.clone()))).collect();
             let answer = self.send("write", Request::Write, Txn::new().and_then(each)).await?;
@@ -126,13 +126,13 @@ impl Storage {
     }
 }
 
-async fn transact_embedded(own: &Transactor, txn: &wire::Txn<'_>) -> Result<(i64, Answer), StoreError> {
-    match tokio::time::timeout(PATIENCE, own.txn(txn)).await {
+async fn transact_embedded(embedded: &Transactor, txn: &wire::Txn<'_>) -> Result<(i64, Answer), StoreError> {
+    match tokio::time::timeout(REQUEST_TIMEOUT, embedded.txn(txn)).await {
         Ok(answer) => answer.map_err(|status| match write_error("write", &etcd_client::Error::GRpcStatus(status)) {
             StoreError::Full { operation, .. } => StoreError::Full { operation, advice: ADVICE },
             other => other,
         }),
-        Err(_) => Err(late("write", Request::Write)),
+        Err(_) => Err(timeout_error("write", Request::Write)),
     }
 }
 
@@ -156,5 +156,5 @@ fn outcome(answer: &TxnResponse, revision: i64) -> CommitOutcome {
     if answer.succeeded() {
         return CommitOutcome::Done { revision };
     }
-    CommitOutcome::Lost { present: answer.op_responses().into_iter().map(read_item).collect() }
+    CommitOutcome::Conflict { present: answer.op_responses().into_iter().map(read_item).collect() }
 }

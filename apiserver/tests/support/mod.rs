@@ -246,7 +246,7 @@ impl Cluster {
     pub async fn history(&self) -> Vec<(i64, Vec<RawEvent>)> {
         let storage = Storage::connect(&[self.etcd.address()], &Default::default(), 128).expect("the store");
         let last = storage.revision().await.expect("its revision");
-        let mut feed = storage.feed(1).await.expect("its history");
+        let mut feed = storage.watch_from(1).await.expect("its history");
         let mut history: Vec<(i64, Vec<RawEvent>)> = Vec::new();
         while history.last().map_or(1, |(revision, _)| *revision) < last {
             for event in feed.next().await.expect("the history goes on").events {

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use minipod_apiserver_cache::{Cache, ReplicaSeen};
+use minipod_apiserver_cache::{Cache, ObservedReplica};
 use minipod_proto::v1::ServerFlags;
 
 use crate::sessions::Identity;
@@ -23,7 +23,7 @@ pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
 }
 
 /// The last summary of each other API server that runs. A server that has restarted counts once.
-pub fn others_running(own: &Identity, cache: &Cache) -> Vec<ReplicaSeen> {
+pub fn others_running(own: &Identity, cache: &Cache) -> Vec<ObservedReplica> {
     let mut fresh = Vec::from_iter(cache.replicas().into_values());
     fresh.retain(|seen| seen.at.elapsed() < SILENCE && seen.relay != own.relay);
     fresh.sort_by(|one, other| (&one.relay, other.revision).cmp(&(&other.relay, one.revision)));

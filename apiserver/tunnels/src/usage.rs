@@ -53,7 +53,7 @@ impl Tunnels {
         request: &UsageRequest,
     ) -> Result<Vec<Arc<CachedObject>>, ApiError> {
         let cache = &self.cache;
-        cache.reach(storage.revision().await?).await?;
+        cache.wait_for_revision(storage.revision().await?).await?;
         let namespace = if kind.namespaced() { request.namespace.as_str() } else { "" };
         if request.name.is_empty() {
             return Ok(cache.list(kind, &Filter::parse(kind, namespace, &request.label_selector, "")?).0);

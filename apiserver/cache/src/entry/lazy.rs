@@ -56,7 +56,7 @@ impl LazyObject {
     }
 
     /// As [`LazyObject::peek`], but of a pod it may decode only the metadata, the phase and the address.
-    pub fn peek_head(&self) -> Cow<'_, Object> {
+    pub fn peek_metadata(&self) -> Cow<'_, Object> {
         if self.kind != Kind::Pod || self.is_decoded() {
             return self.peek();
         }
@@ -122,6 +122,6 @@ mod tests {
         let mut pod = head.clone();
         (pod.spec_mut().node_name, pod.status_mut().reason) = ("node".into(), "Evicted".into());
         let lazy = LazyObject::from_bytes(Kind::Pod, pod.encode_to_vec().into());
-        assert_eq!((&*lazy.peek_head(), lazy.is_decoded()), (&head.into(), false));
+        assert_eq!((&*lazy.peek_metadata(), lazy.is_decoded()), (&head.into(), false));
     }
 }

@@ -1,8 +1,8 @@
 //! One state of an object, decoded and encoded. The cache, the rules between pods and the services share it.
 
 mod lazy;
-mod outline;
 pub mod pod_bytes;
+mod summary;
 
 use std::sync::Arc;
 
@@ -12,8 +12,8 @@ use minipod_api_types::{DecodedObject, KindContent};
 use minipod_apiserver_pki::keyring::is_encrypted;
 use minipod_apiserver_storage::{StoreError, error::ApiError, keys};
 use minipod_proto::{Kind, v1::Object};
-pub use outline::{Outline, Standing};
 use prost::encoding::{WireType, encode_key, encode_varint, string};
+pub use summary::{ObjectSummary, SchedulingStatus};
 
 use crate::field_numbers::{object_meta, pod};
 
@@ -26,7 +26,7 @@ pub struct CachedObject {
     /// The object, with its resourceVersion.
     pub object: LazyObject,
     /// The facts about the object that can be read without decoding it.
-    pub outline: Arc<Outline>,
+    pub summary: Arc<ObjectSummary>,
     /// `namespace/name` or `name`.
     pub key: String,
     /// The encoded message of the object's kind (such as a Pod, without the `Object` around it), with its
@@ -63,22 +63,28 @@ impl CachedObject {
     /// As [`CachedObject::decode`], but the entry keeps only the bytes until somebody uses `object`.
     pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<CachedObject, ApiError> {
         // The whole object is decoded, because `LazyObject` relies on valid bytes.
-        let outline = Outline::of(&decode_object(kind, key, value)?);
+        let summary = ObjectSummary::of(&decode_object(kind, key, value)?);
         let inner = with_revision(value, revision);
-        Ok(CachedObject::from_parts(key, LazyObject::from_bytes(kind, inner.clone()), outline, inner, revision))
+        Ok(CachedObject::from_parts(key, LazyObject::from_bytes(kind, inner.clone()), summary, inner, revision))
     }
 
     /// As [`CachedObject::undecoded_from`], without decoding: `outline` must be that of `value`.
-    pub(crate) fn from_outline(kind: Kind, key: &str, outline: Outline, value: Vec<u8>, revision: i64) -> CachedObject {
+    pub(crate) fn from_summary(
+        kind: Kind,
+        key: &str,
+        summary: ObjectSummary,
+        value: Vec<u8>,
+        revision: i64,
+    ) -> CachedObject {
         let inner = append_revision(value, revision);
-        CachedObject::from_parts(key, LazyObject::from_bytes(kind, inner.clone()), outline, inner, revision)
+        CachedObject::from_parts(key, LazyObject::from_bytes(kind, inner.clone()), summary, inner, revision)
     }
 
-    fn from_parts(key: &str, object: LazyObject, outline: Outline, inner: Bytes, revision: i64) -> CachedObject {
+    fn from_parts(key: &str, object: LazyObject, summary: ObjectSummary, inner: Bytes, revision: i64) -> CachedObject {
         let key = key.to_owned();
-        let outline = Arc::new(outline);
+        let summary = Arc::new(summary);
         let spec_revision = revision;
-        CachedObject { object, outline, key, inner, revision, spec_revision, committed_us: 0, is_routine: false }
+        CachedObject { object, summary, key, inner, revision, spec_revision, committed_us: 0, is_routine: false }
     }
 
     /// Makes an entry without decoding: `object` must be what `value` decodes to.
@@ -96,16 +102,16 @@ impl CachedObject {
             meta.resource_version = revision.to_string();
         }
         object.shrink_to_fit();
-        let outline = Outline::of(&object);
-        CachedObject::from_parts(key, LazyObject::new(kind, inner.clone(), object), outline, inner, revision)
+        let summary = ObjectSummary::of(&object);
+        CachedObject::from_parts(key, LazyObject::new(kind, inner.clone(), object), summary, inner, revision)
     }
 
     /// Whether the change from `before` to this state is *routine*: it concerns only the status of a pod, and not its
-    /// [`Standing`]. Such a change means nothing to a scheduler.
-    pub(crate) fn follows_routinely(&self, before: &CachedObject) -> bool {
+    /// [`SchedulingStatus`]. Such a change means nothing to a scheduler.
+    pub(crate) fn is_routine_update_of(&self, before: &CachedObject) -> bool {
         let parts = || pod_bytes::split(&before.inner).zip(pod_bytes::split(&self.inner));
-        self.outline.standing.is_some()
-            && self.outline.standing == before.outline.standing
+        self.summary.scheduling_status.is_some()
+            && self.summary.scheduling_status == before.summary.scheduling_status
             && parts().is_some_and(|(old, new)| old.0 == new.0)
     }
 
@@ -117,7 +123,7 @@ impl CachedObject {
     /// `inner` may differ from this state's bytes only in the resourceVersion.
     fn with_bytes(&self, inner: Bytes) -> CachedObject {
         let object = LazyObject::from_bytes(self.object.stored_kind(), inner.clone());
-        CachedObject { object, outline: Arc::clone(&self.outline), key: self.key.clone(), inner, ..*self }
+        CachedObject { object, summary: Arc::clone(&self.summary), key: self.key.clone(), inner, ..*self }
     }
 
     /// The same state with a later revision as its resourceVersion.
@@ -132,7 +138,7 @@ impl CachedObject {
 
     /// The node of a bound pod; empty for everything else.
     pub fn node(&self) -> &str {
-        &self.outline.node
+        &self.summary.node
     }
 
     /// The namespace; empty for an object without one.

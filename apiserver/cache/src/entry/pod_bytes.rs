@@ -22,34 +22,36 @@ use crate::field_numbers::{
 
 /// How much of a field is decoded.
 #[derive(Clone, Copy)]
-pub enum Take {
+pub enum DecodeDepth {
     /// The field with all that it contains.
     All,
-    /// The field is a message, and the [`Selection`] decides about each of its fields.
+    /// The field is a message, and the [`FieldMask`] decides about each of its fields.
     Parts,
     /// The field is left out.
     Nothing,
 }
 
 /// Decides about a field by its path: the numbers of the fields around it, and then its own.
-pub type Selection = fn(&[u32]) -> Take;
+pub type FieldMask = fn(&[u32]) -> DecodeDepth;
 
 /// The metadata, the phase and the address.
-pub(super) fn for_head(path: &[u32]) -> Take {
+pub(super) fn for_head(path: &[u32]) -> DecodeDepth {
     match path {
-        [STATUS] => Take::Parts,
-        [METADATA] | [STATUS, PHASE | POD_IP] => Take::All,
-        _ => Take::Nothing,
+        [STATUS] => DecodeDepth::Parts,
+        [METADATA] | [STATUS, PHASE | POD_IP] => DecodeDepth::All,
+        _ => DecodeDepth::Nothing,
     }
 }
 
 /// The fields that the merge of a node's report reads, if no resize is under way.
-pub fn for_report(path: &[u32]) -> Take {
+pub fn for_report(path: &[u32]) -> DecodeDepth {
     match path {
-        [SPEC | STATUS] | [SPEC, INIT_CONTAINERS | CONTAINERS] => Take::Parts,
-        [SPEC, NODE_NAME | OVERHEAD | pod_spec::RESOURCES] | [SPEC, _, NAME | RESOURCES | RESTART_POLICY] => Take::All,
-        [STATUS, PHASE | CONDITIONS | MESSAGE | REASON | QOS_CLASS] => Take::All,
-        _ => Take::Nothing,
+        [SPEC | STATUS] | [SPEC, INIT_CONTAINERS | CONTAINERS] => DecodeDepth::Parts,
+        [SPEC, NODE_NAME | OVERHEAD | pod_spec::RESOURCES] | [SPEC, _, NAME | RESOURCES | RESTART_POLICY] => {
+            DecodeDepth::All
+        }
+        [STATUS, PHASE | CONDITIONS | MESSAGE | REASON | QOS_CLASS] => DecodeDepth::All,
+        _ => DecodeDepth::Nothing,
     }
 }
 
@@ -57,7 +59,7 @@ pub fn for_report(path: &[u32]) -> Take {
 ///
 /// # Errors
 /// When the bytes are invalid. Within a field that is left out, that remains unnoticed.
-pub fn decode(bytes: &[u8], selection: Selection) -> Result<Pod, DecodeError> {
+pub fn decode(bytes: &[u8], selection: FieldMask) -> Result<Pod, DecodeError> {
     let mut selected = Vec::with_capacity(bytes.len());
     copy_selected(bytes, selection, &mut Vec::with_capacity(4), &mut selected)?;
     Pod::decode(selected.as_slice())
@@ -84,7 +86,7 @@ pub(super) fn labels(mut object: &[u8]) -> Result<BTreeMap<String, String>, Deco
 
 fn copy_selected(
     mut bytes: &[u8],
-    selection: Selection,
+    selection: FieldMask,
     path: &mut Vec<u32>,
     out: &mut Vec<u8>,
 ) -> Result<(), DecodeError> {
@@ -92,15 +94,15 @@ fn copy_selected(
         let field = Field::take(&mut bytes)?;
         path.push(field.number);
         match (selection(path), field.content) {
-            (Take::Nothing, _) => {}
-            (Take::Parts, Some(content)) => {
+            (DecodeDepth::Nothing, _) => {}
+            (DecodeDepth::Parts, Some(content)) => {
                 let mut selected = Vec::with_capacity(content.len());
                 copy_selected(content, selection, path, &mut selected)?;
                 encode_key(field.number, WireType::LengthDelimited, out);
                 encode_varint(selected.len() as u64, out);
                 out.extend_from_slice(&selected);
             }
-            (Take::All | Take::Parts, _) => out.extend_from_slice(field.whole),
+            (DecodeDepth::All | DecodeDepth::Parts, _) => out.extend_from_slice(field.whole),
         }
         path.pop();
     }

@@ -15,7 +15,7 @@ use minipod_proto::{
 
 use super::{
     PodRules,
-    counter::{Counted, Counts},
+    counter::{CountedPods, Counts},
     counter_cache::{ClusterView, CounterCache, CounterQuery},
 };
 use crate::entry::CachedObject;
@@ -82,7 +82,7 @@ impl BatchRules {
             |term: &&Term| batch_pods.iter().any(|batch_pod| builder.query.selects_pod(&term.who, batch_pod.pod));
         let terms: Vec<Term> = builder.query.anti_affinity_terms().filter(concerns).cloned().collect();
         for term in &terms {
-            builder.repelling_counter(term);
+            builder.anti_affinity_counter(term);
         }
         for (batch_pod, conditions) in batch_pods.iter().zip(&mut all_conditions) {
             builder.link_matching_counters(batch_pod, conditions);
@@ -152,12 +152,12 @@ fn refusal_message(counter: &Counts, rule: &Rule, found: Option<(&str, i64)>, mo
     };
 
     let selected_pods = || match &counter.counted {
-        Counted::Matching(all) => {
+        CountedPods::Matching(all) => {
             let texts = all.iter().filter_map(|who| who.labels.as_ref()).map(LabelSelector::to_string);
             let texts = texts.filter(|text| !text.is_empty()).collect::<Vec<_>>().join(" and ");
             if texts.is_empty() { "a pod".to_owned() } else { format!("a pod with {texts}") }
         }
-        Counted::Spread(who, _) | Counted::Repelling(who) => {
+        CountedPods::Spread(who, _) | CountedPods::WithAntiAffinity(who) => {
             who.labels.as_ref().map_or_else(String::new, LabelSelector::to_string)
         }
     };
@@ -180,12 +180,12 @@ fn refusal_message(counter: &Counts, rule: &Rule, found: Option<(&str, i64)>, mo
 struct BatchRulesBuilder<'a> {
     query: CounterQuery<'a>,
     counters: Vec<Counts>,
-    ids: HashMap<(Counted, String), usize>,
+    ids: HashMap<(CountedPods, String), usize>,
 }
 
 impl BatchRulesBuilder<'_> {
     /// The index of a counter in `counters`. Adds the counter if it is new.
-    fn counter(&mut self, counted: Counted, key: &str) -> usize {
+    fn counter(&mut self, counted: CountedPods, key: &str) -> usize {
         let counter_key = (counted, key.to_owned());
         if let Some(id) = self.ids.get(&counter_key) {
             return *id;
@@ -196,8 +196,8 @@ impl BatchRulesBuilder<'_> {
         id
     }
 
-    fn repelling_counter(&mut self, term: &Term) -> usize {
-        self.counter(Counted::Repelling(term.who.clone()), &term.topology_key)
+    fn anti_affinity_counter(&mut self, term: &Term) -> usize {
+        self.counter(CountedPods::WithAntiAffinity(term.who.clone()), &term.topology_key)
     }
 
     /// Makes the counters that a pod's own rules need, and the pod's conditions on them.
@@ -209,20 +209,20 @@ impl BatchRulesBuilder<'_> {
         conditions.matches_own_affinity = all.iter().all(|who| self.query.selects_pod(who, batch_pod.pod));
         for spread in &rules.spread {
             let inclusion = spread.inclusion(&rules.spread, &pod_rules.placement);
-            let id = self.counter(Counted::Spread(spread.who.clone(), Box::new(inclusion)), &spread.topology_key);
+            let id = self.counter(CountedPods::Spread(spread.who.clone(), Box::new(inclusion)), &spread.topology_key);
             conditions.checks.push((id, Rule::Spread(spread.clone())));
         }
 
         for term in &rules.affinity {
             // As in Kubernetes, a pod counts for one term only if it matches all terms.
-            let id = self.counter(Counted::Matching(all.clone()), &term.topology_key);
+            let id = self.counter(CountedPods::Matching(all.clone()), &term.topology_key);
             conditions.checks.push((id, Rule::Affinity));
         }
 
         for term in &rules.anti_affinity {
-            let id = self.counter(Counted::Matching(vec![term.who.clone()]), &term.topology_key);
+            let id = self.counter(CountedPods::Matching(vec![term.who.clone()]), &term.topology_key);
             conditions.checks.push((id, Rule::AntiAffinity { own: true }));
-            conditions.counted_by.push(self.repelling_counter(term));
+            conditions.counted_by.push(self.anti_affinity_counter(term));
         }
 
         conditions.counted_by.sort_unstable();
@@ -238,8 +238,8 @@ impl BatchRulesBuilder<'_> {
                 continue;
             }
             match &counter.counted {
-                Counted::Matching(_) | Counted::Spread(..) => conditions.counted_by.push(id),
-                Counted::Repelling(_) => conditions.checks.push((id, Rule::AntiAffinity { own: false })),
+                CountedPods::Matching(_) | CountedPods::Spread(..) => conditions.counted_by.push(id),
+                CountedPods::WithAntiAffinity(_) => conditions.checks.push((id, Rule::AntiAffinity { own: false })),
             }
         }
     }

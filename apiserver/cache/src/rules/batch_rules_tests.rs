@@ -203,7 +203,7 @@ fn rules_hold_among_the_bound_and_within_a_batch() {
 }
 
 #[test]
-fn a_pod_that_ends_is_near_and_is_not_counted_by_spreads() {
+fn a_terminating_pod_counts_for_affinity_but_not_for_spread() {
     let nodes = [node("a", &[("zone", "a")]), node("b", &[("zone", "b")])];
     let mut ending = pod("w", "web");
     ending.meta_mut().deletion_timestamp = Some(Time::from_unix(1, 0));

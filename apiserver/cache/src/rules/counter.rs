@@ -37,7 +37,7 @@ pub enum ChangesSince {
 
 /// The pods that a counter counts.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Counted {
+pub enum CountedPods {
     /// Pods that match all of these selectors.
     Matching(Vec<Who>),
     /// For a topology spread constraint: pods that match the selector and are not being deleted. Only pods on the nodes
@@ -45,7 +45,7 @@ pub enum Counted {
     Spread(Who, Box<Inclusion>),
     /// Pods whose own spec has a required anti-affinity with this selector. They keep matching pods out of their
     /// domain.
-    Repelling(Who),
+    WithAntiAffinity(Who),
 }
 
 /// Whether a pod matches a selector. `labels_of` returns the labels of a namespace.
@@ -58,22 +58,24 @@ pub fn selects_pod(selector: &Who, pod: &Pod, labels_of: &dyn Fn(&str) -> Labels
     selector.has_labels(&pod.meta().labels) && has_namespace()
 }
 
-impl Counted {
-    /// Whether a pod matches the selector, regardless of its node. For [`Counted::Repelling`], a match is a pod that
+impl CountedPods {
+    /// Whether a pod matches the selector, regardless of its node. For [`CountedPods::WithAntiAffinity`], a match is a pod that
     /// the counted pods keep away.
     pub fn selects_pod(&self, pod: &Pod, labels_of: &dyn Fn(&str) -> Labels) -> bool {
         match self {
-            Counted::Matching(selectors) => selectors.iter().all(|selector| selects_pod(selector, pod, labels_of)),
-            Counted::Spread(selector, _) => !pod.is_terminating() && selects_pod(selector, pod, labels_of),
-            Counted::Repelling(selector) => selects_pod(selector, pod, labels_of),
+            CountedPods::Matching(selectors) => selectors.iter().all(|selector| selects_pod(selector, pod, labels_of)),
+            CountedPods::Spread(selector, _) => !pod.is_terminating() && selects_pod(selector, pod, labels_of),
+            CountedPods::WithAntiAffinity(selector) => selects_pod(selector, pod, labels_of),
         }
     }
 
     /// Whether pods on this node count.
     fn includes_node(&self, node: &Node) -> bool {
         match self {
-            Counted::Spread(_, inclusion) => inclusion.admits(node.name(), &node.meta().labels, &node.spec().taints),
-            Counted::Matching(_) | Counted::Repelling(_) => true,
+            CountedPods::Spread(_, inclusion) => {
+                inclusion.admits(node.name(), &node.meta().labels, &node.spec().taints)
+            }
+            CountedPods::Matching(_) | CountedPods::WithAntiAffinity(_) => true,
         }
     }
 
@@ -81,8 +83,8 @@ impl Counted {
     fn selects_namespaces(&self) -> bool {
         let selects = |selector: &Who| selector.namespace_selector.is_some();
         match self {
-            Counted::Matching(selectors) => selectors.iter().any(selects),
-            Counted::Spread(selector, _) | Counted::Repelling(selector) => selects(selector),
+            CountedPods::Matching(selectors) => selectors.iter().any(selects),
+            CountedPods::Spread(selector, _) | CountedPods::WithAntiAffinity(selector) => selects(selector),
         }
     }
 }
@@ -108,7 +110,7 @@ struct DomainCount {
 /// Counts the pods that a `Counted` describes, in each domain of one topology key.
 #[derive(Debug)]
 pub struct Counter {
-    counted: Counted,
+    counted: CountedPods,
     topology_key: String,
     /// All changes of pods up to this revision are counted. -1: the pods must be counted from scratch.
     revision: i64,
@@ -132,7 +134,7 @@ pub struct Counter {
 
 impl Counter {
     /// A counter without pods.
-    pub fn new(counted: Counted, topology_key: &str, topology: &mut Topology) -> Counter {
+    pub fn new(counted: CountedPods, topology_key: &str, topology: &mut Topology) -> Counter {
         let mut counter = Counter::without_nodes(counted, topology_key, topology);
         for id in 0..topology.count() {
             counter.update_node_domain(id, topology);
@@ -142,7 +144,7 @@ impl Counter {
 
     /// Like [`Counter::new`], but skips the pass over all nodes. Such a counter can only report 0 pods for every
     /// domain.
-    pub fn without_nodes(counted: Counted, topology_key: &str, topology: &mut Topology) -> Counter {
+    pub fn without_nodes(counted: CountedPods, topology_key: &str, topology: &mut Topology) -> Counter {
         topology.number_domains(topology_key);
         Counter {
             counted,
@@ -164,7 +166,7 @@ impl Counter {
     }
 
     /// Updates the domains of the nodes that have changed since the last call.
-    pub fn follow_nodes(&mut self, topology: &Topology) {
+    pub fn apply_node_changes(&mut self, topology: &Topology) {
         for id in topology.changed().get(self.applied_node_changes..).unwrap_or_default() {
             self.update_node_domain(*id, topology);
         }
@@ -173,7 +175,7 @@ impl Counter {
 
     /// Applies the changes of pods since the last call. `namespaces_revision` is the revision of the last change of any
     /// namespace's labels.
-    pub fn follow_pods<N: AsRef<ChangesSince>>(
+    pub fn apply_pod_changes<N: AsRef<ChangesSince>>(
         &mut self,
         changes_since: impl FnOnce(i64) -> N,
         labels_of: &dyn Fn(&str) -> Labels,
@@ -275,7 +277,7 @@ impl Counter {
             (domain, found)
         };
 
-        let is_spread = matches!(self.counted, Counted::Spread(..));
+        let is_spread = matches!(self.counted, CountedPods::Spread(..));
         let is_included = |(id, domain): (&usize, &u32)| {
             let count = self.by_node.get(*id).copied().unwrap_or(EMPTY);
             if is_spread { count.domain != NO_DOMAIN } else { *domain != NO_DOMAIN }
@@ -318,7 +320,7 @@ pub fn bound_pod(entry: Option<&CachedObject>) -> Option<(&str, &Pod)> {
 #[derive(Debug)]
 pub struct Counts {
     /// The counted pods.
-    pub counted: Counted,
+    pub counted: CountedPods,
     /// The topology key.
     pub key: String,
     /// The domain of each node.
@@ -327,7 +329,7 @@ pub struct Counts {
     is_included: Vec<bool>,
     by_domain: HashMap<u32, DomainCount>,
     total: i64,
-    /// The number of domains for each number of pods. Filled only for [`Counted::Spread`].
+    /// The number of domains for each number of pods. Filled only for [`CountedPods::Spread`].
     histogram: BTreeMap<i64, usize>,
 }
 
@@ -342,7 +344,7 @@ impl Counts {
         self.total
     }
 
-    /// For [`Counted::Spread`]: the number of domains with included nodes, and the number of pods in the emptiest.
+    /// For [`CountedPods::Spread`]: the number of domains with included nodes, and the number of pods in the emptiest.
     pub fn domains(&self) -> (usize, i64) {
         (self.histogram.values().sum(), self.histogram.first_key_value().map_or(0, |(pods, _)| *pods))
     }
@@ -355,7 +357,7 @@ impl Counts {
 
         let Some(domain) = self.domains.get(node).and_then(|domain| self.by_domain.get_mut(domain)) else { return };
         self.total += 1;
-        if domain.nodes > 0 && matches!(self.counted, Counted::Spread(..)) {
+        if domain.nodes > 0 && matches!(self.counted, CountedPods::Spread(..)) {
             update_histogram(&mut self.histogram, domain.pods, false);
             update_histogram(&mut self.histogram, domain.pods + 1, true);
         }

@@ -16,7 +16,7 @@ use minipod_proto::{
 };
 
 use super::{
-    counter::{ChangesSince, Counted, Counter, Counts, PodChange, bound_pod, selects_pod},
+    counter::{ChangesSince, CountedPods, Counter, Counts, PodChange, bound_pod, selects_pod},
     topology::Topology,
 };
 use crate::entry::CachedObject;
@@ -56,7 +56,7 @@ impl PodChanges {
 pub struct CounterCache {
     topology: Topology,
     /// By counted pods and topology key. Each counter comes with the time of its last use, on `use_clock`.
-    counters: HashMap<(Counted, String), (Counter, u64)>,
+    counters: HashMap<(CountedPods, String), (Counter, u64)>,
     /// For each required anti-affinity term, counts the bound pods that have the term. The size limits do not apply
     /// here, because every new pod must be checked against all terms.
     anti_affinity: HashMap<Term, Counter>,
@@ -111,7 +111,7 @@ impl CounterQuery<'_> {
     }
 
     /// Whether a pod matches the selector of `counted`, regardless of its node.
-    pub fn counts_pod(&self, counted: &Counted, pod: &Pod) -> bool {
+    pub fn counts_pod(&self, counted: &CountedPods, pod: &Pod) -> bool {
         counted.selects_pod(pod, self.cluster_view.labels_of)
     }
 
@@ -126,12 +126,12 @@ impl CounterQuery<'_> {
     }
 
     /// The current counts in the domains of the query's nodes. `key` is the topology key.
-    pub fn counts(&mut self, counted: &Counted, key: &str) -> Counts {
+    pub fn counts(&mut self, counted: &CountedPods, key: &str) -> Counts {
         let CounterCache { topology, counters, anti_affinity, .. } = &mut *self.counter_cache;
-        if let Counted::Repelling(who) = counted {
+        if let CountedPods::WithAntiAffinity(who) = counted {
             let term = Term { who: who.clone(), topology_key: key.to_owned() };
             if let Some(counter) = anti_affinity.get_mut(&term) {
-                counter.follow_nodes(topology);
+                counter.apply_node_changes(topology);
                 return counter.counts(&self.nodes, topology);
             }
             return Counter::without_nodes(counted.clone(), key, topology).counts(&self.nodes, topology);
@@ -147,10 +147,10 @@ impl CounterQuery<'_> {
         let (counter, last_use) =
             counters.entry(cache_key).or_insert_with(|| (Counter::new(counted.clone(), key, topology), *use_clock));
         *last_use = *use_clock;
-        counter.follow_nodes(topology);
+        counter.apply_node_changes(topology);
 
         let changes = |revision| self.pod_changes.since(revision, self.cluster_view.pods);
-        counter.follow_pods(changes, self.cluster_view.labels_of, self.cluster_view.namespaces_at, topology);
+        counter.apply_pod_changes(changes, self.cluster_view.labels_of, self.cluster_view.namespaces_at, topology);
         counter.counts(&self.nodes, topology)
     }
 
@@ -188,9 +188,9 @@ impl CounterQuery<'_> {
         let node = topology.id(node);
         for term in terms {
             let counter = anti_affinity.entry(term).or_insert_with_key(|term| {
-                Counter::new(Counted::Repelling(term.who.clone()), &term.topology_key, topology)
+                Counter::new(CountedPods::WithAntiAffinity(term.who.clone()), &term.topology_key, topology)
             });
-            counter.follow_nodes(topology);
+            counter.apply_node_changes(topology);
             counter.add(Some(node), delta);
         }
     }

@@ -77,12 +77,12 @@ fn who(app: &str, team: Option<&str>) -> Who {
 
 /// Objects by name, and the changes of the last step.
 #[derive(Default)]
-struct Kept {
+struct FakeCache {
     objects: BTreeMap<String, Arc<CachedObject>>,
     changes: Vec<PodChange>,
 }
 
-impl Kept {
+impl FakeCache {
     fn step(&mut self, test_rng: &mut TestRng, names: u64, make: fn(&mut TestRng, &str) -> Arc<CachedObject>) {
         self.changes.clear();
         for _ in 0..test_rng.roll(4) {
@@ -108,14 +108,14 @@ impl Kept {
 const NODES: [&str; 5] = ["n0", "n1", "n2", "n3", "n4"];
 
 /// The counts for all nodes.
-fn said(query: &mut CounterQuery, counted: &Counted) -> (Vec<Option<i64>>, i64, (usize, i64)) {
+fn all_counts(query: &mut CounterQuery, counted: &CountedPods) -> (Vec<Option<i64>>, i64, (usize, i64)) {
     let counts = query.counts(counted, "zone");
     ((0..NODES.len()).map(|node| counts.of(node)).collect(), counts.total(), counts.domains())
 }
 
 /// After random changes of pods, nodes and namespaces, the kept counters must give the same counts as new ones.
 #[test]
-fn counters_that_follow_are_those_counted_anew() {
+fn incremental_counters_match_a_full_recount() {
     let mut told = 0;
     let mut zones = 0;
     for seed in 1..=100 {
@@ -128,17 +128,17 @@ fn counters_that_follow_are_those_counted_anew() {
 
         let everywhere = Inclusion { selected: None, tolerating: None, keys: vec![] };
         let asked = [
-            Counted::Matching(vec![who("app=a0", None)]),
-            Counted::Matching(vec![who("app", Some("team=x")), who("app!=a1", Some("team"))]),
-            Counted::Spread(who("app=a1", None), Box::new(untainted)),
-            Counted::Spread(who("", Some("team=x")), Box::new(everywhere)),
-            Counted::Repelling(who("app=a0", None)),
-            Counted::Repelling(Who { namespaces: ["ns1".to_owned()].into(), ..who("app=a1", None) }),
+            CountedPods::Matching(vec![who("app=a0", None)]),
+            CountedPods::Matching(vec![who("app", Some("team=x")), who("app!=a1", Some("team"))]),
+            CountedPods::Spread(who("app=a1", None), Box::new(untainted)),
+            CountedPods::Spread(who("", Some("team=x")), Box::new(everywhere)),
+            CountedPods::WithAntiAffinity(who("app=a0", None)),
+            CountedPods::WithAntiAffinity(Who { namespaces: ["ns1".to_owned()].into(), ..who("app=a1", None) }),
         ];
 
         let mut kept = CounterCache::default();
-        let mut pods = Kept::default();
-        let mut nodes = Kept::default();
+        let mut pods = FakeCache::default();
+        let mut nodes = FakeCache::default();
         let mut teams = [false, true];
         let mut relabelled = 0;
 
@@ -170,8 +170,8 @@ fn counters_that_follow_are_those_counted_anew() {
                 if test_rng.one_in(5) {
                     continue;
                 }
-                let want = said(&mut want, counted);
-                let found = said(&mut found, counted);
+                let want = all_counts(&mut want, counted);
+                let found = all_counts(&mut found, counted);
                 assert_eq!(found, want, "seed {seed}, step {now}, {counted:?}");
                 told += want.1;
                 zones = zones.max(want.2.0);
@@ -182,7 +182,7 @@ fn counters_that_follow_are_those_counted_anew() {
     assert!(told > 1_000 && zones == 3, "{told} pods in up to {zones} zones prove little");
 }
 
-fn quiet(counter_cache: &mut CounterCache, counted: &Counted, nodes: &dyn Fn(i64) -> ChangesSince) {
+fn quiet(counter_cache: &mut CounterCache, counted: &CountedPods, nodes: &dyn Fn(i64) -> ChangesSince) {
     let cluster_view = ClusterView {
         labels_of: &|_| Labels::new(),
         namespaces_at: 0,
@@ -195,7 +195,7 @@ fn quiet(counter_cache: &mut CounterCache, counted: &Counted, nodes: &dyn Fn(i64
 #[test]
 fn counters_that_nobody_asks_for_are_forgotten() {
     let mut counter_cache = CounterCache::default();
-    let kind = |n: usize| Counted::Matching(vec![who(&format!("a={n}"), None)]);
+    let kind = |n: usize| CountedPods::Matching(vec![who(&format!("a={n}"), None)]);
     for n in 0..COUNTERS_LIMIT + 10 {
         quiet(&mut counter_cache, &kind(n), &|_| ChangesSince::Changes(Vec::new(), 1));
         quiet(&mut counter_cache, &kind(0), &|_| ChangesSince::Changes(Vec::new(), 1));
@@ -209,7 +209,7 @@ fn counters_that_nobody_asks_for_are_forgotten() {
 fn nodes_that_come_and_go_leave_nothing_behind() {
     let mut counter_cache = CounterCache::default();
     let mut test_rng = TestRng(1);
-    let counted = Counted::Matching(vec![who("app", None)]);
+    let counted = CountedPods::Matching(vec![who("app", None)]);
     let mut most = 0;
     for n in 0..100 {
         let born: Vec<_> = (0..1_000).map(|i| node(&mut test_rng, &format!("n{}", n * 1_000 + i))).collect();

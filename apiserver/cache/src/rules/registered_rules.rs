@@ -43,7 +43,7 @@ pub fn numbers(conflict_keys: ConflictKeys) -> impl Iterator<Item = usize> {
 
 /// The selector of a rule, in the store's format.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Message)]
-pub struct Announcement {
+pub struct RuleSelector {
     /// The namespaces of the pods, sorted. Empty if `anywhere` is true.
     #[prost(string, repeated, tag = "1")]
     pub namespaces: Vec<String>,
@@ -59,20 +59,20 @@ pub struct Announcement {
 #[derive(Clone, PartialEq, Eq, Message)]
 struct Record {
     #[prost(message, repeated, tag = "1")]
-    all: Vec<Announcement>,
+    all: Vec<RuleSelector>,
 }
 
-impl Announcement {
+impl RuleSelector {
     /// The announcement for a rule's selector; `None` if the rule has no label selector, and so matches no pod.
-    pub fn of(who: &Who) -> Option<Announcement> {
+    pub fn of(who: &Who) -> Option<RuleSelector> {
         let labels = who.labels.as_ref()?.to_string();
         let anywhere = who.namespace_selector.is_some();
         let namespaces = if anywhere { Vec::new() } else { who.namespaces.iter().cloned().collect() };
-        Some(Announcement { namespaces, anywhere, labels })
+        Some(RuleSelector { namespaces, anywhere, labels })
     }
 
     /// Whether this announcement certainly matches all pods that `other` matches.
-    fn covers(&self, other: &Announcement) -> bool {
+    fn covers(&self, other: &RuleSelector) -> bool {
         let has_all_namespaces = || {
             !other.anywhere && other.namespaces.iter().all(|namespace| self.namespaces.binary_search(namespace).is_ok())
         };
@@ -92,7 +92,7 @@ impl Announcement {
 /// All announcements, with an index by namespace.
 #[derive(Debug, Default)]
 pub struct RegisteredRules {
-    all: Vec<Announcement>,
+    all: Vec<RuleSelector>,
     /// The parsed selector and the conflict key of each announcement, in the order of `all`.
     parsed: Vec<(LabelSelector, ConflictKeys)>,
     /// Indexes into `all`.
@@ -103,16 +103,16 @@ pub struct RegisteredRules {
 
 impl RegisteredRules {
     /// Indexes these announcements.
-    pub fn new(mut all: Vec<Announcement>) -> RegisteredRules {
+    pub fn new(mut all: Vec<RuleSelector>) -> RegisteredRules {
         all.sort_unstable();
         all.dedup();
         let mut by_namespace = HashMap::<String, Vec<usize>>::new();
         let mut anywhere = Vec::new();
-        for (index, announcement) in all.iter().enumerate() {
-            if announcement.anywhere {
+        for (index, rule_selector) in all.iter().enumerate() {
+            if rule_selector.anywhere {
                 anywhere.push(index);
             }
-            for namespace in &announcement.namespaces {
+            for namespace in &rule_selector.namespaces {
                 by_namespace.entry(namespace.clone()).or_default().push(index);
             }
         }
@@ -120,8 +120,8 @@ impl RegisteredRules {
         // An invalid selector, which no server writes, matches everything. That costs time and breaks no rule.
         let parsed = all
             .iter()
-            .map(|announcement| {
-                (LabelSelector::parse(&announcement.labels).unwrap_or_default(), announcement.conflict_key())
+            .map(|rule_selector| {
+                (LabelSelector::parse(&rule_selector.labels).unwrap_or_default(), rule_selector.conflict_key())
             })
             .collect();
         RegisteredRules { all, parsed, by_namespace, anywhere }
@@ -147,7 +147,7 @@ impl RegisteredRules {
 
     /// Whether the server should remove outdated announcements when it adds this many new ones. The removal reads all
     /// pods, so it does not happen with every new announcement.
-    pub fn is_to_prune(&self, additions: usize) -> bool {
+    pub fn should_prune(&self, additions: usize) -> bool {
         let next = self.len() + additions;
         self.len() / PRUNE_EVERY < next / PRUNE_EVERY || next > LIMIT
     }
@@ -157,7 +157,7 @@ impl RegisteredRules {
         self.all.is_empty()
     }
 
-    fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = (&Announcement, &(LabelSelector, ConflictKeys))> {
+    fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = (&RuleSelector, &(LabelSelector, ConflictKeys))> {
         let named = self.by_namespace.get(namespace).into_iter().flatten();
         named.chain(&self.anywhere).filter_map(|index| Some((self.all.get(*index)?, self.parsed.get(*index)?)))
     }
@@ -169,11 +169,11 @@ impl RegisteredRules {
     }
 
     /// Conflict keys of the announcements that cover `announcement` (match all its pods); `None` if none does.
-    pub fn covering(&self, announcement: &Announcement) -> Option<ConflictKeys> {
+    pub fn covering(&self, rule_selector: &RuleSelector) -> Option<ConflictKeys> {
         // A covering announcement must include every namespace of `announcement`, so it is enough to search the first
         // namespace.
-        let first = announcement.namespaces.first().map_or("", String::as_str);
-        let covering = self.in_namespace(first).filter(|(other, _)| other.covers(announcement));
+        let first = rule_selector.namespaces.first().map_or("", String::as_str);
+        let covering = self.in_namespace(first).filter(|(other, _)| other.covers(rule_selector));
         let conflict_keys = covering.fold(0, |conflict_keys, (_, (_, conflict_key))| conflict_keys | conflict_key);
         (conflict_keys != 0).then_some(conflict_keys)
     }
@@ -183,15 +183,15 @@ impl RegisteredRules {
     /// would exceed `LIMIT`, its announcements are merged.
     pub fn with(
         &self,
-        additions: &[Announcement],
-        needed: Option<&BTreeSet<Announcement>>,
+        additions: &[RuleSelector],
+        needed: Option<&BTreeSet<RuleSelector>>,
     ) -> (RegisteredRules, ConflictKeys) {
         let mut all = self.all.clone();
         let mut dropped = 0;
         if let Some(needed) = needed {
-            all.retain(|announcement| {
-                let keep = needed.contains(announcement) || needed.iter().any(|other| announcement.covers(other));
-                dropped |= if keep { 0 } else { announcement.conflict_key() };
+            all.retain(|rule_selector| {
+                let keep = needed.contains(rule_selector) || needed.iter().any(|other| rule_selector.covers(other));
+                dropped |= if keep { 0 } else { rule_selector.conflict_key() };
                 keep
             });
         }
@@ -202,14 +202,14 @@ impl RegisteredRules {
             return (next, dropped);
         }
 
-        let coarse = next.all.into_iter().map(|announcement| Announcement { labels: String::new(), ..announcement });
+        let coarse = next.all.into_iter().map(|rule_selector| RuleSelector { labels: String::new(), ..rule_selector });
         let coarse = RegisteredRules::new(coarse.collect());
         if coarse.len() <= LIMIT { (coarse, dropped) } else { (RegisteredRules::everything(), dropped) }
     }
 
     /// One announcement for all pods: every binding then writes the same conflict key.
     pub fn everything() -> RegisteredRules {
-        RegisteredRules::new(vec![Announcement { anywhere: true, ..Announcement::default() }])
+        RegisteredRules::new(vec![RuleSelector { anywhere: true, ..RuleSelector::default() }])
     }
 }
 

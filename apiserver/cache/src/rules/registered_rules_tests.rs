@@ -1,9 +1,9 @@
 use super::*;
 
-fn one(namespaces: &[&str], labels: &str) -> Announcement {
+fn one(namespaces: &[&str], labels: &str) -> RuleSelector {
     let anywhere = namespaces == ["*"];
     let namespaces = if anywhere { Vec::new() } else { namespaces.iter().map(|name| (*name).to_owned()).collect() };
-    Announcement { namespaces, anywhere, labels: labels.to_owned() }
+    RuleSelector { namespaces, anywhere, labels: labels.to_owned() }
 }
 
 fn who(namespaces: &[&str], by_label: bool, labels: Option<&str>) -> Who {
@@ -20,7 +20,7 @@ fn labels(pairs: &[(&str, &str)]) -> Labels {
 }
 
 #[test]
-fn the_selector_of_a_rule_is_announced() {
+fn a_rule_converts_to_its_stored_selector() {
     for (who, want) in [
         (who(&["b", "a"], false, Some("x in (2,1),!y")), Some(one(&["a", "b"], "x in (1,2),!y"))),
         (who(&["a"], false, Some("")), Some(one(&["a"], ""))),
@@ -28,12 +28,12 @@ fn the_selector_of_a_rule_is_announced() {
         (who(&["a"], true, Some("x=1")), Some(one(&["*"], "x=1"))),
         (who(&["a"], false, None), None),
     ] {
-        assert_eq!(Announcement::of(&who), want, "{who:?}");
+        assert_eq!(RuleSelector::of(&who), want, "{who:?}");
     }
 }
 
 #[test]
-fn a_pod_gets_the_conflict_keys_of_the_announcements_that_match_it() {
+fn a_pod_gets_the_conflict_keys_of_matching_selectors() {
     let all = [one(&["a"], "x=1"), one(&["a", "b"], "y"), one(&["*"], "z=1"), one(&["c"], "")];
     let registered_rules =
         RegisteredRules::decode(&RegisteredRules::new(all.to_vec()).encode()).expect("it comes back");
@@ -76,7 +76,7 @@ fn a_pod_gets_the_conflict_keys_of_the_announcements_that_match_it() {
 }
 
 #[test]
-fn what_nobody_needs_is_taken_back() {
+fn unused_selectors_are_pruned() {
     let registered_rules = RegisteredRules::new(vec![one(&["a"], "x=1"), one(&["a"], "x=2"), one(&["b"], "")]);
     let needed = BTreeSet::from([one(&["a"], "x=2"), one(&["b"], "x=7")]);
     let (next, dropped) = registered_rules.with(&[one(&["c"], "x=3")], Some(&needed));
@@ -88,11 +88,11 @@ fn what_nobody_needs_is_taken_back() {
 
 #[test]
 fn too_many_become_coarser_and_cover_what_they_did() {
-    let many: Vec<Announcement> = (0..=LIMIT).map(|n| one(&[&format!("n{}", n % 7)], &format!("x={n}"))).collect();
+    let many: Vec<RuleSelector> = (0..=LIMIT).map(|n| one(&[&format!("n{}", n % 7)], &format!("x={n}"))).collect();
     let (next, dropped) = RegisteredRules::default().with(&many, None);
     assert_eq!((next.len(), dropped), (7, 0), "one for each namespace");
     assert!(many.iter().all(|one| next.covering(one).is_some()));
-    let many: Vec<Announcement> = (0..=LIMIT).map(|n| one(&[&format!("n{n}")], "x=1")).collect();
+    let many: Vec<RuleSelector> = (0..=LIMIT).map(|n| one(&[&format!("n{n}")], "x=1")).collect();
     let (next, _) = RegisteredRules::default().with(&many, None);
     assert_eq!(next.len(), 1, "one for all");
     assert!(many.iter().all(|one| next.covering(one).is_some()));
@@ -108,8 +108,8 @@ fn conflict_keys_are_used_evenly_and_never_change() {
     }
     assert!(used.iter().all(|count| (50..200).contains(count)), "{used:?}");
     // All servers must compute the same key, also those of older versions.
-    assert_eq!(numbers(one(&["default"], "app=web").conflict_key()).collect::<Vec<_>>(), [TURN_OF_WEB]);
+    assert_eq!(numbers(one(&["default"], "app=web").conflict_key()).collect::<Vec<_>>(), [CONFLICT_KEY_OF_WEB]);
 }
 
 /// The number of the conflict key when this test was written. It must never change.
-const TURN_OF_WEB: usize = 7;
+const CONFLICT_KEY_OF_WEB: usize = 7;

@@ -56,7 +56,7 @@ async fn hold(cluster: &Cluster, kind: Kind, key: &str) -> Attempt<()> {
             .map_or(UpdateDecision::Keep, UpdateDecision::put))
     };
     let written = cluster.registry().modify_without_admission(kind, key, change).await?;
-    Ok(cluster.cache().reach(written.revision).await?)
+    Ok(cluster.cache().wait_for_revision(written.revision).await?)
 }
 
 /// Each pod gets the longest time of a wake, because a StatefulSet starts them one after the other.

@@ -1,6 +1,6 @@
 //! Checks a request, and begins a move or a promotion.
 
-use minipod_apiserver_storage::{Guard, planted::Bug};
+use minipod_apiserver_storage::{Guard, injected_bugs::Bug};
 use minipod_proto::{
     Kind, Resource,
     claim_data::Role,
@@ -316,7 +316,7 @@ impl Beginning<'_> {
         match proof(state.node.as_ref(), state.has_lease_ended, &self.group) {
             Proof::FromAgent => Ok(None),
             Proof::Ended => Ok(Some(state.guards.to_vec())),
-            _ if Bug::PromoteWithoutProof.is_planted() => Ok(Some(Vec::new())),
+            _ if Bug::PromoteWithoutProof.is_injected() => Ok(Some(Vec::new())),
             Proof::AfterLease => Err(Setback::Wait(format!("the lease of the pods on node {node} has not ended yet"))),
             Proof::Missing => Err(Setback::Fail(why_missing(node))),
         }

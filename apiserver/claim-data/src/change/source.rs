@@ -9,7 +9,7 @@ use std::{
 };
 
 use futures_util::future::try_join_all;
-use minipod_apiserver_storage::planted::Bug;
+use minipod_apiserver_storage::injected_bugs::Bug;
 use minipod_backup::ClaimCopy;
 use minipod_proto::{
     Resource,
@@ -197,7 +197,7 @@ impl Source {
         let mut paths = Vec::new();
         match self {
             Source::Node(from) => {
-                if !from.disks.claims.is_empty() && !Bug::LastCopySkipped.is_planted() {
+                if !from.disks.claims.is_empty() && !Bug::LastCopySkipped.is_injected() {
                     standby::round(cluster, &from.disks, target, &from.disk_progress).await?;
                 }
 

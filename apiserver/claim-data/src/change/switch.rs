@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use minipod_apiserver_storage::{Guard, error::ApiError, planted::Bug};
+use minipod_apiserver_storage::{Guard, error::ApiError, injected_bugs::Bug};
 use minipod_apiserver_write::registry::UpdateDecision;
 use minipod_proto::{
     Kind, Resource,
@@ -104,7 +104,7 @@ impl Switch<'_> {
 
         let pods = self.end_pods().await?;
         let _reading = self.until_pods_have_ended(reading).await?;
-        if Bug::OldCopyDeletedEarly.is_planted() {
+        if Bug::OldCopyDeletedEarly.is_injected() {
             self.delete_old_copies().await?;
         }
 

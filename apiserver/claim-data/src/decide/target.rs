@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_api_types::{ClusterView, SharedObject};
-use minipod_apiserver_storage::ledger::{self, Ledger, Refusal};
+use minipod_apiserver_storage::ledger::{self, Ledger, NodeFitError};
 use minipod_decisions::{users, volumes};
 use minipod_proto::{
     Kind, Resource,
@@ -181,7 +181,7 @@ impl Search<'_> {
         others.check_rules(self.view, pod, node)?;
         if let Some(room) = room {
             let charge = ledger::charge(pod).map_err(|error| error.to_string())?;
-            if let Err(Refusal::NoFit(why)) = room.admits(&charge) {
+            if let Err(NodeFitError::NoFit(why)) = room.admits(&charge) {
                 return Err(format!("does not fit: {why}"));
             }
             room.take(&charge);

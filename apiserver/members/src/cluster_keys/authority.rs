@@ -76,7 +76,7 @@ impl Keeper {
 
     /// The fingerprint of the CA in the store.
     async fn stored_authority(&self) -> Result<Option<[u8; 32]>, ApiError> {
-        let (stored, _) = self.storage.get(keys::authority()).await?;
+        let (stored, _) = self.storage.get(keys::ca_certificate()).await?;
         let read = stored.map(|item| fingerprint(&String::from_utf8_lossy(&item.value))).transpose();
         read.map_err(|error| ApiError::Precondition(format!("the CA in the store cannot be read: {error}")))
     }
@@ -105,7 +105,7 @@ impl Keeper {
     /// transaction turns on the encryption of Secrets.
     async fn publish(&self, own: &SharedFiles) -> Result<(), ApiError> {
         let mut writes = vec![
-            KeyWrite::Put(keys::authority(), own.authority_certificate.clone().into_bytes()),
+            KeyWrite::Put(keys::ca_certificate(), own.authority_certificate.clone().into_bytes()),
             KeyWrite::Put(keys::token_key(), encrypted_token_key(own)?),
         ];
 
@@ -116,7 +116,7 @@ impl Keeper {
         }
 
         if let CommitOutcome::Done { .. } =
-            self.storage.txn(vec![Guard::new(keys::authority(), 0), unchanged], writes).await?
+            self.storage.txn(vec![Guard::new(keys::ca_certificate(), 0), unchanged], writes).await?
         {
             tracing::info!(dir = %self.settings.dir.display(), "this server's keys are the cluster's; keep a copy of them");
         }

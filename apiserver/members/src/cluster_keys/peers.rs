@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
-use minipod_apiserver_cache::ReplicaSeen;
+use minipod_apiserver_cache::ObservedReplica;
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_proto::Kind;
 use minipod_proto::v1::{
@@ -28,7 +28,7 @@ const LONGEST_SILENCE: Duration = Duration::from_secs(15);
 /// Another API server.
 pub(super) struct Peer {
     id: String,
-    pub seen: ReplicaSeen,
+    pub seen: ObservedReplica,
 }
 
 impl Peer {
@@ -93,7 +93,7 @@ impl Keeper {
     /// The other API servers that are running. Fails if one of them is unreachable or of version 0.1.0, because such a
     /// server could not use a new key for Secrets.
     pub(super) async fn running_peers(&self) -> Result<Vec<Peer>, ApiError> {
-        self.cache.reach(self.storage.revision().await?).await?;
+        self.cache.wait_for_revision(self.storage.revision().await?).await?;
         self.check_sessions().await?;
         let mut running = Vec::new();
         for peer in self.peers() {

@@ -97,7 +97,7 @@ impl Keeper {
     async fn record(&self, record: Encryption, unchanged: Guard) -> Result<Guard, ApiError> {
         match self.storage.txn(vec![unchanged], vec![record.write()]).await? {
             CommitOutcome::Done { revision } => Ok(Guard::new(ENCRYPTION, revision)),
-            CommitOutcome::Lost { .. } => {
+            CommitOutcome::Conflict { .. } => {
                 Err(ApiError::Overtaken("another rotation has begun, and takes the place of this one".into()))
             }
         }
@@ -136,7 +136,7 @@ impl Keeper {
         }
 
         if self.slot.get().is_none() && self.is_authority_lost().await? {
-            self.storage.put(vec![KeyWrite::Delete(keys::authority())]).await?;
+            self.storage.put(vec![KeyWrite::Delete(keys::ca_certificate())]).await?;
             done.warnings.push(NEW_AUTHORITY.to_owned());
         }
         Ok(())

@@ -109,8 +109,8 @@ pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut ta
             target,
             findings: &view.findings,
             secret: receiver.as_ref().map(|(_, revision)| *revision).map_err(String::as_str),
-            lacks_store: cache.trouble().is_some(),
-            lacks_room: registry.space.trouble().is_some(),
+            lacks_store: cache.unhealthy_reason().is_some(),
+            lacks_room: registry.space.unhealthy_reason().is_some(),
             sender_summary: age_of(&target.status.sender),
             own_summary: age_of(&identity.id),
         });

@@ -78,7 +78,7 @@ impl DirectoryController {
         }
 
         for entry in self.chain.registry.cache.pods_of(node) {
-            for reference in &entry.outline.references {
+            for reference in &entry.summary.references {
                 let Reference::Claim(name) = reference else { continue };
                 if let Some(known) = users.get_mut(&format!("{}/{name}", entry.namespace()))
                     && let Some(pod) = entry.object.as_pod()

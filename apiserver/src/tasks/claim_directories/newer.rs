@@ -23,7 +23,7 @@ impl DirectoryController {
 
         // These claims may be stale. They only select the directories, and the write decides again.
         let claims = if paths.is_empty() { Vec::new() } else { registry.cache.all(CLAIM) };
-        let by_uid: HashMap<&str, _> = claims.iter().map(|entry| (&*entry.outline.uid, entry)).collect();
+        let by_uid: HashMap<&str, _> = claims.iter().map(|entry| (&*entry.summary.uid, entry)).collect();
         for (id, path) in paths {
             let seen = by_uid.get(split_copy_id(&id).0).and_then(|entry| entry.object.as_claim());
             let Some(seen) = seen.filter(|seen| with_newer_copy(seen, node, &id, &path).is_some()) else { continue };

@@ -78,7 +78,7 @@ impl Controller for CredentialController {
         let pki = self.pki.wait().await;
         let Some(entry) = self.chain.registry.cache.get(*kind, key) else { return Ok(TaskOutcome::DONE) };
         let written = match kind {
-            _ if !is_enforced(entry.object.meta()) || entry.outline.is_terminating => Ok(()),
+            _ if !is_enforced(entry.object.meta()) || entry.summary.is_terminating => Ok(()),
             Kind::Secret => Box::pin(token_secrets::serve(&self.chain, &pki, &entry.object)).await,
             _ => Box::pin(certificates::serve(&self.chain, &pki.authority, &entry.object)).await,
         };

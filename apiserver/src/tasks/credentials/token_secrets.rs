@@ -37,7 +37,7 @@ pub(super) async fn serve(chain: &WriteChain, pki: &Pki, stored: &Object) -> Res
     let [name, uid] = [ACCOUNT_NAME, ACCOUNT_UID].map(|key| meta.annotations.get(key).map_or("", String::as_str));
     let account = chain.registry.cache.get(Kind::ServiceAccount, &format!("{}/{name}", meta.namespace));
     let account =
-        account.filter(|entry| !entry.outline.is_terminating && (uid.is_empty() || uid == &*entry.outline.uid));
+        account.filter(|entry| !entry.summary.is_terminating && (uid.is_empty() || uid == &*entry.summary.uid));
     let problem = match account {
         Some(account) => {
             let filled = Object::from(filled(chain, pki, secret, account.object.meta())?);

@@ -56,7 +56,8 @@ impl DataFactsTask {
         loop {
             let now = self.registry.now();
             let others = others_running(own, cache);
-            let unreachable = |before: &Option<_>| DatedFailure::after(Option::as_ref(before), cache.trouble(), now);
+            let unreachable =
+                |before: &Option<_>| DatedFailure::after(Option::as_ref(before), cache.unhealthy_reason(), now);
             self.update(|facts| &mut facts.store.unreachable, unreachable);
             self.update(
                 |facts| &mut facts.servers,
@@ -74,7 +75,7 @@ impl DataFactsTask {
 
             // Each member of an embedded store is an API server, and one that can write its summary works.
             let count = self.members.own_count().await;
-            let is_complete = cache.trouble().is_none() && count == Some(others_running(own, cache).len() + 1);
+            let is_complete = cache.unhealthy_reason().is_none() && count == Some(others_running(own, cache).len() + 1);
 
             // The feed's state says that no member answers.
             let report = if is_complete { Vec::new() } else { self.members.report().await.unwrap_or_default() };
@@ -90,7 +91,7 @@ impl DataFactsTask {
                     let mut store = before.clone();
                     store.members = members::facts(&report, &before.members, now);
                     if let Some(used_percent) = used_percent {
-                        store.note_space(used_percent, self.registry.space.trouble(), now);
+                        store.note_space(used_percent, self.registry.space.unhealthy_reason(), now);
                     }
                     store
                 },

@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use minipod_apiserver_cache::{ReplicaSeen, ReplicaSummary, ServerFailure};
+use minipod_apiserver_cache::{ObservedReplica, ReplicaSummary, ServerFailure};
 use minipod_apiserver_problems::data::{ApiServerFacts, DatedFailure, OFF_SECONDS};
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_component_base::lock;
@@ -46,7 +46,7 @@ fn note(failure: &Mutex<Option<DatedFailure>>, reason: Option<String>) {
 pub(super) fn all(
     own: &Identity,
     failures: &OwnFailures,
-    others: &[ReplicaSeen],
+    others: &[ObservedReplica],
     before: &[ApiServerFacts],
     now: Time,
 ) -> Vec<ApiServerFacts> {
@@ -57,7 +57,7 @@ pub(super) fn all(
     std::iter::once(own).chain(others.iter().map(|seen| of_other(seen, before, now))).collect()
 }
 
-fn of_other(seen: &ReplicaSeen, before: &[ApiServerFacts], now: Time) -> ApiServerFacts {
+fn of_other(seen: &ObservedReplica, before: &[ApiServerFacts], now: Time) -> ApiServerFacts {
     let [snapshot_failure, renewal_failure] = [&seen.snapshot_failure, &seen.renewal_failure].map(|failure| {
         failure
             .clone()

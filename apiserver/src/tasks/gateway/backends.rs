@@ -16,7 +16,8 @@ use minipod_routing::table::Row;
 
 /// Notes the addresses that a pod has got or lost.
 pub(super) fn follow_pod(builder: &mut TableBuilder, (before, after): &States) {
-    let addresses = [before, after].map(|pod| held_by(&pod.as_ref()?.object.peek_head()).map(|(address, _)| address));
+    let addresses =
+        [before, after].map(|pod| held_by(&pod.as_ref()?.object.peek_metadata()).map(|(address, _)| address));
     if addresses[0] != addresses[1] {
         addresses.into_iter().flatten().for_each(|address| builder.note_address(address));
     }

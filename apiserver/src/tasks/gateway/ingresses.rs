@@ -54,7 +54,7 @@ impl Ingresses {
     fn read(&mut self, key: &str, entry: Option<Arc<CachedObject>>, has_new_classes: bool, builder: &mut TableBuilder) {
         let old = self.all.remove(key);
         let Some(entry) = entry else { return builder.set_ingress(key, None) };
-        let old = old.filter(|old| old.entry.outline.uid == entry.outline.uid);
+        let old = old.filter(|old| old.entry.summary.uid == entry.summary.uid);
 
         // Not `entry.typed()`: the entry stays in `all`, and would keep the parsed content in memory.
         let meta = entry.object.meta();

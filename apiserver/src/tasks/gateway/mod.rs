@@ -33,7 +33,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_cache::{Follower, States};
+use minipod_apiserver_cache::{ChangeListener, States};
 use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_write::{built_in_ingress_class, chain::WriteChain};
 use minipod_proto::{Kind, defaults};
@@ -86,7 +86,7 @@ async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
         .follow(|kind, _| matches!(kind, Kind::Ingress | Kind::IngressClass | Kind::ConfigMap | Kind::Custom));
 
     // Until the first Ingress or Gateway, the changes of pods and nodes do not even wake this task.
-    let mut busy: Option<Arc<Follower>> = None;
+    let mut busy: Option<Arc<ChangeListener>> = None;
     loop {
         let wake_at = state.due().unwrap_or_else(Instant::now);
         // All arms are cancel safe.

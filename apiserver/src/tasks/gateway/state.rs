@@ -10,7 +10,7 @@ use std::{
 };
 
 use minipod_api_types::SharedObject;
-use minipod_apiserver_cache::{Cache, Locked, States, entry::CachedObject};
+use minipod_apiserver_cache::{Cache, LockedSecrets, States, entry::CachedObject};
 use minipod_apiserver_certificates::machine_roots;
 use minipod_apiserver_ingress::{
     endpoints::Network,
@@ -81,7 +81,7 @@ pub(super) struct GatewayState {
     /// Whether `nodes` and `network` follow the cache. They are empty without Ingresses and Gateways.
     pub is_active: bool,
     /// The Secrets that this server could not decrypt when the builder last forgot all objects.
-    locked: Locked,
+    locked: LockedSecrets,
     /// Whether the routes need one of them.
     is_locked: bool,
     nodes: Nodes,

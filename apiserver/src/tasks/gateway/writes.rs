@@ -42,11 +42,11 @@ impl GatewayWrite {
     pub fn subject(&self) -> String {
         match self {
             GatewayWrite::Status(entry, _) | GatewayWrite::Delete { part: entry, .. } => {
-                format!("{} {}", entry.outline.uid, entry.revision)
+                format!("{} {}", entry.summary.uid, entry.revision)
             }
             GatewayWrite::Own(kind, object) => format!("{kind} {}", object.key()),
             GatewayWrite::Part { kind, gateway, .. } => {
-                format!("{} {} {}", kind.name(), gateway.outline.uid, gateway.object.meta().generation)
+                format!("{} {} {}", kind.name(), gateway.summary.uid, gateway.object.meta().generation)
             }
         }
     }

@@ -19,7 +19,7 @@ use futures_util::{StreamExt, stream};
 use minipod_api_types::dormant::waits_for_finalizers;
 use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
 use minipod_apiserver_kinds::needs_cleanup;
-use minipod_apiserver_storage::error::{ApiError, unless_gone};
+use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_apiserver_write::{
     chain::WriteChain,
     mark_old_namespaces,
@@ -85,8 +85,8 @@ impl Controller for NamespaceController {
 
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<Self::Key>) {
         let changed = change.last;
-        if change.before.is_some_and(|before| !before.outline.is_terminating)
-            && change.after.is_none_or(|after| after.outline.is_terminating)
+        if change.before.is_some_and(|before| !before.summary.is_terminating)
+            && change.after.is_none_or(|after| after.summary.is_terminating)
         {
             lock(&self.pause).note_deletion(change.kind, &changed.key, Instant::now());
         }
@@ -111,7 +111,7 @@ impl Controller for NamespaceController {
     }
 
     async fn reconcile(&self, (kind, name): &Self::Key, _: Option<String>) -> Result<TaskOutcome, ApiError> {
-        if let Some(marked) = self.chain.registry.cache.get(*kind, name).filter(|entry| entry.outline.is_terminating) {
+        if let Some(marked) = self.chain.registry.cache.get(*kind, name).filter(|entry| entry.summary.is_terminating) {
             if *kind == Kind::Namespace {
                 let again_at = lock(&self.pause).waits_until(name, Instant::now());
                 if again_at.is_some() {
@@ -130,7 +130,7 @@ impl Controller for NamespaceController {
 
 /// Whether a marked object has finalizers in its metadata, and in its spec. `None` if it is not marked for deletion.
 fn is_held(state: Option<&Arc<CachedObject>>) -> Option<(bool, bool)> {
-    let marked = &state.filter(|entry| entry.outline.is_terminating)?.object;
+    let marked = &state.filter(|entry| entry.summary.is_terminating)?.object;
     Some((!marked.meta().finalizers.is_empty(), waits_for_finalizers(marked)))
 }
 
@@ -157,7 +157,7 @@ fn next_to_go(mut left: Vec<Arc<CachedObject>>) -> Vec<Arc<CachedObject>> {
     if left.iter().any(|entry| is_pod(entry) && goes_first(&entry.object.peek())) {
         left.retain(is_pod);
     }
-    left.retain(|entry| !entry.outline.is_terminating);
+    left.retain(|entry| !entry.summary.is_terminating);
     left
 }
 
@@ -170,7 +170,7 @@ async fn delete_contents(chain: &WriteChain, kind: Kind, marked: &CachedObject) 
 
         // Another API server may have finished the deletion, and a user may have used the name again. This check comes
         // after the listing, so that it covers every listed object.
-        let is_same = cache.get(kind, &marked.key).is_some_and(|present| present.outline.uid == marked.outline.uid);
+        let is_same = cache.get(kind, &marked.key).is_some_and(|present| present.summary.uid == marked.summary.uid);
         if next.is_empty() || !is_same {
             return Ok(());
         }
@@ -191,7 +191,7 @@ async fn delete_contents(chain: &WriteChain, kind: Kind, marked: &CachedObject) 
 async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<TaskOutcome, ApiError> {
     // The creation of an object fails if its namespace has changed meanwhile, so no object appears after the namespace
     // is marked for deletion. A cache that shows the mark therefore shows all objects of the namespace.
-    chain.registry.cache.reach(marked.revision).await?;
+    chain.registry.cache.wait_for_revision(marked.revision).await?;
     let deleted = delete_contents(chain, kind, marked).await;
     chain.registry.catch_up().await?;
 
@@ -212,7 +212,8 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
 
     let is_in_use = !left.is_empty() || (kind == Kind::Namespace && chain.registry.cache.namespace_in_use(&marked.key));
     let mut remains = Remains::default();
-    left.iter().for_each(|entry| remains.add(entry.object.stored_kind(), &entry.key, entry.object.peek_head().meta()));
+    left.iter()
+        .for_each(|entry| remains.add(entry.object.stored_kind(), &entry.key, entry.object.peek_metadata().meta()));
     remains.failure = deleted.as_ref().err().map(ToString::to_string);
     let now = chain.registry.now();
     let written = chain.registry.modify_without_admission(kind, &marked.key, |object| {
@@ -224,5 +225,5 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
             remains.written_into(object, now).map_or(UpdateDecision::Keep, UpdateDecision::put)
         })
     });
-    unless_gone(written.await).and(deleted).map(|()| outcome)
+    ignore_not_found(written.await).and(deleted).map(|()| outcome)
 }

@@ -21,7 +21,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use minipod_apiserver_cache::{Follower, States};
+use minipod_apiserver_cache::{ChangeListener, States};
 use minipod_apiserver_certificates::{Step, retire};
 use minipod_apiserver_claim_data::runner::Lead;
 use minipod_apiserver_nodes::gateway::GatewayTables;
@@ -83,7 +83,7 @@ pub async fn run(chain: Arc<WriteChain>, pki: PkiSlot, mut tables: GatewayTables
     }
 }
 
-async fn until_own_object_changes(follower: &Follower) {
+async fn until_own_object_changes(follower: &ChangeListener) {
     let matters = |(before, after): &States| {
         after.as_ref().or(before.as_ref()).is_some_and(|entry| {
             let name = entry.key.strip_prefix(NAMESPACE).and_then(|rest| rest.strip_prefix('/'));

@@ -177,6 +177,6 @@ pub(super) fn record_event(chain: &WriteChain, kind: Kind, key: &str, what: (&st
     // The route of a Gateway can stand in the place of an Ingress.
     let route = minipod_routing::gateway_api::Source::parse(key);
     if let Some(entry) = route.map_or_else(|| cache.get(kind, key), |it| cache.get(Kind::Custom, &it.stored_key())) {
-        chain.recorder.of_object(&entry.object.peek_head(), what);
+        chain.recorder.of_object(&entry.object.peek_metadata(), what);
     }
 }

@@ -5,7 +5,7 @@ use minipod_apiserver_cache::{NodeIdentity, entry::CachedObject};
 use minipod_apiserver_nodes::copies::AGENT;
 use minipod_apiserver_storage::{
     Item, PREFIX, Storage, StoreError,
-    keys::{self, Parsed},
+    keys::{self, ParsedKey},
 };
 use minipod_proto::{Kind, Resource as _, base64};
 use prost::Message as _;
@@ -42,17 +42,17 @@ pub(super) fn version(item: &Item) -> Option<Vec<u8>> {
     let revision = item.revision.to_be_bytes().to_vec();
 
     match keys::parse(&item.key) {
-        Parsed::Replica(_)
-        | Parsed::Session(_)
-        | Parsed::NodeLease(_)
-        | Parsed::Ledger(_)
-        | Parsed::ConflictKey(_)
-        | Parsed::Leader
-        | Parsed::Object(Kind::Event | Kind::Lease, _) => None,
-        Parsed::Object(Kind::Endpoints | Kind::EndpointSlice, key) if lists_api_servers(key) => None,
-        Parsed::Unknown if item.key == compaction::mark_key() => None,
-        Parsed::Object(Kind::Node, name) => Some(node_without_status(name, item).unwrap_or(revision)),
-        Parsed::NodeIdentity(_) => match NodeIdentity::decode(item.value.as_slice()) {
+        ParsedKey::Replica(_)
+        | ParsedKey::Session(_)
+        | ParsedKey::NodeLease(_)
+        | ParsedKey::Ledger(_)
+        | ParsedKey::ConflictKey(_)
+        | ParsedKey::Leader
+        | ParsedKey::Object(Kind::Event | Kind::Lease, _) => None,
+        ParsedKey::Object(Kind::Endpoints | Kind::EndpointSlice, key) if lists_api_servers(key) => None,
+        ParsedKey::Unknown if item.key == compaction::mark_key() => None,
+        ParsedKey::Object(Kind::Node, name) => Some(node_without_status(name, item).unwrap_or(revision)),
+        ParsedKey::NodeIdentity(_) => match NodeIdentity::decode(item.value.as_slice()) {
             // A node of `minictl up` has not joined with a token, and gets a new key at each start.
             Ok(identity) if identity.machine.is_empty() => Some(identity.revoked_before_us.to_be_bytes().to_vec()),
             _ => Some(revision),

@@ -164,7 +164,7 @@ impl AttachmentController {
             let writes = vec![KeyWrite::Put(keys::ATTACHMENTS.into(), Vec::new()), KeyWrite::Put(key, value)];
             match registry.write_batched(Part { guards, writes }).await? {
                 CommitOutcome::Done { revision } => last_revision = revision,
-                CommitOutcome::Lost { .. } => {
+                CommitOutcome::Conflict { .. } => {
                     return Err(ApiError::Overtaken("another server has attached a volume".into()));
                 }
             }

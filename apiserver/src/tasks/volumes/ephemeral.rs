@@ -36,7 +36,7 @@ impl EphemeralClaimController {
     }
 
     fn pod_with_volumes(&self, key: &str) -> Option<Arc<CachedObject>> {
-        self.chain.registry.cache.get(Kind::Pod, key).filter(|pod| pod.outline.has_ephemeral_volumes)
+        self.chain.registry.cache.get(Kind::Pod, key).filter(|pod| pod.summary.has_ephemeral_volumes)
     }
 
     async fn create(&self, claim: Object) -> Result<(), ApiError> {
@@ -65,7 +65,7 @@ impl Controller for EphemeralClaimController {
     }
 
     fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<String>) {
-        listed.retain(|entry| entry.outline.has_ephemeral_volumes);
+        listed.retain(|entry| entry.summary.has_ephemeral_volumes);
         queue.extend(self.reporter.tasks());
     }
 
@@ -75,7 +75,7 @@ impl Controller for EphemeralClaimController {
             // The claim's name is `POD-VOLUME`, and both parts may have hyphens.
             let pods = key.match_indices('-').filter_map(|(position, _)| self.pod_with_volumes(&key[..position]));
             queue.extend(pods.map(|pod| pod.key.clone()));
-        } else if change.last.outline.has_ephemeral_volumes {
+        } else if change.last.summary.has_ephemeral_volumes {
             queue.push(key.clone());
         }
     }

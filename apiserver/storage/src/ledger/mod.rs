@@ -83,7 +83,7 @@ pub struct Charge {
 
 /// Why a node cannot take a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
+pub enum NodeFitError {
     /// The node is gone.
     Gone,
     /// The node takes no new pods. The text has the reason.
@@ -154,18 +154,18 @@ impl Ledger {
     ///
     /// # Errors
     /// The reason, if it cannot.
-    pub fn admits(&self, charge: &Charge) -> Result<(), Refusal> {
+    pub fn admits(&self, charge: &Charge) -> Result<(), NodeFitError> {
         if self.deleting {
-            return Err(Refusal::Gone);
+            return Err(NodeFitError::Gone);
         }
         if self.unschedulable && !charge.tolerates_unschedulable && !charge.names_node {
-            return Err(Refusal::Unschedulable("it is marked unschedulable"));
+            return Err(NodeFitError::Unschedulable("it is marked unschedulable"));
         }
         if self.not_ready && !charge.names_node {
-            return Err(Refusal::Unschedulable("it is not ready"));
+            return Err(NodeFitError::Unschedulable("it is not ready"));
         }
 
-        self.has_room(None, charge).map_err(|(short, _)| Refusal::NoFit(short))
+        self.check_capacity(None, charge).map_err(|(short, _)| NodeFitError::NoFit(short))
     }
 
     /// Checks whether a pod may grow from `before` to `after`; `before` is `None` for a pod that comes to the node.
@@ -174,7 +174,7 @@ impl Ledger {
     ///
     /// # Errors
     /// All that is missing, and a flag that is true if the pod would be too large even if it were alone on the node.
-    pub fn has_room(&self, before: Option<&Charge>, after: &Charge) -> Result<(), (String, bool)> {
+    pub fn check_capacity(&self, before: Option<&Charge>, after: &Charge) -> Result<(), (String, bool)> {
         let mut shortfalls = Vec::new();
         let mut never_fits = false;
         for (name, requested) in after.requests.iter() {
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn room_for_more_is_asked_for_what_grows_alone() {
+    fn a_resize_checks_only_the_resources_that_grow() {
         let ledger = Ledger {
             allocatable: [("cpu".to_owned(), 4000), ("memory".to_owned(), 100)].into(),
             // The node is overcommitted in memory: its allocatable amount has shrunk.
@@ -275,7 +275,7 @@ mod tests {
             ((4001, 50), Err(("cpu short by 2001m", true))),
             ((1000, 51), Err(("memory short by 51", false))),
         ] {
-            let got = ledger.has_room(Some(&before), &charge(cpu, memory));
+            let got = ledger.check_capacity(Some(&before), &charge(cpu, memory));
             assert_eq!(got, want.map_err(|(text, never)| (text.to_owned(), never)), "{cpu} {memory}");
         }
     }

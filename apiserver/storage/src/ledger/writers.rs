@@ -56,7 +56,7 @@ impl WriteLocks {
     }
 
     /// Notes the ledger that this server wrote at a revision; `None` if the ledger does not exist (any more).
-    pub fn wrote(&self, node: &str, ledger: Option<Arc<Ledger>>, revision: i64) {
+    pub fn record_write(&self, node: &str, ledger: Option<Arc<Ledger>>, revision: i64) {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         match ledger {
             Some(ledger) => drop(recent.insert(node.to_owned(), (ledger, revision))),

@@ -2,7 +2,7 @@
 
 use minipod_api_types::{ClusterView, DecodedObject, SharedObject};
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_storage::error::{ApiError, unless_gone};
+use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_decisions::quota;
 use minipod_proto::{Kind, v1::Object};
 
@@ -53,7 +53,7 @@ pub async fn charge(
     }
     for key in &affected_keys {
         let _one_at_a_time = registry.write_locks.lock(key).await;
-        unless_gone(registry.modify_without_admission(Kind::ResourceQuota, key, with_charge).await)?;
+        ignore_not_found(registry.modify_without_admission(Kind::ResourceQuota, key, with_charge).await)?;
     }
 
     Ok(())

@@ -6,7 +6,7 @@
 use futures_util::{StreamExt, TryStreamExt, stream};
 use minipod_apiserver_storage::{
     Guard, KeyWrite,
-    error::{ApiError, unless_gone},
+    error::{ApiError, ignore_not_found},
     keys,
 };
 use minipod_proto::{Kind, Resource as _, names, v1::Pod};
@@ -74,5 +74,5 @@ async fn mark(registry: &Registry, name: String) -> Result<(), ApiError> {
         }
         Ok(UpdateDecision::put(marked))
     });
-    unless_gone(written.await)
+    ignore_not_found(written.await)
 }

@@ -76,7 +76,8 @@ impl WriteChain {
     /// # Errors
     /// When a step refuses the deletion, or the store cannot be written.
     pub async fn delete_entry(&self, request: WriteRequest<'_>, entry: Arc<CachedObject>) -> Result<(), ApiError> {
-        let options = DeleteOptions { uid: entry.object.peek_head().meta().uid.clone(), ..DeleteOptions::default() };
+        let options =
+            DeleteOptions { uid: entry.object.peek_metadata().meta().uid.clone(), ..DeleteOptions::default() };
         match self.delete(&request, &entry.key, &options).await {
             Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Precondition(_)) => Ok(()),
             Err(error) => Err(error),

@@ -5,7 +5,7 @@
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::pod::as_new;
-use minipod_apiserver_storage::error::{ApiError, unless_gone};
+use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_decisions::{
     ObjectRef,
     sidecar::{
@@ -78,7 +78,7 @@ impl WriteChain {
                 registry.modify_without_admission(Kind::Pod, &target.key, decide).await.map(drop)
             };
 
-            unless_gone(written).map_err(|error| Setback {
+            ignore_not_found(written).map_err(|error| Setback {
                 revision,
                 obstacle: obstacle_of(&error),
                 blames_revision: false,

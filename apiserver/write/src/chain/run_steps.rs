@@ -285,7 +285,7 @@ impl<'a> Admission<'a> {
         }
 
         match self.chain.registry.cache.get(Kind::Namespace, namespace) {
-            Some(entry) if entry.outline.is_terminating => {
+            Some(entry) if entry.summary.is_terminating => {
                 Err(ApiError::NamespaceTerminating { namespace: namespace.to_owned() })
             }
             Some(_) => Ok(()),

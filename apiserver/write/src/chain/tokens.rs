@@ -70,7 +70,7 @@ impl WriteChain {
         let key = keys::object_key(kind, namespace, name)?;
 
         // The store may have a new object in the place of a deleted one that the cache still shows.
-        let entry = match self.registry.cache.get(kind, &key).filter(|entry| !entry.outline.is_terminating) {
+        let entry = match self.registry.cache.get(kind, &key).filter(|entry| !entry.summary.is_terminating) {
             Some(entry) => Some(entry),
             None => self.registry.read(kind, &key).await?.map(Arc::new),
         };

@@ -78,14 +78,14 @@ impl Registry {
 
         match transaction.run(self).await? {
             CommitOutcome::Done { revision } => Ok(Some(revision)),
-            CommitOutcome::Lost { .. } if old.is_some() => {
+            CommitOutcome::Conflict { .. } if old.is_some() => {
                 self.conflicts.increment();
                 Ok(None)
             }
-            CommitOutcome::Lost { present } if matches!(present.first(), Some(Some(_))) => {
+            CommitOutcome::Conflict { present } if matches!(present.first(), Some(Some(_))) => {
                 Err(ApiError::Exists { kind, key })
             }
-            CommitOutcome::Lost { .. } => self.catch_up().await.map(|()| None),
+            CommitOutcome::Conflict { .. } => self.catch_up().await.map(|()| None),
         }
     }
 }

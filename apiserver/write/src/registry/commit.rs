@@ -11,7 +11,7 @@ use minipod_apiserver_storage::{
     CommitOutcome, Guard, Item, KeyWrite, Part,
     error::ApiError,
     keys,
-    ledger::{self, Charge, Ledger, Refusal},
+    ledger::{self, Charge, Ledger, NodeFitError},
 };
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{Kind, Resource as _, resize, v1::Object};
@@ -61,7 +61,7 @@ impl Transaction {
         if let (CommitOutcome::Done { revision }, Some(LedgerWrite { node, next, writer })) =
             (&outcome, self.ledger_write)
         {
-            registry.write_locks.wrote(&node, next, *revision);
+            registry.write_locks.record_write(&node, next, *revision);
             drop(writer);
         }
         Ok(outcome)
@@ -131,7 +131,7 @@ impl Registry {
                     stamp(&mut object, revision);
                     return Ok(Written { object, revision, gone });
                 }
-                CommitOutcome::Lost { present } => {
+                CommitOutcome::Conflict { present } => {
                     self.conflicts.increment();
                     let mut present = present.into_iter();
                     let object = present.next().flatten();
@@ -168,7 +168,7 @@ impl Registry {
         for _ in 0..ATTEMPTS {
             let mut present = match self.write(kind, &old.key, Some(old), new, None, ledger_hint.take()).await? {
                 CommitOutcome::Done { revision } => return Ok(Some(revision)),
-                CommitOutcome::Lost { present } => present.into_iter(),
+                CommitOutcome::Conflict { present } => present.into_iter(),
             };
 
             self.conflicts.increment();
@@ -205,7 +205,7 @@ impl Registry {
             Some(_) => (Some(object), None),
             None => {
                 let decoded = DecodedValue::Object(Box::new(object));
-                (None, Some(self.cache.note(object_key.clone(), &value, decoded)))
+                (None, Some(self.cache.register_write(object_key.clone(), &value, decoded)))
             }
         };
 
@@ -233,7 +233,7 @@ impl Registry {
                     }
                     return Ok(Stored { kind, key: key.to_owned(), uid, value, revision });
                 }
-                CommitOutcome::Lost { present } => {
+                CommitOutcome::Conflict { present } => {
                     self.conflicts.increment();
                     let mut present = present.into_iter();
                     if present.next().flatten().is_some() {
@@ -250,7 +250,7 @@ impl Registry {
 
                     // The cache was behind. Before the next attempt it must show the newest revision of the namespace.
                     match extra_item {
-                        Some(namespace) if guard.is_none() => self.cache.reach(namespace.revision).await?,
+                        Some(namespace) if guard.is_none() => self.cache.wait_for_revision(namespace.revision).await?,
                         None if guarded && guard.is_none() => {
                             let namespace = keys::namespace_of(kind, key).unwrap_or_default();
                             return Err(ApiError::NotFound { kind: Kind::Namespace, key: namespace.to_owned() });
@@ -267,7 +267,7 @@ impl Registry {
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
-    /// Makes one attempt to write an object. After a conflict, [`CommitOutcome::Lost`] lists the current values in the
+    /// Makes one attempt to write an object. After a conflict, [`CommitOutcome::Conflict`] lists the current values in the
     /// order of the guards: the object, `extra`, the ledger.
     async fn write(
         &self,
@@ -350,7 +350,7 @@ impl Registry {
         let known = match hint {
             Some(Some(item)) => Some((Arc::new(decode_ledger(node, &item)?), item.revision)),
             Some(None) => {
-                self.write_locks.wrote(node, None, 0);
+                self.write_locks.record_write(node, None, 0);
                 return Ok((None, 0));
             }
             None => self.cache.ledgers(std::iter::once(node)).into_iter().flatten().next(),
@@ -471,11 +471,11 @@ fn apply_ledger_change(
             let missing = || ApiError::Precondition(format!("spec.nodeName: node {node:?} does not exist"));
             let admitted = ledger.ok_or_else(missing)?.admits(&charge);
             admitted.map_err(|refusal| match refusal {
-                Refusal::Gone => missing(),
-                Refusal::Unschedulable(why) => {
+                NodeFitError::Gone => missing(),
+                NodeFitError::Unschedulable(why) => {
                     ApiError::Precondition(format!("spec.nodeName: node {node:?} takes no pods: {why}"))
                 }
-                Refusal::NoFit(short) => {
+                NodeFitError::NoFit(short) => {
                     ApiError::Precondition(format!("spec.nodeName: the pod does not fit on node {node:?}: {short}"))
                 }
             })?;
@@ -486,7 +486,7 @@ fn apply_ledger_change(
                 tracing::warn!(node, pod = after.uid, "a pod changes on a node without a ledger");
                 return Ok(None);
             }
-            if must_fit && let Err((short, never)) = next.has_room(Some(&before), &after) {
+            if must_fit && let Err((short, never)) = next.check_capacity(Some(&before), &after) {
                 return Err(ApiError::NoRoom { node: node.to_owned(), short, never });
             }
             next.release(&before);

@@ -7,7 +7,7 @@ use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds as kinds;
 use minipod_apiserver_storage::{
     Guard,
-    error::{ApiError, unless_gone},
+    error::{ApiError, ignore_not_found},
     keys,
 };
 use minipod_decisions::{FOREGROUND, ORPHAN, Propagation};
@@ -82,7 +82,7 @@ impl Registry {
                 }
             })
             .await;
-        unless_gone(result)
+        ignore_not_found(result)
     }
 
     /// As [`Registry::modify_without_admission`], for the deletion of an object. The second argument of `decide` says
@@ -120,7 +120,7 @@ impl Registry {
 
             let Some(node) = node_to_check else { return written };
             match self.read(Kind::Node, &node).await? {
-                Some(entry) => self.cache.reach(entry.revision).await?,
+                Some(entry) => self.cache.wait_for_revision(entry.revision).await?,
                 None => absent_node = Some(node),
             }
         }

@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use minipod_apiserver_cache::Budgeted;
+use minipod_apiserver_cache::BudgetWithCounts;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError, keys};
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
@@ -49,7 +49,7 @@ impl Registry {
     /// [`ApiError::Budget`] if a budget does not allow it, and the errors of a deletion.
     pub(crate) async fn evict(&self, request: EvictRequest, why: (&str, &str)) -> Result<DeleteResponse, ApiError> {
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
-        let decide = |pod: &Object, budgets: &[Budgeted]| {
+        let decide = |pod: &Object, budgets: &[BudgetWithCounts]| {
             check_preconditions(pod, &request.uid, &request.resource_version)?;
             // The cache has caught up with the store, so a node that it does not have does not exist.
             let grace = if self.unknown_node(pod).is_some() { Some(0) } else { request.grace_period_seconds };
@@ -69,7 +69,7 @@ impl Registry {
         key: &str,
         change: impl Fn(&Object) -> Result<Option<Pod>, ApiError>,
     ) -> Result<(), ApiError> {
-        let decide = |old: &Object, budgets: &[Budgeted]| {
+        let decide = |old: &Object, budgets: &[BudgetWithCounts]| {
             let Some(new) = change(old)? else {
                 return Ok(Disruption { verdict: UpdateDecision::Keep, charge: Charge::default() });
             };
@@ -86,13 +86,13 @@ impl Registry {
         namespace: &str,
         key: &str,
         dry_run: bool,
-        decide: impl Fn(&Object, &[Budgeted]) -> Result<Disruption, ApiError>,
+        decide: impl Fn(&Object, &[BudgetWithCounts]) -> Result<Disruption, ApiError>,
     ) -> Result<DeleteResponse, ApiError> {
         let budget_key = |key: &str| keys::object(Kind::PodDisruptionBudget, key);
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         for attempt in 0..ATTEMPTS {
             self.catch_up().await?;
-            let (budgets, old) = self.cache.budgeted(namespace, key);
+            let (budgets, old) = self.cache.budgets_and_pod(namespace, key);
             let old = old.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.to_owned() })?;
             let Disruption { verdict, charge } = decide(&old.object, &budgets)?;
             let gone = matches!(verdict, UpdateDecision::Delete);
@@ -202,7 +202,7 @@ pub(super) fn delete_with_reason(
 /// Decides on an eviction. `budgets` are those of the pod's namespace.
 fn decide(
     object: &Object,
-    budgets: &[Budgeted],
+    budgets: &[BudgetWithCounts],
     grace: Option<i64>,
     why: (&str, &str),
     now: Time,
@@ -212,7 +212,7 @@ fn decide(
 }
 
 /// Asks the budgets of a pod's namespace for one disruption.
-fn charge(pod: &Pod, budgets: &[Budgeted], now: Time) -> Result<Charge, ApiError> {
+fn charge(pod: &Pod, budgets: &[BudgetWithCounts], now: Time) -> Result<Charge, ApiError> {
     let mut budget_revisions = Vec::new();
     let mut budget_updates = Vec::new();
     let mut refusals = Vec::new();
@@ -332,7 +332,7 @@ mod tests {
                 let all = pods.iter().filter_map(|entry| entry.object.as_pod()).filter(|pod| scope.has(pod));
                 (Arc::clone(budget), Counted::of(all))
             };
-            let budgets: Vec<Budgeted> = budgets.iter().map(counted).collect();
+            let budgets: Vec<BudgetWithCounts> = budgets.iter().map(counted).collect();
             let shown = decide(&pod, &budgets, None, (EVICTION_REASON, EVICTION_MESSAGE), now).map(|plan| {
                 let budget_revisions: Vec<String> =
                     plan.charge.budget_revisions.iter().map(|(key, at)| format!("{key}@{at}")).collect();

@@ -7,7 +7,7 @@ use minipod_apiserver_cache::{
     entry::CachedObject,
     wire::{self, EncodedList},
 };
-use minipod_apiserver_storage::{self as storage, StoreError, error::ApiError, keys, planted::Bug};
+use minipod_apiserver_storage::{self as storage, StoreError, error::ApiError, injected_bugs::Bug, keys};
 use minipod_proto::{Kind, names, v1::ListRequest};
 
 use super::Registry;
@@ -40,11 +40,11 @@ impl Registry {
         if !request.allow_stale {
             self.catch_up().await?;
         } else if self.cache.revision() == 0 {
-            self.cache.reach(1).await?;
+            self.cache.wait_for_revision(1).await?;
         }
 
         let cache = &self.cache;
-        let (items, revision) = cache.completely(kind, &filter.namespace, || cache.list(kind, filter))?;
+        let (items, revision) = cache.read_unless_locked(kind, &filter.namespace, || cache.list(kind, filter))?;
         let count = items.len();
         for entry in items {
             page.take(entry);
@@ -89,7 +89,7 @@ impl Registry {
             let last = read.items.last().map(|item| item.key.clone());
 
             for (position, item) in (0..).zip(&read.items) {
-                let keys::Parsed::Object(_, key) = keys::parse(&item.key) else { continue };
+                let keys::ParsedKey::Object(_, key) = keys::parse(&item.key) else { continue };
                 let entry = Arc::new(CachedObject::decode(kind, key, &item.value, item.revision)?);
                 if filter.matches(&entry) {
                     page.take(entry);
@@ -115,7 +115,7 @@ impl Registry {
         if revision < 0 {
             return Err(ApiError::Invalid(format!("revision: {revision} is negative; 0 begins with what there is")));
         }
-        if let Some(error) = futures_util::FutureExt::now_or_never(self.cache.until_left()) {
+        if let Some(error) = futures_util::FutureExt::now_or_never(self.cache.watchers_disconnected()) {
             return Err(error);
         }
 
@@ -124,7 +124,7 @@ impl Registry {
         } else {
             // Wait until the cache has loaded the store for the first time. Before that, it would refuse a watch that
             // it can serve a moment later.
-            self.cache.reach(1).await?;
+            self.cache.wait_for_revision(1).await?;
             if self.cache.revision() < revision {
                 let now = self.storage.revision().await?;
                 // If the client's revision is later than that of the store, it comes from a store that was lost. A
@@ -138,8 +138,8 @@ impl Registry {
         }
 
         let cache = &self.cache;
-        let after = revision + i64::from(revision > 0 && Bug::WatchStartsLate.is_planted());
-        cache.completely(kind, &filter.namespace, || cache.subscribe(kind, filter.clone(), after))?
+        let after = revision + i64::from(revision > 0 && Bug::WatchStartsLate.is_injected());
+        cache.read_unless_locked(kind, &filter.namespace, || cache.subscribe(kind, filter.clone(), after))?
     }
 }
 

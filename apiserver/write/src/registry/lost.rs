@@ -66,7 +66,7 @@ impl Registry {
         transaction.part.guards.extend_from_slice(guards);
         Ok(match transaction.run(self).await? {
             CommitOutcome::Done { .. } => verdict,
-            CommitOutcome::Lost { .. } => UpdateDecision::Keep,
+            CommitOutcome::Conflict { .. } => UpdateDecision::Keep,
         })
     }
 }

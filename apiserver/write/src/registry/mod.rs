@@ -36,7 +36,7 @@ use minipod_apiserver_cache::{
     entry::{self, CachedObject},
 };
 use minipod_apiserver_storage::{
-    CommitOutcome, Part, Storage, StoreError, error::ApiError, keys, ledger::writers::WriteLocks, space::Space,
+    CommitOutcome, Part, Storage, StoreError, error::ApiError, keys, ledger::writers::WriteLocks, space::SpaceMonitor,
 };
 use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::{
@@ -135,7 +135,7 @@ pub struct Registry {
     /// Makes the writers of one ledger, quota or contended object take turns.
     pub write_locks: WriteLocks,
     /// How full the store is.
-    pub space: Arc<Space>,
+    pub space: Arc<SpaceMonitor>,
     storage_index: storage_index::FollowedIndex,
     /// Joins writes into transactions.
     write_batcher: Arc<write_batcher::WriteBatcher>,
@@ -194,7 +194,7 @@ impl Registry {
 
     /// Waits until the cache has all that was written before the call.
     pub async fn catch_up(&self) -> Result<(), ApiError> {
-        self.cache.reach(self.storage.revision().await?).await
+        self.cache.wait_for_revision(self.storage.revision().await?).await
     }
 
     /// An object from the cache, or else from the store: another API server may have created it a moment ago.

@@ -1,12 +1,12 @@
 //! Stores the usual status report of a node, which is the most frequent write of a large cluster.
 //!
-//! In the usual report, the pod is settled before and afterwards (see [`Standing`]). So no ledger changes, and the new
+//! In the usual report, the pod is settled before and afterwards (see [`SchedulingStatus`]). So no ledger changes, and the new
 //! status can replace the old one within the encoded pod. All other reports need
 //! [`Registry::modify_without_admission_while`].
 
 use minipod_apiserver_cache::{
     DecodedValue,
-    entry::{CachedObject, Outline, Standing, pod_bytes},
+    entry::{CachedObject, ObjectSummary, SchedulingStatus, pod_bytes},
 };
 use minipod_apiserver_kinds::pod::merge_report;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, error::ApiError, keys};
@@ -22,28 +22,33 @@ pub struct UsualReport {
     /// The pod's key in the store, and the revision of the state that the write replaces.
     pod: Guard,
     value: Vec<u8>,
-    outline: Outline,
+    summary: ObjectSummary,
 }
 
 impl UsualReport {
     /// Merges a reported status into a pod. `None` if the report is not usual, or changes nothing.
     pub fn new(entry: &CachedObject, reported: PodStatus) -> Option<UsualReport> {
-        entry.outline.standing?;
+        entry.summary.scheduling_status?;
         let expected = cfg!(debug_assertions).then(|| merged_completely(entry, reported.clone()));
         let mut pod = pod_bytes::decode(&entry.inner, pod_bytes::for_report).ok()?;
         pod.status = Some(merge_report(&pod, reported));
-        let standing = Some(Standing::of(&pod)?);
+        let scheduling_status = Some(SchedulingStatus::of(&pod)?);
         let value = pod_bytes::with_status(&entry.inner, pod.status())?;
         let has_container_statuses = !pod.status().container_statuses.is_empty();
-        let is_calm_pod = Outline::is_calm(&pod);
-        let outline = Outline { standing, has_container_statuses, is_calm_pod, ..Outline::clone(&entry.outline) };
+        let is_healthy_pod = ObjectSummary::is_healthy(&pod);
+        let summary = ObjectSummary {
+            scheduling_status,
+            has_container_statuses,
+            is_healthy_pod,
+            ..ObjectSummary::clone(&entry.summary)
+        };
         if let Some(expected) = expected {
             debug_assert_eq!(Object::decode_inner(Kind::Pod, &value).as_ref(), Ok(&expected));
-            debug_assert_eq!(outline, Outline::of(&expected));
+            debug_assert_eq!(summary, ObjectSummary::of(&expected));
         }
 
         let pod = Guard::new(keys::object(Kind::Pod, &entry.key), entry.revision);
-        (value.len() <= OBJECT_LIMIT_BYTES).then_some(UsualReport { pod, value, outline })
+        (value.len() <= OBJECT_LIMIT_BYTES).then_some(UsualReport { pod, value, summary })
     }
 }
 
@@ -63,15 +68,15 @@ impl Registry {
     /// # Errors
     /// The errors of the store.
     pub async fn write_usual_report(&self, report: UsualReport, session: &Guard) -> Result<Option<i64>, ApiError> {
-        let UsualReport { pod, value, outline } = report;
-        let note = self.cache.note(pod.key.clone(), &value, DecodedValue::Outline(outline));
+        let UsualReport { pod, value, summary } = report;
+        let note = self.cache.register_write(pod.key.clone(), &value, DecodedValue::Summary(summary));
         let writes = vec![KeyWrite::Put(pod.key.clone(), value)];
         match self.write_batcher.txn(Part { guards: vec![pod, session.clone()], writes }).await? {
             CommitOutcome::Done { revision } => {
                 note.written();
                 Ok(Some(revision))
             }
-            CommitOutcome::Lost { .. } => {
+            CommitOutcome::Conflict { .. } => {
                 self.conflicts.increment();
                 Ok(None)
             }

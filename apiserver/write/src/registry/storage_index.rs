@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use minipod_apiserver_cache::{Cache, Follower, entry::CachedObject};
+use minipod_apiserver_cache::{Cache, ChangeListener, entry::CachedObject};
 use minipod_proto::{Kind, references::Reference};
 use minipod_volume_binding::StorageIndex;
 
@@ -11,7 +11,7 @@ use super::Registry;
 /// The index, and the changes that it lacks.
 pub(super) struct FollowedIndex {
     index: Mutex<StorageIndex>,
-    follower: Arc<Follower>,
+    follower: Arc<ChangeListener>,
 }
 
 impl FollowedIndex {
@@ -55,5 +55,5 @@ impl Registry {
 /// False for a pod that is not bound or has no claim. The test decodes nothing.
 pub fn concerns_storage(entry: &CachedObject) -> bool {
     entry.object.stored_kind() != Kind::Pod
-        || entry.outline.references.iter().any(|reference| matches!(reference, Reference::Claim(_)))
+        || entry.summary.references.iter().any(|reference| matches!(reference, Reference::Claim(_)))
 }

@@ -21,7 +21,7 @@ const LOOK_BACK_KEYS: usize = 8_192;
 const BOOKMARK: Duration = Duration::from_secs(10);
 
 /// Keeps the cache equal to the store until the shutdown.
-pub async fn follow(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
+pub async fn sync_with_store(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
     let bookmarks = async {
         let mut tick = tokio::time::interval(BOOKMARK);
         loop {
@@ -68,10 +68,10 @@ async fn run(cache: &Cache, storage: &Storage) {
                 needs_list = true;
             }
             Err(error) => {
-                if cache.trouble().is_none() {
+                if cache.unhealthy_reason().is_none() {
                     tracing::warn!(%error, "the store's changes cannot be followed; trying again");
                 }
-                cache.set_trouble(Some(error.to_string()));
+                cache.set_sync_error(Some(error.to_string()));
                 tokio::time::sleep(backoff.next_wait()).await;
             }
         }
@@ -119,18 +119,18 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
     let now = storage.revision().await?;
     cache.write().replayed_until = now;
     let next = cache.read().revision + 1;
-    let mut feed = storage.feed(next).await?;
+    let mut store_watch = storage.watch_from(next).await?;
 
     loop {
         // A server that has just started is not ready before it has replayed the past.
-        if cache.trouble().is_some() && cache.revision() > 0 {
+        if cache.unhealthy_reason().is_some() && cache.revision() > 0 {
             // A watch is silent while nothing changes, so it cannot show that the store is back. A read shows it.
             storage.revision().await?;
-            cache.set_trouble(None);
+            cache.set_sync_error(None);
             tracing::info!(revision = cache.revision(), "the store's changes are followed");
         }
 
-        let batch = feed.next().await?;
+        let batch = store_watch.next().await?;
         backoff.reset();
         if batch.events.iter().any(|event| locked.is_changed_by(event)) {
             return Ok(());

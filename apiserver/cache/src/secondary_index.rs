@@ -17,15 +17,15 @@ use minipod_proto::{
 
 /// A set of objects.
 #[derive(Clone, Copy, Hash)]
-pub(crate) enum ObjectGroup<'a> {
+pub(crate) enum IndexKey<'a> {
     /// The objects that name this uid as an owner.
     OwnedBy(&'a str),
     /// The objects that have a label with this key and value.
     Labelled(&'a str, &'a str),
     /// The objects with the annotation [`sleep::AFTER`].
-    AskingForSleep,
+    SleepEnabled,
     /// The Services with this number among their [outer ports](minipod_api_types::ServiceSpec::outer_ports).
-    WithOuterPort(u64),
+    WithExternalPort(u64),
     /// The Services that [may have outer addresses](minipod_api_types::ServiceSpec::may_have_outer_addresses).
     Exposed,
     /// The Ingresses that have a rule for this host, which may be empty.
@@ -34,7 +34,7 @@ pub(crate) enum ObjectGroup<'a> {
     ClaimsOn(&'a str),
 }
 
-impl ObjectGroup<'_> {
+impl IndexKey<'_> {
     /// The digest stands for the group, and needs less memory than its texts. Its key is random, so no user can make
     /// two groups with the same digest.
     fn digest(self) -> u64 {
@@ -45,18 +45,18 @@ impl ObjectGroup<'_> {
     /// The digests of the groups that an object belongs to.
     pub fn digests_of(object: &Object) -> Box<[u64]> {
         let meta = object.meta();
-        let mut groups: Vec<_> = meta.labels.iter().map(|(key, value)| ObjectGroup::Labelled(key, value)).collect();
-        groups.extend(meta.owner_references.iter().map(|owner| ObjectGroup::OwnedBy(&owner.uid)));
-        groups.extend(meta.annotations.get(sleep::AFTER).map(|_| ObjectGroup::AskingForSleep));
-        groups.extend(object.as_claim().and_then(|claim| claim.node()).map(ObjectGroup::ClaimsOn));
+        let mut groups: Vec<_> = meta.labels.iter().map(|(key, value)| IndexKey::Labelled(key, value)).collect();
+        groups.extend(meta.owner_references.iter().map(|owner| IndexKey::OwnedBy(&owner.uid)));
+        groups.extend(meta.annotations.get(sleep::AFTER).map(|_| IndexKey::SleepEnabled));
+        groups.extend(object.as_claim().and_then(|claim| claim.node()).map(IndexKey::ClaimsOn));
 
         let kind = object.as_document().and_then(Document::kind_of);
         let rules = if kind == Some(Kind::Ingress) { Ingress::of(object).spec.rules } else { Vec::new() };
-        groups.extend(rules.iter().map(|rule| ObjectGroup::WithHost(&rule.host)));
+        groups.extend(rules.iter().map(|rule| IndexKey::WithHost(&rule.host)));
         if kind == Some(Kind::Service) {
             let spec = Service::of(object).spec;
-            groups.extend(spec.outer_ports().into_iter().map(ObjectGroup::WithOuterPort));
-            groups.extend(spec.may_have_outer_addresses().then_some(ObjectGroup::Exposed));
+            groups.extend(spec.outer_ports().into_iter().map(IndexKey::WithExternalPort));
+            groups.extend(spec.may_have_outer_addresses().then_some(IndexKey::Exposed));
         }
 
         groups.iter().map(|group| group.digest()).collect()
@@ -65,9 +65,9 @@ impl ObjectGroup<'_> {
 
 /// The keys of one kind's objects, each after the digest of a group that the object belongs to.
 #[derive(Default)]
-pub(crate) struct GroupIndex(BTreeSet<(u64, Arc<str>)>);
+pub(crate) struct SecondaryIndex(BTreeSet<(u64, Arc<str>)>);
 
-impl GroupIndex {
+impl SecondaryIndex {
     /// Applies the change of an object, which is given by the digests of its groups.
     pub fn change(&mut self, key: &Arc<str>, before: &[u64], after: &[u64]) {
         if before != after {
@@ -79,7 +79,7 @@ impl GroupIndex {
     }
 
     /// The keys in a group that begin with `prefix`, in their order.
-    pub fn keys<'a>(&'a self, group: ObjectGroup, prefix: &'a str) -> impl Iterator<Item = &'a str> + Clone + use<'a> {
+    pub fn keys<'a>(&'a self, group: IndexKey, prefix: &'a str) -> impl Iterator<Item = &'a str> + Clone + use<'a> {
         let wanted = group.digest();
         let later = self.0.range((wanted, Arc::from(prefix))..);
         later.take_while(move |(digest, key)| *digest == wanted && key.starts_with(prefix)).map(|(_, key)| &**key)
@@ -94,7 +94,7 @@ impl GroupIndex {
         let demands =
             selector.requirements().iter().filter(|rule| rule.operator == Operator::In && rule.values.len() == 1);
         let mut groups: Vec<_> =
-            demands.map(|rule| self.keys(ObjectGroup::Labelled(&rule.key, &rule.values[0]), prefix)).collect();
+            demands.map(|rule| self.keys(IndexKey::Labelled(&rule.key, &rule.values[0]), prefix)).collect();
 
         // All groups advance in step until one ends, so the size of the larger groups costs nothing.
         let mut rests = groups.clone();
@@ -117,12 +117,12 @@ mod tests {
     fn digests(kind: Kind, metadata: &str, spec: &str) -> Box<[u64]> {
         let yaml = format!("{{kind: {kind}, metadata: {{name: a, {metadata}}}, spec: {{{spec}}}}}");
         let object = Object::from_json(kind, manifest::parse_value(&yaml).expect("YAML")).expect("an object");
-        ObjectGroup::digests_of(&object)
+        IndexKey::digests_of(&object)
     }
 
     #[test]
     fn a_service_is_found_only_by_its_present_ports() {
-        let mut index = GroupIndex::default();
+        let mut index = SecondaryIndex::default();
         let mut before = Box::<[u64]>::default();
         let key = Arc::<str>::from("n/a");
         for (spec, want, is_exposed) in [
@@ -134,10 +134,10 @@ mod tests {
             let after = digests(Kind::Service, "", spec);
             index.change(&key, &before, &after);
             before = after;
-            let has = |group: ObjectGroup| index.keys(group, "").eq(["n/a"]);
-            let found = [80, 30_001, 30_002].into_iter().filter(|number| has(ObjectGroup::WithOuterPort(*number)));
+            let has = |group: IndexKey| index.keys(group, "").eq(["n/a"]);
+            let found = [80, 30_001, 30_002].into_iter().filter(|number| has(IndexKey::WithExternalPort(*number)));
             assert_eq!(found.collect::<Vec<_>>(), want, "{spec}");
-            assert_eq!(has(ObjectGroup::Exposed), is_exposed, "{spec}");
+            assert_eq!(has(IndexKey::Exposed), is_exposed, "{spec}");
         }
 
         index.change(&key, &before, &[]);
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_selector_passes_only_the_objects_with_its_rarest_label() {
-        let mut index = GroupIndex::default();
+        let mut index = SecondaryIndex::default();
         for (namespace, number) in ["m", "n"].into_iter().flat_map(|name| (0..50).map(move |number| (name, number))) {
             let labels = format!("labels: {{a: common, instance: i{number}, z: common}}");
             index.change(&format!("{namespace}/{number}").into(), &[], &digests(Kind::ReplicaSet, &labels, ""));

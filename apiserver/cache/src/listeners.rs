@@ -21,7 +21,7 @@ type Interest = Box<dyn Fn(Kind, bool) -> bool + Send + Sync>;
 pub type States = (Option<Arc<CachedObject>>, Option<Arc<CachedObject>>);
 
 /// The changes that one task has not read yet.
-pub struct Follower {
+pub struct ChangeListener {
     wants: Interest,
     /// `None`: the follower has missed changes.
     waiting: Mutex<Option<Vec<States>>>,
@@ -31,7 +31,7 @@ pub struct Follower {
     more: Notify,
 }
 
-impl Follower {
+impl ChangeListener {
     pub(super) fn offer(&self, kind: Kind, change: &CacheChange, has_policies: bool) {
         if (self.wants)(kind, has_policies || self.needs_peers.load(SeqCst)) {
             let mut waiting = lock(&self.waiting);
@@ -61,19 +61,19 @@ impl Follower {
         self.next_counted().await.0
     }
 
-    /// As [`Follower::next`], with the value of [`Follower::policy_changes`] that these changes lead to.
+    /// As [`ChangeListener::next`], with the value of [`ChangeListener::policy_changes`] that these changes lead to.
     pub async fn next_counted(&self) -> (Option<Vec<States>>, u64) {
         self.more.notified().await;
         let mut waiting = lock(&self.waiting);
         (waiting.replace(Vec::new()), self.policy_changes())
     }
 
-    /// As [`Follower::next`], without waiting.
+    /// As [`ChangeListener::next`], without waiting.
     pub fn take(&self) -> Option<Vec<States>> {
         lock(&self.waiting).replace(Vec::new())
     }
 
-    /// Waits until [`Follower::take`] may have something new.
+    /// Waits until [`ChangeListener::take`] may have something new.
     pub async fn changed(&self) {
         self.more.notified().await;
     }
@@ -86,17 +86,17 @@ impl Follower {
 
 impl Cache {
     /// Adds a follower for the life of the cache. `wants` says whether it gets a change of a kind, and must not use the
-    /// cache. Its second argument says whether a NetworkPolicy exists, or [`Follower::need_peers`] holds.
-    pub fn follow(&self, wants: impl Fn(Kind, bool) -> bool + Send + Sync + 'static) -> Arc<Follower> {
-        let follower = Arc::new(Follower {
+    /// cache. Its second argument says whether a NetworkPolicy exists, or [`ChangeListener::need_peers`] holds.
+    pub fn follow(&self, wants: impl Fn(Kind, bool) -> bool + Send + Sync + 'static) -> Arc<ChangeListener> {
+        let listener = Arc::new(ChangeListener {
             wants: Box::new(wants),
             waiting: Mutex::default(),
             policy_changes: AtomicU64::new(0),
             needs_peers: AtomicBool::new(false),
             more: Notify::new(),
         });
-        follower.miss();
-        self.write().followers.push(Arc::clone(&follower));
-        follower
+        listener.miss();
+        self.write().listeners.push(Arc::clone(&listener));
+        listener
     }
 }

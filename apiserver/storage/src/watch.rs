@@ -18,7 +18,7 @@ pub struct RawEvent {
 
 /// Changes that arrive together.
 #[derive(Debug)]
-pub struct Batch {
+pub struct EventBatch {
     /// In the order of their revisions.
     pub events: Vec<RawEvent>,
     /// With this batch, the feed has delivered all changes up to this revision.
@@ -26,7 +26,7 @@ pub struct Batch {
 }
 
 /// A running watch.
-pub struct Feed {
+pub struct StoreWatch {
     stream: WatchStream,
     /// The first revision that the caller wants. The watch begins before it.
     from: i64,
@@ -39,7 +39,7 @@ pub struct Feed {
 /// Options for a client that watches the store: the watch ends when its member has no leader. Otherwise a member that
 /// is cut off from the majority would stay silent, as if nothing changed. Clients for reads and writes do not set this
 /// option, so that they wait while a leader is elected.
-pub fn following() -> ConnectOptions {
+pub fn watch_client_options() -> ConnectOptions {
     ConnectOptions::new().with_require_leader(true)
 }
 
@@ -48,8 +48,8 @@ impl Storage {
     ///
     /// # Errors
     /// When the store cannot be reached. If the store is compacted up to this revision or further, the first
-    /// [`Feed::next`] says so.
-    pub async fn feed(&self, from: i64) -> Result<Feed, StoreError> {
+    /// [`StoreWatch::next`] says so.
+    pub async fn watch_from(&self, from: i64) -> Result<StoreWatch, StoreError> {
         // etcd 3.4.23 accepts a watch from the revision of its last compaction, but leaves out the deletions of that
         // revision. It refuses a watch that begins one revision earlier, so the caller learns of the gap.
         let start = if from > 1 { from - 1 } else { from };
@@ -62,17 +62,17 @@ impl Storage {
             async move { watch.watch(Vec::new(), Some(options)).await }
         });
         let (stream, index) = watch.await?;
-        Ok(Feed { stream, from, endpoints: self.endpoints.clone(), index, keys: self.keys.clone() })
+        Ok(StoreWatch { stream, from, endpoints: self.endpoints.clone(), index, keys: self.keys.clone() })
     }
 }
 
-impl Feed {
+impl StoreWatch {
     /// The next changes.
     ///
     /// # Errors
     /// [`StoreError::Compacted`] if the first revision is not kept any more. After any other error the feed is broken,
     /// and the caller must open a new one after the last revision that it got.
-    pub async fn next(&mut self) -> Result<Batch, StoreError> {
+    pub async fn next(&mut self) -> Result<EventBatch, StoreError> {
         let next = self.batch().await;
         if matches!(next, Err(StoreError::Unavailable { .. })) {
             // This member may have lost its leader while another member still has one.
@@ -81,7 +81,7 @@ impl Feed {
         next
     }
 
-    async fn batch(&mut self) -> Result<Batch, StoreError> {
+    async fn batch(&mut self) -> Result<EventBatch, StoreError> {
         loop {
             let answer = self.stream.message().await.map_err(|error| read_error("watch", &error))?;
             let Some(answer) = answer else {
@@ -109,7 +109,7 @@ impl Feed {
             // The header has the store's revision. But if the watch is behind, the store has sent only the changes up
             // to the last event.
             let sent = events.last().map_or(revision, |event| event.revision);
-            return Ok(Batch { events, revision: sent });
+            return Ok(EventBatch { events, revision: sent });
         }
     }
 }

@@ -53,7 +53,7 @@ pub fn outcome(answer: Answer, revision: i64) -> CommitOutcome {
     if answer.succeeded {
         return CommitOutcome::Done { revision };
     }
-    CommitOutcome::Lost { present: items(answer).collect() }
+    CommitOutcome::Conflict { present: items(answer).collect() }
 }
 
 /// The item that each read of a transaction has found.

@@ -11,11 +11,11 @@ use minipod_proto::{
     v1::{Node, Object, Pod, Time},
 };
 
-use crate::groups::ObjectGroup;
+use crate::secondary_index::IndexKey;
 
 /// Facts about one state of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outline {
+pub struct ObjectSummary {
     /// `metadata.uid`.
     pub uid: Box<str>,
     /// `metadata.generation`.
@@ -30,35 +30,35 @@ pub struct Outline {
     pub node: Box<str>,
     /// Whether the object is a pod whose node has reported its containers.
     pub has_container_statuses: bool,
-    /// See [`Outline::is_calm`].
-    pub is_calm_pod: bool,
+    /// See [`ObjectSummary::is_healthy`].
+    pub is_healthy_pod: bool,
     /// Whether the object is a pod with a volume of the type `ephemeral`.
     pub has_ephemeral_volumes: bool,
     /// The ConfigMaps, Secrets and volume claims that a bound pod refers to.
     pub references: Box<[Reference]>,
     /// `None` unless the object is a pod with helpers.
-    pub helpers: Option<Box<HelperOutline>>,
+    pub helpers: Option<Box<SidecarReferences>>,
     /// The pod's priority, if a resize of the pod waits for free resources.
     pub waiting_resize_priority: Option<i32>,
     /// Whether the object is a node that has a `NoExecute` taint or is marked as silent.
-    pub is_troubled_node: bool,
+    pub is_evicting_node: bool,
     /// `None` if the object is no settled pod.
-    pub standing: Option<Standing>,
+    pub scheduling_status: Option<SchedulingStatus>,
 }
 
 /// The objects that the helpers of a pod refer to, which may be outside of its namespace.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HelperOutline {
+pub struct SidecarReferences {
     /// The Sidecars, such as `ClusterSidecar/logs`.
     pub sources: Vec<String>,
     /// The Secrets for their images, as `NAMESPACE/NAME`.
     pub pull_secrets: Vec<String>,
 }
 
-impl HelperOutline {
-    fn of(pod: &Pod) -> Option<Box<HelperOutline>> {
+impl SidecarReferences {
+    fn of(pod: &Pod) -> Option<Box<SidecarReferences>> {
         let helpers = Some(&pod.spec().helpers).filter(|helpers| !helpers.is_empty())?;
-        Some(Box::new(HelperOutline {
+        Some(Box::new(SidecarReferences {
             sources: helpers.iter().map(|helper| helper.source.clone()).collect(),
             pull_secrets: helpers.iter().flat_map(|helper| helper.image_pull_secrets.clone()).collect(),
         }))
@@ -68,22 +68,22 @@ impl HelperOutline {
 /// The part of a *settled* pod's status that schedulers read. Such a pod is bound, has not ended, and has no resize
 /// under way. So its spec alone says what it uses on its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing {
+pub struct SchedulingStatus {
     start_time: Option<Time>,
 }
 
-impl Standing {
+impl SchedulingStatus {
     /// `None` if the pod is not settled.
-    pub fn of(pod: &Pod) -> Option<Standing> {
+    pub fn of(pod: &Pod) -> Option<SchedulingStatus> {
         let status = pod.status();
         let is_placed = pod.node_name().is_some() && status.nominated_node_name.is_empty() && !pod.is_terminal();
-        (is_placed && resize::is_settled(pod)).then_some(Standing { start_time: status.start_time })
+        (is_placed && resize::is_settled(pod)).then_some(SchedulingStatus { start_time: status.start_time })
     }
 }
 
-impl Outline {
+impl ObjectSummary {
     /// Whether a pod runs, and it and all its containers are ready without a restart. Only its status counts.
-    pub fn is_calm(pod: &Pod) -> bool {
+    pub fn is_healthy(pod: &Pod) -> bool {
         let status = pod.status();
         let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
         status.phase == "Running"
@@ -93,31 +93,31 @@ impl Outline {
     }
 
     /// The outline of an object.
-    pub fn of(object: &Object) -> Outline {
+    pub fn of(object: &Object) -> ObjectSummary {
         let meta = object.meta();
         let bound = object.as_pod().filter(|pod| pod.node_name().is_some());
         let resizing = bound.filter(|pod| !pod.is_terminal() && resize::is_deferred(pod));
-        Outline {
+        ObjectSummary {
             uid: meta.uid.as_str().into(),
             generation: meta.generation,
-            groups: ObjectGroup::digests_of(object),
+            groups: IndexKey::digests_of(object),
             has_owners: !meta.owner_references.is_empty(),
             is_terminating: meta.deletion_timestamp.is_some(),
             node: bound.and_then(|pod| pod.node_name()).unwrap_or_default().into(),
             has_container_statuses: object.as_pod().is_some_and(|pod| !pod.status().container_statuses.is_empty()),
-            is_calm_pod: object.as_pod().is_some_and(Outline::is_calm),
+            is_healthy_pod: object.as_pod().is_some_and(ObjectSummary::is_healthy),
             has_ephemeral_volumes: object
                 .as_pod()
                 .is_some_and(|pod| pod.spec().volumes.iter().any(|volume| volume.ephemeral.is_some())),
             references: bound.into_iter().flat_map(references).collect(),
-            helpers: object.as_pod().and_then(HelperOutline::of),
+            helpers: object.as_pod().and_then(SidecarReferences::of),
             waiting_resize_priority: resizing.map(|pod| pod.spec().priority.unwrap_or(0)),
-            is_troubled_node: object.as_node().is_some_and(is_troubled),
-            standing: bound.and_then(Standing::of),
+            is_evicting_node: object.as_node().is_some_and(may_evict_pods),
+            scheduling_status: bound.and_then(SchedulingStatus::of),
         }
     }
 }
 
-fn is_troubled(node: &Node) -> bool {
+fn may_evict_pods(node: &Node) -> bool {
     is_marked_silent(node) || node.spec().taints.iter().any(|taint| taint.effect == NO_EXECUTE)
 }

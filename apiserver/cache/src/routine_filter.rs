@@ -11,14 +11,14 @@ const BOOKMARK_AFTER: usize = 256;
 
 /// The state of one watch that skips routine changes.
 #[derive(Default)]
-pub struct Skipping {
+pub struct RoutineChangeFilter {
     /// The changes that were skipped since the last bookmark.
     skipped: usize,
 }
 
-impl Skipping {
+impl RoutineChangeFilter {
     /// Removes the routine changes from the events of one transaction, and may add a bookmark.
-    pub fn thin_out(&mut self, deliveries: &mut Vec<Delivery>) {
+    pub fn remove_routine(&mut self, deliveries: &mut Vec<Delivery>) {
         let (Some(revision), count) = (deliveries.last().map(|last| last.revision), deliveries.len()) else { return };
         deliveries
             .retain(|event| event.kind != Type::Modified || event.entry.as_ref().is_none_or(|pod| !pod.is_routine));

@@ -23,7 +23,7 @@ pub enum Bug {
 impl Bug {
     /// Whether the bug is active in this process.
     #[must_use]
-    pub fn is_planted(self) -> bool {
+    pub fn is_injected(self) -> bool {
         let _name = match self {
             Bug::LedgerNotCompared => "bug:ledger-not-compared",
             Bug::WatchStartsLate => "bug:watch-starts-late",

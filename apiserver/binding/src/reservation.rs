@@ -4,8 +4,8 @@
 //! writes the keys of their rules. It fails if one of these keys is newer than the server's cache of the store shows.
 //!
 //! When another server writes the same conflict key all the time, the transactions of a server whose cache lags always
-//! fail: before the cache shows one write, the next write has happened. So after [`LOSSES`] failures the lagging server
-//! writes its id into the keys. This is called a *hold*. Servers that see the hold wait for up to [`HOLD`], which is
+//! fail: before the cache shows one write, the next write has happened. So after [`CONFLICTS_BEFORE_RESERVING`] failures the lagging server
+//! writes its id into the keys. This is called a *hold*. Servers that see the hold wait for up to [`RESERVATION_TTL`], which is
 //! enough if the cache lags by less than that time. If the holder has died, the other servers continue after that time.
 //!
 //! A hold only lets its holder go first. The comparison of the keys protects the rules, so a server that does not wait
@@ -21,35 +21,35 @@ use minipod_apiserver_cache::{
 use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, StoreError, keys};
 
 /// Number of failed transactions after which a server holds the conflict keys.
-const LOSSES: u32 = 3;
+const CONFLICTS_BEFORE_RESERVING: u32 = 3;
 
 /// How long other servers wait, from when they see the hold.
-const HOLD: Duration = Duration::from_secs(2);
+const RESERVATION_TTL: Duration = Duration::from_secs(2);
 
 /// The failed transactions and the holds of a batch.
 #[derive(Debug, Default)]
 pub(super) struct Contention {
     losses: u32,
     /// The conflict keys that are held for the batch, and the revision at which the hold was written.
-    held: Option<(ConflictKeys, i64)>,
+    reserved: Option<(ConflictKeys, i64)>,
 }
 
 impl Contention {
     /// Records that the batch's transaction has written these keys. That write has ended the hold on them.
     pub(super) fn note_written(&mut self, conflict_keys: ConflictKeys) {
-        self.held = self
-            .held
-            .map(|(held, hold_revision)| (held & !conflict_keys, hold_revision))
-            .filter(|(held, _)| *held != 0);
+        self.reserved = self
+            .reserved
+            .map(|(reserved, reservation_revision)| (reserved & !conflict_keys, reservation_revision))
+            .filter(|(reserved, _)| *reserved != 0);
     }
 }
 
 impl Binder {
     /// Waits while another server holds one of these conflict keys. Returns whether it had to wait.
-    pub(super) async fn wait_for_holds(&self, rule_keys: &RuleKeys, conflict_keys: ConflictKeys) -> bool {
+    pub(super) async fn wait_for_reservations(&self, rule_keys: &RuleKeys, conflict_keys: ConflictKeys) -> bool {
         let mut rule_keys = rule_keys.clone();
         let mut has_waited = false;
-        while let Some(until) = held_until(&rule_keys, conflict_keys, self.id.as_bytes(), Instant::now()) {
+        while let Some(until) = reserved_until(&rule_keys, conflict_keys, self.id.as_bytes(), Instant::now()) {
             has_waited = true;
             // Cancel safe. A hold expires after `HOLD`, even if it is still in the store.
             let _ = tokio::time::timeout_at(until.into(), self.registry.cache.passed(rule_keys.revision)).await;
@@ -58,7 +58,7 @@ impl Binder {
         has_waited
     }
 
-    /// Counts a transaction that failed because of conflict keys, and holds these keys after [`LOSSES`] failures.
+    /// Counts a transaction that failed because of conflict keys, and holds these keys after [`CONFLICTS_BEFORE_RESERVING`] failures.
     /// `present` has the store's current values of the keys in [`RuleSnapshot::guards`]. Returns the revision of the
     /// new hold, which the cache must reach before the next attempt; 0 without a new hold.
     pub(super) async fn handle_conflict(
@@ -68,41 +68,42 @@ impl Binder {
         present: &[Option<Item>],
     ) -> Result<i64, StoreError> {
         contention.losses += 1;
-        contention.held = None;
+        contention.reserved = None;
         let conflict_keys = rule_snapshot.conflict_keys;
 
         // The first entry of `present` is the list of all rules. It is not a conflict key, so it is skipped.
         let foreign = |item: &Item| !item.value.is_empty() && item.value != self.id.as_bytes();
-        let is_held = present.iter().skip(1).flatten().any(foreign);
+        let is_reserved = present.iter().skip(1).flatten().any(foreign);
 
         // A server never replaces another server's hold.
-        if contention.losses < LOSSES || conflict_keys == 0 || is_held {
+        if contention.losses < CONFLICTS_BEFORE_RESERVING || conflict_keys == 0 || is_reserved {
             return Ok(0);
         }
 
         // The write compares nothing, so it cannot conflict. Other servers' transactions that compare one of these keys
         // fail once.
-        let hold_revision = self.registry.storage.put(write_conflict_keys(conflict_keys, self.id.as_bytes())).await?;
-        self.note_written(conflict_keys, hold_revision);
-        self.holds.increment();
+        let reservation_revision =
+            self.registry.storage.put(write_conflict_keys(conflict_keys, self.id.as_bytes())).await?;
+        self.note_written(conflict_keys, reservation_revision);
+        self.reservations.increment();
         tracing::debug!(
             conflict_keys,
-            revision = hold_revision,
+            revision = reservation_revision,
             "conflict keys are held for bindings that came too late again and again"
         );
-        contention.held = Some((conflict_keys, hold_revision));
-        Ok(hold_revision)
+        contention.reserved = Some((conflict_keys, reservation_revision));
+        Ok(reservation_revision)
     }
 
     /// Ends the holds that are left when the batch is done.
     pub(super) async fn release(&self, contention: Contention) {
-        let Some((conflict_keys, hold_revision)) = contention.held else { return };
-        let guard = |conflict_key| Guard::new(keys::conflict_key(conflict_key), hold_revision);
+        let Some((conflict_keys, reservation_revision)) = contention.reserved else { return };
+        let guard = |conflict_key| Guard::new(keys::conflict_key(conflict_key), reservation_revision);
         let guards = registered_rules::numbers(conflict_keys).map(guard).collect();
         match self.registry.storage.txn(guards, write_conflict_keys(conflict_keys, b"")).await {
             Ok(CommitOutcome::Done { revision }) => self.note_written(conflict_keys, revision),
             // Another server has written one of the keys. The holds on the remaining keys expire after `HOLD`.
-            Ok(CommitOutcome::Lost { .. }) => {}
+            Ok(CommitOutcome::Conflict { .. }) => {}
             Err(error) => tracing::debug!(%error, "conflict keys are not freed"),
         }
     }
@@ -115,10 +116,14 @@ pub(super) fn write_conflict_keys(conflict_keys: ConflictKeys, holder: &[u8]) ->
 }
 
 /// The time at which all holds of other servers on these keys have expired; `None` if no such hold is active.
-fn held_until(rule_keys: &RuleKeys, conflict_keys: ConflictKeys, own_id: &[u8], now: Instant) -> Option<Instant> {
-    let held =
-        registered_rules::numbers(conflict_keys).filter_map(|conflict_key| rule_keys.held.get(conflict_key)?.as_ref());
-    held.filter(|held| *held.by != *own_id).map(|held| held.seen + HOLD).filter(|until| *until > now).max()
+fn reserved_until(rule_keys: &RuleKeys, conflict_keys: ConflictKeys, own_id: &[u8], now: Instant) -> Option<Instant> {
+    let reserved = registered_rules::numbers(conflict_keys)
+        .filter_map(|conflict_key| rule_keys.reserved.get(conflict_key)?.as_ref());
+    reserved
+        .filter(|reserved| *reserved.by != *own_id)
+        .map(|reserved| reserved.seen + RESERVATION_TTL)
+        .filter(|until| *until > now)
+        .max()
 }
 
 #[cfg(test)]
@@ -126,35 +131,35 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use minipod_apiserver_cache::{Reservation, rules::registered_rules::CONFLICT_KEYS};
+    use minipod_apiserver_cache::{ConflictKeyReservation, rules::registered_rules::CONFLICT_KEYS};
 
     #[test]
-    fn others_are_waited_for_and_no_longer_than_a_hold() {
+    fn a_server_waits_for_other_reservations_until_they_expire() {
         let start = Instant::now();
-        let mut held: [Option<Reservation>; CONFLICT_KEYS] = Default::default();
-        held[3] = Some(Reservation { by: (*b"other").into(), seen: start });
-        held[5] = Some(Reservation { by: (*b"own").into(), seen: start });
+        let mut reserved: [Option<ConflictKeyReservation>; CONFLICT_KEYS] = Default::default();
+        reserved[3] = Some(ConflictKeyReservation { by: (*b"other").into(), seen: start });
+        reserved[5] = Some(ConflictKeyReservation { by: (*b"own").into(), seen: start });
         let rule_keys = RuleKeys {
             revision: 9,
             registered_rules: Arc::default(),
-            announced_at: 0,
+            registered_at: 0,
             conflict_keys: [0; CONFLICT_KEYS],
-            held,
+            reserved,
         };
-        let until = |conflict_keys, after: Duration| held_until(&rule_keys, conflict_keys, b"own", start + after);
-        assert_eq!(until(1 << 3, Duration::ZERO), Some(start + HOLD));
-        assert_eq!(until(1 << 3 | 1 << 5, HOLD / 2), Some(start + HOLD));
-        assert_eq!(until(1 << 3, HOLD), None, "its server has had its time");
+        let until = |conflict_keys, after: Duration| reserved_until(&rule_keys, conflict_keys, b"own", start + after);
+        assert_eq!(until(1 << 3, Duration::ZERO), Some(start + RESERVATION_TTL));
+        assert_eq!(until(1 << 3 | 1 << 5, RESERVATION_TTL / 2), Some(start + RESERVATION_TTL));
+        assert_eq!(until(1 << 3, RESERVATION_TTL), None, "its server has had its time");
         assert_eq!(until(1 << 5, Duration::ZERO), None, "its own");
         assert_eq!(until(1 << 4, Duration::ZERO), None, "another key");
     }
 
     #[test]
-    fn what_was_taken_is_held_no_more() {
-        let mut contention = Contention { losses: LOSSES, held: Some((0b110, 7)) };
+    fn writing_a_conflict_key_releases_its_reservation() {
+        let mut contention = Contention { losses: CONFLICTS_BEFORE_RESERVING, reserved: Some((0b110, 7)) };
         contention.note_written(0b010);
-        assert_eq!(contention.held, Some((0b100, 7)));
+        assert_eq!(contention.reserved, Some((0b100, 7)));
         contention.note_written(0b100);
-        assert_eq!(contention.held, None);
+        assert_eq!(contention.reserved, None);
     }
 }
