@@ -10,8 +10,8 @@ use std::{
 use crate::{
     find,
     interpolate::interpolate,
-    loading::{Loading, ProjectVariables, read_fault},
-    merge::{merge, settle, unify},
+    load_context::{LoadContext, ProjectVariables, describe_read_error},
+    merge::{apply_merge_tags, merge, normalize},
     problem::{quoted, suggestion},
     read::{FieldReader, KeyOwner},
     syntax::paths,
@@ -30,11 +30,15 @@ pub(crate) struct ComposeText {
 
 impl ComposeText {
     /// Reads a file that the command line names, or the value `named_by`.
-    pub fn read(loading: &Loading, path: &Path, named_by: Option<&FieldReader>) -> Option<Self> {
+    pub fn read(loading: &LoadContext, path: &Path, named_by: Option<&FieldReader>) -> Option<Self> {
         let text = loading.read_text(path).unwrap_or_else(|error| match named_by {
-            Some(field) => field.fail(format!("cannot read {}: {}", field.node.shown(), read_fault(&error))),
+            Some(field) => field.fail(format!("cannot read {}: {}", field.node.shown(), describe_read_error(&error))),
             None => {
-                loading.error(&loading.place_of(path), "", format!("cannot read the file: {}", read_fault(&error)));
+                loading.error(
+                    &loading.location_of(path),
+                    "",
+                    format!("cannot read the file: {}", describe_read_error(&error)),
+                );
                 None
             }
         });
@@ -44,16 +48,16 @@ impl ComposeText {
     /// The documents as they are written.
     pub fn documents(
         &self,
-        loading: &Loading,
+        loading: &LoadContext,
         directory: &Path,
         variables: &Rc<ProjectVariables>,
     ) -> Option<Vec<YamlNode>> {
-        let place = loading.place_of(&self.path);
-        let origin = Rc::new(FileOrigin { place, directory: directory.to_owned(), variables: variables.clone() });
+        let location = loading.location_of(&self.path);
+        let origin = Rc::new(FileOrigin { location, directory: directory.to_owned(), variables: variables.clone() });
         let documents = yaml::read_documents(loading, &origin, &self.text)?;
         if let Some(other) = documents.iter().find(|document| document.map().is_none()) {
             // The file can be a `.env` that was named by mistake, so the message does not show the text.
-            loading.error(&other.place(), "", "want a map with keys such as services and volumes");
+            loading.error(&other.location(), "", "want a map with keys such as services and volumes");
             return None;
         }
         Some(documents)
@@ -62,13 +66,13 @@ impl ComposeText {
 
 /// Follows the references between files.
 pub(crate) struct TreeAssembler<'a> {
-    loading: &'a Loading<'a>,
+    loading: &'a LoadContext<'a>,
     /// The files whose `include` is being read.
     including: Vec<PathBuf>,
 }
 
 impl<'a> TreeAssembler<'a> {
-    pub fn new(loading: &'a Loading<'a>) -> Self {
+    pub fn new(loading: &'a LoadContext<'a>) -> Self {
         Self { loading, including: Vec::new() }
     }
 
@@ -81,8 +85,8 @@ impl<'a> TreeAssembler<'a> {
     ) -> Option<YamlNode> {
         let loading = self.loading;
         let variables = Rc::new(variables);
-        let place = loading.place_of(&texts.first()?.path);
-        let origin = Rc::new(FileOrigin { place, directory: directory.to_owned(), variables: variables.clone() });
+        let location = loading.location_of(&texts.first()?.path);
+        let origin = Rc::new(FileOrigin { location, directory: directory.to_owned(), variables: variables.clone() });
         let mut tree = YamlNode::new(&origin, 0, YamlValue::Map(YamlMap::new()));
         let mut is_complete = true;
 
@@ -99,7 +103,7 @@ impl<'a> TreeAssembler<'a> {
             self.including.pop();
         }
 
-        settle(&mut tree);
+        apply_merge_tags(&mut tree);
         is_complete.then_some(tree)
     }
 
@@ -146,7 +150,7 @@ impl<'a> TreeAssembler<'a> {
             env_file.iter().flat_map(FieldReader::one_or_more).filter_map(|file| file.path()).collect();
         let inherited = &item.node.origin.variables;
         let bytes = inherited.of_files.iter().map(|(name, value)| name.len() + value.len()).sum();
-        self.loading.charge(&item.node.place(), inherited.of_files.len(), bytes)?;
+        self.loading.charge(&item.node.location(), inherited.of_files.len(), bytes)?;
 
         let mut variables = ProjectVariables::clone(inherited);
         find::add_variables(self.loading, &mut variables, &env_files, env_files.is_empty().then_some(&directory));
@@ -154,9 +158,9 @@ impl<'a> TreeAssembler<'a> {
     }
 }
 
-fn prepare(loading: &Loading, document: &mut YamlNode) {
+fn prepare(loading: &LoadContext, document: &mut YamlNode) {
     interpolate(loading, document, &mut Vec::new());
-    unify(loading, document, &mut Vec::new());
+    normalize(loading, document, &mut Vec::new());
 }
 
 fn local_file(field: &FieldReader) -> Option<PathBuf> {
@@ -167,13 +171,13 @@ fn local_file(field: &FieldReader) -> Option<PathBuf> {
 }
 
 /// Adds the entries of an included project to a document. Both may have an entry only if it is the same.
-fn import(loading: &Loading, included: YamlNode, document: &mut YamlNode) {
+fn import(loading: &LoadContext, included: YamlNode, document: &mut YamlNode) {
     let (YamlValue::Map(included), Some(own)) = (included.value, document.map_mut()) else { return };
     for (key, section) in included {
         if !INCLUDED_KEYS.contains(&key.as_str()) {
             // An unknown key gets its error when the tree is read. The project keeps its own name and extensions.
             if key == "x-minipod" {
-                loading.warn(&section.place(), &key, "this key has no effect in an included file");
+                loading.warn(&section.location(), &key, "this key has no effect in an included file");
             } else if !key.starts_with("x-") && key != "name" && key != "version" {
                 own.entry(key).or_insert(section);
             }
@@ -191,9 +195,9 @@ fn import(loading: &Loading, included: YamlNode, document: &mut YamlNode) {
                     Some(first) => {
                         let message = format!(
                             "{} has this name too, want another name; an override file can change an included entry",
-                            entry.place()
+                            entry.location()
                         );
-                        loading.error(&first.place(), &format!("{key}.{name}"), message);
+                        loading.error(&first.location(), &format!("{key}.{name}"), message);
                     }
                 }
             }
@@ -209,7 +213,7 @@ fn is_same_entry(section: &str, first: &YamlNode, second: &YamlNode) -> bool {
 
 /// Resolves the `extends` of one document.
 struct ServiceExtender<'a> {
-    loading: &'a Loading<'a>,
+    loading: &'a LoadContext<'a>,
     /// The services of each file that was read. A service loses its `extends` when that is resolved. `None` stands for
     /// a file with an error.
     files: BTreeMap<PathBuf, Option<YamlMap>>,
@@ -220,7 +224,7 @@ struct ServiceExtender<'a> {
 
 impl<'a> ServiceExtender<'a> {
     /// Returns whether each `extends` was found.
-    fn extend_all(loading: &'a Loading<'a>, path: &Path, document: &mut YamlNode) -> bool {
+    fn extend_all(loading: &'a LoadContext<'a>, path: &Path, document: &mut YamlNode) -> bool {
         let Some(services) = services_of(document) else { return true };
         let names: Vec<String> = services.keys().cloned().collect();
         let files = [(path.to_owned(), Some(std::mem::take(services)))].into();
@@ -283,14 +287,14 @@ impl<'a> ServiceExtender<'a> {
         let services = self.files.get(&path)?.as_ref()?;
         let Some(base) = services.get(&name) else {
             let hint = suggestion(&name, services.keys().map(String::as_str)).unwrap_or_default();
-            let file = quoted(&self.loading.place_of(&path).file);
+            let file = quoted(&self.loading.location_of(&path).file);
             return service.fail(format!("found {}, want a service of {file}{hint}", service.node.shown()));
         };
 
         let (values, bytes) = base.size();
-        self.loading.charge(&extends.node.place(), values, bytes)?;
+        self.loading.charge(&extends.node.location(), values, bytes)?;
         let mut base = base.clone();
-        settle(&mut base);
+        apply_merge_tags(&mut base);
         Some(base)
     }
 

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::{loading::Loading, model::Written, problem::FilePlace, syntax::template::TemplateFault};
+use crate::{load_context::LoadContext, model::Located, problem::FileLocation, syntax::template::TemplateError};
 
 /// The values that the files have given so far.
-pub(crate) type EnvValues = BTreeMap<String, Written<String>>;
+pub(crate) type EnvValues = BTreeMap<String, Located<String>>;
 
 const WANT_ENTRY: &str = "want NAME=value, with a name of letters, digits and _, or # before a comment";
 
 /// One file of variables.
 pub(crate) struct EnvFile<'a> {
-    pub loading: &'a Loading<'a>,
-    pub place: FilePlace,
+    pub loading: &'a LoadContext<'a>,
+    pub location: FileLocation,
     /// The variables that have priority over earlier lines in `${NAME}`.
     pub outer: &'a dyn Fn(&str) -> Option<String>,
 }
@@ -28,8 +28,8 @@ impl EnvFile<'_> {
             if entry.is_empty() {
                 break;
             }
-            let place = self.place.at_line(line);
-            rest = if entry.starts_with('#') { line_end(entry).1 } else { self.entry(entry, &place, values) };
+            let location = self.location.at_line(line);
+            rest = if entry.starts_with('#') { line_end(entry).1 } else { self.entry(entry, &location, values) };
             line += entry[..entry.len() - rest.len()].matches('\n').count();
         }
     }
@@ -38,78 +38,79 @@ impl EnvFile<'_> {
     pub fn read_raw(&self, text: &str, values: &mut EnvValues) {
         let lines = text.lines().map(str::trim_start).zip(1..);
         for (entry, line) in lines.filter(|(entry, _)| !entry.is_empty() && !entry.starts_with('#')) {
-            let place = self.place.at_line(line);
+            let location = self.location.at_line(line);
             let (name, value) = entry.split_once('=').map_or((entry, None), |(name, value)| (name, Some(value)));
             if name.is_empty() || name.contains(char::is_whitespace) {
-                self.loading.error(&place, "", WANT_ENTRY);
+                self.loading.error(&location, "", WANT_ENTRY);
             } else {
-                self.insert(name, value.map(str::to_owned).or_else(|| (self.outer)(name)), &place, values);
+                self.insert(name, value.map(str::to_owned).or_else(|| (self.outer)(name)), &location, values);
             }
         }
     }
 
-    fn insert(&self, name: &str, value: Option<String>, place: &FilePlace, values: &mut EnvValues) {
+    fn insert(&self, name: &str, value: Option<String>, location: &FileLocation, values: &mut EnvValues) {
         if let Some(value) = value
-            && self.loading.charge(place, 1, value.len()).is_some()
+            && self.loading.charge(location, 1, value.len()).is_some()
         {
-            values.insert(name.to_owned(), Written { value, place: place.clone(), from_variable: true });
+            values.insert(name.to_owned(), Located { value, location: location.clone(), from_variable: true });
         }
     }
 
     /// Reads the entry at the beginning of a text, and returns the rest.
-    fn entry<'t>(&self, text: &'t str, place: &FilePlace, values: &mut EnvValues) -> &'t str {
+    fn entry<'t>(&self, text: &'t str, location: &FileLocation, values: &mut EnvValues) -> &'t str {
         let text = text.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t'])).unwrap_or(text);
         let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
         let name = name.trim();
-        if name.is_empty() || !name.chars().all(|letter| letter.is_alphanumeric() || "_.-[]".contains(letter)) {
-            self.loading.error(place, "", WANT_ENTRY);
+        if name.is_empty() || !name.chars().all(|character| character.is_alphanumeric() || "_.-[]".contains(character))
+        {
+            self.loading.error(location, "", WANT_ENTRY);
             return line_end(rest).1;
         }
 
         let Some(rest) = rest.strip_prefix(['=', ':']) else {
-            self.insert(name, (self.outer)(name), place, values);
+            self.insert(name, (self.outer)(name), location, values);
             return rest;
         };
 
-        let rest = rest.trim_start_matches(|letter: char| letter.is_whitespace() && letter != '\n');
+        let rest = rest.trim_start_matches(|character: char| character.is_whitespace() && character != '\n');
         let (value, rest) = match rest.chars().next() {
             Some(quote @ ('"' | '\'')) => {
                 let Some((inside, rest)) = until_quote(&rest[1..], quote) else {
                     self.loading.error(
-                        place,
+                        location,
                         "",
                         format!("found a value that begins with {quote}, want one at its end too"),
                     );
                     return "";
                 };
-                (if quote == '"' { self.expand(&unescape(&inside), place, values) } else { Some(inside) }, rest)
+                (if quote == '"' { self.expand(&unescape(&inside), location, values) } else { Some(inside) }, rest)
             }
             _ => {
                 let (value, rest) = line_end(rest);
                 let value = value.split_once(" #").map_or(value, |(value, _)| value);
-                (self.expand(value.trim_end(), place, values), rest)
+                (self.expand(value.trim_end(), location, values), rest)
             }
         };
-        self.insert(name, value, place, values);
+        self.insert(name, value, location, values);
         rest
     }
 
-    fn expand(&self, value: &str, place: &FilePlace, values: &EnvValues) -> Option<String> {
+    fn expand(&self, value: &str, location: &FileLocation, values: &EnvValues) -> Option<String> {
         const ADVICE: &str = "put the value in single quotes if its $ is a plain letter";
         let lookup = |name: &str| (self.outer)(name).or_else(|| Some(values.get(name)?.value.clone()));
-        let message = match self.loading.expand(place, value, &lookup)? {
+        let message = match self.loading.expand(location, value, &lookup)? {
             Ok(expansion) => {
                 if !expansion.unset.is_empty() {
                     let message = format!("the value uses a variable that is not set; {ADVICE}");
-                    self.loading.warn(place, "", message);
+                    self.loading.warn(location, "", message);
                 }
                 return Some(expansion.text);
             }
-            Err(TemplateFault::Required { .. }) => "the value requires a variable that is not set".to_owned(),
-            Err(TemplateFault::Malformed) => format!("found a ${{ that begins no variable; {ADVICE}"),
-            Err(fault) => fault.message(),
+            Err(TemplateError::Required { .. }) => "the value requires a variable that is not set".to_owned(),
+            Err(TemplateError::Malformed) => format!("found a ${{ that begins no variable; {ADVICE}"),
+            Err(error) => error.message(),
         };
-        self.loading.error(place, "", message);
+        self.loading.error(location, "", message);
         None
     }
 }
@@ -121,15 +122,15 @@ fn line_end(text: &str) -> (&str, &str) {
 /// Splits a text at the first quote without a backslash. The other quotes lose their backslashes.
 fn until_quote(text: &str, quote: char) -> Option<(String, &str)> {
     let mut inside = String::new();
-    let mut letters = text.chars();
+    let mut characters = text.chars();
     loop {
-        match letters.next()? {
-            '\\' => match letters.next()? {
+        match characters.next()? {
+            '\\' => match characters.next()? {
                 next if next == quote => inside.push(quote),
                 next => inside.extend(['\\', next]),
             },
-            letter if letter == quote => return Some((inside, letters.as_str())),
-            letter => inside.push(letter),
+            character if character == quote => return Some((inside, characters.as_str())),
+            character => inside.push(character),
         }
     }
 }

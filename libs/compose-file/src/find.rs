@@ -8,8 +8,8 @@ use std::{
 use crate::{
     env_file::{EnvFile, EnvValues},
     inputs::ComposeOptions,
-    loading::{Loading, PROJECT_NAME_VARIABLE, ProjectVariables, read_fault},
-    problem::{FilePlace, quoted},
+    load_context::{LoadContext, PROJECT_NAME_VARIABLE, ProjectVariables, describe_read_error},
+    problem::{FileLocation, quoted},
     syntax::paths::absolute,
     tree::YamlNode,
 };
@@ -27,7 +27,7 @@ pub(crate) struct ProjectFiles {
 }
 
 /// `files` is empty if there is none. The `.env` of the working directory can name the files, so it is read first.
-pub(crate) fn find_project(loading: &Loading, options: &ComposeOptions) -> ProjectFiles {
+pub(crate) fn find_project(loading: &LoadContext, options: &ComposeOptions) -> ProjectFiles {
     let here = loading.working_directory;
     let mut files: Vec<PathBuf> = options.files.iter().map(|file| file_path(here, file)).collect();
     let first_directory = directory_of(options, &files);
@@ -57,7 +57,7 @@ pub(crate) fn find_project(loading: &Loading, options: &ComposeOptions) -> Proje
 }
 
 /// Whether a variable that acts as a switch is on.
-pub(crate) fn is_enabled(loading: &Loading, variables: &ProjectVariables, name: &str) -> bool {
+pub(crate) fn is_enabled(loading: &LoadContext, variables: &ProjectVariables, name: &str) -> bool {
     let value = loading.variable(variables, name).unwrap_or_default();
     matches!(value.trim().to_ascii_lowercase().as_str(), "1" | "t" | "true" | "y")
 }
@@ -74,7 +74,7 @@ fn directory_of(options: &ComposeOptions, files: &[PathBuf]) -> PathBuf {
 /// Adds the variables of `files`, or of the `.env` that `directory` may have. A later file has priority over an earlier
 /// one, but not over the variables that are known already.
 pub(crate) fn add_variables(
-    loading: &Loading,
+    loading: &LoadContext,
     variables: &mut ProjectVariables,
     files: &[PathBuf],
     directory: Option<&PathBuf>,
@@ -82,16 +82,18 @@ pub(crate) fn add_variables(
     let mut values = EnvValues::new();
     let default = directory.map(|directory| directory.join(".env"));
     for path in files.iter().chain(&default) {
-        let place = loading.place_of(path);
+        let location = loading.location_of(path);
         match loading.read_text(path) {
             Ok(text) => {
-                let file = EnvFile { loading, place, outer: &|name| loading.variable(variables, name) };
+                let file = EnvFile { loading, location, outer: &|name| loading.variable(variables, name) };
                 file.read(&text.unwrap_or_default(), &mut values);
             }
             // Python's virtual environments are often directories with the name `.env`.
             Err(error)
                 if default.is_some() && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => {}
-            Err(error) => loading.error(&place, "", format!("cannot read the file: {}", read_fault(&error))),
+            Err(error) => {
+                loading.error(&location, "", format!("cannot read the file: {}", describe_read_error(&error)))
+            }
         }
     }
 
@@ -100,7 +102,7 @@ pub(crate) fn add_variables(
     }
 }
 
-fn default_files(loading: &Loading, start: &Path) -> Vec<PathBuf> {
+fn default_files(loading: &LoadContext, start: &Path) -> Vec<PathBuf> {
     let found = start.ancestors().find_map(|directory| {
         let file = first_existing(loading, directory, FILE_NAMES)?;
         Some([file].into_iter().chain(first_existing(loading, directory, OVERRIDE_NAMES)).collect())
@@ -108,19 +110,23 @@ fn default_files(loading: &Loading, start: &Path) -> Vec<PathBuf> {
     found.unwrap_or_default()
 }
 
-fn first_existing(loading: &Loading, directory: &Path, names: [&str; 4]) -> Option<PathBuf> {
+fn first_existing(loading: &LoadContext, directory: &Path, names: [&str; 4]) -> Option<PathBuf> {
     let exists = |path: &PathBuf| !loading.inputs.read(path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
     let mut paths = names.into_iter().map(|name| directory.join(name)).filter(exists);
     let first = paths.next()?;
     for other in paths {
-        let message = format!("this file is not read, because {} exists", loading.place_of(&first));
-        loading.warn(&loading.place_of(&other), "", message);
+        let message = format!("this file is not read, because {} exists", loading.location_of(&first));
+        loading.warn(&loading.location_of(&other), "", message);
     }
     Some(first)
 }
 
 /// The name that the command line or a variable gives.
-pub(crate) fn given_name(loading: &Loading, options: &ComposeOptions, variables: &ProjectVariables) -> Option<String> {
+pub(crate) fn given_name(
+    loading: &LoadContext,
+    options: &ComposeOptions,
+    variables: &ProjectVariables,
+) -> Option<String> {
     let (name, key, found) = match options.project_name.clone().filter(|name| !name.is_empty()) {
         Some(name) => (name.clone(), "--project-name", quoted(&name)),
         None => {
@@ -130,26 +136,26 @@ pub(crate) fn given_name(loading: &Loading, options: &ComposeOptions, variables:
     };
     if name != normal_name(&name) {
         let message = format!("found {found}, want lower-case letters, digits, - and _, and a letter or digit first");
-        loading.error(&FilePlace::default(), key, message);
+        loading.error(&FileLocation::default(), key, message);
     }
 
     Some(name)
 }
 
 /// The value of the key `name`, or else the name of the directory, without the letters that a name cannot have.
-pub(crate) fn implied_name(loading: &Loading, key: Option<&YamlNode>, directory: &Path) -> String {
+pub(crate) fn implied_name(loading: &LoadContext, key: Option<&YamlNode>, directory: &Path) -> String {
     let written = key.and_then(YamlNode::text).map(normal_name).filter(|name| !name.is_empty());
     let name = written.unwrap_or_else(|| normal_name(&directory.file_name().unwrap_or_default().to_string_lossy()));
     if name.is_empty() {
         let message =
             "the directory's name has no letter from a to z and no digit, want the key name or --project-name";
-        loading.error(&loading.place_of(directory), "", message);
+        loading.error(&loading.location_of(directory), "", message);
     }
     name
 }
 
 fn normal_name(text: &str) -> String {
     let mut name = text.to_lowercase();
-    name.retain(|letter| letter.is_ascii_alphanumeric() || "_-".contains(letter));
+    name.retain(|character| character.is_ascii_alphanumeric() || "_-".contains(character));
     name.trim_start_matches(['_', '-']).to_owned()
 }

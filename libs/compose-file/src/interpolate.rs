@@ -2,12 +2,12 @@
 //! variable contains.
 
 use crate::{
-    loading::Loading,
+    load_context::LoadContext,
     tree::{YamlNode, YamlValue},
 };
 
 /// `path` has the keys that lead to the node. A value with a fault becomes null, so that it gets no second error.
-pub(crate) fn interpolate<'t>(loading: &Loading, node: &'t mut YamlNode, path: &mut Vec<&'t str>) {
+pub(crate) fn interpolate<'t>(loading: &LoadContext, node: &'t mut YamlNode, path: &mut Vec<&'t str>) {
     if node.text().is_some_and(|text| text.contains('$')) {
         return interpolate_text(loading, node, path);
     }
@@ -25,21 +25,21 @@ pub(crate) fn interpolate<'t>(loading: &Loading, node: &'t mut YamlNode, path: &
     }
 }
 
-fn interpolate_text(loading: &Loading, node: &mut YamlNode, path: &[&str]) {
-    let place = node.place();
+fn interpolate_text(loading: &LoadContext, node: &mut YamlNode, path: &[&str]) {
+    let location = node.location();
     // A key below the first levels of an extension can be long, and adds nothing to the line.
     let key = path[..path.len().min(6)].join(".");
     let lookup = |name: &str| loading.variable(&node.origin.variables, name);
-    match loading.expand(&place, node.text().unwrap_or_default(), &lookup) {
+    match loading.expand(&location, node.text().unwrap_or_default(), &lookup) {
         Some(Ok(expansion)) => {
             for name in expansion.unset {
-                loading.note_unset(&place, &key, &name);
+                loading.note_unset(&location, &key, &name);
             }
             node.variable = expansion.variable.map(Into::into);
             node.value = YamlValue::Text(expansion.text);
         }
-        Some(Err(fault)) => {
-            loading.error(&place, &key, fault.message());
+        Some(Err(error)) => {
+            loading.error(&location, &key, error.message());
             node.value = YamlValue::Null;
         }
         None => {}

@@ -15,12 +15,12 @@
 //! text, a key without a value, or an item that a list has twice. It does not look into the values of untyped keys.
 
 mod assemble;
-mod dialect;
 mod env_file;
 mod find;
 mod inputs;
 mod interpolate;
-mod loading;
+mod lenient_yaml;
+mod load_context;
 mod merge;
 mod model;
 mod problem;
@@ -35,13 +35,13 @@ use std::rc::Rc;
 
 pub use inputs::{ComposeInputs, ComposeOptions, InputsInMemory, MAX_FILE_BYTES};
 pub use model::*;
-pub use problem::{ComposeProblem, ComposeProblems, FilePlace};
-pub use syntax::encoding::{UndecodableText, decode_text};
+pub use problem::{ComposeProblem, ComposeProblems, FileLocation};
+pub use syntax::encoding::{DecodeTextError, decode_text};
 
 use crate::{
     assemble::{ComposeText, TreeAssembler},
     find::ProjectFiles,
-    loading::Loading,
+    load_context::LoadContext,
 };
 
 /// Reads a project.
@@ -49,7 +49,7 @@ use crate::{
 /// # Errors
 /// All problems of its files.
 pub fn load_project(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Result<ComposeProject, ComposeProblems> {
-    let loading = Loading::new(inputs, &options.working_directory);
+    let loading = LoadContext::new(inputs, &options.working_directory);
     let project = load(&loading, options);
     loading.finish(project).map(|(project, warnings)| ComposeProject { warnings, ..project })
 }
@@ -64,7 +64,7 @@ pub fn load_partial_project(
     options: &ComposeOptions,
     inputs: &dyn ComposeInputs,
 ) -> Result<(ComposeProject, Option<ComposeProblems>), ComposeProblems> {
-    let loading = Loading::new(inputs, &options.working_directory);
+    let loading = LoadContext::new(inputs, &options.working_directory);
     let project = load(&loading, options);
     let Err(problems) = loading.finish(project.as_ref()) else { return Ok((project.unwrap_or_default(), None)) };
 
@@ -72,7 +72,7 @@ pub fn load_partial_project(
     let name = project_name(options, inputs)?;
 
     // An unreadable file of variables may be the one that names the compose files.
-    let search = Loading::new(inputs, &options.working_directory);
+    let search = LoadContext::new(inputs, &options.working_directory);
     let found = find::find_project(&search, options);
     let problems = (!found.files.is_empty() || search.has_errors()).then_some(problems);
 
@@ -85,7 +85,7 @@ pub fn load_partial_project(
 /// # Errors
 /// When the name is not valid, or no option names it and no file can be read.
 pub fn project_name(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Result<String, ComposeProblems> {
-    let loading = Loading::new(inputs, &options.working_directory);
+    let loading = LoadContext::new(inputs, &options.working_directory);
     // With the option, no file is needed, so a broken `.env` is no obstacle.
     let name = if options.project_name.as_ref().is_some_and(|name| !name.is_empty()) {
         find::given_name(&loading, options, &Default::default())
@@ -97,7 +97,7 @@ pub fn project_name(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Res
     loading.finish(name).map(|(name, _)| name)
 }
 
-fn load(loading: &Loading, options: &ComposeOptions) -> Option<ComposeProject> {
+fn load(loading: &LoadContext, options: &ComposeOptions) -> Option<ComposeProject> {
     let mut found = find::find_project(loading, options);
     let texts = read_texts(loading, &found)?;
     let name =
@@ -118,10 +118,10 @@ fn load(loading: &Loading, options: &ComposeOptions) -> Option<ComposeProject> {
     })
 }
 
-fn read_texts(loading: &Loading, found: &ProjectFiles) -> Option<Vec<ComposeText>> {
+fn read_texts(loading: &LoadContext, found: &ProjectFiles) -> Option<Vec<ComposeText>> {
     if found.files.is_empty() {
         let message = "found no compose.yaml or docker-compose.yml here or above, want one, or the option --file";
-        loading.error(&loading.place_of(&found.directory), "", message);
+        loading.error(&loading.location_of(&found.directory), "", message);
         return None;
     }
     let texts: Vec<_> = found.files.iter().map(|path| ComposeText::read(loading, path, None)).collect();
@@ -129,7 +129,7 @@ fn read_texts(loading: &Loading, found: &ProjectFiles) -> Option<Vec<ComposeText
 }
 
 /// The files can use the name as a variable, so they are read once for the name alone.
-fn name_of_files(loading: &Loading, texts: &[ComposeText], found: &ProjectFiles) -> Option<String> {
+fn name_of_files(loading: &LoadContext, texts: &[ComposeText], found: &ProjectFiles) -> Option<String> {
     let variables = Rc::new(found.variables.clone());
     let mut name = None;
     let mut is_complete = true;

@@ -6,7 +6,7 @@
 use std::{collections::btree_map::Entry, mem};
 
 use crate::{
-    loading::Loading,
+    load_context::LoadContext,
     tree::{MergeTag, YamlMap, YamlNode, YamlValue},
 };
 
@@ -53,7 +53,7 @@ fn rule_of(path: &[&str]) -> KeyRule {
 }
 
 /// Gives each key with two spellings its one form. `path` has the keys that lead to the node.
-pub(crate) fn unify<'t>(loading: &Loading, node: &'t mut YamlNode, path: &mut Vec<&'t str>) {
+pub(crate) fn normalize<'t>(loading: &LoadContext, node: &'t mut YamlNode, path: &mut Vec<&'t str>) {
     let rule = rule_of(path);
     node.value = match (rule, mem::take(&mut node.value)) {
         (KeyRule::Pairs | KeyRule::Names | KeyRule::Dependencies, YamlValue::List(items)) => {
@@ -68,16 +68,16 @@ pub(crate) fn unify<'t>(loading: &Loading, node: &'t mut YamlNode, path: &mut Ve
     };
     for (key, child) in node.map_mut().into_iter().flatten() {
         path.push(key);
-        unify(loading, child, path);
+        normalize(loading, child, path);
         path.pop();
     }
 }
 
-fn entry_of(loading: &Loading, rule: KeyRule, item: &YamlNode, path: &[&str]) -> Option<(String, YamlNode)> {
+fn entry_of(loading: &LoadContext, rule: KeyRule, item: &YamlNode, path: &[&str]) -> Option<(String, YamlNode)> {
     let Some(text) = item.text() else {
         let want = if rule == KeyRule::Pairs { "NAME=value" } else { "a name" };
         let message = format!("found {} in the list, want {want}, or a map without dashes", item.shown());
-        loading.error(&item.place(), &path.join("."), message);
+        loading.error(&item.location(), &path.join("."), message);
         return None;
     };
 
@@ -92,11 +92,12 @@ fn entry_of(loading: &Loading, rule: KeyRule, item: &YamlNode, path: &[&str]) ->
     })
 }
 
-fn host_items(loading: &Loading, hosts: YamlMap) -> Vec<YamlNode> {
+fn host_items(loading: &LoadContext, hosts: YamlMap) -> Vec<YamlNode> {
     let mut items = Vec::new();
     for (host, node) in hosts.into_iter().filter(|(_, node)| node.tag != Some(MergeTag::Reset)) {
         let addresses = if let YamlValue::List(addresses) = node.value { addresses } else { vec![node] };
-        for address in addresses.iter().take_while(|address| loading.charge(&address.place(), 0, host.len()).is_some())
+        for address in
+            addresses.iter().take_while(|address| loading.charge(&address.location(), 0, host.len()).is_some())
         {
             items.push(address.with(YamlValue::Text(format!("{host}={}", address.text().unwrap_or_default()))));
         }
@@ -106,7 +107,7 @@ fn host_items(loading: &Loading, hosts: YamlMap) -> Vec<YamlNode> {
 
 /// Merges `later` into `node`. The tags of `later` stay in the result, because the tags of a service count against the
 /// service that it extends, and then against earlier files. `settle` removes them.
-pub(crate) fn merge(loading: &Loading, node: &mut YamlNode, later: YamlNode, path: &[&str]) {
+pub(crate) fn merge(loading: &LoadContext, node: &mut YamlNode, later: YamlNode, path: &[&str]) {
     let rule = rule_of(path);
     let drivers = (node.get("driver").and_then(YamlNode::text), later.get("driver").and_then(YamlNode::text));
     let has_other_driver = rule == KeyRule::Logging && matches!(drivers, (Some(old), Some(new)) if old != new);
@@ -115,7 +116,7 @@ pub(crate) fn merge(loading: &Loading, node: &mut YamlNode, later: YamlNode, pat
         return;
     }
 
-    let place = later.place();
+    let location = later.location();
     match (&mut node.value, later.value) {
         (_, YamlValue::Null) => {}
         (YamlValue::List(items), YamlValue::List(more)) => items.extend(more),
@@ -131,15 +132,15 @@ pub(crate) fn merge(loading: &Loading, node: &mut YamlNode, later: YamlNode, pat
             }
         }
         (YamlValue::List(_) | YamlValue::Map(_), _) => {
-            let message = format!("want {} as in {}, or the tag !override", node.shown(), node.place());
-            loading.error(&place, &path.join("."), message);
+            let message = format!("want {} as in {}, or the tag !override", node.shown(), node.location());
+            loading.error(&location, &path.join("."), message);
         }
         (_, value) => *node = YamlNode { value, ..later },
     }
 }
 
 /// Removes the values with `!reset`, and the other tags.
-pub(crate) fn settle(node: &mut YamlNode) {
+pub(crate) fn apply_merge_tags(node: &mut YamlNode) {
     node.tag = None;
     match &mut node.value {
         YamlValue::List(items) => items.retain_mut(stays),
@@ -150,6 +151,6 @@ pub(crate) fn settle(node: &mut YamlNode) {
 
 fn stays(node: &mut YamlNode) -> bool {
     let stays = node.tag != Some(MergeTag::Reset);
-    settle(node);
+    apply_merge_tags(node);
     stays
 }

@@ -4,21 +4,21 @@ use std::{fmt, sync::Arc};
 
 /// A line of a file.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct FilePlace {
+pub struct FileLocation {
     /// The file as messages name it: relative to the working directory if it is below it. Empty for the command line.
     pub file: Arc<str>,
     /// The line, from 1. 0 stands for the whole file.
     pub line: u32,
 }
 
-impl FilePlace {
+impl FileLocation {
     /// Another line of the same file.
     pub(crate) fn at_line(&self, line: usize) -> Self {
         Self { file: self.file.clone(), line: u32::try_from(line).unwrap_or(u32::MAX) }
     }
 }
 
-impl fmt::Display for FilePlace {
+impl fmt::Display for FileLocation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
             0 => write!(out, "{}", self.file),
@@ -31,7 +31,7 @@ impl fmt::Display for FilePlace {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ComposeProblem {
     /// The file and the line.
-    pub place: FilePlace,
+    pub location: FileLocation,
     /// The path of keys, such as `services.web.ports`. May be empty.
     pub key: String,
     /// The fault, and what would be right. It never has the value of a variable.
@@ -40,19 +40,23 @@ pub struct ComposeProblem {
 
 impl ComposeProblem {
     /// A problem of the key at this place.
-    pub fn new(place: &FilePlace, key: impl Into<String>, message: impl Into<String>) -> Self {
-        Self { place: place.clone(), key: key.into(), message: message.into() }
+    pub fn new(location: &FileLocation, key: impl Into<String>, message: impl Into<String>) -> Self {
+        Self { location: location.clone(), key: key.into(), message: message.into() }
     }
 }
 
 /// Writes one line. Control characters appear as escapes, because names and keys come from the files.
 impl fmt::Display for ComposeProblem {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let place = self.place.to_string();
+        let location = self.location.to_string();
         let parts: Vec<&str> =
-            [place.as_str(), &self.key, &self.message].into_iter().filter(|part| !part.is_empty()).collect();
-        for letter in parts.join(": ").chars() {
-            if letter.is_control() { write!(out, "{}", letter.escape_default())? } else { write!(out, "{letter}")? }
+            [location.as_str(), &self.key, &self.message].into_iter().filter(|part| !part.is_empty()).collect();
+        for character in parts.join(": ").chars() {
+            if character.is_control() {
+                write!(out, "{}", character.escape_default())?
+            } else {
+                write!(out, "{character}")?
+            }
         }
         Ok(())
     }

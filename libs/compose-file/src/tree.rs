@@ -4,9 +4,9 @@
 use std::{collections::BTreeMap, path::PathBuf, rc::Rc};
 
 use crate::{
-    loading::ProjectVariables,
-    model::{LooseValue, Written},
-    problem::{FilePlace, quoted},
+    load_context::ProjectVariables,
+    model::{Located, UntypedValue},
+    problem::{FileLocation, quoted},
 };
 
 /// How deep lists and maps may be nested, and how long a chain of `extends` or `include` may be.
@@ -15,7 +15,7 @@ pub(crate) const MAX_DEPTH: usize = 64;
 /// The surroundings of a file.
 #[derive(Debug)]
 pub(crate) struct FileOrigin {
-    pub place: FilePlace,
+    pub location: FileLocation,
     /// The directory at which the file's relative paths begin.
     pub directory: PathBuf,
     pub variables: Rc<ProjectVariables>,
@@ -65,8 +65,8 @@ impl YamlNode {
         Self { variable: self.variable.clone(), ..Self::new(&self.origin, self.line, value) }
     }
 
-    pub fn place(&self) -> FilePlace {
-        self.origin.place.at_line(self.line)
+    pub fn location(&self) -> FileLocation {
+        self.origin.location.at_line(self.line)
     }
 
     pub fn is_null(&self) -> bool {
@@ -138,19 +138,19 @@ impl YamlNode {
     }
 
     /// Gives a value the line of this node.
-    pub fn written<T>(&self, value: T) -> Written<T> {
-        Written { value, place: self.place(), from_variable: self.has_variable() }
+    pub fn located<T>(&self, value: T) -> Located<T> {
+        Located { value, location: self.location(), from_variable: self.has_variable() }
     }
 
-    pub fn loose(&self) -> Written<LooseValue> {
-        self.written(match &self.value {
-            YamlValue::Null => LooseValue::Null,
-            YamlValue::Text(text) | YamlValue::Number { text, .. } => LooseValue::Text(text.clone()),
-            YamlValue::List(items) => LooseValue::List(items.iter().map(Self::loose).collect()),
+    pub fn to_untyped(&self) -> Located<UntypedValue> {
+        self.located(match &self.value {
+            YamlValue::Null => UntypedValue::Null,
+            YamlValue::Text(text) | YamlValue::Number { text, .. } => UntypedValue::Text(text.clone()),
+            YamlValue::List(items) => UntypedValue::List(items.iter().map(Self::to_untyped).collect()),
             YamlValue::Map(map) => {
-                let mut entries: Vec<_> = map.iter().map(|(key, node)| (key.clone(), node.loose())).collect();
-                entries.sort_by_key(|(_, entry)| entry.place.clone());
-                LooseValue::Map(entries)
+                let mut entries: Vec<_> = map.iter().map(|(key, node)| (key.clone(), node.to_untyped())).collect();
+                entries.sort_by_key(|(_, entry)| entry.location.clone());
+                UntypedValue::Map(entries)
             }
         })
     }

@@ -5,8 +5,8 @@ use std::{collections::HashMap, rc::Rc};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
 
 use crate::{
-    dialect,
-    loading::Loading,
+    lenient_yaml,
+    load_context::LoadContext,
     problem::quoted,
     syntax::{
         encoding,
@@ -19,14 +19,14 @@ use crate::{
 const MAX_KEY_BYTES: usize = 1024;
 
 /// Reads all documents that are not empty. `None` after an error that ends the reading.
-pub(crate) fn read_documents(loading: &Loading, origin: &Rc<FileOrigin>, text: &str) -> Option<Vec<YamlNode>> {
+pub(crate) fn read_documents(loading: &LoadContext, origin: &Rc<FileOrigin>, text: &str) -> Option<Vec<YamlNode>> {
     if let Some((line, space)) = encoding::misplaced_space(text) {
         let message =
             format!("found the space U+{:04X}, which YAML takes for a letter, want a plain space", u32::from(space));
-        loading.suspect(&origin.place.at_line(line), message);
+        loading.note_likely_cause(&origin.location.at_line(line), message);
     }
 
-    let text = dialect::strict_yaml(loading, &origin.place, text);
+    let text = lenient_yaml::strict_yaml(loading, &origin.location, text);
     let mut reader = YamlReader { loading, origin, parser: Parser::new_from_str(&text), anchors: HashMap::new() };
     let mut documents = Vec::new();
     loop {
@@ -39,7 +39,7 @@ pub(crate) fn read_documents(loading: &Loading, origin: &Rc<FileOrigin>, text: &
 }
 
 struct YamlReader<'a> {
-    loading: &'a Loading<'a>,
+    loading: &'a LoadContext<'a>,
     origin: &'a Rc<FileOrigin>,
     parser: Parser<'a, saphyr_parser::StrInput<'a>>,
     anchors: HashMap<usize, YamlNode>,
@@ -47,7 +47,7 @@ struct YamlReader<'a> {
 
 impl<'a> YamlReader<'a> {
     fn fail<T>(&self, line: usize, message: impl Into<String>) -> Option<T> {
-        self.loading.error(&self.origin.place.at_line(line), "", message);
+        self.loading.error(&self.origin.location.at_line(line), "", message);
         None
     }
 
@@ -96,7 +96,7 @@ impl<'a> YamlReader<'a> {
             node.value = YamlValue::Null;
         }
 
-        self.loading.charge(&node.place(), 1, 0)?;
+        self.loading.charge(&node.location(), 1, 0)?;
         if anchor > 0 {
             self.anchors.insert(anchor, self.copy(&node, line)?);
         }
@@ -116,7 +116,7 @@ impl<'a> YamlReader<'a> {
 
     fn copy(&self, node: &YamlNode, line: usize) -> Option<YamlNode> {
         let (values, bytes) = node.size();
-        self.loading.charge(&self.origin.place.at_line(line), values, bytes)?;
+        self.loading.charge(&self.origin.location.at_line(line), values, bytes)?;
         Some(YamlNode { line, ..node.clone() })
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_compose_file::{ComposeProblem, FilePlace};
+use minipod_compose_file::{ComposeProblem, FileLocation};
 use minipod_proto::{
     Kind,
     claims::ONE_NODE,
@@ -16,8 +16,8 @@ use crate::{
     groups::ServiceGroup,
     names::{label_of, object_name},
     object_set::DraftObject,
-    other_keys::LABELS,
     resources::NODE_LABEL,
+    unsupported_keys::LABELS,
 };
 
 /// The built-in class does not enforce a size.
@@ -30,7 +30,12 @@ pub(crate) fn volume_of(claim: &str) -> Volume {
 }
 
 /// Adds a claim. `key` says where it comes from.
-pub(crate) fn add(draft: &mut ProjectDraft, name: &str, (place, key): (&FilePlace, String), own: &VolumeExtension) {
+pub(crate) fn add(
+    draft: &mut ProjectDraft,
+    name: &str,
+    (location, key): (&FileLocation, String),
+    own: &VolumeExtension,
+) {
     let defaults = &draft.volume_defaults;
     let size = own.size.as_deref().or(defaults.size.as_deref()).unwrap_or(DEFAULT_SIZE);
     let mut spec = json!({"accessModes": [ONE_NODE], "resources": {"requests": {"storage": size}}});
@@ -40,8 +45,8 @@ pub(crate) fn add(draft: &mut ProjectDraft, name: &str, (place, key): (&FilePlac
 
     let kind = Kind::PersistentVolumeClaim;
     let name = name.to_owned();
-    let place = place.clone();
-    draft.add(DraftObject { kind, name, key, place, owner: None, fields: json!({"spec": spec}) }, &[]);
+    let location = location.clone();
+    draft.add(DraftObject { kind, name, key, location, owner: None, fields: json!({"spec": spec}) }, &[]);
 }
 
 /// Makes the claims of the project's `volumes`, and returns their names by the volumes' names.
@@ -57,11 +62,11 @@ pub(crate) fn of_named_volumes<'a>(draft: &mut ProjectDraft<'a>) -> BTreeMap<&'a
             draft.objects.add_external(
                 Kind::PersistentVolumeClaim,
                 &claim,
-                ComposeProblem::new(&volume.place, &key, advice),
+                ComposeProblem::new(&volume.location, &key, advice),
                 &[],
             );
             if let Some(section) = &volume.minipod {
-                findings.without_effect(&section.place, format!("{key}.x-minipod"), "the volume is external");
+                findings.without_effect(&section.location, format!("{key}.x-minipod"), "the volume is external");
             }
 
             claims.insert(name.as_str(), claim);
@@ -72,18 +77,18 @@ pub(crate) fn of_named_volumes<'a>(draft: &mut ProjectDraft<'a>) -> BTreeMap<&'a
         if let Some(option) = driver.chain(volume.driver_opts.values()).next() {
             let message = "drivers and their options are not supported: mount a path of the node, name a StorageClass \
                            in `x-minipod: {class: NAME}`, or create a claim and write `external: true`";
-            findings.refuse(&option.place, &key, message);
+            findings.refuse(&option.location, &key, message);
         }
 
         if let Some(own_name) = &volume.name {
-            findings.without_effect(&own_name.place, format!("{key}.name"), "the claim is named after the key");
+            findings.without_effect(&own_name.location, format!("{key}.name"), "the claim is named after the key");
         }
         if let Some(label) = volume.labels.values().next() {
-            findings.without_effect(&label.place, format!("{key}.labels"), LABELS);
+            findings.without_effect(&label.location, format!("{key}.labels"), LABELS);
         }
 
         let claim = label_of(&[name]);
-        add(draft, &claim, (&volume.place, key), &extension);
+        add(draft, &claim, (&volume.location, key), &extension);
         claims.insert(name.as_str(), claim);
     }
 
@@ -121,7 +126,7 @@ pub(crate) fn keep_together(draft: &mut ProjectDraft, groups: &[ServiceGroup], p
                 && pod.spec.node_selector.entry(NODE_LABEL.to_owned()).or_insert_with(|| node.clone()) != node
             {
                 let message = "shares volumes with a service that names another node: name the same node";
-                draft.findings.refuse(&leader.service.place, leader.key(""), message);
+                draft.findings.refuse(&leader.service.location, leader.key(""), message);
             }
         }
     }

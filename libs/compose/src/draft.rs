@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_compose_file::{ComposeProject, ComposeService, FilePlace};
+use minipod_compose_file::{ComposeProject, ComposeService, FileLocation};
 use minipod_proto::{
     Kind,
     fill::FillSource,
@@ -12,8 +12,8 @@ use serde_json::Value;
 use sha2::Sha256;
 
 use crate::{
+    diagnostics::Diagnostics,
     extension::{ServiceExtension, VolumeExtension},
-    findings::ComposeFindings,
     local::LocalFiles,
     object_set::{ComposeObjectSet, DraftObject},
     plan::PlannedUpload,
@@ -25,17 +25,17 @@ pub(crate) struct ProjectDraft<'a> {
     pub namespace: String,
     pub files: &'a dyn LocalFiles,
     pub volume_defaults: VolumeExtension,
-    pub findings: ComposeFindings,
+    pub findings: Diagnostics,
     pub objects: ComposeObjectSet,
 }
 
 impl ProjectDraft<'_> {
     /// Adds an object that only this service has.
-    pub fn add_own(&mut self, member: &PodMember, kind: Kind, name: &str, at: (&FilePlace, &str), fields: Value) {
-        let place = at.0.clone();
+    pub fn add_own(&mut self, member: &PodMember, kind: Kind, name: &str, at: (&FileLocation, &str), fields: Value) {
+        let location = at.0.clone();
         let key = member.key(at.1);
         let owner = Some(member.id.clone());
-        self.add(DraftObject { kind, name: name.to_owned(), key, place, owner, fields }, &[member.name]);
+        self.add(DraftObject { kind, name: name.to_owned(), key, location, owner, fields }, &[member.name]);
     }
 
     pub fn add(&mut self, draft: DraftObject, users: &[&str]) {

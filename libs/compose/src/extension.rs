@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, num::NonZero, str::FromStr};
 
-use minipod_compose_file::{FilePlace, LooseValue, Written};
+use minipod_compose_file::{FileLocation, Located, UntypedValue};
 use minipod_proto::{
     data_kinds::{MAX_KEEP, PlanSpec},
     names::{dns_subdomain, label_value},
@@ -11,19 +11,19 @@ use minipod_proto::{
     sleep::{self, Depth},
 };
 
-use crate::findings::ComposeFindings;
+use crate::diagnostics::Diagnostics;
 
 /// `x-minipod` of a service.
 #[derive(Default)]
 pub(crate) struct ServiceExtension {
-    pub hosts: Vec<Written<String>>,
+    pub hosts: Vec<Located<String>>,
     pub port: Option<u16>,
     pub path: Option<String>,
     /// The time without use, and the depth.
-    pub sleep: Option<(Written<String>, Depth)>,
+    pub sleep: Option<(Located<String>, Depth)>,
     pub one_off: Option<bool>,
     pub rollback: Option<bool>,
-    pub node: Option<Written<String>>,
+    pub node: Option<Located<String>>,
 }
 
 /// `x-minipod` of a volume.
@@ -35,27 +35,27 @@ pub(crate) struct VolumeExtension {
 
 /// `x-minipod` of a project.
 pub(crate) struct ProjectExtension {
-    pub backup: Option<(FilePlace, PlanSpec)>,
+    pub backup: Option<(FileLocation, PlanSpec)>,
     /// The defaults of all claims.
     pub volumes: VolumeExtension,
 }
 
-type LooseEntry = Written<LooseValue>;
+type UntypedEntry = Located<UntypedValue>;
 
 /// A map with known keys. A wrong value is refused, and then reads as absent.
 struct SectionReader<'a> {
     key: String,
-    entries: &'a [(String, LooseEntry)],
-    findings: &'a mut ComposeFindings,
+    entries: &'a [(String, UntypedEntry)],
+    findings: &'a mut Diagnostics,
 }
 
 impl<'a> SectionReader<'a> {
-    fn open(section: Option<&'a LooseEntry>, key: String, known: &[&str], findings: &'a mut ComposeFindings) -> Self {
+    fn open(section: Option<&'a UntypedEntry>, key: String, known: &[&str], findings: &'a mut Diagnostics) -> Self {
         let entries = match section {
-            Some(Written { value: LooseValue::Map(entries), .. }) => entries.as_slice(),
-            None | Some(Written { value: LooseValue::Null, .. }) => &[],
+            Some(Located { value: UntypedValue::Map(entries), .. }) => entries.as_slice(),
+            None | Some(Located { value: UntypedValue::Null, .. }) => &[],
             Some(other) => {
-                findings.refuse(&other.place, &key, format!("want a map with keys of {}", known.join(", ")));
+                findings.refuse(&other.location, &key, format!("want a map with keys of {}", known.join(", ")));
                 &[]
             }
         };
@@ -65,31 +65,32 @@ impl<'a> SectionReader<'a> {
                 Some(meant) => format!("did you mean {meant}?"),
                 None => format!("want one of {}", known.join(", ")),
             };
-            findings.refuse(&entry.place, format!("{key}.{name}"), format!("unknown key, {advice}"));
+            findings.refuse(&entry.location, format!("{key}.{name}"), format!("unknown key, {advice}"));
         }
 
         Self { key, entries, findings }
     }
 
-    fn entry(&self, name: &str) -> Option<&'a LooseEntry> {
+    fn entry(&self, name: &str) -> Option<&'a UntypedEntry> {
         let (_, entry) = self.entries.iter().find(|(key, _)| key == name)?;
-        (entry.value != LooseValue::Null).then_some(entry)
+        (entry.value != UntypedValue::Null).then_some(entry)
     }
 
     fn checked(
         &mut self,
         name: &str,
-        entry: &LooseEntry,
+        entry: &UntypedEntry,
         wanted: &str,
         is_valid: fn(&str) -> bool,
-    ) -> Option<Written<String>> {
+    ) -> Option<Located<String>> {
         let key = format!("{}.{name}", self.key);
-        let LooseValue::Text(text) = &entry.value else {
-            self.findings.refuse(&entry.place, key, format!("want {wanted}"));
+        let UntypedValue::Text(text) = &entry.value else {
+            self.findings.refuse(&entry.location, key, format!("want {wanted}"));
             return None;
         };
 
-        let text = Written { value: text.clone(), place: entry.place.clone(), from_variable: entry.from_variable };
+        let text =
+            Located { value: text.clone(), location: entry.location.clone(), from_variable: entry.from_variable };
         if !is_valid(&text.value) {
             self.findings.want(&text, key, wanted);
             return None;
@@ -97,7 +98,7 @@ impl<'a> SectionReader<'a> {
         Some(text)
     }
 
-    fn text(&mut self, name: &str, wanted: &str, is_valid: fn(&str) -> bool) -> Option<Written<String>> {
+    fn text(&mut self, name: &str, wanted: &str, is_valid: fn(&str) -> bool) -> Option<Located<String>> {
         self.checked(name, self.entry(name)?, wanted, is_valid)
     }
 
@@ -115,7 +116,7 @@ impl<'a> SectionReader<'a> {
         for name in names {
             if let (Some(entry), None) = (self.entry(name), self.entry(needed)) {
                 self.findings.refuse(
-                    &entry.place,
+                    &entry.location,
                     format!("{}.{name}", self.key),
                     format!("want `{needed}` beside it"),
                 );
@@ -143,13 +144,13 @@ fn is_schedule(text: &str) -> bool {
 }
 
 impl ServiceExtension {
-    pub fn read(section: Option<&LooseEntry>, key: String, findings: &mut ComposeFindings) -> Self {
+    pub fn read(section: Option<&UntypedEntry>, key: String, findings: &mut Diagnostics) -> Self {
         let known = ["host", "port", "path", "sleep", "sleep_depth", "one_off", "rollback", "node"];
         let mut reader = SectionReader::open(section, key, &known, findings);
         reader.only_beside("host", &["port", "path"]);
         reader.only_beside("sleep", &["sleep_depth"]);
         let hosts = match reader.entry("host") {
-            Some(Written { value: LooseValue::List(hosts), .. }) => hosts.iter().collect(),
+            Some(Located { value: UntypedValue::List(hosts), .. }) => hosts.iter().collect(),
             single => Vec::from_iter(single),
         };
 
@@ -170,7 +171,7 @@ impl ServiceExtension {
 }
 
 impl VolumeExtension {
-    pub fn read(section: Option<&LooseEntry>, key: String, findings: &mut ComposeFindings) -> Self {
+    pub fn read(section: Option<&UntypedEntry>, key: String, findings: &mut Diagnostics) -> Self {
         let mut reader = SectionReader::open(section, key, &["size", "class"], findings);
         // Compose writes 500m for megabytes, and a quantity means thousandths by it.
         let is_size = |text: &str| text.parse::<Quantity>().is_ok_and(|size| size.value_ceil() >= 1_000_000);
@@ -182,24 +183,24 @@ impl VolumeExtension {
 }
 
 impl ProjectExtension {
-    pub fn read(section: Option<&LooseEntry>, findings: &mut ComposeFindings) -> Self {
+    pub fn read(section: Option<&UntypedEntry>, findings: &mut Diagnostics) -> Self {
         let reader = SectionReader::open(section, "x-minipod".to_owned(), &["backup", "volumes"], findings);
         let backup = reader.entry("backup").cloned();
         let volumes = reader.entry("volumes").cloned();
         Self {
-            backup: backup.map(|backup| (backup.place.clone(), backup_plan(&backup, findings))),
+            backup: backup.map(|backup| (backup.location.clone(), backup_plan(&backup, findings))),
             volumes: VolumeExtension::read(volumes.as_ref(), "x-minipod.volumes".to_owned(), findings),
         }
     }
 }
 
-fn backup_plan(section: &LooseEntry, findings: &mut ComposeFindings) -> PlanSpec {
+fn backup_plan(section: &UntypedEntry, findings: &mut Diagnostics) -> PlanSpec {
     const KEY: &str = "x-minipod.backup";
     let known = ["destination", "schedule", "time_zone", "keep", "keep_daily", "keep_weekly", "keep_monthly"];
     let mut reader = SectionReader::open(Some(section), KEY.to_owned(), &known, findings);
     if reader.entry("destination").is_none() || reader.entry("schedule").is_none() {
         let wanted = "want a destination and a schedule, as in {destination: nas, schedule: \"0 3 * * *\"}";
-        reader.findings.refuse(&section.place, KEY, wanted);
+        reader.findings.refuse(&section.location, KEY, wanted);
     }
 
     let destination = reader.text("destination", "the name of a backup destination", is_subdomain);

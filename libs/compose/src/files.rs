@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use minipod_compose_file::{ComposeContent, ComposeProblem, ContentMount, ContentSource, ServiceMount, Written};
+use minipod_compose_file::{ComposeContent, ComposeProblem, ContentMount, ContentSource, Located, ServiceMount};
 use minipod_proto::{
     Kind, base64,
     names::config_key,
@@ -19,7 +19,7 @@ use crate::{
     draft::{PodDraft, PodMember, ProjectDraft},
     local::{LocalEntry, LocalFiles},
     names::{label_of, mount_name, object_name, short_hash},
-    other_keys,
+    unsupported_keys,
 };
 
 /// The most bytes in one ConfigMap or Secret. The API server allows a little more, which the keys need.
@@ -147,7 +147,7 @@ pub(crate) enum SmallContent {
 pub(crate) fn mount_local(
     draft: &mut ProjectDraft,
     member: &PodMember,
-    (mount, content): (&Written<ServiceMount>, SmallContent),
+    (mount, content): (&Located<ServiceMount>, SmallContent),
     (container, pod): (&mut Container, &mut PodDraft),
 ) {
     let (sub_path, files) = match content {
@@ -171,7 +171,7 @@ pub(crate) fn mount_local(
 
     let fields = fields_of(kind, &files);
     pod.contents.update(fields.to_string());
-    draft.add_own(member, kind, &name, (&mount.place, "volumes"), fields);
+    draft.add_own(member, kind, &name, (&mount.location, "volumes"), fields);
 }
 
 /// An entry of the project's `configs` or `secrets`.
@@ -213,7 +213,7 @@ fn content_object(
 ) -> Option<ContentObject> {
     let key = format!("{section}.{name}");
     for untyped in &content.untyped {
-        other_keys::judge(other_keys::OF_OTHERS, &format!("{key}."), untyped, &mut draft.findings);
+        unsupported_keys::report_key(unsupported_keys::PROJECT_KEYS, &format!("{key}."), untyped, &mut draft.findings);
     }
 
     let is_secret = section == "secrets" || content.source.from_variable;
@@ -225,17 +225,17 @@ fn content_object(
             let advice = format!(
                 "is external: want the {kind} {name} with the key `{CONTENT_KEY}`. See `minictl create {lower} --help`"
             );
-            draft.objects.add_external(kind, &name, ComposeProblem::new(&content.place, key, advice), &[]);
+            draft.objects.add_external(kind, &name, ComposeProblem::new(&content.location, key, advice), &[]);
             return Some(ContentObject::External(kind, name));
         }
         ContentSource::Text(text) => SmallFile { path: String::new(), bytes: text.clone().into_bytes(), mode: 0o444 },
         ContentSource::File(path) => SmallFile::read(draft.files, path)
-            .map_err(|message| draft.findings.refuse(&content.source.place, &key, message))
+            .map_err(|message| draft.findings.refuse(&content.source.location, &key, message))
             .ok()?,
     };
 
     if let Some(own_name) = &content.name {
-        draft.findings.without_effect(&own_name.place, format!("{key}.name"), "the object is named after the key");
+        draft.findings.without_effect(&own_name.location, format!("{key}.name"), "the object is named after the key");
     }
 
     let kind = kind_for(is_secret || file.looks_secret());
@@ -251,7 +251,7 @@ pub(crate) fn mount_contents(
     (container, pod): (&mut Container, &mut PodDraft),
 ) {
     for (section, mounts) in [("configs", &member.service.configs), ("secrets", &member.service.secrets)] {
-        for Written { value: ContentMount { source, target, uid, gid, mode }, place, .. } in mounts {
+        for Located { value: ContentMount { source, target, uid, gid, mode }, location, .. } in mounts {
             let key = format!("{section}.{source}");
             let (kind, name) = match objects.get(&key) {
                 None => continue,
@@ -262,7 +262,7 @@ pub(crate) fn mount_contents(
                 Some(ContentObject::Copied(kind, fields)) => {
                     let name = label_of(&[&member.id, section.trim_end_matches('s'), source]);
                     pod.contents.update(short_hash(&fields.to_string(), 64));
-                    draft.add_own(member, *kind, &name, (place, &key), fields.clone());
+                    draft.add_own(member, *kind, &name, (location, &key), fields.clone());
                     (*kind, name)
                 }
             };
@@ -271,7 +271,7 @@ pub(crate) fn mount_contents(
             if [uid, gid].into_iter().flatten().any(|id| *id != 0) {
                 let message =
                     "uid and gid have no effect: the file belongs to root, and every user of the container may read it";
-                draft.findings.note(place, member.key(section), message);
+                draft.findings.note(location, member.key(section), message);
                 mode |= 0o044;
             }
 

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_compose_file::{ComposeProject, DependencyCondition, RestartRule, ServiceDependency, Written};
+use minipod_compose_file::{ComposeProject, DependencyCondition, Located, RestartRule, ServiceDependency};
 use minipod_proto::names::dns_label;
 
-use crate::{draft::PodMember, extension::ServiceExtension, findings::ComposeFindings, names::object_name};
+use crate::{diagnostics::Diagnostics, draft::PodMember, extension::ServiceExtension, names::object_name};
 
 /// The most services of a project. Published files have up to 30.
 const MAX_SERVICES: usize = 1_000;
@@ -27,7 +27,7 @@ impl<'a> ServiceGroup<'a> {
     }
 
     /// The entries of `depends_on` that name services of other groups.
-    pub fn dependencies(&self) -> Vec<(&PodMember<'a>, &'a str, &'a Written<ServiceDependency>)> {
+    pub fn dependencies(&self) -> Vec<(&PodMember<'a>, &'a str, &'a Located<ServiceDependency>)> {
         let names = self.names();
         let mut all = Vec::new();
         for member in &self.members {
@@ -39,9 +39,13 @@ impl<'a> ServiceGroup<'a> {
 }
 
 /// The groups, each after those that it depends on.
-pub(crate) fn in_order<'a>(project: &'a ComposeProject, findings: &mut ComposeFindings) -> Vec<ServiceGroup<'a>> {
+pub(crate) fn in_order<'a>(project: &'a ComposeProject, findings: &mut Diagnostics) -> Vec<ServiceGroup<'a>> {
     if let Some(service) = project.services.values().nth(MAX_SERVICES) {
-        findings.refuse(&service.place, "services", format!("want at most {MAX_SERVICES} services: split the project"));
+        findings.refuse(
+            &service.location,
+            "services",
+            format!("want at most {MAX_SERVICES} services: split the project"),
+        );
         return Vec::new();
     }
 
@@ -53,7 +57,7 @@ pub(crate) fn in_order<'a>(project: &'a ComposeProject, findings: &mut ComposeFi
         if name.contains('.') || dns_label(&member.id).is_err() {
             let wanted = "no other service could call this name: want at most 63 letters, digits, '-' and '_', \
                           beginning and ending with a letter or digit";
-            findings.refuse(&service.place, key, wanted);
+            findings.refuse(&service.location, key, wanted);
         }
 
         let leader = network_owner(project, name);
@@ -107,18 +111,18 @@ fn is_one_off(member: &PodMember, awaited: &AwaitedNames) -> bool {
     })
 }
 
-fn check_members(members: &[PodMember], awaited: &AwaitedNames, findings: &mut ComposeFindings) {
+fn check_members(members: &[PodMember], awaited: &AwaitedNames, findings: &mut Diagnostics) {
     for (position, member) in members.iter().enumerate() {
         let service = member.service;
         let extension = &member.extension;
         let must_end = awaited.to_complete.contains(member.name);
         if must_end && extension.one_off == Some(false) {
             let message = "is false, but another service waits for the end of this one: remove one of the two";
-            findings.refuse(&service.place, member.key("x-minipod.one_off"), message);
+            findings.refuse(&service.location, member.key("x-minipod.one_off"), message);
         }
         if members.len() > 1 && (must_end || extension.one_off == Some(true)) {
             let message = "a one-off service cannot share a network by network_mode: use `networks`";
-            findings.refuse(&service.place, member.key(""), message);
+            findings.refuse(&service.location, member.key(""), message);
         }
 
         let has_keys_of_pod = extension.sleep.is_some()
@@ -135,12 +139,12 @@ fn check_members(members: &[PodMember], awaited: &AwaitedNames, findings: &mut C
                  to that service",
                 members[0].name
             );
-            findings.refuse(&service.place, member.key(""), message);
+            findings.refuse(&service.location, member.key(""), message);
         }
     }
 }
 
-fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, findings: &mut ComposeFindings) -> Vec<ServiceGroup<'a>> {
+fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, findings: &mut Diagnostics) -> Vec<ServiceGroup<'a>> {
     let mut position_of = BTreeMap::new();
     for (position, group) in groups.iter().enumerate() {
         position_of.extend(group.names().into_iter().map(|name| (name, position)));
@@ -174,7 +178,7 @@ fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, findings: &mut ComposeFindings) -> 
             "{} share a pod and start together, so their dependencies form a circle: remove one from depends_on",
             group.names().join(" and ")
         );
-        findings.refuse(&group.leader().service.place, group.leader().key(""), message);
+        findings.refuse(&group.leader().service.location, group.leader().key(""), message);
     }
 
     ordered

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use minipod_compose_file::{ComposeService, HealthTest, Healthcheck};
 use minipod_proto::v1::{Container, ExecAction, Probe};
 
-use crate::{draft::PodMember, findings::ComposeFindings};
+use crate::{diagnostics::Diagnostics, draft::PodMember};
 
 /// Docker's default of `interval` and of `timeout`.
 const DEFAULT_TIME: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ pub(crate) fn whole_seconds(time: Duration) -> i32 {
 }
 
 /// The service's check, if the file has its command.
-pub(crate) fn own_check(service: &ComposeService) -> Option<(&Healthcheck, &[String])> {
+pub(crate) fn explicit_check(service: &ComposeService) -> Option<(&Healthcheck, &[String])> {
     let check = &service.healthcheck.as_ref()?.value;
     match &check.test {
         HealthTest::Command(words) | HealthTest::Shell(words) => Some((check, words)),
@@ -31,8 +31,8 @@ pub(crate) fn own_check(service: &ComposeService) -> Option<(&Healthcheck, &[Str
 }
 
 /// The longest time after which Docker calls a container that never passes unhealthy.
-pub(crate) fn patience(service: &ComposeService) -> Duration {
-    let Some((check, _)) = own_check(service) else { return Duration::ZERO };
+pub(crate) fn time_until_unhealthy(service: &ComposeService) -> Duration {
+    let Some((check, _)) = explicit_check(service) else { return Duration::ZERO };
     let attempt = check.interval.unwrap_or(DEFAULT_TIME).saturating_add(check.timeout.unwrap_or(DEFAULT_TIME));
     attempt
         .saturating_mul(check.retries.unwrap_or(DEFAULT_RETRIES))
@@ -43,7 +43,7 @@ pub(crate) fn probes(
     member: &PodMember,
     container: &mut Container,
     hidden: &mut BTreeMap<String, String>,
-    findings: &mut ComposeFindings,
+    findings: &mut Diagnostics,
 ) {
     let Some(written) = &member.service.healthcheck else { return };
     let check = &written.value;
@@ -51,7 +51,7 @@ pub(crate) fn probes(
         HealthTest::Disabled => return,
         HealthTest::OfImage => {
             let reason = "minipod does not run the HEALTHCHECK of an image. Add `test`";
-            return findings.without_effect(&written.place, member.key("healthcheck"), reason);
+            return findings.without_effect(&written.location, member.key("healthcheck"), reason);
         }
         HealthTest::Command(words) => words.clone(),
         HealthTest::Shell(words) => {
@@ -67,7 +67,7 @@ pub(crate) fn probes(
             hidden.insert(HIDDEN_CHECK.to_owned(), std::mem::replace(script, silent));
         }
         // Nodes replace no variables in a probe, and the image may lack a shell.
-        _ => findings.note(&written.place, member.key("healthcheck"), VISIBLE_VARIABLE),
+        _ => findings.note(&written.location, member.key("healthcheck"), VISIBLE_VARIABLE),
     }
 
     let readiness = Probe {

@@ -10,17 +10,17 @@
 //! | `mounts`, `claims`, `files` | volumes, and their claims, ConfigMaps and Secrets |
 //! | `declared`, `overlaps` | what each claim stands for, and warnings about nested bind mounts |
 //! | `service_names`, `networks`, `entrances` | Services, NetworkPolicies and Ingresses |
-//! | `extension`, `other_keys` | `x-minipod`, and the keys that are refused or have no effect |
+//! | `extension`, `unsupported_keys` | `x-minipod`, and the keys that are refused or have no effect |
 //! | `draft`, `findings`, `object_set` | the results so far |
 #![forbid(unsafe_code)]
 
+mod access_points;
 mod claims;
 mod declared;
+mod diagnostics;
 mod draft;
-mod entrances;
 mod extension;
 mod files;
-mod findings;
 mod groups;
 mod health;
 mod local;
@@ -28,7 +28,6 @@ mod mounts;
 mod names;
 mod networks;
 mod object_set;
-mod other_keys;
 mod overlaps;
 mod plan;
 mod pod;
@@ -39,6 +38,7 @@ mod service_names;
 #[cfg(test)]
 mod tests;
 mod translation;
+mod unsupported_keys;
 mod workload;
 
 pub use declared::{DeclaredClaim, declared_claims, is_bind_mount_name};

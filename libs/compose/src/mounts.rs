@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use minipod_compose_file::{ComposeProject, MountSource, ServiceMount, Written};
+use minipod_compose_file::{ComposeProject, Located, MountSource, ServiceMount};
 use minipod_proto::{
     fill::FillSource,
     quantity::Quantity,
@@ -20,9 +20,9 @@ use crate::{
     files::{self, SmallContent, SmallFile},
     local::LocalEntry,
     names::{directory_claim, mount_name, object_name, short_hash},
-    other_keys::NO_DOCKER,
     plan::PlannedUpload,
     resources::NODE_LABEL,
+    unsupported_keys::NO_DOCKER,
 };
 
 /// The claim without data that keeps the services with paths of a node on one node.
@@ -73,7 +73,7 @@ pub(crate) struct MountTranslator<'a, 'b> {
 fn with_inherited<'a>(
     project: &'a ComposeProject,
     name: &'a str,
-) -> BTreeMap<&'a str, (&'a str, Written<ServiceMount>)> {
+) -> BTreeMap<&'a str, (&'a str, Located<ServiceMount>)> {
     let mut mounts = BTreeMap::new();
     let mut seen = BTreeSet::new();
     let mut pending = vec![(name, false)];
@@ -131,11 +131,11 @@ impl MountTranslator<'_, '_> {
         }
 
         let is_privileged = service.privileged.as_ref().is_some_and(|privileged| privileged.value);
-        for Written { value: device, place, .. } in &service.devices {
+        for Located { value: device, location, .. } in &service.devices {
             if !is_privileged || !device.source.starts_with('/') {
                 let message = "only a privileged container can open a device of the node: name a path and add \
                                `privileged: true`, or use `gpus`";
-                self.draft.findings.refuse(place, member.key("devices"), message);
+                self.draft.findings.refuse(location, member.key("devices"), message);
             } else if !mounts.contains_key(device.target.as_str()) {
                 // A privileged container has all devices of its node under their own names.
                 if device.source != device.target {
@@ -157,15 +157,15 @@ impl MountTranslator<'_, '_> {
         self.pod.mount(self.container, volume, mount);
     }
 
-    fn note(&mut self, mount: &Written<ServiceMount>, message: &str) {
-        self.draft.findings.note(&mount.place, self.member.key("volumes"), message);
+    fn note(&mut self, mount: &Located<ServiceMount>, message: &str) {
+        self.draft.findings.note(&mount.location, self.member.key("volumes"), message);
     }
 
-    fn refuse(&mut self, mount: &Written<ServiceMount>, message: &str) {
-        self.draft.findings.refuse(&mount.place, self.member.key("volumes"), message);
+    fn refuse(&mut self, mount: &Located<ServiceMount>, message: &str) {
+        self.draft.findings.refuse(&mount.location, self.member.key("volumes"), message);
     }
 
-    fn mount(&mut self, owner: &str, mount: &Written<ServiceMount>) {
+    fn mount(&mut self, owner: &str, mount: &Located<ServiceMount>) {
         let own_name = mount_name(&self.member.id, &mount.value.target);
         match &mount.value.source {
             MountSource::Volume { name, subpath, nocopy } => {
@@ -207,7 +207,7 @@ impl MountTranslator<'_, '_> {
     }
 
     /// Docker keeps an anonymous volume when it replaces the container, and gives each replica its own.
-    fn anonymous(&mut self, owner: &str, mount: &Written<ServiceMount>) -> Volume {
+    fn anonymous(&mut self, owner: &str, mount: &Located<ServiceMount>) -> Volume {
         let name = mount_name(&object_name(owner), &mount.value.target);
         if self.member.service.replicas.as_ref().is_some_and(|replicas| replicas.value > 1) {
             self.note(mount, "with several replicas, an anonymous volume ends with its pod. Use a named one for data");
@@ -217,13 +217,13 @@ impl MountTranslator<'_, '_> {
         claims::add(
             self.draft,
             &name,
-            (&mount.place, format!("services.{owner}.volumes")),
+            (&mount.location, format!("services.{owner}.volumes")),
             &VolumeExtension::default(),
         );
         claims::volume_of(&name)
     }
 
-    fn node_path(&mut self, mount: &Written<ServiceMount>, path: &Path) {
+    fn node_path(&mut self, mount: &Located<ServiceMount>, path: &Path) {
         self.attach(
             of_node(mount_name(&self.member.id, &mount.value.target), &path.to_string_lossy()),
             &mount.value,
@@ -241,14 +241,14 @@ impl MountTranslator<'_, '_> {
             claims::add(
                 self.draft,
                 NODE_CLAIM,
-                (&mount.place, "absolute paths".to_owned()),
+                (&mount.location, "absolute paths".to_owned()),
                 &VolumeExtension::default(),
             );
             self.pod.add_volume(claims::volume_of(NODE_CLAIM));
         }
     }
 
-    fn local_path(&mut self, mount: &Written<ServiceMount>, path: &Path, may_be_missing: bool) {
+    fn local_path(&mut self, mount: &Located<ServiceMount>, path: &Path, may_be_missing: bool) {
         let files = self.draft.files;
         let content = match files.describe(path) {
             Ok(LocalEntry::Directory) if self.shared.writable.contains(path) => Ok(None),
@@ -295,11 +295,11 @@ impl MountTranslator<'_, '_> {
         }
     }
 
-    fn directory(&mut self, mount: &Written<ServiceMount>, path: &Path, has_content: bool) {
+    fn directory(&mut self, mount: &Located<ServiceMount>, path: &Path, has_content: bool) {
         let claim = directory_claim(&self.draft.project.directory, path);
         // The path tells two directories with the same claim apart. It may have the value of a variable.
         let key = format!("a directory ({})", short_hash(&path.to_string_lossy(), 6));
-        claims::add(self.draft, &claim, (&mount.place, key), &VolumeExtension::default());
+        claims::add(self.draft, &claim, (&mount.location, key), &VolumeExtension::default());
         if has_content && self.pod.fill.insert(claim.clone(), FillSource::Upload).is_none() {
             self.pod.uploads.push(PlannedUpload { directory: path.to_owned(), volume: claim.clone() });
         }

@@ -23,7 +23,7 @@ pub(crate) fn short_hash(text: &str, digits: usize) -> String {
 /// A DNS label of any words. A name that is too long, or that loses letters outside of ASCII, ends with a hash.
 pub(crate) fn label_of(words: &[&str]) -> String {
     let whole = words.join("-");
-    let parts = whole.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|part| !part.is_empty());
+    let parts = whole.split(|character: char| !character.is_ascii_alphanumeric()).filter(|part| !part.is_empty());
     let mut label = parts.collect::<Vec<_>>().join("-").to_ascii_lowercase();
     if label.len() <= MAX_NAME_BYTES && !label.is_empty() && whole.is_ascii() {
         return label;

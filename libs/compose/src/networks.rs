@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use minipod_compose_file::{ComposeNetwork, LooseValue, UntypedKey};
+use minipod_compose_file::{ComposeNetwork, UntypedKey, UntypedValue};
 use minipod_proto::{
     Kind,
     v1::{HostAlias, PodDnsConfigOption},
@@ -10,13 +10,13 @@ use minipod_proto::{
 use serde_json::{Value, json};
 
 use crate::{
+    diagnostics::Diagnostics,
     draft::{PodDraft, PodMember, ProjectDraft},
-    findings::ComposeFindings,
     groups::ServiceGroup,
     names::label_of,
     object_set::DraftObject,
-    other_keys,
     plan::SERVICE_LABEL,
+    unsupported_keys,
 };
 
 /// The options of a network that do not change who reaches whom.
@@ -40,7 +40,7 @@ fn membership(name: &str, network: &ComposeNetwork) -> (String, Value) {
 }
 
 fn is_harmless_option(untyped: &UntypedKey) -> bool {
-    let LooseValue::Map(options) = &untyped.value.value else { return false };
+    let UntypedValue::Map(options) = &untyped.value.value else { return false };
     untyped.key == "driver_opts" && options.iter().all(|(name, _)| HARMLESS_OPTIONS.contains(&name.as_str()))
 }
 
@@ -52,12 +52,12 @@ pub(crate) fn check_all(draft: &mut ProjectDraft) {
         for untyped in &network.untyped {
             if is_harmless_option(untyped) {
                 findings.without_effect(
-                    &untyped.value.place,
+                    &untyped.value.location,
                     format!("{key}.driver_opts"),
                     "all pods have one network",
                 );
             } else {
-                other_keys::judge(other_keys::OF_OTHERS, &format!("{key}."), untyped, findings);
+                unsupported_keys::report_key(unsupported_keys::PROJECT_KEYS, &format!("{key}."), untyped, findings);
             }
         }
 
@@ -71,16 +71,16 @@ pub(crate) fn check_all(draft: &mut ProjectDraft) {
 
         if network.external {
             let message = "the pods of every namespace can join this network. Other projects call SERVICE.PROJECT";
-            findings.note(&network.place, key, message);
+            findings.note(&network.location, key, message);
         } else if let Some(own_name) = &network.name {
             let reason = "to share a network, write `external: true` in all projects";
-            findings.without_effect(&own_name.place, format!("{key}.name"), reason);
+            findings.without_effect(&own_name.location, format!("{key}.name"), reason);
         }
     }
 }
 
 /// Whether a service has no way to the outside. Docker publishes no ports of such a service.
-pub(crate) fn is_closed(draft: &ProjectDraft, member: &PodMember) -> bool {
+pub(crate) fn is_isolated(draft: &ProjectDraft, member: &PodMember) -> bool {
     let networks = &member.service.networks;
     let is_internal = |name: &String| draft.project.networks.get(name).is_some_and(|network| network.internal);
     member.has_network_mode("none") || (!networks.is_empty() && networks.keys().all(is_internal))
@@ -111,16 +111,16 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
         let spec =
             json!({"podSelector": peer["podSelector"], "policyTypes": ["Ingress"], "ingress": [{"from": [peer]}]});
         let key = format!("networks.{name}");
-        let place = network.place;
+        let location = network.location;
         let name = label_of(&["network", name]);
         let policy =
-            DraftObject { kind: Kind::NetworkPolicy, name, key, place, owner: None, fields: json!({"spec": spec}) };
+            DraftObject { kind: Kind::NetworkPolicy, name, key, location, owner: None, fields: json!({"spec": spec}) };
         draft.add(policy, &group.names());
         pod.labels.insert(label, "true".to_owned());
         peers.push(peer);
     }
 
-    let is_closed = is_closed(draft, leader);
+    let is_closed = is_isolated(draft, leader);
     if open_rules.is_empty() && !is_closed && !peers.is_empty() {
         return;
     }
@@ -139,11 +139,11 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
     }
 
     let name = label_of(&["service", &leader.id]);
-    draft.add_own(leader, Kind::NetworkPolicy, &name, (&leader.service.place, ""), json!({"spec": spec}));
+    draft.add_own(leader, Kind::NetworkPolicy, &name, (&leader.service.location, ""), json!({"spec": spec}));
 }
 
 /// Translates `extra_hosts` and the keys `dns*`. `has_peers` says whether the service can call others by their names.
-pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, findings: &mut ComposeFindings) {
+pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, findings: &mut Diagnostics) {
     let service = member.service;
     for entry in &service.extra_hosts {
         if entry.value.address.parse::<IpAddr>().is_ok() {
@@ -151,7 +151,7 @@ pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, 
             pod.spec.host_aliases.push(HostAlias { ip: entry.value.address.clone(), hostnames });
         } else {
             let message = "want an IP address. Instead of host-gateway, write the address of the machine that you mean";
-            findings.refuse(&entry.place, member.key("extra_hosts"), message);
+            findings.refuse(&entry.location, member.key("extra_hosts"), message);
         }
     }
 
@@ -159,7 +159,7 @@ pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, 
         if has_peers {
             let message = "with other nameservers, the service would not find the other services: remove it, and \
                            give the nameservers to the agent's --resolv-conf";
-            findings.refuse(&server.place, member.key("dns"), message);
+            findings.refuse(&server.location, member.key("dns"), message);
         }
         pod.spec.dns_policy = "None".to_owned();
         pod.spec.dns_config.get_or_insert_default().nameservers.push(server.value.clone());

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_compose_file::{ComposeProblem, FilePlace};
+use minipod_compose_file::{ComposeProblem, FileLocation};
 use minipod_kube_schema::rules;
 use minipod_proto::{Kind, defaults, manifest, problem::Problem, v1::Object, validate};
 use serde_json::{Value, json};
 
 use crate::{
-    findings::ComposeFindings,
+    diagnostics::Diagnostics,
     plan::{ExternalObject, PROJECT_LABEL, PlannedObject, SERVICE_LABEL},
 };
 
@@ -18,7 +18,7 @@ pub(crate) struct DraftObject {
     pub name: String,
     /// The key of the file from which it comes. Drafts with the same kind, name and key are one object.
     pub key: String,
-    pub place: FilePlace,
+    pub location: FileLocation,
     /// The value of [`SERVICE_LABEL`], for an object of one service.
     pub owner: Option<String>,
     /// A JSON object with the other fields. It may have `metadata.annotations`.
@@ -37,7 +37,7 @@ pub(crate) struct ComposeObjectSet {
 
 impl ComposeObjectSet {
     /// Adds an object that the services `users` need.
-    pub fn add(&mut self, draft: DraftObject, users: &[&str], findings: &mut ComposeFindings) {
+    pub fn add(&mut self, draft: DraftObject, users: &[&str], findings: &mut Diagnostics) {
         self.add_users(draft.kind, &draft.name, users);
         let position = *self.positions.entry((draft.kind.name(), draft.name.clone())).or_insert(self.drafts.len());
         match self.drafts.get(position) {
@@ -46,7 +46,7 @@ impl ComposeObjectSet {
             Some(first) => {
                 let message =
                     format!("its {} gets the same name as that of {}: rename one of them", draft.kind, first.key);
-                findings.refuse(&draft.place, draft.key, message);
+                findings.refuse(&draft.location, draft.key, message);
             }
         }
     }
@@ -65,11 +65,7 @@ impl ComposeObjectSet {
     }
 
     /// The objects in the order of their creation.
-    pub fn finish(
-        mut self,
-        namespace: &str,
-        findings: &mut ComposeFindings,
-    ) -> (Vec<PlannedObject>, Vec<ExternalObject>) {
+    pub fn finish(mut self, namespace: &str, findings: &mut Diagnostics) -> (Vec<PlannedObject>, Vec<ExternalObject>) {
         let users_of = |key: &ObjectKey| self.users.get(key).into_iter().flatten().cloned().collect::<Vec<_>>();
         self.drafts.sort_by_key(|draft| rank(draft.kind));
         let mut objects = Vec::new();
@@ -131,9 +127,9 @@ fn checked_object(draft: &mut DraftObject, namespace: &str) -> Result<Object, Ve
     if problems.is_empty() { Ok(object) } else { Err(problems) }
 }
 
-fn refuse_invalid(draft: &DraftObject, problem: &Problem, findings: &mut ComposeFindings) {
+fn refuse_invalid(draft: &DraftObject, problem: &Problem, findings: &mut Diagnostics) {
     // The message begins with the value in quotes, and the value may be that of a variable.
     let rule = problem.message.rsplit('"').next().unwrap_or_default().trim_start_matches([':', ',', ' ', '…']);
     let message = format!("its {} would not be valid at {}: {rule}", draft.kind, problem.path);
-    findings.refuse(&draft.place, &draft.key, message.trim_end_matches([':', ' ']));
+    findings.refuse(&draft.location, &draft.key, message.trim_end_matches([':', ' ']));
 }

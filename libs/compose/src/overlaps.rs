@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use minipod_compose_file::{ComposeProblem, ComposeProject, MountSource, ServiceMount, Written};
+use minipod_compose_file::{ComposeProblem, ComposeProject, Located, MountSource, ServiceMount};
 
 use crate::local::{LocalEntry, LocalFiles};
 
@@ -10,7 +10,7 @@ struct BindMount<'a> {
     service: &'a str,
     path: &'a Path,
     is_relative: bool,
-    written: &'a Written<ServiceMount>,
+    written: &'a Located<ServiceMount>,
 }
 
 /// At most one warning for each mount, in the order of the lines.
@@ -37,10 +37,10 @@ pub(crate) fn warnings(project: &ComposeProject, files: &dyn LocalFiles) -> Vec<
             "this directory includes one that the service {} mounts at {}, but the two mounts do not share their \
              files: neither sees what is written through the other. Mount the same path in both, or use one named \
              volume with `subpath`",
-            inner.service, inner.written.place
+            inner.service, inner.written.location
         );
         warnings.push(ComposeProblem::new(
-            &outer.written.place,
+            &outer.written.location,
             format!("services.{}.volumes", outer.service),
             message,
         ));

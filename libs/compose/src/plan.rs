@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use minipod_compose_file::{ComposeProblem, DependencyCondition, ImageBuild, PortProtocol, Written};
+use minipod_compose_file::{ComposeProblem, DependencyCondition, ImageBuild, Located, PortProtocol};
 use minipod_proto::{Kind, v1::Object};
 
 /// The label of each object and pod of a project. Its value is the name of the project's namespace.
@@ -84,13 +84,13 @@ pub struct PlannedService {
     /// The name of its image, which is the key in [`PinnedImages`](crate::PinnedImages).
     pub image: String,
     /// The way to build `image`.
-    pub build: Option<Written<ImageBuild>>,
+    pub build: Option<Located<ImageBuild>>,
     /// The services to wait for before the workload is applied.
     pub waits_for: Vec<AwaitedService>,
     /// The volumes for which its pods wait, unless the claim has got its first content already.
     pub uploads: Vec<PlannedUpload>,
     /// The ways to reach it from outside.
-    pub entrances: Vec<ServiceEntrance>,
+    pub entrances: Vec<AccessPoint>,
 }
 
 /// A service that another one waits for.
@@ -116,7 +116,7 @@ pub struct PlannedUpload {
 
 /// A way to reach a service.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ServiceEntrance {
+pub enum AccessPoint {
     /// A host of the Ingress that has the name of the service's container.
     Host {
         /// The host's name.

@@ -6,28 +6,28 @@ use minipod_compose_file::DependencyCondition;
 use minipod_proto::v1::Probe;
 
 use crate::{
+    access_points::ProjectAccessPoints,
     draft::{PodDraft, PodMember, ProjectDraft},
-    entrances::ProjectEntrances,
     files::{self, ContentObject},
     groups::ServiceGroup,
     local::PinnedImages,
     mounts::{MountTranslator, SharedVolumes},
-    networks, other_keys, process, resources, security,
+    networks, process, resources, security, unsupported_keys,
 };
 
 /// The parts of a project that its pods refer to.
-pub(crate) struct PodSurroundings<'a> {
+pub(crate) struct PodContext<'a> {
     pub images: &'a PinnedImages,
     pub volumes: SharedVolumes<'a>,
     pub contents: BTreeMap<String, ContentObject>,
-    pub entrances: ProjectEntrances<'a>,
+    pub entrances: ProjectAccessPoints<'a>,
     /// The project has more than one pod.
     pub has_peers: bool,
 }
 
 pub(crate) fn of_group<'a>(
     draft: &mut ProjectDraft<'a>,
-    around: &mut PodSurroundings<'a>,
+    around: &mut PodContext<'a>,
     group: &ServiceGroup<'a>,
 ) -> PodDraft {
     let mut pod = PodDraft::default();
@@ -38,7 +38,7 @@ pub(crate) fn of_group<'a>(
         let service = member.service;
         let findings = &mut draft.findings;
         pod.annotations.extend(service.annotations.iter().map(|(name, value)| (name.clone(), value.value.clone())));
-        other_keys::of_service(member, &mut pod, findings);
+        unsupported_keys::of_service(member, &mut pod, findings);
         resources::select_nodes(member, &mut pod, findings);
         networks::resolver(member, around.has_peers && !leader.service.networks.is_empty(), &mut pod, findings);
 

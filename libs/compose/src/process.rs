@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use minipod_compose_file::{LifecycleHook, Written};
+use minipod_compose_file::{LifecycleHook, Located};
 use minipod_proto::{
     Kind, base64,
     names::{config_key, env_name},
@@ -12,8 +12,8 @@ use serde_json::json;
 use sha2::Digest;
 
 use crate::{
+    diagnostics::Diagnostics,
     draft::{PodDraft, PodMember, ProjectDraft},
-    findings::ComposeFindings,
     health,
     local::PinnedImages,
     names::{label_of, short_hash},
@@ -41,7 +41,7 @@ pub(crate) fn container(
     pod: &mut PodDraft,
 ) -> Container {
     let service = member.service;
-    let is_on = |flag: &Option<Written<bool>>| flag.as_ref().is_some_and(|flag| flag.value);
+    let is_on = |flag: &Option<Located<bool>>| flag.as_ref().is_some_and(|flag| flag.value);
     let mut container = Container {
         name: member.id.clone(),
         working_dir: service.working_dir.clone().unwrap_or_default().value,
@@ -54,18 +54,18 @@ pub(crate) fn container(
     let findings = &mut draft.findings;
     if let Some(directory) = service.working_dir.as_ref().filter(|directory| directory.from_variable) {
         let message = "the value of a variable stands in the workload, and not in a Secret";
-        findings.note(&directory.place, member.key("working_dir"), message);
+        findings.note(&directory.location, member.key("working_dir"), message);
     }
 
     let mut hidden = BTreeMap::new();
     for (name, value) in &service.environment {
         if env_name(name).is_err() {
             // A broken line of an env_file can put a part of a secret into the name.
-            findings.refuse(&value.place, member.key("environment"), "want a name of printable ASCII without '='");
+            findings.refuse(&value.location, member.key("environment"), "want a name of printable ASCII without '='");
         } else if value.from_variable {
             hidden.insert(name.clone(), value.value.clone());
         } else {
-            container.env.push(EnvVar { name: name.clone(), value: as_text(&value.value), value_from: None });
+            container.env.push(EnvVar { name: name.clone(), value: escape_dollars(&value.value), value_from: None });
         }
     }
 
@@ -78,7 +78,7 @@ pub(crate) fn container(
         pod.spec.share_process_namespace = Some(true);
     }
 
-    hide(draft, member, &hidden, &mut container, pod);
+    add_secret_env(draft, member, &hidden, &mut container, pod);
     container
 }
 
@@ -104,7 +104,7 @@ fn image(draft: &mut ProjectDraft, member: &PodMember, images: &PinnedImages, co
             "missing" | "build" => "IfNotPresent",
             _ => {
                 let reason = "a node pulls only an image that it lacks. Use `always`, or change the tag";
-                draft.findings.without_effect(&policy.place, member.key("pull_policy"), reason);
+                draft.findings.without_effect(&policy.location, member.key("pull_policy"), reason);
                 "IfNotPresent"
             }
         },
@@ -113,15 +113,15 @@ fn image(draft: &mut ProjectDraft, member: &PodMember, images: &PinnedImages, co
 }
 
 /// Nodes replace `$(NAME)` and `$$` in commands and values, and Docker does not.
-fn as_text(text: &str) -> String {
+fn escape_dollars(text: &str) -> String {
     if text.contains("$(") || text.contains("$$") { text.replace('$', "$$") } else { text.to_owned() }
 }
 
 /// The words of a command that has the value of a variable go into `hidden`, and the node puts them back.
-fn words(list: Option<&Written<Vec<String>>>, prefix: &str, hidden: &mut BTreeMap<String, String>) -> Vec<String> {
+fn words(list: Option<&Located<Vec<String>>>, prefix: &str, hidden: &mut BTreeMap<String, String>) -> Vec<String> {
     let Some(list) = list else { return Vec::new() };
     if !list.from_variable {
-        return list.value.iter().map(|word| as_text(word)).collect();
+        return list.value.iter().map(|word| escape_dollars(word)).collect();
     }
     let names: Vec<String> = (0..list.value.len()).map(|position| format!("{prefix}_{position}")).collect();
     hidden.extend(names.iter().cloned().zip(list.value.iter().cloned()));
@@ -139,7 +139,7 @@ fn command(
     member: &PodMember,
     container: &mut Container,
     hidden: &mut BTreeMap<String, String>,
-    findings: &mut ComposeFindings,
+    findings: &mut Diagnostics,
 ) {
     let service = member.service;
     let entrypoint = service.entrypoint.as_ref().filter(|list| !list.value.iter().all(String::is_empty));
@@ -147,7 +147,7 @@ fn command(
         if entrypoint.is_some() { ("entrypoint", entrypoint) } else { ("command", service.command.as_ref()) };
     if let Some(list) = first.filter(|list| list.value.first().is_some_and(|word| is_assignment(word))) {
         let message = "no shell runs this, so NAME=VALUE at its start sets no variable: move it to `environment`";
-        findings.note(&list.place, member.key(key), message);
+        findings.note(&list.location, member.key(key), message);
     }
 
     let arguments = words(service.command.as_ref(), "MINIPOD_COMMAND", hidden);
@@ -155,21 +155,21 @@ fn command(
         Some(entrypoint) if entrypoint.value.iter().all(String::is_empty) => {
             if arguments.is_empty() {
                 let message = "a pod cannot drop the image's entrypoint and keep its command: add `command`";
-                findings.refuse(&entrypoint.place, member.key("entrypoint"), message);
+                findings.refuse(&entrypoint.location, member.key("entrypoint"), message);
             }
             container.command = arguments;
         }
         entrypoint => {
             if let (Some(command), None) = (service.command.as_ref().filter(|_| arguments.is_empty()), entrypoint) {
                 let reason = "the image's command stays. Set `entrypoint` to drop it";
-                findings.without_effect(&command.place, member.key("command"), reason);
+                findings.without_effect(&command.location, member.key("command"), reason);
             }
             (container.command, container.args) = (words(entrypoint.as_ref(), "MINIPOD_ENTRYPOINT", hidden), arguments);
         }
     }
 }
 
-fn hooks(member: &PodMember, container: &mut Container, findings: &mut ComposeFindings) {
+fn hooks(member: &PodMember, container: &mut Container, findings: &mut Diagnostics) {
     if let Some(handler) = hook(&member.service.post_start, member.key("post_start"), findings) {
         container.lifecycle.get_or_insert_default().post_start = Some(handler);
     }
@@ -178,25 +178,25 @@ fn hooks(member: &PodMember, container: &mut Container, findings: &mut ComposeFi
     }
 }
 
-fn hook(hooks: &[Written<LifecycleHook>], key: String, findings: &mut ComposeFindings) -> Option<LifecycleHandler> {
+fn hook(hooks: &[Located<LifecycleHook>], key: String, findings: &mut Diagnostics) -> Option<LifecycleHandler> {
     let first = hooks.first()?;
     if let Some(second) = hooks.get(1) {
-        findings.refuse(&second.place, &key, "a container has one such hook: join the commands with sh -c");
+        findings.refuse(&second.location, &key, "a container has one such hook: join the commands with sh -c");
     }
 
     if first.value.user.is_some() || first.value.working_dir.is_some() {
         let message =
             "a hook has the container's user and directory: remove `user` and `working_dir`, or use a one-off service";
-        findings.refuse(&first.place, &key, message);
+        findings.refuse(&first.location, &key, message);
     }
 
     if first.from_variable {
-        findings.note(&first.place, key, health::VISIBLE_VARIABLE);
+        findings.note(&first.location, key, health::VISIBLE_VARIABLE);
     }
     Some(LifecycleHandler { exec: Some(ExecAction { command: first.value.command.clone() }), ..Default::default() })
 }
 
-fn stop(member: &PodMember, container: &mut Container, pod: &mut PodDraft, findings: &mut ComposeFindings) {
+fn stop(member: &PodMember, container: &mut Container, pod: &mut PodDraft, findings: &mut Diagnostics) {
     let grace = member.service.stop_grace_period.as_ref().map_or(DEFAULT_GRACE, |grace| grace.value);
     let longest = &mut pod.spec.termination_grace_period_seconds;
     *longest = (*longest).max(Some(health::whole_seconds(grace).into()));
@@ -215,7 +215,7 @@ fn stop(member: &PodMember, container: &mut Container, pod: &mut PodDraft, findi
 }
 
 /// Gives the container these variables through a Secret.
-fn hide(
+fn add_secret_env(
     draft: &mut ProjectDraft,
     member: &PodMember,
     hidden: &BTreeMap<String, String>,
@@ -238,5 +238,5 @@ fn hide(
 
     let fields = json!({"data": data});
     pod.contents.update(fields.to_string());
-    draft.add_own(member, Kind::Secret, &secret, (&member.service.place, "environment"), fields);
+    draft.add_own(member, Kind::Secret, &secret, (&member.service.location, "environment"), fields);
 }

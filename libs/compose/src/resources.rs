@@ -1,11 +1,11 @@
 //! Translates the needs of a service: CPU, memory, GPUs, and the sort of node.
 
-use minipod_compose_file::{ResourceAmounts, Written};
+use minipod_compose_file::{Located, ResourceAmounts};
 use minipod_proto::{quantity::Quantity, v1::ResourceRequirements};
 
 use crate::{
+    diagnostics::Diagnostics,
     draft::{PodDraft, PodMember},
-    findings::ComposeFindings,
 };
 
 /// The label of a node with its name.
@@ -19,7 +19,7 @@ fn quantities(amounts: &ResourceAmounts) -> impl Iterator<Item = (String, String
         .filter_map(|(name, amount)| Some((name.to_owned(), amount?.to_string())))
 }
 
-pub(crate) fn requirements(member: &PodMember, findings: &mut ComposeFindings) -> Option<ResourceRequirements> {
+pub(crate) fn requirements(member: &PodMember, findings: &mut Diagnostics) -> Option<ResourceRequirements> {
     let service = member.service;
     let mut resources = ResourceRequirements { limits: quantities(&service.limits).collect(), ..Default::default() };
 
@@ -27,15 +27,15 @@ pub(crate) fn requirements(member: &PodMember, findings: &mut ComposeFindings) -
     resources.requests = resources.limits.keys().map(|name| (name.clone(), "0".to_owned())).collect();
     resources.requests.extend(quantities(&service.reservations));
     let mut gpus = 0_u32;
-    for Written { value: request, place, .. } in &service.device_requests {
+    for Located { value: request, location, .. } in &service.device_requests {
         let key = member.key("gpus");
         let is_gpu = request.capabilities.iter().any(|capability| capability == "gpu") || request.driver.is_some();
         if !is_gpu || request.driver.as_deref().is_some_and(|driver| driver != "nvidia") {
-            findings.refuse(place, key, "only NVIDIA's GPUs can be requested here: name other devices in `devices`");
+            findings.refuse(location, key, "only NVIDIA's GPUs can be requested here: name other devices in `devices`");
             continue;
         }
         if request.count.is_none() {
-            findings.note(place, key, "the node chooses the GPUs, and `all` gives one. Use `count` for more");
+            findings.note(location, key, "the node chooses the GPUs, and `all` gives one. Use `count` for more");
         }
 
         gpus =
@@ -49,7 +49,7 @@ pub(crate) fn requirements(member: &PodMember, findings: &mut ComposeFindings) -
 }
 
 /// Translates the keys that choose nodes.
-pub(crate) fn select_nodes(member: &PodMember, pod: &mut PodDraft, findings: &mut ComposeFindings) {
+pub(crate) fn select_nodes(member: &PodMember, pod: &mut PodDraft, findings: &mut Diagnostics) {
     let selector = &mut pod.spec.node_selector;
     if let Some(platform) = &member.service.platform {
         let mut parts = platform.value.strip_prefix("linux/").unwrap_or(&platform.value).split('/');

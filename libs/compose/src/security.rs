@@ -1,14 +1,14 @@
 //! Translates the rights of a service: its user, capabilities, profiles, namespaces and kernel parameters.
 
-use minipod_compose_file::Written;
+use minipod_compose_file::Located;
 use minipod_proto::{
     runtime::USER_ANNOTATION_PREFIX,
     v1::{AppArmorProfile, Capabilities, SeccompProfile, SecurityContext, Sysctl},
 };
 
 use crate::{
+    diagnostics::Diagnostics,
     draft::{PodDraft, PodMember},
-    findings::ComposeFindings,
 };
 
 /// Linux's capabilities. Only a node would notice an unknown one.
@@ -23,10 +23,10 @@ pub(crate) fn context(
     member: &PodMember,
     pod_members: &[&str],
     pod: &mut PodDraft,
-    findings: &mut ComposeFindings,
+    findings: &mut Diagnostics,
 ) -> SecurityContext {
     let service = member.service;
-    let if_on = |flag: &Option<Written<bool>>| flag.as_ref().is_some_and(|flag| flag.value).then_some(true);
+    let if_on = |flag: &Option<Located<bool>>| flag.as_ref().is_some_and(|flag| flag.value).then_some(true);
     let mut context = SecurityContext {
         privileged: if_on(&service.privileged),
         read_only_root_filesystem: if_on(&service.read_only),
@@ -51,14 +51,14 @@ pub(crate) fn context(
     }
     if let Some(first) = service.sysctls.values().next() {
         let message = "a node sets only Kubernetes' safe sysctls, and those of its agent's --allowed-unsafe-sysctls";
-        findings.note(&first.place, member.key("sysctls"), message);
+        findings.note(&first.location, member.key("sysctls"), message);
     }
 
     namespaces(member, pod_members, pod, findings);
     context
 }
 
-fn capabilities(list: &[Written<String>], key: String, findings: &mut ComposeFindings) -> Vec<String> {
+fn capabilities(list: &[Located<String>], key: String, findings: &mut Diagnostics) -> Vec<String> {
     let mut names = Vec::new();
     for written in list {
         let name = written.value.to_ascii_uppercase();
@@ -74,7 +74,7 @@ fn number_of(id: &str) -> Option<i64> {
     if id == "root" { Some(0) } else { id.parse::<u32>().ok().map(i64::from) }
 }
 
-fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, findings: &mut ComposeFindings) {
+fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, findings: &mut Diagnostics) {
     for group in &member.service.group_add {
         match number_of(&group.value) {
             Some(id) => pod.spec.security_context.get_or_insert_default().supplemental_groups.push(id),
@@ -97,9 +97,9 @@ fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, f
 
 fn security_option(
     member: &PodMember,
-    option: &Written<String>,
+    option: &Located<String>,
     context: &mut SecurityContext,
-    findings: &mut ComposeFindings,
+    findings: &mut Diagnostics,
 ) {
     let key = member.key("security_opt");
     match option.value.split_once(['=', ':']).unwrap_or((&option.value, "true")) {
@@ -108,7 +108,7 @@ fn security_option(
             let has_admin = context.capabilities.iter().flat_map(|lists| &lists.add).any(|name| name == "SYS_ADMIN");
             if context.privileged.is_some() {
                 return findings.refuse(
-                    &option.place,
+                    &option.location,
                     key,
                     "a privileged container may always gain rights: remove one of the two",
                 );
@@ -125,12 +125,12 @@ fn security_option(
             context.app_armor_profile =
                 Some(AppArmorProfile { r#type: kind.to_owned(), localhost_profile: profile.to_owned() });
         }
-        ("label", _) => findings.without_effect(&option.place, key, "nodes set no SELinux labels"),
+        ("label", _) => findings.without_effect(&option.location, key, "nodes set no SELinux labels"),
         _ => findings.want(option, key, "no-new-privileges, seccomp=unconfined or apparmor=PROFILE"),
     }
 }
 
-fn namespaces(member: &PodMember, pod_members: &[&str], pod: &mut PodDraft, findings: &mut ComposeFindings) {
+fn namespaces(member: &PodMember, pod_members: &[&str], pod: &mut PodDraft, findings: &mut Diagnostics) {
     const WANTED: &str = "host, or service:NAME of a service whose network this one shares by network_mode";
     let is_in_pod = |mode: &str| mode.strip_prefix("service:").is_some_and(|name| pod_members.contains(&name));
     if let Some(pid) = &member.service.pid {

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_compose_file::{FilePlace, PortProtocol};
+use minipod_compose_file::{FileLocation, PortProtocol};
 use minipod_proto::{Kind, names::dns_label, sleep::Depth};
 use serde_json::json;
 
 use crate::{
+    access_points::{known_ports, service_port},
     draft::{PodDraft, PodMember, ProjectDraft},
-    entrances::{known_ports, service_port},
     groups::ServiceGroup,
     health,
     names::object_name,
@@ -18,7 +18,7 @@ use crate::{
 /// A further name of a service.
 struct OtherName<'a> {
     name: &'a str,
-    place: &'a FilePlace,
+    location: &'a FileLocation,
     /// The key that gives the name.
     key: String,
     /// The key has no other purpose, so a name that cannot work is refused.
@@ -30,22 +30,22 @@ fn other_names<'a>(groups: &'a [ServiceGroup]) -> BTreeMap<&'a str, Vec<OtherNam
     let mut names: BTreeMap<&str, Vec<OtherName>> = BTreeMap::new();
     for member in groups.iter().flat_map(|group| &group.members) {
         let service = member.service;
-        let mut add = |owner, name: &'a String, place, key, is_only_a_name| {
-            names.entry(owner).or_default().push(OtherName { name, place, key: member.key(key), is_only_a_name });
+        let mut add = |owner, name: &'a String, location, key, is_only_a_name| {
+            names.entry(owner).or_default().push(OtherName { name, location, key: member.key(key), is_only_a_name });
         };
         for aliases in service.networks.values() {
-            aliases.value.iter().for_each(|alias| add(member.name, alias, &aliases.place, "networks", true));
+            aliases.value.iter().for_each(|alias| add(member.name, alias, &aliases.location, "networks", true));
         }
 
         for link in &service.links {
             link.value
                 .alias
                 .iter()
-                .for_each(|alias| add(link.value.service.as_str(), alias, &link.place, "links", true));
+                .for_each(|alias| add(link.value.service.as_str(), alias, &link.location, "links", true));
         }
 
         for (key, name) in [("container_name", &service.container_name), ("hostname", &service.hostname)] {
-            name.iter().for_each(|name| add(member.name, &name.value, &name.place, key, false));
+            name.iter().for_each(|name| add(member.name, &name.value, &name.location, key, false));
         }
     }
 
@@ -66,7 +66,7 @@ pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &
             add_alias(draft, leader, other, &mut owners);
         }
 
-        let checks: Vec<_> = group.members.iter().filter_map(|member| health::own_check(member.service)).collect();
+        let checks: Vec<_> = group.members.iter().filter_map(|member| health::explicit_check(member.service)).collect();
         // /etc/hosts has the host name. A check that calls another name of its own pod needs that name first.
         let mut own_names =
             others.iter().map(|other| other.name).chain([leader.name]).filter(|name| *name != pod.spec.hostname);
@@ -86,7 +86,7 @@ pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &
             }
         }
 
-        draft.add_own(leader, Kind::Service, &leader.id, (&leader.service.place, ""), json!({"spec": spec}));
+        draft.add_own(leader, Kind::Service, &leader.id, (&leader.service.location, ""), json!({"spec": spec}));
         hidden.push(!checks.is_empty() && !stops && !has_one_version && !calls_itself);
     }
 
@@ -97,13 +97,13 @@ pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &
 fn ports_for_stop(draft: &mut ProjectDraft, group: &ServiceGroup) -> Vec<serde_json::Value> {
     let leader = group.leader();
     let ports: BTreeSet<_> = group.members.iter().flat_map(known_ports).collect();
-    let place = leader.extension.sleep.as_ref().map_or(&leader.service.place, |(after, _)| &after.place);
+    let location = leader.extension.sleep.as_ref().map_or(&leader.service.location, |(after, _)| &after.location);
     if ports.is_empty() {
         let message = "the depth Stop needs the service's ports: list all in `expose`, or use Freeze";
-        draft.findings.refuse(place, leader.key("x-minipod.sleep"), message);
+        draft.findings.refuse(location, leader.key("x-minipod.sleep"), message);
     } else if ports.iter().any(|(_, protocol)| *protocol != PortProtocol::Tcp) {
         draft.findings.refuse(
-            place,
+            location,
             leader.key("x-minipod.sleep"),
             "only TCP wakes a service with the depth Stop: use Freeze",
         );
@@ -129,14 +129,14 @@ fn add_alias<'a>(
     } else {
         let target = format!("{}.{}.svc.cluster.local", leader.id, draft.namespace);
         let spec = json!({"type": "ExternalName", "externalName": target});
-        draft.add_own(leader, Kind::Service, &id, (other.place, "aliases"), json!({"spec": spec}));
+        draft.add_own(leader, Kind::Service, &id, (other.location, "aliases"), json!({"spec": spec}));
         owners.insert(id, leader.name);
         return;
     };
     let message = format!("other services cannot call this name: {obstacle}");
     match other.is_only_a_name {
-        true => draft.findings.refuse(other.place, &other.key, message),
-        false => draft.findings.note(other.place, &other.key, message),
+        true => draft.findings.refuse(other.location, &other.key, message),
+        false => draft.findings.note(other.location, &other.key, message),
     }
 }
 
@@ -146,7 +146,11 @@ fn host_name(draft: &mut ProjectDraft, leader: &PodMember, pod: &mut PodDraft) {
         [&service.hostname, &service.domainname].map(|name| name.as_ref().filter(|name| !name.value.is_empty()));
     if pod.spec.host_network {
         if let Some(name) = own.or(domain) {
-            draft.findings.without_effect(&name.place, leader.key("hostname"), "the service has the name of its node");
+            draft.findings.without_effect(
+                &name.location,
+                leader.key("hostname"),
+                "the service has the name of its node",
+            );
         }
         return;
     }

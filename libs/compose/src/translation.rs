@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use minipod_compose_file::{ComposeProblems, ComposeProject, DependencyCondition, FilePlace};
+use minipod_compose_file::{ComposeProblems, ComposeProject, DependencyCondition, FileLocation};
 use minipod_proto::{Kind, names::dns_label};
 use serde_json::{Value, json};
 
 use crate::{
+    access_points::ProjectAccessPoints,
     claims,
+    diagnostics::Diagnostics,
     draft::{PodDraft, ProjectDraft},
-    entrances::ProjectEntrances,
     extension::ProjectExtension,
     files,
-    findings::ComposeFindings,
     groups::{self, ServiceGroup},
     health,
     local::{LocalFiles, PinnedImages},
@@ -20,10 +20,10 @@ use crate::{
     names::{object_name, short_hash},
     networks,
     object_set::{ComposeObjectSet, DraftObject},
-    other_keys, overlaps,
+    overlaps,
     plan::{AwaitedService, ComposePlan, PlannedService},
-    pod::{self, PodSurroundings},
-    process, service_names, workload,
+    pod::{self, PodContext},
+    process, service_names, unsupported_keys, workload,
 };
 
 /// The annotation of a template with a hash of the services whose change must restart it.
@@ -47,7 +47,7 @@ pub fn translate(
     files: &dyn LocalFiles,
     images: &PinnedImages,
 ) -> Result<ComposePlan, ComposeProblems> {
-    let mut findings = ComposeFindings::default();
+    let mut findings = Diagnostics::default();
     let extension = ProjectExtension::read(project.minipod.as_ref(), &mut findings);
     let groups = groups::in_order(project, &mut findings);
     let namespace = object_name(&project.name);
@@ -55,15 +55,15 @@ pub fn translate(
     let mut draft = ProjectDraft { project, namespace, files, volume_defaults: extension.volumes, findings, objects };
     add_namespace(&mut draft);
     for untyped in &project.untyped {
-        other_keys::judge(other_keys::OF_OTHERS, "", untyped, &mut draft.findings);
+        unsupported_keys::report_key(unsupported_keys::PROJECT_KEYS, "", untyped, &mut draft.findings);
     }
     networks::check_all(&mut draft);
     let has_gateway = groups.iter().flat_map(|group| &group.members).any(|member| !member.extension.hosts.is_empty());
-    let mut around = PodSurroundings {
+    let mut around = PodContext {
         images,
         volumes: SharedVolumes::of(&mut draft),
         contents: files::content_objects(&mut draft),
-        entrances: ProjectEntrances { has_gateway, ..ProjectEntrances::default() },
+        entrances: ProjectAccessPoints { has_gateway, ..ProjectAccessPoints::default() },
         has_peers: groups.len() + project.inactive_services.len() > 1,
     };
     let mut pods: Vec<PodDraft> = groups.iter().map(|group| pod::of_group(&mut draft, &mut around, group)).collect();
@@ -74,19 +74,19 @@ pub fn translate(
     for ((group, pod), is_hidden) in groups.iter().zip(pods).zip(hidden) {
         services.extend(add_workload(&mut draft, &mut around, (group, pod, is_hidden), &mut earlier));
     }
-    if let Some((place, spec)) = extension.backup {
+    if let Some((location, spec)) = extension.backup {
         add_of_project(
             &mut draft,
             Kind::BackupPlan,
             "compose".to_owned(),
-            (place, "x-minipod.backup"),
+            (location, "x-minipod.backup"),
             json!({"spec": spec}),
         );
     }
     let ProjectDraft { namespace, mut findings, objects, .. } = draft;
     // A refused key often makes an object invalid too, and a second message would only confuse.
     let (objects, external_objects) =
-        if findings.has_refusals() { Default::default() } else { objects.finish(&namespace, &mut findings) };
+        if findings.has_errors() { Default::default() } else { objects.finish(&namespace, &mut findings) };
     let inactive_services = project.inactive_services.iter().map(|name| object_name(name)).collect();
 
     let notes = findings.into_notes()?;
@@ -94,8 +94,14 @@ pub fn translate(
     Ok(ComposePlan { namespace, objects, services, inactive_services, external_objects, notes, warnings })
 }
 
-fn add_of_project(draft: &mut ProjectDraft, kind: Kind, name: String, (place, key): (FilePlace, &str), fields: Value) {
-    draft.add(DraftObject { kind, name, key: key.to_owned(), place, owner: None, fields }, &[]);
+fn add_of_project(
+    draft: &mut ProjectDraft,
+    kind: Kind,
+    name: String,
+    (location, key): (FileLocation, &str),
+    fields: Value,
+) {
+    draft.add(DraftObject { kind, name, key: key.to_owned(), location, owner: None, fields }, &[]);
 }
 
 fn add_namespace(draft: &mut ProjectDraft) {
@@ -105,14 +111,14 @@ fn add_namespace(draft: &mut ProjectDraft) {
             "the project's name {name:?} cannot name its namespace: want at most 63 characters, a letter or digit at \
              the end, and no kube- at the start. Set `name` or --project-name"
         );
-        draft.findings.refuse(&FilePlace::default(), "name", message);
+        draft.findings.refuse(&FileLocation::default(), "name", message);
     }
-    add_of_project(draft, Kind::Namespace, name, (FilePlace::default(), "name"), json!({}));
+    add_of_project(draft, Kind::Namespace, name, (FileLocation::default(), "name"), json!({}));
 }
 
 fn add_workload<'a>(
     draft: &mut ProjectDraft,
-    around: &mut PodSurroundings,
+    around: &mut PodContext,
     (group, mut pod, is_hidden): (&ServiceGroup<'a>, PodDraft, bool),
     earlier: &mut BTreeMap<&'a str, EarlierService>,
 ) -> Vec<PlannedService> {
@@ -141,7 +147,7 @@ fn add_workload<'a>(
     let fingerprint = workload::add(draft, group, pod, is_loaded);
     for member in &group.members {
         let fingerprint = fingerprint.clone();
-        let has_check = health::own_check(member.service).is_some();
+        let has_check = health::explicit_check(member.service).is_some();
         earlier.insert(member.name, EarlierService { fingerprint, is_one_off: group.is_one_off, has_check, is_hidden });
     }
 
@@ -162,7 +168,7 @@ fn awaited(
             DependencyCondition::Healthy if other.is_one_off => DependencyCondition::CompletedSuccessfully,
             DependencyCondition::Healthy if !other.has_check => {
                 let message = format!("{name} has no healthcheck in the file, so it counts as healthy when it runs");
-                draft.findings.note(&dependency.place, member.key("depends_on"), message);
+                draft.findings.note(&dependency.location, member.key("depends_on"), message);
                 DependencyCondition::Healthy
             }
             condition => condition,

@@ -23,9 +23,9 @@ const PULL_TIME: Duration = Duration::from_secs(300);
 /// The same for an image that the cluster has.
 const START_TIME: Duration = Duration::from_secs(60);
 /// The longest value of [`WATCH`].
-const MAX_WATCH: Duration = Duration::from_secs(3_600);
+const MAX_OBSERVATION_PERIOD: Duration = Duration::from_secs(3_600);
 /// The repeats of a one-off service that names no limit, as in Kubernetes.
-const DEFAULT_REPEATS: u32 = 6;
+const DEFAULT_BACKOFF_LIMIT: u32 = 6;
 
 pub(crate) fn kind_of(group: &ServiceGroup) -> Kind {
     if group.is_one_off { Kind::Job } else { Kind::Deployment }
@@ -61,7 +61,7 @@ pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDr
         false => deployment(draft, group, &pod, is_loaded),
     };
     fields["spec"]["template"] = template;
-    draft.add_own(leader, kind_of(group), &leader.id, (&leader.service.place, ""), fields);
+    draft.add_own(leader, kind_of(group), &leader.id, (&leader.service.location, ""), fields);
     draft.objects.add_users(kind_of(group), &leader.id, &group.names());
     fingerprint
 }
@@ -69,19 +69,23 @@ pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDr
 fn job(draft: &mut ProjectDraft, member: &PodMember, fingerprint: &str) -> Value {
     let service = member.service;
     if let Some((after, _)) = &member.extension.sleep {
-        draft.findings.refuse(&after.place, member.key("x-minipod.sleep"), "a one-off service cannot sleep: remove it");
+        draft.findings.refuse(
+            &after.location,
+            member.key("x-minipod.sleep"),
+            "a one-off service cannot sleep: remove it",
+        );
     }
 
     let repeats = match service.restart.as_ref().map(|restart| restart.value) {
         None | Some(RestartRule::No) => 0,
         Some(RestartRule::OnFailure { max_retries: Some(repeats @ 1..) }) => repeats,
-        Some(_) => DEFAULT_REPEATS,
+        Some(_) => DEFAULT_BACKOFF_LIMIT,
     };
 
     let always = [RestartRule::Always, RestartRule::UnlessStopped];
     if let Some(restart) = service.restart.as_ref().filter(|restart| always.contains(&restart.value)) {
         draft.findings.note(
-            &restart.place,
+            &restart.location,
             member.key("restart"),
             "a one-off service starts again only after a failure",
         );
@@ -106,7 +110,7 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
         if let Some(restart) = member.service.restart.as_ref().filter(|restart| may_end(restart.value)) {
             let message =
                 "the service starts again whenever it ends. If it is meant to end, add `x-minipod: {one_off: true}`";
-            draft.findings.note(&restart.place, member.key("restart"), message);
+            draft.findings.note(&restart.location, member.key("restart"), message);
         }
     }
 
@@ -116,17 +120,18 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
         annotations.insert(BACK_WITH_CLAIMS, "true".to_owned());
     } else if leader.extension.rollback.is_some() && pod.claims.is_empty() {
         let reason = "a service without volumes always goes back";
-        draft.findings.without_effect(&service.place, leader.key("x-minipod.rollback"), reason);
+        draft.findings.without_effect(&service.location, leader.key("x-minipod.rollback"), reason);
     }
 
-    let watch = deploy.update_monitor.as_ref().map_or(Duration::ZERO, |monitor| monitor.value.min(MAX_WATCH));
+    let watch =
+        deploy.update_monitor.as_ref().map_or(Duration::ZERO, |monitor| monitor.value.min(MAX_OBSERVATION_PERIOD));
     if !watch.is_zero() {
         annotations.insert(WATCH, format!("{}s", health::whole_seconds(watch)));
     }
 
     if let Some((after, depth)) = &leader.extension.sleep {
         if pod.spec.host_network {
-            draft.findings.refuse(&after.place, leader.key("x-minipod.sleep"), "remove it, or `network_mode: host`");
+            draft.findings.refuse(&after.location, leader.key("x-minipod.sleep"), "remove it, or `network_mode: host`");
         }
         annotations.insert(sleep::AFTER, after.value.clone());
         annotations.extend((*depth == Depth::Stop).then(|| (sleep::DEPTH, "Stop".to_owned())));
@@ -140,9 +145,10 @@ fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is
         spec["replicas"] = replicas.value.into();
     }
 
-    let patience = group.members.iter().map(|member| health::patience(member.service)).max().unwrap_or_default();
-    if !patience.is_zero() || !watch.is_zero() {
-        let deadline = patience.saturating_add(watch + if is_loaded { START_TIME } else { PULL_TIME });
+    let time_until_unhealthy =
+        group.members.iter().map(|member| health::time_until_unhealthy(member.service)).max().unwrap_or_default();
+    if !time_until_unhealthy.is_zero() || !watch.is_zero() {
+        let deadline = time_until_unhealthy.saturating_add(watch + if is_loaded { START_TIME } else { PULL_TIME });
         // The highest number would mean no deadline.
         spec["progressDeadlineSeconds"] = health::whole_seconds(deadline).min(i32::MAX - 1).into();
     }
@@ -155,10 +161,10 @@ fn strategy(draft: &mut ProjectDraft, leader: &PodMember, pod: &PodDraft) -> Val
     if pod.is_exclusive {
         const REASON: &str = "the old pods of this service end before new ones start";
         if let Some(order) = deploy.update_order.as_ref().filter(|order| order.value == "start-first") {
-            draft.findings.without_effect(&order.place, leader.key("deploy.update_config.order"), REASON);
+            draft.findings.without_effect(&order.location, leader.key("deploy.update_config.order"), REASON);
         }
         if let Some(count) = &deploy.update_parallelism {
-            draft.findings.without_effect(&count.place, leader.key("deploy.update_config.parallelism"), REASON);
+            draft.findings.without_effect(&count.location, leader.key("deploy.update_config.parallelism"), REASON);
         }
         return json!({"type": "Recreate"});
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use minipod_compose_file::{UndecodableText, decode_text};
+use minipod_compose_file::{DecodeTextError, decode_text};
 use minipod_proto::manifest::Problem;
 
 use crate::error::CliError;
@@ -12,7 +12,7 @@ use crate::error::CliError;
 /// # Errors
 /// When some bytes are not text. The error names the line of the first such byte.
 pub fn decode(bytes: &[u8]) -> Result<String, Problem> {
-    decode_text(bytes).map_err(|UndecodableText { line, encoding }| {
+    decode_text(bytes).map_err(|DecodeTextError { line, encoding }| {
         Problem::new("", format!("line {line}: found bytes that are not {encoding}, want text"))
     })
 }

@@ -10,15 +10,15 @@ use std::{collections::BTreeMap, path::PathBuf};
 pub use parts::*;
 pub use service::*;
 
-use crate::problem::{ComposeProblem, FilePlace};
+use crate::problem::{ComposeProblem, FileLocation};
 
 /// A value with its line.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Written<T> {
+pub struct Located<T> {
     /// The value.
     pub value: T,
     /// The line of its key, or of its item in a list.
-    pub place: FilePlace,
+    pub location: FileLocation,
     /// Whether a part of the value came from a variable or an `env_file`. Messages must not show such a value, which
     /// may be secret. The default in `${NAME:-default}` does not count, because the compose file shows it.
     pub from_variable: bool,
@@ -26,15 +26,15 @@ pub struct Written<T> {
 
 /// YAML without a type of its own, after interpolation and merges.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LooseValue {
+pub enum UntypedValue {
     /// No value.
     Null,
     /// Text, a number or a boolean. An unquoted boolean is `true` or `false`, and a number is decimal.
     Text(String),
     /// A list.
-    List(Vec<Written<LooseValue>>),
+    List(Vec<Located<UntypedValue>>),
     /// A map, in the order of files and lines.
-    Map(Vec<(String, Written<LooseValue>)>),
+    Map(Vec<(String, Located<UntypedValue>)>),
 }
 
 /// A key of the specification that has no field. A key whose value is null, false or empty does not appear.
@@ -44,7 +44,7 @@ pub struct UntypedKey {
     /// `logging`, `deploy.endpoint_mode`, `networks.ipv4_address` or `volumes.bind.propagation`.
     pub key: String,
     /// Its value and line.
-    pub value: Written<LooseValue>,
+    pub value: Located<UntypedValue>,
 }
 
 /// A whole project. It has only those volumes, networks, configs and secrets that an active service uses.
@@ -73,7 +73,7 @@ pub struct ComposeProject {
     /// Secrets.
     pub secrets: BTreeMap<String, ComposeContent>,
     /// `x-minipod`.
-    pub minipod: Option<Written<LooseValue>>,
+    pub minipod: Option<Located<UntypedValue>>,
     /// `models`.
     pub untyped: Vec<UntypedKey>,
     /// Warnings, such as variables that are not set.
@@ -84,34 +84,34 @@ pub struct ComposeProject {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ComposeVolume {
     /// The line of its key.
-    pub place: FilePlace,
+    pub location: FileLocation,
     /// `name`, or the older `external.name`.
-    pub name: Option<Written<String>>,
+    pub name: Option<Located<String>>,
     /// The volume exists outside of the project.
     pub external: bool,
     /// `driver`.
-    pub driver: Option<Written<String>>,
+    pub driver: Option<Located<String>>,
     /// `driver_opts`.
-    pub driver_opts: BTreeMap<String, Written<String>>,
+    pub driver_opts: BTreeMap<String, Located<String>>,
     /// `labels`.
-    pub labels: BTreeMap<String, Written<String>>,
+    pub labels: BTreeMap<String, Located<String>>,
     /// `x-minipod`.
-    pub minipod: Option<Written<LooseValue>>,
+    pub minipod: Option<Located<UntypedValue>>,
 }
 
 /// An entry of the project's `networks`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ComposeNetwork {
     /// The line of its key. An implied `default` has the first file, without a line.
-    pub place: FilePlace,
+    pub location: FileLocation,
     /// `name`, or the older `external.name`.
-    pub name: Option<Written<String>>,
+    pub name: Option<Located<String>>,
     /// The network exists outside of the project.
     pub external: bool,
     /// The network has no way to the outside.
     pub internal: bool,
     /// `driver`.
-    pub driver: Option<Written<String>>,
+    pub driver: Option<Located<String>>,
     /// `attachable`, `driver_opts`, `enable_ipv4`, `enable_ipv6`, `ipam`, `labels`.
     pub untyped: Vec<UntypedKey>,
 }
@@ -120,11 +120,11 @@ pub struct ComposeNetwork {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ComposeContent {
     /// The line of its key.
-    pub place: FilePlace,
+    pub location: FileLocation,
     /// `name`, or the older `external.name`.
-    pub name: Option<Written<String>>,
+    pub name: Option<Located<String>>,
     /// The source of its bytes.
-    pub source: Written<ContentSource>,
+    pub source: Located<ContentSource>,
     /// `driver`, `driver_opts`, `labels`, `template_driver`.
     pub untyped: Vec<UntypedKey>,
 }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, net::IpAddr, ops::RangeInclusive, path::PathBuf, time::Duration};
 
-use super::Written;
+use super::Located;
 
 /// `build`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -14,20 +14,20 @@ pub struct ImageBuild {
     pub dockerfile: Option<String>,
     pub dockerfile_inline: Option<String>,
     /// A name without a value has the value of the variable, and is missing if that is not set.
-    pub args: BTreeMap<String, Written<String>>,
+    pub args: BTreeMap<String, Located<String>>,
     pub target: Option<String>,
-    pub labels: BTreeMap<String, Written<String>>,
+    pub labels: BTreeMap<String, Located<String>>,
     /// Absolute paths, addresses, or `service:NAME`.
-    pub additional_contexts: BTreeMap<String, Written<String>>,
+    pub additional_contexts: BTreeMap<String, Located<String>>,
     /// `default`, or `ID=PATH`.
     pub ssh: Vec<String>,
     /// `target` is the secret's id in the Dockerfile.
-    pub secrets: Vec<Written<ContentMount>>,
+    pub secrets: Vec<Located<ContentMount>>,
     pub cache_from: Vec<String>,
     pub cache_to: Vec<String>,
     pub tags: Vec<String>,
     pub platforms: Vec<String>,
-    pub extra_hosts: Vec<Written<ExtraHost>>,
+    pub extra_hosts: Vec<Located<ExtraHost>>,
     pub network: Option<String>,
     pub shm_size_bytes: Option<u64>,
     pub no_cache: bool,
@@ -204,23 +204,23 @@ pub struct UlimitPair {
 /// Limits or reservations. A value of 0 means none, so it is `None` here.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ResourceAmounts {
-    pub cpu_millis: Option<Written<u64>>,
-    pub memory_bytes: Option<Written<u64>>,
+    pub cpu_millis: Option<Located<u64>>,
+    pub memory_bytes: Option<Located<u64>>,
 }
 
 /// The keys of `deploy` that have no twin in the service.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeploySettings {
     /// `replicated`, `global`, `replicated-job` or `global-job`.
-    pub mode: Option<Written<String>>,
+    pub mode: Option<Located<String>>,
     /// `placement.constraints`, such as `node.labels.disk == ssd`.
-    pub constraints: Vec<Written<String>>,
+    pub constraints: Vec<Located<String>>,
     /// `update_config.order`: `start-first` or `stop-first`.
-    pub update_order: Option<Written<String>>,
+    pub update_order: Option<Located<String>>,
     /// `update_config.parallelism`.
-    pub update_parallelism: Option<Written<u32>>,
+    pub update_parallelism: Option<Located<u32>>,
     /// `update_config.failure_action`: `continue`, `rollback` or `pause`.
-    pub update_failure_action: Option<Written<String>>,
+    pub update_failure_action: Option<Located<String>>,
     /// `update_config.monitor`.
-    pub update_monitor: Option<Written<Duration>>,
+    pub update_monitor: Option<Located<Duration>>,
 }

@@ -2,103 +2,103 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{LooseValue, UntypedKey, Written, parts::*};
-use crate::problem::FilePlace;
+use super::{Located, UntypedKey, UntypedValue, parts::*};
+use crate::problem::FileLocation;
 
 /// A service. A field without a comment of its own has the meaning of the key with its name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct ComposeService {
     /// The line of the service's name.
-    pub place: FilePlace,
+    pub location: FileLocation,
     /// A service has `image`, `build` or both, unless it has the untyped key `provider`.
-    pub image: Option<Written<String>>,
-    pub build: Option<Written<ImageBuild>>,
+    pub image: Option<Located<String>>,
+    pub build: Option<Located<ImageBuild>>,
     /// `always`, `never`, `missing` (also for `if_not_present`), `build`, `refresh`, `daily`, `weekly` or `every_...`.
-    pub pull_policy: Option<Written<String>>,
-    pub platform: Option<Written<String>>,
+    pub pull_policy: Option<Located<String>>,
+    pub platform: Option<Located<String>>,
     pub profiles: Vec<String>,
 
     /// A text is split as a shell splits it. An empty list removes the image's command.
-    pub command: Option<Written<Vec<String>>>,
+    pub command: Option<Located<Vec<String>>>,
     /// As `command`.
-    pub entrypoint: Option<Written<Vec<String>>>,
+    pub entrypoint: Option<Located<Vec<String>>>,
     /// `environment` over `env_file`. A name without a value has the value of the variable, and is missing if that
     /// is not set.
-    pub environment: BTreeMap<String, Written<String>>,
-    pub working_dir: Option<Written<String>>,
+    pub environment: BTreeMap<String, Located<String>>,
+    pub working_dir: Option<Located<String>>,
     /// `USER` or `USER:GROUP`, each a name or a number.
-    pub user: Option<Written<String>>,
-    pub group_add: Vec<Written<String>>,
-    pub init: Option<Written<bool>>,
-    pub tty: Option<Written<bool>>,
-    pub stdin_open: Option<Written<bool>>,
-    pub stop_signal: Option<Written<String>>,
-    pub stop_grace_period: Option<Written<Duration>>,
-    pub post_start: Vec<Written<LifecycleHook>>,
-    pub pre_stop: Vec<Written<LifecycleHook>>,
-    pub healthcheck: Option<Written<Healthcheck>>,
+    pub user: Option<Located<String>>,
+    pub group_add: Vec<Located<String>>,
+    pub init: Option<Located<bool>>,
+    pub tty: Option<Located<bool>>,
+    pub stdin_open: Option<Located<bool>>,
+    pub stop_signal: Option<Located<String>>,
+    pub stop_grace_period: Option<Located<Duration>>,
+    pub post_start: Vec<Located<LifecycleHook>>,
+    pub pre_stop: Vec<Located<LifecycleHook>>,
+    pub healthcheck: Option<Located<Healthcheck>>,
     /// `deploy.restart_policy`, or else `restart`.
-    pub restart: Option<Written<RestartRule>>,
+    pub restart: Option<Located<RestartRule>>,
     /// With the services that `links`, `volumes_from` and `service:NAME` imply. All of them are active, and form no
     /// circle.
-    pub depends_on: BTreeMap<String, Written<ServiceDependency>>,
+    pub depends_on: BTreeMap<String, Located<ServiceDependency>>,
 
     /// One entry for each port of a range.
-    pub ports: Vec<Written<PortMapping>>,
+    pub ports: Vec<Located<PortMapping>>,
     /// One entry for each port of a range. Only `target` and `protocol` are set.
-    pub expose: Vec<Written<PortMapping>>,
+    pub expose: Vec<Located<PortMapping>>,
     /// The networks, each with the service's aliases in it. It has `default` if the service names neither a network nor
     /// a `network_mode`.
-    pub networks: BTreeMap<String, Written<Vec<String>>>,
+    pub networks: BTreeMap<String, Located<Vec<String>>>,
     /// Such as `host`, `none`, `bridge`, `service:NAME` or `container:NAME`.
-    pub network_mode: Option<Written<String>>,
-    pub links: Vec<Written<ServiceLink>>,
-    pub container_name: Option<Written<String>>,
-    pub hostname: Option<Written<String>>,
-    pub domainname: Option<Written<String>>,
-    pub extra_hosts: Vec<Written<ExtraHost>>,
-    pub dns: Vec<Written<String>>,
-    pub dns_search: Vec<Written<String>>,
-    pub dns_opt: Vec<Written<String>>,
+    pub network_mode: Option<Located<String>>,
+    pub links: Vec<Located<ServiceLink>>,
+    pub container_name: Option<Located<String>>,
+    pub hostname: Option<Located<String>>,
+    pub domainname: Option<Located<String>>,
+    pub extra_hosts: Vec<Located<ExtraHost>>,
+    pub dns: Vec<Located<String>>,
+    pub dns_search: Vec<Located<String>>,
+    pub dns_opt: Vec<Located<String>>,
 
     /// `volumes`, and then `tmpfs`. Each target appears once.
-    pub mounts: Vec<Written<ServiceMount>>,
+    pub mounts: Vec<Located<ServiceMount>>,
     /// `SERVICE` or `container:NAME`, perhaps with `:ro` or `:rw`.
-    pub volumes_from: Vec<Written<String>>,
-    pub configs: Vec<Written<ContentMount>>,
-    pub secrets: Vec<Written<ContentMount>>,
-    pub devices: Vec<Written<DeviceMapping>>,
-    pub shm_size_bytes: Option<Written<u64>>,
+    pub volumes_from: Vec<Located<String>>,
+    pub configs: Vec<Located<ContentMount>>,
+    pub secrets: Vec<Located<ContentMount>>,
+    pub devices: Vec<Located<DeviceMapping>>,
+    pub shm_size_bytes: Option<Located<u64>>,
 
-    pub privileged: Option<Written<bool>>,
-    pub read_only: Option<Written<bool>>,
+    pub privileged: Option<Located<bool>>,
+    pub read_only: Option<Located<bool>>,
     /// As written, such as `NET_ADMIN`, `CAP_NET_ADMIN` or `all`.
-    pub cap_add: Vec<Written<String>>,
-    pub cap_drop: Vec<Written<String>>,
-    pub security_opt: Vec<Written<String>>,
-    pub sysctls: BTreeMap<String, Written<String>>,
-    pub ulimits: BTreeMap<String, Written<UlimitPair>>,
-    pub pid: Option<Written<String>>,
-    pub ipc: Option<Written<String>>,
+    pub cap_add: Vec<Located<String>>,
+    pub cap_drop: Vec<Located<String>>,
+    pub security_opt: Vec<Located<String>>,
+    pub sysctls: BTreeMap<String, Located<String>>,
+    pub ulimits: BTreeMap<String, Located<UlimitPair>>,
+    pub pid: Option<Located<String>>,
+    pub ipc: Option<Located<String>>,
 
     /// `scale` or `deploy.replicas`.
-    pub replicas: Option<Written<u32>>,
+    pub replicas: Option<Located<u32>>,
     /// `cpus` and `mem_limit`, or `deploy.resources.limits`.
     pub limits: ResourceAmounts,
     /// `mem_reservation`, or `deploy.resources.reservations`.
     pub reservations: ResourceAmounts,
     /// `pids_limit` or `deploy.resources.limits.pids`. -1 means no limit.
-    pub pids_limit: Option<Written<i64>>,
+    pub pids_limit: Option<Located<i64>>,
     /// `gpus` and `deploy.resources.reservations.devices`.
-    pub device_requests: Vec<Written<DeviceRequest>>,
+    pub device_requests: Vec<Located<DeviceRequest>>,
     pub deploy: DeploySettings,
 
     /// `labels` over `label_file`.
-    pub labels: BTreeMap<String, Written<String>>,
-    pub annotations: BTreeMap<String, Written<String>>,
+    pub labels: BTreeMap<String, Located<String>>,
+    pub annotations: BTreeMap<String, Located<String>>,
     /// `x-minipod`.
-    pub minipod: Option<Written<LooseValue>>,
+    pub minipod: Option<Located<UntypedValue>>,
     /// The other keys. [`UNTYPED_SERVICE_KEYS`] lists all that can appear.
     pub untyped: Vec<UntypedKey>,
 }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    loading::Loading,
-    model::{ComposeProject, ComposeService, ContentMount, MountSource, Written},
-    problem::{FilePlace, quoted, suggestion},
+    load_context::LoadContext,
+    model::{ComposeProject, ComposeService, ContentMount, Located, MountSource},
+    problem::{FileLocation, quoted, suggestion},
 };
 
 /// A name that a service uses.
@@ -14,7 +14,7 @@ pub(super) struct EntryReference<'a> {
     pub section: &'static str,
     pub name: &'a str,
     service: &'a str,
-    place: &'a FilePlace,
+    location: &'a FileLocation,
     from_variable: bool,
 }
 
@@ -22,25 +22,25 @@ pub(super) struct EntryReference<'a> {
 pub(super) fn references(services: &BTreeMap<String, ComposeService>) -> Vec<EntryReference<'_>> {
     let mut found = Vec::new();
     for (service_name, service) in services {
-        let mut add = |section, name, place, from_variable| {
-            found.push(EntryReference { section, name, service: service_name, place, from_variable });
+        let mut add = |section, name, location, from_variable| {
+            found.push(EntryReference { section, name, service: service_name, location, from_variable });
         };
         for mount in &service.mounts {
             if let MountSource::Volume { name: Some(name), .. } = &mount.value.source {
-                add("volumes", name, &mount.place, mount.from_variable);
+                add("volumes", name, &mount.location, mount.from_variable);
             }
         }
 
         for (name, network) in &service.networks {
-            add("networks", name, &network.place, network.from_variable);
+            add("networks", name, &network.location, network.from_variable);
         }
 
-        let of_build: &[Written<ContentMount>] = service.build.as_ref().map_or(&[], |build| &build.value.secrets);
+        let of_build: &[Located<ContentMount>] = service.build.as_ref().map_or(&[], |build| &build.value.secrets);
         for (section, mounts) in
             [("configs", &service.configs[..]), ("secrets", &service.secrets), ("secrets", of_build)]
         {
             for mount in mounts {
-                add(section, &mount.value.source, &mount.place, mount.from_variable);
+                add(section, &mount.value.source, &mount.location, mount.from_variable);
             }
         }
     }
@@ -53,7 +53,7 @@ fn shown(name: &str, from_variable: bool) -> String {
 }
 
 impl EntryReference<'_> {
-    pub fn report_undefined<'k>(&self, loading: &Loading, known: impl Iterator<Item = &'k str>) {
+    pub fn report_undefined<'k>(&self, loading: &LoadContext, known: impl Iterator<Item = &'k str>) {
         let Self { section, name, .. } = self;
         let hint = match suggestion(name, known) {
             _ if *section == "volumes" && name.contains('/') => "; a path begins with ./ or /".to_owned(),
@@ -61,12 +61,12 @@ impl EntryReference<'_> {
             None => format!(": add it to {section} at the top level of the file"),
         };
         let message = format!("found {}, want one of the project's {section}{hint}", shown(name, self.from_variable));
-        loading.error(self.place, &format!("services.{}.{section}", self.service), message);
+        loading.error(self.location, &format!("services.{}.{section}", self.service), message);
     }
 }
 
 /// Checks `depends_on`, and removes the entries for inactive services that are not required.
-pub(super) fn check_dependencies(loading: &Loading, project: &mut ComposeProject) {
+pub(super) fn check_dependencies(loading: &LoadContext, project: &mut ComposeProject) {
     let active: BTreeSet<String> = project.services.keys().cloned().collect();
     for (service_name, service) in &mut project.services {
         service.depends_on.retain(|name, dependency| {
@@ -85,16 +85,16 @@ pub(super) fn check_dependencies(loading: &Loading, project: &mut ComposeProject
                     format!("found {found}, want a service of the project{hint}")
                 }
             };
-            loading.error(&dependency.place, &format!("services.{service_name}"), message);
+            loading.error(&dependency.location, &format!("services.{service_name}"), message);
             false
         });
     }
 
-    check_circles(loading, &project.services);
+    check_cycles(loading, &project.services);
 }
 
 /// Reports the first circle. The search has a stack of its own, because a chain of services has no limit.
-fn check_circles(loading: &Loading, services: &BTreeMap<String, ComposeService>) {
+fn check_cycles(loading: &LoadContext, services: &BTreeMap<String, ComposeService>) {
     let mut is_finished: BTreeMap<&str, bool> = BTreeMap::new();
     for (start, service) in services {
         let mut chain = vec![(start.as_str(), service.depends_on.iter())];
@@ -110,11 +110,11 @@ fn check_circles(loading: &Loading, services: &BTreeMap<String, ComposeService>)
             match is_finished.get(next.as_str()) {
                 Some(true) => {}
                 Some(false) => {
-                    let circle: Vec<&str> =
+                    let cycle: Vec<&str> =
                         chain.iter().map(|(name, _)| *name).skip_while(|name| name != next).collect();
                     let message =
-                        format!("the services wait for each other in a circle: {} -> {next}", circle.join(" -> "));
-                    return loading.error(&dependency.place, &format!("services.{current}"), message);
+                        format!("the services wait for each other in a circle: {} -> {next}", cycle.join(" -> "));
+                    return loading.error(&dependency.location, &format!("services.{current}"), message);
                 }
                 None => {
                     is_finished.insert(next, false);
@@ -126,18 +126,18 @@ fn check_circles(loading: &Loading, services: &BTreeMap<String, ComposeService>)
 }
 
 /// A `container_name` belongs to one container.
-pub(super) fn check_container_names(loading: &Loading, services: &BTreeMap<String, ComposeService>) {
+pub(super) fn check_container_names(loading: &LoadContext, services: &BTreeMap<String, ComposeService>) {
     let mut owners = BTreeMap::new();
     for (service_name, service) in services {
         let Some(name) = &service.container_name else { continue };
         let key = format!("services.{service_name}.container_name");
         if let Some(other) = owners.insert(&name.value, service_name) {
-            loading.error(&name.place, &key, format!("the service {other} has the same name, want another one"));
+            loading.error(&name.location, &key, format!("the service {other} has the same name, want another one"));
         }
 
         if service.replicas.as_ref().is_some_and(|replicas| replicas.value > 1) {
             loading.error(
-                &name.place,
+                &name.location,
                 &key,
                 "a name fits only one container, want no container_name with several replicas",
             );

@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, io::ErrorKind};
 use super::field::{FieldReader, MapReader, last_of_each};
 use crate::{
     env_file::{EnvFile, EnvValues},
-    loading::read_fault,
-    model::Written,
+    load_context::describe_read_error,
+    model::Located,
     tree::YamlValue,
 };
 
@@ -19,7 +19,7 @@ struct NamedEnvFile<'a> {
 }
 
 /// Reads `environment` or `build.args`. A name without a value has the value of the variable, if that is set.
-pub(super) fn variables(fields: &MapReader, key: &'static str) -> BTreeMap<String, Option<Written<String>>> {
+pub(super) fn variables(fields: &MapReader, key: &'static str) -> BTreeMap<String, Option<Located<String>>> {
     let mut variables = BTreeMap::new();
     for (name, field) in fields.entries(key) {
         let value = match &field.node.value {
@@ -35,7 +35,7 @@ pub(super) fn variables(fields: &MapReader, key: &'static str) -> BTreeMap<Strin
                         "YAML reads this value as a number, and changes its spelling; put it in quotes".to_owned(),
                     );
                 }
-                field.text().map(|text| field.node.written(text))
+                field.text().map(|text| field.node.located(text))
             }
         };
         variables.insert(name.to_owned(), value);
@@ -76,14 +76,16 @@ fn values_of_files(
     let loading = fields.field.owner.loading;
     let mut values = EnvValues::new();
     let files = last_of_each(fields.list(key, &named_file), |file| file.path.clone());
-    for Written { value: file, .. } in files.into_iter().filter(|_| is_active) {
+    for Located { value: file, .. } in files.into_iter().filter(|_| is_active) {
         let outer = |name: &str| loading.variable(&file.field.node.origin.variables, name).or_else(|| own(name));
-        let reader = EnvFile { loading, place: loading.place_of(&file.path), outer: &outer };
+        let reader = EnvFile { loading, location: loading.location_of(&file.path), outer: &outer };
         match loading.read_text(&file.path).map(Option::unwrap_or_default) {
             Ok(text) if file.is_raw => reader.read_raw(&text, &mut values),
             Ok(text) => reader.read(&text, &mut values),
             Err(error) if error.kind() == ErrorKind::NotFound && !file.is_required => {}
-            Err(error) => file.field.report(format!("cannot read {}: {}", file.field.node.shown(), read_fault(&error))),
+            Err(error) => {
+                file.field.report(format!("cannot read {}: {}", file.field.node.shown(), describe_read_error(&error)))
+            }
         }
     }
 

@@ -9,8 +9,8 @@ use std::{
 };
 
 use crate::{
-    loading::Loading,
-    model::{LooseValue, UntypedKey, Written},
+    load_context::LoadContext,
+    model::{Located, UntypedKey, UntypedValue},
     problem::{quoted, suggestion},
     syntax::{amounts, paths},
     tree::{YamlNode, YamlValue},
@@ -18,13 +18,13 @@ use crate::{
 
 /// A service or another entry that collects its untyped keys.
 pub(crate) struct KeyOwner<'a> {
-    pub loading: &'a Loading<'a>,
+    pub loading: &'a LoadContext<'a>,
     allowed: &'static [&'static str],
     untyped: RefCell<Vec<UntypedKey>>,
 }
 
 impl<'a> KeyOwner<'a> {
-    pub fn new(loading: &'a Loading<'a>, allowed: &'static [&'static str]) -> Self {
+    pub fn new(loading: &'a LoadContext<'a>, allowed: &'static [&'static str]) -> Self {
         Self { loading, allowed, untyped: RefCell::default() }
     }
 
@@ -32,7 +32,7 @@ impl<'a> KeyOwner<'a> {
         FieldReader { owner: self, node, key: key.to_owned(), prefix: String::new() }
     }
 
-    pub fn keep(&self, key: &str, value: Written<LooseValue>) {
+    pub fn keep(&self, key: &str, value: Located<UntypedValue>) {
         self.untyped.borrow_mut().push(UntypedKey { key: key.to_owned(), value });
     }
 }
@@ -50,7 +50,7 @@ pub(crate) struct FieldReader<'a> {
 
 impl<'a> FieldReader<'a> {
     pub fn report(&self, message: impl Into<String>) {
-        self.owner.loading.error(&self.node.place(), &self.key, message);
+        self.owner.loading.error(&self.node.location(), &self.key, message);
     }
 
     pub fn fail<T>(&self, message: impl Into<String>) -> Option<T> {
@@ -58,31 +58,31 @@ impl<'a> FieldReader<'a> {
         None
     }
 
-    pub fn wrong<T>(&self, want: &str) -> Option<T> {
+    pub fn fail_expecting<T>(&self, want: &str) -> Option<T> {
         self.fail(format!("found {}, want {want}", self.node.shown()))
     }
 
     pub fn warn(&self, message: String) {
-        self.owner.loading.warn(&self.node.place(), &self.key, message);
+        self.owner.loading.warn(&self.node.location(), &self.key, message);
     }
 
     /// The value of a variable, as the file of this value sees it.
-    pub fn variable(&self, name: &str) -> Option<Written<String>> {
+    pub fn variable(&self, name: &str) -> Option<Located<String>> {
         let loading = self.owner.loading;
-        let place = self.node.place();
-        loading.charge(&place, 0, 0)?;
+        let location = self.node.location();
+        loading.charge(&location, 0, 0)?;
         let value = loading.variable(&self.node.origin.variables, name)?;
-        loading.charge(&place, 0, value.len())?;
-        Some(Written { value, place, from_variable: true })
+        loading.charge(&location, 0, value.len())?;
+        Some(Located { value, location, from_variable: true })
     }
 
     pub fn parsed<T>(&self, want: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
-        self.node.text().and_then(parse).or_else(|| self.wrong(want))
+        self.node.text().and_then(parse).or_else(|| self.fail_expecting(want))
     }
 
     /// As `parsed`, for a parser whose error says what would be right.
     pub fn checked<T>(&self, parse: impl FnOnce(&str) -> Result<T, &'static str>) -> Option<T> {
-        parse(&self.text()?).map_or_else(|want| self.wrong(want), Some)
+        parse(&self.text()?).map_or_else(|want| self.fail_expecting(want), Some)
     }
 
     pub fn text(&self) -> Option<String> {
@@ -90,7 +90,7 @@ impl<'a> FieldReader<'a> {
     }
 
     /// An empty text gives `None` without an error, because `user: ${UNSET}` means no user.
-    pub fn filled(&self) -> Option<String> {
+    pub fn non_empty_text(&self) -> Option<String> {
         self.text().filter(|text| !text.is_empty())
     }
 
@@ -178,9 +178,9 @@ impl<'a> FieldReader<'a> {
     /// Reads a map with fixed keys. `read` must ask for all keys before it gives up, or they count as unknown.
     pub fn fields<T>(&self, read: impl FnOnce(&MapReader<'a>) -> Option<T>) -> Option<T> {
         if self.node.map().is_none() && !self.node.is_null() {
-            return self.wrong("a map of keys");
+            return self.fail_expecting("a map of keys");
         }
-        let fields = MapReader { field: self.clone(), asked: RefCell::default(), is_checked: Cell::new(false) };
+        let fields = MapReader { field: self.clone(), known_keys: RefCell::default(), is_checked: Cell::new(false) };
         let result = read(&fields);
         fields.check_other_keys();
         result
@@ -198,7 +198,7 @@ fn flag_of(text: &str) -> Option<bool> {
 /// A map with fixed keys. A key without a value counts as missing.
 pub(crate) struct MapReader<'a> {
     pub field: FieldReader<'a>,
-    asked: RefCell<Vec<&'static str>>,
+    known_keys: RefCell<Vec<&'static str>>,
     is_checked: Cell<bool>,
 }
 
@@ -207,7 +207,7 @@ type ReadValue<'r, 'a, T> = &'r dyn Fn(&FieldReader<'a>) -> Option<T>;
 
 impl<'a> MapReader<'a> {
     pub fn get(&self, key: &'static str) -> Option<FieldReader<'a>> {
-        self.asked.borrow_mut().push(key);
+        self.known_keys.borrow_mut().push(key);
         let node = self.field.node.get(key).filter(|node| !node.is_null())?;
         Some(FieldReader { prefix: format!("{}{key}.", self.field.prefix), ..self.field.entry(key, node) })
     }
@@ -220,13 +220,13 @@ impl<'a> MapReader<'a> {
         read(&self.get(key)?)
     }
 
-    pub fn written<T>(&self, key: &'static str, read: ReadValue<'_, 'a, T>) -> Option<Written<T>> {
+    pub fn located<T>(&self, key: &'static str, read: ReadValue<'_, 'a, T>) -> Option<Located<T>> {
         let field = self.get(key)?;
-        Some(field.node.written(read(&field)?))
+        Some(field.node.located(read(&field)?))
     }
 
-    pub fn text(&self, key: &'static str) -> Option<Written<String>> {
-        self.written(key, &FieldReader::filled)
+    pub fn text(&self, key: &'static str) -> Option<Located<String>> {
+        self.located(key, &FieldReader::non_empty_text)
     }
 
     pub fn is_set(&self, key: &'static str) -> bool {
@@ -241,13 +241,13 @@ impl<'a> MapReader<'a> {
         self.get(key).map(|field| field.entries()).unwrap_or_default()
     }
 
-    pub fn list<T>(&self, key: &'static str, read: ReadValue<'_, 'a, T>) -> Vec<Written<T>> {
-        self.items(key).iter().filter_map(|item| Some(item.node.written(read(item)?))).collect()
+    pub fn list<T>(&self, key: &'static str, read: ReadValue<'_, 'a, T>) -> Vec<Located<T>> {
+        self.items(key).iter().filter_map(|item| Some(item.node.located(read(item)?))).collect()
     }
 
     /// A list in which each text appears once.
-    pub fn texts(&self, key: &'static str) -> Vec<Written<String>> {
-        last_of_each(self.list(key, &FieldReader::filled), Clone::clone)
+    pub fn texts(&self, key: &'static str) -> Vec<Located<String>> {
+        last_of_each(self.list(key, &FieldReader::non_empty_text), Clone::clone)
     }
 
     pub fn plain_texts(&self, key: &'static str) -> Vec<String> {
@@ -255,10 +255,10 @@ impl<'a> MapReader<'a> {
     }
 
     /// A map of texts. A name without a value has an empty one.
-    pub fn pairs(&self, key: &'static str) -> BTreeMap<String, Written<String>> {
+    pub fn pairs(&self, key: &'static str) -> BTreeMap<String, Located<String>> {
         let pairs = self.entries(key).into_iter().filter_map(|(name, field)| {
             let text = if field.node.is_null() { String::new() } else { field.text()? };
-            Some((name.to_owned(), field.node.written(text)))
+            Some((name.to_owned(), field.node.located(text)))
         });
         pairs.collect()
     }
@@ -269,15 +269,15 @@ impl<'a> MapReader<'a> {
     }
 
     /// The value of `x-minipod`.
-    pub fn minipod(&self) -> Option<Written<LooseValue>> {
-        Some(self.get("x-minipod")?.node.loose())
+    pub fn minipod(&self) -> Option<Located<UntypedValue>> {
+        Some(self.get("x-minipod")?.node.to_untyped())
     }
 
     /// Ends the reading of the owner's own map, and returns the untyped keys of all its levels.
     pub fn untyped(&self) -> Vec<UntypedKey> {
         self.check_other_keys();
         let mut untyped = self.field.owner.untyped.take();
-        untyped.sort_by_key(|untyped| untyped.value.place.clone());
+        untyped.sort_by_key(|untyped| untyped.value.location.clone());
         untyped
     }
 
@@ -286,14 +286,15 @@ impl<'a> MapReader<'a> {
             return;
         }
 
-        let asked = self.asked.borrow();
+        let known_keys = self.known_keys.borrow();
         let field = &self.field;
         let allowed = field.owner.allowed.iter().filter_map(|key| key.strip_prefix(&field.prefix));
         let untyped = allowed.filter(|key| !key.contains('.'));
-        for (key, node) in field.node.map().into_iter().flatten().filter(|(key, _)| !asked.contains(&key.as_str())) {
+        for (key, node) in field.node.map().into_iter().flatten().filter(|(key, _)| !known_keys.contains(&key.as_str()))
+        {
             if untyped.clone().any(|untyped| untyped == key) {
-                if asks_for_something(node) {
-                    field.owner.keep(&format!("{}{key}", field.prefix), node.loose());
+                if has_meaningful_value(node) {
+                    field.owner.keep(&format!("{}{key}", field.prefix), node.to_untyped());
                 }
             } else if key == "x-minipod" {
                 field.entry(key, node).report("want this key only in the project, a service or a volume");
@@ -302,13 +303,13 @@ impl<'a> MapReader<'a> {
                     field.entry(key, node).warn("this key has no effect; did you mean x-minipod?".to_owned());
                 }
             } else {
-                let known: BTreeSet<&str> = asked.iter().copied().chain(untyped.clone()).collect();
+                let known: BTreeSet<&str> = known_keys.iter().copied().chain(untyped.clone()).collect();
                 let hint = suggestion(key, known.iter().copied()).unwrap_or_else(|| match known.len() {
                     ..=12 => format!(", want one of {}", Vec::from_iter(known).join(", ")),
                     _ => "; check its indentation, or begin a key of your own with x-".to_owned(),
                 });
                 field.owner.loading.error(
-                    &node.place(),
+                    &node.location(),
                     &field.key,
                     format!("found the unknown key {}{hint}", quoted(key)),
                 );
@@ -317,7 +318,7 @@ impl<'a> MapReader<'a> {
     }
 }
 
-fn asks_for_something(node: &YamlNode) -> bool {
+fn has_meaningful_value(node: &YamlNode) -> bool {
     match &node.value {
         YamlValue::Null => false,
         YamlValue::Text(text) => !matches!(text.as_str(), "" | "false"),
@@ -328,7 +329,7 @@ fn asks_for_something(node: &YamlNode) -> bool {
 }
 
 /// Of the items with the same identity, the last one stays, at the position of the first one.
-pub(crate) fn last_of_each<T, K: Ord>(items: Vec<Written<T>>, identity: fn(&T) -> K) -> Vec<Written<T>> {
+pub(crate) fn last_of_each<T, K: Ord>(items: Vec<Located<T>>, identity: fn(&T) -> K) -> Vec<Located<T>> {
     let mut kept = Vec::new();
     let mut positions = BTreeMap::new();
     for item in items {

@@ -15,13 +15,13 @@ pub(super) fn read_build(fields: &MapReader, directory: &Path) -> Option<ImageBu
     let additional_contexts = fields.entries("additional_contexts").into_iter();
     let build = ImageBuild {
         context: fields.value("context", &context).unwrap_or_else(|| directory.to_string_lossy().into_owned()),
-        dockerfile: fields.value("dockerfile", &FieldReader::filled),
-        dockerfile_inline: fields.value("dockerfile_inline", &FieldReader::filled),
+        dockerfile: fields.value("dockerfile", &FieldReader::non_empty_text),
+        dockerfile_inline: fields.value("dockerfile_inline", &FieldReader::non_empty_text),
         args: variables(fields, "args").into_iter().filter_map(|(name, value)| Some((name, value?))).collect(),
-        target: fields.value("target", &FieldReader::filled),
+        target: fields.value("target", &FieldReader::non_empty_text),
         labels: fields.pairs("labels"),
         additional_contexts: additional_contexts
-            .filter_map(|(name, field)| Some((name.to_owned(), field.node.written(context(&field)?))))
+            .filter_map(|(name, field)| Some((name.to_owned(), field.node.located(context(&field)?))))
             .collect(),
         ssh: fields.entries("ssh").iter().filter_map(|(id, field)| ssh_key(id, field)).collect(),
         secrets: content_mounts(fields, "secrets", None),
@@ -30,7 +30,7 @@ pub(super) fn read_build(fields: &MapReader, directory: &Path) -> Option<ImageBu
         tags: fields.plain_texts("tags"),
         platforms: fields.plain_texts("platforms"),
         extra_hosts: extra_hosts(fields),
-        network: fields.value("network", &FieldReader::filled),
+        network: fields.value("network", &FieldReader::non_empty_text),
         shm_size_bytes: fields.value("shm_size", &FieldReader::bytes),
         no_cache: fields.is_set("no_cache"),
         pull: fields.is_set("pull"),

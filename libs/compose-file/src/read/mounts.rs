@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::field::{FieldReader, MapReader, last_of_each};
 use crate::{
-    model::{ComposeService, ContentMount, DeviceMapping, LooseValue, MountSource, ServiceMount, Written},
+    model::{ComposeService, ContentMount, DeviceMapping, Located, MountSource, ServiceMount, UntypedValue},
     syntax::{amounts, paths::in_container},
 };
 
@@ -12,7 +12,7 @@ pub(super) fn read_mounts(fields: &MapReader, service: &mut ComposeService) {
     service.mounts = last_of_each(fields.list("volumes", &mount), |mount| mount.target.clone());
     let targets: BTreeSet<String> = service.mounts.iter().map(|mount| mount.value.target.clone()).collect();
     let in_memory = fields.list("tmpfs", &|item| match tmpfs(item)? {
-        mount if targets.contains(&mount.target) => item.wrong("a path that no entry of volumes has"),
+        mount if targets.contains(&mount.target) => item.fail_expecting("a path that no entry of volumes has"),
         mount => Some(mount),
     });
     service.mounts.extend(last_of_each(in_memory, |mount| mount.target.clone()));
@@ -20,7 +20,7 @@ pub(super) fn read_mounts(fields: &MapReader, service: &mut ComposeService) {
     service.configs = content_mounts(fields, "configs", Some("/"));
     service.secrets = content_mounts(fields, "secrets", Some("/run/secrets"));
     service.devices = last_of_each(fields.list("devices", &device), |device| device.target.clone());
-    service.shm_size_bytes = fields.written("shm_size", &FieldReader::bytes).filter(|size| size.value > 0);
+    service.shm_size_bytes = fields.located("shm_size", &FieldReader::bytes).filter(|size| size.value > 0);
 }
 
 fn mount(item: &FieldReader) -> Option<ServiceMount> {
@@ -36,19 +36,19 @@ fn short_mount(item: &FieldReader) -> Option<ServiceMount> {
                 && drive != "."
                 && (path.starts_with('\\') || rest.first().is_some_and(|next| next.starts_with('/'))) =>
         {
-            return item.wrong("a path without a drive of Windows, such as ./data:/data");
+            return item.fail_expecting("a path without a drive of Windows, such as ./data:/data");
         }
         [target] if !target.is_empty() => (None, target, ""),
         [source, target] if !parts.contains(&"") => (Some(source), target, ""),
         [source, target, options] if !parts.contains(&"") => (Some(source), target, options),
-        _ => return item.wrong("[SOURCE:]TARGET[:OPTIONS], such as data:/var/lib/data or ./site:/srv:ro"),
+        _ => return item.fail_expecting("[SOURCE:]TARGET[:OPTIONS], such as data:/var/lib/data or ./site:/srv:ro"),
     };
 
     let mut read_only = false;
     let mut nocopy = false;
     for option in options.split(',').filter(|option| !option.is_empty()) {
-        item.owner.loading.charge(&item.node.place(), 1, 0)?;
-        let keep = |key| item.owner.keep(key, item.node.written(LooseValue::Text(option.to_owned())));
+        item.owner.loading.charge(&item.node.location(), 1, 0)?;
+        let keep = |key| item.owner.keep(key, item.node.located(UntypedValue::Text(option.to_owned())));
         match option {
             "ro" | "rw" => read_only = option == "ro",
             "nocopy" => nocopy = true,
@@ -74,15 +74,15 @@ fn bind(field: &FieldReader, path: &str, create_host_path: bool) -> Option<Mount
 fn long_mount(fields: &MapReader) -> Option<ServiceMount> {
     let kind =
         fields.required("type").and_then(|kind| kind.one_of(&["volume", "bind", "tmpfs", "image", "npipe", "cluster"]));
-    let name = fields.value("source", &FieldReader::filled);
+    let name = fields.value("source", &FieldReader::non_empty_text);
     let target = fields.required("target").and_then(|target| target.parsed("a path in the container", non_empty));
     let read_only = fields.is_set("read_only");
     let create_host_path = fields.nested("bind", |bind| bind.is_set("create_host_path")).unwrap_or(false);
-    let volume =
-        fields.nested("volume", |volume| (volume.value("subpath", &FieldReader::filled), volume.is_set("nocopy")));
+    let volume = fields
+        .nested("volume", |volume| (volume.value("subpath", &FieldReader::non_empty_text), volume.is_set("nocopy")));
     let tmpfs = fields
         .nested("tmpfs", |tmpfs| (tmpfs.value("size", &FieldReader::bytes), tmpfs.value("mode", &FieldReader::mode)));
-    let image_subpath = fields.nested("image", |image| image.value("subpath", &FieldReader::filled)).flatten();
+    let image_subpath = fields.nested("image", |image| image.value("subpath", &FieldReader::non_empty_text)).flatten();
     let source = match (kind?.as_str(), name) {
         ("volume", name) => {
             let (subpath, nocopy) = volume.unwrap_or_default();
@@ -106,7 +106,7 @@ fn non_empty(text: &str) -> Option<String> {
 
 /// Reads `PATH[:OPTIONS]`.
 fn tmpfs(item: &FieldReader) -> Option<ServiceMount> {
-    let text = item.filled()?;
+    let text = item.non_empty_text()?;
     let (target, written_options) = text.split_once(':').unwrap_or((&text, ""));
     let mut size_bytes = None;
     let mut mode = None;
@@ -117,7 +117,9 @@ fn tmpfs(item: &FieldReader) -> Option<ServiceMount> {
         match option.split_once('=') {
             Some(("size", size)) if amounts::bytes(size).is_some() => size_bytes = amounts::bytes(size),
             Some(("mode", digits)) => {
-                mode = Some(u32::from_str_radix(digits, 8).ok().or_else(|| item.wrong("a mode such as mode=1777"))?);
+                mode = Some(
+                    u32::from_str_radix(digits, 8).ok().or_else(|| item.fail_expecting("a mode such as mode=1777"))?,
+                );
             }
             None if matches!(option, "ro" | "rw") => read_only = option == "ro",
             _ => options.push(option.to_owned()),
@@ -133,7 +135,7 @@ pub(super) fn content_mounts(
     fields: &MapReader,
     key: &'static str,
     directory: Option<&str>,
-) -> Vec<Written<ContentMount>> {
+) -> Vec<Located<ContentMount>> {
     let mounts = fields.list(key, &|item| {
         let mut mount = content_mount(item)?;
         if let Some(directory) = directory {
@@ -153,7 +155,7 @@ fn content_mount(item: &FieldReader) -> Option<ContentMount> {
     item.fields(|fields| {
         let uid = fields.value("uid", &FieldReader::count);
         let gid = fields.value("gid", &FieldReader::count);
-        let target = fields.value("target", &FieldReader::filled);
+        let target = fields.value("target", &FieldReader::non_empty_text);
         let mode = fields.value("mode", &FieldReader::mode);
         let source = fields.required("source")?.text()?;
         Some(ContentMount { target: target.unwrap_or_else(|| source.clone()), source, uid, gid, mode })
@@ -163,8 +165,8 @@ fn content_mount(item: &FieldReader) -> Option<ContentMount> {
 fn device(item: &FieldReader) -> Option<DeviceMapping> {
     let (source, target, permissions) = match item.node.map() {
         Some(_) => item.fields(|fields| {
-            let target = fields.value("target", &FieldReader::filled);
-            let permissions = fields.value("permissions", &FieldReader::filled);
+            let target = fields.value("target", &FieldReader::non_empty_text);
+            let permissions = fields.value("permissions", &FieldReader::non_empty_text);
             Some((fields.required("source")?.text()?, target, permissions))
         })?,
         None => item.parsed("SOURCE[:TARGET[:PERMISSIONS]], such as /dev/ttyUSB0:/dev/ttyUSB0", |text| {
@@ -176,7 +178,9 @@ fn device(item: &FieldReader) -> Option<DeviceMapping> {
 
     // Docker also takes /dev/snd:rw, with the permissions in the target's place.
     let (target, permissions) = match (target, permissions) {
-        (Some(letters), None) if letters.chars().all(|letter| "rwm".contains(letter)) => (None, Some(letters)),
+        (Some(characters), None) if characters.chars().all(|character| "rwm".contains(character)) => {
+            (None, Some(characters))
+        }
         other => other,
     };
     let permissions = permissions.unwrap_or_else(|| "rwm".to_owned());

@@ -9,11 +9,11 @@ use super::{
 };
 use crate::{
     inputs::ComposeOptions,
-    loading::Loading,
+    load_context::LoadContext,
     model::{
-        ComposeContent, ComposeNetwork, ComposeProject, ComposeVolume, ContentSource, UNTYPED_SERVICE_KEYS, Written,
+        ComposeContent, ComposeNetwork, ComposeProject, ComposeVolume, ContentSource, Located, UNTYPED_SERVICE_KEYS,
     },
-    problem::{FilePlace, quoted, suggestion},
+    problem::{FileLocation, quoted, suggestion},
     tree::{YamlNode, YamlValue},
 };
 
@@ -23,7 +23,7 @@ const UNTYPED_NETWORK_KEYS: &[&str] = &["attachable", "driver_opts", "enable_ipv
 const UNTYPED_CONTENT_KEYS: &[&str] = &["driver", "driver_opts", "labels", "template_driver"];
 
 /// Fills all fields of the project except its name, its paths and its warnings.
-pub(crate) fn read_project(loading: &Loading, tree: &YamlNode, options: &ComposeOptions) -> Option<ComposeProject> {
+pub(crate) fn read_project(loading: &LoadContext, tree: &YamlNode, options: &ComposeOptions) -> Option<ComposeProject> {
     let owner = KeyOwner::new(loading, &["models"]);
     let mut project = owner.reader(tree, "").fields(|fields| {
         let mut project = ComposeProject { minipod: fields.minipod(), ..ComposeProject::default() };
@@ -35,7 +35,7 @@ pub(crate) fn read_project(loading: &Loading, tree: &YamlNode, options: &Compose
         project.configs = used_entries(fields, "configs", UNTYPED_CONTENT_KEYS, &references, &content);
         project.secrets = used_entries(fields, "secrets", UNTYPED_CONTENT_KEYS, &references, &content);
         if references.iter().any(is_default_network) {
-            let implied = ComposeNetwork { place: tree.origin.place.clone(), ..ComposeNetwork::default() };
+            let implied = ComposeNetwork { location: tree.origin.location.clone(), ..ComposeNetwork::default() };
             project.networks.entry("default".to_owned()).or_insert(implied);
         }
 
@@ -60,11 +60,11 @@ fn named_entries<'a>(fields: &MapReader<'a>, section: &'static str) -> Vec<(&'a 
     let mut entries = fields.entries(section);
     entries.retain(|(name, field)| {
         let is_valid = (1..=MAX_NAME_BYTES).contains(&name.len())
-            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+            && name.chars().all(|character| character.is_ascii_alphanumeric() || "._-".contains(character));
         if !is_valid {
             let message =
                 format!("found the name {}, want at most {MAX_NAME_BYTES} letters, digits, ., _ and -", quoted(name));
-            field.owner.loading.error(&field.node.place(), section, message);
+            field.owner.loading.error(&field.node.location(), section, message);
         }
         is_valid
     });
@@ -105,7 +105,7 @@ fn active_profiles(top: &FieldReader, options: &ComposeOptions, services: &[(&st
         let Some((_, service)) = services.iter().find(|(name, _)| name == wanted) else {
             let hint = suggestion(wanted, services.iter().map(|(name, _)| *name)).unwrap_or_default();
             let message = format!("the project has no service {}{hint}", quoted(wanted));
-            top.owner.loading.error(&FilePlace::default(), "", message);
+            top.owner.loading.error(&FileLocation::default(), "", message);
             continue;
         };
 
@@ -150,7 +150,7 @@ fn used_entries<T>(
 }
 
 /// Reads `name` and `external`. In older files `external` is a map with the name.
-fn name_and_external(fields: &MapReader) -> (Option<Written<String>>, bool) {
+fn name_and_external(fields: &MapReader) -> (Option<Located<String>>, bool) {
     let name = fields.text("name");
     if fields.get("external").is_none_or(|external| external.node.map().is_none()) {
         return (name, fields.is_set("external"));
@@ -172,7 +172,7 @@ fn volume(fields: &MapReader) -> Option<ComposeVolume> {
     }
 
     Some(ComposeVolume {
-        place: fields.field.node.place(),
+        location: fields.field.node.location(),
         name,
         external,
         driver,
@@ -187,7 +187,7 @@ fn network(fields: &MapReader) -> Option<ComposeNetwork> {
     let internal = fields.is_set("internal");
     let driver = fields.text("driver");
     Some(ComposeNetwork {
-        place: fields.field.node.place(),
+        location: fields.field.node.location(),
         name,
         external,
         internal,
@@ -200,21 +200,21 @@ fn network(fields: &MapReader) -> Option<ComposeNetwork> {
 fn content(fields: &MapReader, is_used: bool) -> Option<ComposeContent> {
     let (node, (name, external)) = (fields.field.node, name_and_external(fields));
     let source = match (fields.get("file"), fields.get("content"), fields.get("environment")) {
-        _ if external => node.written(ContentSource::External),
-        (None, None, None) if node.get("driver").is_some() => node.written(ContentSource::External),
-        (Some(file), None, None) => file.node.written(ContentSource::File(file.path()?)),
-        (None, Some(text), None) => text.node.written(ContentSource::Text(text.text()?)),
+        _ if external => node.located(ContentSource::External),
+        (None, None, None) if node.get("driver").is_some() => node.located(ContentSource::External),
+        (Some(file), None, None) => file.node.located(ContentSource::File(file.path()?)),
+        (None, Some(text), None) => text.node.located(ContentSource::Text(text.text()?)),
         (None, None, Some(_)) if !is_used => return None,
         (None, None, Some(variable)) => {
-            let Written { value, place, from_variable } = variable.variable(&variable.text()?).or_else(|| {
+            let Located { value, location, from_variable } = variable.variable(&variable.text()?).or_else(|| {
                 variable.fail(format!(
                     "the variable {} needs a value, in the environment or in .env",
                     variable.node.shown()
                 ))
             })?;
-            Written { value: ContentSource::Text(value), place, from_variable }
+            Located { value: ContentSource::Text(value), location, from_variable }
         }
         _ => return fields.field.fail("want exactly one of the keys file, content, environment and external"),
     };
-    Some(ComposeContent { place: node.place(), name, source, untyped: fields.untyped() })
+    Some(ComposeContent { location: node.location(), name, source, untyped: fields.untyped() })
 }

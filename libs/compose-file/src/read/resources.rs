@@ -2,26 +2,26 @@
 
 use super::field::{FieldReader, MapReader};
 use crate::{
-    model::{ComposeService, DeviceRequest, RestartRule, UlimitPair, Written},
+    model::{ComposeService, DeviceRequest, Located, RestartRule, UlimitPair},
     syntax::amounts,
 };
 
 const WANT_LIMIT: &str = "a whole number, or -1 for no limit";
 
 pub(super) fn read_resources(fields: &MapReader, service: &mut ComposeService) {
-    service.replicas = fields.written("scale", &FieldReader::count);
-    service.restart = fields.written("restart", &restart);
-    service.limits.cpu_millis = fields.written("cpus", &cpu_millis);
-    service.limits.memory_bytes = fields.written("mem_limit", &memory_bytes);
-    service.reservations.memory_bytes = fields.written("mem_reservation", &memory_bytes);
-    service.pids_limit = fields.written("pids_limit", &pids);
+    service.replicas = fields.located("scale", &FieldReader::count);
+    service.restart = fields.located("restart", &restart);
+    service.limits.cpu_millis = fields.located("cpus", &cpu_millis);
+    service.limits.memory_bytes = fields.located("mem_limit", &memory_bytes);
+    service.reservations.memory_bytes = fields.located("mem_reservation", &memory_bytes);
+    service.pids_limit = fields.located("pids_limit", &pids);
     for (name, field) in fields.entries("ulimits") {
-        service.ulimits.extend(ulimit(&field).map(|pair| (name.to_owned(), field.node.written(pair))));
+        service.ulimits.extend(ulimit(&field).map(|pair| (name.to_owned(), field.node.located(pair))));
     }
 
     service.device_requests = match fields.get("gpus") {
         Some(all) if all.node.text().is_some() => {
-            all.one_of(&["all"]).map(|_| all.node.written(DeviceRequest::default())).into_iter().collect()
+            all.one_of(&["all"]).map(|_| all.node.located(DeviceRequest::default())).into_iter().collect()
         }
         _ => fields.list("gpus", &device_request),
     };
@@ -37,20 +37,20 @@ pub(super) fn read_resources(fields: &MapReader, service: &mut ComposeService) {
 fn read_deploy(deploy: &MapReader, service: &mut ComposeService) {
     let settings = &mut service.deploy;
     settings.mode =
-        deploy.written("mode", &|mode| mode.one_of(&["replicated", "global", "replicated-job", "global-job"]));
+        deploy.located("mode", &|mode| mode.one_of(&["replicated", "global", "replicated-job", "global-job"]));
     deploy.nested("placement", |placement| settings.constraints = placement.texts("constraints"));
     deploy.nested("update_config", |update| {
-        settings.update_order = update.written("order", &|order| order.one_of(&["start-first", "stop-first"]));
-        settings.update_parallelism = update.written("parallelism", &FieldReader::count);
+        settings.update_order = update.located("order", &|order| order.one_of(&["start-first", "stop-first"]));
+        settings.update_parallelism = update.located("parallelism", &FieldReader::count);
         settings.update_failure_action =
-            update.written("failure_action", &|action| action.one_of(&["continue", "rollback", "pause"]));
-        settings.update_monitor = update.written("monitor", &FieldReader::duration);
+            update.located("failure_action", &|action| action.one_of(&["continue", "rollback", "pause"]));
+        settings.update_monitor = update.located("monitor", &FieldReader::duration);
     });
-    twin(deploy, ("replicas", "scale"), &|replicas| replicas.count(), &mut service.replicas);
+    read_equivalent_key(deploy, ("replicas", "scale"), &|replicas| replicas.count(), &mut service.replicas);
     deploy.nested("restart_policy", |policy| {
         let max_retries = policy.value("max_attempts", &FieldReader::count).filter(|count| *count > 0);
         let rule = policy.value("condition", &restart).or(service.restart.as_ref().map(|rule| rule.value));
-        service.restart = Some(policy.field.node.written(match rule.unwrap_or(RestartRule::Always) {
+        service.restart = Some(policy.field.node.located(match rule.unwrap_or(RestartRule::Always) {
             RestartRule::OnFailure { max_retries: other } => {
                 RestartRule::OnFailure { max_retries: max_retries.or(other) }
             }
@@ -59,31 +59,36 @@ fn read_deploy(deploy: &MapReader, service: &mut ComposeService) {
     });
     deploy.nested("resources", |resources| {
         resources.nested("limits", |limits| {
-            twin(limits, ("cpus", "cpus"), &cpu_millis, &mut service.limits.cpu_millis);
-            twin(limits, ("memory", "mem_limit"), &memory_bytes, &mut service.limits.memory_bytes);
-            twin(limits, ("pids", "pids_limit"), &pids, &mut service.pids_limit);
+            read_equivalent_key(limits, ("cpus", "cpus"), &cpu_millis, &mut service.limits.cpu_millis);
+            read_equivalent_key(limits, ("memory", "mem_limit"), &memory_bytes, &mut service.limits.memory_bytes);
+            read_equivalent_key(limits, ("pids", "pids_limit"), &pids, &mut service.pids_limit);
         });
         resources.nested("reservations", |reserved| {
-            service.reservations.cpu_millis = reserved.written("cpus", &cpu_millis);
-            twin(reserved, ("memory", "mem_reservation"), &memory_bytes, &mut service.reservations.memory_bytes);
+            service.reservations.cpu_millis = reserved.located("cpus", &cpu_millis);
+            read_equivalent_key(
+                reserved,
+                ("memory", "mem_reservation"),
+                &memory_bytes,
+                &mut service.reservations.memory_bytes,
+            );
             service.device_requests.extend(reserved.list("devices", &device_request));
         });
     });
 }
 
 /// Reads a key of `deploy` into the field that a key of the service may have filled.
-fn twin<T: PartialEq>(
+fn read_equivalent_key<T: PartialEq>(
     fields: &MapReader,
     (key, service_key): (&'static str, &str),
     read: &dyn Fn(&FieldReader) -> Option<T>,
-    target: &mut Option<Written<T>>,
+    target: &mut Option<Located<T>>,
 ) {
     let Some(field) = fields.get(key) else { return };
     match (read(&field), &target) {
         (Some(value), Some(other)) if value != other.value => {
-            field.report(format!("{service_key} in {} has another value, want only one of them", other.place));
+            field.report(format!("{service_key} in {} has another value, want only one of them", other.location));
         }
-        (Some(value), _) => *target = Some(field.node.written(value)),
+        (Some(value), _) => *target = Some(field.node.located(value)),
         (None, _) => {}
     }
 }
@@ -116,14 +121,14 @@ fn ulimit(field: &FieldReader) -> Option<UlimitPair> {
 
 /// Reads `restart`, and the `condition` of `deploy.restart_policy`, which has other words for the same rules.
 fn restart(field: &FieldReader) -> Option<RestartRule> {
-    let text = field.filled()?;
+    let text = field.non_empty_text()?;
     match (text.as_str(), text.strip_prefix("on-failure:").map(str::parse::<u32>)) {
         ("no" | "none" | "false", _) => Some(RestartRule::No),
         ("always" | "any", _) => Some(RestartRule::Always),
         ("unless-stopped", _) => Some(RestartRule::UnlessStopped),
         ("on-failure", _) | (_, Some(Ok(0))) => Some(RestartRule::OnFailure { max_retries: None }),
         (_, Some(Ok(count))) => Some(RestartRule::OnFailure { max_retries: Some(count) }),
-        _ => field.wrong("no, always, unless-stopped, on-failure or on-failure:3"),
+        _ => field.fail_expecting("no, always, unless-stopped, on-failure or on-failure:3"),
     }
 }
 
@@ -131,7 +136,7 @@ fn device_request(item: &FieldReader) -> Option<DeviceRequest> {
     item.fields(|fields| {
         let count = fields.get("count").filter(|count| !matches!(count.node.text(), Some("all" | "-1")));
         let request = DeviceRequest {
-            driver: fields.value("driver", &FieldReader::filled),
+            driver: fields.value("driver", &FieldReader::non_empty_text),
             count: count.and_then(|count| count.number("a number of devices, or all")),
             device_ids: fields.plain_texts("device_ids"),
             capabilities: fields.plain_texts("capabilities"),

@@ -9,7 +9,7 @@ use super::{
     resources::read_resources,
 };
 use crate::{
-    model::{ComposeService, DependencyCondition, HealthTest, Healthcheck, LifecycleHook, ServiceDependency, Written},
+    model::{ComposeService, DependencyCondition, HealthTest, Healthcheck, LifecycleHook, Located, ServiceDependency},
     syntax::words,
     tree::YamlValue,
 };
@@ -21,28 +21,28 @@ pub(super) fn read_service(fields: &MapReader, is_active: &dyn Fn(&[String]) -> 
     let profiles: Vec<String> = profiles.into_iter().map(|profile| profile.value).collect();
     let is_active = is_active(&profiles);
     let mut service = ComposeService {
-        place: node.place(),
+        location: node.location(),
         image: fields.text("image"),
-        build: fields.written("build", &|build| build.fields(|build| read_build(build, &node.origin.directory))),
-        pull_policy: fields.written("pull_policy", &pull_policy),
+        build: fields.located("build", &|build| build.fields(|build| read_build(build, &node.origin.directory))),
+        pull_policy: fields.located("pull_policy", &pull_policy),
         platform: fields.text("platform"),
         profiles,
-        command: fields.written("command", &command),
-        entrypoint: fields.written("entrypoint", &command),
+        command: fields.located("command", &command),
+        entrypoint: fields.located("entrypoint", &command),
         environment: environment::environment(fields, is_active),
         working_dir: fields.text("working_dir"),
         user: fields.text("user"),
         group_add: fields.texts("group_add"),
-        init: fields.written("init", &FieldReader::flag),
-        tty: fields.written("tty", &FieldReader::flag),
-        stdin_open: fields.written("stdin_open", &FieldReader::flag),
+        init: fields.located("init", &FieldReader::flag),
+        tty: fields.located("tty", &FieldReader::flag),
+        stdin_open: fields.located("stdin_open", &FieldReader::flag),
         stop_signal: fields.text("stop_signal"),
-        stop_grace_period: fields.written("stop_grace_period", &FieldReader::duration),
+        stop_grace_period: fields.located("stop_grace_period", &FieldReader::duration),
         post_start: fields.list("post_start", &|hook| hook.fields(lifecycle_hook)),
         pre_stop: fields.list("pre_stop", &|hook| hook.fields(lifecycle_hook)),
-        healthcheck: fields.written("healthcheck", &|check| check.fields(healthcheck)),
-        privileged: fields.written("privileged", &FieldReader::flag),
-        read_only: fields.written("read_only", &FieldReader::flag),
+        healthcheck: fields.located("healthcheck", &|check| check.fields(healthcheck)),
+        privileged: fields.located("privileged", &FieldReader::flag),
+        read_only: fields.located("read_only", &FieldReader::flag),
         cap_add: fields.texts("cap_add"),
         cap_drop: fields.texts("cap_drop"),
         security_opt: fields.texts("security_opt"),
@@ -58,7 +58,7 @@ pub(super) fn read_service(fields: &MapReader, is_active: &dyn Fn(&[String]) -> 
     read_mounts(fields, &mut service);
     read_resources(fields, &mut service);
     for (name, field) in fields.entries("depends_on") {
-        service.depends_on.extend(field.fields(dependency).map(|entry| (name.to_owned(), field.node.written(entry))));
+        service.depends_on.extend(field.fields(dependency).map(|entry| (name.to_owned(), field.node.located(entry))));
     }
 
     add_implied_dependencies(&mut service);
@@ -112,8 +112,8 @@ fn arguments(field: &FieldReader) -> Option<Vec<String>> {
 }
 
 fn lifecycle_hook(fields: &MapReader) -> Option<LifecycleHook> {
-    let user = fields.value("user", &FieldReader::filled);
-    let working_dir = fields.value("working_dir", &FieldReader::filled);
+    let user = fields.value("user", &FieldReader::non_empty_text);
+    let working_dir = fields.value("working_dir", &FieldReader::non_empty_text);
     Some(LifecycleHook { command: command(&fields.required("command")?)?, user, working_dir })
 }
 
@@ -157,15 +157,20 @@ fn dependency(fields: &MapReader) -> Option<ServiceDependency> {
 }
 
 fn add_implied_dependencies(service: &mut ComposeService) {
-    let linked = service.links.iter().map(|link| (link.value.service.as_str(), &link.place, link.from_variable, true));
+    let linked =
+        service.links.iter().map(|link| (link.value.service.as_str(), &link.location, link.from_variable, true));
     let namespaces = [&service.network_mode, &service.ipc, &service.pid].into_iter().flatten();
     let joined = namespaces
-        .filter_map(|mode| Some((mode.value.strip_prefix("service:")?, &mode.place, mode.from_variable, true)));
+        .filter_map(|mode| Some((mode.value.strip_prefix("service:")?, &mode.location, mode.from_variable, true)));
     let lenders = service.volumes_from.iter().filter(|from| !from.value.starts_with("container:"));
     let lenders =
-        lenders.filter_map(|from| Some((from.value.split(':').next()?, &from.place, from.from_variable, false)));
-    for (name, place, from_variable, restart) in linked.chain(joined).chain(lenders) {
+        lenders.filter_map(|from| Some((from.value.split(':').next()?, &from.location, from.from_variable, false)));
+    for (name, location, from_variable, restart) in linked.chain(joined).chain(lenders) {
         let value = ServiceDependency { condition: DependencyCondition::Started, required: true, restart };
-        service.depends_on.entry(name.to_owned()).or_insert(Written { value, place: place.clone(), from_variable });
+        service.depends_on.entry(name.to_owned()).or_insert(Located {
+            value,
+            location: location.clone(),
+            from_variable,
+        });
     }
 }

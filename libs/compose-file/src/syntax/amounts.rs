@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Splits a text after its leading digits and points.
 fn leading_number(text: &str) -> Option<(f64, &str)> {
-    let end = text.find(|letter: char| !letter.is_ascii_digit() && letter != '.').unwrap_or(text.len());
+    let end = text.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(text.len());
     let (number, rest) = text.split_at(end);
     Some((number.parse().ok()?, rest))
 }
@@ -24,7 +24,8 @@ pub(crate) fn duration(text: &str) -> Option<Duration> {
     let mut sum = Duration::ZERO;
     loop {
         let (number, after) = leading_number(rest)?;
-        let (unit, after) = after.split_at(after.find(|letter: char| !letter.is_alphabetic()).unwrap_or(after.len()));
+        let (unit, after) =
+            after.split_at(after.find(|character: char| !character.is_alphabetic()).unwrap_or(after.len()));
         let unit_ns = match unit {
             "ns" => 1.0,
             "us" | "\u{b5}s" | "\u{3bc}s" => 1e3,

@@ -1,11 +1,11 @@
 //! Decodes text files: UTF-8, and UTF-16 as PowerShell's `>` writes it.
 
 /// The byte order mark (U+FEFF) in UTF-8.
-const MARK: &[u8] = b"\xef\xbb\xbf";
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Bytes that are no text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UndecodableText {
+pub struct DecodeTextError {
     /// The line of the first such byte, from 1.
     pub line: usize,
     /// `UTF-8` or `UTF-16`.
@@ -17,13 +17,13 @@ pub struct UndecodableText {
 ///
 /// # Errors
 /// When some bytes are not text.
-pub fn decode_text(bytes: &[u8]) -> Result<String, UndecodableText> {
+pub fn decode_text(bytes: &[u8]) -> Result<String, DecodeTextError> {
     let (is_little_endian, units) = match bytes {
         [0xff, 0xfe, rest @ ..] => (true, rest),
         [0xfe, 0xff, rest @ ..] => (false, rest),
         [first, 0, ..] if *first != 0 => (true, bytes),
         [0, second, ..] if *second != 0 => (false, bytes),
-        _ => return utf8(bytes.strip_prefix(MARK).unwrap_or(bytes)).map(str::to_owned),
+        _ => return utf8(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes)).map(str::to_owned),
     };
 
     let order = if is_little_endian { u16::from_le_bytes } else { u16::from_be_bytes };
@@ -31,23 +31,23 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, UndecodableText> {
     // so the decoder reports it.
     let units = units.chunks(2).map(|pair| <[u8; 2]>::try_from(pair).map_or(0xd800, order));
     let mut text = String::with_capacity(bytes.len() / 2);
-    for letter in char::decode_utf16(units) {
-        text.push(letter.map_err(|_| not_text(text.bytes(), "UTF-16"))?);
+    for character in char::decode_utf16(units) {
+        text.push(character.map_err(|_| not_text(text.bytes(), "UTF-16"))?);
     }
 
     Ok(text)
 }
 
-fn utf8(bytes: &[u8]) -> Result<&str, UndecodableText> {
+fn utf8(bytes: &[u8]) -> Result<&str, DecodeTextError> {
     std::str::from_utf8(bytes).map_err(|error| not_text(bytes.iter().copied().take(error.valid_up_to()), "UTF-8"))
 }
 
-fn not_text(before: impl Iterator<Item = u8>, encoding: &'static str) -> UndecodableText {
-    UndecodableText { line: before.filter(|byte| *byte == b'\n').count() + 1, encoding }
+fn not_text(before: impl Iterator<Item = u8>, encoding: &'static str) -> DecodeTextError {
+    DecodeTextError { line: before.filter(|byte| *byte == b'\n').count() + 1, encoding }
 }
 
 /// Ends each line with a line feed alone. Removes the byte order marks that joined files have at beginnings of lines.
-pub(crate) fn with_plain_lines(text: &str) -> String {
+pub(crate) fn normalize_lines(text: &str) -> String {
     let text = if text.contains('\n') { text.replace("\r\n", "\n") } else { text.replace('\r', "\n") };
     text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n")
 }
@@ -58,7 +58,8 @@ pub(crate) fn misplaced_space(text: &str) -> Option<(usize, char)> {
     text.lines().zip(1..).find_map(|(line, number)| {
         let after_colon = line.split_once(':').and_then(|(_, value)| value.chars().next());
         let first = line.trim_start_matches([' ', '-']).chars().next();
-        let is_unusual = |letter: &char| (letter.is_whitespace() && !letter.is_ascii()) || *letter == '\u{200b}';
+        let is_unusual =
+            |character: &char| (character.is_whitespace() && !character.is_ascii()) || *character == '\u{200b}';
         Some((number, first.into_iter().chain(after_colon).find(is_unusual)?))
     })
 }

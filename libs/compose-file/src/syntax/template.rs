@@ -14,7 +14,7 @@ pub(crate) struct Expansion {
 }
 
 #[derive(Debug)]
-pub(crate) enum TemplateFault {
+pub(crate) enum TemplateError {
     Malformed,
     /// `${NAME:?reason}`. The reason is as written, without values.
     Required {
@@ -24,7 +24,7 @@ pub(crate) enum TemplateFault {
     TooDeep,
 }
 
-impl TemplateFault {
+impl TemplateError {
     pub fn message(&self) -> String {
         match self {
             Self::Malformed => {
@@ -41,22 +41,22 @@ impl TemplateFault {
 
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-pub(crate) fn expand(template: &str, lookup: Lookup) -> Result<Expansion, TemplateFault> {
+pub(crate) fn expand(template: &str, lookup: Lookup) -> Result<Expansion, TemplateError> {
     let mut expansion = Expansion::default();
     expansion.append(template, lookup, 0)?;
     Ok(expansion)
 }
 
 impl Expansion {
-    fn append(&mut self, mut rest: &str, lookup: Lookup, depth: usize) -> Result<(), TemplateFault> {
+    fn append(&mut self, mut rest: &str, lookup: Lookup, depth: usize) -> Result<(), TemplateError> {
         if depth > MAX_NESTING {
-            return Err(TemplateFault::TooDeep);
+            return Err(TemplateError::TooDeep);
         }
 
         while let Some((before, after)) = rest.split_once('$') {
             self.text.push_str(before);
             rest = if let Some(braced) = after.strip_prefix('{') {
-                let end = closing_brace(braced).ok_or(TemplateFault::Malformed)?;
+                let end = closing_brace(braced).ok_or(TemplateError::Malformed)?;
                 self.append_braced(&braced[..end], lookup, depth)?;
                 &braced[end + 1..]
             } else if let Some((name, after)) = leading_name(after) {
@@ -72,8 +72,8 @@ impl Expansion {
         Ok(())
     }
 
-    fn append_braced(&mut self, inside: &str, lookup: Lookup, depth: usize) -> Result<(), TemplateFault> {
-        let (name, rest) = leading_name(inside).ok_or(TemplateFault::Malformed)?;
+    fn append_braced(&mut self, inside: &str, lookup: Lookup, depth: usize) -> Result<(), TemplateError> {
+        let (name, rest) = leading_name(inside).ok_or(TemplateError::Malformed)?;
         if rest.is_empty() {
             self.append_value(name, lookup(name));
             return Ok(());
@@ -86,9 +86,9 @@ impl Expansion {
             (Some(("-", other)), None) | (Some(("+", other)), Some(_)) => self.append(other, lookup, depth + 1)?,
             (Some(("+", _)), None) => {}
             (Some(("?", reason)), None) => {
-                return Err(TemplateFault::Required { name: name.into(), reason: reason.into() });
+                return Err(TemplateError::Required { name: name.into(), reason: reason.into() });
             }
-            _ => return Err(TemplateFault::Malformed),
+            _ => return Err(TemplateError::Malformed),
         }
 
         Ok(())
@@ -107,7 +107,7 @@ impl Expansion {
 }
 
 fn leading_name(text: &str) -> Option<(&str, &str)> {
-    let end = text.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').unwrap_or(text.len());
+    let end = text.find(|character: char| !character.is_ascii_alphanumeric() && character != '_').unwrap_or(text.len());
     (end > 0 && !text.starts_with(|first: char| first.is_ascii_digit())).then(|| text.split_at(end))
 }
 

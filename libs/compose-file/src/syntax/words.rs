@@ -14,38 +14,38 @@ pub(crate) fn split(text: &str) -> Result<SplitCommand, &'static str> {
 
     // The letter that ends an open `...` or $(...). Such a part stays in one word, with its marks.
     let mut closer = None;
-    let mut letters = text.chars();
-    while let Some(letter) = letters.next() {
-        match (quote, letter) {
-            (Some(open), _) if open == letter => quote = None,
+    let mut characters = text.chars();
+    while let Some(character) = characters.next() {
+        match (quote, character) {
+            (Some(open), _) if open == character => quote = None,
             (None | Some('"'), '\\') => {
-                word.get_or_insert_default().push(letters.next().ok_or("a letter after the last backslash")?);
+                word.get_or_insert_default().push(characters.next().ok_or("a letter after the last backslash")?);
             }
-            (Some(_), _) => word.get_or_insert_default().push(letter),
+            (Some(_), _) => word.get_or_insert_default().push(character),
             (None, '"' | '\'') if closer != Some(')') => {
-                quote = Some(letter);
+                quote = Some(character);
                 word.get_or_insert_default();
             }
             (None, _) if closer.is_some() => {
-                closer = closer.filter(|closer| *closer != letter);
-                word.get_or_insert_default().push(letter);
+                closer = closer.filter(|closer| *closer != character);
+                word.get_or_insert_default().push(character);
             }
             (None, ' ' | '\t' | '\r' | '\n') => command.words.extend(word.take()),
             (None, ';' | '&' | '|' | '<' | '>') => {
                 // The number in 2>file belongs to the operator.
-                word.take_if(|word| letter == '>' && word.starts_with(|first: char| first.is_ascii_digit()));
-                command.ended_at = Some(letter);
+                word.take_if(|word| character == '>' && word.starts_with(|first: char| first.is_ascii_digit()));
+                command.ended_at = Some(character);
                 break;
             }
             (None, _) => {
                 let word = word.get_or_insert_default();
-                closer = match letter {
+                closer = match character {
                     '`' => Some('`'),
                     '(' if word.ends_with('$') => Some(')'),
                     '(' | ')' => return Err("quotes around a word with parentheses"),
                     _ => None,
                 };
-                word.push(letter);
+                word.push(character);
             }
         }
     }

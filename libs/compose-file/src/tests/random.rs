@@ -7,7 +7,7 @@ use fastrand::Rng;
 use super::load;
 use crate::syntax::{amounts, ports, words};
 
-const PIECES: &[&str] = &[
+const FRAGMENTS: &[&str] = &[
     "a",
     "B",
     "7",
@@ -44,7 +44,7 @@ const PIECES: &[&str] = &[
 ];
 
 fn text(random: &mut Rng) -> String {
-    (0..random.usize(..8)).map(|_| PIECES[random.usize(..PIECES.len())]).collect()
+    (0..random.usize(..8)).map(|_| FRAGMENTS[random.usize(..FRAGMENTS.len())]).collect()
 }
 
 fn for_seeds(count: u64, check: impl Fn(u64, &mut Rng)) {

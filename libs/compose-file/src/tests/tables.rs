@@ -33,17 +33,17 @@ fn fields_of(value: &dyn Debug) -> Vec<String> {
     let mut is_quoted = false;
     let mut is_escaped = false;
 
-    for letter in text[text.find('{').expect("a struct") + 1..text.len() - 1].chars() {
-        match letter {
+    for character in text[text.find('{').expect("a struct") + 1..text.len() - 1].chars() {
+        match character {
             '"' if !is_escaped => is_quoted = !is_quoted,
             '{' | '[' | '(' if !is_quoted => depth += 1,
             '}' | ']' | ')' if !is_quoted => depth -= 1,
             _ => {}
         }
 
-        is_escaped = letter == '\\' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
         match fields.last_mut() {
-            Some(field) if letter != ',' || depth > 0 || is_quoted => field.push(letter),
+            Some(field) if character != ',' || depth > 0 || is_quoted => field.push(character),
             _ => fields.push(String::new()),
         }
     }
@@ -54,14 +54,14 @@ fn fields_of(value: &dyn Debug) -> Vec<String> {
 fn shown(mut project: ComposeProject) -> String {
     let mut lines: Vec<String> = project.warnings.drain(..).map(|warning| format!("warning: {warning}")).collect();
     for (name, mut service) in std::mem::take(&mut project.services) {
-        let place = std::mem::take(&mut service.place);
-        service.networks.retain(|name, network| name != "default" || network.place != place);
+        let location = std::mem::take(&mut service.location);
+        service.networks.retain(|name, network| name != "default" || network.location != location);
         let defaults = fields_of(&ComposeService::default());
         let own = fields_of(&service).into_iter().filter(|field| !defaults.contains(field));
         lines.extend(own.map(|field| format!("{name}.{field}")));
     }
 
-    project.networks.retain(|_, network| network.place.line > 0);
+    project.networks.retain(|_, network| network.location.line > 0);
     let directory = options().working_directory;
     let files = vec![directory.join("compose.yaml")];
     let defaults = fields_of(&ComposeProject { name: "shop".into(), directory, files, ..ComposeProject::default() });

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minipod_compose_file::{ComposeService, UNTYPED_SERVICE_KEYS};
 
 use super::{inputs_of, plan_of, printed, project_of};
-use crate::other_keys::OF_SERVICES;
+use crate::unsupported_keys::SERVICE_KEYS;
 
 /// One entry for each field of a service's model.
 const SAMPLES: &str = "build: .; pull_policy: always; platform: linux/arm64; command: a; entrypoint: a; \
@@ -62,10 +62,10 @@ fn each_typed_key_has_an_effect_or_a_message() {
 }
 
 #[test]
-fn each_untyped_key_has_one_verdict() {
-    let mut judged: Vec<&str> = OF_SERVICES.iter().flat_map(|(keys, _)| keys.split(' ')).collect();
-    judged.sort_unstable();
-    assert_eq!(judged, UNTYPED_SERVICE_KEYS);
+fn each_untyped_key_is_classified_once() {
+    let mut classified: Vec<&str> = SERVICE_KEYS.iter().flat_map(|(keys, _)| keys.split(' ')).collect();
+    classified.sort_unstable();
+    assert_eq!(classified, UNTYPED_SERVICE_KEYS);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use minipod_api_types::Service;
-use minipod_compose::{ComposePlan, ServiceEntrance};
+use minipod_compose::{AccessPoint, ComposePlan};
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use tokio::time::sleep;
@@ -24,7 +24,7 @@ const OBJECTION_TIME: Duration = Duration::from_secs(2);
 
 /// The address of a published port and a warning, or the reason why the port does not answer.
 pub fn checked_address(
-    entrance: &ServiceEntrance,
+    entrance: &AccessPoint,
     service: &Object,
     node: &str,
 ) -> Result<(String, Option<String>), String> {
@@ -69,11 +69,11 @@ pub async fn print_all(
         let about = |why: &str| text::line(&format!("service {}: {why}", service.name)).into_owned();
         for entrance in &service.entrances {
             let way = match entrance {
-                ServiceEntrance::Host { host, path } => sites::url(host, path, site_ports),
-                ServiceEntrance::Loopback { port, target } => {
+                AccessPoint::Host { host, path } => sites::url(host, path, site_ports),
+                AccessPoint::Loopback { port, target } => {
                     format!("minictl port-forward deployment/{} {port}:{target} -n {namespace}", service.workload)
                 }
-                ServiceEntrance::Published { service_object: name, .. } => {
+                AccessPoint::Published { service_object: name, .. } => {
                     let mut lack = "its Service cannot be read".to_owned();
                     let found = waiting::within(connection, Kind::Service, (namespace, name), deadline, |object| {
                         checked_address(entrance, object?, node).map_err(|why| lack = why).ok()

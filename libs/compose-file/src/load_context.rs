@@ -10,10 +10,10 @@ use std::{
 
 use crate::{
     inputs::{ComposeInputs, MAX_FILE_BYTES},
-    problem::{ComposeProblem, ComposeProblems, FilePlace},
+    problem::{ComposeProblem, ComposeProblems, FileLocation},
     syntax::{
         encoding,
-        template::{self, Expansion, TemplateFault},
+        template::{self, Expansion, TemplateError},
     },
 };
 
@@ -37,7 +37,7 @@ pub(crate) struct ProjectVariables {
     pub project_name: Option<String>,
 }
 
-pub(crate) struct Loading<'a> {
+pub(crate) struct LoadContext<'a> {
     pub inputs: &'a dyn ComposeInputs,
     pub working_directory: &'a Path,
     errors: RefCell<BTreeSet<ComposeProblem>>,
@@ -45,33 +45,33 @@ pub(crate) struct Loading<'a> {
     /// A warning for each use of a variable without a value.
     unset: RefCell<BTreeSet<ComposeProblem>>,
     /// Likely causes of errors. They appear only if there is an error.
-    suspicions: RefCell<BTreeSet<ComposeProblem>>,
+    likely_causes: RefCell<BTreeSet<ComposeProblem>>,
     used: Cell<(usize, usize)>,
 }
 
-impl<'a> Loading<'a> {
+impl<'a> LoadContext<'a> {
     pub fn new(inputs: &'a dyn ComposeInputs, working_directory: &'a Path) -> Self {
-        let (errors, warnings, unset, suspicions, used) = Default::default();
-        Self { inputs, working_directory, errors, warnings, unset, suspicions, used }
+        let (errors, warnings, unset, likely_causes, used) = Default::default();
+        Self { inputs, working_directory, errors, warnings, unset, likely_causes, used }
     }
 
-    pub fn error(&self, place: &FilePlace, key: &str, message: impl Into<String>) {
+    pub fn error(&self, location: &FileLocation, key: &str, message: impl Into<String>) {
         // After a limit was reached, values are missing, and further errors would mislead.
         if !self.is_exhausted() {
-            add(&self.errors, place, key, message.into());
+            add(&self.errors, location, key, message.into());
         }
     }
 
-    pub fn warn(&self, place: &FilePlace, key: &str, message: impl Into<String>) {
-        add(&self.warnings, place, key, message.into());
+    pub fn warn(&self, location: &FileLocation, key: &str, message: impl Into<String>) {
+        add(&self.warnings, location, key, message.into());
     }
 
-    pub fn note_unset(&self, place: &FilePlace, key: &str, name: &str) {
-        add(&self.unset, place, key, format!("the variable {name} is not set, so it counts as empty"));
+    pub fn note_unset(&self, location: &FileLocation, key: &str, name: &str) {
+        add(&self.unset, location, key, format!("the variable {name} is not set, so it counts as empty"));
     }
 
-    pub fn suspect(&self, place: &FilePlace, message: String) {
-        add(&self.suspicions, place, "", message);
+    pub fn note_likely_cause(&self, location: &FileLocation, message: String) {
+        add(&self.likely_causes, location, "", message);
     }
 
     pub fn has_errors(&self) -> bool {
@@ -84,7 +84,7 @@ impl<'a> Loading<'a> {
     }
 
     /// Counts values and their text before they are made. `None` if the project is too large.
-    pub fn charge(&self, place: &FilePlace, values: usize, bytes: usize) -> Option<()> {
+    pub fn charge(&self, location: &FileLocation, values: usize, bytes: usize) -> Option<()> {
         if self.is_exhausted() {
             return None;
         }
@@ -100,7 +100,7 @@ impl<'a> Loading<'a> {
              include, variables and ranges of ports",
             MAX_TEXT_BYTES >> 20
         );
-        self.errors.borrow_mut().insert(ComposeProblem::new(place, "", message));
+        self.errors.borrow_mut().insert(ComposeProblem::new(location, "", message));
         None
     }
 
@@ -122,23 +122,23 @@ impl<'a> Loading<'a> {
     /// is too large.
     pub fn expand(
         &self,
-        place: &FilePlace,
+        location: &FileLocation,
         text: &str,
         lookup: &dyn Fn(&str) -> Option<String>,
-    ) -> Option<Result<Expansion, TemplateFault>> {
+    ) -> Option<Result<Expansion, TemplateError>> {
         let expansion = template::expand(text, &|name| {
-            self.charge(place, 0, 0)?;
-            lookup(name).filter(|value| self.charge(place, 0, value.len()).is_some())
+            self.charge(location, 0, 0)?;
+            lookup(name).filter(|value| self.charge(location, 0, value.len()).is_some())
         });
         (!self.is_exhausted()).then_some(expansion)
     }
 
     /// The place of a whole file.
-    pub fn place_of(&self, path: &Path) -> FilePlace {
+    pub fn location_of(&self, path: &Path) -> FileLocation {
         let short = path.strip_prefix(self.working_directory).ok().filter(|short| *short != Path::new(""));
         let name =
             if path == Path::new("-") { "standard input".into() } else { short.unwrap_or(path).to_string_lossy() };
-        FilePlace { file: Arc::from(name), line: 0 }
+        FileLocation { file: Arc::from(name), line: 0 }
     }
 
     /// Reads a text file. The caller reports an error, because it knows who names the file. A file that is no text gets
@@ -149,22 +149,22 @@ impl<'a> Loading<'a> {
         }
 
         let bytes = self.inputs.read(path)?;
-        let place = self.place_of(path);
+        let location = self.location_of(path);
         if bytes.len() > MAX_FILE_BYTES {
-            self.error(&place, "", format!("the file is larger than {} MiB", MAX_FILE_BYTES >> 20));
+            self.error(&location, "", format!("the file is larger than {} MiB", MAX_FILE_BYTES >> 20));
         }
-        if self.charge(&place, VALUES_PER_FILE, bytes.len()).is_none() || bytes.len() > MAX_FILE_BYTES {
+        if self.charge(&location, VALUES_PER_FILE, bytes.len()).is_none() || bytes.len() > MAX_FILE_BYTES {
             return Ok(None);
         }
 
         let (line, found) = match encoding::decode_text(&bytes) {
-            Err(fault) => (fault.line, format!("bytes that are not {}", fault.encoding)),
+            Err(error) => (error.line, format!("bytes that are not {}", error.encoding)),
             Ok(text) => match text.split_once('\0') {
                 Some((before, _)) => (before.split('\n').count(), "a zero byte".to_owned()),
-                None => return Ok(Some(encoding::with_plain_lines(&text))),
+                None => return Ok(Some(encoding::normalize_lines(&text))),
             },
         };
-        self.error(&place.at_line(line), "", format!("found {found}, want text: save the file as UTF-8"));
+        self.error(&location.at_line(line), "", format!("found {found}, want text: save the file as UTF-8"));
         Ok(None)
     }
 
@@ -179,33 +179,33 @@ impl<'a> Loading<'a> {
             return Ok((result, warnings.into_iter().collect()));
         }
 
-        let mut problems: Vec<_> = errors.into_iter().chain(self.suspicions.into_inner()).collect();
+        let mut problems: Vec<_> = errors.into_iter().chain(self.likely_causes.into_inner()).collect();
         problems.sort();
 
         // A variable without a value often is the cause of an error in its line.
         for problem in &mut problems {
-            if let Some(warning) = unset.iter().find(|warning| warning.place == problem.place) {
+            if let Some(warning) = unset.iter().find(|warning| warning.location == problem.location) {
                 problem.message = format!("{} ({})", problem.message, warning.message);
             }
         }
 
         if problems.len() >= MAX_PROBLEMS {
             let message = format!("the search ended after {MAX_PROBLEMS} problems");
-            problems.push(ComposeProblem::new(&FilePlace::default(), "", message));
+            problems.push(ComposeProblem::new(&FileLocation::default(), "", message));
         }
         Err(ComposeProblems(problems))
     }
 }
 
-fn add(problems: &RefCell<BTreeSet<ComposeProblem>>, place: &FilePlace, key: &str, message: String) {
+fn add(problems: &RefCell<BTreeSet<ComposeProblem>>, location: &FileLocation, key: &str, message: String) {
     let mut problems = problems.borrow_mut();
     if problems.len() < MAX_PROBLEMS {
-        problems.insert(ComposeProblem::new(place, key, message));
+        problems.insert(ComposeProblem::new(location, key, message));
     }
 }
 
 /// The reason why a file cannot be read, without the system's number.
-pub(crate) fn read_fault(error: &io::Error) -> String {
+pub(crate) fn describe_read_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "it does not exist".to_owned(),
         io::ErrorKind::IsADirectory => "it is a directory".to_owned(),

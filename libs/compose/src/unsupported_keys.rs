@@ -1,15 +1,15 @@
 //! The verdicts on the keys that a pod has no field for.
 
-use minipod_compose_file::{FilePlace, LooseValue, UntypedKey};
+use minipod_compose_file::{FileLocation, UntypedKey, UntypedValue};
 
-use self::KeyVerdict::{Refused, WithoutEffect};
+use self::KeySupport::{Refused, WithoutEffect};
 use crate::{
+    diagnostics::Diagnostics,
     draft::{PodDraft, PodMember},
-    findings::ComposeFindings,
 };
 
 #[derive(Clone, Copy)]
-pub(crate) enum KeyVerdict {
+pub(crate) enum KeySupport {
     /// With the reason.
     WithoutEffect(&'static str),
     /// With the advice. A key is refused if the service would not work without it, or would be less isolated.
@@ -17,7 +17,7 @@ pub(crate) enum KeyVerdict {
 }
 
 /// The untyped keys of a service, separated by spaces.
-pub(crate) const OF_SERVICES: &[(&str, KeyVerdict)] = &[
+pub(crate) const SERVICE_KEYS: &[(&str, KeySupport)] = &[
     ("attach", WithoutEffect("`minictl logs` shows the output")),
     ("blkio_config storage_opt", WithoutEffect("nodes do not limit a container's disk in this way")),
     (
@@ -76,7 +76,7 @@ pub(crate) const OF_SERVICES: &[(&str, KeyVerdict)] = &[
 ];
 
 /// The untyped keys of the project, and of its networks, configs and secrets.
-pub(crate) const OF_OTHERS: &[(&str, KeyVerdict)] = &[
+pub(crate) const PROJECT_KEYS: &[(&str, KeySupport)] = &[
     ("attachable", WithoutEffect("a pod joins a network by a label")),
     ("enable_ipv4 enable_ipv6 ipam", WithoutEffect("pods get IPv4 addresses from the cluster's range")),
     ("labels", WithoutEffect(LABELS)),
@@ -89,55 +89,55 @@ pub(crate) const NO_DOCKER: &str = "the nodes run no Docker, and a runtime's soc
     whole node. Remove it. For a proxy such as Traefik, give each service `x-minipod: {host: NAME}` instead";
 const GUARDED: &str = "a guarded release watches the new pods, and goes back if one fails";
 
-pub(crate) fn verdict(table: &[(&str, KeyVerdict)], key: &str) -> Option<KeyVerdict> {
-    table.iter().find(|(keys, _)| keys.split(' ').any(|known| known == key)).map(|(_, verdict)| *verdict)
+pub(crate) fn key_support(table: &[(&str, KeySupport)], key: &str) -> Option<KeySupport> {
+    table.iter().find(|(keys, _)| keys.split(' ').any(|known| known == key)).map(|(_, support)| *support)
 }
 
 /// `prefix` is the path of the key's owner, with a dot at its end.
-pub(crate) fn judge(table: &[(&str, KeyVerdict)], prefix: &str, untyped: &UntypedKey, findings: &mut ComposeFindings) {
-    let place = &untyped.value.place;
+pub(crate) fn report_key(table: &[(&str, KeySupport)], prefix: &str, untyped: &UntypedKey, findings: &mut Diagnostics) {
+    let location = &untyped.value.location;
     let key = format!("{prefix}{}", untyped.key);
-    match verdict(table, &untyped.key).unwrap_or(Refused("remove it")) {
-        WithoutEffect(reason) => findings.without_effect(place, key, reason),
-        Refused(advice) => findings.refuse(place, key, format!("is not supported: {advice}")),
+    match key_support(table, &untyped.key).unwrap_or(Refused("remove it")) {
+        WithoutEffect(reason) => findings.without_effect(location, key, reason),
+        Refused(advice) => findings.refuse(location, key, format!("is not supported: {advice}")),
     }
 }
 
-pub(crate) fn of_service(member: &PodMember, pod: &mut PodDraft, findings: &mut ComposeFindings) {
+pub(crate) fn of_service(member: &PodMember, pod: &mut PodDraft, findings: &mut Diagnostics) {
     let service = member.service;
     for untyped in &service.untyped {
-        let text = if let LooseValue::Text(text) = &untyped.value.value { text.as_str() } else { "" };
+        let text = if let UntypedValue::Text(text) = &untyped.value.value { text.as_str() } else { "" };
         match (untyped.key.as_str(), text) {
             ("runtime", "runc" | "crun") | ("userns_mode", "host") | ("cgroup", "private") => {}
             ("runtime", "nvidia") => pod.spec.runtime_class_name = text.to_owned(),
-            _ => judge(OF_SERVICES, &format!("{}.", member.key("")), untyped, findings),
+            _ => report_key(SERVICE_KEYS, &format!("{}.", member.key("")), untyped, findings),
         }
     }
 
     let other_action = service.deploy.update_failure_action.as_ref().filter(|action| action.value != "rollback");
     let with_platforms = service.build.as_ref().filter(|build| !build.value.platforms.is_empty());
-    let typed: [(&str, Option<&FilePlace>, &str); 5] = [
+    let typed: [(&str, Option<&FileLocation>, &str); 5] = [
         (
             "build.platforms",
-            with_platforms.map(|build| &build.place),
+            with_platforms.map(|build| &build.location),
             "`up` builds for `platform`, or else for the nodes",
         ),
-        ("labels", service.labels.values().next().map(|label| &label.place), LABELS),
+        ("labels", service.labels.values().next().map(|label| &label.location), LABELS),
         (
             "ulimits",
-            service.ulimits.values().next().map(|limit| &limit.place),
+            service.ulimits.values().next().map(|limit| &limit.location),
             "a container has the limits of its node's agent",
         ),
         (
             "pids_limit",
-            service.pids_limit.as_ref().map(|limit| &limit.place),
+            service.pids_limit.as_ref().map(|limit| &limit.location),
             "the agent's --pod-pids-limit holds for all pods",
         ),
-        ("deploy.update_config.failure_action", other_action.map(|action| &action.place), GUARDED),
+        ("deploy.update_config.failure_action", other_action.map(|action| &action.location), GUARDED),
     ];
-    for (key, place, reason) in typed {
-        if let Some(place) = place {
-            findings.without_effect(place, member.key(key), reason);
+    for (key, location, reason) in typed {
+        if let Some(location) = location {
+            findings.without_effect(location, member.key(key), reason);
         }
     }
 }

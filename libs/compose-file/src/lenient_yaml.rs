@@ -5,22 +5,22 @@ use std::borrow::Cow;
 
 use saphyr_parser::{Parser, ScanError};
 
-use crate::{loading::Loading, problem::FilePlace};
+use crate::{load_context::LoadContext, problem::FileLocation};
 
 /// The parser begins again after each mend.
-const MAX_MENDS: usize = 500;
+const MAX_REPAIRS: usize = 500;
 const MAX_INDENT: usize = 256;
 
 /// Corrects the text to valid YAML. If that fails, returns the original text. Its first error lies nearest to the
 /// missing bracket or quote.
-pub(crate) fn strict_yaml<'t>(loading: &Loading, place: &FilePlace, text: &'t str) -> Cow<'t, str> {
+pub(crate) fn strict_yaml<'t>(loading: &LoadContext, location: &FileLocation, text: &'t str) -> Cow<'t, str> {
     let deepest = text.lines().map(|line| line.len() - line.trim_start_matches([' ', '-']).len()).max();
     let indent = " ".repeat(deepest.unwrap_or(0).min(MAX_INDENT) + 2);
     let mut mended = Cow::Borrowed(text);
-    for _ in 0..=MAX_MENDS {
+    for _ in 0..=MAX_REPAIRS {
         let Some(error) = first_error(&mended) else { return mended };
         let Some(insertions) = insertions(&mended, &error, &indent) else { break };
-        if loading.charge(place, 0, mended.len() + insertions.len() * indent.len()).is_none() {
+        if loading.charge(location, 0, mended.len() + insertions.len() * indent.len()).is_none() {
             break;
         }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_compose_file::{PortMapping, PortProtocol, Written};
+use minipod_compose_file::{Located, PortMapping, PortProtocol};
 use minipod_proto::Kind;
 use minipod_routing::{CLASS, HTTP_PORT, HTTPS_PORT, NAMESPACE, POD_LABEL};
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use crate::{
     draft::{PodMember, ProjectDraft},
     names::label_of,
     networks,
-    plan::{SERVICE_LABEL, ServiceEntrance},
+    plan::{AccessPoint, SERVICE_LABEL},
 };
 
 /// The most published ports of a service. Each takes a rule on every node, and a line of two objects.
@@ -41,21 +41,21 @@ pub(crate) fn known_ports(member: &PodMember) -> BTreeSet<(u16, PortProtocol)> {
 
 /// The entrances of a project.
 #[derive(Default)]
-pub(crate) struct ProjectEntrances<'a> {
+pub(crate) struct ProjectAccessPoints<'a> {
     /// A service has a host, so the gateway has the ports 80 and 443 of each node.
     pub has_gateway: bool,
     /// The service and the container's port for each port of the nodes.
     pub ports: BTreeMap<(u16, PortProtocol), (&'a str, u16)>,
     /// The service for each host and path.
     pub routes: BTreeMap<(String, String), &'a str>,
-    pub of_services: BTreeMap<&'a str, Vec<ServiceEntrance>>,
+    pub of_services: BTreeMap<&'a str, Vec<AccessPoint>>,
 }
 
-impl<'a> ProjectEntrances<'a> {
+impl<'a> ProjectAccessPoints<'a> {
     /// Adds the Services for `ports`, and returns the ingress rule that lets their clients in.
     pub fn publish(&mut self, draft: &mut ProjectDraft, member: &PodMember<'a>) -> Option<Value> {
-        let first = &member.service.ports.first()?.place;
-        if member.has_network_mode("host") || networks::is_closed(draft, member) {
+        let first = &member.service.ports.first()?.location;
+        if member.has_network_mode("host") || networks::is_isolated(draft, member) {
             let reason = "Docker publishes no port with `network_mode: host` or `none`, or with only internal networks";
             draft.findings.without_effect(first, member.key("ports"), reason);
             return None;
@@ -63,7 +63,7 @@ impl<'a> ProjectEntrances<'a> {
 
         if let Some(port) = member.service.ports.get(MAX_PORTS) {
             let message = format!("want at most {MAX_PORTS} ports: for a larger range, use `network_mode: host`");
-            draft.findings.refuse(&port.place, member.key("ports"), message);
+            draft.findings.refuse(&port.location, member.key("ports"), message);
             return None;
         }
 
@@ -85,7 +85,7 @@ impl<'a> ProjectEntrances<'a> {
 
             open.insert((target, protocol));
             let service_object = if port.is_some() { fixed_name.clone() } else { any_name.clone() };
-            self.add(member, ServiceEntrance::Published { service_object, port, target, protocol });
+            self.add(member, AccessPoint::Published { service_object, port, target, protocol });
         }
 
         let selector = json!({SERVICE_LABEL: member.id});
@@ -107,8 +107,8 @@ impl<'a> ProjectEntrances<'a> {
         (!ports.is_empty()).then(|| json!({"ports": ports}))
     }
 
-    fn add(&mut self, member: &PodMember<'a>, entrance: ServiceEntrance) {
-        self.of_services.entry(member.name).or_default().push(entrance);
+    fn add(&mut self, member: &PodMember<'a>, access_point: AccessPoint) {
+        self.of_services.entry(member.name).or_default().push(access_point);
     }
 
     /// `None` if the port is not published, and `Some(None)` if the cluster chooses its number.
@@ -116,10 +116,10 @@ impl<'a> ProjectEntrances<'a> {
         &mut self,
         draft: &mut ProjectDraft,
         member: &PodMember<'a>,
-        written: &Written<PortMapping>,
+        written: &Located<PortMapping>,
     ) -> Option<Option<u16>> {
         let mapping = &written.value;
-        let place = &written.place;
+        let location = &written.location;
         let key = member.key("ports");
         let target = mapping.target;
         let protocol = mapping.protocol;
@@ -128,28 +128,28 @@ impl<'a> ProjectEntrances<'a> {
         match mapping.host_ip.map(|address| address.to_canonical()) {
             Some(address) if address.is_loopback() => {
                 draft.findings.note(
-                    place,
+                    location,
                     key,
                     "a port on a loopback address is not published. `minictl port-forward` reaches it",
                 );
 
                 let port = range.map_or(target, |range| *range.start());
                 if protocol == PortProtocol::Tcp {
-                    self.add(member, ServiceEntrance::Loopback { port, target });
+                    self.add(member, AccessPoint::Loopback { port, target });
                 }
                 return None;
             }
             Some(address) if !address.is_unspecified() => {
                 let message = "a published port answers at all addresses of all nodes: remove the address, or write \
                                127.0.0.1 to keep the port closed";
-                draft.findings.refuse(place, key, message);
+                draft.findings.refuse(location, key, message);
                 return None;
             }
             _ => {}
         }
 
         if mapping.is_host_mode {
-            draft.findings.note(place, &key, "`mode: host` has no effect: every node answers at the port");
+            draft.findings.note(location, &key, "`mode: host` has no effect: every node answers at the port");
         }
 
         let Some(range) = range else { return Some(None) };
@@ -158,10 +158,10 @@ impl<'a> ProjectEntrances<'a> {
             if member.extension.hosts.is_empty() {
                 let message = "the gateway needs the ports 80 and 443 for the hosts of x-minipod: give this service a \
                                host too, or another port";
-                draft.findings.refuse(place, key, message);
+                draft.findings.refuse(location, key, message);
             } else {
                 draft.findings.note(
-                    place,
+                    location,
                     key,
                     "the gateway has this port, so the service answers there only for its hosts",
                 );
@@ -173,9 +173,11 @@ impl<'a> ProjectEntrances<'a> {
             None => return Some(Some(port)),
             // Files name a port twice for IPv4 and IPv6.
             Some(same) if same == (member.name, target) => {}
-            Some((other, _)) => {
-                draft.findings.refuse(place, key, format!("the service {other} has this port already: choose another"))
-            }
+            Some((other, _)) => draft.findings.refuse(
+                location,
+                key,
+                format!("the service {other} has this port already: choose another"),
+            ),
         }
 
         None
@@ -185,28 +187,32 @@ impl<'a> ProjectEntrances<'a> {
     pub fn route(&mut self, draft: &mut ProjectDraft, member: &PodMember<'a>, leader: &PodMember) -> Option<Value> {
         const KEY: &str = "x-minipod.host";
         let extension = &member.extension;
-        let place = &extension.hosts.first()?.place;
+        let location = &extension.hosts.first()?.location;
         let tcp: Vec<u16> =
             known_ports(member).iter().filter(|port| port.1 == PortProtocol::Tcp).map(|port| port.0).collect();
         let only = tcp.first().copied().filter(|_| tcp.len() == 1);
         let Some(port) = extension.port.or(only).or(tcp.contains(&HTTP_PORT).then_some(HTTP_PORT)) else {
-            draft.findings.refuse(place, member.key(KEY), "want `port` beside it, with the container's port for HTTP");
+            draft.findings.refuse(
+                location,
+                member.key(KEY),
+                "want `port` beside it, with the container's port for HTTP",
+            );
             return None;
         };
 
         if leader.has_network_mode("none") {
-            draft.findings.refuse(place, member.key(KEY), "the service has no network: remove `network_mode: none`");
+            draft.findings.refuse(location, member.key(KEY), "the service has no network: remove `network_mode: none`");
         } else if leader.has_network_mode("host") {
             let message =
                 format!("an administrator must run `minictl gateway set host-network-backends={}`", draft.namespace);
-            draft.findings.note(place, member.key(KEY), message);
+            draft.findings.note(location, member.key(KEY), message);
         }
 
         // The Service with the service's own name may list pods that are not ready.
         let backend = label_of(&[&member.id, "http"]);
         let spec =
             json!({"selector": {SERVICE_LABEL: leader.id}, "ports": [service_port(port, port, PortProtocol::Tcp)]});
-        draft.add_own(member, Kind::Service, &backend, (place, KEY), json!({"spec": spec}));
+        draft.add_own(member, Kind::Service, &backend, (location, KEY), json!({"spec": spec}));
 
         let path = extension.path.as_deref().unwrap_or("/");
         let service = json!({"name": backend, "port": {"number": port}});
@@ -214,10 +220,10 @@ impl<'a> ProjectEntrances<'a> {
         let mut rules = Vec::new();
         let mut with_tls = Vec::new();
 
-        for Written { value: host, place, .. } in &extension.hosts {
+        for Located { value: host, location, .. } in &extension.hosts {
             if let Some(other) = self.routes.insert((host.clone(), path.to_owned()), member.name) {
                 draft.findings.refuse(
-                    place,
+                    location,
                     member.key(KEY),
                     format!("the service {other} has this host already: add a `path`"),
                 );
@@ -228,7 +234,7 @@ impl<'a> ProjectEntrances<'a> {
             if host != "localhost" && !host.ends_with(".localhost") {
                 with_tls.push(host);
             }
-            self.add(member, ServiceEntrance::Host { host: host.clone(), path: path.to_owned() });
+            self.add(member, AccessPoint::Host { host: host.clone(), path: path.to_owned() });
         }
 
         let mut spec = json!({"ingressClassName": CLASS, "rules": rules});
@@ -236,7 +242,7 @@ impl<'a> ProjectEntrances<'a> {
             spec["tls"] = json!([{"hosts": with_tls}]);
         }
 
-        draft.add_own(member, Kind::Ingress, &member.id, (place, KEY), json!({"spec": spec}));
+        draft.add_own(member, Kind::Ingress, &member.id, (location, KEY), json!({"spec": spec}));
         let gateway = json!({
             "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": NAMESPACE}},
             "podSelector": {"matchLabels": {POD_LABEL.0: POD_LABEL.1}},
