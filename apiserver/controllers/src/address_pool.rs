@@ -51,15 +51,16 @@ pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4A
         next.meta_mut().annotations.entry(GATEWAY_SWITCH.to_owned()).or_insert_with(|| "off".to_owned());
     }
 
-    let (wishes, older): (Vec<_>, Vec<_>) =
+    let (requests, older): (Vec<_>, Vec<_>) =
         all.iter().partition(|it| it.exposure.uses_pool(&pool) || it.shown.is_some());
     if let Some(since_s) = pool.since_s.filter(|_| !pool.addresses.is_empty()) {
         next.data.insert(SINCE.to_owned(), since_s.to_string());
         next.meta_mut().annotations.insert(OLDER.to_owned(), keys_of(&older));
     }
 
-    next.data
-        .extend(give(&pool, wishes, is_usable).iter().map(|(address, users)| (address.to_string(), keys_of(users))));
+    next.data.extend(
+        allocate(&pool, requests, is_usable).iter().map(|(address, users)| (address.to_string(), keys_of(users))),
+    );
     next
 }
 
@@ -109,7 +110,7 @@ fn keys_of(services: &[&Balancer]) -> String {
 
 /// The ways in which a Service finds its address, in their order.
 #[derive(Clone, Copy, PartialEq)]
-enum Round {
+enum AllocationPass {
     Recorded,
     Shown,
     Named,
@@ -117,40 +118,40 @@ enum Round {
     Any,
 }
 
-fn give<'a>(
+fn allocate<'a>(
     pool: &Pool,
-    mut wishes: Vec<&'a Balancer>,
+    mut requests: Vec<&'a Balancer>,
     is_usable: impl Fn(Ipv4Addr) -> bool,
 ) -> BTreeMap<Ipv4Addr, Vec<&'a Balancer>> {
     let mut given: BTreeMap<Ipv4Addr, Vec<&Balancer>> = BTreeMap::new();
-    for round in [Round::Recorded, Round::Shown, Round::Named, Round::Any] {
-        wishes.retain(|&wish| {
-            let Exposure { key, named_address: named, .. } = &wish.exposure;
+    for round in [AllocationPass::Recorded, AllocationPass::Shown, AllocationPass::Named, AllocationPass::Any] {
+        requests.retain(|&requested| {
+            let Exposure { key, named_address: named, .. } = &requested.exposure;
             let has_room = given.keys().filter(|address| !pool.is_of_gateway(**address)).count() < MAX_ADDRESSES;
             let fits = |&address: &Ipv4Addr| {
                 let is_open = match given.get(&address) {
                     Some(users) => {
-                        users.len() < MAX_SHARERS && users.iter().all(|it| wish.may_share(it, address, pool))
+                        users.len() < MAX_SHARERS && users.iter().all(|it| requested.may_share(it, address, pool))
                     }
                     None if pool.is_of_gateway(address) => true,
-                    None => has_room && (round == Round::Recorded || !pool.retired.contains(&address)),
+                    None => has_room && (round == AllocationPass::Recorded || !pool.retired.contains(&address)),
                 };
                 let is_wanted = named.is_empty() || named.parse() == Ok(address);
-                is_open && is_wanted && is_usable(address) && wish.exposure.may_have(address, pool)
+                is_open && is_wanted && is_usable(address) && requested.exposure.may_have(address, pool)
             };
             let address = match round {
-                Round::Recorded => pool.address_of(key).filter(fits),
-                Round::Shown => wish.shown.filter(fits),
-                Round::Named => named.parse().ok().filter(fits),
-                Round::Any => {
-                    let is_mate = |other: &&Balancer| wish.group().is_some() && other.group() == wish.group();
+                AllocationPass::Recorded => pool.address_of(key).filter(fits),
+                AllocationPass::Shown => requested.shown.filter(fits),
+                AllocationPass::Named => named.parse().ok().filter(fits),
+                AllocationPass::Any => {
+                    let is_mate = |other: &&Balancer| requested.group().is_some() && other.group() == requested.group();
                     let of_group =
                         given.iter().filter(|(_, users)| users.iter().any(is_mate)).map(|(address, _)| address);
                     of_group.chain(pool.addresses.iter().filter(|it| !given.contains_key(*it))).copied().find(fits)
                 }
             };
             let Some(address) = address else { return true };
-            given.entry(address).or_default().push(wish);
+            given.entry(address).or_default().push(requested);
             false
         });
     }

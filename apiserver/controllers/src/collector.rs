@@ -18,7 +18,7 @@ const UNBOUND_GRACE_S: i64 = 2;
 
 /// The state of an object's owner.
 #[derive(PartialEq, Eq)]
-enum State {
+enum OwnerState {
     /// The owner exists, or `locate` cannot resolve the reference.
     Present,
     /// The owner is being deleted in the foreground, and waits for its dependents.
@@ -55,25 +55,27 @@ pub(crate) fn locate(view: &dyn ClusterView, owner: &OwnerReference, namespace: 
     Some((Kind::Custom, format!("{group}/{}/{}", spec.names.plural, key(spec.scope == ResourceScope::Namespaced)?)))
 }
 
-fn state(view: &dyn ClusterView, owner: &OwnerReference, namespace: &str) -> State {
-    let Some((kind, key)) = locate(view, owner, namespace) else { return State::Present };
+fn state(view: &dyn ClusterView, owner: &OwnerReference, namespace: &str) -> OwnerState {
+    let Some((kind, key)) = locate(view, owner, namespace) else { return OwnerState::Present };
     match view.get(kind, &key).filter(|found| found.meta().uid == owner.uid) {
-        Some(found) if waits(&found, FOREGROUND) => State::Waiting,
-        Some(_) => State::Present,
-        None => State::Gone,
+        Some(found) if waits(&found, FOREGROUND) => OwnerState::Waiting,
+        Some(_) => OwnerState::Present,
+        None => OwnerState::Gone,
     }
 }
 
 /// Whether an object is a deleted pod that a finalizer keeps, and that has not started. It reads only the metadata and
 /// the phase.
-pub(crate) fn may_lack_its_end(object: &Object) -> bool {
+pub(crate) fn is_deleted_before_start(object: &Object) -> bool {
     let is_kept = object.meta().deletion_timestamp.is_some() && !object.meta().finalizers.is_empty();
     is_kept && object.as_pod().is_some_and(|pod| !pod.is_terminal() && pod.phase() != Phase::Running)
 }
 
 /// Gives a deleted pod without a node the phase `Failed`. No node will do that, and the pod's Job may wait for it.
-fn end_unbound(object: &Object, context: &PlanContext, plan: &mut ControllerPlan) {
-    let Some(pod) = object.as_pod().filter(|pod| may_lack_its_end(object) && pod.node_name().is_none()) else { return };
+fn fail_unbound_pod(object: &Object, context: &PlanContext, plan: &mut ControllerPlan) {
+    let Some(pod) = object.as_pod().filter(|pod| is_deleted_before_start(object) && pod.node_name().is_none()) else {
+        return;
+    };
     let due = object.meta().deletion_timestamp.unwrap_or(context.now).plus_seconds(UNBOUND_GRACE_S);
     if context.is_ahead(due) || context.has_come(due, plan) {
         let mut pod = pod.clone();
@@ -108,7 +110,7 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     let job = || meta.controller().filter(|job| job.kind == Kind::Job.name());
     if has_finalizer(&object, TRACKING)
         && view.obeys_owners(&meta.uid)
-        && job().is_none_or(|job| state(view, job, &meta.namespace) == State::Gone)
+        && job().is_none_or(|job| state(view, job, &meta.namespace) == OwnerState::Gone)
     {
         plan.change(&object, MetadataChange::RemoveFinalizer(TRACKING));
     } else if waits(&object, ORPHAN) {
@@ -128,7 +130,7 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
     }
 
     if plan.writes.is_empty() {
-        end_unbound(&object, context, &mut plan);
+        fail_unbound_pod(&object, context, &mut plan);
     }
     plan
 }
@@ -144,13 +146,13 @@ fn follow_owners(
     let meta = object.meta();
     let owners: Vec<_> =
         meta.owner_references.iter().map(|owner| (owner, state(view, owner, &meta.namespace))).collect();
-    let has = |wanted: State| owners.iter().any(|(_, state)| *state == wanted);
-    if has(State::Present) || owners.is_empty() {
-        let former = owners.iter().filter(|(_, state)| *state != State::Present);
+    let has = |wanted: OwnerState| owners.iter().any(|(_, state)| *state == wanted);
+    if has(OwnerState::Present) || owners.is_empty() {
+        let former = owners.iter().filter(|(_, state)| *state != OwnerState::Present);
         return former.for_each(|(owner, _)| plan.change(object, MetadataChange::RemoveOwner(owner.uid.clone())));
     }
 
-    let below = if has(State::Waiting) { dependents() } else { Vec::new() };
+    let below = if has(OwnerState::Waiting) { dependents() } else { Vec::new() };
     let is_blocking = meta.owner_references.iter().any(|owner| owner.block_owner_deletion == Some(true));
 
     // Objects that own each other would wait for each other forever.

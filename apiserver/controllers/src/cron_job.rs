@@ -23,7 +23,7 @@ type StoredCronJob = ReconciledObject<CronJob>;
 /// The annotation that holds a Job's scheduled time.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// A Job from the future is deleted in the last seconds in which it counts as such. Several plans fall into this span.
-const MAKE_WAY_S: i64 = 300;
+const FUTURE_JOB_CLEANUP_S: i64 = 300;
 
 fn job_name(cron: &StoredCronJob, due: Time) -> String {
     name_with_suffix(cron.name(), &(due.seconds / 60).to_string(), 63)
@@ -34,8 +34,8 @@ fn time_in(meta: &ObjectMeta, annotation: &str) -> Option<Time> {
 }
 
 /// Whether an ended Job comes from a clock that was ahead, and the real Job of its time will soon need its name.
-fn is_in_the_way(job: &StoredJob, context: &PlanContext) -> bool {
-    let is_near = |time: Time| context.is_ahead(time) && !context.is_ahead(time.plus_seconds(-MAKE_WAY_S));
+fn blocks_upcoming_job(job: &StoredJob, context: &PlanContext) -> bool {
+    let is_near = |time: Time| context.is_ahead(time) && !context.is_ahead(time.plus_seconds(-FUTURE_JOB_CLEANUP_S));
     !job.is_terminating() && job::end(job.status()).is_some() && time_in(job.meta(), SCHEDULED).is_some_and(is_near)
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn plan(cron: &StoredCronJob, context: &PlanContext, plan: &mut Contr
         return;
     }
 
-    jobs.iter().filter(|job| is_in_the_way(job, context)).for_each(|job| plan.delete(&job.object));
+    jobs.iter().filter(|job| blocks_upcoming_job(job, context)).for_each(|job| plan.delete(&job.object));
     for (has_succeeded, limit) in
         [(true, cron.spec().successful_jobs_history_limit()), (false, cron.spec().failed_jobs_history_limit())]
     {

@@ -23,7 +23,7 @@ use crate::{
 type Pods<'a> = Vec<(&'a Object, &'a Pod)>;
 
 /// A node that should have a pod.
-struct Place<'a> {
+struct TargetNode<'a> {
     node: &'a str,
     /// The node's pod with the current template, and whether that pod is available.
     new: Option<(&'a Object, bool)>,
@@ -38,12 +38,12 @@ pub(crate) fn plan(set: &ReconciledObject<DaemonSet>, context: &PlanContext, pla
     let Some(revisions) = Revisions::of(set, context, plan) else { return };
     let Some(mut model) = pods::from_template(set, set.template(), plan) else { return };
     model.meta_mut().labels.insert(LABEL.to_owned(), revisions.newest().to_owned());
-    tolerate_trouble(model.spec_mut());
+    add_default_tolerations(model.spec_mut());
 
     let mut by_node: BTreeMap<&str, Pods> = BTreeMap::new();
     pods::pods(&owned).for_each(|pod| by_node.entry(node_of(pod.1)).or_default().push(pod));
     let nodes = context.view.list(Kind::Node, "");
-    let mut places = Vec::new();
+    let mut targets = Vec::new();
     let mut unwanted = Vec::new();
     let mut misplaced = 0;
     let mut ready = 0;
@@ -57,31 +57,31 @@ pub(crate) fn plan(set: &ReconciledObject<DaemonSet>, context: &PlanContext, pla
         }
 
         ready += i64::from(pods.iter().any(|(_, pod)| pods::is_active(pod) && is_ready(pod)));
-        let mut place = Place { node: node.name(), new: None, old: None, is_clearing: false };
+        let mut target = TargetNode { node: node.name(), new: None, old: None, is_clearing: false };
         for (object, pod) in pods {
             let is_new = pod.meta().labels.get(LABEL) == model.meta().labels.get(LABEL);
-            match if is_new { &mut place.new } else { &mut place.old } {
-                _ if !pods::is_active(pod) => place.is_clearing = true,
+            match if is_new { &mut target.new } else { &mut target.old } {
+                _ if !pods::is_active(pod) => target.is_clearing = true,
                 Some(_) => unwanted.push(object),
                 free => *free = Some((object, is_available(pod, set.spec().min_ready_seconds, context, plan))),
             }
         }
-        places.push(place);
+        targets.push(target);
     }
     // The remaining pods belong to nodes that are gone.
     unwanted.extend(by_node.into_values().flatten().map(|(pod, _)| pod));
 
-    let available = count(places.iter().filter(|place| place.is_available()));
-    let scheduled = places.iter().filter(|place| place.new.or(place.old).is_some() || place.is_clearing);
+    let available = count(targets.iter().filter(|target| target.is_available()));
+    let scheduled = targets.iter().filter(|target| target.new.or(target.old).is_some() || target.is_clearing);
     let status = DaemonSetStatus {
         observed_generation: set.meta().generation,
-        desired_number_scheduled: count(&places),
+        desired_number_scheduled: count(&targets),
         current_number_scheduled: count(scheduled),
-        updated_number_scheduled: count(places.iter().filter(|place| place.new.is_some() && place.old.is_none())),
+        updated_number_scheduled: count(targets.iter().filter(|target| target.new.is_some() && target.old.is_none())),
         number_misscheduled: misplaced,
         number_ready: ready,
         number_available: available,
-        number_unavailable: count(&places) - available,
+        number_unavailable: count(&targets) - available,
         ..DaemonSetStatus::default()
     };
     set.set_status(json!(status), plan);
@@ -91,42 +91,42 @@ pub(crate) fn plan(set: &ReconciledObject<DaemonSet>, context: &PlanContext, pla
     revisions.trim(set.spec().revision_history_limit(), &owned, "", plan);
     pods::delete_ended(&owned, context, plan);
     plan.delete_pods(unwanted, "the node needs no such pod");
-    let (surged, outdated) = update(set, &places);
+    let (surged, outdated) = update(set, &targets);
     plan.delete_pods(outdated, "the template has changed");
-    let empty = places.iter().filter(|place| place.new.or(place.old).is_none() && !place.is_clearing);
-    let new = empty.map(|place| place.node).chain(surged).take(BURST).map(|node| for_node(&model, node));
+    let empty = targets.iter().filter(|target| target.new.or(target.old).is_none() && !target.is_clearing);
+    let new = empty.map(|target| target.node).chain(surged).take(BURST).map(|node| for_node(&model, node));
     plan.create_pods(new, "a node had none of the present template");
 }
 
-impl Place<'_> {
+impl TargetNode<'_> {
     fn is_available(&self) -> bool {
         self.new.into_iter().chain(self.old).any(|(_, is_available)| is_available)
     }
 }
 
 /// The next step of an update. Returns the nodes that get a new pod beside their old one, and the old pods to delete.
-fn update<'a>(set: &ReconciledObject<DaemonSet>, places: &[Place<'a>]) -> (Vec<&'a str>, Vec<&'a Object>) {
+fn update<'a>(set: &ReconciledObject<DaemonSet>, targets: &[TargetNode<'a>]) -> (Vec<&'a str>, Vec<&'a Object>) {
     let strategy = &set.spec().update_strategy;
     let is_rolling = strategy.r#type != UpdateStrategyType::OnDelete;
-    let max_surge = strategy.rolling_update().max_surge().rounded_up(count(places));
-    let max_unavailable = strategy.rolling_update().max_unavailable().rounded_up(count(places));
+    let max_surge = strategy.rolling_update().max_surge().rounded_up(count(targets));
+    let max_unavailable = strategy.rolling_update().max_unavailable().rounded_up(count(targets));
     let mut surged = Vec::new();
     let mut outdated = Vec::new();
     let surges = is_rolling && max_surge > 0;
     let mut budget = count_to_usize(match surges {
-        true => max_surge - count(places.iter().filter(|place| place.new.and(place.old).is_some())),
-        false => max_unavailable.max(1) - count(places.iter().filter(|place| !place.is_available())),
+        true => max_surge - count(targets.iter().filter(|target| target.new.and(target.old).is_some())),
+        false => max_unavailable.max(1) - count(targets.iter().filter(|target| !target.is_available())),
     });
 
-    for place in places {
-        let Some((old, is_old_available)) = place.old else { continue };
-        match place.new {
+    for target in targets {
+        let Some((old, is_old_available)) = target.old else { continue };
+        match target.new {
             Some((_, is_new_available)) if is_new_available || !is_old_available || !surges => outdated.push(old),
             Some(_) => {}
             None if !is_rolling || (is_old_available && budget == 0) => {}
             None => {
                 budget -= usize::from(is_old_available);
-                if surges { surged.push(place.node) } else { outdated.push(old) }
+                if surges { surged.push(target.node) } else { outdated.push(old) }
             }
         }
     }
@@ -135,7 +135,7 @@ fn update<'a>(set: &ReconciledObject<DaemonSet>, places: &[Place<'a>]) -> (Vec<&
 }
 
 /// Adds tolerations, so that the pods also run on nodes that are cordoned, not ready, unreachable or under pressure.
-fn tolerate_trouble(spec: &mut PodSpec) {
+fn add_default_tolerations(spec: &mut PodSpec) {
     let for_all = [
         ("not-ready", NO_EXECUTE),
         ("unreachable", NO_EXECUTE),

@@ -13,8 +13,8 @@ use serde_json::Value as Json;
 use crate::{
     ClusterView, ControllerPlan, ControllerTask, ObjectRef, PlanContext, PlannedWrite, Propagation, SharedObject,
     Triggers,
-    brake::{Brake, Counting, WriteEffect},
     collector::FOREGROUND,
+    throttle::{OwnershipCheck, WriteEffect, WriteThrottle},
 };
 
 /// The selector and the template of a workload, as fields in YAML.
@@ -59,7 +59,7 @@ pub struct Cluster {
     pub reasons: Vec<&'static str>,
     /// The messages of the warning events.
     pub warnings: Vec<String>,
-    brakes: BTreeMap<ControllerTask, Brake>,
+    throttles: BTreeMap<ControllerTask, WriteThrottle>,
     refusals: BTreeMap<ControllerTask, String>,
     created: BTreeMap<Kind, usize>,
 }
@@ -144,16 +144,22 @@ impl Cluster {
     }
 
     /// Creates an object of a controller, as the API server does.
-    fn create_counted(&mut self, wanted: &Object, counting: &Counting, brake: &Brake, results: &mut Results) {
+    fn create_counted(
+        &mut self,
+        wanted: &Object,
+        ownership: &OwnershipCheck,
+        throttle: &WriteThrottle,
+        results: &mut Results,
+    ) {
         let stored = self.mutated(wanted);
         if let Some(refusal) = self.admission.and_then(|admission| admission(self, &stored)) {
             results.refusal = Some(refusal.to_owned());
             return;
         }
 
-        results.refusal = counting.check(wanted, &stored).err();
-        if results.refusal.is_none() || !brake.needs_dry_run() {
-            results.effects.push(WriteEffect::of_creation(wanted, &stored, counting));
+        results.refusal = ownership.check(wanted, &stored).err();
+        if results.refusal.is_none() || !throttle.needs_dry_run() {
+            results.effects.push(WriteEffect::of_creation(wanted, &stored, ownership));
             *self.created.entry(wanted.kind_of().expect("a kind")).or_default() += 1;
             self.create(stored);
         }
@@ -177,7 +183,7 @@ impl Cluster {
         self.put(stored);
     }
 
-    fn write(&mut self, writes: Vec<PlannedWrite>, counting: &Counting, brake: &Brake) -> Results {
+    fn write(&mut self, writes: Vec<PlannedWrite>, ownership: &OwnershipCheck, throttle: &WriteThrottle) -> Results {
         let mut results = Results::default();
         for write in writes {
             self.planned_writes += 1;
@@ -189,7 +195,7 @@ impl Cluster {
 
             match write {
                 PlannedWrite::Create(_) if results.refusal.is_some() => {}
-                PlannedWrite::Create(object) => self.create_counted(&object, counting, brake, &mut results),
+                PlannedWrite::Create(object) => self.create_counted(&object, ownership, throttle, &mut results),
                 PlannedWrite::Update(object) | PlannedWrite::Status(object) => self.update(&object, &mut results),
                 PlannedWrite::Scale(it, replicas) => self.scale(&it, replicas, &mut results),
                 PlannedWrite::Change(it, change) => {
@@ -203,7 +209,7 @@ impl Cluster {
     }
 
     pub fn perform(&mut self, plan: ControllerPlan) -> &mut Cluster {
-        self.write(plan.writes, &Counting::default(), &Brake::default());
+        self.write(plan.writes, &OwnershipCheck::default(), &WriteThrottle::default());
         self.settle()
     }
 
@@ -212,7 +218,7 @@ impl Cluster {
             let now_ms = self.now.unix_ms();
             self.due.extend(self.timers.extract_if(.., |_, time| time.unix_ms() <= now_ms).map(|(task, _)| task));
             let Some(task) = self.due.pop_first() else {
-                self.assert_nothing_waits_in_vain();
+                self.assert_no_trigger_is_missed();
                 return self;
             };
             self.step(task);
@@ -222,7 +228,7 @@ impl Cluster {
     }
 
     /// A plan with writes must follow from a change or a timer. Otherwise its object would hang until a user edits it.
-    fn assert_nothing_waits_in_vain(&self) {
+    fn assert_no_trigger_is_missed(&self) {
         for kind in crate::triggers::CONTROLLED {
             let tasks =
                 self.objects.list(kind, "").into_iter().map(|object| ControllerTask::Control(kind, object.key()));
@@ -234,25 +240,25 @@ impl Cluster {
     }
 
     fn step(&mut self, task: ControllerTask) {
-        let mut brake = self.brakes.remove(&task).unwrap_or_default();
-        let refusal = self.refusals.remove(&task).or(brake.refusal().map(str::to_owned));
+        let mut throttle = self.throttles.remove(&task).unwrap_or_default();
+        let refusal = self.refusals.remove(&task).or(throttle.refusal().map(str::to_owned));
         let context = PlanContext { last_refusal: refusal.as_deref(), ..self.context() };
         let mut plan = crate::plan(&task, &context);
-        let mut counting = Counting::default();
+        let mut ownership = OwnershipCheck::default();
 
         if let ControllerTask::Control(kind, key) = &task
             && let Some(subject) = self.objects.get(*kind, key)
         {
-            brake.hold(&mut plan, &subject, &context);
-            counting = Counting::of(subject.decoded());
+            throttle.hold(&mut plan, &subject, &context);
+            ownership = OwnershipCheck::of(subject.decoded());
         }
 
         self.timers.extend(plan.again_at.map(|time| (task.clone(), time)));
         self.reasons.extend(plan.events.iter().map(|(reason, _)| *reason));
         self.warnings.extend(plan.warning.map(|(_, message)| message));
         let has_writes = !plan.writes.is_empty();
-        let results = self.write(plan.writes, &counting, &brake);
-        brake.learn(results.effects, self.now);
+        let results = self.write(plan.writes, &ownership, &throttle);
+        throttle.learn(results.effects, self.now);
 
         if let Some(refusal) = results.refusal {
             self.warnings.push(refusal.clone());
@@ -262,7 +268,7 @@ impl Cluster {
             self.due.insert(task.clone());
         }
 
-        self.brakes.insert(task, brake);
+        self.throttles.insert(task, throttle);
         if let Some(mut observer) = self.after_writes.take_if(|_| has_writes) {
             observer(self);
             self.after_writes = Some(observer);
@@ -271,7 +277,7 @@ impl Cluster {
 
     /// Loses all that is not stored, as a killed API server does.
     pub fn restart(&mut self) {
-        (self.triggers, self.due, self.timers, self.brakes, self.refusals) = Default::default();
+        (self.triggers, self.due, self.timers, self.throttles, self.refusals) = Default::default();
         self.steady_since_ms = self.now.unix_ms();
         for object in self.objects.0.values() {
             self.due.extend(self.triggers.after(&self.objects, None, Some(object)));

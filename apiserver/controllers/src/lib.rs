@@ -21,7 +21,7 @@
 //! | `sleep` | when a workload sleeps |
 //! | [`wake_check`] | whether a stopped workload could wake |
 //! | [`volumes`] | which PersistentVolume a claim gets, and to which nodes it is attached |
-//! | [`brake`] | which writes wait because they have had no effect |
+//! | [`throttle`] | which writes wait because they have had no effect |
 //! | [`collector`] | which objects are deleted because their owners are gone |
 //! | `quota` | the usage of a ResourceQuota |
 //! | [`network`] | the Services in the form that nodes need |
@@ -29,7 +29,6 @@
 
 pub mod address_pool;
 pub mod autoscaler;
-pub mod brake;
 pub mod collector;
 #[cfg(test)]
 mod cost_tests;
@@ -55,6 +54,7 @@ pub mod sidecar;
 mod sleep;
 mod sources;
 mod stateful_set;
+pub mod throttle;
 mod triggers;
 #[cfg(test)]
 mod users_tests;
@@ -109,14 +109,14 @@ fn next_step(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
     let Some(owner) = context.view.get(kind, key).and_then(StoredDocument::of) else { return plan };
 
     match kind {
-        Kind::ReplicaSet => control(replica_set::plan::<ReplicaSet>, owner, context, &mut plan),
-        Kind::ReplicationController => control(replica_set::plan::<ReplicationController>, owner, context, &mut plan),
-        Kind::Deployment => control(deployment::plan, owner, context, &mut plan),
-        Kind::StatefulSet => control(stateful_set::plan, owner, context, &mut plan),
-        Kind::DaemonSet => control(daemon_set::plan, owner, context, &mut plan),
-        Kind::Job => control(job::plan, owner, context, &mut plan),
-        Kind::CronJob => control(cron_job::plan, owner, context, &mut plan),
-        Kind::ResourceQuota => control(quota::plan, owner, context, &mut plan),
+        Kind::ReplicaSet => reconcile(replica_set::plan::<ReplicaSet>, owner, context, &mut plan),
+        Kind::ReplicationController => reconcile(replica_set::plan::<ReplicationController>, owner, context, &mut plan),
+        Kind::Deployment => reconcile(deployment::plan, owner, context, &mut plan),
+        Kind::StatefulSet => reconcile(stateful_set::plan, owner, context, &mut plan),
+        Kind::DaemonSet => reconcile(daemon_set::plan, owner, context, &mut plan),
+        Kind::Job => reconcile(job::plan, owner, context, &mut plan),
+        Kind::CronJob => reconcile(cron_job::plan, owner, context, &mut plan),
+        Kind::ResourceQuota => reconcile(quota::plan, owner, context, &mut plan),
         _ => {}
     }
 
@@ -124,7 +124,7 @@ fn next_step(task: &ControllerTask, context: &PlanContext) -> ControllerPlan {
 }
 
 /// Runs a controller, if its object can be read.
-fn control<T: SpecAndStatus>(
+fn reconcile<T: SpecAndStatus>(
     controller: fn(&ReconciledObject<T>, &PlanContext, &mut ControllerPlan),
     owner: StoredDocument,
     context: &PlanContext,

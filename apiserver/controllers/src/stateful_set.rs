@@ -112,7 +112,7 @@ impl<'a> Set<'a> {
         self.owner.spec().update_strategy.r#type != UpdateStrategyType::OnDelete
     }
 
-    fn is_well(&self, pod: &Pod, plan: &mut ControllerPlan) -> bool {
+    fn is_healthy(&self, pod: &Pod, plan: &mut ControllerPlan) -> bool {
         is_active(pod) && is_available(pod, self.owner.spec().min_ready_seconds, self.context, plan)
     }
 
@@ -287,7 +287,7 @@ impl<'a> Set<'a> {
                 }
             }
 
-            if missing == BURST || (self.is_ordered() && !pod.is_some_and(|(_, pod)| self.is_well(pod, plan))) {
+            if missing == BURST || (self.is_ordered() && !pod.is_some_and(|(_, pod)| self.is_healthy(pod, plan))) {
                 may_follow = false;
                 break;
             }
@@ -373,7 +373,7 @@ impl<'a> Set<'a> {
 
         let Some(((object, highest), lower)) = surplus.split_first() else { return true };
         // As in Kubernetes, an unhealthy pod goes only if it is the only one: the app may need it to recover.
-        if self.is_well(highest, plan) || lower.iter().all(|(_, pod)| self.is_well(pod, plan)) {
+        if self.is_healthy(highest, plan) || lower.iter().all(|(_, pod)| self.is_healthy(pod, plan)) {
             plan.delete_pods([*object], why);
         }
         false
@@ -389,7 +389,7 @@ impl<'a> Set<'a> {
             let Some((object, pod)) = self.pods.get(&number) else { return };
             if revision_of(pod) != self.revisions.newest() {
                 return plan.delete_pods([*object], "the template has changed");
-            } else if !self.is_well(pod, plan) {
+            } else if !self.is_healthy(pod, plan) {
                 return;
             }
         }

@@ -195,7 +195,7 @@ fn collect(
         && (has_new_owners
             || waits(after)
             || collector::waits(object, TRACKING)
-            || collector::may_lack_its_end(object)
+            || collector::is_deleted_before_start(object)
             || before.is_some_and(|old| old.meta().finalizers != object.meta().finalizers))
     {
         tasks.push(ControllerTask::Collect(kind, object.key()));

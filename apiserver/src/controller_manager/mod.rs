@@ -38,7 +38,7 @@ use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_clock::Timers;
 use minipod_component_base::{lock, metrics::Registry, shutdown::Shutdown};
-use minipod_controllers::{ControllerTask, Triggers, autoscaler, brake::Brake, sidecar};
+use minipod_controllers::{ControllerTask, Triggers, autoscaler, sidecar, throttle::WriteThrottle};
 use minipod_decisions::{ControllerPlan, PlanContext};
 use minipod_proto::{Kind, v1::Time};
 pub(crate) use queue::{TaskOutcome, TaskQueue};
@@ -68,7 +68,7 @@ pub struct Controllers {
     histories: Mutex<HashMap<String, autoscaler::ScalingHistory>>,
     releases: sidecars::Releases,
     /// The brakes that know of writes without effect. A running task takes its brake out.
-    brakes: Mutex<HashMap<ControllerTask, Brake>>,
+    brakes: Mutex<HashMap<ControllerTask, WriteThrottle>>,
     wake_checks: wake_checks::WakeChecks,
     running: orphaning::RunningTasks,
 }
@@ -187,7 +187,7 @@ impl Controllers {
         outcome
     }
 
-    async fn step_with(&self, task: &ControllerTask, refusal: Option<&str>, brake: &mut Brake) -> TaskOutcome {
+    async fn step_with(&self, task: &ControllerTask, refusal: Option<&str>, brake: &mut WriteThrottle) -> TaskOutcome {
         let mut plan = match task {
             ControllerTask::Control(Kind::HorizontalPodAutoscaler, key) => {
                 Box::pin(self.plan_autoscaler(key, refusal)).await
@@ -207,7 +207,12 @@ impl Controllers {
     }
 
     /// Performs a plan if this server still leads, and waits until the cache shows its writes.
-    async fn perform_as_leader(&self, task: &ControllerTask, plan: ControllerPlan, brake: &mut Brake) -> TaskOutcome {
+    async fn perform_as_leader(
+        &self,
+        task: &ControllerTask,
+        plan: ControllerPlan,
+        brake: &mut WriteThrottle,
+    ) -> TaskOutcome {
         let registry = &self.chain.registry;
         let wait_ms = |at: Time| u64::try_from(at.unix_ms() - registry.now().unix_ms()).unwrap_or(0);
         let again_at = plan.again_at.map(|at| Instant::now() + Duration::from_millis(wait_ms(at).min(3_600_000) + 1));

@@ -13,7 +13,7 @@ use minipod_apiserver_write::{
 use minipod_component_base::lock;
 use minipod_controllers::{
     ControllerTask,
-    brake::{Brake, Counting, WriteEffect},
+    throttle::{OwnershipCheck, WriteEffect, WriteThrottle},
 };
 use minipod_decisions::{ControllerPlan, ObjectRef, PlannedWrite};
 use minipod_proto::{Kind, v1::Object};
@@ -25,7 +25,7 @@ pub(super) const WRITES_AT_ONCE: usize = 128;
 
 /// Collects the effects of one plan's writes for its brake.
 struct Observer {
-    counting: Counting,
+    counting: OwnershipCheck,
     needs_dry_run: bool,
     effects: Mutex<Vec<WriteEffect>>,
 }
@@ -36,7 +36,7 @@ impl Controllers {
         &self,
         task: &ControllerTask,
         plan: ControllerPlan,
-        brake: &mut Brake,
+        brake: &mut WriteThrottle,
     ) -> Result<(), TaskOutcome> {
         let (ControllerTask::Control(kind, key) | ControllerTask::Collect(kind, key)) = task;
         let subject = self.cache().get(*kind, key).filter(|_| matches!(task, ControllerTask::Control(..)));
@@ -62,7 +62,7 @@ impl Controllers {
             }
         }
         let creator = subject.as_ref().filter(|_| has_trial);
-        let counting = creator.map(|creator| Counting::of(creator.object.decoded())).unwrap_or_default();
+        let counting = creator.map(|creator| OwnershipCheck::of(creator.object.decoded())).unwrap_or_default();
         let observer = Observer { counting, needs_dry_run: brake.needs_dry_run(), effects: Mutex::default() };
         let mut failed = self.write_all(first, &observer).await;
         if !failed.iter().any(|(is_creation, _)| *is_creation) {

@@ -13,8 +13,8 @@ use minipod_apiserver_claim_data::runner::Lead;
 use minipod_component_base::lock;
 use minipod_controllers::{
     ControllerTask,
-    brake::Brake,
-    sidecar::{self, ReleaseMemory, SidecarPlan},
+    sidecar::{self, RolloutMemory, SidecarPlan},
+    throttle::WriteThrottle,
 };
 use minipod_decisions::{
     ObjectRef, PlanContext,
@@ -37,7 +37,7 @@ const LONGEST_REST: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Releases {
     /// A running task takes its entry out.
-    memories: Mutex<HashMap<ControllerTask, ReleaseMemory>>,
+    memories: Mutex<HashMap<ControllerTask, RolloutMemory>>,
     /// The workloads whose pods each running task changes. A task holds the lock while it plans, so that two Sidecars
     /// do not both use the limit of one workload.
     busy: tokio::sync::Mutex<HashMap<ControllerTask, HashSet<String>>>,
@@ -49,7 +49,7 @@ impl Releases {
         lock(&self.memories).entry(task.clone()).or_default().note_pod(SharedObject(Arc::<CachedObject>::clone(pod)));
     }
 
-    fn put_back(&self, task: &ControllerTask, mut memory: ReleaseMemory) {
+    fn put_back(&self, task: &ControllerTask, mut memory: RolloutMemory) {
         let mut memories = lock(&self.memories);
         memory.take_pods_of(memories.remove(task).unwrap_or_default());
         if !memory.is_empty() {
@@ -82,10 +82,10 @@ impl Controllers {
         &self,
         task: &ControllerTask,
         planned: SidecarPlan,
-        memory: &mut ReleaseMemory,
+        memory: &mut RolloutMemory,
     ) -> TaskOutcome {
         let SidecarPlan { plan, trials, mut changes, templates, .. } = planned;
-        let outcome = self.perform_as_leader(task, plan, &mut Brake::default()).await;
+        let outcome = self.perform_as_leader(task, plan, &mut WriteThrottle::default()).await;
         if (changes.is_empty() && templates.is_empty()) || !matches!(outcome, TaskOutcome::Done { .. }) {
             return outcome;
         }
@@ -100,7 +100,7 @@ impl Controllers {
             failed = self.change_helpers(changes, false).await;
         }
 
-        memory.setbacks.extend(failed);
+        memory.failed_updates.extend(failed);
         for (trial, refusal) in self.try_templates(templates).await {
             memory.templates.note(trial, refusal);
         }

@@ -17,8 +17,8 @@ use minipod_apiserver_storage::{error::ApiError, ledger};
 use minipod_component_base::lock;
 use minipod_controllers::{
     ControllerTask,
-    brake::Brake,
-    wake_check::{self, Finding, Subject},
+    throttle::WriteThrottle,
+    wake_check::{self, CheckedWorkload, WakeFinding},
 };
 use minipod_decisions::ControllerPlan;
 use minipod_proto::{Kind, Resource, templates::SLEEPING_KINDS, v1::Pod};
@@ -72,7 +72,7 @@ enum Memory {
 
 struct Admitted {
     /// Encoded, because a decoded pod takes ten times the memory.
-    pods: Result<Vec<Vec<u8>>, Finding>,
+    pods: Result<Vec<Vec<u8>>, WakeFinding>,
     /// The workload's generation, and the [`digest_of_rules`].
     inputs: (i64, u64),
     expires: Instant,
@@ -99,7 +99,7 @@ impl Controllers {
         if plan.writes.is_empty() {
             return None;
         }
-        Some(Box::pin(self.perform_as_leader(task, plan, &mut Brake::default())).await)
+        Some(Box::pin(self.perform_as_leader(task, plan, &mut WriteThrottle::default())).await)
     }
 
     /// Runs the rounds. It has no timer while no workload is stopped.
@@ -147,7 +147,7 @@ impl Controllers {
             // In an idle cluster nobody leads. A takeover needs no new plan here: the write compares the revision.
             self.leader.confirm().await;
             let task = ControllerTask::Control(key.0, key.1.clone());
-            let outcome = Box::pin(self.perform_as_leader(&task, plan, &mut Brake::default())).await;
+            let outcome = Box::pin(self.perform_as_leader(&task, plan, &mut WriteThrottle::default())).await;
             agrees = matches!(outcome, TaskOutcome::Done { .. });
         }
 
@@ -157,7 +157,7 @@ impl Controllers {
     }
 
     /// `None` if the server cannot tell now.
-    async fn admit_next_pods(&self, subject: &Subject, inputs: (i64, u64)) -> Option<Admitted> {
+    async fn admit_next_pods(&self, subject: &CheckedWorkload, inputs: (i64, u64)) -> Option<Admitted> {
         let next = subject.next_pods(&self.context(None));
         let mut pods = Vec::new();
         for pod in next {
@@ -176,7 +176,7 @@ impl Controllers {
         (!pods.is_empty()).then(|| Admitted { pods: Ok(pods), inputs, expires: Instant::now() + ADMITTED_FOR })
     }
 
-    fn plan_check(&self, subject: &Subject, admitted: &Admitted) -> ControllerPlan {
+    fn plan_check(&self, subject: &CheckedWorkload, admitted: &Admitted) -> ControllerPlan {
         let finding = match &admitted.pods {
             Ok(encoded) => {
                 let pods: Vec<Pod> = encoded.iter().filter_map(|bytes| Pod::decode(bytes.as_slice()).ok()).collect();
@@ -187,8 +187,8 @@ impl Controllers {
         subject.plan(finding, self.chain.registry.now())
     }
 
-    fn subject(&self, (kind, key): &Key) -> Option<Subject> {
-        Subject::of(ClusterView::get(self.cache(), *kind, key)?)
+    fn subject(&self, (kind, key): &Key) -> Option<CheckedWorkload> {
+        CheckedWorkload::of(ClusterView::get(self.cache(), *kind, key)?)
     }
 }
 

@@ -8,12 +8,12 @@ use minipod_proto::{Resource, quantity::Quantity, selector::LabelSelector, v1::P
 
 use super::{
     metric::AdapterSource,
-    proposal::{Proposal, Situation},
+    proposal::{Proposal, WorkloadState},
 };
 use crate::{owner::count, pods};
 
 /// The answer to each query, or the reason why there is none.
-pub type AdapterAnswers = BTreeMap<Query, Result<Vec<Sample>, String>>;
+pub type AdapterResponses = BTreeMap<Query, Result<Vec<Sample>, String>>;
 
 pub(super) fn query(source: &AdapterSource, pods: &LabelSelector) -> Result<Query, String> {
     let selector = source.metric.selector.as_ref().map(LabelSelector::from_message).transpose();
@@ -28,8 +28,8 @@ pub(super) fn query(source: &AdapterSource, pods: &LabelSelector) -> Result<Quer
 
 pub(super) fn propose(
     source: &AdapterSource,
-    answers: &AdapterAnswers,
-    situation: &Situation,
+    answers: &AdapterResponses,
+    situation: &WorkloadState,
 ) -> Result<Proposal, String> {
     let kind = source.kind;
     let answer = answers.get(&query(source, situation.selector)?);
@@ -47,14 +47,16 @@ pub(super) fn propose(
         MetricSourceType::Object => target.r#type == MetricTargetType::AverageValue,
         _ => !target.average_value().is_empty(),
     };
-    let (field, aim) = if is_average { ("averageValue", target.average_value()) } else { ("value", target.value()) };
-    let aim_milli = aim.parse().map(Quantity::milli_value_ceil).ok().filter(|milli| *milli > 0);
-    let aim_milli = aim_milli.ok_or_else(|| format!("target.{field}: found {aim:?}: want a positive quantity"))? as f64;
+    let (field, target_value) =
+        if is_average { ("averageValue", target.average_value()) } else { ("value", target.value()) };
+    let target_milli = target_value.parse().map(Quantity::milli_value_ceil).ok().filter(|milli| *milli > 0);
+    let target_milli =
+        target_milli.ok_or_else(|| format!("target.{field}: found {target_value:?}: want a positive quantity"))? as f64;
     let total_milli = samples.iter().map(|sample| sample.milli as f64).sum();
     let Estimate { replicas, shown_milli } = match kind {
-        MetricSourceType::Pods => of_each_pod(samples, aim_milli, situation)?,
-        _ if is_average => shared_by_pods(total_milli, aim_milli, situation),
-        _ => of_whole(total_milli, aim_milli, situation)?,
+        MetricSourceType::Pods => of_each_pod(samples, target_milli, situation)?,
+        _ if is_average => shared_by_pods(total_milli, target_milli, situation),
+        _ => of_whole(total_milli, target_milli, situation)?,
     };
     let shown = Some(Quantity::from_milli(shown_milli as i64).to_string());
     let (average_value, value) = if is_average { (shown, None) } else { (None, shown) };
@@ -72,18 +74,18 @@ fn rounded_up(replicas: f64) -> i64 {
 }
 
 /// The target is the share of one replica, as for the length of a queue.
-fn shared_by_pods(total_milli: f64, aim_milli: f64, situation: &Situation) -> Estimate {
+fn shared_by_pods(total_milli: f64, target_milli: f64, situation: &WorkloadState) -> Estimate {
     let existing = situation.scale.status_replicas;
-    let stays = situation.tolerates(total_milli / (aim_milli * existing as f64));
+    let stays = situation.tolerates(total_milli / (target_milli * existing as f64));
     Estimate {
-        replicas: if stays { existing } else { rounded_up(total_milli / aim_milli) },
+        replicas: if stays { existing } else { rounded_up(total_milli / target_milli) },
         shown_milli: (total_milli / existing.max(1) as f64).ceil(),
     }
 }
 
 /// The target is for the value itself, which more ready pods would lower.
-fn of_whole(total_milli: f64, aim_milli: f64, situation: &Situation) -> Result<Estimate, String> {
-    let ratio = total_milli / aim_milli;
+fn of_whole(total_milli: f64, target_milli: f64, situation: &WorkloadState) -> Result<Estimate, String> {
+    let ratio = total_milli / target_milli;
     let ready = count(situation.pods.iter().filter(|pod| pods::is_ready(pod)));
     let replicas = match situation.tolerates(ratio) {
         true => situation.scale.replicas,
@@ -94,7 +96,7 @@ fn of_whole(total_milli: f64, aim_milli: f64, situation: &Situation) -> Result<E
 }
 
 /// The target is for the mean of the pods' values.
-fn of_each_pod(samples: &[Sample], aim_milli: f64, situation: &Situation) -> Result<Estimate, String> {
+fn of_each_pod(samples: &[Sample], target_milli: f64, situation: &WorkloadState) -> Result<Estimate, String> {
     let values: HashMap<&str, f64> = samples.iter().map(|sample| (&*sample.object, sample.milli as f64)).collect();
     let started: Vec<&&Pod> = situation.pods.iter().filter(|pod| pod.status().phase == "Running").collect();
     let measured: Vec<f64> = started.iter().filter_map(|pod| values.get(pod.name()).copied()).collect();
@@ -107,10 +109,10 @@ fn of_each_pod(samples: &[Sample], aim_milli: f64, situation: &Situation) -> Res
 
     // Pods without a value dampen the change. On the way up they count as idle. On the way down the running ones count
     // as exactly on target.
-    let goes_up = mean_milli > aim_milli;
+    let goes_up = mean_milli > target_milli;
     let counted = if goes_up { situation.pods.len() } else { started.len() };
-    let assumed_milli = if goes_up { 0.0 } else { (counted - measured.len()) as f64 * aim_milli };
-    let ratio = ((sum_milli + assumed_milli) / counted as f64).trunc() / aim_milli;
+    let assumed_milli = if goes_up { 0.0 } else { (counted - measured.len()) as f64 * target_milli };
+    let ratio = ((sum_milli + assumed_milli) / counted as f64).trunc() / target_milli;
     let replicas = rounded_up(ratio * counted as f64);
     let present = situation.scale.replicas;
     let turns = (ratio > 1.0) != goes_up || (replicas > present) != goes_up;

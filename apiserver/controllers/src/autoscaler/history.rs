@@ -3,22 +3,22 @@
 use minipod_api_types::{HPAScalingPolicy, HorizontalPodAutoscalerBehavior, ScalingPolicySelect, ScalingPolicyType};
 use minipod_proto::v1::Time;
 
-use super::{PERIOD_S, meter::Meter};
+use super::{PERIOD_S, meter::UsageMeter};
 
 /// The default stabilization window for scaling down. The replicas do not fall below the highest number that the
 /// metrics have asked for within this window.
 const DOWN_WINDOW_S: i64 = 300;
 /// How long `ScalingHistory` keeps its entries. This is the longest window or period that `behavior` may have.
-const MEMORY_S: i64 = 3_600;
+const RETENTION_S: i64 = 3_600;
 
 /// The earlier decisions of one autoscaler. They exist only in memory, as in Kubernetes.
 #[derive(Debug, Default)]
 pub struct ScalingHistory {
     /// The *wishes*: the numbers of replicas that the metrics have asked for, each with its time.
-    wishes: Vec<(Time, i64)>,
+    recommendations: Vec<(Time, i64)>,
     /// The time of each scaling, and the number of replicas before it.
     pub(super) changes: Vec<(Time, i64)>,
-    pub(super) meter: Meter,
+    pub(super) meter: UsageMeter,
 }
 
 /// The replicas that remain of a wish.
@@ -37,7 +37,7 @@ impl ScalingHistory {
         &mut self,
         behavior: Option<&HorizontalPodAutoscalerBehavior>,
         present: i64,
-        wish: i64,
+        recommendation: i64,
         now: Time,
     ) -> Smoothed {
         let within = |list: &[(Time, i64)], seconds: i64| -> Vec<(Time, i64)> {
@@ -46,19 +46,21 @@ impl ScalingHistory {
 
         // Without recent wishes, another API server may have run this autoscaler until now. So the current number of
         // replicas counts as a wish.
-        if within(&self.wishes, 4 * PERIOD_S).is_empty() {
-            self.wishes.push((now, present));
+        if within(&self.recommendations, 4 * PERIOD_S).is_empty() {
+            self.recommendations.push((now, present));
         }
 
-        (self.wishes, self.changes) = (within(&self.wishes, MEMORY_S), within(&self.changes, MEMORY_S));
+        (self.recommendations, self.changes) =
+            (within(&self.recommendations, RETENTION_S), within(&self.changes, RETENTION_S));
         let up_window_s = behavior.and_then(|behavior| behavior.scale_up.stabilization_window_seconds).unwrap_or(0);
         let down_window_s =
             behavior.and_then(|behavior| behavior.scale_down.stabilization_window_seconds).unwrap_or(DOWN_WINDOW_S);
-        let wishes = |seconds: i64| within(&self.wishes, seconds).into_iter().map(|(_, wish)| wish);
-        let floor = wishes(up_window_s).fold(wish, i64::min);
-        let ceiling = wishes(down_window_s).fold(wish, i64::max);
+        let recommendations =
+            |seconds: i64| within(&self.recommendations, seconds).into_iter().map(|(_, recommendation)| recommendation);
+        let floor = recommendations(up_window_s).fold(recommendation, i64::min);
+        let ceiling = recommendations(down_window_s).fold(recommendation, i64::max);
         let steady = present.max(floor).min(ceiling);
-        self.wishes.push((now, wish));
+        self.recommendations.push((now, recommendation));
 
         let Some(behavior) = behavior else { return Smoothed { steady, allowed: steady.min((2 * present).max(4)) } };
         let (rules, sign) = if steady > present { (&behavior.scale_up, 1) } else { (&behavior.scale_down, -1) };

@@ -10,12 +10,12 @@ use minipod_proto::v1::{ContainerUsage, CpuCounter, Time};
 /// The shortest time for an average. A decision that follows sooner uses the previous average.
 const SHORTEST_WINDOW_US: u64 = 10_000_000;
 /// Older readings are dropped: another API server has made the decisions in between.
-const MEMORY_S: i64 = 120;
+const RETENTION_S: i64 = 120;
 /// An agent without counters measures only half a second. The mean of this many of its samples serves as the average.
 const SAMPLES: usize = 4;
 
 /// The use of one container.
-pub(super) struct Figure<'a> {
+pub(super) struct AveragedUsage<'a> {
     pub pod: &'a str,
     pub container: &'a str,
     /// `None` until the second reading of the container's present run.
@@ -58,13 +58,13 @@ impl Reading {
 
 /// The readings of the containers of one autoscaler, by pod and container, each with the time of its last use.
 #[derive(Debug, Default)]
-pub(super) struct Meter(HashMap<(String, String), (Time, Reading)>);
+pub(super) struct UsageMeter(HashMap<(String, String), (Time, Reading)>);
 
-impl Meter {
+impl UsageMeter {
     /// Records measurements, and returns the figures of their containers.
-    pub fn read<'a>(&mut self, usage: impl Iterator<Item = &'a ContainerUsage>, now: Time) -> Vec<Figure<'a>> {
-        self.0.retain(|_, (time, _)| (0..MEMORY_S).contains(&(now.seconds - time.seconds)));
-        let mut figures = Vec::new();
+    pub fn read<'a>(&mut self, usage: impl Iterator<Item = &'a ContainerUsage>, now: Time) -> Vec<AveragedUsage<'a>> {
+        self.0.retain(|_, (time, _)| (0..RETENTION_S).contains(&(now.seconds - time.seconds)));
+        let mut measurements = Vec::new();
         for one in usage {
             let Some(used) = one.used else { continue };
             let (time, reading) = self.0.entry((one.pod.clone(), one.container.clone())).or_default();
@@ -74,7 +74,7 @@ impl Meter {
                 None => reading.add_sample(used.cpu_micros as f64 / 1e3),
             }
 
-            figures.push(Figure {
+            measurements.push(AveragedUsage {
                 pod: &one.pod,
                 container: &one.container,
                 cpu_milli: reading.average_milli,
@@ -82,7 +82,7 @@ impl Meter {
             });
         }
 
-        figures
+        measurements
     }
 }
 
@@ -105,7 +105,7 @@ mod tests {
             ("another server has led", "0:a:0 15:a:300 600:a:90000 615:a:90150", "- 20 - 10"),
             ("an old agent, then a new one", "0::0 15::80 30::0 45::0 60::40 75:a:0 90:a:150", "- - - 20 30 - 10"),
         ] {
-            let mut meter = Meter::default();
+            let mut meter = UsageMeter::default();
             let read = |reading: &str| {
                 let parts: Vec<&str> = reading.split(':').collect();
                 let [second, value] = [parts[0], parts[2]].map(|text| text.parse::<u32>().expect("a number"));
@@ -119,8 +119,8 @@ mod tests {
                     cpu_counter: Some(counter).filter(|counter| !counter.run.is_empty()),
                     ..ContainerUsage::default()
                 };
-                let figures = meter.read([&usage].into_iter(), Time::from_unix(second.into(), 0));
-                figures[0].cpu_milli.map_or("-".to_owned(), |milli| milli.to_string())
+                let measurements = meter.read([&usage].into_iter(), Time::from_unix(second.into(), 0));
+                measurements[0].cpu_milli.map_or("-".to_owned(), |milli| milli.to_string())
             };
             assert_eq!(readings.split(' ').map(read).collect::<Vec<_>>().join(" "), want, "{case}");
         }

@@ -13,14 +13,14 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-pub use adapter::AdapterAnswers;
+pub use adapter::AdapterResponses;
 pub use history::ScalingHistory;
 use history::Smoothed;
 use metric::MetricSource;
 use minipod_api_types::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus, MetricSpec, dormant::is_enforced};
 use minipod_decisions::autoscaler::{Query, Reference, Scale};
 use minipod_proto::{Kind, v1::ContainerUsage};
-use proposal::{Proposal, Situation, tolerated_ratios};
+use proposal::{Proposal, WorkloadState, tolerated_ratios};
 
 use crate::{
     ClusterView, Conditions, ControllerPlan, PlanContext, PlannedWrite,
@@ -34,7 +34,7 @@ type Autoscaler = ReconciledObject<HorizontalPodAutoscaler>;
 /// Pause between two decisions.
 const PERIOD_S: i64 = 15;
 /// The reason why a [dormant](minipod_api_types::dormant) autoscaler does only what it did before the upgrade.
-const DORMANT: &str = "an earlier version has stored this autoscaler, when that had no effect; to turn it on, write \
+const LEGACY_OBJECT_MESSAGE: &str = "an earlier version has stored this autoscaler, when that had no effect; to turn it on, write \
     the autoscaler again, for example with minictl annotate";
 
 /// The facts for a decision that a [`ClusterView`] lacks.
@@ -45,7 +45,7 @@ pub struct AutoscalerInputs {
     /// The measurements of [`AutoscalerNeeds::measured_pods`].
     pub usage: Vec<ContainerUsage>,
     /// The answers to [`AutoscalerNeeds::queries`].
-    pub answers: AdapterAnswers,
+    pub answers: AdapterResponses,
 }
 
 /// The measurements that a decision needs.
@@ -78,7 +78,7 @@ fn scale_of(scaler: &Autoscaler, inputs: &AutoscalerInputs, view: &dyn ClusterVi
     let Some(owner) = kind.and_then(|kind| view.get(kind, &scaler.key_of(&target.name))).and_then(StoredDocument::of)
     else {
         return Err(match Kind::is_custom_group(target.group()) {
-            true => format!("scaleTargetRef names a custom resource: {DORMANT}"),
+            true => format!("scaleTargetRef names a custom resource: {LEGACY_OBJECT_MESSAGE}"),
             false => "scaleTargetRef names no Deployment, StatefulSet, ReplicaSet or ReplicationController that exists"
                 .to_owned(),
         });
@@ -150,7 +150,7 @@ struct Decision<'a> {
 }
 
 /// The highest number of replicas that a metric asks for.
-struct Wish<'a> {
+struct Recommendation<'a> {
     replicas: i64,
     metric: &'a MetricSpec,
 }
@@ -171,29 +171,34 @@ impl<'a> Decision<'a> {
             self.conditions.set("AbleToScale", "True", "", "");
         }
 
-        let wish = self.wish(scale, history);
-        let smoothed = match &wish {
-            Some(wish) => history.smooth(spec.behavior.as_ref(), present, wish.replicas, now),
+        let recommendation = self.recommendation(scale, history);
+        let smoothed = match &recommendation {
+            Some(recommendation) => history.smooth(spec.behavior.as_ref(), present, recommendation.replicas, now),
             None => Smoothed { steady: present, allowed: present },
         };
         let wanted = if present == 0 { 0 } else { self.bound(smoothed) };
-        let (status, reason, message) = match (self.context.last_refusal, wish.as_ref().map(|wish| wish.replicas)) {
-            (Some(refusal), _) if wanted != present => ("False", "FailedUpdateScale", refusal),
-            _ if wanted != present => ("True", "SucceededRescale", "the autoscaler has changed the replicas"),
-            (_, None) => ("True", "SucceededGetScale", "the workload exists"),
-            (_, Some(wish)) if wish < smoothed.steady => ("True", "ScaleDownStabilized", "the load was higher lately"),
-            (_, Some(wish)) if wish > smoothed.steady => ("True", "ScaleUpStabilized", "the load was lower lately"),
-            _ => ("True", "ReadyForNewScale", "no stabilization window holds the replicas"),
-        };
+        let (status, reason, message) =
+            match (self.context.last_refusal, recommendation.as_ref().map(|recommendation| recommendation.replicas)) {
+                (Some(refusal), _) if wanted != present => ("False", "FailedUpdateScale", refusal),
+                _ if wanted != present => ("True", "SucceededRescale", "the autoscaler has changed the replicas"),
+                (_, None) => ("True", "SucceededGetScale", "the workload exists"),
+                (_, Some(recommendation)) if recommendation < smoothed.steady => {
+                    ("True", "ScaleDownStabilized", "the load was higher lately")
+                }
+                (_, Some(recommendation)) if recommendation > smoothed.steady => {
+                    ("True", "ScaleUpStabilized", "the load was lower lately")
+                }
+                _ => ("True", "ReadyForNewScale", "no stabilization window holds the replicas"),
+            };
         self.conditions.set("AbleToScale", status, reason, message);
         (self.status.current_replicas, self.status.desired_replicas) = (present, wanted);
         if wanted == present {
             return;
         }
 
-        let cause = match wish {
-            Some(wish) if wanted > present && wish.replicas >= wanted => {
-                format!("{} above target", metric::title(wish.metric))
+        let cause = match recommendation {
+            Some(recommendation) if wanted > present && recommendation.replicas >= wanted => {
+                format!("{} above target", metric::title(recommendation.metric))
             }
             _ if wanted > present => "Current number of replicas below Spec.MinReplicas".to_owned(),
             _ if present > spec.max_replicas => "Current number of replicas above Spec.MaxReplicas".to_owned(),
@@ -223,7 +228,7 @@ impl<'a> Decision<'a> {
     }
 
     /// `None` if the metrics allow no decision. Also sets the condition `ScalingActive` and `currentMetrics`.
-    fn wish(&mut self, scale: &Scale, history: &mut ScalingHistory) -> Option<Wish<'a>> {
+    fn recommendation(&mut self, scale: &Scale, history: &mut ScalingHistory) -> Option<Recommendation<'a>> {
         let scaler = self.scaler;
         let view = self.context.view;
         if scale.replicas == 0 {
@@ -244,7 +249,7 @@ impl<'a> Decision<'a> {
         };
         let selected = view.select(Kind::Pod, &scaler.meta().namespace, selector);
         let complete: Vec<_> = selected.iter().filter_map(|pod| view.get(Kind::Pod, &pod.key())).collect();
-        let situation = Situation {
+        let situation = WorkloadState {
             scale,
             selector,
             pods: pods::pods(&complete).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod)).collect(),
@@ -257,16 +262,21 @@ impl<'a> Decision<'a> {
         };
 
         let inputs = self.inputs;
-        let figures = history.meter.read(inputs.usage.iter().filter(|usage| is_ready(&usage.pod)), self.context.now);
+        let measurements =
+            history.meter.read(inputs.usage.iter().filter(|usage| is_ready(&usage.pod)), self.context.now);
         self.highest(scale.replicas, |metric| match metric::source(metric) {
-            MetricSource::Resource(source) => resource::propose(&source, &figures, &situation),
-            MetricSource::Adapter(_) if !is_enforced(scaler.meta()) => Err(DORMANT.to_owned()),
+            MetricSource::Resource(source) => resource::propose(&source, &measurements, &situation),
+            MetricSource::Adapter(_) if !is_enforced(scaler.meta()) => Err(LEGACY_OBJECT_MESSAGE.to_owned()),
             MetricSource::Adapter(source) => adapter::propose(&source, &inputs.answers, &situation),
         })
     }
 
-    fn highest(&mut self, present: i64, propose: impl Fn(&MetricSpec) -> Result<Proposal, String>) -> Option<Wish<'a>> {
-        let mut wishes = Vec::new();
+    fn highest(
+        &mut self,
+        present: i64,
+        propose: impl Fn(&MetricSpec) -> Result<Proposal, String>,
+    ) -> Option<Recommendation<'a>> {
+        let mut recommendations = Vec::new();
         let mut problem = None;
 
         // kubectl finds the entry of a metric by its position, so a metric that has failed has one too.
@@ -276,12 +286,12 @@ impl<'a> Decision<'a> {
             match propose(metric) {
                 Ok(Proposal { replicas, current }) => {
                     measured = Some(current);
-                    wishes.push(Wish { replicas, metric });
+                    recommendations.push(Recommendation { replicas, metric });
                 }
                 Err(why) => {
                     let message = format!("unable to get {}: {why}", metric::title(metric));
                     let failure = (metric::failure_reason(metric), message);
-                    if !why.starts_with(resource::NO_FIGURES) {
+                    if !why.starts_with(resource::NO_METRICS) {
                         self.plan.warning.get_or_insert_with(|| failure.clone());
                     }
                     problem.get_or_insert(failure);
@@ -290,13 +300,13 @@ impl<'a> Decision<'a> {
             entries.push(metric::status(metric, measured));
         }
 
-        if !wishes.is_empty() {
+        if !recommendations.is_empty() {
             self.status.current_metrics = entries;
         }
 
         // A metric without a value might need all present pods. So the other metrics may not scale down.
-        let highest = wishes.into_iter().max_by_key(|wish| wish.replicas);
-        let highest = highest.filter(|wish| problem.is_none() || wish.replicas >= present);
+        let highest = recommendations.into_iter().max_by_key(|recommendation| recommendation.replicas);
+        let highest = highest.filter(|recommendation| problem.is_none() || recommendation.replicas >= present);
         match problem.filter(|_| highest.is_none()) {
             Some((reason, message)) => self.conditions.set("ScalingActive", "False", reason, &message),
             None => self.conditions.set("ScalingActive", "True", "ValidMetricFound", "the replicas follow the metrics"),

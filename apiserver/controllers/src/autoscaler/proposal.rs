@@ -10,7 +10,7 @@ use minipod_proto::{quantity::Quantity, selector::LabelSelector, v1::Pod};
 const TOLERANCE: f64 = 0.1;
 
 /// The state of a workload.
-pub(super) struct Situation<'a> {
+pub(super) struct WorkloadState<'a> {
     pub scale: &'a Scale,
     pub selector: &'a LabelSelector,
     /// The selected pods that have neither ended nor been deleted.
@@ -18,7 +18,7 @@ pub(super) struct Situation<'a> {
     pub tolerated: RangeInclusive<f64>,
 }
 
-impl Situation<'_> {
+impl WorkloadState<'_> {
     /// Whether this ratio of a metric to its target leaves the replicas as they are.
     pub fn tolerates(&self, ratio: f64) -> bool {
         self.tolerated.contains(&ratio)

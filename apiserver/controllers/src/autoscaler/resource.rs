@@ -9,16 +9,20 @@ use minipod_proto::{
 
 use super::{
     PERIOD_S,
-    meter::Figure,
+    meter::AveragedUsage,
     metric::ResourceSource,
-    proposal::{Proposal, Situation},
+    proposal::{Proposal, WorkloadState},
 };
 use crate::{owner::count, pods};
 
 /// The beginning of the error that every new autoscaler has at first.
-pub(super) const NO_FIGURES: &str = "no ready pod has figures";
+pub(super) const NO_METRICS: &str = "no ready pod has figures";
 
-pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Situation) -> Result<Proposal, String> {
+pub(super) fn propose(
+    source: &ResourceSource,
+    usage: &[AveragedUsage],
+    situation: &WorkloadState,
+) -> Result<Proposal, String> {
     let present = situation.scale.replicas;
     let target = source.target;
     let resource = source.name;
@@ -29,7 +33,7 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
     let amount =
         |quantity: Quantity| if resource == CPU { quantity.milli_value_ceil() } else { quantity.value_ceil() } as f64;
     let mut used = 0.0;
-    let mut aim = 0.0;
+    let mut target_value = 0.0;
     let mut requested = 0.0;
     let mut measured = 0;
 
@@ -49,7 +53,7 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
         let requests =
             meant.map(|container| resources::container_requests(container).map_or(0, |all| all.get(resource)));
         let request = requests.map(|request| (request > 0).then_some(request as f64)).sum::<Option<f64>>();
-        let own_aim = match target.average_utilization {
+        let pod_target = match target.average_utilization {
             Some(percent) => {
                 request.ok_or_else(|| format!("a container of pod {} requests no {resource}", pod.name()))?
                     * percent as f64
@@ -58,23 +62,25 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
             None => target.average_value().parse().map(amount).unwrap_or_default(),
         };
 
-        let figures = usage.iter().filter(|figure| figure.pod == pod.name() && is_meant(figure.container));
-        let figures = figures.map(|figure| if resource == CPU { figure.cpu_milli } else { Some(figure.memory_bytes) });
+        let measurements =
+            usage.iter().filter(|measurement| measurement.pod == pod.name() && is_meant(measurement.container));
+        let measurements = measurements
+            .map(|measurement| if resource == CPU { measurement.cpu_milli } else { Some(measurement.memory_bytes) });
 
         // A pod counts as measured only if all its measured containers have a figure.
-        match figures.reduce(|a, b| Some(a? + b?)).flatten() {
-            _ if !pods::is_ready(pod) => unready.push(own_aim),
-            None => missing.push(own_aim),
+        match measurements.reduce(|a, b| Some(a? + b?)).flatten() {
+            _ if !pods::is_ready(pod) => unready.push(pod_target),
+            None => missing.push(pod_target),
             Some(own) => {
-                (used, aim, requested, measured) =
-                    (used + own, aim + own_aim, requested + request.unwrap_or(0.0), measured + 1)
+                (used, target_value, requested, measured) =
+                    (used + own, target_value + pod_target, requested + request.unwrap_or(0.0), measured + 1)
             }
         }
     }
 
-    if aim <= 0.0 {
+    if target_value <= 0.0 {
         let delay = if resource == CPU { format!("; an average takes {PERIOD_S} s") } else { String::new() };
-        return Err(format!("{NO_FIGURES} of its {resource}{delay}"));
+        return Err(format!("{NO_METRICS} of its {resource}{delay}"));
     }
 
     let current = MetricValueStatus {
@@ -85,10 +91,10 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
 
     // Unmeasured pods dampen the change. For scaling up, they count as idle. For scaling down, ready pods count as
     // exactly on target, and pods that are not ready are ignored.
-    let goes_up = used > aim;
+    let goes_up = used > target_value;
     let assumed: Vec<f64> = missing.into_iter().chain(unready.into_iter().filter(|_| goes_up)).collect();
-    let assumed_aim: f64 = assumed.iter().sum();
-    let ratio = (used + if goes_up { 0.0 } else { assumed_aim }) / (aim + assumed_aim);
+    let assumed_target: f64 = assumed.iter().sum();
+    let ratio = (used + if goes_up { 0.0 } else { assumed_target }) / (target_value + assumed_target);
     let replicas = (ratio * (measured + count(&assumed)) as f64).ceil().min(i32::MAX.into()) as i64;
     let stays = situation.tolerates(ratio) || (ratio > 1.0) != goes_up || (replicas > present) != goes_up;
     Ok(Proposal { replicas: if stays { present } else { replicas }, current })

@@ -1,10 +1,10 @@
 //! Moves the pods of a Deployment from its old ReplicaSets to the *new* ReplicaSet, which has the Deployment's current
 //! template.
 //!
-//! The annotations and conditions are those that `kubectl rollout` reads. The module [`release`] adds the rules for
+//! The annotations and conditions are those that `kubectl rollout` reads. The module [`guarded`] adds the rules for
 //! guarded releases.
 
-mod release;
+mod guarded;
 mod scaling;
 mod status;
 #[cfg(test)]
@@ -12,6 +12,8 @@ mod tests;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use guarded::GuardedRollout;
+pub(crate) use guarded::WatchedSets;
 use minipod_api_types::{
     Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec,
     release_sources::{COPIES, PINNED_IMAGES},
@@ -22,8 +24,6 @@ use minipod_proto::{
     releases::{self, ReleasePhase, ReleaseVerdict},
     v1::ObjectMeta,
 };
-use release::GuardedRelease;
-pub(crate) use release::WatchedSets;
 use scaling::{Limits, PodCounts, Size};
 use serde_json::{Value as Json, json};
 
@@ -41,7 +41,7 @@ type StoredReplicaSet = ReconciledObject<ReplicaSet>;
 /// The label that tells the pods of different ReplicaSets apart.
 const HASH: &str = "pod-template-hash";
 /// The prefix of the annotations that this controller writes.
-const OURS: &str = "deployment.kubernetes.io/";
+const ANNOTATION_PREFIX: &str = "deployment.kubernetes.io/";
 const REVISION: &str = "deployment.kubernetes.io/revision";
 const HISTORY: &str = "deployment.kubernetes.io/revision-history";
 /// The annotation with the Deployment's replicas at the time when the ReplicaSet was last scaled.
@@ -50,12 +50,12 @@ const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 const MAX: &str = "deployment.kubernetes.io/max-replicas";
 /// Maximum number of former revisions that a ReplicaSet lists in [`HISTORY`].
 const HISTORY_LENGTH: usize = 100;
-/// The annotations that a Deployment does not pass on to its new ReplicaSet, besides [`OURS`].
+/// The annotations that a Deployment does not pass on to its new ReplicaSet, besides [`ANNOTATION_PREFIX`].
 const NOT_PASSED_ON: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     releases::RECORD,
     releases::ENFORCED,
-    release::FAILED_AS,
+    guarded::FAILED_AS,
     COPIES,
     PINNED_IMAGES,
 ];
@@ -71,16 +71,16 @@ enum NewSet {
 }
 
 /// The state of a rollout in one plan.
-struct RolloutFacts<'a> {
+struct RolloutState<'a> {
     deployment: &'a StoredDeployment,
     limits: Limits,
     /// `None` if the Deployment is not guarded.
-    release: Option<GuardedRelease>,
+    release: Option<GuardedRollout>,
     sources: WantedSources,
     view: &'a dyn ClusterView,
 }
 
-impl RolloutFacts<'_> {
+impl RolloutState<'_> {
     fn counts(&self, sets: &[StoredReplicaSet], index: usize) -> PodCounts {
         self.release.as_ref().map_or_else(|| PodCounts::of(sets[index].status()), |release| release.counts[index])
     }
@@ -112,8 +112,8 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         NewSet::Equal(index) | NewSet::Altered(index) => sets[*index].name().to_owned(),
         NewSet::Missing(hash) => set_name(deployment, hash),
     };
-    let release = GuardedRelease::of(deployment, &sets, wanted, context, plan);
-    let rollout = RolloutFacts { deployment, limits: Limits::of(spec), release, sources, view: context.view };
+    let release = GuardedRollout::of(deployment, &sets, wanted, context, plan);
+    let rollout = RolloutState { deployment, limits: Limits::of(spec), release, sources, view: context.view };
     let limits = &rollout.limits;
     let release = rollout.release.as_ref();
     let alteration = new.filter(|_| matches!(found, NewSet::Altered(_))).map(|index| {
@@ -130,7 +130,7 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     {
         plan.warning.get_or_insert((status::TEMPLATE_CHANGED, message));
     }
-    if release.is_some_and(GuardedRelease::is_unsaved) {
+    if release.is_some_and(GuardedRollout::is_unsaved) {
         return;
     }
     // The next step depends on the counts in the ReplicaSets' statuses. So wait until each status reflects the latest
@@ -146,21 +146,28 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         set.spec().replicas > 0
             && set.meta().annotations.get(DESIRED).is_some_and(|was| *was != limits.replicas.to_string())
     };
-    let way_back = release.and_then(|release| release.way_back(&sets, spec.paused));
-    let is_left = |index: &usize| Some(*index) != way_back.or(new);
+    let rollback_target = release.and_then(|release| release.rollback_target(&sets, spec.paused));
+    let is_left = |index: &usize| Some(*index) != rollback_target.or(new);
     let left = || (0..sets.len()).filter(is_left);
-    if way_back.is_none() && (spec.paused || sets.iter().any(is_rescaled)) {
+    if rollback_target.is_none() && (spec.paused || sets.iter().any(is_rescaled)) {
         scaling::rescale(&mut sizes, new, limits, recreates);
     } else if recreates && left().any(|index| sizes[index].replicas > 0 || has_pods(&sets[index], context)) {
         left().for_each(|index| sizes[index].replicas = 0);
-    } else if let Some(stable) = way_back {
-        scaling::go_back(&mut sizes, stable, limits);
+    } else if let Some(stable) = rollback_target {
+        scaling::roll_back(&mut sizes, stable, limits);
     } else if let Some(new) = new {
         scaling::roll(&mut sizes, new, limits);
     } else if let NewSet::Missing(hash) = &found {
         let template = without_hash(deployment.template());
-        let twin = newest_first.iter().copied().find(|set| without_hash(set.template()) == template);
-        return create(&rollout, hash, twin, next_revision, scaling::room(&sizes, 0, limits), plan);
+        let same_template_set = newest_first.iter().copied().find(|set| without_hash(set.template()) == template);
+        return create(
+            &rollout,
+            hash,
+            same_template_set,
+            next_revision,
+            scaling::allowed_growth(&sizes, 0, limits),
+            plan,
+        );
     }
     for (index, (set, size)) in sets.iter().zip(&sizes).enumerate() {
         update(&rollout, set, size.replicas, revision.filter(|_| Some(index) == new), plan);
@@ -169,8 +176,9 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         let history = old().filter(|set| !release.is_some_and(|release| release.is_stable(set)));
         // helm 3 takes the oldest ReplicaSet with the Deployment's template for the new one, whatever its sources are.
         let released = new.map(|new| &sets[new]).filter(|new| release.is_some_and(|release| release.is_stable(new)));
-        let (twins, history) = history.partition(|set| released.is_some_and(|new| has_same_template(new, set)));
-        delete_history(twins, 0, plan);
+        let (same_template_sets, history) =
+            history.partition(|set| released.is_some_and(|new| has_same_template(new, set)));
+        delete_history(same_template_sets, 0, plan);
         delete_history(history, spec.revision_history_limit(), plan);
     }
 }
@@ -259,7 +267,7 @@ fn note_size(annotations: &mut BTreeMap<String, String>, limits: &Limits) {
 
 /// Gives the new ReplicaSet its revision, and the user's annotations such as the cause of the change.
 fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment, revision: i64) {
-    let is_copied = |name: &str| !name.starts_with(OURS) && !NOT_PASSED_ON.contains(&name);
+    let is_copied = |name: &str| !name.starts_with(ANNOTATION_PREFIX) && !NOT_PASSED_ON.contains(&name);
     annotations.extend(deployment.meta().annotations.clone().into_iter().filter(|(name, _)| is_copied(name)));
     if let Some(former) = annotations.insert(REVISION.to_owned(), revision.to_string())
         && former != revision.to_string()
@@ -281,14 +289,14 @@ fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &Stored
 
 /// `twin` is the newest ReplicaSet with the same template. Its pins stay, so a change of sources releases no image.
 fn create(
-    rollout: &RolloutFacts,
+    rollout: &RolloutState,
     hash: &str,
-    twin: Option<&StoredReplicaSet>,
+    same_template_set: Option<&StoredReplicaSet>,
     revision: i64,
     replicas: i64,
     plan: &mut ControllerPlan,
 ) {
-    let RolloutFacts { deployment, limits, release, sources, view } = rollout;
+    let RolloutState { deployment, limits, release, sources, view } = rollout;
     let mut template = deployment.template().clone();
     let mut selector = deployment.spec().selector().clone();
     let mut labels = template::labels(&template);
@@ -306,9 +314,11 @@ fn create(
     let mut meta = ObjectMeta { name: set_name(deployment, hash), labels, ..deployment.child_metadata() };
     note_revision(&mut meta.annotations, deployment, revision);
     note_size(&mut meta.annotations, limits);
-    release::note_ready_limit(release.as_ref(), &meta.name, limits, &mut meta.annotations);
+    guarded::note_ready_limit(release.as_ref(), &meta.name, limits, &mut meta.annotations);
     sources.note_copies(&mut meta);
-    if let Some(pins) = twin.and_then(|twin| twin.meta().annotations.get(PINNED_IMAGES)) {
+    if let Some(pins) =
+        same_template_set.and_then(|same_template_set| same_template_set.meta().annotations.get(PINNED_IMAGES))
+    {
         meta.annotations.insert(PINNED_IMAGES.to_owned(), pins.clone());
     }
 
@@ -330,13 +340,13 @@ fn scaling_event(set: &str, before: i64, after: i64, message: String) -> (&'stat
 /// Plans to write the replicas, annotations and `minReadySeconds` of a ReplicaSet, if they have changed. `revision` is
 /// given only for the new ReplicaSet.
 fn update(
-    rollout: &RolloutFacts,
+    rollout: &RolloutState,
     set: &StoredReplicaSet,
     replicas: i64,
     revision: Option<i64>,
     plan: &mut ControllerPlan,
 ) {
-    let RolloutFacts { deployment, limits, release, sources, view } = rollout;
+    let RolloutState { deployment, limits, release, sources, view } = rollout;
     let mut meta = set.meta().clone();
     let before = set.spec().replicas;
     if replicas != before || replicas > 0 {
@@ -345,8 +355,8 @@ fn update(
 
     revision.into_iter().for_each(|revision| note_revision(&mut meta.annotations, deployment, revision));
     note_settings(&mut meta.annotations, deployment);
-    release::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
-    release::note_failure(release.as_ref(), set.name(), &mut meta.annotations);
+    guarded::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
+    guarded::note_failure(release.as_ref(), set.name(), &mut meta.annotations);
     if revision.is_some() {
         sources.note_copies(&mut meta);
     }

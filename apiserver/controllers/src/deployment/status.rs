@@ -9,8 +9,8 @@ use minipod_proto::{
 use serde_json::json;
 
 use super::{
-    REVISION, RolloutFacts, StoredDeployment, StoredReplicaSet,
-    release::{self, GuardedRelease},
+    REVISION, RolloutState, StoredDeployment, StoredReplicaSet,
+    guarded::{self, GuardedRollout},
 };
 use crate::{
     Conditions, ControllerPlan, PlanContext, PlannedWrite,
@@ -32,7 +32,7 @@ pub(super) const TEMPLATE_CHANGED: &str = "TemplateChanged";
 /// has the new ReplicaSet's index in `sets`, and its revision. `alteration` is the message for a new ReplicaSet whose
 /// template differs from the Deployment's.
 pub(super) fn write(
-    facts: &RolloutFacts,
+    facts: &RolloutState,
     sets: &[StoredReplicaSet],
     new: Option<(usize, i64)>,
     alteration: Option<&str>,
@@ -81,12 +81,12 @@ pub(super) fn write(
     let mut meta = deployment.meta().clone();
     meta.annotations.extend(new.map(|(_, revision)| (REVISION.to_owned(), revision.to_string())));
     let has_new_revision = meta != *deployment.meta();
-    release::note_record(release, &mut meta.annotations);
+    guarded::note_record(release, &mut meta.annotations);
     let name = new.map_or("the new replica set".to_owned(), |(new, _)| format!("replica set {}", sets[new].name()));
     let has_new_template = new.is_none() && deployment.status().observed_generation != counts.observed_generation;
     let has_moved = has_new_revision || has_new_template || has_progressed(deployment.status(), &counts);
     let is_only_scaled = new.is_some() && all == updated && !has_new_revision;
-    let is_judged = release.is_some_and(|release| release.is_judged);
+    let is_evaluating = release.is_some_and(|release| release.is_evaluating);
     if let Some(failed) = release.filter(|release| release.phase().has_failed()) {
         // kubectl, helm 4, Flux and Argo CD take no other reason for a failure.
         conditions.set(PROGRESSING, "False", TIMED_OUT, &failed.message());
@@ -94,10 +94,10 @@ pub(super) fn write(
         // The result of the previous release must not count for this one. That may be a failure with a guard that is
         // removed now.
         let was_failed = || conditions.get(releases::CONDITION)["status"] == "False";
-        if release.map_or_else(was_failed, GuardedRelease::is_news) {
+        if release.map_or_else(was_failed, GuardedRollout::is_transition) {
             conditions.renew(PROGRESSING, "True", UPDATED, &format!("{name} makes progress"));
         }
-        let progress = Progress { is_complete, has_moved, is_only_scaled, is_judged };
+        let progress = Progress { is_complete, has_moved, is_only_scaled, is_evaluating };
         note_progress(deployment, &name, progress, &mut conditions, context, plan);
     }
     match release {
@@ -138,8 +138,8 @@ struct Progress {
     is_complete: bool,
     has_moved: bool,
     is_only_scaled: bool,
-    /// See [`GuardedRelease::is_judged`].
-    is_judged: bool,
+    /// See [`GuardedRollout::is_evaluating`].
+    is_evaluating: bool,
 }
 
 /// Sets the condition `Progressing`. Its `lastUpdateTime` is the time of the last progress.
@@ -151,7 +151,7 @@ fn note_progress(
     context: &PlanContext,
     plan: &mut ControllerPlan,
 ) {
-    let Progress { is_complete, has_moved, is_only_scaled, is_judged } = progress;
+    let Progress { is_complete, has_moved, is_only_scaled, is_evaluating } = progress;
     let deadline_s = deployment.spec().progress_deadline_seconds();
     let reason = conditions.reason(PROGRESSING).to_owned();
     if deadline_s == i64::from(i32::MAX) {
@@ -175,7 +175,7 @@ fn note_progress(
 
     // The stored time is rounded down to whole seconds, so add one second.
     let due = conditions.touched_at(PROGRESSING).unwrap_or(context.now).plus_seconds(deadline_s + 1);
-    if !is_judged && context.has_come(due, plan) {
+    if !is_evaluating && context.has_come(due, plan) {
         conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{set} has made no progress for {deadline_s} s"));
     }
 }

@@ -28,7 +28,7 @@ const CONFLICT: &str = "PortConflict";
 /// Maximum number of conflicts that the condition names.
 const NAMED: usize = 3;
 /// The time that nodes get to refuse a port, before a LoadBalancer lists them for the first time.
-const OBJECTION_MS: i64 = 1_000;
+const CONFLICT_REPORT_WAIT_MS: i64 = 1_000;
 
 /// The address at which a node answers for LoadBalancers; `None` if the node is not ready or has no address.
 pub(super) fn public_address(node: &Node) -> Option<&str> {
@@ -58,7 +58,7 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
     let is_exposed = !exposure.places.is_empty() || moving_address.is_some() || !exposure.node_ports.is_empty();
     let held: Vec<SharedObject> = if is_exposed { context.view.list(Kind::Node, "") } else { Vec::new() };
     let nodes: Vec<&Node> = held.iter().filter_map(|node| node.as_node()).collect();
-    let mut outcome = judge(&exposure, &exposure::rivals(context.view, &exposure), &nodes);
+    let mut outcome = evaluate_ports(&exposure, &exposure::rivals(context.view, &exposure), &nodes);
     match moving_address.as_deref() {
         Some(address) if is_outside(address, &nodes) => {
             outcome.lost.push(format!("an address: {address} of the pool lies in no network of the nodes"));
@@ -80,7 +80,7 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
         let mut ingress: Vec<_> = outcome.addresses.iter().copied().map(entry).collect();
         if stored.is_empty()
             && !ingress.is_empty()
-            && let Some(end) = end_of_objections(&exposure, context)
+            && let Some(end) = conflict_report_deadline(&exposure, context)
         {
             ingress.clear();
             plan.wake_at(end);
@@ -124,15 +124,15 @@ fn are_of_nodes(ingress: &[LoadBalancerIngress], nodes: &[&Node]) -> bool {
 }
 
 /// The time until which nodes may still refuse the newest port of a LoadBalancer; `None` if that time has passed.
-fn end_of_objections(exposure: &Exposure, context: &PlanContext) -> Option<Time> {
+fn conflict_report_deadline(exposure: &Exposure, context: &PlanContext) -> Option<Time> {
     let asked_ms =
         exposure.ports.iter().map(|port| exposure.since_ms(port)).max()?.max(exposure.since_ms(&Place::Nodes));
     // The clock of another API server may be ahead.
-    let is_recent = asked_ms.abs_diff(context.now.unix_ms()) < OBJECTION_MS.unsigned_abs();
-    is_recent.then(|| Time::from_unix_ms(asked_ms + OBJECTION_MS))
+    let is_recent = asked_ms.abs_diff(context.now.unix_ms()) < CONFLICT_REPORT_WAIT_MS.unsigned_abs();
+    is_recent.then(|| Time::from_unix_ms(asked_ms + CONFLICT_REPORT_WAIT_MS))
 }
 
-fn judge<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Node]) -> Outcome<'a> {
+fn evaluate_ports<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Node]) -> Outcome<'a> {
     let mut outcome = Outcome::default();
     let mut is_balancer = exposure.places.contains(&Place::Nodes);
     for &place in &exposure.places {

@@ -29,15 +29,17 @@ pub(crate) fn after(
             }
         }
         Kind::Namespace if before.is_some_and(exposure::switches_off) != after.is_some_and(exposure::switches_off) => {
-            keys = with_places(view);
+            keys = exposed_service_keys(view);
         }
-        Kind::ConfigMap if states().any(|state| state.key() == exposure::pool_key()) => keys = with_places(view),
+        Kind::ConfigMap if states().any(|state| state.key() == exposure::pool_key()) => {
+            keys = exposed_service_keys(view)
+        }
         Kind::Node => {
             let old = before.and_then(Object::as_node);
             let new = after.and_then(Object::as_node);
             let has_moved = old.and_then(public_address) != new.and_then(public_address);
             if has_moved || old.and_then(outside) != new.and_then(outside) {
-                keys = with_places(view);
+                keys = exposed_service_keys(view);
             }
 
             let [old, new] =
@@ -61,6 +63,6 @@ pub(crate) fn after(
     keys.into_iter().map(|key| ControllerTask::Control(Kind::Service, key)).collect()
 }
 
-fn with_places(view: &dyn ClusterView) -> Vec<String> {
+fn exposed_service_keys(view: &dyn ClusterView) -> Vec<String> {
     view.exposed_services().iter().map(|service| service.key()).collect()
 }

@@ -17,7 +17,7 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use super::{FAILURE, SUCCESS, StoredJob, indexes, verdict};
+use super::{FAILURE, SUCCESS, StoredJob, completion, indexes};
 use crate::{
     Conditions, ControllerPlan, MetadataChange, PlanContext, SharedObject,
     owner::{count, creation_order},
@@ -53,7 +53,7 @@ impl<'a> Counter<'a> {
 
 /// The state of a Job's pods.
 #[derive(Default)]
-pub(super) struct Tally<'a> {
+pub(super) struct JobPodCounts<'a> {
     pub active: Vec<(&'a Object, &'a Pod)>,
     pub terminating: i64,
     succeeded: Counter<'a>,
@@ -83,7 +83,7 @@ pub(super) fn waits_for_stop(job: &StoredJob) -> bool {
     job.spec().pod_replacement_policy == PodReplacementPolicy::Failed
 }
 
-impl<'a> Tally<'a> {
+impl<'a> JobPodCounts<'a> {
     /// Counts the pods, and plans to remove the finalizer from each pod whose result is stored in the Job's status.
     pub fn of(
         job: &'a StoredJob,
@@ -97,7 +97,7 @@ impl<'a> Tally<'a> {
         let tracked: BTreeSet<&str> = owned.iter().filter(|pod| is_tracked(pod)).map(|pod| &*pod.meta().uid).collect();
         let stored_completed = indexes::parse(&status.completed_indexes, spec.index_count());
         let stored_failed = indexes::parse(status.failed_indexes(), spec.index_count());
-        let mut tally = Tally {
+        let mut tally = JobPodCounts {
             active: pods::pods(owned).filter(|(_, pod)| pods::is_active(pod)).collect(),
             terminating: count(pods::pods(owned).filter(|(_, pod)| pods::is_stopping(pod))),
             succeeded: Counter::of(status.succeeded, &status.uncounted_terminated_pods().succeeded, &tracked),
@@ -107,7 +107,7 @@ impl<'a> Tally<'a> {
             completed_indexes: stored_completed.clone(),
             failed_indexes: stored_failed.clone(),
             is_settled: tracked.is_empty(),
-            ..Tally::default()
+            ..JobPodCounts::default()
         };
 
         let has_succeeded = conditions.is_true(SUCCESS.0);
@@ -160,7 +160,7 @@ impl<'a> Tally<'a> {
     fn note_failure(&mut self, job: &StoredJob, pod: &Pod, index: Option<i64>, context: &PlanContext) -> bool {
         let complete = context.view.get(Kind::Pod, &pod.key());
         let complete = complete.as_ref().and_then(|pod| pod.as_pod()).unwrap_or(pod);
-        let (action, message) = verdict::action(job.spec().pod_failure_policy(), complete);
+        let (action, message) = completion::action(job.spec().pod_failure_policy(), complete);
         if action == PodFailureAction::FailJob {
             self.fatal.get_or_insert(message);
         }

@@ -1,15 +1,15 @@
 //! Runs the pods of a Job until enough of them have succeeded, or too many have failed.
 
+mod completion;
 mod count;
 pub mod indexes;
 mod pending;
 #[cfg(test)]
 mod tests;
-mod verdict;
 
 pub(crate) use count::INDEX;
+use count::JobPodCounts;
 pub use count::TRACKING;
-use count::Tally;
 use minipod_api_types::Job;
 pub(crate) use minipod_decisions::jobs::end;
 use minipod_decisions::jobs::{FAILURE, SUCCESS};
@@ -34,7 +34,7 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
     }
     let Some(owned) = job.adopt_children((context.view, Kind::Pod), |_| true, plan) else { return };
     let mut conditions = Conditions::of(job.status_json(), context.now, Some("lastProbeTime"));
-    let tally = Tally::of(job, &owned, &conditions, context, plan);
+    let tally = JobPodCounts::of(job, &owned, &conditions, context, plan);
     let is_suspended = job.spec().suspend();
     let is_resumed = !is_suspended && conditions.is_true("Suspended");
     let stored_start = job.status().start_time.filter(|_| !is_resumed);
@@ -45,7 +45,7 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
 
     if !conditions.is_true(SUCCESS.0) && !conditions.is_true(FAILURE.0) {
         if let Some((kind, reason, message)) =
-            verdict::decide(job, &tally, counted_start.filter(|_| !is_suspended), context, plan)
+            completion::decide(job, &tally, counted_start.filter(|_| !is_suspended), context, plan)
         {
             conditions.set(kind, "True", reason, &message);
         } else if !job.is_terminating() {
@@ -77,7 +77,7 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
 
 /// Deletes the active pods of a Job whose result is decided. When all pods are counted and have stopped, this sets the
 /// final condition.
-fn finish(owned: &[SharedObject], tally: &Tally, conditions: &mut Conditions, plan: &mut ControllerPlan) {
+fn finish(owned: &[SharedObject], tally: &JobPodCounts, conditions: &mut Conditions, plan: &mut ControllerPlan) {
     let (target, last) = if conditions.is_true(FAILURE.0) { FAILURE } else { SUCCESS };
     plan.delete_pods(tally.active.iter().map(|(pod, _)| *pod), "the job has its result");
     if tally.is_settled && pods::pods(owned).all(|(_, pod)| pod.is_terminal()) {

@@ -10,7 +10,7 @@ use minipod_proto::{
 
 use super::{
     StoredJob,
-    count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, is_tracked, waits_for_stop},
+    count::{INDEX, INDEX_FAILURES, JobPodCounts, TRACKING, annotation, is_tracked, waits_for_stop},
 };
 use crate::{
     ControllerPlan, MetadataChange, PlanContext, SharedObject,
@@ -26,7 +26,7 @@ const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 pub(super) fn adjust(
     job: &StoredJob,
     owned: &[SharedObject],
-    tally: &Tally,
+    tally: &JobPodCounts,
     context: &PlanContext,
     plan: &mut ControllerPlan,
 ) {
@@ -54,7 +54,7 @@ pub(super) fn adjust(
     let Some(mut model) = pods::from_template(job, job.template(), plan) else { return };
     model.meta_mut().finalizers.push(TRACKING.to_owned());
     let has_limit_per_index = spec.backoff_limit_per_index.is_some();
-    if !has_limit_per_index && pauses(failures_in_a_row(owned, context), context, plan) {
+    if !has_limit_per_index && is_backing_off(failures_in_a_row(owned, context), context, plan) {
         return;
     }
 
@@ -83,7 +83,7 @@ pub(super) fn adjust(
 
         for index in (0..spec.index_count()).filter(is_open).take(room) {
             let failures = tally.index_failures.get(&index).copied().unwrap_or(0);
-            if !pauses(last_ends.get(&Some(index)).map(|pod| (failures, ended(pod, context))), context, plan) {
+            if !is_backing_off(last_ends.get(&Some(index)).map(|pod| (failures, ended(pod, context))), context, plan) {
                 let pod = names(Some(index), 0).next().map(|name| named(&model, name));
                 new.extend(pod.map(|pod| with_index(pod, job, index, has_limit_per_index.then_some(failures))));
             }
@@ -95,7 +95,7 @@ pub(super) fn adjust(
 
 /// The text from which the names of new pods are derived. It changes when a pod has to be replaced, because a client
 /// may wait for the old name to go. An ignored failure changes no count, but it changes the Job's status.
-fn name_seed(job: &StoredJob, tally: &Tally) -> String {
+fn name_seed(job: &StoredJob, tally: &JobPodCounts) -> String {
     let meta = job.meta();
     let ignores_failures =
         job.spec().pod_failure_policy().rules.iter().any(|rule| rule.action == PodFailureAction::Ignore);
@@ -104,7 +104,7 @@ fn name_seed(job: &StoredJob, tally: &Tally) -> String {
 }
 
 /// The active pods to delete: those with an invalid or duplicate index, and those beyond the `wanted` number.
-fn surplus<'a>(job: &StoredJob, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
+fn surplus<'a>(job: &StoredJob, tally: &JobPodCounts<'a>, wanted: i64) -> Vec<&'a Object> {
     let mut active = tally.active.clone();
     let mut seen = BTreeSet::new();
     pods::sort_for_deletion(&mut active);
@@ -139,7 +139,7 @@ fn failures_in_a_row(owned: &[SharedObject], context: &PlanContext) -> Option<(i
 
 /// Whether the pause after failures still lasts. If so, this asks for a new plan at the end of the pause. `failures`
 /// has their number, and the time of the last failure.
-fn pauses(failures: Option<(i64, Time)>, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
+fn is_backing_off(failures: Option<(i64, Time)>, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     let failures = failures.filter(|(count, last)| *count > 0 && !context.is_ahead(*last));
     let due =
         failures.map(|(count, last)| last.plus_seconds((INITIAL_BACKOFF_S << (count - 1).min(10)).min(MAX_BACKOFF_S)));

@@ -1,7 +1,7 @@
 //! The facts that the controller keeps between two plans for a Sidecar. They are not stored: another API server finds
 //! them again.
 
-use super::{member::Setbacks, observe::Sightings, templates::Tried};
+use super::{observe::Observations, selected_pod::FailedUpdates, templates::TemplateResults};
 use crate::SharedObject;
 
 /// A verdict needs only the first few.
@@ -9,16 +9,16 @@ const MAX_EVICTED_PODS: usize = 64;
 
 /// The facts about one Sidecar. Each plan drops those that are out of date.
 #[derive(Default)]
-pub struct ReleaseMemory {
+pub struct RolloutMemory {
     /// The changes that could not be performed.
-    pub setbacks: Setbacks,
+    pub failed_updates: FailedUpdates,
     /// The trials on the templates of workloads.
-    pub templates: Tried,
-    pub(super) sightings: Sightings,
+    pub templates: TemplateResults,
+    pub(super) observations: Observations,
     pub(super) evicted: Vec<SharedObject>,
 }
 
-impl ReleaseMemory {
+impl RolloutMemory {
     /// Keeps a pod if its node has evicted it. Its workload may delete it before the next plan.
     pub fn note_pod(&mut self, object: SharedObject) {
         if object.as_pod().is_some_and(|pod| pod.is_terminal() && pod.status().reason == super::observe::EVICTED)
@@ -30,12 +30,15 @@ impl ReleaseMemory {
     }
 
     /// Adds the pods that were noted elsewhere while a plan used this memory.
-    pub fn take_pods_of(&mut self, other: ReleaseMemory) {
+    pub fn take_pods_of(&mut self, other: RolloutMemory) {
         other.evicted.into_iter().for_each(|pod| self.note_pod(pod));
     }
 
     /// Whether there is nothing to keep.
     pub fn is_empty(&self) -> bool {
-        self.setbacks.is_empty() && self.templates.is_empty() && self.sightings.is_empty() && self.evicted.is_empty()
+        self.failed_updates.is_empty()
+            && self.templates.is_empty()
+            && self.observations.is_empty()
+            && self.evicted.is_empty()
     }
 }

@@ -10,11 +10,11 @@
 //! | `release.rs` | whether a release goes on, is complete or has failed |
 //! | `summary.rs` | the counts and messages in the status |
 
-mod choice;
-mod member;
+mod batch;
 mod memory;
 mod observe;
-mod release;
+mod rollout;
+mod selected_pod;
 mod summary;
 mod templates;
 #[cfg(test)]
@@ -31,14 +31,14 @@ use minipod_proto::{
 };
 
 use self::{
-    choice::Chooser,
-    member::{Member, RECHECK_S},
+    batch::BatchChooser,
     observe::Observer,
-    release::Release,
+    rollout::RolloutPlanner,
+    selected_pod::{RECHECK_S, SelectedPod},
     selection::Selection,
     versions::HelperChange,
 };
-pub use self::{member::Setbacks, memory::ReleaseMemory, templates::Tried};
+pub use self::{memory::RolloutMemory, selected_pod::FailedUpdates, templates::TemplateResults};
 use crate::{
     ControllerPlan, ControllerTask, ObjectRef, PlanContext, PlannedWrite, SharedObject, owner::StoredDocument,
 };
@@ -57,7 +57,7 @@ pub struct SidecarPlan {
     pub changes: Vec<(ObjectRef, HelperChange)>,
     /// The uids of the workloads in which no other Sidecar may choose pods until the view shows `changes`.
     pub workloads: HashSet<String>,
-    /// Questions to admission. The answers belong into [`ReleaseMemory::templates`].
+    /// Questions to admission. The answers belong into [`RolloutMemory::templates`].
     pub templates: Vec<TemplateTrial>,
 }
 
@@ -65,7 +65,7 @@ pub struct SidecarPlan {
 /// [`SidecarPlan::workloads`] of the plans that are being performed.
 pub fn plan(
     (kind, key): (Kind, &str),
-    memory: &mut ReleaseMemory,
+    memory: &mut RolloutMemory,
     busy: &HashSet<String>,
     context: &PlanContext,
 ) -> SidecarPlan {
@@ -81,9 +81,9 @@ pub fn plan(
         // JSON has only whole seconds.
         sidecar.metadata.creation_timestamp = owner.meta().creation_timestamp;
         let selected = selection.insert(Selection::of(&sidecar)).pods(context.view);
-        out = plan_release(&owner, sidecar, &selected, memory, busy, context);
+        out = plan_rollout(&owner, sidecar, &selected, memory, busy, context);
     } else {
-        *memory = ReleaseMemory::default();
+        *memory = RolloutMemory::default();
     }
 
     for object in context.view.pods_with_helper(namespace, &source) {
@@ -93,7 +93,7 @@ pub fn plan(
             if versions::gone(pod, &source).next().is_some() {
                 out.changes.push((ObjectRef::of(&object), HelperChange::DropGone { source: source.clone() }));
             }
-        } else if member::node_obstacle(pod, context.view).is_some() {
+        } else if selected_pod::node_obstacle(pod, context.view).is_some() {
             out.plan.wake_at(context.now.plus_seconds(RECHECK_S));
         } else {
             out.changes.push((ObjectRef::of(&object), HelperChange::Remove { source: source.clone() }));
@@ -107,16 +107,16 @@ fn live_pod(object: &Object) -> Option<&Pod> {
     object.as_pod().filter(|pod| !pod.is_terminal() && !pod.is_terminating())
 }
 
-fn plan_release(
+fn plan_rollout(
     owner: &StoredDocument,
     sidecar: Sidecar,
     selected: &[SharedObject],
-    memory: &mut ReleaseMemory,
+    memory: &mut RolloutMemory,
     busy: &HashSet<String>,
     context: &PlanContext,
 ) -> SidecarPlan {
     let pods: Vec<&Pod> = selected.iter().filter_map(|object| live_pod(object)).collect();
-    let mut members = Member::all(&sidecar, &pods, &mut memory.setbacks, context);
+    let mut members = SelectedPod::all(&sidecar, &pods, &mut memory.failed_updates, context);
     let is_unproved = history::unproved(&sidecar.status).is_some();
     let ended = ended_pods(&sidecar, selected, &mut memory.evicted);
     let has_success = ended.iter().any(|pod| pod.phase() == minipod_proto::Phase::Succeeded);
@@ -127,19 +127,20 @@ fn plan_release(
         && matches!(sidecar.status.phase, Phase::Complete | Phase::RolledBack)
         && sidecar.status.observed_generation == sidecar.metadata.generation;
 
-    let mut known = std::mem::take(&mut memory.sightings);
+    let mut known = std::mem::take(&mut memory.observations);
     for member in members.iter_mut().filter(|member| !is_at_rest || member.is_on_trial()) {
         if let Some((evidence, seen)) = observer.of_member(member, known.remove(member.pod.uid())) {
-            memory.sightings.insert(member.pod.uid().to_owned(), seen);
+            memory.observations.insert(member.pod.uid().to_owned(), seen);
             member.evidence = Some(evidence);
         }
     }
 
-    let survey = memory.templates.survey(&sidecar, &members, context);
-    let chooser = Chooser { sidecar: &sidecar, members: &members, context, busy };
-    let Release { mut status, mut plan, trials, choice, .. } = Release::decide(&chooser, &observer, &ended, &survey);
-    summary::fill(&mut status, &sidecar, &members, &choice, &survey, context.now);
-    if status.waiting_pods > 0 || choice.has_waiting || !memory.setbacks.is_empty() {
+    let template_checks = memory.templates.template_checks(&sidecar, &members, context);
+    let chooser = BatchChooser { sidecar: &sidecar, members: &members, context, busy };
+    let RolloutPlanner { mut status, mut plan, trials, choice, .. } =
+        RolloutPlanner::decide(&chooser, &observer, &ended, &template_checks);
+    summary::fill(&mut status, &sidecar, &members, &choice, &template_checks, context.now);
+    if status.waiting_pods > 0 || choice.has_waiting || !memory.failed_updates.is_empty() {
         plan.wake_at(context.now.plus_seconds(RECHECK_S));
     } else if is_unproved {
         plan.wake_at(context.now.plus_seconds(RECHECK_TEMPLATES_S));
@@ -160,7 +161,7 @@ fn plan_release(
     if status != *before {
         plan.writes.push(PlannedWrite::Status(owner.edited_copy(|json| json["status"] = serde_json::json!(status))));
     }
-    SidecarPlan { plan, trials, changes: choice.changes, workloads: choice.workloads, templates: survey.due }
+    SidecarPlan { plan, trials, changes: choice.changes, workloads: choice.workloads, templates: template_checks.due }
 }
 
 /// The pods that have ended with a revision that is still judged. `evicted` loses all others.

@@ -10,7 +10,7 @@ use minipod_proto::{
     v1::{ContainerStatus, Pod, PodHelper, PodHelperStatus, Time},
 };
 
-use super::{history, member::Member};
+use super::{history, selected_pod::SelectedPod};
 use crate::{
     ClusterView, PlanContext, SharedObject,
     owner::{StoredDocument, top_workload},
@@ -34,7 +34,7 @@ enum Stage {
 
 /// The controller's own notes on a version in a pod. They need no node's clock, and no report that old agents lack.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct Observation {
     run_name: String,
     stage: Stage,
     /// When this controller has first seen the stage.
@@ -46,7 +46,7 @@ pub(super) struct Seen {
 }
 
 /// By the pod's uid. After a change of the leader the notes are lost, which only makes a watch longer.
-pub(super) type Sightings = HashMap<String, Seen>;
+pub(super) type Observations = HashMap<String, Observation>;
 
 pub(super) struct Observer<'a> {
     pub sidecar: &'a Sidecar,
@@ -99,7 +99,7 @@ fn before(pod: &Pod, version: &PodHelper, was_crashing: bool) -> Before {
     }
 }
 
-fn stage_of(member: &Member) -> Stage {
+fn stage_of(member: &SelectedPod) -> Stage {
     match member.report() {
         None => Stage::Unreported,
         Some(report) if !report.ready && report.unready_since.is_some() => Stage::Unready,
@@ -110,7 +110,7 @@ fn stage_of(member: &Member) -> Stage {
 }
 
 /// Whether an unready app has had enough time beside its ready helper. With a startup probe, the node decides that.
-fn has_had_its_start(pod: &Pod, seen: &Seen, now: Time) -> bool {
+fn has_had_its_start(pod: &Pod, seen: &Observation, now: Time) -> bool {
     const LEAST_S: i64 = 30;
     let apps = &pod.spec().containers;
     seen.stage == Stage::AppDown
@@ -130,13 +130,17 @@ fn breakage(report: &PodHelperStatus) -> Option<Finding> {
 
 impl Observer<'_> {
     /// The evidence on a pod's current version, and the notes for the next plan. `None` if the pod cannot show any.
-    pub fn of_member<'p>(&self, member: &Member<'p>, known: Option<Seen>) -> Option<(Evidence<'p>, Seen)> {
+    pub fn of_member<'p>(
+        &self,
+        member: &SelectedPod<'p>,
+        known: Option<Observation>,
+    ) -> Option<(Evidence<'p>, Observation)> {
         let pod = member.pod;
         let now = self.context.now;
         let has_turn = member.report().is_none_or(|report| report.reason != POD_INITIALIZING);
         let current = member.current.filter(|_| member.is_reachable && has_turn)?;
         let stage = stage_of(member);
-        let mut seen = known.filter(|seen| seen.run_name == current.run_name).unwrap_or_else(|| Seen {
+        let mut seen = known.filter(|seen| seen.run_name == current.run_name).unwrap_or_else(|| Observation {
             run_name: current.run_name.clone(),
             stage,
             since: now,
@@ -155,15 +159,18 @@ impl Observer<'_> {
             before = Before::Well;
         }
 
-        let is_judged = wake.is_some() || current.revision != self.sidecar.status.stable_revision;
+        let is_evaluating = wake.is_some() || current.revision != self.sidecar.status.stable_revision;
         let state = if pod.node_name().is_none() {
-            State::AppDown { since: seen.since, what: self.lack_of_room(pod, current).filter(|_| is_judged)? }
-        } else if let Some(fault) = self.fault(member, current, &seen, before).filter(|_| is_judged) {
+            State::AppDown {
+                since: seen.since,
+                what: self.unschedulable_message(pod, current).filter(|_| is_evaluating)?,
+            }
+        } else if let Some(fault) = self.fault(member, current, &seen, before).filter(|_| is_evaluating) {
             State::Settled(fault)
         } else if wake == Some(sleep::State::WakeFailed) && has_had_its_start(pod, &seen, now) {
             State::Settled(Finding::Harmed("the app does not wake".to_owned()))
         } else {
-            self.progress(member, current, &seen, before, is_judged)
+            self.progress(member, current, &seen, before, is_evaluating)
         };
         Some((Evidence { pod, workload, before, state }, seen))
     }
@@ -189,7 +196,7 @@ impl Observer<'_> {
 
     /// The state of a stopped workload that waits for this pod, if no pod has proved its helper. A wake that had
     /// failed before the release does not count.
-    pub fn wake_of(&self, member: &Member) -> Option<sleep::State> {
+    pub fn wake_of(&self, member: &SelectedPod) -> Option<sleep::State> {
         let pod = Some(member.pod).filter(|pod| pod.meta().annotations.contains_key(sleep::OF_POD))?;
         let revision = self.sidecar.status.find(member.current?.revision).filter(|revision| !revision.released)?;
         let owner = member.workload.as_ref()?;
@@ -206,7 +213,7 @@ impl Observer<'_> {
     }
 
     /// The scheduler's complaint, if the version asks for something else than the proved revision.
-    fn lack_of_room(&self, pod: &Pod, version: &PodHelper) -> Option<String> {
+    fn unschedulable_message(&self, pod: &Pod, version: &PodHelper) -> Option<String> {
         let status = &self.sidecar.status;
         let needs = |revision: Option<&Revision>| {
             let container = revision.map(|revision| &revision.template.container);
@@ -220,7 +227,7 @@ impl Observer<'_> {
             .then(|| format!("the pod fits no node with the helper: {}", refusal.message))
     }
 
-    fn fault(&self, member: &Member, current: &PodHelper, seen: &Seen, before: Before) -> Option<Finding> {
+    fn fault(&self, member: &SelectedPod, current: &PodHelper, seen: &Observation, before: Before) -> Option<Finding> {
         let report = member.report()?;
         let restarts =
             report.watch.as_ref().map_or(app_restarts(member.pod) - seen.restarts, |it| it.app_restarts.into());
@@ -235,7 +242,14 @@ impl Observer<'_> {
         breakage(report).or_else(|| Some(Finding::Harmed(harm?.to_owned())))
     }
 
-    fn progress(&self, member: &Member, current: &PodHelper, seen: &Seen, before: Before, is_judged: bool) -> State {
+    fn progress(
+        &self,
+        member: &SelectedPod,
+        current: &PodHelper,
+        seen: &Observation,
+        before: Before,
+        is_evaluating: bool,
+    ) -> State {
         let pod = member.pod;
         // A deadline begins again with each stage, so that one bad moment fails no release. The stored times let it
         // outlast a change of the leader, but they may lie in the future.
@@ -273,16 +287,17 @@ impl Observer<'_> {
                 let why = format!("{}: {}", report.reason, report.message);
                 State::Unready { since: since(report.unready_since), why }
             }
-            Stage::AppDown if !is_judged && !current.on_trial => State::Settled(Finding::Proved),
+            Stage::AppDown if !is_evaluating && !current.on_trial => State::Settled(Finding::Proved),
             Stage::AppDown if !self.is_near(current, seen.since) => State::Settled(Finding::Silent),
             Stage::AppDown => {
                 let what = if before == Before::Well { "the app is no longer ready" } else { "the app is not ready" };
                 // The node sets the deadline of an app that starts, because its startup probe may allow more time.
                 let starts = watch.is_some_and(|watch| watch.was_new && !watch.passed);
-                let since = if starts && before != Before::Sick && is_judged { self.context.now } else { seen.since };
+                let since =
+                    if starts && before != Before::Sick && is_evaluating { self.context.now } else { seen.since };
                 State::AppDown { since, what: what.to_owned() }
             }
-            Stage::Up if !(is_judged || is_late || recovers) || is_short => State::Settled(Finding::Proved),
+            Stage::Up if !(is_evaluating || is_late || recovers) || is_short => State::Settled(Finding::Proved),
             Stage::Up => State::Up { since: seen.since, probes },
         }
     }

@@ -8,11 +8,11 @@ use minipod_proto::{
 };
 
 use super::{
-    choice::Choice,
+    batch::PodBatch,
     history,
-    member::{Member, State},
+    selected_pod::{SelectedPod, UpdateState},
     steps,
-    templates::Survey,
+    templates::TemplateChecks,
     versions::Obstacle,
 };
 
@@ -24,38 +24,40 @@ const LEFT_OUT: &str = "the pod is older than the Sidecar; replace the pod, or s
 pub(super) fn fill(
     status: &mut Status,
     sidecar: &Sidecar,
-    members: &[Member],
-    choice: &Choice,
-    survey: &Survey,
+    members: &[SelectedPod],
+    choice: &PodBatch,
+    template_checks: &TemplateChecks,
     now: Time,
 ) {
-    let count = |counts: &dyn Fn(&Member) -> bool| members.iter().filter(|member| counts(member)).count();
-    let is_temporary = |member: &Member| Some(obstacle(member, choice)?.reason.is_temporary());
-    let waits = |member: &Member| is_temporary(member) == Some(true);
+    let count = |counts: &dyn Fn(&SelectedPod) -> bool| members.iter().filter(|member| counts(member)).count();
+    let is_temporary = |member: &SelectedPod| Some(obstacle(member, choice)?.reason.is_temporary());
+    let waits = |member: &SelectedPod| is_temporary(member) == Some(true);
 
     // After the rollback of a first revision no pod is meant to have a helper.
-    let has_helper = history::wanted(sidecar).is_some();
+    let has_sidecar = history::wanted(sidecar).is_some();
     let newest = (&sidecar.metadata.uid, status.revision);
     status.observed_generation = sidecar.metadata.generation;
     status.selected_pods = members.len();
-    status.pods = count(&|it| it.current.is_some() || waits(it) || matches!(it.state, State::Outdated));
+    status.pods = count(&|it| it.current.is_some() || waits(it) || matches!(it.state, UpdateState::Outdated));
     status.updated_pods = count(&|it| it.current.is_some_and(|it| (&it.source_uid, it.revision) == newest));
-    status.ready_pods = count(&|member| member.has_ready_helper());
+    status.ready_pods = count(&|member| member.has_ready_sidecar());
     status.waiting_pods = count(&waits);
     status.skipped_pods = count(&|member| is_temporary(member) == Some(false));
-    status.left_out_pods = count(&|member| has_helper && matches!(member.state, State::LeftOut));
-    status.problems = problems(members, choice, has_helper);
+    status.left_out_pods = count(&|member| has_sidecar && matches!(member.state, UpdateState::LeftOut));
+    status.problems = problems(members, choice, has_sidecar);
     status.message = message(status, sidecar);
-    status.message.extend(survey.note.iter().filter(|_| survey.failure.is_none()).map(|note| format!("; {note}")));
+    status.message.extend(
+        template_checks.note.iter().filter(|_| template_checks.failure.is_none()).map(|note| format!("; {note}")),
+    );
     status.conditions = conditions(status, now);
 }
 
-fn obstacle<'a>(member: &'a Member, choice: &'a Choice) -> Option<&'a Obstacle> {
+fn obstacle<'a>(member: &'a SelectedPod, choice: &'a PodBatch) -> Option<&'a Obstacle> {
     choice.budgeted.get(member.pod.uid()).or(member.obstacle())
 }
 
 /// The problems of the pods. Each reason gets its turn, so that a frequent one hides no other.
-fn problems(members: &[Member], choice: &Choice, has_helper: bool) -> Vec<PodProblem> {
+fn problems(members: &[SelectedPod], choice: &PodBatch, has_sidecar: bool) -> Vec<PodProblem> {
     let mut counts = std::collections::BTreeMap::<String, usize>::new();
     let mut ranked = Vec::new();
     for member in members {
@@ -65,7 +67,7 @@ fn problems(members: &[Member], choice: &Choice, has_helper: bool) -> Vec<PodPro
             (Some(obstacle), ..) => (format!("{:?}", obstacle.reason), obstacle.message.as_str()),
             (_, Some(report), _) => (report.reason.clone(), report.message.as_str()),
             (.., Some(watch)) if !watch.failing.is_empty() => ("ProbeFailing".to_owned(), watch.failing.as_str()),
-            _ if has_helper && matches!(member.state, State::LeftOut) => ("LeftOut".to_owned(), LEFT_OUT),
+            _ if has_sidecar && matches!(member.state, UpdateState::LeftOut) => ("LeftOut".to_owned(), LEFT_OUT),
             _ => continue,
         };
 

@@ -14,7 +14,7 @@ use minipod_proto::{
 
 use super::{
     history,
-    member::{Member, State},
+    selected_pod::{SelectedPod, UpdateState},
     selection::{Injectors, Selection},
     versions,
 };
@@ -27,7 +27,7 @@ enum Outcome {
     /// The pod would start without the helper.
     Skipped {
         why: String,
-        had_helper: bool,
+        had_sidecar: bool,
     },
     /// The pod would wait for a ConfigMap or a Secret, which may come with the same manifest.
     Waits {
@@ -40,14 +40,14 @@ enum Outcome {
 
 /// The results for one generation of a Sidecar, by the subject's uid.
 #[derive(Debug, Default)]
-pub struct Tried {
+pub struct TemplateResults {
     generation: (String, i64),
     outcomes: HashMap<String, (TrialSubject, Outcome)>,
 }
 
 /// The state of the trials.
 #[derive(Debug, Default)]
-pub(super) struct Survey {
+pub(super) struct TemplateChecks {
     pub due: Vec<TemplateTrial>,
     /// Whether a workload has not been tried at all, or would have to wait.
     pub is_open: bool,
@@ -56,7 +56,7 @@ pub(super) struct Survey {
     pub note: Option<String>,
 }
 
-impl Tried {
+impl TemplateResults {
     /// Notes the answer of admission.
     pub fn note(&mut self, trial: TemplateTrial, refusal: Option<String>) {
         let subject = trial.subject;
@@ -69,12 +69,17 @@ impl Tried {
         self.outcomes.is_empty()
     }
 
-    pub(super) fn survey(&mut self, sidecar: &Sidecar, members: &[Member], context: &PlanContext) -> Survey {
+    pub(super) fn template_checks(
+        &mut self,
+        sidecar: &Sidecar,
+        members: &[SelectedPod],
+        context: &PlanContext,
+    ) -> TemplateChecks {
         let view = context.view;
         let mut known = std::mem::take(&mut self.outcomes);
-        let mut survey = Survey::default();
+        let mut template_checks = TemplateChecks::default();
         let Some(revision) = history::unproved(&sidecar.status) else {
-            return survey;
+            return template_checks;
         };
 
         let generation = (sidecar.metadata.uid.clone(), sidecar.metadata.generation);
@@ -83,15 +88,16 @@ impl Tried {
             self.generation = generation;
         }
 
-        let (left_out, reached): (Vec<&Member>, Vec<&Member>) =
-            members.iter().partition(|member| matches!(member.state, State::LeftOut));
+        let (left_out, reached): (Vec<&SelectedPod>, Vec<&SelectedPod>) =
+            members.iter().partition(|member| matches!(member.state, UpdateState::LeftOut));
         let with_old_pods = workloads(&left_out);
         let with_reached_pods = workloads(&reached);
 
         // A workload that wakes meanwhile goes on waiting. Otherwise its starting pod would get the revision.
         let waits = |uid: &&str| matches!(known.get(*uid), Some((_, Outcome::Waits { .. })));
         let woken: HashSet<&str> = with_reached_pods.iter().copied().filter(waits).collect();
-        let mut fitter = Fitter { sidecar, revision, view, selection: Selection::of(sidecar), others: HashMap::new() };
+        let mut fitter =
+            TemplateInjector { sidecar, revision, view, selection: Selection::of(sidecar), others: HashMap::new() };
         let mut visit = |subject: TrialSubject, lacks_pods: &dyn Fn() -> bool, pod: &dyn Fn() -> Option<Pod>| {
             let (is_first, since) = match known.remove(&subject.uid) {
                 None => (true, context.now),
@@ -110,8 +116,8 @@ impl Tried {
                     let needs_quota = lacks_pods && !woken.contains(subject.uid.as_str());
                     let missing = if lacks_pods { needed_config::missing(&with, view) } else { None };
                     let Some(missing) = missing.filter(|_| needed_config::missing(&without, view).is_none()) else {
-                        survey.is_open |= is_first;
-                        return survey.due.push(TemplateTrial { with, without, needs_quota, subject });
+                        template_checks.is_open |= is_first;
+                        return template_checks.due.push(TemplateTrial { with, without, needs_quota, subject });
                     };
 
                     let why = format!("the helper could not start in {}: {missing}", subject.name);
@@ -143,26 +149,26 @@ impl Tried {
             visit(subject, &|| false, &|| Some(pod.clone()));
         }
 
-        self.sum_up(&mut survey, !reached.is_empty());
-        survey
+        self.sum_up(&mut template_checks, !reached.is_empty());
+        template_checks
     }
 
     /// Takes the least of several messages, so that the status does not change with the order of a hash table.
-    fn sum_up(&self, survey: &mut Survey, has_pods: bool) {
+    fn sum_up(&self, template_checks: &mut TemplateChecks, has_pods: bool) {
         let mut failures = Vec::new();
         let mut skips = Vec::new();
         let mut losses = Vec::new();
-        let mut fits_somewhere = has_pods || !survey.due.is_empty();
+        let mut fits_somewhere = has_pods || !template_checks.due.is_empty();
         for (_, outcome) in self.outcomes.values() {
             match outcome {
                 Outcome::NotSelected => {}
                 Outcome::Passed => fits_somewhere = true,
-                Outcome::Skipped { why, had_helper } => {
+                Outcome::Skipped { why, had_sidecar } => {
                     skips.push(why);
-                    losses.extend(had_helper.then_some(why));
+                    losses.extend(had_sidecar.then_some(why));
                 }
                 Outcome::Waits { why, .. } => {
-                    (survey.is_open, fits_somewhere) = (true, true);
+                    (template_checks.is_open, fits_somewhere) = (true, true);
                     skips.push(why);
                 }
                 Outcome::Failed(why) => failures.push(why),
@@ -171,8 +177,8 @@ impl Tried {
 
         let misfit =
             losses.into_iter().min().filter(|_| !fits_somewhere).map(|why| format!("no pod can get it; {why}"));
-        survey.failure = failures.into_iter().min().cloned().or(misfit);
-        survey.note = skips.into_iter().min().cloned();
+        template_checks.failure = failures.into_iter().min().cloned().or(misfit);
+        template_checks.note = skips.into_iter().min().cloned();
     }
 }
 
@@ -185,11 +191,11 @@ fn wants_pods(kind: Kind, workload: &DecodedObject) -> bool {
     }
 }
 
-fn workloads<'a>(members: &[&'a Member]) -> HashSet<&'a str> {
+fn workloads<'a>(members: &[&'a SelectedPod]) -> HashSet<&'a str> {
     members.iter().filter_map(|member| Some(member.workload.as_ref()?.uid.as_str())).collect()
 }
 
-struct Fitter<'a> {
+struct TemplateInjector<'a> {
     sidecar: &'a Sidecar,
     revision: &'a Revision,
     view: &'a dyn ClusterView,
@@ -198,10 +204,10 @@ struct Fitter<'a> {
     others: HashMap<String, Injectors>,
 }
 
-impl Fitter<'_> {
+impl TemplateInjector<'_> {
     /// The pod with the revision and without it, or the outcome if that needs no admission.
     fn fit(&mut self, pod: Option<Pod>, name: &str) -> Result<(Pod, Pod), Outcome> {
-        let Fitter { sidecar, view, .. } = *self;
+        let TemplateInjector { sidecar, view, .. } = *self;
         let mut pod = pod.filter(|pod| self.selection.has(pod, view)).ok_or(Outcome::NotSelected)?;
         let others = self.others.entry(pod.namespace().to_owned());
         let others = others.or_insert_with_key(|namespace| Injectors::of(view, namespace).without(&sidecar.source()));
@@ -212,7 +218,7 @@ impl Fitter<'_> {
         let before = stable.and_then(|stable| with(stable).ok());
         let after = with(self.revision).map_err(|obstacle| Outcome::Skipped {
             why: format!("{name} would be skipped: {}", obstacle.message),
-            had_helper: before.is_some(),
+            had_sidecar: before.is_some(),
         })?;
 
         let before = before.unwrap_or(pod);

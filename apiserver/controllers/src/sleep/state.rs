@@ -12,9 +12,9 @@ use crate::{ControllerPlan, PlanContext, SharedObject, owner::StoredDocument, ow
 /// a pod that has still got one has reported it. The stored time is rounded down, so at least 2 s remain.
 const FALLING_ASLEEP_S: i64 = 3;
 /// The other objects of a new workload's manifest, such as its Service, come within this time. No refusal comes before.
-const MANIFEST_S: i64 = 5;
+const CREATION_GRACE_S: i64 = 5;
 /// The time between two plans for a refused workload. Its pods and their policies trigger none.
-const REFUSED_S: i64 = 60;
+const REFUSED_REQUEUE_S: i64 = 60;
 const ROLLING_OUT: &str = "it stays awake until its rollout is done";
 /// Follows the name of the client in the message of [`State::WakeFailed`].
 const BUT: &str = ", but ";
@@ -46,7 +46,7 @@ pub(crate) fn next_status(
     let hold = Hold::of(workload.status_json()).map(|old| Hold { since: context.corrected(old.since), ..old });
     let hold = hold.filter(|hold| was_down || !context.has_come(hold.until(), plan));
     let cannot_wake = CannotWake::of(workload.status_json()).filter(|_| settings.depth == Depth::Stop);
-    let facts = Facts { workload, settings, rollout, pods, stored: stored.as_ref(), hold, cannot_wake, context };
+    let facts = SleepInputs { workload, settings, rollout, pods, stored: stored.as_ref(), hold, cannot_wake, context };
     let (state, message) = facts.next(plan);
     let same = stored.as_ref().filter(|stored| stored.state == state);
 
@@ -81,7 +81,7 @@ pub(crate) fn is_waking(
     sleeping.state == State::Waking || (sleeping.state == State::Woken && !context.has_come(end, plan))
 }
 
-struct Facts<'a> {
+struct SleepInputs<'a> {
     workload: &'a StoredDocument,
     settings: Settings,
     rollout: Rollout,
@@ -94,7 +94,7 @@ struct Facts<'a> {
     context: &'a PlanContext<'a>,
 }
 
-impl Facts<'_> {
+impl SleepInputs<'_> {
     /// The next state, with its message.
     fn next(&self, plan: &mut ControllerPlan) -> (State, String) {
         let state = self.stored.map(|stored| stored.state);
@@ -103,10 +103,10 @@ impl Facts<'_> {
         // The pods matter only for the next stop, and a wake must be quick.
         let present = if state.is_some_and(State::is_down) { &[][..] } else { &self.pods[..] };
         if let Some(reason) = refusal(self.workload, self.settings.depth, present, self.context.view) {
-            plan.wake_at(self.context.now.plus_seconds(REFUSED_S));
+            plan.wake_at(self.context.now.plus_seconds(REFUSED_REQUEUE_S));
             let created = self.workload.meta().creation_timestamp.unwrap_or_default();
             let is_final =
-                self.context.is_ahead(created) || self.context.has_come(created.plus_seconds(MANIFEST_S), plan);
+                self.context.is_ahead(created) || self.context.has_come(created.plus_seconds(CREATION_GRACE_S), plan);
             return if is_final { (State::Refused, reason) } else { (State::RollingOut, ROLLING_OUT.to_owned()) };
         }
 

@@ -37,7 +37,7 @@ pub(crate) fn running(documents: &[&str]) -> Cluster {
 
 pub(crate) fn stopped(kind: &str, fields: &str, others: &[&str]) -> Cluster {
     let mut cluster = running(&[&[&*workload(kind, "Stop", fields), SERVICE], others].concat());
-    rest(&mut cluster, Depth::Stop).pass(3);
+    report_idle(&mut cluster, Depth::Stop).pass(3);
     assert_eq!(state(&cluster), "Stopped");
     cluster
 }
@@ -52,7 +52,7 @@ pub(crate) fn pod_names(cluster: &Cluster) -> Vec<String> {
     cluster.names("Pod").split_whitespace().map(str::to_owned).collect()
 }
 
-pub(crate) fn rest(cluster: &mut Cluster, depth: Depth) -> &mut Cluster {
+pub(crate) fn report_idle(cluster: &mut Cluster, depth: Depth) -> &mut Cluster {
     for pod in pod_names(cluster) {
         report(cluster, &pod, &format!("status: 'True', reason: {}", depth.pod_reason()));
     }
@@ -114,7 +114,7 @@ fn a_workload_is_frozen_while_all_its_pods_are() {
         let first = pod_names(&cluster).remove(0);
         report(&mut cluster, &first, "status: 'True', reason: Frozen");
         assert_eq!(state(&cluster), "Awake");
-        rest(&mut cluster, Depth::Freeze).pass(3_600);
+        report_idle(&mut cluster, Depth::Freeze).pass(3_600);
         assert_eq!((state(&cluster), pod_names(&cluster).len()), ("Frozen", 2));
         report(&mut cluster, &first, "status: 'False', reason: Woken, message: woken by 10.0.0.1");
         assert_eq!(condition(&cluster).expect("a condition").message, format!("woken by the pod {first}"));
@@ -157,7 +157,7 @@ fn the_gateway_may_answer_for_a_workload_only_while_that_sleeps_and_can_wake() {
     let first = pod_names(&cluster).remove(0);
     report(&mut cluster, &first, "status: 'True', reason: Frozen");
     assert!(!is_asleep(&cluster));
-    assert!(is_asleep(rest(&mut cluster, Depth::Freeze)));
+    assert!(is_asleep(report_idle(&mut cluster, Depth::Freeze)));
 
     let closed = "kind: NetworkPolicy\nmetadata: {name: p}\nspec: {podSelector: {}}";
     let mut cluster = stopped("Deployment", "", &[closed]);
@@ -188,7 +188,7 @@ fn pods_stop_only_after_they_have_been_no_endpoints_for_a_while() {
     assert!(cluster.column("Pod", OF_PODS).contains("[8080]"));
     let pods = pod_names(&cluster);
     let is_endpoint = |cluster: &Cluster| cluster.column("EndpointSlice", "/endpoints/0/conditions/serving");
-    rest(&mut cluster, Depth::Stop).pass(2);
+    report_idle(&mut cluster, Depth::Stop).pass(2);
     assert_eq!((state(&cluster), is_endpoint(&cluster).as_str()), ("FallingAsleep", "false"));
 
     // A node has still sent a connection to a pod.
@@ -197,7 +197,7 @@ fn pods_stop_only_after_they_have_been_no_endpoints_for_a_while() {
     assert_eq!((state(&cluster), is_endpoint(&cluster).as_str()), ("Woken", "true"));
 
     // A node holds a connection, which has not reached a pod yet.
-    rest(&mut cluster, Depth::Stop).pass(51);
+    report_idle(&mut cluster, Depth::Stop).pass(51);
     assert_eq!(state(&cluster), "FallingAsleep");
     wake(&mut cluster).pass(60);
     assert_eq!((state(&cluster), pod_names(&cluster)), ("Woken", pods));
@@ -263,7 +263,7 @@ fn a_woken_pod_waits_for_the_end_of_one_with_its_data() {
         let mut cluster = running(&[&deployment, SERVICE]);
         let slow = format!("Pod {}", pod_names(&cluster)[0]);
         cluster.patch(&slow, "metadata: {finalizers: [example.com/slow]}");
-        wake(rest(&mut cluster, Depth::Stop).pass(3));
+        wake(report_idle(&mut cluster, Depth::Stop).pass(3));
         assert_eq!(cluster.pending().is_empty(), waits, "{deployment}");
         cluster.patch(&slow, "metadata: {finalizers: null}");
         assert_eq!(cluster.pending().len(), 2);
@@ -313,7 +313,7 @@ fn a_workload_that_a_client_could_not_wake_stays_awake() {
     for (documents, cause) in cases {
         let mut cluster = running(documents);
         assert_eq!(cluster.warnings, [""; 0], "more objects may follow");
-        rest(&mut cluster, Depth::Stop).pass(5);
+        report_idle(&mut cluster, Depth::Stop).pass(5);
         if cause.is_empty() {
             assert_eq!((state(&cluster), cluster.warnings.len()), ("Stopped", 0));
             continue;
@@ -394,7 +394,7 @@ fn the_autoscaler_of_a_sleeping_workload_rests() {
 #[test]
 fn a_workload_sleeps_or_is_refused_after_the_clock_was_ahead() {
     let mut cluster = running(&[&workload("Deployment", "Stop", ""), SERVICE]);
-    assert_eq!(state(rest(&mut cluster, Depth::Stop).set_clock_back(86_400).pass(3)), "FallingAsleep");
+    assert_eq!(state(report_idle(&mut cluster, Depth::Stop).set_clock_back(86_400).pass(3)), "FallingAsleep");
     assert_eq!(state(cluster.pass(3)), "Stopped");
 
     let mut without_service = running(&[&workload("Deployment", "Stop", "")]);

@@ -9,8 +9,8 @@ use minipod_proto::{
 use super::{
     Wake, decide_wake, kept_awake,
     tests::{
-        OF_PODS, SERVICE, condition, create, pod_names, report, request, rest, running, state, status, stopped, wake,
-        workload,
+        OF_PODS, SERVICE, condition, create, pod_names, report, report_idle, request, running, state, status, stopped,
+        wake, workload,
     },
     with_denial,
 };
@@ -53,7 +53,7 @@ fn a_hold_counts_from_the_first_ready_pod_and_is_never_shortened() {
         assert!(hold(&mut cluster, 600));
         assert!(!hold(cluster.pass(1_000), 5));
         cluster.set_phase("", "Ready").set_phase("", "Ready");
-        assert!(!hold(rest(&mut cluster, Depth::Stop).pass(590), 10));
+        assert!(!hold(report_idle(&mut cluster, Depth::Stop).pass(590), 10));
         assert!(hold(&mut cluster, 20));
         assert_eq!(message(cluster.pass(20)), "woken by Ann, but late");
         assert_eq!(state(cluster.pass(1).pass(3)), "Stopped");
@@ -65,7 +65,7 @@ fn a_hold_counts_from_the_first_ready_pod_and_is_never_shortened() {
 fn a_hold_thaws_pods_and_ends_after_the_clock_was_ahead() {
     let mut cluster = running(&[&workload("Deployment", "Freeze", "")]);
     let may_freeze = |cluster: &Cluster| cluster.column("Pod", OF_PODS).contains("afterSeconds");
-    assert!(hold(rest(&mut cluster, Depth::Freeze), 30));
+    assert!(hold(report_idle(&mut cluster, Depth::Freeze), 30));
     assert_eq!((state(&cluster), may_freeze(&cluster)), ("Frozen", false));
     let first = pod_names(&cluster).remove(0);
     report(cluster.set_clock_back(86_400), &first, "status: 'False'");
@@ -125,7 +125,7 @@ fn a_workload_stays_awake_if_clients_depend_on_additions_to_its_pods() {
 
     for (others, want) in cases {
         let mut cluster = running(&[&[&*workload("StatefulSet", "Stop", "")], others].concat());
-        rest(cluster.pass(5).patch("Pod a-0", additions), Depth::Stop).pass(3);
+        report_idle(cluster.pass(5).patch("Pod a-0", additions), Depth::Stop).pass(3);
         assert!(message(&cluster).contains(want), "{want}: {}", message(&cluster));
         assert_eq!(may_wake(&cluster), state(&cluster) == "Stopped");
     }

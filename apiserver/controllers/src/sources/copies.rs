@@ -14,7 +14,7 @@ use minipod_proto::{
     v1::{ConfigMap, Object, ObjectMeta, OwnerReference, Pod, Secret, object},
 };
 
-use super::{named::references_in, pins};
+use super::{pins, references::references_in};
 use crate::{
     ClusterView, ControllerPlan, MetadataChange, PlannedWrite, SharedObject,
     owner::{StoredDocument, hash_for_name, reference_to},

@@ -6,7 +6,7 @@ use minipod_api_types::release_sources::SourceTable;
 use minipod_cluster_images::object_name;
 use minipod_proto::{Kind, releases, templates, v1::Object};
 
-use super::{copies::source_of_copy, named::sources_of, pins::loadable_images};
+use super::{copies::source_of_copy, pins::loadable_images, references::sources_of};
 use crate::ControllerTask;
 
 type ObjectKey = (Kind, String);

@@ -14,10 +14,10 @@
 //! | `index.rs` | which objects need a new plan after a change of a source |
 
 mod copies;
+mod debounce;
 mod index;
-mod named;
 mod pins;
-mod quiet;
+mod references;
 #[cfg(test)]
 mod tests;
 mod wanted;

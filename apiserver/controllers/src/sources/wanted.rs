@@ -8,7 +8,7 @@ use minipod_proto::{
 
 use super::{
     copies::{has_content_of, is_locked, is_token, suffix_for},
-    named::sources_of,
+    references::sources_of,
 };
 use crate::{ClusterView, owner::StoredDocument};
 

@@ -38,7 +38,7 @@ fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> O
         next.spec.get_or_insert_default().volume_name.clone_from(&volume.meta.name);
     } else if claim.is_directory() {
         return None;
-    } else if let Some(volume) = take_or_order(&mut next, index, view) {
+    } else if let Some(volume) = take_or_provision(&mut next, index, view) {
         return Some(reserve(&volume, claim));
     }
 
@@ -46,7 +46,7 @@ fn find_volume(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> O
 }
 
 /// Returns a free volume for the claim, or changes the claim so that a provisioner or a scheduler acts.
-fn take_or_order(claim: &mut Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<Volume> {
+fn take_or_provision(claim: &mut Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<Volume> {
     let class = get_class(view, claim.class());
     let node = claim.selected_node().and_then(|name| view.get(Kind::Node, name));
     let is_ordered = claim.meta().annotations.contains_key(PROVISIONER_ANNOTATIONS[0]);

@@ -23,7 +23,7 @@ use minipod_proto::{
 use minipod_volume_binding::{StorageIndex, volume::BOUND_BY_CONTROLLER};
 pub use minipod_volume_binding::{StorageQuery, removal::keeps_claim};
 
-pub use self::{notices::Notice, triggers::binding_tasks_after};
+pub use self::{notices::StorageNotice, triggers::binding_tasks_after};
 use crate::ClusterView;
 
 /// One write of the binder.
@@ -43,7 +43,7 @@ pub struct BindingPlan {
     /// The next write.
     pub step: Option<BindingStep>,
     /// A state that users should learn.
-    pub notice: Option<Notice>,
+    pub notice: Option<StorageNotice>,
 }
 
 /// The plan for the volume with this name.

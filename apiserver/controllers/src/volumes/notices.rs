@@ -13,7 +13,7 @@ use crate::ClusterView;
 /// A state of an object. It becomes an event when it begins.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 #[allow(missing_docs)]
-pub struct Notice {
+pub struct StorageNotice {
     pub kind: Kind,
     pub namespace: String,
     pub name: String,
@@ -24,36 +24,36 @@ pub struct Notice {
     pub message: String,
 }
 
-impl Notice {
+impl StorageNotice {
     /// A notice of the severity `Warning`.
     #[must_use]
-    pub fn warning(kind: Kind, meta: &ObjectMeta, reason: &'static str, message: String) -> Notice {
+    pub fn warning(kind: Kind, meta: &ObjectMeta, reason: &'static str, message: String) -> StorageNotice {
         let namespace = meta.namespace.clone();
         let name = meta.name.clone();
         let uid = meta.uid.clone();
-        Notice { kind, namespace, name, uid, severity: "Warning", reason, message }
+        StorageNotice { kind, namespace, name, uid, severity: "Warning", reason, message }
     }
 
-    fn normal(self) -> Notice {
-        Notice { severity: "Normal", ..self }
+    fn normal(self) -> StorageNotice {
+        StorageNotice { severity: "Normal", ..self }
     }
 }
 
 /// Says that a volume has failed.
-pub(super) fn of_volume(volume: &Volume) -> Option<Notice> {
+pub(super) fn of_volume(volume: &Volume) -> Option<StorageNotice> {
     let message = (volume.status.phase == PersistentVolumePhase::Failed && !volume.is_dormant())
         .then_some(&volume.status.message)?;
-    Some(Notice::warning(Kind::PersistentVolume, &volume.meta, "VolumeFailedDelete", message.clone()))
+    Some(StorageNotice::warning(Kind::PersistentVolume, &volume.meta, "VolumeFailedDelete", message.clone()))
 }
 
 /// Says that a claim lacks a usable volume.
-pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<Notice> {
+pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn ClusterView) -> Option<StorageNotice> {
     if claim.is_directory() || claim.meta().deletion_timestamp.is_some() {
         return None;
     }
 
     let inventory = deciding_storage(claim, index, view);
-    let warning = |reason, message| Notice::warning(Kind::PersistentVolumeClaim, claim.meta(), reason, message);
+    let warning = |reason, message| StorageNotice::warning(Kind::PersistentVolumeClaim, claim.meta(), reason, message);
     match inventory.wait_of(claim) {
         Some(Wait::Provisioner(why)) => Some(warning("ExternalProvisioning", why).normal()),
         Some(Wait::NoVolume(why)) => Some(warning("FailedBinding", why)),

@@ -12,7 +12,7 @@ const NOT_RECLAIMED: &str = "minipod deletes no data of this volume, whatever it
 
 /// The relation between a volume and the claim in its `claimRef`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Holder {
+enum ClaimRefState {
     /// There is no `claimRef`, or it has no uid.
     Nobody,
     /// The claim is gone.
@@ -25,23 +25,23 @@ enum Holder {
     Elsewhere,
 }
 
-fn holder(volume: &Volume, view: &dyn ClusterView) -> Holder {
+fn holder(volume: &Volume, view: &dyn ClusterView) -> ClaimRefState {
     let Some(named) = volume.spec.claim_ref.as_ref().filter(|named| !named.uid.is_empty()) else {
-        return Holder::Nobody;
+        return ClaimRefState::Nobody;
     };
     let object = view.get(Kind::PersistentVolumeClaim, &format!("{}/{}", named.namespace, named.name));
     match object.as_ref().and_then(|object| object.as_claim()).filter(|claim| claim.uid() == named.uid) {
-        None => Holder::Gone,
-        Some(claim) if claim.volume_name().is_empty() => Holder::Undecided,
-        Some(claim) if claim.volume_name() == volume.meta.name => Holder::Bound,
-        Some(_) => Holder::Elsewhere,
+        None => ClaimRefState::Gone,
+        Some(claim) if claim.volume_name().is_empty() => ClaimRefState::Undecided,
+        Some(claim) if claim.volume_name() == volume.meta.name => ClaimRefState::Bound,
+        Some(_) => ClaimRefState::Elsewhere,
     }
 }
 
 pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> Option<BindingStep> {
-    let holder = if volume.is_dormant() { Holder::Nobody } else { holder(volume, view) };
+    let holder = if volume.is_dormant() { ClaimRefState::Nobody } else { holder(volume, view) };
     let mut next = volume.clone();
-    let is_free = !matches!(holder, Holder::Bound | Holder::Undecided);
+    let is_free = !matches!(holder, ClaimRefState::Bound | ClaimRefState::Undecided);
     if volume.meta.deletion_timestamp.is_some() && is_free {
         next.meta.finalizers.retain(|finalizer| finalizer != PROTECTION);
         if next.meta.finalizers.is_empty() {
@@ -52,17 +52,17 @@ pub(super) fn next_step(volume: &Volume, view: &dyn ClusterView, now: Time) -> O
     let is_provisioned = volume.meta.annotations.contains_key(PROVISIONED_BY);
     match holder {
         _ if volume.is_dormant() => {}
-        Holder::Nobody => set_phase(&mut next, Phase::Available, now),
-        Holder::Undecided => {}
-        Holder::Bound => set_phase(&mut next, Phase::Bound, now),
-        Holder::Elsewhere if !is_provisioned => unbind(&mut next),
-        Holder::Gone if has_gone_with_claim(volume) => {
+        ClaimRefState::Nobody => set_phase(&mut next, Phase::Available, now),
+        ClaimRefState::Undecided => {}
+        ClaimRefState::Bound => set_phase(&mut next, Phase::Bound, now),
+        ClaimRefState::Elsewhere if !is_provisioned => unbind(&mut next),
+        ClaimRefState::Gone if has_gone_with_claim(volume) => {
             if volume.meta.finalizers.iter().all(|finalizer| finalizer == PROTECTION) {
                 return Some(BindingStep::Remove(to_object(&next)));
             }
             next.meta.deletion_timestamp.get_or_insert(now);
         }
-        Holder::Gone | Holder::Elsewhere => release(&mut next, now),
+        ClaimRefState::Gone | ClaimRefState::Elsewhere => release(&mut next, now),
     }
 
     (next != *volume).then(|| BindingStep::Put(to_object(&next)))

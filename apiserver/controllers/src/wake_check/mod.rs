@@ -1,10 +1,10 @@
 //! Decides whether the pods of a workload with the depth `Stop` could run again, without starting them.
 //!
-//! The API server takes [`Subject::next_pods`] through admission, gives the result to [`Subject::find`], and writes
-//! [`Subject::plan`]. The workload's controller then acts on the condition `CannotWake`. In doubt there is no finding:
+//! The API server takes [`CheckedWorkload::next_pods`] through admission, gives the result to [`CheckedWorkload::find`], and writes
+//! [`CheckedWorkload::plan`]. The workload's controller then acts on the condition `CannotWake`. In doubt there is no finding:
 //! a wake that fails shows the rest.
 
-mod place;
+mod placement;
 #[cfg(test)]
 mod tests;
 
@@ -14,7 +14,7 @@ use minipod_proto::{
     sleep::{CannotWake, Depth, Obstacle, Sleeping, State},
     v1::{Object, Pod, Time},
 };
-pub use place::HasRoom;
+pub use placement::HasCapacity;
 
 use crate::{
     ClusterView, ControllerPlan, PlanContext, PlannedWrite, SharedObject, needed_config,
@@ -29,24 +29,24 @@ use crate::{
 const MAX_PODS: usize = 16;
 
 /// An obstacle with its message.
-pub type Finding = (Obstacle, String);
+pub type WakeFinding = (Obstacle, String);
 
 /// A workload that needs the check: it is stopped, is about to stop, or has a finding that may have gone.
-pub struct Subject {
+pub struct CheckedWorkload {
     workload: StoredDocument,
     state: State,
     stored: Option<CannotWake>,
 }
 
-impl Subject {
+impl CheckedWorkload {
     /// `None` for any other object.
     #[must_use]
-    pub fn of(object: SharedObject) -> Option<Subject> {
+    pub fn of(object: SharedObject) -> Option<CheckedWorkload> {
         sleep::settings_of(object.meta()).filter(|settings| settings.depth == Depth::Stop)?;
         let workload = StoredDocument::of(object).filter(|workload| !workload.is_terminating())?;
         let state = Sleeping::of(workload.status_json())?.state;
         let stored = CannotWake::of(workload.status_json());
-        (state.is_stopping() || stored.is_some()).then_some(Subject { workload, state, stored })
+        (state.is_stopping() || stored.is_some()).then_some(CheckedWorkload { workload, state, stored })
     }
 
     /// The Deployment or the StatefulSet.
@@ -82,9 +82,9 @@ impl Subject {
         sets.iter().flatten().filter(|set| set.spec().replicas > 0).filter_map(of_set).collect()
     }
 
-    /// The first obstacle for the pods that admission has made of [`Subject::next_pods`].
+    /// The first obstacle for the pods that admission has made of [`CheckedWorkload::next_pods`].
     #[must_use]
-    pub fn find(&self, admitted: &[Pod], view: &dyn ClusterView, has_room: HasRoom<'_>) -> Option<Finding> {
+    pub fn find(&self, admitted: &[Pod], view: &dyn ClusterView, has_capacity: HasCapacity<'_>) -> Option<WakeFinding> {
         let present = self.present_pods(view);
         let quotas = view.list(Kind::ResourceQuota, &self.workload.meta().namespace);
         let first = admitted.first()?;
@@ -92,13 +92,13 @@ impl Subject {
         refusal.map(|why| refused(&why)).or_else(|| {
             admitted.iter().find_map(|pod| {
                 let essential = essential_part(pod);
-                let search = place::Search {
+                let search = placement::NodeSearch {
                     pod,
                     essential: &essential,
                     present: &present,
                     is_down: self.state.is_down(),
                     view,
-                    has_room,
+                    has_capacity,
                 };
                 let missing = needed_config::missing(&essential, view).map(|message| (Obstacle::Config, message));
                 missing.or_else(|| self.missing_claim(pod, view)).or_else(|| search.obstacle())
@@ -108,7 +108,7 @@ impl Subject {
 
     /// The write and the event for a finding. The plan is empty if the status has the finding already.
     #[must_use]
-    pub fn plan(&self, finding: Option<Finding>, now: Time) -> ControllerPlan {
+    pub fn plan(&self, finding: Option<WakeFinding>, now: Time) -> ControllerPlan {
         let mut plan = ControllerPlan::default();
         // Only a ready pod ends that cause, which is the controller's.
         let stored = self.stored.as_ref().filter(|it| it.cause != Obstacle::NoReadyPod);
@@ -133,7 +133,7 @@ impl Subject {
         all
     }
 
-    fn missing_claim(&self, pod: &Pod, view: &dyn ClusterView) -> Option<Finding> {
+    fn missing_claim(&self, pod: &Pod, view: &dyn ClusterView) -> Option<WakeFinding> {
         // A StatefulSet makes the claims `TEMPLATE-POD` again.
         let is_made = |name: &str| name.strip_suffix(pod.name()).is_some_and(|stem| stem.ends_with('-'));
         let exists = |name: &str| view.get(Kind::PersistentVolumeClaim, &self.workload.key_of(name)).is_some();
@@ -144,7 +144,7 @@ impl Subject {
 
 /// The finding for a pod that admission refuses.
 #[must_use]
-pub fn refused(why: &str) -> Finding {
+pub fn refused(why: &str) -> WakeFinding {
     /// The text of a webhook may be of any length.
     const MAX_CHARS: usize = 1_024;
     let why: String = why.chars().take(MAX_CHARS).collect();

@@ -7,10 +7,10 @@ use minipod_proto::{
     v1::{Container, Pod, PodHelper},
 };
 
-use super::{Subject, essential_part};
+use super::{CheckedWorkload, essential_part};
 use crate::{
     fake::Cluster,
-    sleep::tests::{CLAIMS, SERVICE, create, is_available, rest, running, state, status, wake, workload},
+    sleep::tests::{CLAIMS, SERVICE, create, is_available, report_idle, running, state, status, wake, workload},
 };
 
 /// The node `full` has no room.
@@ -30,7 +30,7 @@ fn claim(name: &str, node: &str, of_metadata: &str) -> String {
 fn unused(workload: &str, (of_pod, of_container): (&str, &str), others: &[&str]) -> Cluster {
     let workload = workload.replace("containers: [{", &format!("{of_pod} containers: [{{{of_container} "));
     let mut cluster = running(&[others, &[&*workload, SERVICE]].concat());
-    rest(&mut cluster, Depth::Stop);
+    report_idle(&mut cluster, Depth::Stop);
     cluster
 }
 
@@ -38,7 +38,7 @@ fn unused(workload: &str, (of_pod, of_container): (&str, &str), others: &[&str])
 fn check(cluster: &mut Cluster) -> String {
     let context = cluster.context();
     let stored = SLEEPING_KINDS.into_iter().find_map(|kind| context.view.get(kind, "default/a"));
-    let subject = stored.and_then(Subject::of).expect("it needs a check");
+    let subject = stored.and_then(CheckedWorkload::of).expect("it needs a check");
     let finding = subject.find(&subject.next_pods(&context), context.view, &|node, _, _| node != "full");
     let plan = subject.plan(finding, context.now);
     let found = CannotWake::of(&status(cluster.perform(plan)));

@@ -10,7 +10,7 @@ use minipod_apiserver_write::{
     request::{Operation, WriteRequest},
 };
 use minipod_controllers::volumes::{
-    Notice,
+    StorageNotice,
     ephemeral::{self, EphemeralStep},
 };
 use minipod_proto::{
@@ -110,6 +110,6 @@ impl Controller for EphemeralClaimController {
     }
 }
 
-fn failure(pod: &Pod, why: &str) -> Notice {
-    Notice::warning(Kind::Pod, pod.meta(), "FailedBinding", format!("an ephemeral volume gets no claim: {why}"))
+fn failure(pod: &Pod, why: &str) -> StorageNotice {
+    StorageNotice::warning(Kind::Pod, pod.meta(), "FailedBinding", format!("an ephemeral volume gets no claim: {why}"))
 }

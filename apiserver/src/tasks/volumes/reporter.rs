@@ -7,22 +7,22 @@ use std::{
 
 use minipod_apiserver_write::events::Recorder;
 use minipod_component_base::lock;
-use minipod_controllers::volumes::Notice;
+use minipod_controllers::volumes::StorageNotice;
 use minipod_proto::v1::ObjectMeta;
 
 /// Remembers the notices of each task's last plan, because each plan repeats those that still hold.
-pub(super) struct NoticeReporter<Key>(Mutex<BTreeMap<Key, BTreeSet<Notice>>>);
+pub(super) struct NoticeReporter<Key>(Mutex<BTreeMap<Key, BTreeSet<StorageNotice>>>);
 
 impl<Key: Clone + Ord> NoticeReporter<Key> {
     pub(super) fn new() -> NoticeReporter<Key> {
         NoticeReporter(Mutex::default())
     }
 
-    pub(super) fn report(&self, recorder: &Recorder, task: &Key, notices: impl IntoIterator<Item = Notice>) {
+    pub(super) fn report(&self, recorder: &Recorder, task: &Key, notices: impl IntoIterator<Item = StorageNotice>) {
         let present = BTreeSet::from_iter(notices);
         let mut reported = lock(&self.0);
         for notice in present.difference(&reported.remove(task).unwrap_or_default()) {
-            let Notice { kind, namespace, name, uid, severity, reason, message } = notice.clone();
+            let StorageNotice { kind, namespace, name, uid, severity, reason, message } = notice.clone();
             let meta = ObjectMeta { namespace, name, uid, ..ObjectMeta::default() };
             recorder.of_controlled(kind, &meta, (severity, reason, message));
         }

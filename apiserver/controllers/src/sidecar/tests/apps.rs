@@ -110,7 +110,7 @@ fn no_release_takes_an_app_down() {
 
         world.sidecar.spec.handover = [Handover::Restart, Handover::Overlap][roll(2)];
         world.sidecar.spec.rollout.steps.drain(..roll(3));
-        let mut other = (Sidecar { status: Default::default(), ..world.sidecar.clone() }, ReleaseMemory::default());
+        let mut other = (Sidecar { status: Default::default(), ..world.sidecar.clone() }, RolloutMemory::default());
         (other.0.metadata.name, other.0.spec.template.container.name) = ("other".into(), "other".into());
         other.0.spec.attach = minipod_proto::sidecars::Attach::Running;
         other.0.spec.rollout.auto_rollback = false;
@@ -131,7 +131,7 @@ fn no_release_takes_an_app_down() {
             }
 
             if roll(40) == 0 {
-                world.memory = ReleaseMemory::default();
+                world.memory = RolloutMemory::default();
             }
             world.now = world.now.plus_seconds([3, 6, 9][roll(3)]);
         }

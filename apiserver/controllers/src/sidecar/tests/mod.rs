@@ -20,14 +20,14 @@ struct World {
     pods: Vec<Pod>,
     node: Node,
     now: Time,
-    memory: ReleaseMemory,
+    memory: RolloutMemory,
     busy: HashSet<String>,
     /// Workloads and budgets.
     others: Vec<Object>,
     agent: fn(&mut Pod, Time),
     tick_s: i64,
     /// The pods for which the node has no room.
-    cramped: Vec<&'static str>,
+    lacking_capacity: Vec<&'static str>,
     /// The number of pods with the newest revision, each time that it has changed.
     counts: Vec<usize>,
 }
@@ -52,12 +52,12 @@ impl World {
             pods: Vec::new(),
             node,
             now,
-            memory: ReleaseMemory::default(),
+            memory: RolloutMemory::default(),
             busy: HashSet::new(),
             others: Vec::new(),
             agent: report,
             tick_s: 1,
-            cramped: vec![],
+            lacking_capacity: vec![],
             counts: vec![],
         };
         world.pods = (0..pods).map(|number| world.new_pod(&format!("p{number}"))).collect();
@@ -144,11 +144,11 @@ impl World {
 
         for (target, change) in &changes {
             let pod = self.pods.iter_mut().find(|pod| pod.key() == target.key).expect("a pod");
-            if self.cramped.contains(&pod.name()) {
+            if self.lacking_capacity.contains(&pod.name()) {
                 let obstacle = Reason::NoRoom.because("full");
                 let setback =
                     Setback { revision: change.revision(pod), obstacle, blames_revision: false, at: self.now };
-                self.memory.setbacks.insert(target.uid.clone(), setback);
+                self.memory.failed_updates.insert(target.uid.clone(), setback);
             } else {
                 *pod = change.apply(pod, self.now).expect("the helper fits");
             }
@@ -294,7 +294,7 @@ fn a_corrected_selector_brings_the_helpers_back() {
 #[test]
 fn new_pods_get_no_revision_that_fits_nowhere() {
     let mut world = World::new(1);
-    world.cramped.push("p0");
+    world.lacking_capacity.push("p0");
     world.edit(|spec| spec.rollout.steps = vec!["100%".into()]);
     world.release("huge");
     world.run(3);
@@ -344,7 +344,7 @@ fn a_pause_or_a_failure_without_rollback_leaves_the_pods_alone() {
 fn a_release_waits_for_room_and_for_nodes() {
     type Hinder = fn(&mut World);
     let cases: [(Hinder, &str, usize); 3] = [
-        (|world| world.cramped.push("p0"), "NoRoom", 2),
+        (|world| world.lacking_capacity.push("p0"), "NoRoom", 2),
         (|world| world.node.status_mut().declared_features.clear(), "NodeTooOld", 0),
         (|world| world.node.status_mut().conditions.clear(), "NodeNotReady", 0),
     ];
@@ -356,7 +356,7 @@ fn a_release_waits_for_room_and_for_nodes() {
         world.release("better");
         assert_eq!((world.run(200), world.sidecar.status.updated_pods), (Phase::Progressing, updated), "{reason}");
         assert_eq!(world.sidecar.status.problems[0].reason, reason);
-        (world.node, world.cramped) = (healthy, Vec::new());
+        (world.node, world.lacking_capacity) = (healthy, Vec::new());
         assert!(world.run(24) == Phase::Complete && world.has_only("better"), "{reason}");
     }
 }

@@ -6,7 +6,7 @@ use super::*;
 
 impl World {
     /// No pod runs, but one has proved revision 1.
-    fn after_proof() -> World {
+    fn after_verification() -> World {
         let mut world = World::new(1);
         world.run(3);
         world.pods.clear();
@@ -33,9 +33,9 @@ impl World {
 #[test]
 fn a_release_without_pods_is_judged_by_the_first_one() {
     for (mut world, image, phase, stable) in [
-        (World::after_proof(), "better", Phase::Complete, 2),
-        (World::after_proof(), "crashes", Phase::RolledBack, 1),
-        (World::after_proof(), "harms", Phase::RolledBack, 1),
+        (World::after_verification(), "better", Phase::Complete, 2),
+        (World::after_verification(), "crashes", Phase::RolledBack, 1),
+        (World::after_verification(), "harms", Phase::RolledBack, 1),
         (World::new(0), "crashes", Phase::RolledBack, 0),
     ] {
         world.release(image);
@@ -56,7 +56,7 @@ fn admission_and_fit_are_tried_on_templates() {
     ];
 
     for (edit, why) in cases {
-        let mut world = World::after_proof();
+        let mut world = World::after_verification();
         world.node.status_mut().allocatable = [("cpu".into(), "2".into()), ("pods".into(), "9".into())].into();
         world.set_workload("Stopped");
         let before = world.new_pod("new");
@@ -73,7 +73,7 @@ fn admission_and_fit_are_tried_on_templates() {
 #[test]
 fn a_stopped_app_gets_no_revision_whose_config_map_is_missing() {
     for (name, phase) in [("wanted", Phase::Complete), ("another", Phase::RolledBack)] {
-        let mut world = World::after_proof();
+        let mut world = World::after_verification();
         world.set_workload("Stopped");
         let sources = serde_json::from_value(json!([{"configMapRef": {"name": "wanted"}}])).expect("sources");
         world.edit(|spec| spec.template.container.env_from = sources);
@@ -87,7 +87,7 @@ fn a_stopped_app_gets_no_revision_whose_config_map_is_missing() {
 #[test]
 fn an_app_that_wakes_while_a_config_map_is_missing_keeps_the_stable_revision() {
     for (name, phase, revision) in [("wanted", Phase::Complete, 2), ("another", Phase::RolledBack, 1)] {
-        let mut world = World::after_proof();
+        let mut world = World::after_verification();
         world.set_workload("Stopped");
         let sources = serde_json::from_value(json!([{"configMapRef": {"name": "wanted"}}])).expect("sources");
         world.edit(|spec| spec.template.container.env_from = sources);
@@ -104,7 +104,7 @@ fn an_app_that_wakes_while_a_config_map_is_missing_keeps_the_stable_revision() {
 #[test]
 fn a_job_that_has_failed_before_fails_no_release() {
     for (before, phase) in [("Failed", Phase::Complete), ("Succeeded", Phase::RolledBack)] {
-        let mut world = World::after_proof();
+        let mut world = World::after_verification();
         for (number, end) in ["Failed", before, "Failed", "Failed"].into_iter().enumerate() {
             if number == 2 {
                 world.release("better");

@@ -17,7 +17,7 @@ use minipod_volume_binding::{
 use serde_json::json;
 
 pub use self::triggers::{AttachmentTask, attachment_tasks_after};
-use super::{Notice, attachment_name, is_out_of_service, volume_by_name};
+use super::{StorageNotice, attachment_name, is_out_of_service, volume_by_name};
 use crate::{ClusterView, SharedObject, owner::document};
 
 /// The beginning of a CSI volume's name in the status of a node.
@@ -31,7 +31,7 @@ pub struct AttachmentPlan {
     /// Attachments to delete.
     pub detach: Vec<Detach>,
     /// The pods that do not get a volume.
-    pub notices: Vec<Notice>,
+    pub notices: Vec<StorageNotice>,
 }
 
 /// The deletion of an attachment.
@@ -151,7 +151,8 @@ impl AttachmentPlan {
             present.push(Attachment { meta, node: node.clone(), is_for_many_nodes, status: Default::default() });
             None
         };
-        self.notices.extend(problem.map(|why| Notice::warning(Kind::Pod, pod.meta(), "FailedAttachVolume", why)));
+        self.notices
+            .extend(problem.map(|why| StorageNotice::warning(Kind::Pod, pod.meta(), "FailedAttachVolume", why)));
     }
 }
 

@@ -27,7 +27,7 @@ pub fn attachment_tasks_after(
     index: &StorageIndex,
     view: &dyn ClusterView,
 ) -> BTreeSet<AttachmentTask> {
-    let mut found = Found { index, view, tasks: BTreeSet::new() };
+    let mut found = TaskCollector { index, view, tasks: BTreeSet::new() };
     match after.or(before).map(|object| (object.kind_of(), &object.meta().name)) {
         Some((Some(Kind::Node), name)) => {
             found.node(name, before.and_then(Object::as_node), after.and_then(Object::as_node));
@@ -44,13 +44,13 @@ pub fn attachment_tasks_after(
 }
 
 /// Each method adds the tasks that depend on one object.
-struct Found<'a> {
+struct TaskCollector<'a> {
     index: &'a StorageIndex,
     view: &'a dyn ClusterView,
     tasks: BTreeSet<AttachmentTask>,
 }
 
-impl Found<'_> {
+impl TaskCollector<'_> {
     fn state(&mut self, object: &Object) {
         match object.kind_of() {
             Some(Kind::PersistentVolume) => {

@@ -24,7 +24,7 @@ struct Cluster {
     index: StorageIndex,
     due: BTreeSet<Task>,
     /// The notices of each task's last plan.
-    notices: BTreeMap<Task, Vec<Notice>>,
+    notices: BTreeMap<Task, Vec<StorageNotice>>,
     /// How many objects the view has given out.
     reads: Cell<usize>,
 }
@@ -121,7 +121,7 @@ impl Cluster {
         self.due.extend(tasks);
     }
 
-    fn plan(&self, task: &Task) -> (Vec<BindingStep>, Vec<Notice>) {
+    fn plan(&self, task: &Task) -> (Vec<BindingStep>, Vec<StorageNotice>) {
         let plan = match task {
             Task::Bind((Kind::PersistentVolume, name)) => plan_volume(name, self, Time::from_unix(1, 0)),
             Task::Bind((kind, key)) => {

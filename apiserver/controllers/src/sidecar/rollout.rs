@@ -12,12 +12,12 @@ use minipod_proto::{
 };
 
 use super::{
-    choice::{Choice, Chooser},
+    batch::{BatchChooser, PodBatch},
     history,
-    member::{Member, RECHECK_S, State},
     observe::Observer,
+    selected_pod::{RECHECK_S, SelectedPod, UpdateState},
     steps,
-    templates::Survey,
+    templates::TemplateChecks,
     versions::HelperChange,
 };
 use crate::{
@@ -26,18 +26,18 @@ use crate::{
 };
 
 /// How long a pod must be ready to prove a first revision. This is short, because an app may soon go to sleep.
-const FIRST_PROOF_S: i64 = 2;
+const FIRST_VERIFICATION_S: i64 = 2;
 /// The same for a helper that has crashed, for example because it was installed before its backend.
-const FIRST_PROOF_AFTER_CRASH_S: i64 = 60;
+const FIRST_VERIFICATION_AFTER_CRASH_S: i64 = 60;
 /// After this time a step goes on without the pods that budgets hold. Otherwise one budget would keep a revision
 /// unproved for ever, and any later crash would roll all pods back.
-const BUDGET_PATIENCE_S: i64 = 600;
+const DISRUPTION_BUDGET_TIMEOUT_S: i64 = 600;
 
 /// One decision on a Sidecar.
-pub(super) struct Release<'a> {
+pub(super) struct RolloutPlanner<'a> {
     sidecar: &'a Sidecar,
-    members: &'a [Member<'a>],
-    chooser: &'a Chooser<'a>,
+    members: &'a [SelectedPod<'a>],
+    chooser: &'a BatchChooser<'a>,
     /// The pods that have ended with the newest revision.
     ended: &'a [Evidence<'a>],
     rules: Rules,
@@ -45,23 +45,28 @@ pub(super) struct Release<'a> {
     pub status: Status,
     pub plan: ControllerPlan,
     pub trials: Vec<(ObjectRef, HelperChange)>,
-    pub choice: Choice,
+    pub choice: PodBatch,
 }
 
 /// Whether a pod that has the revision was well before. Only such pods count for the size of a step.
-fn was_well(member: &Member) -> bool {
+fn was_healthy(member: &SelectedPod) -> bool {
     member.current.is_some_and(|current| !current.replaces_unready)
         && member.evidence.as_ref().is_none_or(|evidence| evidence.before != Before::Sick)
 }
 
-fn works(member: &Member) -> bool {
+fn works(member: &SelectedPod) -> bool {
     member.report().is_some_and(|report| report.ready && report.crash.is_empty())
 }
 
-impl<'a> Release<'a> {
-    pub fn decide(chooser: &'a Chooser<'a>, observer: &Observer, ended: &'a [Evidence<'a>], survey: &Survey) -> Self {
-        let Chooser { sidecar, members, context, .. } = *chooser;
-        let mut release = Release {
+impl<'a> RolloutPlanner<'a> {
+    pub fn decide(
+        chooser: &'a BatchChooser<'a>,
+        observer: &Observer,
+        ended: &'a [Evidence<'a>],
+        template_checks: &TemplateChecks,
+    ) -> Self {
+        let BatchChooser { sidecar, members, context, .. } = *chooser;
+        let mut release = RolloutPlanner {
             sidecar,
             members,
             chooser,
@@ -71,26 +76,26 @@ impl<'a> Release<'a> {
             status: Status { watch_until: None, ..sidecar.status.clone() },
             plan: ControllerPlan::default(),
             trials: Vec::new(),
-            choice: Choice::default(),
+            choice: PodBatch::default(),
         };
 
         // A client may have overwritten the status. The next write of the spec mends it.
         if sidecar.status.find(sidecar.status.revision).is_some() && !release.pin_image() {
-            release.status.phase = release.next_phase(observer, survey);
+            release.status.phase = release.next_phase(observer, template_checks);
         }
 
         // After a new failure or a new image the members are out of date, and the next plan follows at once.
         if release.status.revisions == sidecar.status.revisions {
-            release.end_trials();
+            release.finish_observations();
         }
         release
     }
 
-    fn next_phase(&mut self, observer: &Observer, survey: &Survey) -> Phase {
+    fn next_phase(&mut self, observer: &Observer, template_checks: &TemplateChecks) -> Phase {
         let status = &self.sidecar.status;
         let is_stable = status.revision == status.stable_revision;
-        if !is_stable || !(survey.is_open || survey.failure.is_some()) {
-            self.prove_first_revision();
+        if !is_stable || !(template_checks.is_open || template_checks.failure.is_some()) {
+            self.verify_first_revision();
         }
 
         if history::failure(status).is_some() {
@@ -107,8 +112,8 @@ impl<'a> Release<'a> {
             (self.updated().flat_map(|member| &member.evidence).chain(self.ended).collect(), self.find_refusal())
         };
 
-        let has_candidates = self.members.iter().any(|it| matches!(it.state, State::Outdated) && it.is_running());
-        let verdict = match refusal.or_else(|| survey.failure.clone()) {
+        let has_candidates = self.members.iter().any(|it| matches!(it.state, UpdateState::Outdated) && it.is_running());
+        let verdict = match refusal.or_else(|| template_checks.failure.clone()) {
             Some(cause) => Verdict::Failed(cause),
             None => judge::judge(&evidence, has_candidates, &self.rules, self.now),
         };
@@ -121,7 +126,7 @@ impl<'a> Release<'a> {
                 self.edit_revision(status.revision, |it| (it.failure, it.released) = (cause, false));
                 self.after_failure()
             }
-            _ if survey.is_open => status.phase,
+            _ if template_checks.is_open => status.phase,
             _ if is_stable => self.change_all(Phase::Progressing, Phase::Complete),
             _ if self.sidecar.spec.paused => Phase::Paused,
             verdict => self.advance(&verdict),
@@ -144,11 +149,11 @@ impl<'a> Release<'a> {
         }
     }
 
-    fn updated(&self) -> impl Iterator<Item = &'a Member<'a>> + use<'a> {
-        self.members.iter().filter(|member| matches!(member.state, State::Updated))
+    fn updated(&self) -> impl Iterator<Item = &'a SelectedPod<'a>> + use<'a> {
+        self.members.iter().filter(|member| matches!(member.state, UpdateState::Updated))
     }
 
-    fn trying(&self) -> impl Iterator<Item = &'a Member<'a>> + use<'a> {
+    fn trying(&self) -> impl Iterator<Item = &'a SelectedPod<'a>> + use<'a> {
         self.members.iter().filter(|member| member.is_trying())
     }
 
@@ -165,19 +170,19 @@ impl<'a> Release<'a> {
     }
 
     /// A first revision that had no pod to change is stable at once, but is a way back only after a pod has run it.
-    fn prove_first_revision(&mut self) {
+    fn verify_first_revision(&mut self) {
         let Sidecar { status, metadata, .. } = self.sidecar;
         let Some(first) = status.find(status.stable_revision).filter(|it| !it.released && it.failure.is_empty()) else {
             return;
         };
 
         let is_newest = first.number == status.revision;
-        let proved_at = |member: &Member| {
+        let proved_at = |member: &SelectedPod| {
             let current = member.current.filter(|it| it.revision == first.number && it.source_uid == metadata.uid)?;
             let ready = member.pod.condition("Ready").filter(|ready| ready.status == "True")?;
             let seconds = match member.report().filter(|report| report.ready)? {
-                report if !report.crash.is_empty() => FIRST_PROOF_AFTER_CRASH_S,
-                _ if is_newest => FIRST_PROOF_S,
+                report if !report.crash.is_empty() => FIRST_VERIFICATION_AFTER_CRASH_S,
+                _ if is_newest => FIRST_VERIFICATION_S,
                 _ => return Some(self.now),
             };
             let since = ready.last_transition_time.into_iter().chain(current.since).max_by_key(Time::unix_ms)?;
@@ -192,7 +197,7 @@ impl<'a> Release<'a> {
     }
 
     /// Gives the places of the pods whose result is known back to their workloads and budgets.
-    fn end_trials(&mut self) {
+    fn finish_observations(&mut self) {
         let changing: HashSet<String> = self.choice.changes.iter().map(|(pod, _)| pod.uid.clone()).collect();
         for member in self.members.iter().filter(|it| it.is_on_trial() && it.is_reachable) {
             match member.finding(self.sidecar, self.now) {
@@ -213,8 +218,8 @@ impl<'a> Release<'a> {
             return done;
         }
 
-        let keeps_another = |member: &Member| {
-            matches!(member.state, State::SetBack(_))
+        let keeps_another = |member: &SelectedPod| {
+            matches!(member.state, UpdateState::UpdateFailed(_))
                 && member.current.is_some_and(|it| it.revision > self.status.stable_revision)
         };
         let has_rest = self.members.iter().any(|member| member.must_change() || keeps_another(member));
@@ -230,7 +235,7 @@ impl<'a> Release<'a> {
     /// Finds a failure that comes before any new helper starts.
     fn find_refusal(&self) -> Option<String> {
         let refusal = self.members.iter().find_map(|member| match &member.state {
-            State::SetBack(setback) if setback.blames_revision => {
+            UpdateState::UpdateFailed(setback) if setback.blames_revision => {
                 Some(format!("admission refuses pod {} with it: {}", member.pod.key(), setback.obstacle.message))
             }
             _ => None,
@@ -248,15 +253,16 @@ impl<'a> Release<'a> {
     /// Performs the present step, or moves on to the next one.
     fn advance(&mut self, verdict: &Verdict) -> Phase {
         let is_changing = matches!(verdict, Verdict::Wait(wait) if wait.is_changing);
-        let lacks_proof = *verdict == Verdict::NoProof;
+        let lacks_verification = *verdict == Verdict::NoProof;
         let steps = steps::of(&self.sidecar.spec.rollout);
         let step = self.status.step.clamp(1, steps.len());
         let is_last = step == steps.len();
-        let reached = self.trying().filter(|member| was_well(member)).count();
+        let reached = self.trying().filter(|member| was_healthy(member)).count();
         let left = self.members.iter().filter(|member| member.must_change() && member.is_running()).count();
         let unreachable = self.members.iter().filter(|member| !member.is_reachable && member.is_running());
         let all = reached + left + unreachable.clone().count();
-        let away = unreachable.filter(|member| matches!(member.state, State::Updated) && was_well(member)).count();
+        let away =
+            unreachable.filter(|member| matches!(member.state, UpdateState::Updated) && was_healthy(member)).count();
 
         // Updated pods on unreachable nodes count for the step, so the controller updates no others in their place.
         // But at least one updated pod must be reachable, to show that the revision works.
@@ -265,10 +271,11 @@ impl<'a> Release<'a> {
             step.of(reached + left).min(step.of(all).saturating_sub(away).max(1))
         };
 
-        let needs_witness = lacks_proof && self.trying().all(|member| member.report().is_some());
+        let needs_witness = lacks_verification && self.trying().all(|member| member.report().is_some());
         let missing = size_of(step).saturating_sub(reached).max(needs_witness.into());
         self.choose_pods(if is_last { usize::MAX } else { missing }, is_changing);
-        let is_filled = if is_last { !self.members.iter().any(Member::must_change) } else { reached >= size_of(step) };
+        let is_filled =
+            if is_last { !self.members.iter().any(SelectedPod::must_change) } else { reached >= size_of(step) };
         let is_filled = is_filled || (*verdict == Verdict::Proved && self.is_held_only_by_budgets());
 
         // The watch begins again when its pods are gone. The pods of short Jobs have to share one.
@@ -277,21 +284,31 @@ impl<'a> Release<'a> {
         }
 
         // A revision must not get on only because the nodes of its pods are silent.
-        if lacks_proof && self.members.iter().any(|it| it.could_try() && !(it.is_trying() && it.report().is_some())) {
+        if lacks_verification
+            && self.members.iter().any(|it| it.could_try() && !(it.is_trying() && it.report().is_some()))
+        {
             self.plan.wake_at(self.now.plus_seconds(RECHECK_S));
             return Phase::Progressing;
         }
-        if !is_filled || is_changing || !(lacks_proof || self.watch_step()) || matches!(verdict, Verdict::Wait(_)) {
+        if !is_filled
+            || is_changing
+            || !(lacks_verification || self.watch_step())
+            || matches!(verdict, Verdict::Wait(_))
+        {
             return Phase::Progressing;
         }
 
         if is_last {
             // Without proof, new pods get the revision from now on, and the release is judged when they have tried it.
-            if !lacks_proof || self.status.stable_revision == 0 {
+            if !lacks_verification || self.status.stable_revision == 0 {
                 self.status.stable_revision = self.status.revision;
-                self.edit_revision(self.status.revision, |revision| revision.released = !lacks_proof);
+                self.edit_revision(self.status.revision, |revision| revision.released = !lacks_verification);
             }
-            return if self.members.iter().any(Member::must_change) { Phase::Progressing } else { Phase::Complete };
+            return if self.members.iter().any(SelectedPod::must_change) {
+                Phase::Progressing
+            } else {
+                Phase::Complete
+            };
         }
 
         self.status.step = (step + 1..steps.len()).find(|next| size_of(*next) > reached).unwrap_or(steps.len());
@@ -301,8 +318,10 @@ impl<'a> Release<'a> {
     }
 
     fn is_held_only_by_budgets(&self) -> bool {
-        let is_held = |member: &Member| self.choice.budgeted.contains_key(member.pod.uid());
-        self.status.step_started_at.is_some_and(|at| (self.now.seconds - at.seconds).abs() >= BUDGET_PATIENCE_S)
+        let is_held = |member: &SelectedPod| self.choice.budgeted.contains_key(member.pod.uid());
+        self.status
+            .step_started_at
+            .is_some_and(|at| (self.now.seconds - at.seconds).abs() >= DISRUPTION_BUDGET_TIMEOUT_S)
             && self.members.iter().all(|it| !is_on_trial(it.pod) && (!it.must_change() || is_held(it)))
     }
 
@@ -336,7 +355,8 @@ impl<'a> Release<'a> {
         // Each namespace has its own rules. If one refuses the revision, the release ends before its first pod.
         let begins = !self.choice.changes.is_empty() && self.trying().next().is_none();
         if begins && self.sidecar.metadata.namespace.is_empty() {
-            let mut samples: Vec<_> = self.members.iter().filter(|it| matches!(it.state, State::Outdated)).collect();
+            let mut samples: Vec<_> =
+                self.members.iter().filter(|it| matches!(it.state, UpdateState::Outdated)).collect();
             samples.dedup_by_key(|member| member.pod.namespace());
             self.trials = samples.into_iter().map(|member| member.change_to(self.sidecar, wanted, false)).collect();
         }

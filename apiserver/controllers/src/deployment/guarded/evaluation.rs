@@ -6,7 +6,7 @@ use minipod_proto::{Kind, Resource, claims, releases::FailedPod};
 use super::{
     super::StoredReplicaSet,
     observe::{ObservedPod, PodStage},
-    record::{ReleaseProgress, timer_start},
+    record::{RolloutProgress, timer_start},
 };
 use crate::{
     ControllerPlan, PlanContext, SharedObject,
@@ -15,30 +15,30 @@ use crate::{
 };
 
 /// How long a pod may lack room, admission or a ConfigMap. A refused creation is repeated after at most 20 s.
-const OBSTACLE_S: i64 = 30;
+const BLOCKED_TIMEOUT_S: i64 = 30;
 /// A cause may quote a webhook or a registry, and has to fit into an annotation.
 const MAX_CAUSE_CHARS: usize = 1000;
 
 /// The reason why the pods of a ReplicaSet fail.
-pub(super) struct ReleaseFault {
+pub(super) struct RolloutFailure {
     pub cause: String,
     pub pod: Option<FailedPod>,
     /// See [`ObservedPod::has_run`].
     pub has_run: bool,
 }
 
-impl ReleaseFault {
-    pub fn new(cause: &str, culprit: Option<&ObservedPod>) -> ReleaseFault {
+impl RolloutFailure {
+    pub fn new(cause: &str, culprit: Option<&ObservedPod>) -> RolloutFailure {
         let has_run = culprit.is_some_and(ObservedPod::has_run);
         let pod =
             culprit.map(|seen| FailedPod { name: seen.pod.name().to_owned(), container: seen.container.to_owned() });
-        ReleaseFault { cause: cause.chars().take(MAX_CAUSE_CHARS).collect(), pod, has_run }
+        RolloutFailure { cause: cause.chars().take(MAX_CAUSE_CHARS).collect(), pod, has_run }
     }
 }
 
 /// The result of a look at the pods.
-pub(super) enum TrialResult {
-    Failed(ReleaseFault),
+pub(super) enum EvaluationResult {
+    Failed(RolloutFailure),
     /// A watch or a deadline runs.
     Open,
     /// All pods that can run have passed their watch. There may be none.
@@ -56,7 +56,7 @@ pub(super) fn pods_since(set: Option<&StoredReplicaSet>, since_ms: i64, context:
 }
 
 /// The pods of one ReplicaSet before the judge.
-pub(super) struct SetTrial<'a> {
+pub(super) struct ReplicaSetEvaluation<'a> {
     pub pods: Vec<ObservedPod<'a>>,
     /// Why admission refuses further pods.
     pub refusal: Option<&'a str>,
@@ -68,17 +68,17 @@ pub(super) struct SetTrial<'a> {
     /// Whether the old pods run and none of them is ready. A lost readiness then has a common cause.
     pub is_stable_down: bool,
     /// Whether pods are ending, which gives their room and their quota back.
-    pub frees_room: bool,
+    pub frees_capacity: bool,
     pub context: &'a PlanContext<'a>,
 }
 
-impl SetTrial<'_> {
+impl ReplicaSetEvaluation<'_> {
     pub fn ready(&self) -> impl Iterator<Item = &ObservedPod<'_>> {
         self.pods.iter().filter(|seen| seen.stage == PodStage::Ready)
     }
 
     /// Judges the pods, and updates the times in `progress`.
-    pub fn run(&self, progress: &mut ReleaseProgress, plan: &mut ControllerPlan) -> TrialResult {
+    pub fn run(&self, progress: &mut RolloutProgress, plan: &mut ControllerPlan) -> EvaluationResult {
         let rules = &self.rules;
         let now = self.context.now;
         self.note_changes(progress);
@@ -90,7 +90,7 @@ impl SetTrial<'_> {
         if let Some((pod, cause)) = release_judge::blame(&evidence, false, rules, now) {
             let culprit = self.pods.iter().find(|seen| seen.pod.uid() == pod.uid());
             let detail = culprit.filter(|seen| seen.stage == PodStage::Ended).map(|seen| format!(": {}", seen.why));
-            return TrialResult::Failed(ReleaseFault::new(&(cause + &detail.unwrap_or_default()), culprit));
+            return EvaluationResult::Failed(RolloutFailure::new(&(cause + &detail.unwrap_or_default()), culprit));
         }
 
         let wait = release_judge::wait(&evidence, rules, now);
@@ -104,13 +104,13 @@ impl SetTrial<'_> {
             if wait.is_some_and(|wait| wait.is_changing) || count(self.ready()) > progress.proved {
                 progress.blocked_since_ms = None;
             }
-            return TrialResult::Open;
+            return EvaluationResult::Open;
         }
 
-        self.blockade(progress, plan).map_or(TrialResult::Passed, TrialResult::Failed)
+        self.blocked_failure(progress, plan).map_or(EvaluationResult::Passed, EvaluationResult::Failed)
     }
 
-    fn note_changes(&self, progress: &mut ReleaseProgress) {
+    fn note_changes(&self, progress: &mut RolloutProgress) {
         let now_ms = self.context.now.unix_ms();
         let mut prints: Vec<String> = self.ready().map(ObservedPod::fingerprint).collect();
         prints.sort_unstable();
@@ -128,7 +128,7 @@ impl SetTrial<'_> {
     fn evidence<'p>(
         &self,
         seen: &ObservedPod<'p>,
-        progress: &ReleaseProgress,
+        progress: &RolloutProgress,
         plan: &mut ControllerPlan,
     ) -> Evidence<'p> {
         let context = self.context;
@@ -142,7 +142,7 @@ impl SetTrial<'_> {
         let state = match seen.stage {
             PodStage::Ready => State::Up { since: timer_start(progress.ready_since_ms, context), probes },
             PodStage::Crashed | PodStage::LacksImage => State::Settled(Finding::Broken(why)),
-            PodStage::Misconfigured if has_lasted(OBSTACLE_S) => State::Settled(Finding::Broken(why)),
+            PodStage::Misconfigured if has_lasted(BLOCKED_TIMEOUT_S) => State::Settled(Finding::Broken(why)),
             PodStage::NoLongerReady if !self.is_stable_down && !has_lasted(self.rules.deadline_s) => {
                 State::Settled(Finding::Harmed(why))
             }
@@ -156,7 +156,7 @@ impl SetTrial<'_> {
     }
 
     /// The lack of room or the refusal that has stopped all progress for too long.
-    fn blockade(&self, progress: &mut ReleaseProgress, plan: &mut ControllerPlan) -> Option<ReleaseFault> {
+    fn blocked_failure(&self, progress: &mut RolloutProgress, plan: &mut ControllerPlan) -> Option<RolloutFailure> {
         let homeless = self.pods.iter().find(|seen| seen.stage == PodStage::NoRoom);
         let (cause, is_final) = match (self.refusal, homeless) {
             (Some(refusal), _) if self.lacks_copy => {
@@ -166,7 +166,7 @@ impl SetTrial<'_> {
             }
             (Some(refusal), _) => (format!("the API server refuses its pods: {refusal}"), true),
             (None, Some(seen)) => {
-                (format!("pod {} fits no node: {}", seen.pod.key(), seen.why), !self.may_find_room(seen))
+                (format!("pod {} fits no node: {}", seen.pod.key(), seen.why), !self.may_find_capacity(seen))
             }
             (None, None) => {
                 // A refusal is known only after the next attempt, for example when another API server takes over.
@@ -176,20 +176,20 @@ impl SetTrial<'_> {
         };
 
         // Each proved step lets old pods end.
-        if self.frees_room || count(self.ready()) > progress.proved {
+        if self.frees_capacity || count(self.ready()) > progress.proved {
             progress.blocked_since_ms = None;
             return None;
         }
 
         let since_ms = *progress.blocked_since_ms.get_or_insert(self.context.now.unix_ms());
-        let limit_s = if is_final { OBSTACLE_S.min(self.rules.deadline_s) } else { self.rules.deadline_s };
+        let limit_s = if is_final { BLOCKED_TIMEOUT_S.min(self.rules.deadline_s) } else { self.rules.deadline_s };
         let is_over = self.context.has_come(timer_start(since_ms, self.context).plus_seconds(limit_s), plan);
-        is_over.then(|| ReleaseFault::new(&cause, None))
+        is_over.then(|| RolloutFailure::new(&cause, None))
     }
 
     /// Whether a pod may lack room only for now: a node is drained or lost, other pods make way, or a claim is not
     /// ready.
-    fn may_find_room(&self, seen: &ObservedPod) -> bool {
+    fn may_find_capacity(&self, seen: &ObservedPod) -> bool {
         let is_away =
             |object: &SharedObject| object.as_node().is_some_and(|node| !node.is_ready() || node.spec().unschedulable);
         !seen.pod.status().nominated_node_name.is_empty()

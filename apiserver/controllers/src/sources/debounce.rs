@@ -11,9 +11,9 @@ use crate::{
 };
 
 /// The pause after a change of the Deployment. It is short, because each release with sources waits this long.
-const SHORT_PAUSE_MS: i64 = 300;
+const SHORT_DEBOUNCE_MS: i64 = 300;
 /// The pause after a change of sources alone, or while one is missing. helm writes Services and roles in between.
-const LONG_PAUSE_MS: i64 = 2_000;
+const LONG_DEBOUNCE_MS: i64 = 2_000;
 /// A source that changes all the time must not hold up the Deployment for ever.
 const LONGEST_WAIT_S: i64 = 10;
 
@@ -50,9 +50,10 @@ impl WantedSources {
         let start = format!("{versions} generation={generation} untilMs=");
         let stored_ms = conditions.message(CONDITION).strip_prefix(&start).and_then(|end| end.parse::<i64>().ok());
         let now_ms = context.now.unix_ms();
-        let pause_ms = if has_new_generation && !self.lacks_needed_one { SHORT_PAUSE_MS } else { LONG_PAUSE_MS };
-        let until_ms = stored_ms.unwrap_or(now_ms + pause_ms);
-        if until_ms > now_ms + LONG_PAUSE_MS || context.has_come(Time::from_unix_ms(until_ms), plan) {
+        let debounce_ms =
+            if has_new_generation && !self.lacks_needed_one { SHORT_DEBOUNCE_MS } else { LONG_DEBOUNCE_MS };
+        let until_ms = stored_ms.unwrap_or(now_ms + debounce_ms);
+        if until_ms > now_ms + LONG_DEBOUNCE_MS || context.has_come(Time::from_unix_ms(until_ms), plan) {
             return false;
         }
 

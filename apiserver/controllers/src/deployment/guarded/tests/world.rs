@@ -23,7 +23,7 @@ pub struct World {
     /// New pods go to this node.
     pub node: &'static str,
     /// While this is true, no new pod gets its image.
-    pub is_registry_away: bool,
+    pub is_registry_down: bool,
     /// The pods that have had their image, with the second of their start.
     started: Vec<(String, i64)>,
     /// The fewest pods with a good image that have been ready.
@@ -45,7 +45,7 @@ impl World {
              template: {{metadata: {{labels: {{app: a}}}}, spec: {pod}}}}}"
         );
         let cluster = Cluster::with(&format!("{NODES}\n---\n{other}\n---\n{deployment}"));
-        World { cluster, node: "one", is_registry_away: false, started: Vec::new(), fewest_good: 0 }
+        World { cluster, node: "one", is_registry_down: false, started: Vec::new(), fewest_good: 0 }
     }
 
     /// A Deployment whose first release, with the image `good`, is over.
@@ -135,7 +135,7 @@ impl World {
             if behaviour == "huge" || (behaviour == "good-one-per-node" && placed.len() >= 4) {
                 let refusal = json!({"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "Insufficient memory"});
                 return self.store(pod, &json!({"status": {"phase": "Pending", "conditions": [refusal]}}));
-            } else if self.is_registry_away {
+            } else if self.is_registry_down {
                 behaviour = "absent".to_owned();
             } else {
                 let is_last = behaviour == "good-but-the-third" && siblings == 2;

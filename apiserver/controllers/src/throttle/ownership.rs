@@ -10,17 +10,17 @@ const OWN_LABELS: [&str; 2] = [revisions::LABEL, "endpointslice.kubernetes.io/ma
 
 /// The way in which the controller of one object finds the objects that it has created.
 #[derive(Debug, Default)]
-pub struct Counting {
+pub struct OwnershipCheck {
     kind: Option<Kind>,
     selector: LabelSelector,
 }
 
-impl Counting {
+impl OwnershipCheck {
     /// For the controller of `subject`.
     #[must_use]
-    pub fn of(subject: &DecodedObject) -> Counting {
+    pub fn of(subject: &DecodedObject) -> OwnershipCheck {
         let selector = subject.workload().and_then(|fields| fields.selector().ok());
-        Counting { kind: subject.object().kind_of(), selector: selector.unwrap_or_default() }
+        OwnershipCheck { kind: subject.object().kind_of(), selector: selector.unwrap_or_default() }
     }
 
     /// Checks the object that is `stored` when the controller creates `wanted`.

@@ -9,18 +9,18 @@ use serde::{Deserialize, Serialize};
 use crate::PlanContext;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct ReleaseRecord {
+pub(super) struct RolloutRecord {
     /// The part that clients read.
     #[serde(flatten)]
     pub verdict: ReleaseVerdict,
-    #[serde(default, skip_serializing_if = "ReleaseProgress::is_empty")]
-    pub progress: ReleaseProgress,
+    #[serde(default, skip_serializing_if = "RolloutProgress::is_empty")]
+    pub progress: RolloutProgress,
 }
 
 /// The controller's own part of the record. Its size does not grow with the replicas.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct ReleaseProgress {
+pub(super) struct RolloutProgress {
     /// The start of the attempt, or of the way back.
     pub since_ms: i64,
     /// How many new pods have passed their watch.
@@ -43,9 +43,9 @@ pub(super) struct ReleaseProgress {
     pub retries: u32,
 }
 
-impl ReleaseProgress {
+impl RolloutProgress {
     fn is_empty(&self) -> bool {
-        *self == ReleaseProgress::default()
+        *self == RolloutProgress::default()
     }
 
     /// Lets the times of a clock that was ahead begin again.
@@ -56,16 +56,16 @@ impl ReleaseProgress {
     }
 }
 
-impl ReleaseRecord {
-    pub fn of(deployment: &ObjectMeta) -> Option<ReleaseRecord> {
+impl RolloutRecord {
+    pub fn of(deployment: &ObjectMeta) -> Option<RolloutRecord> {
         serde_json::from_str(deployment.annotations.get(RECORD)?).ok()
     }
 
     /// The record of a release that begins now.
-    pub fn begin(set: String, stable: String, now: Time) -> ReleaseRecord {
-        ReleaseRecord {
+    pub fn begin(set: String, stable: String, now: Time) -> RolloutRecord {
+        RolloutRecord {
             verdict: ReleaseVerdict { set, stable, ..ReleaseVerdict::default() },
-            progress: ReleaseProgress { since_ms: now.unix_ms(), ..ReleaseProgress::default() },
+            progress: RolloutProgress { since_ms: now.unix_ms(), ..RolloutProgress::default() },
         }
     }
 
@@ -74,7 +74,7 @@ impl ReleaseRecord {
     }
 
     /// Whether the ReplicaSet with this name is the new one, and has not passed its watch.
-    pub fn is_on_trial(&self, set: &str) -> bool {
+    pub fn is_unverified(&self, set: &str) -> bool {
         set == self.verdict.set && set != self.verdict.stable
     }
 }

@@ -11,7 +11,7 @@ use minipod_proto::{
 
 use super::{
     history,
-    member::{Member, State},
+    selected_pod::{SelectedPod, UpdateState},
     versions::{HelperChange, Obstacle, Reason},
 };
 use crate::{
@@ -27,7 +27,7 @@ const RECOVERY_S: i64 = 15;
 
 /// The pods that change now.
 #[derive(Debug, Default)]
-pub(super) struct Choice {
+pub(super) struct PodBatch {
     pub changes: Vec<(ObjectRef, HelperChange)>,
     /// The uids of the workloads whose limits the changes use. A pod without a workload stands for itself.
     pub workloads: HashSet<String>,
@@ -37,9 +37,9 @@ pub(super) struct Choice {
     pub has_waiting: bool,
 }
 
-pub(super) struct Chooser<'a> {
+pub(super) struct BatchChooser<'a> {
     pub sidecar: &'a Sidecar,
-    pub members: &'a [Member<'a>],
+    pub members: &'a [SelectedPod<'a>],
     pub context: &'a PlanContext<'a>,
     /// The workloads in which another Sidecar is changing pods that the view does not show yet.
     pub busy: &'a HashSet<String>,
@@ -47,7 +47,7 @@ pub(super) struct Chooser<'a> {
 
 /// Whether the change can take the pod out of its Services: by the helper's own state, or by a probe of the app. The
 /// removal of a first helper only restores the pod.
-fn can_make_unready(member: &Member, wanted: Option<&Revision>) -> bool {
+fn can_make_unready(member: &SelectedPod, wanted: Option<&Revision>) -> bool {
     let Some(wanted) = wanted.filter(|_| member.is_running()) else { return false };
     let spec = member.pod.spec();
     let others = spec.all_containers().filter(|it| spec.helper(&it.name).is_none_or(|helper| helper.required));
@@ -57,7 +57,7 @@ fn can_make_unready(member: &Member, wanted: Option<&Revision>) -> bool {
 }
 
 /// Whether a pod that was well has begun to fail, apart from the gap of its hand-over.
-fn is_failing(member: &Member) -> bool {
+fn is_failing(member: &SelectedPod) -> bool {
     member.evidence.as_ref().filter(|it| it.before == Before::Well).is_some_and(|it| match it.state {
         judge::State::Up { probes, .. } => probes == Probes::Failing,
         judge::State::Unready { .. } | judge::State::AppDown { .. } => !is_on_trial(member.pod),
@@ -66,18 +66,18 @@ fn is_failing(member: &Member) -> bool {
 }
 
 /// Whether the pod is ready with its new version alone, and shows no sign of harm.
-fn serves_well(member: &Member) -> bool {
+fn serves_well(member: &SelectedPod) -> bool {
     member.evidence.as_ref().is_some_and(|it| matches!(it.state, judge::State::Up { .. })) && !is_failing(member)
 }
 
-impl Chooser<'_> {
+impl BatchChooser<'_> {
     /// Chooses all unready pods, and up to `count` others. Those must run, unless `takes_pending` is true.
-    pub fn choose(&self, mut count: usize, takes_pending: bool) -> Choice {
-        let Chooser { sidecar, members, context, .. } = *self;
+    pub fn choose(&self, mut count: usize, takes_pending: bool) -> PodBatch {
+        let BatchChooser { sidecar, members, context, .. } = *self;
         let rollout = &sidecar.spec.rollout;
         let wanted = history::wanted(sidecar);
-        let mut choice = Choice::default();
-        let mut due: Vec<&Member> = members.iter().filter(|member| member.may_change(context.now)).collect();
+        let mut choice = PodBatch::default();
+        let mut due: Vec<&SelectedPod> = members.iter().filter(|member| member.may_change(context.now)).collect();
         due.retain(|member| takes_pending || member.is_running() || member.is_unready());
         if due.is_empty() {
             return choice;
@@ -85,9 +85,10 @@ impl Chooser<'_> {
 
         let is_release = wanted.is_some_and(|wanted| wanted.number != sidecar.status.stable_revision);
         let labels = rollout.first.as_ref().filter(|_| is_release).and_then(|it| LabelSelector::from_message(it).ok());
-        let is_first = |member: &Member| labels.as_ref().is_some_and(|it| it.matches(&member.pod.meta().labels));
+        let is_first = |member: &SelectedPod| labels.as_ref().is_some_and(|it| it.matches(&member.pod.meta().labels));
         due.sort_by_cached_key(|member| {
-            let tried_at = if let State::SetBack(setback) = &member.state { setback.at.unix_ms() } else { 0 };
+            let tried_at =
+                if let UpdateState::UpdateFailed(setback) = &member.state { setback.at.unix_ms() } else { 0 };
             let unstable = member.current.filter(|current| current.revision != sidecar.status.stable_revision);
             // Slow harm comes first to the pod that has changed first.
             let changed_at = unstable.and_then(|current| current.since).map_or(i64::MAX, |since| since.seconds);
@@ -98,11 +99,11 @@ impl Chooser<'_> {
         });
 
         let limit = rollout.max_unavailable.as_ref().and_then(|limit| Amount::read(limit).ok());
-        let seats = members.iter().filter_map(|it| Some((it.serving_workload()?, self.seat(it, is_release))));
+        let seats = members.iter().filter_map(|it| Some((it.serving_workload()?, self.replica_state(it, is_release))));
         let mut pace = Pace::new(context.view, limit, seats);
         let goes_back_with_gap = !is_release && sidecar.spec.handover == Handover::Restart;
         let recovering = members.iter().filter(|member| goes_back_with_gap && self.recovers(member));
-        let recovering: HashSet<&str> = recovering.filter_map(Member::serving_workload).collect();
+        let recovering: HashSet<&str> = recovering.filter_map(SelectedPod::serving_workload).collect();
         let mut awaits_first = false;
 
         for member in due {
@@ -151,7 +152,7 @@ impl Chooser<'_> {
 
     /// A pod that suffers from the last release gets well before it gets the next one. Otherwise it would count as
     /// sick, and could not show that the next one is harmful too.
-    fn revision_to_recover_with(&self, member: &Member) -> Option<&Revision> {
+    fn revision_to_recover_with(&self, member: &SelectedPod) -> Option<&Revision> {
         let Sidecar { spec, status, .. } = self.sidecar;
         let is_back = member.current.is_some_and(|current| current.revision == status.stable_revision);
         let suffers = member.current.is_some_and(|current| current.on_trial && !current.replaces_unready)
@@ -161,16 +162,18 @@ impl Chooser<'_> {
     }
 
     /// Whether a pod is down and goes back now, or has just begun to go back.
-    fn recovers(&self, member: &Member) -> bool {
+    fn recovers(&self, member: &SelectedPod) -> bool {
         let since = member.current.filter(|it| it.on_trial && !it.replaces_unready).and_then(|it| it.since);
         match member.state {
-            State::Outdated => member.is_unready(),
-            State::Updated => since.is_some_and(|since| (self.context.now.seconds - since.seconds).abs() < RECOVERY_S),
+            UpdateState::Outdated => member.is_unready(),
+            UpdateState::Updated => {
+                since.is_some_and(|since| (self.context.now.seconds - since.seconds).abs() < RECOVERY_S)
+            }
             _ => false,
         }
     }
 
-    fn seat(&self, member: &Member, is_release: bool) -> Seat {
+    fn replica_state(&self, member: &SelectedPod, is_release: bool) -> Seat {
         let pod = member.pod;
         let now = self.context.now;
         let is_young = pod.meta().creation_timestamp.is_some_and(|at| (now.seconds - at.seconds).abs() < STARTING_S);

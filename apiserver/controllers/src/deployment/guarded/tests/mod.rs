@@ -1,5 +1,5 @@
 //! Whole releases in virtual time.
 
-mod bad_releases;
-mod meetings;
+mod bad_rollouts;
+mod interactions;
 mod world;

@@ -10,13 +10,13 @@
 //! | `report.rs` | the conditions and the events |
 //! | `triggers.rs` | which changes of pods need a new plan |
 
+mod evaluation;
 mod observe;
 mod phases;
 mod record;
 mod report;
 #[cfg(test)]
 mod tests;
-mod trial;
 mod triggers;
 
 use std::collections::BTreeMap;
@@ -25,7 +25,7 @@ use minipod_proto::{
     Kind,
     releases::{READY_LIMIT, RECORD, ReleasePhase, ReleaseSettings},
 };
-use record::ReleaseRecord;
+use record::RolloutRecord;
 pub(crate) use triggers::WatchedSets;
 
 use super::{
@@ -38,16 +38,16 @@ use crate::{ControllerPlan, PlanContext, owner::count, pods};
 pub(super) const FAILED_AS: &str = "minipod.dev/release-failed-as";
 
 /// The newest release of a guarded Deployment, as one plan sees it.
-pub(super) struct GuardedRelease {
-    stored: Option<ReleaseRecord>,
-    next: ReleaseRecord,
+pub(super) struct GuardedRollout {
+    stored: Option<RolloutRecord>,
+    next: RolloutRecord,
     /// Whether a deadline or a watch of the release runs, so that the Deployment needs no deadline of its own.
-    pub is_judged: bool,
+    pub is_evaluating: bool,
     /// For each ReplicaSet. A pod of the new one is available only after its watch.
     pub counts: Vec<PodCounts>,
 }
 
-impl GuardedRelease {
+impl GuardedRollout {
     /// `None` if the Deployment is not guarded. `wanted` is the name of the new ReplicaSet, which may not exist yet.
     pub fn of(
         deployment: &StoredDeployment,
@@ -55,16 +55,16 @@ impl GuardedRelease {
         wanted: impl FnOnce() -> String,
         context: &PlanContext,
         plan: &mut ControllerPlan,
-    ) -> Option<GuardedRelease> {
+    ) -> Option<GuardedRollout> {
         let settings = ReleaseSettings::of(deployment.meta())?;
         let mut counts: Vec<PodCounts> = sets.iter().map(|set| true_counts(set, context, plan)).collect();
-        let stored = ReleaseRecord::of(deployment.meta());
-        let facts = phases::ReleaseFacts { deployment, settings, sets, counts: &counts, context };
-        let (next, is_judged) = facts.next(stored.clone(), wanted(), plan);
-        if let Some(index) = sets.iter().position(|set| next.is_on_trial(set.name())) {
+        let stored = RolloutRecord::of(deployment.meta());
+        let facts = phases::PhaseInputs { deployment, settings, sets, counts: &counts, context };
+        let (next, is_evaluating) = facts.next(stored.clone(), wanted(), plan);
+        if let Some(index) = sets.iter().position(|set| next.is_unverified(set.name())) {
             counts[index].available = counts[index].available.min(next.progress.proved);
         }
-        Some(GuardedRelease { stored, next, is_judged, counts })
+        Some(GuardedRollout { stored, next, is_evaluating, counts })
     }
 
     pub fn phase(&self) -> ReleasePhase {
@@ -84,7 +84,7 @@ impl GuardedRelease {
 
     /// The index of the stable ReplicaSet, if all pods must return to it: after a failure, or because the user wants
     /// that revision again.
-    pub fn way_back(&self, sets: &[StoredReplicaSet], is_paused: bool) -> Option<usize> {
+    pub fn rollback_target(&self, sets: &[StoredReplicaSet], is_paused: bool) -> Option<usize> {
         let goes_back = match self.phase() {
             ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting => true,
             ReleasePhase::Watching => !is_paused && self.next.verdict.set == self.next.verdict.stable,
@@ -95,7 +95,7 @@ impl GuardedRelease {
 }
 
 /// Writes the record into the annotations of a Deployment, or removes it.
-pub(super) fn note_record(release: Option<&GuardedRelease>, annotations: &mut BTreeMap<String, String>) {
+pub(super) fn note_record(release: Option<&GuardedRollout>, annotations: &mut BTreeMap<String, String>) {
     match release {
         Some(release) => annotations.insert(RECORD.to_owned(), release.next.to_annotation()),
         None => annotations.remove(RECORD),
@@ -103,8 +103,8 @@ pub(super) fn note_record(release: Option<&GuardedRelease>, annotations: &mut BT
 }
 
 /// Marks the ReplicaSet of a failed release. The mark stays until that ReplicaSet is tried again.
-pub(super) fn note_failure(release: Option<&GuardedRelease>, set: &str, annotations: &mut BTreeMap<String, String>) {
-    let Some(phase) = release.filter(|release| release.next.verdict.set == set).map(GuardedRelease::phase) else {
+pub(super) fn note_failure(release: Option<&GuardedRollout>, set: &str, annotations: &mut BTreeMap<String, String>) {
+    let Some(phase) = release.filter(|release| release.next.verdict.set == set).map(GuardedRollout::phase) else {
         return;
     };
     annotations.remove(FAILED_AS);
@@ -114,12 +114,12 @@ pub(super) fn note_failure(release: Option<&GuardedRelease>, set: &str, annotati
 /// Limits the ready pods that the ReplicaSet on trial reports. helm 3 reads nothing else, and ends its wait when they
 /// reach [`Limits::min_available`].
 pub(super) fn note_ready_limit(
-    release: Option<&GuardedRelease>,
+    release: Option<&GuardedRollout>,
     set: &str,
     limits: &Limits,
     annotations: &mut BTreeMap<String, String>,
 ) {
-    match release.filter(|release| release.next.is_on_trial(set)) {
+    match release.filter(|release| release.next.is_unverified(set)) {
         Some(_) => annotations.insert(READY_LIMIT.to_owned(), (limits.min_available() - 1).max(0).to_string()),
         None => annotations.remove(READY_LIMIT),
     };

@@ -16,9 +16,9 @@ use minipod_proto::{
 
 use super::{
     super::{REVISION, StoredDeployment, StoredReplicaSet, number, scaling::PodCounts},
+    evaluation::{EvaluationResult, ReplicaSetEvaluation, RolloutFailure, pods_since},
     observe::{ObservedPod, PodStage},
-    record::{ReleaseProgress, ReleaseRecord, timer_start},
-    trial::{ReleaseFault, SetTrial, TrialResult, pods_since},
+    record::{RolloutProgress, RolloutRecord, timer_start},
 };
 use crate::{
     ControllerPlan, PlanContext, SharedObject,
@@ -34,7 +34,7 @@ const RECOVERY_S: i64 = 60;
 const MAX_RETRIES: u32 = 3;
 
 /// The inputs of the decision.
-pub(super) struct ReleaseFacts<'a> {
+pub(super) struct PhaseInputs<'a> {
     pub deployment: &'a StoredDeployment,
     pub settings: ReleaseSettings,
     pub sets: &'a [StoredReplicaSet],
@@ -43,38 +43,38 @@ pub(super) struct ReleaseFacts<'a> {
     pub context: &'a PlanContext<'a>,
 }
 
-impl<'a> ReleaseFacts<'a> {
+impl<'a> PhaseInputs<'a> {
     /// The next record, and whether a watch or a deadline runs. `wanted` is the name of the new ReplicaSet.
     pub fn next(
         &self,
-        stored: Option<ReleaseRecord>,
+        stored: Option<RolloutRecord>,
         wanted: String,
         plan: &mut ControllerPlan,
-    ) -> (ReleaseRecord, bool) {
+    ) -> (RolloutRecord, bool) {
         let mut record = stored.unwrap_or_else(|| self.adopt());
         if self.find(&record.verdict.stable).is_none() {
             record.verdict.stable.clear();
         }
 
         // A Deployment without replicas has proved nothing, so the watch comes with its next pods.
-        let lacks_proof =
-            record.verdict.phase == ReleasePhase::Released && record.is_on_trial(&wanted) && self.replicas() > 0;
-        if record.verdict.set != wanted || lacks_proof {
-            record = ReleaseRecord::begin(wanted, record.verdict.stable, self.context.now);
+        let lacks_verification =
+            record.verdict.phase == ReleasePhase::Released && record.is_unverified(&wanted) && self.replicas() > 0;
+        if record.verdict.set != wanted || lacks_verification {
+            record = RolloutRecord::begin(wanted, record.verdict.stable, self.context.now);
         }
 
         record.progress.correct_times(self.context);
-        let mut is_judged = false;
+        let mut is_evaluating = false;
         match record.verdict.phase {
             ReleasePhase::Released => {}
-            ReleasePhase::Watching => is_judged = self.watch(&mut record, plan),
+            ReleasePhase::Watching => is_evaluating = self.watch(&mut record, plan),
             ReleasePhase::Held | ReleasePhase::Failed => self.hold(&mut record, plan),
             _ if record.verdict.stable.is_empty() => self.enter(ReleasePhase::Failed, &mut record),
-            ReleasePhase::GoingBack | ReleasePhase::Waiting => self.go_back(&mut record, plan),
+            ReleasePhase::GoingBack | ReleasePhase::Waiting => self.roll_back(&mut record, plan),
             ReleasePhase::RolledBack => {}
         }
 
-        (record, is_judged)
+        (record, is_evaluating)
     }
 
     fn replicas(&self) -> i64 {
@@ -92,14 +92,14 @@ impl<'a> ReleaseFacts<'a> {
     }
 
     /// The record of a Deployment that has not been guarded so far. The revision that runs counts as proved.
-    fn adopt(&self) -> ReleaseRecord {
+    fn adopt(&self) -> RolloutRecord {
         let is_finished =
             self.deployment.status().conditions.iter().any(|condition| condition.reason == "NewReplicaSetAvailable");
         let revision = self.deployment.meta().annotations.get(REVISION);
         let finished = self.sets.iter().find(|set| is_finished && set.meta().annotations.get(REVISION) == revision);
         let serving = self.sets.iter().zip(self.counts).filter(|(_, counts)| counts.available > 0).map(|(set, _)| set);
         let stable = finished.or(serving.min_by_key(|set| number(set, REVISION))).map_or("", |set| set.name());
-        let mut record = ReleaseRecord::begin(stable.to_owned(), stable.to_owned(), self.context.now);
+        let mut record = RolloutRecord::begin(stable.to_owned(), stable.to_owned(), self.context.now);
         if finished.is_some() {
             self.enter(ReleasePhase::Released, &mut record);
         }
@@ -108,18 +108,18 @@ impl<'a> ReleaseFacts<'a> {
     }
 
     /// Changes the phase, and forgets the times of the last one.
-    fn enter(&self, phase: ReleasePhase, record: &mut ReleaseRecord) {
-        let ReleaseProgress { proved, could_not_start, retries, .. } = record.progress;
+    fn enter(&self, phase: ReleasePhase, record: &mut RolloutRecord) {
+        let RolloutProgress { proved, could_not_start, retries, .. } = record.progress;
         let since_ms = self.context.now.unix_ms();
         record.verdict.phase = phase;
         record.progress = match phase {
-            ReleasePhase::Released | ReleasePhase::RolledBack => ReleaseProgress::default(),
-            _ => ReleaseProgress { since_ms, proved, could_not_start, retries, ..ReleaseProgress::default() },
+            ReleasePhase::Released | ReleasePhase::RolledBack => RolloutProgress::default(),
+            _ => RolloutProgress { since_ms, proved, could_not_start, retries, ..RolloutProgress::default() },
         };
     }
 
     /// The phase that follows a failure.
-    fn after_failure(&self, record: &ReleaseRecord) -> ReleasePhase {
+    fn after_failure(&self, record: &RolloutRecord) -> ReleasePhase {
         let Some((stable, _)) = self.find(&record.verdict.stable) else { return ReleasePhase::Failed };
         // A revision in between may have changed the data that only the stable one still names.
         let has_claims =
@@ -130,13 +130,13 @@ impl<'a> ReleaseFacts<'a> {
     }
 
     /// `owned` has the pods of the ReplicaSet `name`.
-    fn trial<'t>(
+    fn evaluation<'t>(
         &'t self,
         name: &str,
         owned: &'t [SharedObject],
         allowed_exits: i64,
-        record: &ReleaseRecord,
-    ) -> SetTrial<'t> {
+        record: &RolloutRecord,
+    ) -> ReplicaSetEvaluation<'t> {
         let context = self.context;
         let refusal = match self.find(name) {
             Some((set, _)) => {
@@ -153,7 +153,7 @@ impl<'a> ReleaseFacts<'a> {
             deadline_s: self.deployment.spec().progress_deadline_seconds(),
             has_predecessor: stable.is_some(),
         };
-        SetTrial {
+        ReplicaSetEvaluation {
             pods: pods::pods(owned).filter_map(|(_, pod)| ObservedPod::of(pod, allowed_exits, context)).collect(),
             refusal,
             lacks_pods: self.find(name).is_none_or(|(set, _)| set.status().replicas < set.spec().replicas),
@@ -161,40 +161,40 @@ impl<'a> ReleaseFacts<'a> {
                 && self.find(name).is_some_and(|(set, _)| CopiesOfSet::of(set, context.view).lacks_one()),
             rules,
             is_stable_down: stable.is_some_and(|(set, counts)| set.spec().replicas > 0 && counts.ready == 0),
-            frees_room: self.sets.iter().any(|set| set.status().terminating_replicas() > 0),
+            frees_capacity: self.sets.iter().any(|set| set.status().terminating_replicas() > 0),
             context,
         }
     }
 
-    fn pods_of(&self, name: &str, record: &ReleaseRecord) -> Vec<SharedObject> {
+    fn pods_of(&self, name: &str, record: &RolloutRecord) -> Vec<SharedObject> {
         pods_since(self.find(name).map(|(set, _)| set), record.progress.since_ms, self.context)
     }
 
     /// Returns whether a watch or a deadline runs.
-    fn watch(&self, record: &mut ReleaseRecord, plan: &mut ControllerPlan) -> bool {
+    fn watch(&self, record: &mut RolloutRecord, plan: &mut ControllerPlan) -> bool {
         let name = record.verdict.set.clone();
         let found = self.find(&name);
-        let needs_proof = record.is_on_trial(&name) && self.replicas() > 0;
-        let mut is_judged = false;
+        let needs_proof = record.is_unverified(&name) && self.replicas() > 0;
+        let mut is_evaluating = false;
         if needs_proof {
             let after_failure = self.after_failure(record);
             // A quick verdict helps only where the old pods can return.
             let of_start = if after_failure == ReleasePhase::GoingBack { 0 } else { EXITS_OF_A_START };
             let owned = self.pods_of(&name, record);
-            let trial = self.trial(&name, &owned, record.progress.forgiven_exits.max(of_start), record);
-            let ready = count(trial.ready());
+            let evaluation = self.evaluation(&name, &owned, record.progress.forgiven_exits.max(of_start), record);
+            let ready = count(evaluation.ready());
             record.progress.proved = record.progress.proved.min(ready);
 
-            match trial.run(&mut record.progress, plan) {
-                TrialResult::Failed(fault) => {
+            match evaluation.run(&mut record.progress, plan) {
+                EvaluationResult::Failed(fault) => {
                     (record.verdict.cause, record.verdict.failed_pod) = (fault.cause, fault.pod);
                     record.progress.could_not_start = !fault.has_run;
                     self.enter(after_failure, record);
                     return false;
                 }
-                TrialResult::Open => is_judged = true,
-                TrialResult::Passed => {
-                    (record.progress.proved, is_judged) = (ready, record.progress.blocked_since_ms.is_some());
+                EvaluationResult::Open => is_evaluating = true,
+                EvaluationResult::Passed => {
+                    (record.progress.proved, is_evaluating) = (ready, record.progress.blocked_since_ms.is_some());
                 }
             }
         }
@@ -207,11 +207,11 @@ impl<'a> ReleaseFacts<'a> {
             self.enter(ReleasePhase::Released, record);
         }
 
-        is_judged
+        is_evaluating
     }
 
     /// Waits for the permission to go back, or for the pods to recover.
-    fn hold(&self, record: &mut ReleaseRecord, plan: &mut ControllerPlan) {
+    fn hold(&self, record: &mut RolloutRecord, plan: &mut ControllerPlan) {
         let name = record.verdict.set.clone();
         let phase = self.after_failure(record);
         if phase != record.verdict.phase {
@@ -219,34 +219,34 @@ impl<'a> ReleaseFacts<'a> {
         }
 
         let owned = self.pods_of(&name, record);
-        let mut trial = self.trial(&name, &owned, i64::MAX, record);
+        let mut evaluation = self.evaluation(&name, &owned, i64::MAX, record);
 
         // Only the watch matters here: the release has failed already.
-        trial.pods.retain(|seen| seen.stage == PodStage::Ready);
-        trial.refusal = None;
+        evaluation.pods.retain(|seen| seen.stage == PodStage::Ready);
+        evaluation.refusal = None;
         if !record.progress.could_not_start {
-            trial.rules.pause_s = trial.rules.pause_s.max(RECOVERY_S);
+            evaluation.rules.pause_s = evaluation.rules.pause_s.max(RECOVERY_S);
         }
 
-        let ready = count(&trial.pods);
+        let ready = count(&evaluation.pods);
         record.progress.proved = record.progress.proved.min(ready);
         let is_full = ready > 0 && self.find(&name).is_some_and(|(set, _)| ready >= set.spec().replicas);
-        if matches!(trial.run(&mut record.progress, plan), TrialResult::Passed) && is_full {
-            record.verdict = ReleaseRecord::begin(name, record.verdict.stable.clone(), self.context.now).verdict;
+        if matches!(evaluation.run(&mut record.progress, plan), EvaluationResult::Passed) && is_full {
+            record.verdict = RolloutRecord::begin(name, record.verdict.stable.clone(), self.context.now).verdict;
             record.progress.since_ms = self.context.now.unix_ms();
             record.progress.proved = ready;
-            record.progress.forgiven_exits = trial.pods.iter().map(ObservedPod::most_exits).max().unwrap_or(0);
+            record.progress.forgiven_exits = evaluation.pods.iter().map(ObservedPod::most_exits).max().unwrap_or(0);
         }
     }
 
-    fn go_back(&self, record: &mut ReleaseRecord, plan: &mut ControllerPlan) {
+    fn roll_back(&self, record: &mut RolloutRecord, plan: &mut ControllerPlan) {
         let stable = record.verdict.stable.clone();
         let ready = self.find(&stable).map_or(0, |(_, counts)| counts.ready);
         let serves_alone = ready >= self.replicas().min(1) && self.is_alone(&stable);
         if record.verdict.phase == ReleasePhase::Waiting {
             let retries = record.progress.retries;
             if serves_alone && ready > 0 && record.progress.could_not_start && retries < MAX_RETRIES {
-                *record = ReleaseRecord::begin(record.verdict.set.clone(), stable, self.context.now);
+                *record = RolloutRecord::begin(record.verdict.set.clone(), stable, self.context.now);
                 record.progress.retries = retries + 1;
             } else if serves_alone {
                 self.enter(ReleasePhase::RolledBack, record);
@@ -261,28 +261,28 @@ impl<'a> ReleaseFacts<'a> {
     }
 
     /// Why the pods of the stable revision do not return.
-    fn fault_of_stable(&self, record: &mut ReleaseRecord, plan: &mut ControllerPlan) -> Option<ReleaseFault> {
+    fn fault_of_stable(&self, record: &mut RolloutRecord, plan: &mut ControllerPlan) -> Option<RolloutFailure> {
         let owned = self.pods_of(&record.verdict.stable, record);
-        let mut trial = self.trial(&record.verdict.stable, &owned, EXITS_OF_A_START, record);
-        trial.pods.retain(|seen| !pods::is_ready(seen.pod));
-        let deadline_s = trial.rules.deadline_s;
-        let has_unready_pod = !trial.pods.is_empty();
+        let mut evaluation = self.evaluation(&record.verdict.stable, &owned, EXITS_OF_A_START, record);
+        evaluation.pods.retain(|seen| !pods::is_ready(seen.pod));
+        let deadline_s = evaluation.rules.deadline_s;
+        let has_unready_pod = !evaluation.pods.is_empty();
 
-        match trial.run(&mut record.progress, plan) {
+        match evaluation.run(&mut record.progress, plan) {
             // The failed revision must first give up the pods that it no longer needs.
-            TrialResult::Failed(fault) if !self.is_shrinking(record) => Some(fault),
-            TrialResult::Failed(_) => None,
-            TrialResult::Open if has_unready_pod => None,
-            TrialResult::Open | TrialResult::Passed => {
+            EvaluationResult::Failed(fault) if !self.is_shrinking(record) => Some(fault),
+            EvaluationResult::Failed(_) => None,
+            EvaluationResult::Open if has_unready_pod => None,
+            EvaluationResult::Open | EvaluationResult::Passed => {
                 let end = timer_start(record.progress.since_ms, self.context).plus_seconds(deadline_s + 1);
                 let cause = format!("its pods are not back after {deadline_s} s");
-                self.context.has_come(end, plan).then(|| ReleaseFault::new(&cause, None))
+                self.context.has_come(end, plan).then(|| RolloutFailure::new(&cause, None))
             }
         }
     }
 
     /// Whether the failed ReplicaSet still has pods that are not proved.
-    fn is_shrinking(&self, record: &ReleaseRecord) -> bool {
+    fn is_shrinking(&self, record: &RolloutRecord) -> bool {
         self.find(&record.verdict.set).is_some_and(|(set, counts)| {
             set.spec().replicas.max(set.status().replicas) > counts.available.min(record.progress.proved)
         })

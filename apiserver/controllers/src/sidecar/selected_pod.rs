@@ -28,16 +28,16 @@ const RETRY_WAITING_S: i64 = 2;
 const RETRY_SKIPPED_S: i64 = 30;
 
 /// The setbacks of one Sidecar, by the pod's uid.
-pub type Setbacks = HashMap<String, Setback>;
+pub type FailedUpdates = HashMap<String, Setback>;
 
 #[derive(Debug)]
-pub(super) enum State {
+pub(super) enum UpdateState {
     /// The pod has the wanted revision.
     Updated,
     /// The pod can get the wanted revision.
     Outdated,
     /// The last attempt has failed.
-    SetBack(Setback),
+    UpdateFailed(Setback),
     /// An attempt would be in vain.
     Blocked(Obstacle),
     /// The pod has no helper and is not meant to get one, mostly because it is older than the Sidecar.
@@ -46,10 +46,10 @@ pub(super) enum State {
 
 /// A pod that a Sidecar selects.
 #[derive(Debug)]
-pub(super) struct Member<'a> {
+pub(super) struct SelectedPod<'a> {
     pub pod: &'a Pod,
     pub current: Option<&'a PodHelper>,
-    pub state: State,
+    pub state: UpdateState,
     /// Whether the pod's node is ready, knows helpers, and has reported the pod. Otherwise its status says nothing.
     pub is_reachable: bool,
     pub workload: Option<OwnerReference>,
@@ -57,11 +57,16 @@ pub(super) struct Member<'a> {
     pub evidence: Option<Evidence<'a>>,
 }
 
-impl<'a> Member<'a> {
-    pub fn all(sidecar: &Sidecar, pods: &[&'a Pod], setbacks: &mut Setbacks, context: &PlanContext) -> Vec<Member<'a>> {
+impl<'a> SelectedPod<'a> {
+    pub fn all(
+        sidecar: &Sidecar,
+        pods: &[&'a Pod],
+        failed_updates: &mut FailedUpdates,
+        context: &PlanContext,
+    ) -> Vec<SelectedPod<'a>> {
         let source = sidecar.source();
         let wanted = history::wanted(sidecar).map(|revision| versions::of(sidecar, revision, false));
-        let mut known = std::mem::take(setbacks);
+        let mut known = std::mem::take(failed_updates);
         let member = |pod: &'a Pod| {
             let current = pod.spec().helper_from(&source, Role::Current);
             let of_node = node_obstacle(pod, context.view);
@@ -69,17 +74,17 @@ impl<'a> Member<'a> {
             let revision = wanted.as_ref().map_or(0, |wanted| wanted.revision);
             let setback = known.remove(&pod.meta().uid).filter(|setback| setback.revision == revision);
             let state = match (state_of(pod, current, wanted.as_ref(), sidecar), of_node, setback) {
-                (State::Outdated, Some(obstacle), _) => State::Blocked(obstacle),
-                (State::Updated, Some(obstacle), _) if obstacle.reason == Reason::NodeTooOld => {
-                    State::Blocked(obstacle)
+                (UpdateState::Outdated, Some(obstacle), _) => UpdateState::Blocked(obstacle),
+                (UpdateState::Updated, Some(obstacle), _) if obstacle.reason == Reason::NodeTooOld => {
+                    UpdateState::Blocked(obstacle)
                 }
-                (State::Outdated, None, Some(setback)) => {
-                    setbacks.insert(pod.meta().uid.clone(), setback.clone());
-                    State::SetBack(setback)
+                (UpdateState::Outdated, None, Some(setback)) => {
+                    failed_updates.insert(pod.meta().uid.clone(), setback.clone());
+                    UpdateState::UpdateFailed(setback)
                 }
                 (state, ..) => state,
             };
-            Member {
+            SelectedPod {
                 pod,
                 current,
                 state,
@@ -93,8 +98,8 @@ impl<'a> Member<'a> {
 
     pub fn obstacle(&self) -> Option<&Obstacle> {
         match &self.state {
-            State::SetBack(Setback { obstacle, .. }) | State::Blocked(obstacle) => Some(obstacle),
-            State::Updated | State::Outdated | State::LeftOut => None,
+            UpdateState::UpdateFailed(Setback { obstacle, .. }) | UpdateState::Blocked(obstacle) => Some(obstacle),
+            UpdateState::Updated | UpdateState::Outdated | UpdateState::LeftOut => None,
         }
     }
 
@@ -133,7 +138,7 @@ impl<'a> Member<'a> {
         all.filter(|version| self.current.is_some_and(|current| current.source == version.source))
     }
 
-    pub fn has_ready_helper(&self) -> bool {
+    pub fn has_ready_sidecar(&self) -> bool {
         self.is_reachable && self.versions().filter_map(|it| self.pod.status().of_helper(it)).any(|status| status.ready)
     }
 
@@ -141,7 +146,7 @@ impl<'a> Member<'a> {
     pub fn is_unready(&self) -> bool {
         let has_begun =
             self.report().is_some_and(|it| !matches!(it.reason.as_str(), POD_INITIALIZING | CREATING | HANDING_OVER));
-        (has_begun && !self.has_ready_helper()) || (self.is_running() && !self.pod.condition_true("Ready"))
+        (has_begun && !self.has_ready_sidecar()) || (self.is_running() && !self.pod.condition_true("Ready"))
     }
 
     pub fn is_running(&self) -> bool {
@@ -150,7 +155,7 @@ impl<'a> Member<'a> {
 
     /// Whether the pod has the wanted revision, and its node can show whether that works.
     pub fn is_trying(&self) -> bool {
-        matches!(self.state, State::Updated)
+        matches!(self.state, UpdateState::Updated)
             && self.is_reachable
             && self.pod.node_name().is_some()
             && self.report().is_none_or(|report| report.reason != POD_INITIALIZING)
@@ -159,9 +164,11 @@ impl<'a> Member<'a> {
     /// Whether the pod may still show whether the revision works.
     pub fn could_try(&self) -> bool {
         let is_in_line = match &self.state {
-            State::Updated | State::Outdated => true,
-            State::SetBack(_) | State::Blocked(_) => self.obstacle().is_some_and(|it| it.reason.is_temporary()),
-            State::LeftOut => false,
+            UpdateState::Updated | UpdateState::Outdated => true,
+            UpdateState::UpdateFailed(_) | UpdateState::Blocked(_) => {
+                self.obstacle().is_some_and(|it| it.reason.is_temporary())
+            }
+            UpdateState::LeftOut => false,
         };
         self.is_trying() || (is_in_line && (self.is_running() || self.is_unready()))
     }
@@ -169,17 +176,19 @@ impl<'a> Member<'a> {
     /// Whether a release cannot be complete before this pod has changed.
     pub fn must_change(&self) -> bool {
         match &self.state {
-            State::Outdated => true,
-            State::SetBack(Setback { obstacle: Obstacle { reason, .. }, .. }) => {
+            UpdateState::Outdated => true,
+            UpdateState::UpdateFailed(Setback { obstacle: Obstacle { reason, .. }, .. }) => {
                 *reason == Reason::DisruptionBudget || (reason.is_temporary() && self.current.is_some())
             }
-            State::Updated | State::Blocked(_) | State::LeftOut => false,
+            UpdateState::Updated | UpdateState::Blocked(_) | UpdateState::LeftOut => false,
         }
     }
 
     /// Whether a change can be tried now.
     pub fn may_change(&self, now: Time) -> bool {
-        let State::SetBack(setback) = &self.state else { return matches!(self.state, State::Outdated) };
+        let UpdateState::UpdateFailed(setback) = &self.state else {
+            return matches!(self.state, UpdateState::Outdated);
+        };
         let pause_s = if setback.obstacle.reason.is_temporary() { RETRY_WAITING_S } else { RETRY_SKIPPED_S };
         !(setback.at.unix_ms()..setback.at.plus_seconds(pause_s).unix_ms()).contains(&now.unix_ms())
     }
@@ -210,19 +219,21 @@ impl<'a> Member<'a> {
     }
 }
 
-fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, sidecar: &Sidecar) -> State {
-    let Some(wanted) = wanted else { return if current.is_some() { State::Outdated } else { State::LeftOut } };
+fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, sidecar: &Sidecar) -> UpdateState {
+    let Some(wanted) = wanted else {
+        return if current.is_some() { UpdateState::Outdated } else { UpdateState::LeftOut };
+    };
     if current.is_some_and(|current| is_wanted_version(pod, current, wanted)) {
-        return State::Updated;
+        return UpdateState::Updated;
     }
     if let Err(obstacle) = versions::check_names(pod, wanted) {
-        return State::Blocked(obstacle);
+        return UpdateState::Blocked(obstacle);
     }
 
     let created_ms = |time: Option<Time>| time.map(|time| time.unix_ms());
     let is_younger = created_ms(pod.meta().creation_timestamp) >= created_ms(sidecar.metadata.creation_timestamp);
     let is_meant = current.is_some() || sidecar.spec.attach == Attach::Running || is_younger;
-    if is_meant { State::Outdated } else { State::LeftOut }
+    if is_meant { UpdateState::Outdated } else { UpdateState::LeftOut }
 }
 
 /// Whether a version has the wanted revision and image. It may have got its image before the revision had pinned one.

@@ -9,7 +9,7 @@ use minipod_proto::{
     v1::{Pod, Time},
 };
 
-use super::{FAILURE, SUCCESS, StoredJob, count::Tally, indexes};
+use super::{FAILURE, SUCCESS, StoredJob, count::JobPodCounts, indexes};
 use crate::{ControllerPlan, PlanContext, owner::count};
 
 /// The statuses of a pod's containers without its helpers. Another team's helper must not fail a Job.
@@ -51,7 +51,7 @@ fn has_condition(wanted: &PodFailurePolicyOnPodConditionsPattern, pod: &Pod) -> 
 /// `running` is the Job's start time, or `None` while the Job is suspended.
 pub(super) fn decide(
     job: &StoredJob,
-    tally: &Tally,
+    tally: &JobPodCounts,
     running: Option<Time>,
     context: &PlanContext,
     plan: &mut ControllerPlan,
@@ -92,14 +92,14 @@ pub(super) fn decide(
 }
 
 /// The total number of restarts of the active pods' containers; `None` unless the `restartPolicy` is `OnFailure`.
-fn restarts(job: &StoredJob, tally: &Tally, context: &PlanContext) -> Option<i64> {
+fn restarts(job: &StoredJob, tally: &JobPodCounts, context: &PlanContext) -> Option<i64> {
     let of_pod = |pod: &Pod| own_containers(pod).map(|container| i64::from(container.restart_count)).sum::<i64>();
     let complete = tally.active.iter().filter_map(|(pod, _)| context.view.get(Kind::Pod, &pod.key()));
     let restarts = template::restarts_on_failure(job.template());
     restarts.then(|| complete.filter_map(|pod| pod.as_pod().map(of_pod)).sum())
 }
 
-fn is_met(rule: &SuccessPolicyRule, tally: &Tally) -> bool {
+fn is_met(rule: &SuccessPolicyRule, tally: &JobPodCounts) -> bool {
     let listed = rule.succeeded_indexes.as_deref().map(|text| indexes::parse(text, i64::MAX));
     let succeeded =
         listed.as_ref().map_or(tally.successes(), |listed| count(listed.intersection(&tally.completed_indexes)));

@@ -8,7 +8,7 @@ use minipod_proto::{
 };
 use minipod_volume_binding::volume::Volume;
 
-use super::Finding;
+use super::WakeFinding;
 use crate::{ClusterView, SharedObject, pods};
 
 /// A node lists at most so many images, so a full list proves no lack.
@@ -17,9 +17,9 @@ const MAX_LISTED_IMAGES: usize = 50;
 const ONLY_LOADED: &str = "minipod.local/";
 
 /// Tells whether the node of this name has the resources for a pod, after the given pods have left.
-pub type HasRoom<'a> = &'a dyn Fn(&str, &Pod, &[SharedObject]) -> bool;
+pub type HasCapacity<'a> = &'a dyn Fn(&str, &Pod, &[SharedObject]) -> bool;
 
-pub(super) struct Search<'a> {
+pub(super) struct NodeSearch<'a> {
     pub pod: &'a Pod,
     /// The pod without the helpers that it can lack.
     pub essential: &'a Pod,
@@ -27,13 +27,13 @@ pub(super) struct Search<'a> {
     pub present: &'a [SharedObject],
     pub is_down: bool,
     pub view: &'a dyn ClusterView,
-    pub has_room: HasRoom<'a>,
+    pub has_capacity: HasCapacity<'a>,
 }
 
 /// The reason against a node. With a later one, the node comes closer to fitting. None has an amount, because each new
 /// message costs a write.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Misfit {
+enum UnfitReason {
     Labels,
     Volume(String),
     Taint(String),
@@ -43,22 +43,22 @@ enum Misfit {
     Image(String),
 }
 
-impl Misfit {
+impl UnfitReason {
     fn in_words(&self) -> String {
         match self {
-            Misfit::Labels => "does not match the pod's node selector or affinity".to_owned(),
-            Misfit::Volume(name) => format!("cannot reach the volume {name}"),
-            Misfit::Taint(key) => format!("has the taint {key}"),
-            Misfit::Cordoned => "is cordoned".to_owned(),
-            Misfit::NotReady => "is not ready".to_owned(),
-            Misfit::Full => "has no room for the pod's requests".to_owned(),
-            Misfit::Image(image) => format!("lacks the image {image}, and cannot pull it"),
+            UnfitReason::Labels => "does not match the pod's node selector or affinity".to_owned(),
+            UnfitReason::Volume(name) => format!("cannot reach the volume {name}"),
+            UnfitReason::Taint(key) => format!("has the taint {key}"),
+            UnfitReason::Cordoned => "is cordoned".to_owned(),
+            UnfitReason::NotReady => "is not ready".to_owned(),
+            UnfitReason::Full => "has no room for the pod's requests".to_owned(),
+            UnfitReason::Image(image) => format!("lacks the image {image}, and cannot pull it"),
         }
     }
 }
 
-impl Search<'_> {
-    pub fn obstacle(&self) -> Option<Finding> {
+impl NodeSearch<'_> {
+    pub fn obstacle(&self) -> Option<WakeFinding> {
         let get = |name: &str| self.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", self.pod.namespace()));
         let stored: Vec<SharedObject> = claims::of_pod(self.pod).into_iter().filter_map(get).collect();
         let claims: Vec<&Claim> = stored.iter().filter_map(|it| it.as_claim()).collect();
@@ -88,7 +88,7 @@ impl Search<'_> {
     }
 
     /// `None` if one of the nodes fits. Otherwise the message begins with `lead`, and names the closest node.
-    fn among(&self, nodes: &[SharedObject], claims: &[&Claim], lead: &str) -> Option<Finding> {
+    fn among(&self, nodes: &[SharedObject], claims: &[&Claim], lead: &str) -> Option<WakeFinding> {
         let stored = claims
             .iter()
             .filter(|claim| !claim.is_directory())
@@ -97,7 +97,9 @@ impl Search<'_> {
 
         // The scheduler knows no images. A stopped workload may still have luck, but a running one must not rely on it.
         for node in nodes.iter().take_while(|_| !self.is_down).filter_map(|it| it.as_node()) {
-            if let Some(lack @ Misfit::Image(_)) = self.missing_image(node).and_then(|_| self.misfit(node, &volumes)) {
+            if let Some(lack @ UnfitReason::Image(_)) =
+                self.missing_image(node).and_then(|_| self.unfit_reason(node, &volumes))
+            {
                 return Some((
                     Obstacle::Image,
                     format!("its pod may get this node: {} {}", node.name(), lack.in_words()),
@@ -107,15 +109,17 @@ impl Search<'_> {
 
         let mut closest = None;
         for node in nodes.iter().filter_map(|it| it.as_node()) {
-            closest = closest.max(Some((self.misfit(node, &volumes)?, node.name())));
+            closest = closest.max(Some((self.unfit_reason(node, &volumes)?, node.name())));
         }
 
-        let Some((misfit, node)) = closest else { return Some((Obstacle::Node, "the cluster has no node".to_owned())) };
-        let cause = if matches!(misfit, Misfit::Image(_)) { Obstacle::Image } else { Obstacle::Node };
-        Some((cause, format!("{lead}: {node} {}", misfit.in_words())))
+        let Some((unfit_reason, node)) = closest else {
+            return Some((Obstacle::Node, "the cluster has no node".to_owned()));
+        };
+        let cause = if matches!(unfit_reason, UnfitReason::Image(_)) { Obstacle::Image } else { Obstacle::Node };
+        Some((cause, format!("{lead}: {node} {}", unfit_reason.in_words())))
     }
 
-    fn misfit(&self, node: &Node, volumes: &[Volume]) -> Option<Misfit> {
+    fn unfit_reason(&self, node: &Node, volumes: &[Volume]) -> Option<UnfitReason> {
         let spec = self.pod.spec();
         let name = node.name();
         let labels = &node.meta().labels;
@@ -124,19 +128,19 @@ impl Search<'_> {
         let is_scheduled = self.pod.node_name().is_none();
         let taint = scheduling::untolerated(&node.spec().taints, &spec.tolerations).filter(|_| is_scheduled);
         if is_scheduled && !scheduling::node_matches(spec, labels, name) {
-            Some(Misfit::Labels)
+            Some(UnfitReason::Labels)
         } else if let Some(volume) = volumes.iter().find(|volume| !volume.allows_node(name, labels)) {
-            Some(Misfit::Volume(volume.meta.name.clone()))
+            Some(UnfitReason::Volume(volume.meta.name.clone()))
         } else if !node.is_ready() {
-            Some(Misfit::NotReady)
+            Some(UnfitReason::NotReady)
         } else if is_scheduled && node.spec().unschedulable && !scheduling::tolerates_unschedulable(&spec.tolerations) {
-            Some(Misfit::Cordoned)
+            Some(UnfitReason::Cordoned)
         } else if let Some(taint) = taint {
-            Some(Misfit::Taint(taint.key.clone()))
-        } else if (self.has_room)(name, self.pod, self.present) {
-            self.missing_image(node).map(|image| Misfit::Image(image.to_owned()))
+            Some(UnfitReason::Taint(taint.key.clone()))
+        } else if (self.has_capacity)(name, self.pod, self.present) {
+            self.missing_image(node).map(|image| UnfitReason::Image(image.to_owned()))
         } else {
-            Some(Misfit::Full)
+            Some(UnfitReason::Full)
         }
     }
 

@@ -7,7 +7,7 @@ use minipod_proto::{
 };
 
 use super::world::{CONFIG_MAP, DEADLINE_S, GUARD, READINESS, World, kubectl_succeeds, verdict_in};
-use crate::sleep::tests::{SERVICE, rest};
+use crate::sleep::tests::{SERVICE, report_idle};
 
 const RECREATE: &str = "replicas: 1, strategy: {type: Recreate}";
 const CLAIM: &str = "spec: {template: {spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}}}";
@@ -115,7 +115,7 @@ fn claims_go_back_only_with_permission() {
 fn a_release_goes_on_when_the_registry_is_back() {
     for (image, end, images) in [("good-2", Released, "good-2"), ("absent", RolledBack, "good")] {
         let mut world = World::released(RECREATE);
-        world.is_registry_away = true;
+        world.is_registry_down = true;
         world.release(image).run_until(Waiting);
         assert_eq!(
             (world.run(2 * DEADLINE_S).verdict().phase, kubectl_succeeds(&world.cluster)),
@@ -123,7 +123,7 @@ fn a_release_goes_on_when_the_registry_is_back() {
         );
         assert!(world.condition("Released")["message"].to_string().contains("does not start either"));
 
-        world.is_registry_away = false;
+        world.is_registry_down = false;
         world.run_until(end);
         assert_eq!(world.images(), images);
     }
@@ -203,7 +203,7 @@ fn a_workload_sleeps_only_while_it_is_released() {
         let container = "image: good, envFrom: [{configMapRef: {name: settings}}]";
         let mut world = World::beside(&others, &format!("{GUARD}, {sleep}"), "replicas: 2", container);
         world.run_until(Released);
-        rest(&mut world.cluster, depth).pass(3);
+        report_idle(&mut world.cluster, depth).pass(3);
         assert_eq!(world.condition("Sleeping")["reason"], asleep);
         assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Released, Some(true)));
 
@@ -219,14 +219,14 @@ fn a_workload_sleeps_only_while_it_is_released() {
             "they have woken with the old content"
         );
 
-        rest(&mut world.cluster, depth).pass(3);
+        report_idle(&mut world.cluster, depth).pass(3);
         assert_eq!(
             (world.images().as_str(), &world.condition("Sleeping")["reason"]),
             ("good good", &"RollingOut".into())
         );
 
         world.release("good-2").run_until(Released);
-        rest(&mut world.cluster, depth).pass(3);
+        report_idle(&mut world.cluster, depth).pass(3);
         assert_eq!(world.condition("Sleeping")["reason"], asleep);
     }
 }

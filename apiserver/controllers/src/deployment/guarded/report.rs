@@ -2,15 +2,15 @@
 
 use minipod_proto::releases::{BACK_WITH_CLAIMS, CONDITION, ReleasePhase};
 
-use super::GuardedRelease;
+use super::GuardedRollout;
 use crate::{Conditions, ControllerPlan};
 
 const RETRY: &str = "A change of the template or of its ConfigMaps and Secrets, or `rollout restart`, tries again";
 
-impl GuardedRelease {
+impl GuardedRollout {
     /// Whether the plan begins another release or another phase. The record of a running Deployment that gets its
     /// guard is no news.
-    pub fn is_news(&self) -> bool {
+    pub fn is_transition(&self) -> bool {
         let next = &self.next.verdict;
         self.stored.as_ref().map_or(next.phase != ReleasePhase::Released, |stored| {
             (stored.verdict.phase, &stored.verdict.set) != (next.phase, &next.set)
@@ -54,7 +54,7 @@ impl GuardedRelease {
         conditions.set(CONDITION, status, phase.reason(), &message);
 
         match phase {
-            _ if !self.is_news() => {}
+            _ if !self.is_transition() => {}
             ReleasePhase::Watching => {}
             ReleasePhase::Released | ReleasePhase::RolledBack => plan.events.push((phase.reason(), message)),
             _ => plan.warning = Some(("ReleaseFailed", message)),

@@ -1,17 +1,17 @@
 //! Keeps a controller from repeating writes that have no effect.
 //!
 //! A controller writes until the cluster has the wanted state. If a mutating webhook changes each write, that state
-//! never comes. So each task has a [`Brake`], which learns the results of the task's writes, and holds back the writes
+//! never comes. So each task has a [`WriteThrottle`], which learns the results of the task's writes, and holds back the writes
 //! that go round in a circle. All other writes of the task still happen at once.
 //!
 //! | circle | sign | the brake |
 //! |---|---|---|
-//! | the controller would not count a new object | [`Counting`] | later creations begin with a dry run |
+//! | the controller would not count a new object | [`OwnershipCheck`] | later creations begin with a dry run |
 //! | an update is undone | the stored object lacks the change | holds back the same update |
 //! | any other creation without progress | the same creation, with the same status | allows one object in each pause |
 
-mod counting;
 mod edit;
+mod ownership;
 #[cfg(test)]
 mod tests;
 
@@ -20,12 +20,12 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-pub use counting::Counting;
 use edit::Edit;
 use minipod_proto::{
     Kind,
     v1::{Object, Time},
 };
+pub use ownership::OwnershipCheck;
 
 use crate::{ControllerPlan, PlanContext, PlannedWrite};
 
@@ -39,10 +39,10 @@ const FREE_DIFFERENT_UPDATES: u32 = 20;
 /// Number of equal creations before the first pause. A drain may cause a few, if it deletes pods as fast as they come.
 const FREE_CREATIONS: u32 = 20;
 /// The first pause is a second, and doubles up to this. Each attempt renews the warning, which expires after an hour.
-const LONGEST_PAUSE_S: i64 = 1_800;
+const MAX_BACKOFF_S: i64 = 1_800;
 /// The brake forgets a write that was not repeated for this long after its pause. This is more than the longest delay
 /// of a retry, and less than the time between two Jobs of a CronJob.
-const MEMORY_S: i64 = 40;
+const RETENTION_S: i64 = 40;
 
 /// The result of a write that has succeeded.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ pub enum WriteEffect {
     Created {
         /// Whether the object was stored with other names, owners, labels or annotations than the controller gave it.
         is_altered: bool,
-        /// Whether the controller counts the stored object, see [`Counting`].
+        /// Whether the controller counts the stored object, see [`OwnershipCheck`].
         is_counted: bool,
     },
     /// An object was updated.
@@ -66,8 +66,8 @@ pub enum WriteEffect {
 impl WriteEffect {
     /// The effect of a creation.
     #[must_use]
-    pub fn of_creation(wanted: &Object, stored: &Object, counting: &Counting) -> WriteEffect {
-        let is_counted = counting.check(wanted, stored).is_ok();
+    pub fn of_creation(wanted: &Object, stored: &Object, ownership: &OwnershipCheck) -> WriteEffect {
+        let is_counted = ownership.check(wanted, stored).is_ok();
         let wanted = wanted.meta();
         let stored = stored.meta();
         let is_kept = wanted.owner_references == stored.owner_references
@@ -105,14 +105,14 @@ impl Repeats {
     }
 
     /// The end of the pause, if the first `free` writes are used up.
-    fn pause_end(self, free: u32) -> Option<Time> {
+    fn backoff_end(self, free: u32) -> Option<Time> {
         let doublings = self.count.checked_sub(free)?.min(16);
-        Some(self.last.plus_seconds((1_i64 << doublings).min(LONGEST_PAUSE_S)))
+        Some(self.last.plus_seconds((1_i64 << doublings).min(MAX_BACKOFF_S)))
     }
 
     /// Whether the write still counts. It does not if the clock was set back, so that no pause lasts too long.
     fn is_recent(self, free: u32, now: Time) -> bool {
-        let end = self.pause_end(free).unwrap_or(self.last).plus_seconds(MEMORY_S);
+        let end = self.backoff_end(free).unwrap_or(self.last).plus_seconds(RETENTION_S);
         (self.last.unix_ms()..end.unix_ms()).contains(&now.unix_ms())
     }
 }
@@ -129,7 +129,7 @@ struct Undone {
 
 /// The recent writes of one task that had no effect.
 #[derive(Debug, Default)]
-pub struct Brake {
+pub struct WriteThrottle {
     updates: HashMap<(Kind, String), Undone>,
     /// The creations since the task last had nothing to write, by their fingerprints.
     creations: HashMap<u64, Repeats>,
@@ -145,7 +145,7 @@ pub struct Brake {
     has_warned: bool,
 }
 
-impl Brake {
+impl WriteThrottle {
     /// Whether the brake knows nothing, so that it need not be kept.
     #[must_use]
     pub fn is_idle(&self) -> bool {
@@ -175,13 +175,13 @@ impl Brake {
         let mut of_updates = Vec::new();
         if !self.updates.is_empty() {
             plan.writes.retain(|write| {
-                let Some(hold) = self.hold_of_update(write, context) else { return true };
+                let Some(hold) = self.delay_of_update(write, context) else { return true };
                 of_updates.push(hold);
                 false
             });
         }
 
-        let of_creations = self.hold_creations(plan, subject, context);
+        let of_creations = self.delay_creations(plan, subject, context);
         self.refusal = of_creations.as_ref().map(|hold| hold.message.clone());
         for hold in of_creations.into_iter().chain(of_updates) {
             // The events describe writes, and a request for a new plan at once expects their results.
@@ -194,7 +194,7 @@ impl Brake {
         }
     }
 
-    /// Learns the effects of the writes that [`Brake::hold`] has left in the plan.
+    /// Learns the effects of the writes that [`WriteThrottle::hold`] has left in the plan.
     pub fn learn(&mut self, effects: Vec<WriteEffect>, now: Time) {
         let mut is_first_creation = true;
         for effect in effects {
@@ -226,7 +226,7 @@ impl Brake {
         }
     }
 
-    fn hold_of_update(&self, write: &PlannedWrite, context: &PlanContext) -> Option<Hold> {
+    fn delay_of_update(&self, write: &PlannedWrite, context: &PlanContext) -> Option<WriteDelay> {
         let (kind, key) = match write {
             PlannedWrite::Update(wanted) | PlannedWrite::Status(wanted) => target(wanted),
             PlannedWrite::Scale(workload, _) => (workload.kind, workload.key.clone()),
@@ -239,7 +239,7 @@ impl Brake {
             PlannedWrite::Scale(_, replicas) => Edit::of_scale(*replicas),
             _ => return None,
         };
-        let of_same = undone.same.pause_end(FREE_UPDATES).filter(|_| edit.fingerprint() == undone.fingerprint);
+        let of_same = undone.same.backoff_end(FREE_UPDATES).filter(|_| edit.fingerprint() == undone.fingerprint);
         let of_any = (undone.all >= FREE_DIFFERENT_UPDATES).then(|| undone.same.last.plus_seconds(1));
         let until = of_same.or(of_any).filter(|until| !context.is_past(*until))?;
         let message = format!(
@@ -248,10 +248,15 @@ impl Brake {
             old.meta().name,
             edit.fields(),
         );
-        Some(Hold { until, message })
+        Some(WriteDelay { until, message })
     }
 
-    fn hold_creations(&mut self, plan: &mut ControllerPlan, subject: &Object, context: &PlanContext) -> Option<Hold> {
+    fn delay_creations(
+        &mut self,
+        plan: &mut ControllerPlan,
+        subject: &Object,
+        context: &PlanContext,
+    ) -> Option<WriteDelay> {
         self.planned = None;
         let first = plan.writes.iter().find_map(|write| match write {
             PlannedWrite::Create(object) => Some(object),
@@ -261,7 +266,7 @@ impl Brake {
         let fingerprint = creation_fingerprint(first, subject);
         self.planned = Some(fingerprint);
 
-        let until = self.creations.get(&fingerprint)?.pause_end(FREE_CREATIONS)?;
+        let until = self.creations.get(&fingerprint)?.backoff_end(FREE_CREATIONS)?;
         let mut allowed = context.is_past(until);
         plan.writes.retain(|write| !matches!(write, PlannedWrite::Create(_)) || std::mem::take(&mut allowed));
         if context.is_past(until) {
@@ -276,12 +281,12 @@ impl Brake {
              attempts: look for a mutating webhook or policy that changes them, or a program that deletes them",
             kind.plural(),
         );
-        Some(Hold { until, message })
+        Some(WriteDelay { until, message })
     }
 }
 
 /// A pause of a write.
-struct Hold {
+struct WriteDelay {
     until: Time,
     message: String,
 }
