@@ -9,8 +9,8 @@ use std::{
 
 use bytes::Bytes;
 use minipod_cluster_images::{
-    AVAILABLE, ClusterImage, DescribedImage, ImageAnswer, ImageBlob, ImageLayer, ImageTable, ImageVersion, ImageWork,
-    REDUNDANT, object_name,
+    AVAILABLE, ClusterImage, DescribedImage, ImageBlob, ImageLayer, ImageTable, ImageVersion, ImageWork,
+    ImageWorkResponse, REDUNDANT, object_name,
 };
 use minipod_component_base::lock;
 use minipod_proto::{
@@ -132,7 +132,7 @@ async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &Sha
     match order {
         ImageWork::Missing(mut blobs) => {
             blobs.retain(|blob| !node.blobs.contains(&digit_of(&blob.digest)));
-            (Some(ImageAnswer::Missing { blobs, room_bytes: node.room_bytes }.to_frame()), Code::Ok)
+            (Some(ImageWorkResponse::Missing { blobs, room_bytes: node.room_bytes }.to_frame()), Code::Ok)
         }
         ImageWork::Receive(_) if node.has_broken_disk => (None, Code::Internal),
         ImageWork::Receive(blobs) if received == Vec::from_iter(digits(&blobs).into_iter().flat_map(content)) => {
@@ -157,7 +157,10 @@ async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &Sha
                 _ => "",
             };
             let version = ImageVersion { id, layers, architecture: architecture.into(), ..Default::default() };
-            (Some(ImageAnswer::Described(vec![DescribedImage { names: vec![name], version }]).to_frame()), Code::Ok)
+            (
+                Some(ImageWorkResponse::Described(vec![DescribedImage { names: vec![name], version }]).to_frame()),
+                Code::Ok,
+            )
         }
         ImageWork::Provide { version, .. } => {
             node.unpacked.push(digit_of(&version.id));
@@ -207,7 +210,8 @@ async fn until_kept(server: &Server, nodes: &str, lacking: &[&str]) {
     eventually(&format!("the copies are on {nodes:?}"), || async {
         let image = stored(server).await.map_err(|error| error.to_string())?;
         let is_kept = |version: &ImageVersion| String::from_iter(BTreeSet::from_iter(version.nodes.clone())) == nodes;
-        let lacks = Vec::from_iter([AVAILABLE, REDUNDANT].into_iter().filter(|kind| image.lacks(kind).is_some()));
+        let lacks =
+            Vec::from_iter([AVAILABLE, REDUNDANT].into_iter().filter(|kind| image.false_condition(kind).is_some()));
         if image.status.versions.iter().all(is_kept) && lacks == lacking { Ok(()) } else { Err(format!("{image:?}")) }
     })
     .await;

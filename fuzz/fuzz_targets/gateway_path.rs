@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzz_target;
 use minipod_routing::{
-    matching::{Choice, Matcher},
+    matching::{Matcher, RouteMatch},
     path::{lenient_reading, normalise},
     route::{Action, PathMatch, Route},
 };
@@ -30,12 +30,12 @@ fuzz_target!(|path: &str| {
     assert!(!normal.contains("//") && normal.split('/').all(|segment| segment != "." && segment != ".."));
     let is_below_guard = |path: &str| path == "/a" || path.starts_with("/a/");
     match MATCHER.choose(&normal) {
-        Choice::Route(GUARDED) => assert!(is_below_guard(&normal)),
-        Choice::Route(open) => {
+        RouteMatch::Route(GUARDED) => assert!(is_below_guard(&normal)),
+        RouteMatch::Route(open) => {
             assert!(!is_below_guard(&normal) && !lenient_reading(&normal).is_some_and(|path| is_below_guard(&path)));
             assert!(MATCHER.rewrite(open, &normal, "/d/$2").starts_with("/d/"));
         }
-        Choice::Ambiguous => {}
-        Choice::None => panic!("the last route fits every path"),
+        RouteMatch::Ambiguous => {}
+        RouteMatch::None => panic!("the last route fits every path"),
     }
 });

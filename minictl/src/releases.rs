@@ -1,6 +1,6 @@
 //! Follows the release of a Deployment, and reads what explains its failure.
 
-use minipod_api_types::release_sources::SourceTable;
+use minipod_api_types::rollout_sources::SourceTable;
 use minipod_proto::Kind;
 use minipod_proto::releases::ReleaseVerdict;
 use minipod_proto::v1::{LogsRequest, Object};

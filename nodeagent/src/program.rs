@@ -16,7 +16,7 @@ use crate::pod::failpoints;
 use crate::{report, reset};
 use minipod_client::Servers;
 use minipod_client::daemon::{DaemonLogin, at_servers};
-use minipod_component_base::data_mark::DataMark;
+use minipod_component_base::data_marker::DataMarker;
 use minipod_component_base::shutdown::Shutdown;
 use minipod_component_base::{http, telemetry};
 use minipod_podshim::cgroup::Cgroups;
@@ -77,7 +77,7 @@ fn end(outcome: Result<(), String>) -> ExitCode {
 }
 
 async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
-    minipod_component_base::panics::end_process();
+    minipod_component_base::panics::abort_on_panic();
     telemetry::init().map_err(|error| report::chain(&error))?;
     if !nix::unistd::geteuid().is_root() {
         return Err("this needs root: it makes namespaces, mounts and cgroups".to_owned());
@@ -89,7 +89,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
     let shutdown = Shutdown::on_signals().map_err(|error| format!("take signals: {error}"))?;
     let mut power_off = signal(SignalKind::from_raw(libc::SIGPWR)).map_err(|error| format!("take signals: {error}"))?;
     let periods = config.shutdown_periods()?;
-    let mark = config.data_mark.clone().map(DataMark);
+    let mark = config.data_mark.clone().map(DataMarker);
     let starts = Paths::new(&config.run_dir, &config.data_dir).starts();
     let log_in_with_data = async {
         if let Some(mark) = &mark {
@@ -102,7 +102,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         biased;
         login = log_in_with_data => login?,
         _ = power_off.recv() => return Ok(()),
-        () = shutdown.asked() => return Ok(()),
+        () = shutdown.requested() => return Ok(()),
     };
     if let Some(login) = login.as_ref().filter(|_| !has_servers) {
         config.server = Servers::new(login.servers.iter().map(String::as_str)).map_err(|error| error.to_string())?;
@@ -142,7 +142,7 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
                 agent.shut_down(periods).await;
                 is_shut_down = true;
             }
-            () = shutdown.asked() => {}
+            () = shutdown.requested() => {}
         }
     };
     tokio::select! {

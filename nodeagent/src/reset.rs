@@ -5,7 +5,7 @@ use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use minipod_component_base::data_mark::DataMark;
+use minipod_component_base::data_marker::DataMarker;
 use minipod_fs::file_error;
 use minipod_podshim::cgroup::Cgroups;
 use minipod_podshim::process::Pidfd;
@@ -58,7 +58,7 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     if extent == ResetExtent::All {
         remove_data_dir(&kubelet_dirs, &paths)?;
         // The next agent would otherwise wait for the removed files.
-        let mark = DataMark(config.data_mark.clone().unwrap_or_else(|| INSTALLED_MARK.into()));
+        let mark = DataMarker(config.data_mark.clone().unwrap_or_else(|| INSTALLED_MARK.into()));
         if mark.missing() == Some(paths.starts()) {
             fs::remove_file(&mark.0).map_err(file_error("remove", &mark.0))?;
         }

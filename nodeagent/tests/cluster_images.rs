@@ -1,6 +1,6 @@
 //! The images that belong to the cluster: the node as their keeper, and as a node that fetches them for its pods.
 
-use minipod_cluster_images::{ArchiveFile, ImageAnswer, ImageBlob, ImageRow, ImageVersion, ImageWork};
+use minipod_cluster_images::{ArchiveFile, ImageBlob, ImageRow, ImageVersion, ImageWork, ImageWorkResponse};
 use minipod_nodeagent::image::Digest;
 use minipod_proto::v1::open_stream::Request;
 use minipod_proto::v1::server_message::Message as ToAgent;
@@ -46,19 +46,22 @@ async fn ask(node: &Node, request: Request, data: &[u8]) -> (Vec<Frame>, Code) {
     }
 }
 
-async fn answer(node: &Node, work: ImageWork) -> ImageAnswer {
+async fn answer(node: &Node, work: ImageWork) -> ImageWorkResponse {
     let (frames, code) = ask(node, work.to_request(), &[]).await;
-    frames.into_iter().find_map(ImageAnswer::in_frame).unwrap_or_else(|| panic!("{code:?}\n{}", node.agent_log()))
+    frames.into_iter().find_map(ImageWorkResponse::in_frame).unwrap_or_else(|| panic!("{code:?}\n{}", node.agent_log()))
 }
 
 /// Plays the first half of a load. Returns a current version without keepers.
 async fn upload(node: &Node, (bytes, blob): &(Vec<u8>, ImageBlob), load: u64) -> ImageVersion {
     let missing = answer(node, ImageWork::Missing(vec![blob.clone()])).await;
-    assert!(matches!(&missing, ImageAnswer::Missing { blobs, room_bytes: 1.. } if blobs.len() == 1), "{missing:?}");
+    assert!(
+        matches!(&missing, ImageWorkResponse::Missing { blobs, room_bytes: 1.. } if blobs.len() == 1),
+        "{missing:?}"
+    );
     assert_eq!(ask(node, ImageWork::Receive(vec![blob.clone()]).to_request(), bytes).await.1, Code::Ok);
     let files = vec![ArchiveFile { path: String::new(), blob: blob.clone() }];
     let work = ImageWork::Describe { files, name: NAME.into(), entrypoint: vec!["/busybox".into()] };
-    let ImageAnswer::Described(mut images) = answer(node, work).await else { panic!("another answer") };
+    let ImageWorkResponse::Described(mut images) = answer(node, work).await else { panic!("another answer") };
     ImageVersion { load, current: true, ..images.remove(0).version }
 }
 

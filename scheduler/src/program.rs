@@ -111,12 +111,12 @@ async fn load_credentials(flags: &Flags) -> Result<Options, String> {
 }
 
 async fn serve(flags: Flags) -> Result<(), String> {
-    minipod_component_base::panics::end_process();
+    minipod_component_base::panics::abort_on_panic();
     telemetry::init().map_err(|error| error.to_string())?;
     let shutdown = Shutdown::on_signals().map_err(|error| format!("listen to signals: {error}"))?;
     let options = tokio::select! {
         options = load_credentials(&flags) => options?,
-        () = shutdown.asked() => return Ok(()),
+        () = shutdown.requested() => return Ok(()),
     };
     let client = Client::new(&options).map_err(|error| error.to_string())?;
     let registry = Arc::new(Registry::default());

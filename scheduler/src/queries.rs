@@ -61,12 +61,12 @@ async fn maintain_stream(server: Client, name: String, queries: mpsc::Sender<Que
         // Cancel safe: `serve_stream` is only cancelled at shutdown, when the process is about to end.
         let ended = tokio::select! {
             ended = serve_stream(&server, &name, &queries, &mut pause) => ended,
-            () = shutdown.asked() => return,
+            () = shutdown.requested() => return,
         };
         tracing::debug!(server = %server.servers(), %ended, "the stream of questions has ended");
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            () = shutdown.asked() => return,
+            () = shutdown.requested() => return,
         }
         pause = (pause * 2).min(RECONNECT_PAUSE.1);
     }

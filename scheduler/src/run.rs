@@ -228,7 +228,7 @@ pub async fn run(
     };
     tokio::select! {
         () = lists => {}
-        () = shutdown.asked() => return,
+        () = shutdown.requested() => return,
     }
     tracing::info!(
         nodes = scheduler.planner.core().node_count(),
@@ -277,7 +277,7 @@ pub async fn run(
             }
             () = tokio::time::sleep(due), if !has_queries => {}
             () = std::future::ready(()), if has_queries => {}
-            () = shutdown.asked() => break,
+            () = shutdown.requested() => break,
         }
         woke_at = Instant::now();
 

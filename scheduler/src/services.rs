@@ -18,7 +18,7 @@ pub(crate) fn event(delta: Delta<Service>) -> Option<Event> {
         Delta::Added(service) | Delta::Modified { new: service, .. } => {
             // A selector that cannot be read selects no pod.
             let parsed = ParsedContent::<minipod_api_types::Service>::of_document(&service.document);
-            let is_readable = !parsed.faults.iter().any(|fault| fault.is_within("spec.selector"));
+            let is_readable = !parsed.type_errors.iter().any(|fault| fault.is_within("spec.selector"));
             let labels = if is_readable { parsed.value.spec.selector } else { BTreeMap::new() };
             let selector = ServiceSelector { namespace: service.namespace().to_owned(), labels };
             Some(Event::Service(service.key().into(), selector))

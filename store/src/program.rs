@@ -344,7 +344,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
 
 #[tokio::main]
 async fn serve(args: &Serve) -> Result<(), String> {
-    minipod_component_base::panics::end_process();
+    minipod_component_base::panics::abort_on_panic();
     minipod_component_base::telemetry::init().map_err(|error| with_causes(&error))?;
     minipod_component_base::open_file_limit::raise_open_files();
     let metrics = Arc::new(Registry::default());
@@ -391,7 +391,7 @@ async fn serve(args: &Serve) -> Result<(), String> {
 
     // Cancel safe: both branches only wait.
     let ended = tokio::select! {
-        () = shutdown.asked() => store.shutdown().await,
+        () = shutdown.requested() => store.shutdown().await,
         ended = store.ended() => ended,
     };
 

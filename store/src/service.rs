@@ -371,7 +371,7 @@ impl Store {
     pub fn serve_clients(&mut self, listener: TcpListener, tls: Option<&PeerTls>) {
         let shutdown = self.shutdown.clone();
         let tls = tls.cloned();
-        let shutdown_signal = async move { shutdown.asked().await };
+        let shutdown_signal = async move { shutdown.requested().await };
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let router = server().accept_http1(true).add_routes(self.api.routes_with_probes());
         self.tasks.spawn(async move {
@@ -442,7 +442,7 @@ impl PeerServer {
             let Self { replica, member_state, tls, shutdown } = self;
             let router = server().add_routes(others.add_service(PeerService::server(replica, member_state)));
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-            let shutdown_signal = async move { shutdown.asked().await };
+            let shutdown_signal = async move { shutdown.requested().await };
             let served = match tls {
                 Some(tls) => router.serve_with_incoming_shutdown(tls.accept(incoming), shutdown_signal).await,
                 None => router.serve_with_incoming_shutdown(incoming, shutdown_signal).await,

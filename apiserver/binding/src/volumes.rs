@@ -15,7 +15,7 @@ use minipod_proto::{
     references::Reference,
     v1::{Object, PersistentVolumeClaim as Claim},
 };
-use minipod_volume_binding::{Choice, Host, Inventory, SELECTED_FOR, has_own_storage};
+use minipod_volume_binding::{Host, Inventory, SELECTED_FOR, VolumeChoice, has_own_storage};
 
 use super::execute::Candidate;
 
@@ -85,7 +85,7 @@ impl Volumes {
         self.choices(position, node).map(drop)
     }
 
-    fn choices(&self, position: usize, node: &str) -> Result<Vec<Choice>, String> {
+    fn choices(&self, position: usize, node: &str) -> Result<Vec<VolumeChoice>, String> {
         let Some((entry, keys)) = self.pods.get(position) else { return Ok(Vec::new()) };
         let Some(pod) = entry.object.as_pod() else { return Ok(Vec::new()) };
         let mut own: Vec<&Claim> = keys.iter().filter_map(|key| self.claims.get(key)).collect();

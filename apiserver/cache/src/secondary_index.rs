@@ -55,8 +55,8 @@ impl IndexKey<'_> {
         groups.extend(rules.iter().map(|rule| IndexKey::WithHost(&rule.host)));
         if kind == Some(Kind::Service) {
             let spec = Service::of(object).spec;
-            groups.extend(spec.outer_ports().into_iter().map(IndexKey::WithExternalPort));
-            groups.extend(spec.may_have_outer_addresses().then_some(IndexKey::Exposed));
+            groups.extend(spec.external_ports().into_iter().map(IndexKey::WithExternalPort));
+            groups.extend(spec.may_have_external_addresses().then_some(IndexKey::Exposed));
         }
 
         groups.iter().map(|group| group.digest()).collect()

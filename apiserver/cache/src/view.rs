@@ -75,13 +75,13 @@ impl ClusterView for Cache {
         entries.into_iter().map(|entry| SharedObject(entry)).collect()
     }
 
-    fn pods_with_helper(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
+    fn pods_with_injected_sidecar(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
         shared(self.read().kind(Kind::Pod).with_prefix(&key_prefix(namespace)).filter(|entry| {
             entry.summary.helpers.iter().flat_map(|helpers| &helpers.sources).any(|other| other == source)
         }))
     }
 
-    fn asking_for_sleep(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
+    fn with_sleep_enabled(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
         shared(self.read().kind(kind).in_group(IndexKey::SleepEnabled, &key_prefix(namespace)))
     }
 

@@ -133,7 +133,7 @@ impl Agent {
     pub fn blocking_ends(&mut self) -> (Reader, Writer<Result<TunnelFrame, Status>>) {
         let reader = Reader::new(self.data.take().unwrap_or_else(|| mpsc::channel(1).1));
         let wrap = |piece| frame(Frame::Data(piece));
-        (reader, Writer { messages: self.outbound.clone(), wrap, piece_bytes: FRAME_BYTES })
+        (reader, Writer { messages: self.outbound.clone(), wrap, chunk_bytes: FRAME_BYTES })
     }
 
     /// Answers the work's requests for the files of a repository, until the work ends.

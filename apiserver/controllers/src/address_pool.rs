@@ -180,7 +180,7 @@ mod tests {
             let name = words.split(MARKS).next().expect("a name");
             let mut annotations = json!({"metallb.io/allow-shared-ip": part('+').unwrap_or_default()});
             if name != "old" {
-                annotations[minipod_api_types::dormant::ENFORCED] = "true".into();
+                annotations[minipod_api_types::inactive::ENFORCED] = "true".into();
             }
 
             let port: u16 = part(':').map_or(80, |port| port.parse().expect("a port"));

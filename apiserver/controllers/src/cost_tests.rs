@@ -60,8 +60,8 @@ impl ClusterView for CountingView<'_> {
         self.counted(self.objects.exposed_services())
     }
 
-    fn asking_for_sleep(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
-        self.counted(self.objects.asking_for_sleep(kind, namespace))
+    fn with_sleep_enabled(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
+        self.counted(self.objects.with_sleep_enabled(kind, namespace))
     }
 
     fn obeys_owners(&self, uid: &str) -> bool {

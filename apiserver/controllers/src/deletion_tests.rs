@@ -1,6 +1,6 @@
 //! Controllers that delete user data must spare the objects that only resemble their own.
 
-use minipod_api_types::release_sources::{COPY_OF, COPY_OF_VERSION};
+use minipod_api_types::rollout_sources::{COPY_OF, COPY_OF_VERSION};
 
 use crate::fake::{Cluster, TEMPLATE};
 

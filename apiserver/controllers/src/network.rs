@@ -47,7 +47,7 @@ pub fn slices_of(key: &str, view: &dyn ClusterView) -> Vec<SharedObject> {
 pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Option<ServiceRoute> {
     let service = view.get_typed::<Service>(key)?;
     let spec = &service.spec;
-    let is_enforced = service_traffic::has_traffic_mark(service.meta());
+    let is_enforced = service_traffic::has_traffic_marker(service.meta());
     let wake_timeout_s = slices.iter().filter_map(|slice| sleep::wake_timeout_of(slice.meta())).max();
 
     // The endpoints of a headless Service are only for DNS.

@@ -1,6 +1,6 @@
 //! Checks what objects use of a quota.
 
-use minipod_api_types::{DecodedObject, ResourceQuota, dormant::quota_marks};
+use minipod_api_types::{DecodedObject, ResourceQuota, inactive::quota_markers};
 use minipod_decisions::quota::charge;
 use minipod_proto::{
     Kind, manifest,
@@ -170,6 +170,6 @@ fn finished_moves_and_restores_do_not_count() {
 
 /// Marks a quota as the API server does when a client writes it.
 fn enforce(quota: &mut Object) {
-    let marks = quota_marks(&ResourceQuota::of(quota).spec);
+    let marks = quota_markers(&ResourceQuota::of(quota).spec);
     quota.meta_mut().expect("metadata").annotations.extend(marks);
 }

@@ -98,7 +98,7 @@ impl Scale {
     /// The message for the user.
     pub fn of_built_in(workload: &StoredDocument) -> Result<Scale, String> {
         let fields = workload.workload_fields().ok_or("scaleTargetRef names no workload")?;
-        if let Some(fault) = fields.faults.first() {
+        if let Some(fault) = fields.type_errors.first() {
             return Err(format!("cannot read {} {}: {fault}", workload.kind, workload.name()));
         }
 

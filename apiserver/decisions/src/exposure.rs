@@ -10,7 +10,7 @@ use std::{
     net::{IpAddr, Ipv4Addr},
 };
 
-use minipod_api_types::{Service, ServicePort, ServiceSpec, ServiceType, dormant, service_traffic};
+use minipod_api_types::{Service, ServicePort, ServiceSpec, ServiceType, inactive, service_traffic};
 use minipod_proto::{
     Kind,
     v1::{ConfigMap, Object, ObjectMeta},
@@ -169,7 +169,7 @@ impl Exposure {
         let node_ports =
             spec.ports.iter().filter(|port| port.node_port != 0).filter_map(|port| numbered(port, port.node_port));
         let health_port = Some(spec.health_check_node_port)
-            .filter(|number| *number != 0 && service_traffic::has_traffic_mark(service.meta()));
+            .filter(|number| *number != 0 && service_traffic::has_traffic_marker(service.meta()));
         let health_port = health_port.and_then(|number| numbered(&ServicePort::default(), number));
         Exposure {
             key,
@@ -179,7 +179,7 @@ impl Exposure {
             moving_address: None,
             denied: Vec::new(),
             named_address: named_address(service, spec),
-            sharing_key: sharing_key(service.meta()).filter(|_| dormant::is_enforced(service.meta())).cloned(),
+            sharing_key: sharing_key(service.meta()).filter(|_| inactive::is_enforced(service.meta())).cloned(),
             created_ms: created_ms(service),
             added_ms: entries.filter_map(entry).collect(),
         }
@@ -299,7 +299,7 @@ fn named_address(service: &Object, spec: &ServiceSpec) -> String {
 /// Whether a Service may have a place. This is much faster than making its [`Exposure`].
 #[must_use]
 pub fn may_have_places(service: &Service) -> bool {
-    service.spec.may_have_outer_addresses()
+    service.spec.may_have_external_addresses()
 }
 
 /// The Services other than `key` that have one of these [outer ports](ServiceSpec::outer_ports), in the order of their

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use minipod_api_types::{
     DecodedObject, ParsedContent, QuotaScope, ResourceQuota, ResourceQuotaSpec, ScopeOperator,
     ScopedResourceSelectorRequirement, Service, ServiceType,
-    dormant::{counts_custom, custom_count, limits_nothing},
+    inactive::{counts_custom, custom_count, limits_nothing},
 };
 use minipod_kube_schema::text;
 use minipod_proto::{

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use minipod_api_types::{
     Service, ServiceCIDR, SharedObject,
-    service_cidr::{is_further, usable_network},
+    service_cidr::{is_additional, usable_network},
 };
 use minipod_proto::{
     Kind,
@@ -43,7 +43,7 @@ pub enum RangeStep {
 /// The further ranges in the order of their names. `pods` is the cluster's range of pods.
 #[must_use]
 pub fn further_ranges(view: &dyn ClusterView, pods: Ipv4Net) -> Vec<FurtherRange> {
-    let all = view.list_typed::<ServiceCIDR>("").into_iter().filter(|stored| is_further(stored.meta()));
+    let all = view.list_typed::<ServiceCIDR>("").into_iter().filter(|stored| is_additional(stored.meta()));
     let usable = all.filter_map(|stored| {
         let is_terminating = stored.meta().deletion_timestamp.is_some();
         let network = usable_network(&stored, pods).ok()?;
@@ -71,7 +71,7 @@ fn cluster_ip(service: &SharedObject) -> Option<Ipv4Addr> {
 /// cluster's settings.
 #[must_use]
 pub fn next_step(name: &str, view: &dyn ClusterView, pods: Ipv4Net, services: Ipv4Net, now: Time) -> Option<RangeStep> {
-    let typed = view.get_typed::<ServiceCIDR>(name).filter(|stored| is_further(stored.meta()))?;
+    let typed = view.get_typed::<ServiceCIDR>(name).filter(|stored| is_additional(stored.meta()))?;
     let stored = StoredDocument::of(typed.object().clone())?;
     let network = usable_network(&typed, pods);
     let mut finalizers = stored.meta().finalizers.clone();

@@ -68,7 +68,7 @@ impl<'a> NameCheck<'a> {
         // A daemon behind NAT does not know this address, and version 0.1.2 sends none at all.
         joining.hosts.extend(source.map(|source| source.to_string()));
 
-        NameCheck { registry, members, request, joining, is_local: source.is_some_and(ip::leads_here) }
+        NameCheck { registry, members, request, joining, is_local: source.is_some_and(ip::routes_to_this_host) }
     }
 
     /// Checks the names in the dry run of an API server.

@@ -52,7 +52,7 @@ impl ImageKeepers {
     pub(crate) async fn survey(&self, mut nodes: Vec<String>, blobs: &[ImageBlob]) -> Result<Vec<NodeStock>, Status> {
         let mut kept = HashMap::<String, HashSet<ImageBlob>>::new();
         for version in self.images().iter().flat_map(|image| &image.status.versions) {
-            version.keepers().for_each(|node| kept.entry(node.clone()).or_default().extend(version.blobs()));
+            version.replica_holders().for_each(|node| kept.entry(node.clone()).or_default().extend(version.blobs()));
         }
 
         let states = self.states();

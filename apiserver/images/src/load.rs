@@ -9,10 +9,10 @@ use std::{
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_cluster_images::{
-    ArchiveFile, ClusterImage, DescribedImage, ImageAnswer, ImageBlob, ImageVersion, ImageWork, WANTED_COPIES,
+    ArchiveFile, ClusterImage, DescribedImage, ImageBlob, ImageVersion, ImageWork, ImageWorkResponse, WANTED_COPIES,
     is_digest, object_name, version_for,
 };
-use minipod_decisions::cluster_images::{add_load, can_keep, settle};
+use minipod_decisions::cluster_images::{add_load, can_hold_replicas, settle};
 use minipod_proto::{
     Kind,
     v1::{ClusterImageLoadStart, ClusterImageLoadSummary, cluster_image_load_summary, image_load_summary::PerNode},
@@ -94,9 +94,9 @@ impl ImageLoad {
 
         let ClusterImageLoadStart { name, entrypoint, .. } = self.start.clone();
         let work = ImageWork::Describe { files: files(&self.start), name, entrypoint };
-        let answer = self.keepers.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageAnswer::in_frame).await;
+        let answer = self.keepers.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageWorkResponse::in_frame).await;
         match answer.inspect_err(|error| self.keepers.note_failure(&self.node, error))? {
-            ImageAnswer::Described(images) if !images.is_empty() => Ok(images),
+            ImageWorkResponse::Described(images) if !images.is_empty() => Ok(images),
             _ => Err(Status::internal("it has described no image")),
         }
     }
@@ -164,7 +164,7 @@ impl ImageLoad {
             let Some(node) = entry.object.as_node().filter(|node| node.is_ready()) else { continue };
             let architecture = architecture_of(node);
             architectures.insert(architecture.clone());
-            if !can_keep(node) {
+            if !can_hold_replicas(node) {
                 summary.older_nodes.push(entry.key.clone());
             } else if !self.start.on_demand {
                 nodes.push((entry.key.clone(), architecture));

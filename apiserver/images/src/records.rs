@@ -58,7 +58,7 @@ impl ImageKeepers {
     }
 
     pub(crate) fn holders_of(&self, versions: &[ImageVersion]) -> Vec<String> {
-        let mut holders: Vec<String> = versions.iter().flat_map(ImageVersion::keepers).cloned().collect();
+        let mut holders: Vec<String> = versions.iter().flat_map(ImageVersion::replica_holders).cloned().collect();
         holders.retain(|node| self.registry.cache.has(Kind::Node, node));
         holders.sort();
         holders.dedup();

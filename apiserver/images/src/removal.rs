@@ -75,7 +75,7 @@ impl ImageKeepers {
 
 /// Shows a removed version at its keepers, or at the first node if no keeper is ready.
 fn add_row(summary: &mut ImageListSummary, name: &str, version: &ImageVersion) {
-    let is_keeper = |node: &str| version.keepers().any(|keeper| keeper == node);
+    let is_keeper = |node: &str| version.replica_holders().any(|keeper| keeper == node);
     let has_keeper = summary.nodes.iter().any(|node| is_keeper(&node.node));
     for (index, node) in summary.nodes.iter_mut().enumerate() {
         let is_shown = node.images.iter().any(|image| image.digest == version.id);

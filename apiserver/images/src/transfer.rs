@@ -11,7 +11,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use minipod_apiserver_tunnels::{Tenant, Tunnel, frame};
-use minipod_cluster_images::{BLOB_FRAME_BYTES, ImageAnswer, ImageBlob, ImageVersion, ImageWork};
+use minipod_cluster_images::{BLOB_FRAME_BYTES, ImageBlob, ImageVersion, ImageWork, ImageWorkResponse};
 use minipod_proto::v1::tunnel_frame::Frame;
 use tonic::{Code, Status};
 
@@ -50,14 +50,16 @@ impl ImageKeepers {
     /// Asks a node which of these blobs it lacks.
     pub(crate) async fn stock(&self, node: &str, blobs: &[ImageBlob]) -> Result<NodeStock, Status> {
         let work = ImageWork::Missing(blobs.to_vec());
-        match self.ask(node, (&work, LOOK_TIMEOUT), ImageAnswer::in_frame).await? {
-            ImageAnswer::Missing { blobs: mut missing, room_bytes } => {
+        match self.ask(node, (&work, LOOK_TIMEOUT), ImageWorkResponse::in_frame).await? {
+            ImageWorkResponse::Missing { blobs: mut missing, room_bytes } => {
                 // Otherwise a node could make the server fetch any blob for it.
                 let asked: HashSet<&ImageBlob> = blobs.iter().collect();
                 missing.retain(|blob| asked.contains(blob));
                 Ok(NodeStock { node: node.to_owned(), missing, room_bytes })
             }
-            ImageAnswer::Described(_) => Err(Status::internal(format!("node {node} has given an unexpected answer"))),
+            ImageWorkResponse::Described(_) => {
+                Err(Status::internal(format!("node {node} has given an unexpected answer")))
+            }
         }
     }
 

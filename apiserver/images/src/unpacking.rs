@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use futures_util::future::BoxFuture;
 use minipod_cluster_images::{ImageVersion, ImageWork, version_for};
-use minipod_decisions::cluster_images::can_keep;
+use minipod_decisions::cluster_images::can_hold_replicas;
 use minipod_proto::{
     Kind, images,
     v1::{ImageInfo, Node, tunnel_frame::Frame},
@@ -56,7 +56,7 @@ impl ImageKeepers {
         Box::pin(async move {
             let chosen = nodes.iter().find_map(|name| {
                 let entry = self.registry.cache.get(Kind::Node, name)?;
-                Some((name, architecture_of(entry.object.as_node().filter(|node| can_keep(node))?)))
+                Some((name, architecture_of(entry.object.as_node().filter(|node| can_hold_replicas(node))?)))
             });
             let Some((node, architecture)) = chosen else { return Ok(None) };
             let mut provided = None;

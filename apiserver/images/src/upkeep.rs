@@ -72,7 +72,7 @@ impl ImageUpkeep {
 
             let states = self.states();
             let image = self.write_conditions(name, &states).await?;
-            let mut keepers = image.status.versions.iter().flat_map(ImageVersion::keepers);
+            let mut keepers = image.status.versions.iter().flat_map(ImageVersion::replica_holders);
             let waits = keepers.any(|node| states.get(node).is_some_and(|state| state.is_temporary()));
             Ok((has_failed || waits).then_some(self.node_grace * 4))
         })
@@ -82,14 +82,14 @@ impl ImageUpkeep {
         let now = self.keepers.registry.now();
         let mut was_lost = false;
         let mut update = |image: &mut ClusterImage| {
-            was_lost = image.lacks(AVAILABLE).is_some();
+            was_lost = image.false_condition(AVAILABLE).is_some();
             if !image.status.versions.is_empty() {
                 settle(&mut image.status, states, now);
             }
         };
         let image = self.keepers.edit(name, &mut update).await?;
 
-        if let Some(lack) = image.lacks(AVAILABLE).filter(|_| !was_lost) {
+        if let Some(lack) = image.false_condition(AVAILABLE).filter(|_| !was_lost) {
             // The events of objects without a namespace are in this one.
             let meta = ObjectMeta { namespace: "default".to_owned(), ..image.metadata.clone() };
             let message = format!("no node can give {}: {}", image.spec.image, lack.message);

@@ -12,7 +12,7 @@ use ipnet::Ipv4Net;
 use minipod_api_types::{ServiceBackendPort, ServicePort};
 use minipod_routing::{
     HTTP_PORT, HTTPS_PORT, NAMESPACE, SETTINGS, path,
-    table::{Backend, Ignored, Range, Wake},
+    table::{Backend, IgnoredTraffic, Range, Wake},
 };
 
 use crate::{
@@ -178,15 +178,15 @@ impl ServiceEndpoints<'_> {
     }
 
     /// `None` if all requests to this port are use of the Service's workload.
-    fn ignored(&self, port: u16) -> Option<Ignored> {
+    fn ignored(&self, port: u16) -> Option<IgnoredTraffic> {
         let sleep = self.slices.iter().find_map(|slice| slice.sleep.as_ref())?;
-        let ignored = Ignored {
+        let ignored = IgnoredTraffic {
             is_all: sleep.ports.contains(&port),
             paths: sleep.paths.iter().filter_map(|it| Some(path::normalise(it).ok()?.into_owned())).collect(),
             clients: sleep.ranges.iter().filter_map(|it| Range::try_from(it.clone()).ok()).collect(),
             is_asleep: false,
         };
-        (ignored != Ignored::default()).then_some(Ignored { is_asleep: sleep.is_asleep, ..ignored })
+        (ignored != IgnoredTraffic::default()).then_some(IgnoredTraffic { is_asleep: sleep.is_asleep, ..ignored })
     }
 
     fn endpoints(&self, backend: &BackendRef, port: &str, holder: FindHolder<'_>) -> (Vec<SocketAddr>, Option<Note>) {

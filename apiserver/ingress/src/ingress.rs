@@ -8,7 +8,7 @@ use std::{
 
 use minipod_api_types::{
     self as api, ClusterView, HTTPIngressPath, IngressBackend, IngressClass, IngressSpec, IngressTLS, ParsedContent,
-    PathType, dormant,
+    PathType, inactive,
 };
 use minipod_proto::v1::{Object, ObjectMeta};
 use minipod_routing::class::Classes;
@@ -176,7 +176,7 @@ pub fn enforce(meta: &mut ObjectMeta, spec: &IngressSpec) {
     let has_inner_path = spec.paths().any(|rule| rule.path.len() > 1);
     let may_lose_class = has_inner_path && spec.class(meta).is_some_and(|class| class != minipod_routing::CLASS);
     if may_lose_class || needs_mark(&meta.annotations, spec) {
-        dormant::enforce(meta);
+        inactive::enforce(meta);
     }
 }
 
@@ -229,13 +229,13 @@ impl Ingress {
         let mut notes = Vec::new();
         let mut spec = &content.value.spec;
         let no_rules = IngressSpec::default();
-        if let Some(fault) = content.faults.iter().find(|fault| !fault.is_within("status")) {
+        if let Some(fault) = content.type_errors.iter().find(|fault| !fault.is_within("status")) {
             let message = format!("the gateway cannot read the spec: {}", quoted(&fault.to_string()));
             notes.push(Note::fatal(Stage::Route, "InvalidRule", message));
             spec = &no_rules;
         }
 
-        let is_stored = !dormant::is_enforced(meta) && needs_mark(&meta.annotations, spec);
+        let is_stored = !inactive::is_enforced(meta) && needs_mark(&meta.annotations, spec);
         let (options, of_options) = Options::read(&meta.namespace, &meta.annotations, is_stored);
         notes.extend(of_options);
         let key = format!("{}/{}", meta.namespace, meta.name);

@@ -1,7 +1,7 @@
 //! The annotations of ingress-nginx, other than those for authentication.
 
 use minipod_routing::{
-    route::{Canary, Forward, Protocol, Rate, RequestPart, Sticky},
+    route::{Canary, Forward, Protocol, RateLimit, RequestPart, StickyCookie},
     table::Range,
 };
 use serde_json::{Value as Json, json};
@@ -30,8 +30,12 @@ fn the_options_of_a_backend_reach_its_route() {
         ("session-cookie-samesite", "lax"),
     ]);
 
-    let sticky =
-        Sticky { name: "route".into(), path: "/".into(), max_age_s: Some(172_800), same_site: Some("Lax".into()) };
+    let sticky = StickyCookie {
+        name: "route".into(),
+        path: "/".into(),
+        max_age_s: Some(172_800),
+        same_site: Some("Lax".into()),
+    };
     let want = Forward {
         backend: "a/web:80".into(),
         protocol: Protocol::H2,
@@ -91,10 +95,10 @@ fn source_ranges_and_rates_become_guards() {
     let guards = &table.route(SHOP).guards;
     assert_eq!(guards.allowed, ["192.0.2.0/24", "2001:db8::/32", "198.51.100.7/32"].map(range));
     assert_eq!(guards.denied, [range("192.0.2.9")]);
-    assert_eq!(guards.rate, Some(Rate { per_minute: 600, burst: 20, exempt: vec![range("10.0.0.0/8")] }));
+    assert_eq!(guards.rate, Some(RateLimit { per_minute: 600, burst: 20, exempt: vec![range("10.0.0.0/8")] }));
 
     let table = shop_with(&[("limit-rps", "10"), ("limit-rpm", "30")]);
-    assert_eq!(table.route(SHOP).guards.rate, Some(Rate { per_minute: 30, burst: 150, exempt: Vec::new() }));
+    assert_eq!(table.route(SHOP).guards.rate, Some(RateLimit { per_minute: 30, burst: 150, exempt: Vec::new() }));
 }
 
 #[test]

@@ -17,7 +17,7 @@ use minipod_proto::{
 use minipod_routing::{
     conditions::Request,
     gateway_api::{ApiKind, Port, Source},
-    matching::{Choice, Matcher},
+    matching::{Matcher, RouteMatch},
     route::Action,
     table::Row,
 };
@@ -101,7 +101,7 @@ impl Table {
         let listener = self.port("edge/main:80").and_then(|port| port.listener(host));
         let mut sites = listener.into_iter().flat_map(|it| it.sites(host)).filter_map(|name| self.site(&name));
         let action = sites.find_map(|site| match Matcher::new(&site.routes).expect("patterns").choose_for(&request) {
-            Choice::Route(index) => Some(&site.routes[index].action),
+            RouteMatch::Route(index) => Some(&site.routes[index].action),
             _ => None,
         });
 

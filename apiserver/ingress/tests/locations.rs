@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::HashMap};
 
 use minipod_routing::{
-    matching::{Choice, Matcher},
+    matching::{Matcher, RouteMatch},
     route::Action,
 };
 use regex::Regex;
@@ -132,7 +132,7 @@ fn the_gateway_is_never_more_open_than_ingress_nginx() {
         let matcher = Matcher::new(routes).expect("valid patterns");
 
         for request in REQUESTS {
-            let Choice::Route(index) = matcher.choose(request) else { continue };
+            let RouteMatch::Route(index) = matcher.choose(request) else { continue };
             let route = &routes[index];
             let own = route.guards.allowed.first().map(|range| range.0.to_string());
             match (nginx.guard(request, &mut compiled), route.action == Action::Refuse) {

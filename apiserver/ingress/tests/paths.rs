@@ -3,7 +3,7 @@
 use minipod_api_types::PathType;
 use minipod_apiserver_ingress::paths::Path;
 use minipod_routing::{
-    matching::{Choice, Matcher},
+    matching::{Matcher, RouteMatch},
     route::{Action, Route},
 };
 
@@ -24,7 +24,7 @@ fn a_path_fits_exactly_when_the_gateway_chooses_it() {
         let route = Route { path: path.test.clone(), action: Action::Forward(Box::default()), ..Route::default() };
         let matcher = Matcher::new(&[route]).expect("the gateway can compile every test");
         for request in requests {
-            assert_eq!(path.fits(request), matcher.choose(request) == Choice::Route(0), "{path:?} {request}");
+            assert_eq!(path.fits(request), matcher.choose(request) == RouteMatch::Route(0), "{path:?} {request}");
             fitting += usize::from(path.fits(request));
         }
 

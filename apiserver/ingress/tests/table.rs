@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use fastrand::Rng;
-use minipod_api_types::dormant::ENFORCED;
+use minipod_api_types::inactive::ENFORCED;
 use minipod_apiserver_ingress::{
     endpoints::BackendRef,
     gateway_api::ApiObject,

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use minipod_api_types::{KindContent, ParsedContent, Service, dormant::ENFORCED};
+use minipod_api_types::{KindContent, ParsedContent, Service, inactive::ENFORCED};
 use minipod_apiserver_ingress::{
     gateway_api::{self, ApiObject, GatewayApiOutcome, inner_ports::InnerPorts},
     hosts::{HostPlan, HostRecords},
@@ -18,7 +18,7 @@ use minipod_apiserver_ingress::{
 };
 use minipod_proto::v1::{ObjectMeta, Time};
 use minipod_routing::{
-    matching::{Choice, Matcher, host_name, site_for},
+    matching::{Matcher, RouteMatch, host_name, site_for},
     path::normalise,
     route::{Action, Forward, Route},
     table::{Row, Site},
@@ -226,7 +226,7 @@ impl Table {
         let site = site_for(&host_name(host), |host| self.site(host))?;
         let path = normalise(path).expect("a valid path");
         let matcher = Matcher::new(&site.routes).expect("a gateway can compile every pattern");
-        let Choice::Route(index) = matcher.choose(&path) else { return None };
+        let RouteMatch::Route(index) = matcher.choose(&path) else { return None };
         let sent = match &site.routes[index].action {
             Action::Forward(forward) => forward.rewrite.as_ref().map(|target| matcher.rewrite(index, &path, target)),
             _ => None,

@@ -39,5 +39,7 @@ fn version_problems(path: &str, version: &ImageVersion) -> Vec<Problem> {
     let digests = version.digests().chain(layers).chain(version.config.iter().map(|config| &config.digest));
     let malformed = digests.filter(|digest| !is_digest(digest));
     let malformed = malformed.map(|digest| Problem::invalid(path, digest, "a digest is sha256: and 64 hex digits"));
-    malformed.chain(version.keepers().filter_map(|node| name(format!("{path}.nodes"), node, dns_subdomain))).collect()
+    malformed
+        .chain(version.replica_holders().filter_map(|node| name(format!("{path}.nodes"), node, dns_subdomain)))
+        .collect()
 }

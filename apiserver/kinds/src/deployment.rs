@@ -1,6 +1,6 @@
 //! The strategy of Deployments, and the rules for the annotations of guarded releases.
 
-use minipod_api_types::release_sources::{self, COPIES, PINNED_IMAGES};
+use minipod_api_types::rollout_sources::{self, COPIES, PINNED_IMAGES};
 use minipod_proto::{
     Kind, names,
     problem::{Problem, near},
@@ -58,7 +58,7 @@ fn all_release_problems(object: &ObjectDraft) -> Vec<Problem> {
     }
 
     let mut problems = ReleaseSettings::problems(&meta.annotations);
-    let wrong = release_sources::ignored(meta).find_map(|entry| match entry {
+    let wrong = rollout_sources::ignored(meta).find_map(|entry| match entry {
         Ok(source) => names::dns_subdomain(&source.name).is_err().then(|| source.to_string()),
         Err(text) => Some(text.to_owned()),
     });

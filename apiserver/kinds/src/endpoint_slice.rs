@@ -1,6 +1,6 @@
 //! The strategy of EndpointSlices.
 
-use minipod_api_types::service_traffic::{HEADLESS, TRAFFIC_MARK, has_traffic_mark};
+use minipod_api_types::service_traffic::{HEADLESS, TRAFFIC_MARKER, has_traffic_marker};
 use minipod_proto::{sleep::WAKE_TIMEOUT, sleep_ignore::OF_SLICE};
 
 use crate::{Generation, KindFacts, ObjectDraft, WriteContext, shared::records, strategy::Strategy};
@@ -19,12 +19,12 @@ impl Strategy for EndpointSliceStrategy {
     /// Gives the label [`HEADLESS`] its effect. Only a client's write does so, because the controller also copies the
     /// label from a Service on which it has no effect yet.
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
-        let counts = context.client.is_some() || old.is_some_and(|old| has_traffic_mark(old.meta()));
+        let counts = context.client.is_some() || old.is_some_and(|old| has_traffic_marker(old.meta()));
         let meta = new.meta_mut();
         if counts && meta.labels.contains_key(HEADLESS) {
-            meta.annotations.insert(TRAFFIC_MARK.to_owned(), "true".to_owned());
+            meta.annotations.insert(TRAFFIC_MARKER.to_owned(), "true".to_owned());
         } else {
-            meta.annotations.remove(TRAFFIC_MARK);
+            meta.annotations.remove(TRAFFIC_MARKER);
         }
     }
 }
@@ -41,7 +41,7 @@ mod tests {
         let mut slice = Object::empty(Kind::EndpointSlice);
         let meta = slice.meta_mut().expect("metadata");
         meta.labels.extend(has_label.then(|| (HEADLESS.to_owned(), String::new())));
-        meta.annotations.extend(has_mark.then(|| (TRAFFIC_MARK.to_owned(), "true".to_owned())));
+        meta.annotations.extend(has_mark.then(|| (TRAFFIC_MARKER.to_owned(), "true".to_owned())));
         slice
     }
 
@@ -58,7 +58,7 @@ mod tests {
             let mut new = slice(has_label, !want);
             on_objects::prepare_update(&slice(true, was_marked), &mut new, Subresource::None, &context)
                 .expect("prepared");
-            assert_eq!(has_traffic_mark(new.meta()), want, "{} {was_marked} {has_label}", client.is_some());
+            assert_eq!(has_traffic_marker(new.meta()), want, "{} {was_marked} {has_label}", client.is_some());
         }
     }
 }

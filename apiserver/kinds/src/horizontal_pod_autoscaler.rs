@@ -1,6 +1,6 @@
-//! The strategy of HorizontalPodAutoscalers. The write of a client gives a [`dormant`] one its effect.
+//! The strategy of HorizontalPodAutoscalers. The write of a client gives a [`inactive`] one its effect.
 
-use minipod_api_types::{HorizontalPodAutoscaler, dormant};
+use minipod_api_types::{HorizontalPodAutoscaler, inactive};
 
 use crate::{ObjectDraft, WriteContext, strategy::Strategy};
 
@@ -10,8 +10,8 @@ impl Strategy for HorizontalPodAutoscalerStrategy {
     type Resource = ObjectDraft;
 
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
-        if context.client.is_some() && dormant::has_later_features(&new.typed::<HorizontalPodAutoscaler>().spec) {
-            dormant::enforce(new.meta_mut());
+        if context.client.is_some() && inactive::uses_opt_in_features(&new.typed::<HorizontalPodAutoscaler>().spec) {
+            inactive::enforce(new.meta_mut());
         }
     }
 }

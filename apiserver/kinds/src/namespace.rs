@@ -1,6 +1,6 @@
 //! The strategy of namespaces.
 
-use minipod_api_types::dormant::{NAMESPACE_CONTENTS, enforce_finalizers, has_dormant_finalizers};
+use minipod_api_types::inactive::{NAMESPACE_CONTENTS, enforce_finalizers, has_inactive_finalizers};
 use minipod_kube_schema::RuleError;
 use minipod_proto::{
     Resource,
@@ -46,7 +46,7 @@ impl Strategy for NamespaceStrategy {
         new.status.clone_from(&old.status);
         // The spec has only the finalizers, which the subresource `finalize` changes. Dormant ones may be dropped by
         // the write that would give them their effect.
-        if !has_dormant_finalizers(old) {
+        if !has_inactive_finalizers(old) {
             new.spec.clone_from(&old.spec);
         }
         if context.client.is_some() {

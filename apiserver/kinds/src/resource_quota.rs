@@ -3,7 +3,7 @@
 //! An earlier release stored some of them without effect. The write of a client gives them their effect. The write of a
 //! controller does not, because nobody has looked at the object then.
 
-use minipod_api_types::{ResourceQuota, dormant};
+use minipod_api_types::{ResourceQuota, inactive};
 
 use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 
@@ -15,7 +15,7 @@ impl Strategy for ResourceQuotaStrategy {
 
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if old.is_none() || context.client.is_some() {
-            let marks = dormant::quota_marks(&new.typed::<ResourceQuota>().spec);
+            let marks = inactive::quota_markers(&new.typed::<ResourceQuota>().spec);
             new.meta_mut().annotations.extend(marks);
         }
     }

@@ -1,6 +1,6 @@
-//! The strategy of Secrets. The write of a client gives a [`dormant`] one its effect.
+//! The strategy of Secrets. The write of a client gives a [`inactive`] one its effect.
 
-use minipod_api_types::dormant;
+use minipod_api_types::inactive;
 use minipod_proto::{Resource, v1::Secret};
 
 use crate::{WriteContext, strategy::Strategy};
@@ -11,8 +11,8 @@ impl Strategy for SecretStrategy {
     type Resource = Secret;
 
     fn prepare_write(&self, _: Option<&Secret>, new: &mut Secret, context: &WriteContext) {
-        if context.client.is_some() && new.r#type == dormant::TOKEN_SECRET {
-            dormant::enforce(new.meta_mut());
+        if context.client.is_some() && new.r#type == inactive::TOKEN_SECRET {
+            inactive::enforce(new.meta_mut());
         }
     }
 }

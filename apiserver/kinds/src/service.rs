@@ -3,7 +3,7 @@
 //! The changes are made in JSON, because a value of a wrong type must stay until validation refuses it.
 
 use minipod_api_types::{
-    Service, ServiceType, dormant,
+    Service, ServiceType, inactive,
     service_traffic::{self, HEALTH_PORT, SOURCE_RANGES},
 };
 use minipod_decisions::exposure::{ADDED_AT, sharing_key};
@@ -60,7 +60,7 @@ impl Strategy for ServiceStrategy {
         }
 
         let old_spec = &old.content()["spec"];
-        let has_health_port = service_traffic::has_traffic_mark(old.meta()) && !old_spec[HEALTH_PORT].is_null();
+        let has_health_port = service_traffic::has_traffic_marker(old.meta()) && !old_spec[HEALTH_PORT].is_null();
         new.edit_content(|content| {
             if let Some(spec) = content["spec"].as_object_mut() {
                 keep_cluster_ip(old_spec, spec);
@@ -76,7 +76,7 @@ impl Strategy for ServiceStrategy {
 
     /// Balancers outside keep checking the port that they have seen first.
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-        let Some(old) = old.filter(|old| service_traffic::has_traffic_mark(old.meta())) else { return Vec::new() };
+        let Some(old) = old.filter(|old| service_traffic::has_traffic_marker(old.meta())) else { return Vec::new() };
         let [stored, sent] = [old, new].map(|service| service.typed::<Service>().spec.health_check_node_port);
         let rule = "field is immutable: keep the port, or leave the field out";
         let has_changed = stored != 0 && sent != 0 && stored != sent;
@@ -110,32 +110,32 @@ pub(crate) fn annotation_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) 
 /// Earlier releases stored a wish to share an address without effect, and an upgrade must open no port.
 fn mark_sharing(new: &mut ObjectDraft, context: &WriteContext) {
     if context.client.is_some() && sharing_key(new.meta()).is_some() {
-        dormant::enforce(new.meta_mut());
+        inactive::enforce(new.meta_mut());
     }
 }
 
-/// Sets or removes [`service_traffic::TRAFFIC_MARK`].
+/// Sets or removes [`service_traffic::TRAFFIC_MARKER`].
 ///
 /// The API server itself writes the Service of a Gateway. Such a write counts if it changes the wishes, because then a
 /// user has changed the Gateway. The health port is an exception: it comes and goes with the cluster's pool.
 fn mark_traffic(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
     let content = new.typed_with_faults::<Service>();
-    let wishes = service_traffic::rules_needing_mark(new.meta(), &content);
+    let wishes = service_traffic::rules_needing_marker(new.meta(), &content);
     let is_of_user = |wish: &&&str| **wish != HEALTH_PORT;
     let changes_wishes = |old: &ObjectDraft| {
         let stored = old.typed_with_faults::<Service>();
-        let old_wishes = service_traffic::rules_needing_mark(old.meta(), &stored);
+        let old_wishes = service_traffic::rules_needing_marker(old.meta(), &stored);
         !old_wishes.iter().filter(is_of_user).eq(wishes.iter().filter(is_of_user))
             || service_traffic::source_ranges(old.meta(), &stored)
                 != service_traffic::source_ranges(new.meta(), &content)
     };
     let counts = context.client.is_some()
-        || old.is_none_or(|old| service_traffic::has_traffic_mark(old.meta()) || changes_wishes(old));
+        || old.is_none_or(|old| service_traffic::has_traffic_marker(old.meta()) || changes_wishes(old));
     let annotations = &mut new.meta_mut().annotations;
     if counts && !wishes.is_empty() {
-        annotations.insert(service_traffic::TRAFFIC_MARK.to_owned(), "true".to_owned());
+        annotations.insert(service_traffic::TRAFFIC_MARKER.to_owned(), "true".to_owned());
     } else {
-        annotations.remove(service_traffic::TRAFFIC_MARK);
+        annotations.remove(service_traffic::TRAFFIC_MARKER);
     }
 }
 
@@ -253,7 +253,7 @@ mod tests {
                 .meta_mut()
                 .expect("metadata")
                 .annotations
-                .insert(service_traffic::TRAFFIC_MARK.into(), "true".into());
+                .insert(service_traffic::TRAFFIC_MARKER.into(), "true".into());
 
             let mut created = forged.clone();
             on_objects::prepare_create(&mut created, &WriteContext::default()).expect("prepared");
@@ -264,15 +264,15 @@ mod tests {
                 update(&created, stored.clone(), Subresource::None, None),
                 created,
             ];
-            let marks = written.map(|service| service_traffic::has_traffic_mark(service.meta()));
+            let marks = written.map(|service| service_traffic::has_traffic_marker(service.meta()));
             assert_eq!(marks, [false, false, has_wish, has_wish, has_wish], "{meta} {spec}");
         }
 
         let [old, new] = ["192.0.2.0/24", "192.0.2.0/25"].map(|ranges| service(&annotated(ranges), LOCAL));
-        assert!(service_traffic::has_traffic_mark(update(&old, new, Subresource::None, None).meta()));
+        assert!(service_traffic::has_traffic_marker(update(&old, new, Subresource::None, None).meta()));
         let [old, new] =
             ["type: ClusterIP", LOCAL].map(|spec| service("labels: {service.kubernetes.io/headless: ''}", spec));
-        assert!(!service_traffic::has_traffic_mark(update(&old, new, Subresource::None, None).meta()));
+        assert!(!service_traffic::has_traffic_marker(update(&old, new, Subresource::None, None).meta()));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The strategy of ServiceCIDRs.
 
-use minipod_api_types::dormant;
+use minipod_api_types::inactive;
 
 use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 
@@ -13,7 +13,7 @@ impl Strategy for ServiceCidrStrategy {
     /// Earlier releases stored ServiceCIDRs without effect, and the machines' network may use such a range.
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() {
-            dormant::enforce(new.meta_mut());
+            inactive::enforce(new.meta_mut());
         }
     }
 }

@@ -1,4 +1,4 @@
-use minipod_api_types::dormant::{self, Dormancy};
+use minipod_api_types::inactive::{self, InactiveFeature};
 use minipod_identity::User;
 use minipod_proto::{manifest, v1::Document};
 
@@ -52,7 +52,7 @@ fn invalid_content_is_a_problem() {
 
 #[test]
 fn only_a_client_gives_a_dormant_object_its_effect() {
-    let is_dormant = |object: &Object| Dormancy::of(object).is_some();
+    let is_dormant = |object: &Object| InactiveFeature::of(object).is_some();
     for stored in [
         object(Kind::ValidatingAdmissionPolicyBinding, "spec: {policyName: a, validationActions: [Deny]}"),
         object(Kind::Namespace, "spec: {finalizers: [example.com/a]}"),
@@ -87,7 +87,7 @@ fn an_update_removes_only_dormant_finalizers_of_a_namespace() {
     let enforced = updated(&dormant, dormant.clone(), Some(&client)).expect("valid");
     for (stored, waits) in [(dormant, false), (enforced, true)] {
         let new = updated(&stored, object(Kind::Namespace, ""), Some(&client)).expect("valid");
-        assert_eq!(dormant::waits_for_finalizers(&new), waits);
+        assert_eq!(inactive::waits_for_finalizers(&new), waits);
     }
 }
 
@@ -173,7 +173,7 @@ fn the_annotations_for_releases_are_checked_and_take_effect_with_a_write_of_a_cl
 
 #[test]
 fn the_annotations_for_sleep_are_checked_and_take_effect_with_a_write_of_a_client() {
-    use minipod_api_types::dormant::is_enforced;
+    use minipod_api_types::inactive::is_enforced;
     use minipod_proto::sleep::AFTER;
 
     for kind in [Kind::Deployment, Kind::StatefulSet] {

@@ -3,7 +3,7 @@
 //! An earlier release stored some of them without effect. The write of a client gives them their effect. The write of a
 //! controller does not, because nobody has looked at the object then.
 
-use minipod_api_types::dormant::{enforce, is_enforced};
+use minipod_api_types::inactive::{enforce, is_enforced};
 use minipod_apiserver_policies as policies;
 use minipod_proto::problem::Problem;
 

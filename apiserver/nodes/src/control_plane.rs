@@ -28,7 +28,7 @@ pub fn labelled(node: &Node, servers: &[String], cache: &Cache) -> Option<Node> 
 
 /// Whether a node that registers from this machine also describes this machine. The nodes behind a proxy do not.
 pub(crate) fn names_this_machine(node: &Node, servers: &[String]) -> bool {
-    names_a_server(node, servers) || addresses(node).filter_map(|own| own.parse().ok()).any(ip::leads_here)
+    names_a_server(node, servers) || addresses(node).filter_map(|own| own.parse().ok()).any(ip::routes_to_this_host)
 }
 
 fn hosts(servers: &[String]) -> impl Iterator<Item = &str> {

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use minipod_apiserver_cache::{Cache, Filter, Subscription, WatchTermination, wire::EncodedMessage};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_cluster_images::{ClusterImage, ImageRow};
-use minipod_decisions::cluster_images::{can_keep, versions_told_to};
+use minipod_decisions::cluster_images::{can_hold_replicas, versions_told_to};
 use minipod_proto::{
     Kind,
     v1::{ClusterImageChanges, ServerMessage, server_message},
@@ -27,7 +27,7 @@ pub(super) struct AgentImages {
 impl AgentImages {
     /// `None` if the node's agent is of an earlier release.
     pub(super) fn new(cache: &Arc<Cache>, node: &str) -> Result<Option<AgentImages>, ApiError> {
-        if !cache.get(Kind::Node, node).is_some_and(|entry| entry.object.as_node().is_some_and(can_keep)) {
+        if !cache.get(Kind::Node, node).is_some_and(|entry| entry.object.as_node().is_some_and(can_hold_replicas)) {
             return Ok(None);
         }
         let filter = Filter::parse(Kind::ClusterImage, "", "", "")?;

@@ -7,7 +7,7 @@ use minipod_api_types::{
     AdmissionWebhook, FailurePolicy, JsonField, KindContent, MatchResources, MutatingAdmissionPolicy,
     MutatingAdmissionPolicySpec, ParameterNotFoundAction, ParsedContent, ValidatingAdmissionPolicy,
     ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicyBindingSpec, ValidatingAdmissionPolicySpec,
-    ValidationAction, ValidationReason, WrongValue,
+    ValidationAction, ValidationReason, ValueTypeError,
 };
 use minipod_apiserver_cel::Expression;
 use minipod_kube_schema::{review, text};
@@ -139,11 +139,11 @@ impl Webhook {
     /// `failurePolicy` decides.
     pub fn read(element: &Json, is_mutating: bool) -> Result<Webhook, Problem> {
         let mut spec = AdmissionWebhook::default();
-        let mut faults = Vec::new();
-        spec.read(element.clone(), &mut faults);
+        let mut type_errors = Vec::new();
+        spec.read(element.clone(), &mut type_errors);
         let tolerated = ["clientConfig", "admissionReviewVersions", "sideEffects"];
-        faults.retain(|fault| !tolerated.iter().any(|field| fault.is_within(field)));
-        refuse_faults(&faults)?;
+        type_errors.retain(|fault| !tolerated.iter().any(|field| fault.is_within(field)));
+        refuse_faults(&type_errors)?;
 
         let rules = MatchResources {
             resource_rules: spec.rules.clone(),
@@ -167,11 +167,11 @@ impl Webhook {
 
 fn content<T: KindContent>(object: &Json) -> Result<T, Problem> {
     let parsed = ParsedContent::<T>::of_json(object.clone());
-    refuse_faults(&parsed.faults).map(|()| parsed.value)
+    refuse_faults(&parsed.type_errors).map(|()| parsed.value)
 }
 
-fn refuse_faults(faults: &[WrongValue]) -> Result<(), Problem> {
-    faults.first().map_or(Ok(()), |fault| Err(Problem::new(fault.path.clone(), format!("want {}", fault.wanted))))
+fn refuse_faults(type_errors: &[ValueTypeError]) -> Result<(), Problem> {
+    type_errors.first().map_or(Ok(()), |fault| Err(Problem::new(fault.path.clone(), format!("want {}", fault.wanted))))
 }
 
 /// The expressions of one object, by their texts. Each is compiled at its first use, so a policy that matches no

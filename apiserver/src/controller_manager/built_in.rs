@@ -1,7 +1,7 @@
 //! The objects that every cluster has, apart from cluster roles and from objects that follow the API servers' keys and
 //! addresses. An API server creates the missing ones at its start, and the Services after each deletion.
 
-use minipod_api_types::dormant::DEFAULT_SERVICE_CIDR;
+use minipod_api_types::inactive::DEFAULT_SERVICE_CIDR;
 use minipod_apiserver_kinds::BUILT_IN_CLASSES;
 use minipod_apiserver_write::{registry::addresses::API_SERVICE, settings::ServiceRange};
 use minipod_decisions::Conditions;

@@ -123,7 +123,7 @@ impl Controllers {
         };
         tokio::select! {
             () = follow_settings => {}
-            () = shutdown.asked() => self.leader.resign().await,
+            () = shutdown.requested() => self.leader.resign().await,
         }
     }
 

@@ -7,7 +7,7 @@ use futures_util::{
     future::join_all,
     stream::{self, BoxStream},
 };
-use minipod_api_types::{Service, dormant::DEFAULT_SERVICE_CIDR};
+use minipod_api_types::{Service, inactive::DEFAULT_SERVICE_CIDR};
 use minipod_apiserver_cache::{entry::CachedObject, uid_digest};
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_write::{

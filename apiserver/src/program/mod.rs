@@ -15,7 +15,7 @@ use clap::FromArgMatches;
 use flags::{Args, FlagsError};
 use minipod_apiserver_members::growth::{MemberRecord, has_log};
 use minipod_component_base::{
-    data_mark::DataMark,
+    data_marker::DataMarker,
     shutdown::Shutdown,
     telemetry::{self, TelemetryError},
 };
@@ -73,7 +73,7 @@ fn parse(words: Vec<OsString>) -> Args {
 }
 
 fn run(args: Args) -> Result<(), MainError> {
-    minipod_component_base::panics::end_process();
+    minipod_component_base::panics::abort_on_panic();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     // The connection to a collector of traces needs the runtime.
     runtime.block_on(async { telemetry::init() })?;
@@ -84,7 +84,7 @@ fn run(args: Args) -> Result<(), MainError> {
 async fn serve(args: Args) -> Result<(), MainError> {
     let shutdown = Shutdown::on_signals()?;
     let config = args.config()?;
-    let marked = args.data_mark.clone().map(DataMark).zip(config.store.dir());
+    let marked = args.data_mark.clone().map(DataMarker).zip(config.store.dir());
     let join = async {
         if let Some((mark, dir)) = &marked {
             if mark.0.exists() && !has_store(dir) {
@@ -96,7 +96,7 @@ async fn serve(args: Args) -> Result<(), MainError> {
     };
     tokio::select! {
         joined = join => joined.map_err(MainError::Join)?,
-        () = shutdown.asked() => return Ok(()),
+        () = shutdown.requested() => return Ok(()),
     }
 
     let store = config.store.clone();

@@ -103,7 +103,7 @@ pub async fn serve(
         .layer(guard)
         .layer(kubernetes)
         .add_routes(services);
-    server.serve_with_incoming_shutdown(connections, async move { shutdown.asked().await }).await
+    server.serve_with_incoming_shutdown(connections, async move { shutdown.requested().await }).await
 }
 
 /// Puts all services together.

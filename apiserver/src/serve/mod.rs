@@ -282,7 +282,7 @@ async fn serve(
     shutdown: Shutdown,
 ) -> Result<(), ServeError> {
     let drained = async {
-        shutdown.asked().await;
+        shutdown.requested().await;
         tokio::time::sleep(DRAIN).await;
     };
 

@@ -81,7 +81,7 @@ impl ContactTask {
             // Cancel safe: a sleep.
             tokio::select! {
                 () = tokio::time::sleep(if outcome.is_ok() { every } else { every.min(MAX_RETRY_PAUSE) }) => {}
-                () = shutdown.asked() => return,
+                () = shutdown.requested() => return,
             }
         }
     }
@@ -139,7 +139,7 @@ impl ContactTask {
             // Cancel safe: a tick that is not consumed comes again.
             tokio::select! {
                 _ = tick.tick() => {}
-                () = shutdown.asked() => return,
+                () = shutdown.requested() => return,
             }
 
             // This regular reading notices the clock's jumps for all timers of the server.

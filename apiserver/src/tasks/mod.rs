@@ -96,7 +96,7 @@ fn spawn_boxed(task: BoxFuture<'static, ()>, shutdown: Shutdown) {
     tokio::spawn(async move {
         tokio::select! {
             () = task => {}
-            () = shutdown.asked() => {}
+            () = shutdown.requested() => {}
         }
     });
 }

@@ -14,7 +14,7 @@ impl ParsedContent<CertificateSigningRequest> {
     pub fn awaits_built_in_signer(&self) -> bool {
         let signer = self.value.spec.signer_name.as_str();
         let status = &self.value.status;
-        self.faults.is_empty()
+        self.type_errors.is_empty()
             && (signer == CLIENT_SIGNER || KUBELET_SIGNERS.contains(&signer))
             && status.certificate.is_empty()
             && status.conditions.iter().any(|condition| condition.r#type == "Approved" && condition.status == "True")

@@ -6,7 +6,7 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use crate::value::{JsonField, WrongValue};
+use crate::value::{JsonField, ValueTypeError};
 
 /// The type of a kind: all fields of an object but `apiVersion`, `kind` and `metadata`.
 pub trait KindContent: JsonField + Default + Send + Sync + 'static {
@@ -41,16 +41,16 @@ pub struct ParsedContent<T> {
     /// The content. A wrong value is its type's default in it.
     pub value: T,
     /// The wrong values.
-    pub faults: Vec<WrongValue>,
+    pub type_errors: Vec<ValueTypeError>,
 }
 
 /// An object has a value of a wrong type.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("cannot read {kind} {name}: {fault}")]
-pub struct UnreadableObject {
+#[error("cannot read {kind} {name}: {type_error}")]
+pub struct UnreadableObjectError {
     kind: Kind,
     name: String,
-    fault: WrongValue,
+    type_error: ValueTypeError,
 }
 
 impl<T: KindContent> ParsedContent<T> {
@@ -73,7 +73,7 @@ impl<T: KindContent> ParsedContent<T> {
             fields.retain(|name, _| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
         }
         let mut parsed = ParsedContent::<T>::default();
-        parsed.value.read(json, &mut parsed.faults);
+        parsed.value.read(json, &mut parsed.type_errors);
         parsed
     }
 
@@ -81,10 +81,12 @@ impl<T: KindContent> ParsedContent<T> {
     ///
     /// # Errors
     /// With the first wrong value.
-    pub fn checked(&self, meta: &ObjectMeta) -> Result<&T, UnreadableObject> {
-        match self.faults.first() {
+    pub fn checked(&self, meta: &ObjectMeta) -> Result<&T, UnreadableObjectError> {
+        match self.type_errors.first() {
             None => Ok(&self.value),
-            Some(fault) => Err(UnreadableObject { kind: T::KIND, name: meta.name.clone(), fault: fault.clone() }),
+            Some(type_error) => {
+                Err(UnreadableObjectError { kind: T::KIND, name: meta.name.clone(), type_error: type_error.clone() })
+            }
         }
     }
 
@@ -92,7 +94,7 @@ impl<T: KindContent> ParsedContent<T> {
     ///
     /// # Errors
     /// With the first wrong value.
-    pub fn into_checked(self, meta: &ObjectMeta) -> Result<T, UnreadableObject> {
+    pub fn into_checked(self, meta: &ObjectMeta) -> Result<T, UnreadableObjectError> {
         self.checked(meta)?;
         Ok(self.value)
     }

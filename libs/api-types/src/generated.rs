@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 
 use crate::{
     content::{KindContent, ParsedContent, SpecAndStatus},
-    value::{FieldReader, FieldWriter, IntOrString, JsonField, OtherFields, WrongValue},
+    value::{FieldReader, FieldWriter, IntOrString, JsonField, OtherFields, ValueTypeError},
 };
 
 macro_rules! json_form {
@@ -43,9 +43,9 @@ macro_rules! words {
         }
 
         impl JsonField for $name {
-            fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
+            fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
                 let mut word = String::new();
-                word.read(json, faults);
+                word.read(json, type_errors);
                 *self = match word.as_str() {
                     $($word => $name::$variant,)*
                     _ if word.is_empty() => $name::default(),

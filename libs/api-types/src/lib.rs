@@ -10,7 +10,7 @@
 //! - Pod templates stay JSON, so that no hash of a template changes.
 //! - An enum has the variant `Unknown` for a word that it lacks, and a struct has `other_fields`. So a write keeps what
 //!   a later release has stored.
-//! - A value of a wrong type reads as its type's default, and leaves a [`WrongValue`]. The API server refuses such
+//! - A value of a wrong type reads as its type's default, and leaves a [`ValueTypeError`]. The API server refuses such
 //!   values, so only a direct write to the store makes one. The controller of such a workload warns and changes
 //!   nothing. Such a NetworkPolicy, quota or LimitRange denies. Readers of other kinds go on with the other fields, so
 //!   that nodes keep routing to a Service, for example.
@@ -28,11 +28,11 @@
 
 mod certificate_request;
 mod content;
-pub mod dormant;
+pub mod inactive;
 #[macro_use]
 mod generated;
 mod network;
-pub mod release_sources;
+pub mod rollout_sources;
 pub mod service_cidr;
 pub mod service_traffic;
 mod shared;
@@ -46,10 +46,10 @@ mod view;
 mod workload;
 
 pub use certificate_request::CLIENT_SIGNER;
-pub use content::{KindContent, ParsedContent, SpecAndStatus, UnreadableObject};
+pub use content::{KindContent, ParsedContent, SpecAndStatus, UnreadableObjectError};
 pub use generated::*;
 pub use shared::{DecodedObject, SharedObject, TypedObject};
 pub use spec_change::has_new_spec;
-pub use value::{IntOrString, JsonField, OtherFields, WrongValue};
+pub use value::{IntOrString, JsonField, OtherFields, ValueTypeError};
 pub use view::ClusterView;
-pub use workload::{SelectorProblem, WorkloadFields};
+pub use workload::{WorkloadFields, WorkloadSelectorError};

@@ -18,7 +18,7 @@ impl ParsedContent<Service> {
     pub fn pod_selector(&self) -> Option<selector::LabelSelector> {
         let labels = self.value.spec.selected_labels()?;
         let message = LabelSelector { match_labels: labels.clone(), ..LabelSelector::default() };
-        let is_readable = !self.faults.iter().any(|fault| fault.is_within("spec.selector"));
+        let is_readable = !self.type_errors.iter().any(|type_error| type_error.is_within("spec.selector"));
         selector::LabelSelector::from_message(&message).ok().filter(|_| is_readable)
     }
 }
@@ -38,14 +38,14 @@ impl ServiceSpec {
 
     /// Whether the Service may ask for its ports at other addresses than its cluster IP.
     #[must_use]
-    pub fn may_have_outer_addresses(&self) -> bool {
+    pub fn may_have_external_addresses(&self) -> bool {
         self.r#type == ServiceType::LoadBalancer || !self.external_ips.is_empty()
     }
 
     /// The numbers of all ports that the Service may ask for outside of its cluster IP.
     #[must_use]
-    pub fn outer_ports(&self) -> BTreeSet<u64> {
-        let own = self.ports.iter().map(|port| port.port).filter(|_| self.may_have_outer_addresses());
+    pub fn external_ports(&self) -> BTreeSet<u64> {
+        let own = self.ports.iter().map(|port| port.port).filter(|_| self.may_have_external_addresses());
         let of_nodes = self.ports.iter().map(|port| port.node_port).chain([self.health_check_node_port]);
         own.chain(of_nodes.filter(|number| *number != 0)).filter_map(|number| number.try_into().ok()).collect()
     }

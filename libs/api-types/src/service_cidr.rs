@@ -9,7 +9,7 @@ use minipod_proto::{
 
 use crate::{
     ServiceCIDR,
-    dormant::{self, DEFAULT_SERVICE_CIDR},
+    inactive::{self, DEFAULT_SERVICE_CIDR},
 };
 
 /// The addresses of this machine, loopback, link-local and multicast.
@@ -23,8 +23,8 @@ const SPECIAL: [Ipv4Net; 4] = [
 /// Whether a ServiceCIDR is a *further range*: it is not dormant, and it is not [`DEFAULT_SERVICE_CIDR`], which only
 /// shows the cluster's setting.
 #[must_use]
-pub fn is_further(meta: &ObjectMeta) -> bool {
-    meta.name != DEFAULT_SERVICE_CIDR && dormant::is_enforced(meta)
+pub fn is_additional(meta: &ObjectMeta) -> bool {
+    meta.name != DEFAULT_SERVICE_CIDR && inactive::is_enforced(meta)
 }
 
 /// The IPv4 network of a further range. `pods` is the cluster's range of pods.

@@ -1,7 +1,7 @@
 //! The fields, labels and annotations by which a Service limits or steers its traffic.
 //!
 //! Earlier releases stored them without effect, and an upgrade must cut off no client and open no port. So they take
-//! effect only with the annotation [`TRAFFIC_MARK`], which the API server adds when somebody writes the Service.
+//! effect only with the annotation [`TRAFFIC_MARKER`], which the API server adds when somebody writes the Service.
 
 use minipod_proto::{cidr, v1::ObjectMeta};
 
@@ -10,7 +10,7 @@ use crate::{ParsedContent, Service, ServiceSpec, ServiceType, SessionAffinity, T
 /// The field of the spec with the port at which the nodes tell a balancer whether they have a pod of the Service.
 pub const HEALTH_PORT: &str = "healthCheckNodePort";
 /// The mark. It is not [`crate::dormant::ENFORCED`], because stored Services that share an address have that already.
-pub const TRAFFIC_MARK: &str = "minipod.dev/enforced-traffic";
+pub const TRAFFIC_MARKER: &str = "minipod.dev/enforced-traffic";
 /// The older form of `loadBalancerSourceRanges`: ranges with commas between them. The field comes first.
 pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 /// The label of the EndpointSlices and the Endpoints of a headless Service.
@@ -18,7 +18,7 @@ pub const HEADLESS: &str = "service.kubernetes.io/headless";
 /// The label of a node with its zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
 /// The default and the largest value of `sessionAffinityConfig.clientIP.timeoutSeconds`.
-const USUAL_AFFINITY_S: u32 = 10_800;
+const DEFAULT_AFFINITY_S: u32 = 10_800;
 const LONGEST_AFFINITY_S: u32 = 86_400;
 /// kube-proxy makes no rules for a Service with one of these labels.
 const OTHER_PROXY_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name", HEADLESS];
@@ -26,15 +26,15 @@ const OTHER_PROXY_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name
 const TOPOLOGY_ANNOTATIONS: [&str; 2] =
     ["service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints"];
 
-/// Whether a Service has the annotation [`TRAFFIC_MARK`].
+/// Whether a Service has the annotation [`TRAFFIC_MARKER`].
 #[must_use]
-pub fn has_traffic_mark(service: &ObjectMeta) -> bool {
-    service.annotations.contains_key(TRAFFIC_MARK)
+pub fn has_traffic_marker(service: &ObjectMeta) -> bool {
+    service.annotations.contains_key(TRAFFIC_MARKER)
 }
 
 /// The names of all that a Service asks for and gets only with the mark.
 #[must_use]
-pub fn rules_needing_mark(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<&'static str> {
+pub fn rules_needing_marker(service: &ObjectMeta, content: &ParsedContent<Service>) -> Vec<&'static str> {
     let spec = &content.value.spec;
     if spec.r#type == ServiceType::ExternalName || spec.is_headless() {
         return Vec::new();
@@ -54,7 +54,7 @@ pub fn rules_needing_mark(service: &ObjectMeta, content: &ParsedContent<Service>
 #[must_use]
 pub fn own_affinity_s(spec: &ServiceSpec) -> Option<u32> {
     let seconds = u32::try_from(spec.session_affinity_config().client_ip().timeout_seconds()).ok()?;
-    let is_own = seconds != USUAL_AFFINITY_S && (1..=LONGEST_AFFINITY_S).contains(&seconds);
+    let is_own = seconds != DEFAULT_AFFINITY_S && (1..=LONGEST_AFFINITY_S).contains(&seconds);
     (is_own && spec.session_affinity == SessionAffinity::ClientIP).then_some(seconds)
 }
 
@@ -67,14 +67,14 @@ pub fn needs_health_port(spec: &ServiceSpec) -> bool {
 /// The label by which the nodes leave a Service to another proxy, if it has an effect.
 #[must_use]
 pub fn other_proxy(service: &ObjectMeta) -> Option<&'static str> {
-    other_proxy_label(service).filter(|_| has_traffic_mark(service))
+    other_proxy_label(service).filter(|_| has_traffic_marker(service))
 }
 
 /// Whether the nodes send no connections for a Service's addresses to the endpoints of this EndpointSlice. As with a
 /// Service, the label [`HEADLESS`] needs the mark.
 #[must_use]
 pub fn is_slice_unproxied(slice: &ObjectMeta) -> bool {
-    slice.labels.contains_key(HEADLESS) && has_traffic_mark(slice)
+    slice.labels.contains_key(HEADLESS) && has_traffic_marker(slice)
 }
 
 fn other_proxy_label(service: &ObjectMeta) -> Option<&'static str> {
@@ -94,7 +94,9 @@ pub fn source_ranges<'a>(service: &'a ObjectMeta, content: &'a ParsedContent<Ser
     let spec = &content.value.spec;
     let ranges = match spec.load_balancer_source_ranges.as_slice() {
         // A field that is no list counts as one wrong range.
-        [] if content.faults.iter().any(|fault| fault.is_within("spec.loadBalancerSourceRanges")) => vec![""],
+        [] if content.type_errors.iter().any(|type_error| type_error.is_within("spec.loadBalancerSourceRanges")) => {
+            vec![""]
+        }
         [] => annotated_ranges(service),
         listed => listed.iter().map(|range| range.trim()).collect(),
     };

@@ -9,7 +9,7 @@ use std::{
 
 use minipod_proto::v1::{Object, ObjectMeta};
 
-use crate::content::{KindContent, ParsedContent, UnreadableObject};
+use crate::content::{KindContent, ParsedContent, UnreadableObjectError};
 
 /// An object that keeps its parsed content once somebody has used it.
 #[derive(Debug)]
@@ -145,7 +145,7 @@ impl<T: KindContent> TypedObject<T> {
     ///
     /// # Errors
     /// With the first wrong value.
-    pub fn checked(&self) -> Result<&T, UnreadableObject> {
+    pub fn checked(&self) -> Result<&T, UnreadableObjectError> {
         self.parsed().checked(self.meta())
     }
 }

@@ -28,7 +28,7 @@ pub fn restarts_on_failure(template: &Json) -> bool {
 
 /// Whether a volume of the pods names this claim.
 #[must_use]
-pub fn names_claim(template: &Json, claim: &str) -> bool {
+pub fn references_claim(template: &Json, claim: &str) -> bool {
     let mut volumes = template["spec"]["volumes"].as_array().into_iter().flatten();
     volumes.any(|volume| volume["persistentVolumeClaim"]["claimName"] == claim)
 }

@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use crate::*;
 
 fn paths<T>(parsed: &ParsedContent<T>) -> Vec<&str> {
-    parsed.faults.iter().map(|fault| fault.path.as_str()).collect()
+    parsed.type_errors.iter().map(|type_error| type_error.path.as_str()).collect()
 }
 
 #[test]
@@ -15,7 +15,7 @@ fn unknown_fields_and_words_survive_a_write() {
     let spec = json!({"type": "Later", "ports": [port], "sessionAffinity": "None", "later": {"a": false}});
     let json = json!({"spec": spec, "status": {"loadBalancer": {}}, "later": "x"});
     let parsed = ParsedContent::<Service>::of_json(json.clone());
-    assert_eq!(parsed.faults, []);
+    assert_eq!(parsed.type_errors, []);
     assert_eq!(parsed.value.spec.r#type, ServiceType::Unknown("Later".to_owned()));
     assert_eq!(json!(parsed.value), json);
 }
@@ -103,7 +103,7 @@ fn check_random_values<T: KindContent + PartialEq + std::fmt::Debug>() {
         let json = random_json(&mut fastrand::Rng::with_seed(seed), 4);
         let first = ParsedContent::<T>::of_json(json.clone());
         let second = ParsedContent::<T>::of_json(first.value.write());
-        assert_eq!((second.faults, second.value), (Vec::new(), first.value), "{}, seed {seed}: {json}", T::KIND);
+        assert_eq!((second.type_errors, second.value), (Vec::new(), first.value), "{}, seed {seed}: {json}", T::KIND);
     }
 }
 

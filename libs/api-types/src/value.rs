@@ -1,5 +1,5 @@
 //! Reads and writes the values of fields. One wrong value does not hide the others: it reads as its type's default, and
-//! leaves a [`WrongValue`].
+//! leaves a [`ValueTypeError`].
 
 use std::{collections::BTreeMap, fmt};
 
@@ -12,14 +12,14 @@ pub type OtherFields = BTreeMap<String, Json>;
 
 /// A value that does not fit the type of its field.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WrongValue {
+pub struct ValueTypeError {
     /// For example `spec.ports[0].port`.
     pub path: String,
     /// For example `an integer`.
     pub wanted: &'static str,
 }
 
-impl WrongValue {
+impl ValueTypeError {
     /// Whether the value is the one at `path`, or a part of it.
     #[must_use]
     pub fn is_within(&self, path: &str) -> bool {
@@ -27,7 +27,7 @@ impl WrongValue {
     }
 }
 
-impl fmt::Display for WrongValue {
+impl fmt::Display for ValueTypeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let separator = if self.path.is_empty() { "" } else { ": " };
         write!(f, "{}{separator}want {}", self.path, self.wanted)
@@ -37,30 +37,30 @@ impl fmt::Display for WrongValue {
 /// The type of a field.
 pub trait JsonField {
     /// Fills in an empty value.
-    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>);
+    fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>);
 
     /// The JSON form; null for an absent value.
     fn write(&self) -> Json;
 }
 
-fn add_fault(wanted: &'static str, faults: &mut Vec<WrongValue>) {
-    faults.push(WrongValue { path: String::new(), wanted });
+fn add_type_error(wanted: &'static str, type_errors: &mut Vec<ValueTypeError>) {
+    type_errors.push(ValueTypeError { path: String::new(), wanted });
 }
 
 /// Reads a part of a value, and puts `step` before the paths of the part's faults.
-fn read_part(part: &mut dyn JsonField, json: Json, step: fmt::Arguments, faults: &mut Vec<WrongValue>) {
-    let known = faults.len();
-    part.read(json, faults);
-    for fault in &mut faults[known..] {
-        let dot = if fault.path.is_empty() || fault.path.starts_with('[') { "" } else { "." };
-        fault.path = format!("{step}{dot}{}", fault.path);
+fn read_part(part: &mut dyn JsonField, json: Json, step: fmt::Arguments, type_errors: &mut Vec<ValueTypeError>) {
+    let known = type_errors.len();
+    part.read(json, type_errors);
+    for type_error in &mut type_errors[known..] {
+        let dot = if type_error.path.is_empty() || type_error.path.starts_with('[') { "" } else { "." };
+        type_error.path = format!("{step}{dot}{}", type_error.path);
     }
 }
 
 /// The fields of a JSON object. In Kubernetes' JSON, null means absent.
-fn present_fields(json: Json, faults: &mut Vec<WrongValue>) -> Map<String, Json> {
+fn present_fields(json: Json, type_errors: &mut Vec<ValueTypeError>) -> Map<String, Json> {
     let Json::Object(mut fields) = json else {
-        add_fault("a map", faults);
+        add_type_error("a map", type_errors);
         return Map::new();
     };
     fields.retain(|_, value| !value.is_null());
@@ -70,23 +70,23 @@ fn present_fields(json: Json, faults: &mut Vec<WrongValue>) -> Map<String, Json>
 /// Reads the fields of a struct.
 pub(crate) struct FieldReader<'a> {
     fields: Map<String, Json>,
-    faults: &'a mut Vec<WrongValue>,
+    type_errors: &'a mut Vec<ValueTypeError>,
 }
 
 impl<'a> FieldReader<'a> {
-    pub fn new(json: Json, faults: &'a mut Vec<WrongValue>) -> Self {
-        FieldReader { fields: present_fields(json, faults), faults }
+    pub fn new(json: Json, type_errors: &'a mut Vec<ValueTypeError>) -> Self {
+        FieldReader { fields: present_fields(json, type_errors), type_errors }
     }
 
     pub fn take(&mut self, name: &str, field: &mut dyn JsonField) {
         if let Some(json) = self.fields.swap_remove(name) {
-            read_part(field, json, format_args!("{name}"), self.faults);
+            read_part(field, json, format_args!("{name}"), self.type_errors);
         }
     }
 
     pub fn take_required(&mut self, name: &str, field: &mut dyn JsonField) {
         let json = self.fields.swap_remove(name).unwrap_or_default();
-        read_part(field, json, format_args!("{name}"), self.faults);
+        read_part(field, json, format_args!("{name}"), self.type_errors);
     }
 
     pub fn rest(self) -> OtherFields {
@@ -120,10 +120,10 @@ impl FieldWriter {
 }
 
 impl JsonField for String {
-    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
+    fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
         match json {
             Json::String(text) => *self = text,
-            _ => add_fault("text", faults),
+            _ => add_type_error("text", type_errors),
         }
     }
 
@@ -133,8 +133,8 @@ impl JsonField for String {
 }
 
 impl JsonField for bool {
-    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
-        json.as_bool().map_or_else(|| add_fault("true or false", faults), |value| *self = value);
+    fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
+        json.as_bool().map_or_else(|| add_type_error("true or false", type_errors), |value| *self = value);
     }
 
     fn write(&self) -> Json {
@@ -143,8 +143,8 @@ impl JsonField for bool {
 }
 
 impl JsonField for i64 {
-    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
-        json.as_i64().map_or_else(|| add_fault("an integer", faults), |value| *self = value);
+    fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
+        json.as_i64().map_or_else(|| add_type_error("an integer", type_errors), |value| *self = value);
     }
 
     fn write(&self) -> Json {
@@ -153,7 +153,7 @@ impl JsonField for i64 {
 }
 
 impl JsonField for Json {
-    fn read(&mut self, json: Json, _: &mut Vec<WrongValue>) {
+    fn read(&mut self, json: Json, _: &mut Vec<ValueTypeError>) {
         *self = json;
     }
 
@@ -164,7 +164,7 @@ impl JsonField for Json {
 
 /// A malformed time counts as absent and is no fault, so that a controller can replace it.
 impl JsonField for Option<v1::Time> {
-    fn read(&mut self, json: Json, _: &mut Vec<WrongValue>) {
+    fn read(&mut self, json: Json, _: &mut Vec<ValueTypeError>) {
         *self = json.as_str().and_then(|text| text.parse().ok());
     }
 
@@ -174,8 +174,8 @@ impl JsonField for Option<v1::Time> {
 }
 
 impl<T: JsonField + Default> JsonField for Option<T> {
-    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
-        self.insert(T::default()).read(json, faults);
+    fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
+        self.insert(T::default()).read(json, type_errors);
     }
 
     fn write(&self) -> Json {
@@ -185,12 +185,12 @@ impl<T: JsonField + Default> JsonField for Option<T> {
 
 /// A wrong item keeps its place, because an empty list often means "all".
 impl<T: JsonField + Default> JsonField for Vec<T> {
-    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
-        let Json::Array(items) = json else { return add_fault("a list", faults) };
+    fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
+        let Json::Array(items) = json else { return add_type_error("a list", type_errors) };
         self.reserve_exact(items.len());
         self.resize_with(items.len(), T::default);
         for (index, (item, json)) in self.iter_mut().zip(items).enumerate() {
-            read_part(item, json, format_args!("[{index}]"), faults);
+            read_part(item, json, format_args!("[{index}]"), type_errors);
         }
     }
 
@@ -201,12 +201,12 @@ impl<T: JsonField + Default> JsonField for Vec<T> {
 
 /// A key with null stays, with an empty value. A selector without it would match more pods.
 impl<T: JsonField + Default> JsonField for BTreeMap<String, T> {
-    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
-        let Json::Object(fields) = json else { return add_fault("a map", faults) };
+    fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
+        let Json::Object(fields) = json else { return add_type_error("a map", type_errors) };
         for (key, json) in fields {
             let mut value = T::default();
             if !json.is_null() {
-                read_part(&mut value, json, format_args!("{key}"), faults);
+                read_part(&mut value, json, format_args!("{key}"), type_errors);
             }
             self.insert(key, value);
         }
@@ -233,11 +233,11 @@ impl Default for IntOrString {
 }
 
 impl JsonField for IntOrString {
-    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
+    fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
         match (json.as_i64(), json) {
             (Some(number), _) => *self = IntOrString::Int(number),
             (_, Json::String(text)) => *self = IntOrString::String(text),
-            _ => add_fault("an integer or text", faults),
+            _ => add_type_error("an integer or text", type_errors),
         }
     }
 
@@ -272,18 +272,18 @@ fn read_message<T: DeserializeOwned>(
     message: &mut T,
     mut json: Json,
     wanted: &'static str,
-    faults: &mut Vec<WrongValue>,
+    type_errors: &mut Vec<ValueTypeError>,
 ) {
     remove_nulls(&mut json);
-    T::deserialize(&json).map_or_else(|_| add_fault(wanted, faults), |read| *message = read);
+    T::deserialize(&json).map_or_else(|_| add_type_error(wanted, type_errors), |read| *message = read);
 }
 
 /// The messages of minipod-proto are read completely or not at all.
 macro_rules! messages {
     ($($name:ident)*) => {$(
         impl JsonField for v1::$name {
-            fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {
-                read_message(self, json, concat!("a ", stringify!($name)), faults);
+            fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {
+                read_message(self, json, concat!("a ", stringify!($name)), type_errors);
             }
 
             fn write(&self) -> Json {

@@ -34,7 +34,7 @@ pub trait ClusterView {
 
     /// The pods that have any version of the container that a Sidecar adds. `source` is the Sidecar's kind and name,
     /// such as `Sidecar/logs`.
-    fn pods_with_helper(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
+    fn pods_with_injected_sidecar(&self, namespace: &str, source: &str) -> Vec<SharedObject> {
         let mut pods = self.list(Kind::Pod, namespace);
         pods.retain(|object| {
             object.as_pod().is_some_and(|pod| pod.spec().helpers.iter().any(|helper| helper.source == source))
@@ -46,7 +46,7 @@ pub trait ClusterView {
     fn services_with_port(&self, number: u64) -> Vec<SharedObject> {
         let mut services = self.list(Kind::Service, "");
         services.retain(|object| {
-            object.content::<Service>().is_some_and(|service| service.spec.outer_ports().contains(&number))
+            object.content::<Service>().is_some_and(|service| service.spec.external_ports().contains(&number))
         });
         services
     }
@@ -54,13 +54,14 @@ pub trait ClusterView {
     /// The Services that [may have outer addresses](crate::ServiceSpec::may_have_outer_addresses).
     fn exposed_services(&self) -> Vec<SharedObject> {
         let mut services = self.list(Kind::Service, "");
-        services
-            .retain(|object| object.content().is_some_and(|service: &Service| service.spec.may_have_outer_addresses()));
+        services.retain(|object| {
+            object.content().is_some_and(|service: &Service| service.spec.may_have_external_addresses())
+        });
         services
     }
 
     /// The objects of a kind in a namespace that ask for sleep with the annotation [`minipod_proto::sleep::AFTER`].
-    fn asking_for_sleep(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
+    fn with_sleep_enabled(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
         let mut objects = self.list(kind, namespace);
         objects.retain(|object| object.meta().annotations.contains_key(minipod_proto::sleep::AFTER));
         objects

@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 
 use crate::{
     CompletionMode, CronJob, DaemonSet, DecodedObject, Deployment, IntOrString, Job, JobSpec, KindContent,
-    ParsedContent, ReplicaSet, ReplicationController, StatefulSet, WrongValue,
+    ParsedContent, ReplicaSet, ReplicationController, StatefulSet, ValueTypeError,
 };
 
 /// The common fields of a workload.
@@ -25,7 +25,7 @@ pub struct WorkloadFields<'a> {
     /// How long a pod must be ready to count as available.
     pub min_ready_seconds: i64,
     /// The values of the workload that have a wrong type.
-    pub faults: &'a [WrongValue],
+    pub type_errors: &'a [ValueTypeError],
     selector: StoredSelector<'a>,
 }
 
@@ -49,7 +49,7 @@ impl<'a> From<&'a BTreeMap<String, String>> for StoredSelector<'a> {
 
 /// Why a workload selects no pods.
 #[derive(Debug, thiserror::Error)]
-pub enum SelectorProblem {
+pub enum WorkloadSelectorError {
     /// It has no selector.
     #[error("spec.selector is missing")]
     Missing,
@@ -63,9 +63,9 @@ impl WorkloadFields<'_> {
     ///
     /// # Errors
     /// When it is missing or invalid.
-    pub fn selector(&self) -> Result<LabelSelector, SelectorProblem> {
+    pub fn selector(&self) -> Result<LabelSelector, WorkloadSelectorError> {
         let message = match self.selector {
-            StoredSelector::Absent => return Err(SelectorProblem::Missing),
+            StoredSelector::Absent => return Err(WorkloadSelectorError::Missing),
             StoredSelector::Selector(message) => Cow::Borrowed(message),
             StoredSelector::Labels(labels) => {
                 Cow::Owned(v1::LabelSelector { match_labels: labels.clone(), ..v1::LabelSelector::default() })
@@ -81,13 +81,13 @@ impl DecodedObject {
     pub fn workload(&self) -> Option<WorkloadFields<'_>> {
         macro_rules! replicated {
             ($kind:ident) => {{
-                let ParsedContent { value: $kind { spec, status, .. }, faults } = self.parsed()?;
+                let ParsedContent { value: $kind { spec, status, .. }, type_errors } = self.parsed()?;
                 WorkloadFields {
                     template: &spec.template,
                     replicas: spec.replicas,
                     status_replicas: status.replicas,
                     min_ready_seconds: spec.min_ready_seconds,
-                    faults,
+                    type_errors,
                     selector: (&spec.selector).into(),
                 }
             }};
@@ -120,7 +120,14 @@ fn without_replicas<'a, T: KindContent>(
     template: &'a Json,
     selector: StoredSelector<'a>,
 ) -> WorkloadFields<'a> {
-    WorkloadFields { template, replicas: 0, status_replicas: 0, min_ready_seconds: 0, faults: &parsed.faults, selector }
+    WorkloadFields {
+        template,
+        replicas: 0,
+        status_replicas: 0,
+        min_ready_seconds: 0,
+        type_errors: &parsed.type_errors,
+        selector,
+    }
 }
 
 impl JobSpec {

@@ -18,7 +18,7 @@ mod work;
 
 pub use object::{
     AVAILABLE, ClusterImage, ClusterImageSpec, ClusterImageStatus, ImageBlob, ImageLayer, ImageVersion, REDUNDANT,
-    WANTED_COPIES, can_keep, is_digest, object_name, version_for,
+    WANTED_COPIES, can_hold_replicas, is_digest, object_name, version_for,
 };
 pub use table::{ImageRow, ImageTable};
-pub use work::{ArchiveFile, BLOB_FRAME_BYTES, DescribedImage, ImageAnswer, ImageWork};
+pub use work::{ArchiveFile, BLOB_FRAME_BYTES, DescribedImage, ImageWork, ImageWorkResponse};

@@ -19,7 +19,7 @@ const READABLE_NAME_BYTES: usize = 200;
 
 /// Whether a node's agent knows the images of the cluster.
 #[must_use]
-pub fn can_keep(node: &Node) -> bool {
+pub fn can_hold_replicas(node: &Node) -> bool {
     node.declares(features::CLUSTER_IMAGES)
 }
 
@@ -104,7 +104,7 @@ impl ClusterImage {
     }
 
     /// The condition of this type, if it is false.
-    pub fn lacks(&self, kind: &str) -> Option<&Condition> {
+    pub fn false_condition(&self, kind: &str) -> Option<&Condition> {
         self.status.conditions.iter().find(|condition| condition.r#type == kind && condition.status == "False")
     }
 
@@ -134,7 +134,7 @@ impl ImageVersion {
     }
 
     /// The nodes that must not delete a blob of this version. Those with a whole copy come first.
-    pub fn keepers(&self) -> impl Iterator<Item = &String> {
+    pub fn replica_holders(&self) -> impl Iterator<Item = &String> {
         self.nodes.iter().chain(&self.damaged_nodes)
     }
 }

@@ -61,12 +61,12 @@ impl ImageTable {
 
     /// The blobs that a node must not delete.
     pub fn kept_by(&self, node: &str) -> BTreeSet<ImageBlob> {
-        self.blobs_of(|version| version.keepers().any(|keeper| keeper == node))
+        self.blobs_of(|version| version.replica_holders().any(|holder| holder == node))
     }
 
     /// The blobs that the cluster counts on a node to have. If the node lacks one, it calls `ImageBlobs.ReportLoss`.
     pub fn expected_on(&self, node: &str) -> BTreeSet<ImageBlob> {
-        self.blobs_of(|version| version.nodes.iter().any(|keeper| keeper == node))
+        self.blobs_of(|version| version.nodes.iter().any(|holder| holder == node))
     }
 
     fn blobs_of(&self, is_wanted: impl Fn(&ImageVersion) -> bool) -> BTreeSet<ImageBlob> {

@@ -15,7 +15,7 @@ pub const BLOB_FRAME_BYTES: usize = 256 << 10;
 /// copy in that time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImageWork {
-    /// Asks which of these blobs the node lacks. The answer is [`ImageAnswer::Missing`].
+    /// Asks which of these blobs the node lacks. The answer is [`ImageWorkResponse::Missing`].
     Missing(Vec<ImageBlob>),
     /// The API server sends the bytes of these blobs as `data` frames, one blob after the other. A frame may cross the
     /// border of two blobs. The agent checks each digest, and ends the tunnel when all blobs would survive a power cut.
@@ -25,7 +25,7 @@ pub enum ImageWork {
     /// blob did not match its digest, and the agent has deleted it.
     Send(Vec<ImageBlob>),
     /// Reads an archive whose files the node has as blobs, and checks that the node can unpack its layers. The node's
-    /// images keep their names. The answer is [`ImageAnswer::Described`]. The node then has each blob of the answer.
+    /// images keep their names. The answer is [`ImageWorkResponse::Described`]. The node then has each blob of the answer.
     Describe {
         /// A single file with an empty path is the whole archive, perhaps compressed.
         files: Vec<ArchiveFile>,
@@ -54,7 +54,7 @@ pub struct ArchiveFile {
 
 /// The answer to an order, in the frame `imageAnswer`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ImageAnswer {
+pub enum ImageWorkResponse {
     /// See [`ImageWork::Missing`].
     Missing {
         /// The part of the order that the node lacks.
@@ -90,14 +90,14 @@ impl ImageWork {
     }
 }
 
-impl ImageAnswer {
+impl ImageWorkResponse {
     /// The answer as the frame of a tunnel.
     pub fn to_frame(&self) -> Frame {
         Frame::ImageAnswer(encode(self))
     }
 
     /// The answer in a frame, if it has one.
-    pub fn in_frame(frame: Frame) -> Option<ImageAnswer> {
+    pub fn in_frame(frame: Frame) -> Option<ImageWorkResponse> {
         if let Frame::ImageAnswer(json) = frame { decode(&json).ok() } else { None }
     }
 }

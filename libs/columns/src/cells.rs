@@ -36,7 +36,7 @@ pub(super) fn plan_status(plan: &Json) -> String {
 }
 
 /// The phase of a Sidecar. A release is also complete if no pod was there to prove its revision.
-pub(super) fn release_status(sidecar: &Json) -> String {
+pub(super) fn rollout_status(sidecar: &Json) -> String {
     let status = &sidecar["status"];
     let is_proof = |revision: &Json| revision["number"] == status["revision"] && revision["released"] == true;
     let is_untried = status["phase"] == "Complete" && !elements(&status["revisions"]).any(is_proof);

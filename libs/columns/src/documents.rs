@@ -271,7 +271,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
                 ("SKIPPED", Count(".status.skippedPods")),
                 ("LEFT-OUT", Count(".status.leftOutPods")),
                 ("REVISION", Count(".status.revision")),
-                ("STATUS", Computed(cells::release_status)),
+                ("STATUS", Computed(cells::rollout_status)),
                 AGE,
             ],
             &[

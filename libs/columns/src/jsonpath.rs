@@ -94,7 +94,7 @@ impl Template {
 
             let mut reader = Reader { text: after, depth: 0 };
             loop {
-                reader.skip_blanks();
+                reader.skip_spaces();
                 if reader.take("}") {
                     break;
                 } else if reader.text.is_empty() {
@@ -102,7 +102,7 @@ impl Template {
                 } else if reader.text.starts_with(['"', '\'']) {
                     parts.push(Part::Text(reader.quoted()?));
                 } else if reader.word("range") {
-                    reader.skip_blanks();
+                    reader.skip_spaces();
                     if open.len() >= MAX_DEPTH {
                         return Err(format!("more than {MAX_DEPTH} ranges in each other"));
                     }
@@ -163,7 +163,7 @@ impl Path {
         }
         let mut reader = Reader { text: inner, depth: 0 };
         let path = reader.path()?;
-        if reader.text.is_empty() { Ok(path) } else { Err(reader.wrong("the end")) }
+        if reader.text.is_empty() { Ok(path) } else { Err(reader.syntax_error("the end")) }
     }
 
     /// The values that the path finds in an object.
@@ -265,12 +265,12 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn wrong(&self, wanted: &str) -> String {
+    fn syntax_error(&self, wanted: &str) -> String {
         let rest: String = self.text.chars().take(30).collect();
         if rest.is_empty() { format!("it ends where {wanted} should be") } else { format!("{rest:?}: want {wanted}") }
     }
 
-    fn skip_blanks(&mut self) {
+    fn skip_spaces(&mut self) {
         self.text = self.text.trim_start();
     }
 
@@ -281,8 +281,8 @@ impl Reader<'_> {
     }
 
     fn expect(&mut self, what: &str) -> Result<(), String> {
-        self.skip_blanks();
-        if self.take(what) { Ok(()) } else { Err(self.wrong(what)) }
+        self.skip_spaces();
+        if self.take(what) { Ok(()) } else { Err(self.syntax_error(what)) }
     }
 
     /// Consumes `word` if it comes next. A longer name that begins with `word` does not match.
@@ -314,7 +314,7 @@ impl Reader<'_> {
             {
                 self.member(&mut steps)?;
             } else if self.text == before {
-                return Err(self.wrong("a path such as .metadata.name"));
+                return Err(self.syntax_error("a path such as .metadata.name"));
             } else {
                 return Ok(Path(steps));
             }
@@ -341,21 +341,21 @@ impl Reader<'_> {
             }
 
             let mut rest = self.text.chars();
-            name.push(rest.next().ok_or_else(|| self.wrong("a character"))?);
+            name.push(rest.next().ok_or_else(|| self.syntax_error("a character"))?);
             self.text = rest.as_str();
         }
 
         if !name.is_empty() {
             steps.push(vec![Step::Member(name)]);
         } else if self.text.starts_with('.') {
-            return Err(self.wrong("a name"));
+            return Err(self.syntax_error("a name"));
         }
         Ok(())
     }
 
     /// Parses the part after `[`.
     fn bracket(&mut self) -> Result<Vec<Step>, String> {
-        self.skip_blanks();
+        self.skip_spaces();
         let steps = if self.take("*") {
             vec![Step::All]
         } else if self.take("?") {
@@ -374,9 +374,9 @@ impl Reader<'_> {
     }
 
     fn comma(&mut self) -> bool {
-        self.skip_blanks();
+        self.skip_spaces();
         let is_comma = self.take(",");
-        self.skip_blanks();
+        self.skip_spaces();
         is_comma
     }
 
@@ -386,14 +386,14 @@ impl Reader<'_> {
             let to = self.number()?;
             let step = if self.take(":") { self.number()? } else { None };
             let step = usize::try_from(step.unwrap_or(1)).ok().filter(|step| *step > 0);
-            let step = step.ok_or_else(|| self.wrong("a step of 1 or more before it"))?;
+            let step = step.ok_or_else(|| self.syntax_error("a step of 1 or more before it"))?;
             return Ok(vec![Step::Slice(from, to, step)]);
         }
 
         let wanted = "a number, a name in quotes, * or ?(…)";
-        let mut indices = vec![Step::Element(from.ok_or_else(|| self.wrong(wanted))?)];
+        let mut indices = vec![Step::Element(from.ok_or_else(|| self.syntax_error(wanted))?)];
         while self.comma() {
-            indices.push(Step::Element(self.number()?.ok_or_else(|| self.wrong(wanted))?));
+            indices.push(Step::Element(self.number()?.ok_or_else(|| self.syntax_error(wanted))?));
         }
         Ok(indices)
     }
@@ -404,7 +404,7 @@ impl Reader<'_> {
         if number.is_empty() {
             return Ok(None);
         }
-        let read = number.parse().map_err(|_| self.wrong("a number"))?;
+        let read = number.parse().map_err(|_| self.syntax_error("a number"))?;
         self.text = rest;
         Ok(Some(read))
     }
@@ -413,7 +413,7 @@ impl Reader<'_> {
     fn filter(&mut self) -> Result<Step, String> {
         self.expect("(")?;
         let left = self.operand()?;
-        self.skip_blanks();
+        self.skip_spaces();
         let relation = RELATIONS.into_iter().find(|(sign, _)| self.take(sign));
         let relation = relation.map(|(_, relation)| self.operand().map(|right| (relation, right))).transpose()?;
         self.expect(")")?;
@@ -421,7 +421,7 @@ impl Reader<'_> {
     }
 
     fn operand(&mut self) -> Result<Operand, String> {
-        self.skip_blanks();
+        self.skip_spaces();
         if self.text.starts_with(['"', '\'']) {
             return self.quoted().map(|text| Operand::Value(text.into()));
         }
@@ -435,8 +435,8 @@ impl Reader<'_> {
 
         let end = self.text.find([')', ' ', '=', '!', '<', '>']).unwrap_or(self.text.len());
         let (word, rest) = self.text.split_at(end);
-        let value =
-            serde_json::from_str(word).map_err(|_| self.wrong("@.NAME, a text in quotes, a number, true or false"))?;
+        let value = serde_json::from_str(word)
+            .map_err(|_| self.syntax_error("@.NAME, a text in quotes, a number, true or false"))?;
         self.text = rest;
         Ok(Operand::Value(value))
     }
@@ -444,11 +444,12 @@ impl Reader<'_> {
     /// Parses a text in single or double quotes, with escapes such as `\n` and `\t`.
     fn quoted(&mut self) -> Result<String, String> {
         let mut rest = self.text.chars();
-        let quote = rest.next().filter(|c| matches!(c, '"' | '\'')).ok_or_else(|| self.wrong("a text in quotes"))?;
+        let quote =
+            rest.next().filter(|c| matches!(c, '"' | '\'')).ok_or_else(|| self.syntax_error("a text in quotes"))?;
         let mut text = String::new();
         loop {
             match rest.next() {
-                None => return Err(self.wrong("a text in quotes that ends")),
+                None => return Err(self.syntax_error("a text in quotes that ends")),
                 Some(c) if c == quote => break,
                 Some('\\') => match rest.next() {
                     Some('n') => text.push('\n'),

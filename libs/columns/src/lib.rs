@@ -129,7 +129,7 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
         _ => meta.name.clone(),
     };
 
-    let old = age::since(meta.creation_timestamp, now);
+    let age_cell = age::since(meta.creation_timestamp, now);
     let wide = match &object.kind {
         Some(object::Kind::Pod(pod)) => {
             cells.push(name);
@@ -141,12 +141,13 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
         Some(object::Kind::Node(node)) => {
             cells.extend([name, node_status(node)]);
             cells.extend(columns.api_servers.map(|servers| roles(node, servers)));
-            cells.extend([old, or_none(node.status().node_info.as_ref().map_or("", |info| &info.kubelet_version))]);
+            cells
+                .extend([age_cell, or_none(node.status().node_info.as_ref().map_or("", |info| &info.kubelet_version))]);
             node_wide(node)
         }
         Some(object::Kind::Namespace(namespace)) => {
             let phase = namespace.status.as_ref().map(|status| status.phase.clone()).filter(|phase| !phase.is_empty());
-            cells.extend([name, phase.unwrap_or_else(|| "Active".to_owned()), old]);
+            cells.extend([name, phase.unwrap_or_else(|| "Active".to_owned()), age_cell]);
             Vec::new()
         }
         Some(object::Kind::Event(event)) => {
@@ -154,11 +155,11 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
             vec![event_source(event), event.count.max(1).to_string(), name]
         }
         Some(object::Kind::ConfigMap(map)) => {
-            cells.extend([name, (map.data.len() + map.binary_data.len()).to_string(), old]);
+            cells.extend([name, (map.data.len() + map.binary_data.len()).to_string(), age_cell]);
             Vec::new()
         }
         Some(object::Kind::Secret(secret)) => {
-            cells.extend([name, secret.r#type.clone(), secret.data.len().to_string(), old]);
+            cells.extend([name, secret.r#type.clone(), secret.data.len().to_string(), age_cell]);
             Vec::new()
         }
         Some(object::Kind::PriorityClass(class)) => {
@@ -167,16 +168,16 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
             } else {
                 class.preemption_policy.clone()
             };
-            cells.extend([name, class.value.to_string(), class.global_default.to_string(), old, policy]);
+            cells.extend([name, class.value.to_string(), class.global_default.to_string(), age_cell, policy]);
             Vec::new()
         }
         Some(object::Kind::PodDisruptionBudget(budget)) => {
             let amount = |amount: &Option<IntOrString>| amount.as_ref().map_or("N/A".to_owned(), ToString::to_string);
             let spec = budget.spec();
             let status = budget.status.clone().unwrap_or_default();
-            let least = amount(&spec.min_available);
-            let most = amount(&spec.max_unavailable);
-            cells.extend([name, least, most, status.disruptions_allowed.to_string(), old]);
+            let min_available = amount(&spec.min_available);
+            let max_unavailable = amount(&spec.max_unavailable);
+            cells.extend([name, min_available, max_unavailable, status.disruptions_allowed.to_string(), age_cell]);
 
             let counts = [status.current_healthy, status.desired_healthy, status.expected_pods];
             counts.iter().map(ToString::to_string).chain([budget_selector(budget)]).collect()
@@ -186,13 +187,13 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
             let capacity = claim.status.as_ref().and_then(|status| status.capacity.get(claims::STORAGE));
             let size = capacity.map(String::as_str).or(claims::size(claim)).unwrap_or_default();
 
-            cells.extend([name, claim_status(claim), or_none(node), size.to_owned(), access_modes(claim), old]);
+            cells.extend([name, claim_status(claim), or_none(node), size.to_owned(), access_modes(claim), age_cell]);
             vec![or_none(claim.volume_name()), or_none(claim.class())]
         }
         Some(object::Kind::Document(document)) => {
-            let marked = meta.annotations.get("storageclass.kubernetes.io/is-default-class");
+            let annotation = meta.annotations.get("storageclass.kubernetes.io/is-default-class");
             let is_default =
-                object.kind_of() == Some(Kind::StorageClass) && marked.is_some_and(|value| value == "true");
+                object.kind_of() == Some(Kind::StorageClass) && annotation.is_some_and(|value| value == "true");
             cells.push(if is_default { format!("{name} (default)") } else { name });
             cells.extend(documents::cells(document, columns.wide, now));
             Vec::new()

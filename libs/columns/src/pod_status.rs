@@ -117,7 +117,7 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
         match (state.terminated, waiting_reason(status)) {
             (Some(ended), _) if ended.exit_code == 0 => {}
             _ if sidecar && status.started == Some(true) => summary.ready += usize::from(status.ready),
-            (Some(ended), _) => word = Some(format!("Init:{}", end_word(&ended))),
+            (Some(ended), _) => word = Some(format!("Init:{}", termination_reason(&ended))),
             (None, reason) if !reason.is_empty() && reason != "PodInitializing" => {
                 word = Some(format!("Init:{reason}"))
             }
@@ -151,7 +151,7 @@ fn app_containers(pod: &Pod, summary: &mut Summary) {
         if !reason.is_empty() {
             reason.clone_into(&mut summary.status);
         } else if let Some(ended) = terminated {
-            summary.status = end_word(&ended);
+            summary.status = termination_reason(&ended);
             if ended.exit_code != 0 {
                 failure = Some(summary.status.clone());
             }
@@ -177,7 +177,7 @@ fn waiting_reason(status: &ContainerStatus) -> &str {
     waiting.map_or("", |waiting| waiting.reason.as_str())
 }
 
-fn end_word(ended: &ContainerStateTerminated) -> String {
+fn termination_reason(ended: &ContainerStateTerminated) -> String {
     match (ended.reason.as_str(), ended.signal) {
         ("", 0) => format!("ExitCode:{}", ended.exit_code),
         ("", signal) => format!("Signal:{signal}"),

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 /// nobody takes a broken stream for a whole one.
 #[derive(Debug)]
 pub struct Reader {
-    pieces: mpsc::Receiver<Bytes>,
+    chunks: mpsc::Receiver<Bytes>,
     rest: Bytes,
     has_ended: bool,
 }
@@ -22,7 +22,7 @@ pub struct Writer<T> {
     /// Makes the message for a piece.
     pub wrap: fn(Bytes) -> T,
     /// The maximum size of a piece.
-    pub piece_bytes: usize,
+    pub chunk_bytes: usize,
 }
 
 /// The error for a channel whose other end is gone.
@@ -34,15 +34,15 @@ pub fn closed() -> io::Error {
 impl Reader {
     /// Reads from `pieces`.
     #[must_use]
-    pub fn new(pieces: mpsc::Receiver<Bytes>) -> Reader {
-        Reader { pieces, rest: Bytes::new(), has_ended: false }
+    pub fn new(chunks: mpsc::Receiver<Bytes>) -> Reader {
+        Reader { chunks, rest: Bytes::new(), has_ended: false }
     }
 }
 
 impl Read for Reader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.rest.is_empty() && !self.has_ended {
-            self.rest = self.pieces.blocking_recv().ok_or_else(closed)?;
+            self.rest = self.chunks.blocking_recv().ok_or_else(closed)?;
             self.has_ended = self.rest.is_empty();
         }
         let count = self.rest.len().min(buffer.len());
@@ -59,11 +59,11 @@ impl<T> Clone for Writer<T> {
 
 impl<T> Write for Writer<T> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let piece = &bytes[..bytes.len().min(self.piece_bytes)];
-        if !piece.is_empty() {
-            self.messages.blocking_send((self.wrap)(Bytes::copy_from_slice(piece))).map_err(|_| closed())?;
+        let chunk = &bytes[..bytes.len().min(self.chunk_bytes)];
+        if !chunk.is_empty() {
+            self.messages.blocking_send((self.wrap)(Bytes::copy_from_slice(chunk))).map_err(|_| closed())?;
         }
-        Ok(piece.len())
+        Ok(chunk.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -78,14 +78,14 @@ mod tests {
     #[test]
     fn only_a_marked_end_is_an_end() {
         for is_marked in [true, false] {
-            let (messages, pieces) = mpsc::channel(4);
-            let mut writer = Writer { messages, wrap: std::convert::identity, piece_bytes: 3 };
+            let (messages, chunks) = mpsc::channel(4);
+            let mut writer = Writer { messages, wrap: std::convert::identity, chunk_bytes: 3 };
             writer.write_all(b"four").expect("written");
             if is_marked {
                 writer.messages.try_send(Bytes::new()).expect("sent");
             }
             drop(writer);
-            let read = io::read_to_string(Reader::new(pieces));
+            let read = io::read_to_string(Reader::new(chunks));
             assert_eq!(read.ok().as_deref(), is_marked.then_some("four"));
         }
     }

@@ -63,7 +63,7 @@ pub async fn serve_checks(
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
             let connection = tokio::select! {
                 accepted = listener.accept() => accepted,
-                () = shutdown.asked() => return,
+                () = shutdown.requested() => return,
             };
 
             let metrics = Arc::clone(&metrics);
@@ -97,12 +97,12 @@ async fn serve_connection(mut connection: TcpStream, metrics: &Registry, checks:
         }
     }
 
-    let (status, body) = answer(&String::from_utf8_lossy(&head), metrics, checks);
+    let (status, body) = response_for(&String::from_utf8_lossy(&head), metrics, checks);
     send(&mut connection, status, &body).await
 }
 
 /// The status line and body for a request's head.
-fn answer(head: &str, metrics: &Registry, checks: &Checks) -> (&'static str, String) {
+fn response_for(head: &str, metrics: &Registry, checks: &Checks) -> (&'static str, String) {
     let mut words = head.lines().next().unwrap_or_default().split(' ');
     let method = words.next().unwrap_or_default();
     let target = words.next().unwrap_or_default();
@@ -137,12 +137,12 @@ mod tests {
     use super::*;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    async fn ask(address: SocketAddr, request: &str) -> String {
+    async fn send_request(address: SocketAddr, request: &str) -> String {
         let mut connection = TcpStream::connect(address).await.expect("connect");
         connection.write_all(request.as_bytes()).await.expect("write");
-        let mut answer = String::new();
-        connection.read_to_string(&mut answer).await.expect("read");
-        answer
+        let mut response = String::new();
+        connection.read_to_string(&mut response).await.expect("read");
+        response
     }
 
     #[tokio::test]
@@ -160,18 +160,20 @@ mod tests {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         let address = serve_checks(any, metrics, checks, shutdown).await.expect("listen");
         let get = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n");
-        assert!(ask(address, &get("/metrics")).await.contains("seen_total 1"));
-        assert!(ask(address, &get("/healthz")).await.starts_with("HTTP/1.1 200"));
+        assert!(send_request(address, &get("/metrics")).await.contains("seen_total 1"));
+        assert!(send_request(address, &get("/healthz")).await.starts_with("HTTP/1.1 200"));
 
-        let unready = ask(address, &get("/readyz")).await;
+        let unready = send_request(address, &get("/readyz")).await;
         assert!(unready.starts_with("HTTP/1.1 503") && unready.ends_with("the store is full\n"), "{unready}");
         healthy.store(false, Ordering::Relaxed);
-        let sick = ask(address, &get("/healthz?verbose")).await;
+        let sick = send_request(address, &get("/healthz?verbose")).await;
         assert!(sick.starts_with("HTTP/1.1 503") && sick.ends_with("etcd cannot be reached\n"), "{sick}");
-        assert!(ask(address, &get("/")).await.starts_with("HTTP/1.1 404"));
-        assert!(ask(address, "POST /metrics HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 405"));
+        assert!(send_request(address, &get("/")).await.starts_with("HTTP/1.1 404"));
+        assert!(send_request(address, "POST /metrics HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 405"));
         assert!(
-            ask(address, &format!("GET /{} HTTP/1.1\r\n", "x".repeat(2 * MAX_HEAD))).await.starts_with("HTTP/1.1 431")
+            send_request(address, &format!("GET /{} HTTP/1.1\r\n", "x".repeat(2 * MAX_HEAD)))
+                .await
+                .starts_with("HTTP/1.1 431")
         );
         trigger.end();
     }

@@ -47,13 +47,13 @@ pub fn is_own(address: IpAddr) -> bool {
 
 /// Whether packets for the address stay on this machine. Unlike [`is_own`], this ignores `ip_nonlocal_bind`.
 #[must_use]
-pub fn leads_here(address: IpAddr) -> bool {
+pub fn routes_to_this_host(address: IpAddr) -> bool {
     address.is_loopback() || address_towards(address) == Some(address)
 }
 
 /// Whether other machines can call an address of this kind.
 #[must_use]
-pub fn is_callable(address: IpAddr) -> bool {
+pub fn is_routable(address: IpAddr) -> bool {
     !address.is_loopback() && !address.is_unspecified() && !address.is_multicast()
 }
 
@@ -72,7 +72,7 @@ pub fn interface_addresses() -> Vec<IpAddr> {
         }
     }
 
-    addresses.retain(|address| is_callable(*address));
+    addresses.retain(|address| is_routable(*address));
     addresses.sort_unstable();
     addresses.dedup();
     addresses
@@ -97,7 +97,7 @@ pub fn address_towards(target: IpAddr) -> Option<IpAddr> {
         IpAddr::V6(source) if source.is_unicast_link_local() => None,
         IpAddr::V6(source) => {
             let listed = std::fs::read_to_string(IPV6_ADDRESSES).unwrap_or_default();
-            Some(lasting_address(source, &listed).into())
+            Some(stable_address(source, &listed).into())
         }
         source => Some(source),
     }
@@ -105,7 +105,7 @@ pub fn address_towards(target: IpAddr) -> Option<IpAddr> {
 
 /// A temporary address (RFC 8981) ends after some days, so the lasting address of the same /64 takes its place.
 /// `listed` is the content of [`IPV6_ADDRESSES`].
-fn lasting_address(source: Ipv6Addr, listed: &str) -> Ipv6Addr {
+fn stable_address(source: Ipv6Addr, listed: &str) -> Ipv6Addr {
     let addresses: Vec<(Ipv6Addr, u32)> = listed.lines().filter_map(address_with_flags).collect();
     let is_temporary = addresses.iter().any(|(address, flags)| *address == source && flags & TEMPORARY != 0);
     let mut neighbours = addresses.iter().filter(|(address, _)| address.segments()[..4] == source.segments()[..4]);
@@ -138,7 +138,7 @@ mod tests {
             ("2001:db8:2::1", "2001:db8:2::1"),
             ("2001:db8:1::9", "2001:db8:1::9"),
         ] {
-            assert_eq!(lasting_address(source.parse().expect(source), listed).to_string(), lasting, "{source}");
+            assert_eq!(stable_address(source.parse().expect(source), listed).to_string(), lasting, "{source}");
         }
     }
 

@@ -3,7 +3,7 @@
 //! many small calls (`coalesce`, `window`), the limit of open files (`open_file_limit`), the allocator
 //! (`memory`), the machine's clocks (`clock`), panics (`panics`), the texts of errors (`report`), byte streams for
 //! blocking code (`blocking_pipe`), the traits of gRPC services (`grpc`), and the program's version (`version`).
-//! `data_mark` lets a daemon wait for a missing disk. `exposition` prints Prometheus' text format.
+//! `data_marker` lets a daemon wait for a missing disk. `exposition` prints Prometheus' text format.
 //! `ip` finds the machine's addresses, and listens at IPv4 and IPv6.
 //! `unverified_tls` connects to pods whose certificates nobody can check. [`lock`] ignores a mutex's poison.
 #![deny(unsafe_code)]
@@ -12,7 +12,7 @@ pub mod backoff;
 pub mod blocking_pipe;
 pub mod clock;
 pub mod coalesce;
-pub mod data_mark;
+pub mod data_marker;
 pub mod exposition;
 pub mod grpc;
 pub mod hash;

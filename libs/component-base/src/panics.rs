@@ -7,7 +7,7 @@
 use std::backtrace::{Backtrace, BacktraceStatus};
 
 /// Makes every panic, in any thread or task, print its message and abort the process.
-pub fn end_process() {
+pub fn abort_on_panic() {
     std::panic::set_hook(Box::new(|info| {
         // The message may quote a user's text.
         let message = crate::log_line::escape(&info.to_string());

@@ -46,7 +46,7 @@ impl Shutdown {
     }
 
     /// Waits for the start of the shutdown. Returns at once if it has started.
-    pub async fn asked(&self) {
+    pub async fn requested(&self) {
         let mut receiver = self.0.clone();
         // An error means that the trigger was dropped, which also starts the shutdown.
         let _ = receiver.wait_for(|asked| *asked).await;
@@ -54,7 +54,7 @@ impl Shutdown {
 
     /// Whether the shutdown has started.
     #[must_use]
-    pub fn is_asked(&self) -> bool {
+    pub fn is_requested(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()
     }
 }
@@ -64,25 +64,25 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn every_clone_hears_the_end_also_a_late_one() {
+    async fn every_clone_sees_the_shutdown_even_a_late_one() {
         let (trigger, shutdown) = Shutdown::manual();
         let early = tokio::spawn({
             let shutdown = shutdown.clone();
-            async move { shutdown.asked().await }
+            async move { shutdown.requested().await }
         });
 
-        assert!(!shutdown.is_asked());
+        assert!(!shutdown.is_requested());
         trigger.end();
         early.await.expect("the task ends");
-        assert!(shutdown.is_asked());
-        shutdown.clone().asked().await;
+        assert!(shutdown.is_requested());
+        shutdown.clone().requested().await;
     }
 
     #[tokio::test]
-    async fn a_lost_trigger_asks_for_the_end() {
+    async fn dropping_the_trigger_starts_the_shutdown() {
         let (trigger, shutdown) = Shutdown::manual();
         drop(trigger);
-        shutdown.asked().await;
-        assert!(shutdown.is_asked());
+        shutdown.requested().await;
+        assert!(shutdown.is_requested());
     }
 }

@@ -43,10 +43,10 @@ struct Collector {
     endpoint: String,
     /// File with the certificate authority to trust instead of those of the system:
     /// `OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE`, or else `OTEL_EXPORTER_OTLP_CERTIFICATE`.
-    authority: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
     /// Files with the daemon's certificate and key for the collector: `OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE` and
     /// `OTEL_EXPORTER_OTLP_CLIENT_KEY`, or their variants that begin with `OTEL_EXPORTER_OTLP_TRACES_`.
-    login: Option<(PathBuf, PathBuf)>,
+    client_identity: Option<(PathBuf, PathBuf)>,
     /// The value of `OTEL_EXPORTER_OTLP_TRACES_PROTOCOL`, or else of `OTEL_EXPORTER_OTLP_PROTOCOL`, if it is not
     /// `grpc`.
     other_protocol: Option<String>,
@@ -77,8 +77,8 @@ impl Collector {
         let file = |name: &str| trace_setting(name).map(PathBuf::from);
         Some(Collector {
             endpoint: if is_plain { format!("http://{endpoint}") } else { endpoint },
-            authority: file("CERTIFICATE"),
-            login: file("CLIENT_CERTIFICATE").zip(file("CLIENT_KEY")),
+            ca_file: file("CERTIFICATE"),
+            client_identity: file("CLIENT_CERTIFICATE").zip(file("CLIENT_KEY")),
             other_protocol: trace_setting("PROTOCOL").filter(|protocol| !is(protocol, "grpc")),
             names_service: non_empty("OTEL_SERVICE_NAME").is_some() || attributes.split(',').any(is_name),
         })
@@ -286,11 +286,11 @@ fn tls_config(collector: &Collector) -> Result<ClientTlsConfig, TelemetryError> 
         std::fs::read(file).map_err(|source| TelemetryError::Certificate { setting, file: file.to_owned(), source })
     };
     let mut config = ClientTlsConfig::new();
-    if let Some((certificate, key)) = &collector.login {
+    if let Some((certificate, key)) = &collector.client_identity {
         config =
             config.identity(Identity::from_pem(read("CLIENT_CERTIFICATE", certificate)?, read("CLIENT_KEY", key)?));
     }
-    if let Some(file) = &collector.authority {
+    if let Some(file) = &collector.ca_file {
         return Ok(config.ca_certificate(Certificate::from_pem(read("CERTIFICATE", file)?)));
     }
 
@@ -355,7 +355,7 @@ mod tests {
             let pem_file = dir.path().join("own.pem");
             let key_file = dir.path().join("own.key");
             std::fs::write(&pem_file, pem).and_then(|()| std::fs::write(&key_file, key)).expect("written");
-            (collector.authority, collector.login) = (Some(pem_file.clone()), Some((pem_file, key_file)));
+            (collector.ca_file, collector.client_identity) = (Some(pem_file.clone()), Some((pem_file, key_file)));
         }
         let server = server.add_service(TraceServiceServer::new(TestCollector(sender)));
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
@@ -425,7 +425,7 @@ mod tests {
             ),
             (
                 "EXPORTER_OTLP_ENDPOINT=a EXPORTER_OTLP_CLIENT_CERTIFICATE=c EXPORTER_OTLP_TRACES_CLIENT_KEY=k",
-                to("a").map(|plain| Collector { login: Some(("c".into(), "k".into())), ..plain }),
+                to("a").map(|plain| Collector { client_identity: Some(("c".into(), "k".into())), ..plain }),
             ),
             ("EXPORTER_OTLP_ENDPOINT=a SERVICE_NAME=", to("a")),
             ("EXPORTER_OTLP_ENDPOINT=a SERVICE_NAME=x", named.clone()),
@@ -438,10 +438,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_wrong_collector_or_format_is_said() {
-        let exporter_for = |endpoint: &str, authority: Option<&str>| {
+        let exporter_for = |endpoint: &str, ca_file: Option<&str>| {
             let endpoint = endpoint.to_owned();
-            let authority = authority.map(PathBuf::from);
-            exporter(Collector { endpoint, authority, ..Collector::default() }, None)
+            let ca_file = ca_file.map(PathBuf::from);
+            exporter(Collector { endpoint, ca_file, ..Collector::default() }, None)
         };
         let error = exporter_for("not a url", None).expect_err("refused").to_string();
         assert!(error.contains("not a url") && error.contains("http://127.0.0.1:4317"), "{error}");

@@ -35,8 +35,8 @@ pub enum Fsync {
 ///
 /// # Errors
 /// When a step fails. `path` then keeps its content, unless only the flush of the directory has failed.
-pub fn replace(path: &Path, draft: &Path, bytes: &[u8], readers: ReadableBy, fsync: Fsync) -> io::Result<()> {
-    replace_and_keep_open(path, draft, bytes, readers, fsync).map(drop)
+pub fn replace(path: &Path, temp_path: &Path, bytes: &[u8], readers: ReadableBy, fsync: Fsync) -> io::Result<()> {
+    replace_and_keep_open(path, temp_path, bytes, readers, fsync).map(drop)
 }
 
 /// As [`replace`], and returns the new file. Further writes append to it.
@@ -45,17 +45,17 @@ pub fn replace(path: &Path, draft: &Path, bytes: &[u8], readers: ReadableBy, fsy
 /// As [`replace`].
 pub fn replace_and_keep_open(
     path: &Path,
-    draft: &Path,
+    temp_path: &Path,
     bytes: &[u8],
     readers: ReadableBy,
     fsync: Fsync,
 ) -> io::Result<File> {
     let mut file = if readers == ReadableBy::Umask {
-        File::create(draft)?
+        File::create(temp_path)?
     } else {
         // An interrupted run may have left a draft, and the mode applies only to a new file.
-        let _ = fs::remove_file(draft);
-        File::options().write(true).create_new(true).mode(0o600).open(draft)?
+        let _ = fs::remove_file(temp_path);
+        File::options().write(true).create_new(true).mode(0o600).open(temp_path)?
     };
     file.write_all(bytes)?;
     if let ReadableBy::Group(group) = readers {
@@ -66,7 +66,7 @@ pub fn replace_and_keep_open(
         file.sync_all()?;
     }
 
-    fs::rename(draft, path)?;
+    fs::rename(temp_path, path)?;
     if fsync == Fsync::ContentAndName {
         sync_parent(path)?;
     }
@@ -109,18 +109,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_left_draft_gives_neither_its_content_nor_its_mode_to_a_private_file() {
+    fn a_leftover_temp_file_affects_neither_content_nor_mode() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path = dir.path().join("key");
-        let draft = dir.path().join("key.new");
+        let temp_path = dir.path().join("key.new");
         for (readers, mode, group) in [(ReadableBy::Owner, 0o600, 0), (ReadableBy::Group(7), 0o640, 7)] {
-            fs::write(&draft, "half of a longer text").expect("write");
-            fs::set_permissions(&draft, Permissions::from_mode(0o666)).expect("chmod");
-            replace(&path, &draft, b"new", readers, Fsync::ContentAndName).expect("replace (needs root)");
+            fs::write(&temp_path, "half of a longer text").expect("write");
+            fs::set_permissions(&temp_path, Permissions::from_mode(0o666)).expect("chmod");
+            replace(&path, &temp_path, b"new", readers, Fsync::ContentAndName).expect("replace (needs root)");
             let file = fs::metadata(&path).expect("the file");
             assert_eq!((file.mode() & 0o777, file.gid()), (mode, group), "{readers:?}");
             assert_eq!(fs::read(&path).expect("read"), b"new");
-            assert!(!draft.exists());
+            assert!(!temp_path.exists());
         }
     }
 
@@ -128,12 +128,13 @@ mod tests {
     fn the_open_file_takes_more_and_a_failure_leaves_it() {
         let dir = tempfile::tempdir().expect("tempdir");
         let path = dir.path().join("log");
-        let draft = dir.path().join("log.new");
-        let mut file = replace_and_keep_open(&path, &draft, b"a", ReadableBy::Umask, Fsync::Nothing).expect("replace");
+        let temp_path = dir.path().join("log.new");
+        let mut file =
+            replace_and_keep_open(&path, &temp_path, b"a", ReadableBy::Umask, Fsync::Nothing).expect("replace");
         file.write_all(b"b").expect("append");
-        fs::create_dir(&draft).expect("mkdir");
+        fs::create_dir(&temp_path).expect("mkdir");
         for readers in [ReadableBy::Umask, ReadableBy::Owner] {
-            assert!(replace(&path, &draft, b"c", readers, Fsync::Content).is_err());
+            assert!(replace(&path, &temp_path, b"c", readers, Fsync::Content).is_err());
             assert_eq!(fs::read(&path).expect("read"), b"ab");
         }
     }

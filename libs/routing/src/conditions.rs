@@ -61,7 +61,7 @@ impl<'a> Request<'a> {
 
 /// [`Conditions`] with compiled patterns.
 #[derive(Debug)]
-pub(crate) struct Compiled {
+pub(crate) struct CompiledConditions {
     method: Option<String>,
     is_grpc: bool,
     headers: Vec<(String, Test)>,
@@ -83,8 +83,8 @@ impl Test {
     }
 }
 
-impl Compiled {
-    pub fn new(conditions: &Conditions) -> Result<Compiled, regex::Error> {
+impl CompiledConditions {
+    pub fn new(conditions: &Conditions) -> Result<CompiledConditions, regex::Error> {
         let compile = |(name, value): &(String, ValueMatch)| {
             let test = match value {
                 ValueMatch::Exact(text) => Test::Exact(text.clone()),
@@ -92,7 +92,7 @@ impl Compiled {
             };
             Ok::<_, regex::Error>((name.clone(), test))
         };
-        Ok(Compiled {
+        Ok(CompiledConditions {
             method: conditions.method.clone(),
             is_grpc: conditions.is_grpc,
             headers: conditions.headers.iter().map(compile).collect::<Result<_, _>>()?,

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A question for a gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
-pub enum Question {
+pub enum GatewayQuery {
     /// The answer is text in the format of Prometheus.
     Metrics,
     /// The answer has the new lines for the file with all requests. The gateway gives each line once.
@@ -29,7 +29,7 @@ pub enum Question {
 #[serde(default, rename_all = "camelCase")]
 pub struct AccessLog {
     /// In the order in which the answers have begun.
-    pub entries: Vec<Access>,
+    pub entries: Vec<AccessLogEntry>,
     /// The cursor for the next question.
     pub cursor: String,
 }
@@ -37,7 +37,7 @@ pub struct AccessLog {
 /// One request. Its texts come from the client, so they must be escaped for a terminal.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Access {
+pub struct AccessLogEntry {
     /// The time at which the answer has begun, in milliseconds since 1970.
     pub time_ms: u64,
     /// The node of the gateway. The API server fills it in.

@@ -5,9 +5,9 @@ use std::{borrow::Cow, collections::HashMap};
 use regex::{Regex, RegexBuilder};
 
 use crate::{
-    conditions::{Compiled, Request},
-    path::{decode_unreserved, has_dots, lenient_reading, one_spelling},
-    route::{Action, Guards, PathMatch, Route},
+    conditions::{CompiledConditions, Request},
+    path::{canonical_encoding, decode_unreserved, has_dots, lenient_reading},
+    route::{AccessRules, Action, PathMatch, Route},
 };
 
 /// The memory that one pattern may take, for its program and again for the cache of its matches.
@@ -54,18 +54,18 @@ pub struct Matcher {
     /// In the order of the routes.
     patterns: Vec<(usize, Regex)>,
     /// By the position of their route.
-    conditions: HashMap<usize, Compiled>,
+    conditions: HashMap<usize, CompiledConditions>,
     /// Whether each route keeps some clients out.
-    is_guarded: Vec<bool>,
+    is_restricted: Vec<bool>,
     /// Whether each route asks a login server, which may have rules for paths.
-    asks_server: Vec<bool>,
+    uses_external_auth: Vec<bool>,
     /// The route for all paths, if no other route keeps out a client that this one lets in.
     catch_all: Option<usize>,
 }
 
 /// The route for a path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Choice {
+pub enum RouteMatch {
     /// The route at this position.
     Route(usize),
     /// No route fits.
@@ -80,7 +80,7 @@ fn is_closed(route: &Route) -> bool {
 
 /// Whether `route` lets in each client that `root` lets in, whatever the path is.
 fn is_as_open(route: &Route, root: &Route) -> bool {
-    let has_no_other_guard = route.guards == Guards::default() || route.guards == root.guards;
+    let has_no_other_guard = route.guards == AccessRules::default() || route.guards == root.guards;
     let has_no_other_scheme = root.needs_https || !route.needs_https;
     has_no_other_guard && has_no_other_scheme && route.guards.external.is_none() && !is_closed(route)
 }
@@ -93,10 +93,10 @@ impl Matcher {
         for (index, route) in routes.iter().enumerate() {
             match &route.path {
                 PathMatch::Exact(path) => {
-                    matcher.exact.entry(one_spelling(path).into_owned()).or_default().push(index);
+                    matcher.exact.entry(canonical_encoding(path).into_owned()).or_default().push(index);
                 }
                 PathMatch::Prefix(path) => {
-                    let path = one_spelling(path);
+                    let path = canonical_encoding(path);
                     matcher.longest_prefix = matcher.longest_prefix.max(path.len());
                     matcher.prefixes.entry(path.trim_end_matches('/').to_owned()).or_default().push(index);
                 }
@@ -104,11 +104,11 @@ impl Matcher {
             }
 
             if let Some(conditions) = &route.conditions {
-                matcher.conditions.insert(index, Compiled::new(conditions)?);
+                matcher.conditions.insert(index, CompiledConditions::new(conditions)?);
             }
 
-            matcher.is_guarded.push(route.guards != Guards::default() || is_closed(route));
-            matcher.asks_server.push(route.guards.external.is_some());
+            matcher.is_restricted.push(route.guards != AccessRules::default() || is_closed(route));
+            matcher.uses_external_auth.push(route.guards.external.is_some());
         }
 
         let root = routes.iter().position(|route| route.path == PathMatch::default() && route.conditions.is_none());
@@ -118,17 +118,17 @@ impl Matcher {
 
     /// The route for a [plain request](Request::get) of a path in its normal form.
     #[must_use]
-    pub fn choose(&self, path: &str) -> Choice {
+    pub fn choose(&self, path: &str) -> RouteMatch {
         self.choose_for(&Request::get(path))
     }
 
     /// The route for a request.
     #[must_use]
-    pub fn choose_for(&self, request: &Request<'_>) -> Choice {
-        let Some(index) = self.first(request.path, request) else { return Choice::None };
+    pub fn choose_for(&self, request: &Request<'_>) -> RouteMatch {
+        let Some(index) = self.first(request.path, request) else { return RouteMatch::None };
         match lenient_reading(request.path).and_then(|lenient| self.first(&lenient, request)) {
-            Some(other) if other != index && self.is_guarded[other] => Choice::Ambiguous,
-            _ => Choice::Route(index),
+            Some(other) if other != index && self.is_restricted[other] => RouteMatch::Ambiguous,
+            _ => RouteMatch::Route(index),
         }
     }
 
@@ -141,7 +141,7 @@ impl Matcher {
         }
         let Ok(decoded) = decode_unreserved(sent) else { return false };
         // A login server judges the normal form, while a backend may leave the letters encoded.
-        let could_mislead_server = self.asks_server[index] && decoded.len() != sent.len();
+        let could_mislead_server = self.uses_external_auth[index] && decoded.len() != sent.len();
         // Parsers of URLs take the first segment of `//a/admin` for a host.
         let could_leave = has_dots(sent) || sent.starts_with("//") || could_mislead_server;
         !could_leave && [sent, &decoded].into_iter().all(|reading| self.first(reading, request) == Some(index))
@@ -153,7 +153,7 @@ impl Matcher {
     pub fn rewrite(&self, index: usize, path: &str, target: &str) -> String {
         let position = self.patterns.binary_search_by_key(&index, |(index, _)| *index);
         let pattern = position.ok().map(|position| &self.patterns[position].1);
-        let spelled = one_spelling(path);
+        let spelled = canonical_encoding(path);
         let groups = pattern.and_then(|pattern| pattern.captures(path).or_else(|| pattern.captures(&spelled)));
         let mut parts = target.split('$');
         let mut rewritten = parts.next().unwrap_or_default().to_owned();
@@ -173,7 +173,7 @@ impl Matcher {
 
     fn first(&self, as_sent: &str, request: &Request<'_>) -> Option<usize> {
         let is_met = |index: &usize| self.conditions.get(index).is_none_or(|conditions| conditions.are_met(request));
-        let path = &*one_spelling(as_sent);
+        let path = &*canonical_encoding(as_sent);
         let ends = path.match_indices('/').map(|(end, _)| end).chain([path.len()]);
         let prefixes = ends.take_while(|end| *end <= self.longest_prefix).map(|end| self.prefixes.get(&path[..end]));
         let lists = prefixes.chain([self.exact.get(path)]).flatten();
@@ -207,17 +207,17 @@ mod tests {
         ];
         let matcher = Matcher::new(&routes).expect("valid patterns");
         for (path, want) in [("/%40admin/x", 0), ("/a+b/ä|", 1), ("/a%2Bb/%C3%A4%7C", 1), ("/user%3Aanna", 2)] {
-            assert_eq!(matcher.choose(path), Choice::Route(want), "{path}");
+            assert_eq!(matcher.choose(path), RouteMatch::Route(want), "{path}");
         }
 
-        assert_eq!(matcher.choose("/%2540admin"), Choice::None);
+        assert_eq!(matcher.choose("/%2540admin"), RouteMatch::None);
         assert_eq!(matcher.rewrite(2, "/user%3Aanna", "/$1"), "/anna");
     }
 
     #[test]
     fn the_first_route_that_fits_gets_a_path() {
         let route = |path| Route { path, action: Action::Forward(Box::default()), ..Route::default() };
-        let guards = Guards { basic: Some(BasicAuth::default()), ..Guards::default() };
+        let guards = AccessRules { basic: Some(BasicAuth::default()), ..AccessRules::default() };
         let routes = [
             route(PathMatch::Exact("/a".into())),
             route(PathMatch::Pattern("/api(/|$)(.*)".into())),
@@ -227,15 +227,15 @@ mod tests {
         ];
         let matcher = Matcher::new(&routes).expect("valid patterns");
         for (path, want) in [("/a", 0), ("/a/", 3), ("/ab", 4), ("/API/x", 1), ("/x/api", 4), ("/admin", 2), ("/", 4)] {
-            assert_eq!(matcher.choose(path), Choice::Route(want), "{path}");
+            assert_eq!(matcher.choose(path), RouteMatch::Route(want), "{path}");
         }
         for path in ["/admin%2Fusers", "/admin;x/users", "/%5Cadmin"] {
-            assert_eq!(matcher.choose(path), Choice::Ambiguous, "{path}");
+            assert_eq!(matcher.choose(path), RouteMatch::Ambiguous, "{path}");
         }
 
-        assert_eq!(matcher.choose("/a%2Fb"), Choice::Route(4));
+        assert_eq!(matcher.choose("/a%2Fb"), RouteMatch::Route(4));
         assert_eq!(matcher.rewrite(1, "/api/v1/x", "/$2/$9$"), "/v1/x/$");
-        assert_eq!(Matcher::new(&routes[..2]).expect("valid patterns").choose("/b"), Choice::None);
+        assert_eq!(Matcher::new(&routes[..2]).expect("valid patterns").choose("/b"), RouteMatch::None);
         assert!(pattern("/a)|(b").is_err());
     }
 }

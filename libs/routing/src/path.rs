@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 /// Why a path has no normal form. The client gets 400.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BadPath {
+pub enum PathError {
     /// It does not begin with a slash.
     Relative,
     /// A `%` lacks its two hexadecimal digits, or stands for the byte 0.
@@ -15,14 +15,14 @@ pub enum BadPath {
     HiddenDots,
 }
 
-impl BadPath {
+impl PathError {
     /// The reason, for the client.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
-            BadPath::Relative => "the path must begin with a slash",
-            BadPath::Escape => "each % in the path needs two hexadecimal digits other than 00",
-            BadPath::HiddenDots => "the path has dots beside an encoded slash, a backslash or a semicolon",
+            PathError::Relative => "the path must begin with a slash",
+            PathError::Escape => "each % in the path needs two hexadecimal digits other than 00",
+            PathError::HiddenDots => "the path has dots beside an encoded slash, a backslash or a semicolon",
         }
     }
 }
@@ -31,10 +31,10 @@ impl BadPath {
 /// An encoded slash stays encoded. `path` has no query.
 ///
 /// # Errors
-/// See [`BadPath`].
-pub fn normalise(path: &str) -> Result<Cow<'_, str>, BadPath> {
+/// See [`PathError`].
+pub fn normalise(path: &str) -> Result<Cow<'_, str>, PathError> {
     match normalise_with_hidden_dots(path)? {
-        Cow::Owned(normal) if has_dots(&normal) => Err(BadPath::HiddenDots),
+        Cow::Owned(normal) if has_dots(&normal) => Err(PathError::HiddenDots),
         normal => Ok(normal),
     }
 }
@@ -42,10 +42,10 @@ pub fn normalise(path: &str) -> Result<Cow<'_, str>, BadPath> {
 /// Like [`normalise`], for a caller that decides about hidden dots when it knows the route.
 ///
 /// # Errors
-/// [`BadPath::Relative`] and [`BadPath::Escape`].
-pub fn normalise_with_hidden_dots(path: &str) -> Result<Cow<'_, str>, BadPath> {
+/// [`PathError::Relative`] and [`PathError::Escape`].
+pub fn normalise_with_hidden_dots(path: &str) -> Result<Cow<'_, str>, PathError> {
     if !path.starts_with('/') {
-        return Err(BadPath::Relative);
+        return Err(PathError::Relative);
     }
     let is_plain = |pair: &[u8]| !matches!(pair, [_, b'%' | b'\\' | b';'] | [b'/', b'/' | b'.']);
     if path.as_bytes().windows(2).all(is_plain) {
@@ -74,7 +74,7 @@ pub fn lenient_reading(normal: &str) -> Option<String> {
 /// One spelling for the characters that clients send both plain and encoded: `%40` becomes `@`, and `ä` becomes
 /// `%C3%A4`. Backends decode a path, so routes must not tell these apart.
 #[must_use]
-pub fn one_spelling(normal: &str) -> Cow<'_, str> {
+pub fn canonical_encoding(normal: &str) -> Cow<'_, str> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,=:@".contains(&byte);
     let is_kept = |byte: u8| is_plain(byte) || b"/;\\".contains(&byte);
     if normal.bytes().all(is_kept) {
@@ -104,11 +104,11 @@ fn split_loosely(path: &str) -> String {
     segments.collect::<Vec<_>>().join("/")
 }
 
-pub(crate) fn decode_unreserved(path: &str) -> Result<String, BadPath> {
+pub(crate) fn decode_unreserved(path: &str) -> Result<String, PathError> {
     let mut parts = path.split('%');
     let mut decoded = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let (digits, rest) = part.split_at_checked(2).ok_or(BadPath::Escape)?;
+        let (digits, rest) = part.split_at_checked(2).ok_or(PathError::Escape)?;
         // `from_str_radix` also accepts a sign.
         let is_hexadecimal = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         match u8::from_str_radix(digits, 16) {
@@ -119,7 +119,7 @@ pub(crate) fn decode_unreserved(path: &str) -> Result<String, BadPath> {
                 decoded.push('%');
                 decoded.extend(digits.chars().map(|digit| digit.to_ascii_uppercase()));
             }
-            _ => return Err(BadPath::Escape),
+            _ => return Err(PathError::Escape),
         }
         decoded.push_str(rest);
     }
@@ -163,14 +163,14 @@ mod tests {
             ("/group%2fproject/%c3%a4", Ok("/group%2Fproject/%C3%A4")),
             ("/%252e%252e/a", Ok("/%252e%252e/a")),
             ("/a;session=1", Ok("/a;session=1")),
-            ("/open%2f..%2fadmin", Err(BadPath::HiddenDots)),
-            ("/open\\..\\admin", Err(BadPath::HiddenDots)),
-            ("/open/..;/admin", Err(BadPath::HiddenDots)),
-            ("/a%", Err(BadPath::Escape)),
-            ("/a%+1", Err(BadPath::Escape)),
-            ("/a%00", Err(BadPath::Escape)),
-            ("/%aä", Err(BadPath::Escape)),
-            ("a", Err(BadPath::Relative)),
+            ("/open%2f..%2fadmin", Err(PathError::HiddenDots)),
+            ("/open\\..\\admin", Err(PathError::HiddenDots)),
+            ("/open/..;/admin", Err(PathError::HiddenDots)),
+            ("/a%", Err(PathError::Escape)),
+            ("/a%+1", Err(PathError::Escape)),
+            ("/a%00", Err(PathError::Escape)),
+            ("/%aä", Err(PathError::Escape)),
+            ("a", Err(PathError::Relative)),
         ] {
             assert_eq!(normalise(path).as_deref().map_err(|bad| *bad), want, "{path}");
         }

@@ -22,7 +22,7 @@ pub struct Route {
     /// Whether a request over plain HTTP gets a redirect (308) to HTTPS.
     pub needs_https: bool,
     /// The checks before the action.
-    pub guards: Guards,
+    pub guards: AccessRules,
     /// The answers to browsers that call from other sites.
     pub cors: Option<Cors>,
     /// The changes of headers that an Ingress asks for.
@@ -77,9 +77,9 @@ pub enum Action {
     /// The gateway answers with a redirect to the request's URL, with some parts replaced.
     Relocate(Box<Relocation>),
     /// Chance chooses one of these, by their weights.
-    Split(Vec<Share>),
+    Split(Vec<WeightedAction>),
     /// The action, with changes of the headers.
-    Edit(Box<Edited>),
+    Edit(Box<ActionWithHeaderEdits>),
     /// The gateway answers with an error, because the route lacks a valid backend or filter.
     Fail {
         /// The status.
@@ -108,7 +108,7 @@ impl Action {
 /// One of the actions of an [`Action::Split`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Share {
+pub struct WeightedAction {
     /// More than 0.
     pub weight: u32,
     /// The action.
@@ -118,7 +118,7 @@ pub struct Share {
 /// An action with changes of the headers.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Edited {
+pub struct ActionWithHeaderEdits {
     /// The changes of the request, in their order.
     pub request: Vec<HeaderEdit>,
     /// The changes of the answer.
@@ -243,7 +243,7 @@ pub struct Forward {
     /// The time for which the backend may take nothing of the request. `None`: the gateway's default.
     pub send_timeout_ms: Option<u64>,
     /// The cookie that keeps a client at its endpoint.
-    pub sticky: Option<Sticky>,
+    pub sticky: Option<StickyCookie>,
     /// Requests that agree in these parts go to the same endpoint, unless their cookie names one.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hash_by: Vec<RequestPart>,
@@ -283,7 +283,7 @@ pub enum Protocol {
 /// A cookie that names an endpoint without showing its address.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Sticky {
+pub struct StickyCookie {
     /// The cookie's name.
     pub name: String,
     /// Its attribute `Path`.
@@ -318,7 +318,7 @@ pub struct Canary {
 /// The checks that a request must pass.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-pub struct Guards {
+pub struct AccessRules {
     /// The gateway's own addresses at which it serves the route. `None`: all. At another address, the next route with
     /// the same `path` gets the request. Without one the client gets 404, and never a route with a shorter path.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -328,10 +328,10 @@ pub struct Guards {
     /// A client in these ranges gets 403.
     pub denied: Vec<Range>,
     /// The limit for one client at one gateway. The routes of an Ingress share it.
-    pub rate: Option<Rate>,
+    pub rate: Option<RateLimit>,
     /// The limit for the open requests of one client at one gateway. The routes of an Ingress share it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub connections: Option<Connections>,
+    pub connections: Option<ConnectionLimit>,
     /// Asks for a name and a password.
     pub basic: Option<BasicAuth>,
     /// Asks another backend.
@@ -344,7 +344,7 @@ pub struct Guards {
 /// A limit of requests. A request above it gets 429.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-pub struct Rate {
+pub struct RateLimit {
     /// The requests in a minute.
     pub per_minute: u32,
     /// The requests that may come at once.
@@ -356,7 +356,7 @@ pub struct Rate {
 /// A limit of open requests. A request above it gets 429. A WebSocket counts until it ends.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-pub struct Connections {
+pub struct ConnectionLimit {
     /// The requests that may be open at once.
     pub limit: u32,
     /// The clients without a limit.

@@ -159,7 +159,7 @@ pub struct Backend {
     pub wake: Option<Wake>,
     /// Set if some requests are no use of its workload.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub ignored: Option<Box<Ignored>>,
+    pub ignored: Option<Box<IgnoredTraffic>>,
 }
 
 /// The ports from which a gateway sends the requests that are no use. The pod's node recognizes them by that. They lie
@@ -169,7 +169,7 @@ pub const IGNORED_SOURCE_PORTS: RangeInclusive<u16> = 61_000..=65_535;
 /// The requests that neither wake the workload of a backend, nor keep it awake.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Ignored {
+pub struct IgnoredTraffic {
     /// Whether that holds for all requests, because of the backend's port.
     pub is_all: bool,
     /// Whole paths. A `*` at the end stands for any rest.

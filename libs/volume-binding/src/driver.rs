@@ -33,7 +33,7 @@ impl Capacity {
         })
     }
 
-    pub(crate) fn has_room(&self, class: &str, size: &Quantity, labels: &BTreeMap<String, String>) -> bool {
+    pub(crate) fn has_capacity(&self, class: &str, size: &Quantity, labels: &BTreeMap<String, String>) -> bool {
         self.class == class && self.largest_volume >= *size && self.nodes.matches(labels)
     }
 }

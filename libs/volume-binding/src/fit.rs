@@ -36,7 +36,7 @@ impl Host {
 
 /// How a claim that waits for its first pod gets a volume on a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Choice {
+pub struct VolumeChoice {
     /// The claim, as `namespace/name`.
     pub claim: String,
     /// A free volume. `None` if the provisioner makes one.
@@ -70,7 +70,7 @@ impl Inventory {
     ///
     /// # Errors
     /// The reason against the node.
-    pub fn fit(&self, claims: &[&Claim], host: &Host, present: &[&Claim]) -> Result<Vec<Choice>, String> {
+    pub fn fit(&self, claims: &[&Claim], host: &Host, present: &[&Claim]) -> Result<Vec<VolumeChoice>, String> {
         if !host.mounts_volumes {
             return Err("its agent is too old for the pod's volumes, and needs an upgrade".to_owned());
         }
@@ -93,7 +93,7 @@ impl Inventory {
                 }
             } else if self.needs_node(claim) {
                 volume = self.choose(claim, host, &choices)?;
-                choices.push(Choice { claim: claim.key(), volume: volume.map(|it| it.meta.name.clone()) });
+                choices.push(VolumeChoice { claim: claim.key(), volume: volume.map(|it| it.meta.name.clone()) });
             } else if let Some(other) = claim.selected_node().filter(|node| *node != host.name) {
                 return Err(format!("persistentvolumeclaim {:?} gets its volume on {other}", claim.name()));
             }
@@ -110,7 +110,7 @@ impl Inventory {
     }
 
     /// The best free volume on the node, or `None` if the provisioner can make one there.
-    fn choose(&self, claim: &Claim, host: &Host, chosen: &[Choice]) -> Result<Option<&Volume>, String> {
+    fn choose(&self, claim: &Claim, host: &Host, chosen: &[VolumeChoice]) -> Result<Option<&Volume>, String> {
         let is_chosen = |volume: &Volume| chosen.iter().any(|it| it.volume.as_ref() == Some(&volume.meta.name));
         let offers = self.offers(claim).filter(|it| it.allows_node(&host.name, &host.labels) && !is_chosen(it));
         if let Some(best) = offers.min_by_key(|volume| volume.rank()) {
@@ -139,7 +139,7 @@ impl Inventory {
 
         if self.drivers.get(driver).is_some_and(|driver| driver.spec.storage_capacity)
             && let Some(size) = size(claim)
-            && !self.capacities.values().any(|capacity| capacity.has_room(claim.class(), &size, &host.labels))
+            && !self.capacities.values().any(|capacity| capacity.has_capacity(claim.class(), &size, &host.labels))
         {
             return Err(format!("node(s) did not have enough free storage for persistentvolumeclaim {name:?}"));
         }

@@ -25,10 +25,10 @@ mod tests;
 pub mod volume;
 mod wait;
 
-pub use fit::{Choice, Host, has_own_storage};
+pub use fit::{Host, VolumeChoice, has_own_storage};
 pub use index::{HANDLE, StorageIndex, StorageQuery};
 pub use inventory::Inventory;
-pub use wait::Wait;
+pub use wait::VolumeWaitReason;
 
 /// Annotation of a claim: the uid of the pod for which its node was selected. Schedulers keep that pod's room on the
 /// node until the volume exists.

@@ -17,7 +17,7 @@ fn inventory(objects: &[&str]) -> Inventory {
         let [kind, name, fields] = text.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
         let yaml = format!(
             "{{metadata: {{name: {name}, annotations: {{{}: 'true'}}}}, {fields}}}",
-            minipod_api_types::dormant::ENFORCED
+            minipod_api_types::inactive::ENFORCED
         );
         let document = Document::from_json(manifest::parse_value(&yaml).expect("YAML")).expect("an object");
         inventory.set(Kind::from_name(kind).expect("a kind"), name, Some(&document));
@@ -51,7 +51,7 @@ fn host(zone: &str) -> Host {
     Host::of(&node)
 }
 
-fn shown(fit: Result<Vec<Choice>, String>) -> String {
+fn shown(fit: Result<Vec<VolumeChoice>, String>) -> String {
     let volumes = fit.map(|all| all.into_iter().map(|it| it.volume.unwrap_or("new".into())).collect::<Vec<_>>());
     volumes.map_or_else(|why| why, |volumes| format!("[{}]", volumes.join(" ")))
 }
@@ -133,7 +133,7 @@ fn each_wait_has_its_reason() {
     ];
 
     for (objects, claims, want) in cases {
-        match (inventory(objects).wait_of_pod(claims).map(Wait::into_message), want) {
+        match (inventory(objects).wait_of_pod(claims).map(VolumeWaitReason::into_message), want) {
             (Some(found), Some(want)) => assert!(found.contains(want), "{found}"),
             (found, want) => assert_eq!(found.as_deref(), want, "{objects:?}"),
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{
-    KindContent, OtherFields, ParsedContent, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus, dormant,
+    KindContent, OtherFields, ParsedContent, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus, inactive,
 };
 use minipod_proto::{
     Kind, Resource, claims,
@@ -154,7 +154,7 @@ impl Volume {
     /// Whether the volume is from an earlier release, and no client has written it since.
     #[must_use]
     pub fn is_dormant(&self) -> bool {
-        !dormant::is_enforced(&self.meta)
+        !inactive::is_enforced(&self.meta)
     }
 
     /// Whether the volume stands for the directory that minipod has made for its claim.

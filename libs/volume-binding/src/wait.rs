@@ -7,7 +7,7 @@ use crate::Inventory;
 
 /// Why a claim has no usable volume. Each variant has the message for users.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Wait {
+pub enum VolumeWaitReason {
     /// The claim has found its volume, and the API server is about to bind the two.
     Binding(String),
     /// A provisioner has to make the volume.
@@ -18,18 +18,21 @@ pub enum Wait {
     Lost(String),
 }
 
-impl Wait {
+impl VolumeWaitReason {
     /// The message for users.
     #[must_use]
     pub fn into_message(self) -> String {
-        let (Wait::Binding(text) | Wait::Provisioner(text) | Wait::NoVolume(text) | Wait::Lost(text)) = self;
+        let (VolumeWaitReason::Binding(text)
+        | VolumeWaitReason::Provisioner(text)
+        | VolumeWaitReason::NoVolume(text)
+        | VolumeWaitReason::Lost(text)) = self;
         text
     }
 
     /// Whether the wait should end without a user's help.
     #[must_use]
     pub fn is_in_progress(&self) -> bool {
-        matches!(self, Wait::Binding(_) | Wait::Provisioner(_))
+        matches!(self, VolumeWaitReason::Binding(_) | VolumeWaitReason::Provisioner(_))
     }
 }
 
@@ -37,16 +40,16 @@ impl Inventory {
     /// Why no node can be chosen for a pod with these claims, of which none is a directory. While a claim lacks its
     /// node, those that have one do not count: the pod must be placed to give it one.
     #[must_use]
-    pub fn wait_of_pod(&self, claims: &[&Claim]) -> Option<Wait> {
+    pub fn wait_of_pod(&self, claims: &[&Claim]) -> Option<VolumeWaitReason> {
         let has_open_claim = claims.iter().any(|claim| self.needs_node(claim));
         let counted =
             claims.iter().filter(|it| !(has_open_claim && it.selected_node().is_some() && it.volume_name().is_empty()));
-        counted.filter_map(|claim| self.wait_of(claim)).min_by_key(Wait::is_in_progress)
+        counted.filter_map(|claim| self.wait_of(claim)).min_by_key(VolumeWaitReason::is_in_progress)
     }
 
     /// `None` if the claim has its volume, or only waits for its first pod.
     #[must_use]
-    pub fn wait_of(&self, claim: &Claim) -> Option<Wait> {
+    pub fn wait_of(&self, claim: &Claim) -> Option<VolumeWaitReason> {
         if !claim.volume_name().is_empty() {
             return self.wait_for_named(claim);
         }
@@ -66,7 +69,7 @@ impl Inventory {
 
         if let Some(provisioner) = provisioner {
             let place = claim.selected_node().map(|node| format!(" for node {node}")).unwrap_or_default();
-            return Some(Wait::Provisioner(format!(
+            return Some(VolumeWaitReason::Provisioner(format!(
                 "persistentvolumeclaim {name:?} waits until the provisioner {provisioner} has made its volume{place}. \
                  If this lasts, read the claim's events, and check that the provisioner runs"
             )));
@@ -77,7 +80,7 @@ impl Inventory {
         let near =
             near.find_map(|volume| Some(format!("The volume {:?} {}", volume.meta.name, volume.refusal(claim)?)));
         if let Some(near) = near.filter(|_| class_name != claims::CLASS) {
-            return Some(Wait::NoVolume(format!(
+            return Some(VolumeWaitReason::NoVolume(format!(
                 "no available PersistentVolume fits persistentvolumeclaim {name:?}. {near}"
             )));
         }
@@ -90,29 +93,33 @@ impl Inventory {
             }
             Some(_) => claim.why_no_directory().unwrap_or_else(|| format!("its class {class_name:?} makes none")),
         };
-        Some(Wait::NoVolume(format!("no available PersistentVolume fits persistentvolumeclaim {name:?}, and {why}")))
+        Some(VolumeWaitReason::NoVolume(format!(
+            "no available PersistentVolume fits persistentvolumeclaim {name:?}, and {why}"
+        )))
     }
 
-    fn wait_for_named(&self, claim: &Claim) -> Option<Wait> {
+    fn wait_for_named(&self, claim: &Claim) -> Option<VolumeWaitReason> {
         let subject = format!("PersistentVolume {:?} of persistentvolumeclaim {:?}", claim.volume_name(), claim.name());
         if claim.is_lost() {
-            return Some(Wait::Lost(format!("the {subject} is gone or has another claim, so the claim is Lost")));
+            return Some(VolumeWaitReason::Lost(format!(
+                "the {subject} is gone or has another claim, so the claim is Lost"
+            )));
         }
 
         let Some(volume) = self.volumes.get(claim.volume_name()) else {
             // A scheduler may see a claim before its new volume.
             let is_new = claim.is_bound() || claim.selected_node().is_some();
             let text = format!("the {subject} does not exist");
-            return Some(if is_new { Wait::Binding(text) } else { Wait::NoVolume(text) });
+            return Some(if is_new { VolumeWaitReason::Binding(text) } else { VolumeWaitReason::NoVolume(text) });
         };
 
         if let Some(why) = volume.refusal(claim) {
-            return Some(Wait::NoVolume(format!("the {subject} {why}")));
+            return Some(VolumeWaitReason::NoVolume(format!("the {subject} {why}")));
         }
 
         for source in volume.spec.sources().keys() {
             if let Some(advice) = unsupported::volume_alternative(source) {
-                return Some(Wait::NoVolume(format!(
+                return Some(VolumeWaitReason::NoVolume(format!(
                     "nodes cannot mount the type {source} of the {subject}: {advice}"
                 )));
             }
@@ -122,6 +129,9 @@ impl Inventory {
     }
 }
 
-fn being_bound(claim: &Claim) -> Wait {
-    Wait::Binding(format!("persistentvolumeclaim {:?} is not bound to its PersistentVolume yet", claim.name()))
+fn being_bound(claim: &Claim) -> VolumeWaitReason {
+    VolumeWaitReason::Binding(format!(
+        "persistentvolumeclaim {:?} is not bound to its PersistentVolume yet",
+        claim.name()
+    ))
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
-use minipod_api_types::dormant::TOKEN_SECRET;
+use minipod_api_types::inactive::TOKEN_SECRET;
 use minipod_client::{Client, ClientError, Query};
 use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::{Node, NodeInspection, Object, Pod, ProblemList, StoredObject};

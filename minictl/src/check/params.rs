@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use minipod_api_types::{
     FailurePolicy, MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamKind, ParamRef,
-    ParameterNotFoundAction, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, dormant,
+    ParameterNotFoundAction, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, inactive,
 };
 use minipod_client::{Client, HttpRequest, Operation};
 use minipod_kube_schema::openapi::prefix;
@@ -74,7 +74,7 @@ pub fn needs(facts: &Facts) -> Vec<Need> {
     let mut all = Vec::new();
     for (policy_kind, binding_kind) in POLICY_KINDS {
         let is_mutating = policy_kind == Kind::MutatingAdmissionPolicy;
-        let has_effect = |object: &&Object| is_mutating || dormant::is_enforced(object.meta());
+        let has_effect = |object: &&Object| is_mutating || inactive::is_enforced(object.meta());
         let mut kinds: HashMap<&str, ParamKind> = HashMap::new();
         for object in facts.objects_of(policy_kind).iter().filter(has_effect) {
             let (on_failure, kind) = if is_mutating {
@@ -199,7 +199,7 @@ mod tests {
             let json = manifest::parse_value(&format!("{{kind: {kind}, metadata: {{name: a}}, spec: {{{spec}}}}}"));
             let mut object = Object::from_json(kind, json.expect("YAML")).expect("an object");
             if is_marked {
-                dormant::enforce(object.meta_mut().expect("metadata"));
+                inactive::enforce(object.meta_mut().expect("metadata"));
             }
             facts.objects.insert(kind, Ok(vec![object]));
         }

@@ -1,7 +1,7 @@
 //! The part of `why` for a guarded Deployment: the last lines of a failed pod, and the pods with other ConfigMaps and
 //! Secrets than the user expects.
 
-use minipod_api_types::release_sources::{ABSENT, SourceName, SourceTable};
+use minipod_api_types::rollout_sources::{ABSENT, SourceName, SourceTable};
 use minipod_proto::references::{Reference, references};
 use minipod_proto::releases::{ReleaseVerdict, is_guarded};
 use minipod_proto::v1::{Object, Pod, Secret};

@@ -11,7 +11,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use minipod_component_base::data_mark::DataMark;
+use minipod_component_base::data_marker::DataMarker;
 
 use crate::console::print_warning;
 use crate::error::CliError;
@@ -71,14 +71,14 @@ impl Service {
     }
 
     /// The file that the unit names in `MINIPOD_DATA_MARK`.
-    fn data_mark(self) -> DataMark {
-        DataMark(Path::new(options::DIR).join(format!("{}.data", self.name())))
+    fn data_mark(self) -> DataMarker {
+        DataMarker(Path::new(options::DIR).join(format!("{}.data", self.name())))
     }
 
     /// Fails if the service has had data on this machine that is missing now.
     pub fn require_data(self) -> Result<(), CliError> {
         let mark = self.data_mark();
-        mark.missing().map_or(Ok(()), |data| Err(CliError::failed(DataMark::problem(&data), mark.remedy())))
+        mark.missing().map_or(Ok(()), |data| Err(CliError::failed(DataMarker::problem(&data), mark.remedy())))
     }
 
     /// Starts the service now and at each boot. A running service restarts, so that it reads its options again.

@@ -1,7 +1,7 @@
 //! Formats the steps of a request's way through the gateway, and the entries of an access log.
 
 use minipod_proto::v1::{MicroTime, route_explanation::Step};
-use minipod_routing::control::Access;
+use minipod_routing::control::AccessLogEntry;
 
 use super::text;
 
@@ -24,7 +24,7 @@ pub fn steps(steps: &[Step]) -> String {
 }
 
 /// One request as a line. Only the reason may have spaces, so a client cannot forge a column or a line.
-pub fn access(entry: &Access) -> String {
+pub fn access(entry: &AccessLogEntry) -> String {
     let word = |value: &str| if value.is_empty() { "-".to_owned() } else { text::line(value).replace(' ', "%20") };
     let time = MicroTime::from_unix_ms(i64::try_from(entry.time_ms).unwrap_or(0)).to_string();
     let client = entry.client.map(|address| address.to_string()).unwrap_or_default();
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn the_text_of_a_client_stays_in_its_column() {
-        let entry = Access {
+        let entry = AccessLogEntry {
             time_ms: 1_800_000_000_120,
             node: "a".into(),
             client: "192.0.2.1".parse().ok(),

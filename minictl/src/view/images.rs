@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, can_keep};
+use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, can_hold_replicas};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Node, Pod};
 
@@ -46,7 +46,7 @@ pub fn copies(images: &[ClusterImage], nodes: &[String], away: &[String]) -> Tab
 /// Whether nodes can fetch a version. The condition does not say which version it means, so it counts for all.
 pub fn has_copy(image: &ClusterImage, version: &ImageVersion) -> bool {
     let is_about_another = image.status.versions.iter().any(|other| other.nodes.is_empty());
-    !version.nodes.is_empty() && (image.lacks(AVAILABLE).is_none() || is_about_another)
+    !version.nodes.is_empty() && (image.false_condition(AVAILABLE).is_none() || is_about_another)
 }
 
 /// Whether a pod's reference stands for an image of the cluster that has a copy.
@@ -57,7 +57,7 @@ pub fn is_kept(images: &[ClusterImage], reference: &str) -> bool {
 /// A sentence about an image that no node can fetch, with the remedies.
 pub fn unavailable(image: &ClusterImage) -> Option<String> {
     let name = &image.spec.image;
-    let reason = &image.lacks(AVAILABLE)?.message;
+    let reason = &image.false_condition(AVAILABLE)?.message;
 
     // The removal of the name would also end a current version that is whole.
     let lost = image.status.versions.iter().find(|version| version.nodes.is_empty()).map(|version| &version.id);
@@ -84,7 +84,7 @@ pub fn waits(pod: &Pod, node: Option<&Node>, images: &[ClusterImage]) -> Vec<Str
     let explain = |(reference, policy): (&str, &str)| {
         let image = images.iter().find(|image| !image.named_by(reference).is_empty())?;
         let belongs = format!("image {} belongs to the cluster", image.spec.image);
-        if let Some(old) = node.filter(|node| !can_keep(node)).map(Resource::name) {
+        if let Some(old) = node.filter(|node| !can_hold_replicas(node)).map(Resource::name) {
             return Some(format!("{belongs}, but the agent of node {old} is too old to fetch it: load it again"));
         }
         if policy == "Always" && !reference.contains("sha256:") {

@@ -1,6 +1,6 @@
 //! Describes the release of a guarded Deployment.
 
-use minipod_api_types::release_sources::{self, SourceName, SourceTable};
+use minipod_api_types::rollout_sources::{self, SourceName, SourceTable};
 use minipod_api_types::{Deployment, DeploymentCondition};
 use minipod_proto::releases::{self, ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::{Object, ObjectMeta};
@@ -13,7 +13,7 @@ fn condition(deployment: &Object, kind: &str) -> Option<DeploymentCondition> {
 
 /// The resourceVersions of the ConfigMaps and Secrets that the controller has seen. A missing one has an empty text.
 pub fn seen_sources(deployment: &Object) -> SourceTable {
-    let settled = condition(deployment, release_sources::CONDITION);
+    let settled = condition(deployment, rollout_sources::CONDITION);
     settled.map(|settled| SourceTable::parse(&settled.message)).unwrap_or_default()
 }
 
@@ -28,7 +28,7 @@ pub fn has_seen(deployment: &Object, source: &Object) -> bool {
 
 /// Whether the controller waits for further changes. The rest of the status is then about the earlier release.
 pub fn awaits_changes(deployment: &Object) -> bool {
-    condition(deployment, release_sources::CONDITION).is_some_and(|settled| settled.status == "False")
+    condition(deployment, rollout_sources::CONDITION).is_some_and(|settled| settled.status == "False")
 }
 
 /// Why the release has failed, where the pods are now, and what to do. `None` unless it has failed.
@@ -59,8 +59,8 @@ pub fn changed_sources(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(SourceName, S
 /// The loaded images that two ReplicaSets have in different versions, each with a sentence that says so.
 pub fn changed_images<'a>(old: &'a ObjectMeta, new: &ObjectMeta) -> Vec<(&'a str, String)> {
     let mut changed = Vec::new();
-    for (image, earlier) in release_sources::pinned_images(old) {
-        if let Some((_, id)) = release_sources::pinned_images(new).find(|(name, id)| *name == image && *id != earlier) {
+    for (image, earlier) in rollout_sources::pinned_images(old) {
+        if let Some((_, id)) = rollout_sources::pinned_images(new).find(|(name, id)| *name == image && *id != earlier) {
             let earlier = short_digest(earlier);
             let id = short_digest(id);
             changed.push((image, format!("the loaded image {image} has changed from {earlier} to {id}")));
@@ -71,7 +71,7 @@ pub fn changed_images<'a>(old: &'a ObjectMeta, new: &ObjectMeta) -> Vec<(&'a str
 
 /// Says where the earlier contents of these [`changed_sources`] are.
 pub fn earlier_contents(changed: &[(SourceName, String)]) -> String {
-    let place = |(source, copy): &(SourceName, String)| match copy.ends_with(release_sources::ABSENT) {
+    let place = |(source, copy): &(SourceName, String)| match copy.ends_with(rollout_sources::ABSENT) {
         true => format!("{source} did not exist"),
         false => format!("the earlier content of {source} is in {}/{copy}", source.kind.name()),
     };

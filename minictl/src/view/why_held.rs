@@ -1,7 +1,7 @@
 //! `minictl why` for an object that waits for a user: a deletion that does not end, writes that a controller holds
 //! back, and a StatefulSet whose update stands still.
 
-use minipod_api_types::{PodManagementPolicy, StatefulSet, StatusCondition, UpdateStrategyType, dormant};
+use minipod_api_types::{PodManagementPolicy, StatefulSet, StatusCondition, UpdateStrategyType, inactive};
 use minipod_proto::v1::{Event, Object, PersistentVolumeClaim, Pod, object};
 use minipod_proto::{Kind, Resource, claims};
 use minipod_volume_binding::removal;
@@ -41,7 +41,7 @@ pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
     }
 
     if let Some(object::Kind::Namespace(namespace)) = &object.kind
-        && dormant::waits_for_finalizers(object)
+        && inactive::waits_for_finalizers(object)
     {
         let finalizers = namespace.spec.as_ref().map(|spec| spec.finalizers.join(", ")).unwrap_or_default();
         lines.push(format!("  it waits for spec.finalizers: {finalizers}. If their programs are gone for good:"));

@@ -170,7 +170,7 @@ fn allows_no_client(service: &Object) -> bool {
     let is_ours = content.value.spec.load_balancer_class.is_none() && service_traffic::other_proxy(meta).is_none();
     let is_ipv4 = |range: &&str| service_traffic::is_range(range) && !range.contains(':');
     let ranges = service_traffic::source_ranges(meta, &content);
-    is_ours && service_traffic::has_traffic_mark(meta) && ranges.is_some_and(|ranges| !ranges.iter().any(is_ipv4))
+    is_ours && service_traffic::has_traffic_marker(meta) && ranges.is_some_and(|ranges| !ranges.iter().any(is_ipv4))
 }
 
 #[cfg(test)]
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn source_ranges_that_allow_no_client_are_named() {
-        let mark = format!("{}: 'true'", service_traffic::TRAFFIC_MARK);
+        let mark = format!("{}: 'true'", service_traffic::TRAFFIC_MARKER);
         let marked = format!("annotations: {{{mark}}}");
         let annotated = format!("annotations: {{{mark}, {}: '2001:db8::/32'}}", service_traffic::SOURCE_RANGES);
         let of_other_proxy = format!("{marked}, labels: {{service.kubernetes.io/service-proxy-name: other}}");

@@ -7,8 +7,8 @@ use minipod_routing::{
     HTTP_PORT, HTTPS_PORT,
     conditions::Request,
     gateway_api::{Listener, Mode, Port},
-    matching::Choice,
-    path::{BadPath, has_dots},
+    matching::RouteMatch,
+    path::{PathError, has_dots},
     route::PathMatch,
 };
 use rustls::{SignatureScheme, sign::CertifiedKey};
@@ -60,7 +60,7 @@ impl Found<'_> {
     pub fn spelling<'t>(&self, target: &'t Target, request: &Request<'_>) -> Result<&'t PathAndQuery, Refusal> {
         match target.unusual() {
             Some(sent) if self.may_keep(request, sent.path()) => Ok(sent),
-            Some(_) if has_dots(target.path()) => Err(Refusal::bad(BadPath::HiddenDots.text())),
+            Some(_) if has_dots(target.path()) => Err(Refusal::bad(PathError::HiddenDots.text())),
             _ => Ok(target.path_and_query()),
         }
     }
@@ -139,11 +139,11 @@ fn at_node<'a>(site: &'a Site, client: &Client, request: &Request<'_>) -> Result
 
 fn in_site<'a>(site: &'a Site, request: &Request<'_>, port: u16) -> Result<Option<Found<'a>>, Refusal> {
     match site.matcher.choose_for(request) {
-        Choice::Route(index) => {
+        RouteMatch::Route(index) => {
             Ok(Some(Found { site, index, counted: &site.routes[index], port, is_first_site: true }))
         }
-        Choice::None => Ok(None),
-        Choice::Ambiguous => Err(Refusal::bad("a backend could read the path as that of a guarded route")),
+        RouteMatch::None => Ok(None),
+        RouteMatch::Ambiguous => Err(Refusal::bad("a backend could read the path as that of a guarded route")),
     }
 }
 

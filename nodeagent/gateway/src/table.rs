@@ -149,7 +149,7 @@ pub struct Backend {
     /// Set while its workload sleeps.
     pub wake: Option<rows::Wake>,
     /// The requests that are no use of its workload.
-    pub ignored: Option<Box<rows::Ignored>>,
+    pub ignored: Option<Box<rows::IgnoredTraffic>>,
 }
 
 /// One endpoint.

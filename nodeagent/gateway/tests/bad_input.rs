@@ -1,7 +1,7 @@
 //! Input that the gateway must refuse or bound, while it serves others.
 
 use minipod_nodeagent_gateway::Limits;
-use minipod_routing::route::{Guards, Route};
+use minipod_routing::route::{AccessRules, Route};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::io::AsyncWriteExt;
 
@@ -64,7 +64,7 @@ async fn a_head_has_a_size() {
 #[tokio::test]
 async fn no_spelling_of_a_path_passes_its_guard() {
     let backend = Backend::start("a");
-    let guards = Guards { allowed: vec![range("192.0.2.0/24")], ..Guards::default() };
+    let guards = AccessRules { allowed: vec![range("192.0.2.0/24")], ..AccessRules::default() };
     let gateway =
         Gateway::start(&shop([Route { guards, ..route("/admin", web()) }, route("/", web())], &[backend.address]))
             .await;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use minipod_routing::{
-    route::Guards,
+    route::AccessRules,
     table::{Row, Settings},
 };
 use tokio::io::AsyncWriteExt;
@@ -18,7 +18,7 @@ async fn only_a_named_balancer_names_the_client_and_it_must() {
     let backend = Backend::start("a");
     let certificate = certificate("tls", HOST);
     let rows = |balancer| {
-        let guards = Guards { allowed: vec![range("192.0.2.9")], ..Guards::default() };
+        let guards = AccessRules { allowed: vec![range("192.0.2.9")], ..AccessRules::default() };
         let settings = Settings {
             proxy_protocol: vec![range(balancer)],
             trusted_proxies: vec![range("192.0.2.100")],

@@ -11,7 +11,7 @@ use std::{
 use http::Request;
 use minipod_nodeagent_gateway::Limits;
 use minipod_routing::{
-    control::Question,
+    control::GatewayQuery,
     route::{Forward, Protocol},
     table::{Certificate, Row, Site},
 };
@@ -270,13 +270,13 @@ async fn an_unreadable_site_serves_nothing_and_a_missing_file_changes_nothing() 
 async fn the_agent_learns_why_a_new_table_cannot_be_read() {
     let backend = Backend::start("a");
     let gateway = Gateway::start(&shop([route("/", web())], &[backend.address])).await;
-    assert_eq!(gateway.control(&Question::Problem).await, "");
+    assert_eq!(gateway.control(&GatewayQuery::Problem).await, "");
     std::fs::remove_file(gateway.table()).expect("no file");
     std::fs::create_dir(gateway.table()).expect("a directory in its place");
-    until(async || gateway.control(&Question::Problem).await.contains("directory")).await;
+    until(async || gateway.control(&GatewayQuery::Problem).await.contains("directory")).await;
     assert_eq!(gateway.ask(get("/")).await.status, 200);
 
     std::fs::remove_dir(gateway.table()).expect("no directory");
     gateway.write(&[], "");
-    until(async || gateway.control(&Question::Problem).await.is_empty()).await;
+    until(async || gateway.control(&GatewayQuery::Problem).await.is_empty()).await;
 }

@@ -9,7 +9,7 @@ use minipod_nodeagent_gateway::InnerSockets;
 use minipod_routing::{
     conditions::{Conditions, ValueMatch},
     gateway_api::{Listener, Mode, Port},
-    route::{Action, Edited, Forward, HeaderEdit, NewPath, Relocation, Route, Share},
+    route::{Action, ActionWithHeaderEdits, Forward, HeaderEdit, NewPath, Relocation, Route, WeightedAction},
     table::{self, Row, Site, Wake},
 };
 use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
@@ -59,7 +59,7 @@ async fn conditions_filters_and_weights_work() {
     };
     let at = |prefix: &str, action| Route { action, ..route(prefix, web()) };
     let new_path = Some(NewPath::Prefix { segments: 1, with: "/new".into() });
-    let edited = Edited {
+    let edited = ActionWithHeaderEdits {
         request: vec![
             HeaderEdit::Set("a".into(), "set".into()),
             HeaderEdit::Add("b".into(), "added".into()),
@@ -69,7 +69,7 @@ async fn conditions_filters_and_weights_work() {
         action: route("/", Forward { new_path: new_path.clone(), ..web() }).action,
     };
     let shares = [(3, to("web").action), (1, Action::Fail { status: 500, cause: String::new() })]
-        .map(|(weight, action)| Share { weight, action });
+        .map(|(weight, action)| WeightedAction { weight, action });
     let routes = [
         with_header("version", "1,2"),
         with_header("x-forwarded-for", "192.0.2.1"),

@@ -3,7 +3,7 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::Request;
 use minipod_routing::route::{
-    Action, BasicAuth, Connections, Cors, ExternalAuth, Forward, Guards, HeaderEdit, Headers, Rate, Route,
+    AccessRules, Action, BasicAuth, ConnectionLimit, Cors, ExternalAuth, Forward, HeaderEdit, Headers, RateLimit, Route,
 };
 use minipod_routing::table::{Row, Settings};
 use tokio::io::AsyncWriteExt;
@@ -43,13 +43,13 @@ async fn the_guards_come_in_their_order() {
     let gateway = Gateway::start(&[]).await;
     let mut guarded = Route {
         needs_https: true,
-        guards: Guards {
+        guards: AccessRules {
             allowed: vec![range("127.0.0.0/8")],
             denied: vec![range("127.0.0.1")],
-            rate: Some(Rate { per_minute: 1, burst: 1, exempt: Vec::new() }),
+            rate: Some(RateLimit { per_minute: 1, burst: 1, exempt: Vec::new() }),
             basic: basic(&USERS),
             external: Some(external()),
-            ..Guards::default()
+            ..AccessRules::default()
         },
         cors: Some(Cors { origins: vec!["*".into()], ..Cors::default() }),
         ..route("/", Forward { max_body_bytes: Some(1), ..web() })
@@ -85,7 +85,8 @@ async fn the_guards_come_in_their_order() {
 async fn a_rate_limit_is_shared_by_an_ingress_and_survives_changes() {
     let backend = Backend::start("a");
     let limited = |prefix: &str, source: &str, exempt| {
-        let guards = Guards { rate: Some(Rate { per_minute: 1, burst: 2, exempt }), ..Guards::default() };
+        let guards =
+            AccessRules { rate: Some(RateLimit { per_minute: 1, burst: 2, exempt }), ..AccessRules::default() };
         Route { source: source.into(), guards, ..route(prefix, web()) }
     };
     let mut routes = vec![
@@ -109,7 +110,7 @@ async fn a_rate_limit_is_shared_by_an_ingress_and_survives_changes() {
 async fn a_password_opens_a_route_until_its_hash_changes() {
     let backend = Backend::start("a");
     let rows = |users: &[(&str, &str)]| {
-        let guards = Guards { basic: basic(users), ..Guards::default() };
+        let guards = AccessRules { basic: basic(users), ..AccessRules::default() };
         shop([Route { guards, ..route("/", web()) }], &[backend.address])
     };
     let gateway = Gateway::start(&rows(&USERS)).await;
@@ -133,7 +134,7 @@ async fn another_backend_decides_about_a_request() {
     let backend = Backend::start("a");
     let auth = Backend::start("auth");
     let guarded = |prefix, external| Route {
-        guards: Guards { external: Some(external), ..Guards::default() },
+        guards: AccessRules { external: Some(external), ..AccessRules::default() },
         ..route(prefix, web())
     };
     let routes = [
@@ -172,7 +173,7 @@ async fn the_question_describes_the_request_without_its_body() {
         async move { heads.send(read_head(&mut stream).await) }
     });
 
-    let guards = Guards { external: Some(external()), ..Guards::default() };
+    let guards = AccessRules { external: Some(external()), ..AccessRules::default() };
     let gateway =
         Gateway::start(&[site(HOST, [Route { guards, ..route("/", web()) }]), endpoints("auth", &[auth])]).await;
     let request = Request::put("/b/../a?c").header("cookie", "a=1").header("x-original-method", "GET");
@@ -212,7 +213,7 @@ async fn a_login_server_gets_its_method_and_the_true_host_and_sets_all_its_cooki
     });
 
     let settings = Row::Settings(Settings { trusted_proxies: vec![range("127.0.0.1")], ..Settings::default() });
-    let routes = [guarded("/", Guards { external, ..Guards::default() })];
+    let routes = [guarded("/", AccessRules { external, ..AccessRules::default() })];
     let gateway = Gateway::start(&[settings, site(HOST, routes), endpoints("auth", &[auth])]).await;
     let request = Request::put("/a//b").header("x-forwarded-host", "open.test").header("x-forwarded-proto", "https");
     let reply = gateway.ask(request.header("x-request-id", "7").header("proxy-authorization", "Basic YTpi")).await;
@@ -234,15 +235,15 @@ async fn a_login_server_gets_its_method_and_the_true_host_and_sets_all_its_cooki
 async fn one_guard_may_be_enough_but_no_client_names_its_own_user() {
     let backend = Backend::start("a");
     let auth = Backend::start("auth");
-    let any = |allowed| Guards { allowed: vec![range(allowed)], is_any_enough: true, ..Guards::default() };
-    let logins = |allowed| Guards { basic: basic(&USERS), external: Some(external()), ..any(allowed) };
+    let any = |allowed| AccessRules { allowed: vec![range(allowed)], is_any_enough: true, ..AccessRules::default() };
+    let logins = |allowed| AccessRules { basic: basic(&USERS), external: Some(external()), ..any(allowed) };
     let headers =
         Headers { request: vec![HeaderEdit::Set("X-Name".into(), "$remote_user".into())], answer: Vec::new() };
     let routes = [
         guarded("/home", logins("127.0.0.1")),
         guarded("/away", logins("192.0.2.9")),
-        guarded("/denied", Guards { denied: vec![range("127.0.0.1")], ..logins("127.0.0.1") }),
-        guarded("/password", Guards { external: None, ..logins("192.0.2.9") }),
+        guarded("/denied", AccessRules { denied: vec![range("127.0.0.1")], ..logins("127.0.0.1") }),
+        guarded("/password", AccessRules { external: None, ..logins("192.0.2.9") }),
         guarded("/list", any("192.0.2.9")),
     ];
     let routes = routes.map(|route| Route { headers: Some(Box::new(headers.clone())), ..route });
@@ -268,7 +269,8 @@ async fn one_guard_may_be_enough_but_no_client_names_its_own_user() {
 #[tokio::test]
 async fn a_download_and_a_websocket_count_until_they_end() {
     let backend = Backend::start("a");
-    let limit = |exempt| Guards { connections: Some(Connections { limit: 2, exempt }), ..Guards::default() };
+    let limit =
+        |exempt| AccessRules { connections: Some(ConnectionLimit { limit: 2, exempt }), ..AccessRules::default() };
     let routes = [guarded("/free", limit(vec![range("127.0.0.1")])), guarded("/", limit(Vec::new()))];
     let gateway = Gateway::start(&shop(routes, &[backend.address])).await;
     let mut connection = Connection::http2(gateway.http).await;

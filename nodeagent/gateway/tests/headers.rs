@@ -1,7 +1,7 @@
 //! The host, the path and the headers that a backend sees.
 
 use minipod_routing::{
-    route::{Forward, Guards, HeaderEdit, Headers, PathMatch, Route},
+    route::{AccessRules, Forward, HeaderEdit, Headers, PathMatch, Route},
     table::{Row, Settings},
 };
 
@@ -47,7 +47,7 @@ const NAMES: [&str; 14] = [
 #[tokio::test]
 async fn only_a_trusted_proxy_can_name_the_client() {
     let backend = Backend::start("a");
-    let guards = Guards { allowed: vec![range("192.0.2.9")], ..Guards::default() };
+    let guards = AccessRules { allowed: vec![range("192.0.2.9")], ..AccessRules::default() };
     let routes = [
         Route { guards, ..route("/office", web()) },
         Route { needs_https: true, ..route("/secure", web()) },
@@ -142,7 +142,7 @@ async fn the_backend_gets_the_host_and_the_path_that_were_matched() {
 #[tokio::test]
 async fn a_path_changes_only_where_a_guard_needs_it() {
     let backend = Backend::start("a");
-    let closed = Guards { allowed: vec![range("192.0.2.9")], ..Guards::default() };
+    let closed = AccessRules { allowed: vec![range("192.0.2.9")], ..AccessRules::default() };
     let mut rows = shop([guarded("/admin", closed), route("/", web())], &[backend.address]);
     rows.extend([site("open.test", [route("/", web())]), site("part.test", [route("/a", web())])]);
     rows.push(site("secure.test", [Route { needs_https: true, ..route("/", web()) }]));

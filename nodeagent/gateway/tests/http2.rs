@@ -8,7 +8,7 @@ use h2::{
     client::{ResponseFuture, SendRequest},
 };
 use minipod_nodeagent_gateway::Limits;
-use minipod_routing::route::{ExternalAuth, Forward, Guards};
+use minipod_routing::route::{AccessRules, ExternalAuth, Forward};
 use tokio::{io::AsyncWriteExt, time::timeout};
 
 use crate::support::{backend::*, client::*, *};
@@ -66,7 +66,8 @@ async fn stalled_uploads_stop_no_other_while_the_gateway_has_spare_memory() {
     let backend = Backend::start("a");
     // Nobody reads a body while the login server is silent.
     let silent = ExternalAuth { backend: "web".into(), host: HOST.into(), path: "/hang".into(), ..Default::default() };
-    let routes = [guarded("/stalled", Guards { external: Some(silent), ..Guards::default() }), route("/", web())];
+    let routes =
+        [guarded("/stalled", AccessRules { external: Some(silent), ..AccessRules::default() }), route("/", web())];
     let limits = Limits { h2_spare_bytes: 4 * WINDOW, read: NEVER, ..Limits::default() };
     let gateway = Gateway::with_limits(&shop(routes, &[backend.address]), limits).await;
     let sender = connect(&gateway).await;

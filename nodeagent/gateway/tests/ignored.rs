@@ -6,17 +6,17 @@ use http::Request;
 use minipod_nodeagent_gateway::Limits;
 use minipod_routing::{
     route::Route,
-    table::{self, IGNORED_SOURCE_PORTS, Ignored, Row, Wake},
+    table::{self, IGNORED_SOURCE_PORTS, IgnoredTraffic, Row, Wake},
 };
 use tokio::io::AsyncWriteExt;
 
 use crate::support::{backend::*, client::*, *};
 
-fn checks(is_asleep: bool) -> Ignored {
-    Ignored { paths: vec!["/healthz".into(), "/status/*".into()], is_asleep, ..Ignored::default() }
+fn checks(is_asleep: bool) -> IgnoredTraffic {
+    IgnoredTraffic { paths: vec!["/healthz".into(), "/status/*".into()], is_asleep, ..IgnoredTraffic::default() }
 }
 
-fn rows(ignored: Ignored, endpoints: &[SocketAddr], wake: Option<Wake>) -> [Row; 2] {
+fn rows(ignored: IgnoredTraffic, endpoints: &[SocketAddr], wake: Option<Wake>) -> [Row; 2] {
     let mut closed: Route = route("/status/closed", web());
     closed.guards.allowed = vec![range("192.0.2.0/24")];
     let backend =
@@ -49,9 +49,9 @@ async fn ignored_requests_and_visitors_never_share_a_connection() {
     }
 
     for (ignored, want) in [
-        (Ignored { clients: vec![range("127.0.0.0/8")], ..Ignored::default() }, "true"),
-        (Ignored { clients: vec![range("192.0.2.0/24")], ..Ignored::default() }, "false"),
-        (Ignored { is_all: true, ..Ignored::default() }, "true"),
+        (IgnoredTraffic { clients: vec![range("127.0.0.0/8")], ..IgnoredTraffic::default() }, "true"),
+        (IgnoredTraffic { clients: vec![range("192.0.2.0/24")], ..IgnoredTraffic::default() }, "false"),
+        (IgnoredTraffic { is_all: true, ..IgnoredTraffic::default() }, "true"),
     ] {
         gateway.change(&rows(ignored, &endpoints, None), "").await;
         assert_eq!(gateway.ask(get("/")).await.header("ignored"), want);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use http::Request;
 use http_body::Frame;
-use minipod_routing::route::{Action, Canary, Cors, Forward, PathMatch, Protocol, RequestPart, Route, Sticky};
+use minipod_routing::route::{Action, Canary, Cors, Forward, PathMatch, Protocol, RequestPart, Route, StickyCookie};
 
 use crate::support::{backend::*, client::*, *};
 
@@ -98,7 +98,8 @@ async fn only_named_origins_get_the_headers_of_cors() {
 async fn a_cookie_keeps_a_client_at_its_endpoint_at_every_gateway() {
     let a = Backend::start("a");
     let b = Backend::start("b");
-    let sticky = Sticky { name: "route".into(), path: "/".into(), max_age_s: Some(60), same_site: Some("Lax".into()) };
+    let sticky =
+        StickyCookie { name: "route".into(), path: "/".into(), max_age_s: Some(60), same_site: Some("Lax".into()) };
     let rows = |addresses: &[_]| shop([route("/", Forward { sticky: Some(sticky.clone()), ..web() })], addresses);
     let gateway = Gateway::start(&rows(&[a.address, b.address])).await;
     let other = Gateway::start(&rows(&[b.address, a.address])).await;

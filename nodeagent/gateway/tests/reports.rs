@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use minipod_nodeagent_gateway::Tracer;
 use minipod_routing::{
-    control::Question,
+    control::GatewayQuery,
     route::Route,
     table::{LogFormat, Row, Settings},
 };
@@ -95,7 +95,7 @@ async fn a_line_for_collectors_has_the_id_that_the_backend_has_got() {
         let reply = gateway.ask(request).await;
         let ids: Vec<_> = gateway.log("team/shop", "").await.entries.into_iter().map(|it| it.request_id).collect();
         assert_eq!(reply.seen("x-request-id"), ids);
-        (reply, gateway.control(&Question::LogLines).await)
+        (reply, gateway.control(&GatewayQuery::LogLines).await)
     };
     assert_eq!(lines_with(None, get("/a")).await.1, "");
 

@@ -4,7 +4,7 @@ use std::{net::TcpListener, sync::Arc};
 
 use minipod_nodeagent_gateway::Connectors;
 use minipod_routing::{
-    route::{BasicAuth, Forward, Guards, Route},
+    route::{AccessRules, BasicAuth, Forward, Route},
     table::{Row, Settings, Site},
 };
 
@@ -20,8 +20,9 @@ async fn an_internal_route_answers_only_at_its_addresses() {
     // The ports of the gateway's Service stand for further addresses of a node.
     let sockets = [(); 2].map(|()| bound().listen(16).and_then(tokio::net::TcpListener::into_std).expect("a listener"));
     let [public, public_tls] = sockets.each_ref().map(|socket: &TcpListener| socket.local_addr().expect("a port"));
-    let internal = |path| guarded(path, Guards { addresses: Some(vec![[127, 0, 0, 1].into()]), ..Guards::default() });
-    let login = guarded("/both", Guards { basic: Some(BasicAuth::default()), ..Guards::default() });
+    let internal =
+        |path| guarded(path, AccessRules { addresses: Some(vec![[127, 0, 0, 1].into()]), ..AccessRules::default() });
+    let login = guarded("/both", AccessRules { basic: Some(BasicAuth::default()), ..AccessRules::default() });
     let certificate = certificate("tls", HOST);
     let settings = Settings { service_ports: Some([public.port(), public_tls.port()]), ..Settings::default() };
     let mut rows = [
@@ -84,7 +85,7 @@ async fn a_backend_ends_tls_itself_behind_the_guards_that_can_hold() {
             endpoints("secure", &[secure.address]),
         ]
     };
-    let gateway = Gateway::start(&rows(Guards::default())).await;
+    let gateway = Gateway::start(&rows(AccessRules::default())).await;
     let connector = Connectors::new().expect("TLS").http1;
     let ask = async |name: &'static str| {
         let stream = soon(connector.connect(name.try_into().expect("a name"), tcp(gateway.https).await)).await.ok()?;
@@ -95,8 +96,8 @@ async fn a_backend_ends_tls_itself_behind_the_guards_that_can_hold() {
     assert_eq!(gateway.ask(get("/")).await.header("backend"), "plain");
 
     for guards in [
-        Guards { allowed: vec![range("192.0.2.9")], ..Guards::default() },
-        Guards { basic: Some(BasicAuth::default()), ..Guards::default() },
+        AccessRules { allowed: vec![range("192.0.2.9")], ..AccessRules::default() },
+        AccessRules { basic: Some(BasicAuth::default()), ..AccessRules::default() },
     ] {
         gateway.change(&rows(guards), "").await;
         assert!(ask(HOST).await.is_none());

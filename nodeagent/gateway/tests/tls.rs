@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use minipod_routing::{
-    route::{Guards, Route},
+    route::{AccessRules, Route},
     table::{Challenge, Row, Settings, Site},
 };
 use rustls::{ClientConfig, HandshakeKind, RootCertStore};
@@ -81,7 +81,7 @@ async fn a_session_resumes_in_both_versions() {
 async fn a_challenge_comes_before_redirects_and_guards() {
     let own = certificate("a/own", HOST);
     let proof = certificate("", HOST);
-    let guards = Guards { denied: vec![range("0.0.0.0/0")], ..Guards::default() };
+    let guards = AccessRules { denied: vec![range("0.0.0.0/0")], ..AccessRules::default() };
     let routes = vec![Route { needs_https: true, guards, ..route("/", web()) }];
     let certificate = Some(proof.clone());
     let gateway = Gateway::start(&[

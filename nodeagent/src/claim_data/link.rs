@@ -62,7 +62,7 @@ pub fn pair(frames: mpsc::Sender<TunnelFrame>) -> (Feed, Link) {
     let (orders, ordered) = mpsc::channel(QUEUED_ORDERS);
     let progress = Arc::<AtomicU64>::default();
     let wrap = |piece| TunnelFrame { frame: Some(Frame::Data(piece)) };
-    let output = Writer { messages: frames, wrap, piece_bytes: FRAME_BYTES };
+    let output = Writer { messages: frames, wrap, chunk_bytes: FRAME_BYTES };
     let stop = Arc::<AtomicBool>::default();
     let feed = Feed { data, orders, progress: progress.clone(), stop: stop.clone() };
     (feed, Link { input: Reader::new(pieces), output, orders: Orders(ordered), progress, stop })

@@ -75,7 +75,7 @@ pub fn own_addresses(node_ip: IpAddr, server: Option<&str>, sources: Vec<IpAddr>
 /// Whether this machine has the address, and other nodes can use it.
 #[must_use]
 pub fn is_for_others(address: IpAddr) -> bool {
-    ip::is_callable(address) && ip::is_own(address)
+    ip::is_routable(address) && ip::is_own(address)
 }
 
 /// Whether the node should look for another address. `defaults` gives the source addresses of the default routes. At a

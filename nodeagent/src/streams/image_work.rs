@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_cluster_images::{ImageAnswer, ImageBlob, ImageWork};
+use minipod_cluster_images::{ImageBlob, ImageWork, ImageWorkResponse};
 use minipod_component_base::blocking_pipe::Reader;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{ImageLoadResponse, TunnelFrame};
@@ -23,7 +23,7 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
     match ImageWork::decode(work)? {
         ImageWork::Missing(blobs) => {
             let (blobs, room_bytes) = missing_and_room(images, blobs).await?;
-            tunnel.send(ImageAnswer::Missing { blobs, room_bytes }.to_frame()).await
+            tunnel.send(ImageWorkResponse::Missing { blobs, room_bytes }.to_frame()).await
         }
         ImageWork::Receive(blobs) => receive(images, tunnel, blobs).await,
         ImageWork::Send(blobs) => {
@@ -33,7 +33,7 @@ pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]
         ImageWork::Describe { files, name, entrypoint } => {
             let options = LoadOptions { name: Some(name), entrypoint, ..LoadOptions::default() };
             let described = images.cluster.describe(files, options).await.map_err(|error| work_status(&error))?;
-            tunnel.send(ImageAnswer::Described(described).to_frame()).await
+            tunnel.send(ImageWorkResponse::Described(described).to_frame()).await
         }
         ImageWork::Provide { image, version } => {
             let wanted = NamedVersion { image, version };

@@ -239,7 +239,7 @@ pub(super) async fn send_written(
     write: impl FnOnce(Writer<Frame>) -> Result<(), ImageError> + Send + 'static,
 ) -> Result<(), Status> {
     let (messages, mut pieces) = mpsc::channel(FRAME_QUEUE);
-    let writer = Writer { messages, wrap: Frame::Data, piece_bytes: PIECE_BYTES };
+    let writer = Writer { messages, wrap: Frame::Data, chunk_bytes: PIECE_BYTES };
     let writing = tokio::task::spawn_blocking(move || write(writer));
     loop {
         tokio::select! {

@@ -132,7 +132,7 @@ pub fn read_saved_blob(found: &Arc<FoundBlobs>, blob: &ImageBlob) -> BlobStream 
     let (messages, pieces) = mpsc::channel(QUEUED_PIECES);
     let found = Arc::clone(found);
     let digest = blob.digest.clone();
-    let mut writer = Writer { messages, wrap: Ok, piece_bytes: BLOB_FRAME_BYTES };
+    let mut writer = Writer { messages, wrap: Ok, chunk_bytes: BLOB_FRAME_BYTES };
     tokio::task::spawn_blocking(move || {
         if let Err(error) = found.copy(&digest, &mut writer) {
             // The stream may be gone.

@@ -17,7 +17,7 @@ pub use adapter::AdapterResponses;
 pub use history::ScalingHistory;
 use history::Smoothed;
 use metric::MetricSource;
-use minipod_api_types::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus, MetricSpec, dormant::is_enforced};
+use minipod_api_types::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus, MetricSpec, inactive::is_enforced};
 use minipod_decisions::autoscaler::{Query, Reference, Scale};
 use minipod_proto::{Kind, v1::ContainerUsage};
 use proposal::{Proposal, WorkloadState, tolerated_ratios};

@@ -16,7 +16,7 @@ use guarded::GuardedRollout;
 pub(crate) use guarded::WatchedSets;
 use minipod_api_types::{
     Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec,
-    release_sources::{COPIES, PINNED_IMAGES},
+    rollout_sources::{COPIES, PINNED_IMAGES},
     template,
 };
 use minipod_proto::{

@@ -14,7 +14,7 @@ pub(super) fn add(mut endpoint: Endpoint, service: &StoredService, view: &dyn Cl
     endpoint.zone = node.and_then(|node| node.meta().labels.get(ZONE).filter(|zone| !zone.is_empty()).cloned());
     let distribution = &service.spec().traffic_distribution;
     if matches!(distribution, TrafficDistribution::Unset | TrafficDistribution::Unknown(_))
-        || !service_traffic::has_traffic_mark(service.meta())
+        || !service_traffic::has_traffic_marker(service.meta())
     {
         return endpoint;
     }

@@ -53,7 +53,7 @@ pub(crate) fn after(
                 // A node that comes or goes seldom has endpoints, and only hints are worth that work.
                 let is_relabeled = before.is_some() && after.is_some();
                 let mut services = view.list(Kind::Service, "");
-                services.retain(|service| is_relabeled || service_traffic::has_traffic_mark(service.meta()));
+                services.retain(|service| is_relabeled || service_traffic::has_traffic_marker(service.meta()));
                 keys.extend(services.iter().map(|service| service.key()));
             }
         }

@@ -86,7 +86,7 @@ pub fn plan(
         *memory = RolloutMemory::default();
     }
 
-    for object in context.view.pods_with_helper(namespace, &source) {
+    for object in context.view.pods_with_injected_sidecar(namespace, &source) {
         let Some(pod) = live_pod(&object) else { continue };
         let is_selected = selection.as_ref().is_some_and(|selection| selection.has(pod, context.view));
         if is_selected || pod.spec().helper_from(&source, Role::Current).is_none() {

@@ -99,5 +99,5 @@ fn with_replica_sets(workloads: Vec<StoredDocument>, view: &dyn ClusterView) -> 
 }
 
 fn sleepers_in(namespace: &str, view: &dyn ClusterView) -> Vec<StoredDocument> {
-    KINDS.into_iter().flat_map(|kind| view.asking_for_sleep(kind, namespace)).filter_map(StoredDocument::of).collect()
+    KINDS.into_iter().flat_map(|kind| view.with_sleep_enabled(kind, namespace)).filter_map(StoredDocument::of).collect()
 }

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{
-    dormant::TOKEN_SECRET,
-    release_sources::{ABSENT, COPY_OF, COPY_OF_VERSION, SourceName, SourceTable},
+    inactive::TOKEN_SECRET,
+    rollout_sources::{ABSENT, COPY_OF, COPY_OF_VERSION, SourceName, SourceTable},
 };
 use minipod_proto::{
     Kind, Phase, releases,

@@ -1,7 +1,7 @@
 //! Lets a release wait until its Deployment and its sources have stopped changing. One `apply` writes them one after
 //! the other, and no pod should get a state in between.
 
-use minipod_api_types::release_sources::CONDITION;
+use minipod_api_types::rollout_sources::CONDITION;
 use minipod_proto::v1::Time;
 
 use super::wanted::WantedSources;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use minipod_api_types::release_sources::SourceTable;
+use minipod_api_types::rollout_sources::SourceTable;
 use minipod_cluster_images::object_name;
 use minipod_proto::{Kind, releases, templates, v1::Object};
 

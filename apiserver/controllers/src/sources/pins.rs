@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use minipod_api_types::release_sources::{PINNED_IMAGES, pinned_images};
-use minipod_cluster_images::{ClusterImage, can_keep, object_name};
+use minipod_api_types::rollout_sources::{PINNED_IMAGES, pinned_images};
+use minipod_cluster_images::{ClusterImage, can_hold_replicas, object_name};
 use minipod_proto::{
     Kind, defaults, images, manifest,
     v1::{ObjectMeta, PodSpec},
@@ -56,7 +56,7 @@ fn id_for(image: &str, pinned: Option<&str>, view: &dyn ClusterView) -> Option<S
             .list(Kind::Node, "")
             .iter()
             .filter_map(|node| node.as_node())
-            .any(|node| node.is_ready() && !can_keep(node));
+            .any(|node| node.is_ready() && !can_hold_replicas(node));
     is_understood.then(|| first.id.clone())
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::release_sources::{self, SourceName};
+use minipod_api_types::rollout_sources::{self, SourceName};
 use minipod_proto::{
     Kind,
     v1::{ObjectMeta, PodSpec},
@@ -55,7 +55,7 @@ pub(super) fn sources_of(deployment: &ObjectMeta, spec: &mut PodSpec) -> BTreeMa
     }
 
     let root_ca = SourceName { kind: Kind::ConfigMap, name: ROOT_CA_CONFIG_MAP.to_owned() };
-    for ignored in release_sources::ignored(deployment).flatten().chain([root_ca]) {
+    for ignored in rollout_sources::ignored(deployment).flatten().chain([root_ca]) {
         sources.remove(&ignored);
     }
     sources

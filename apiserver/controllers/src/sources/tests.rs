@@ -1,6 +1,6 @@
 //! Changes the sources of a guarded Deployment, in virtual time.
 
-use minipod_api_types::release_sources::{ABSENT, COPY_OF};
+use minipod_api_types::rollout_sources::{ABSENT, COPY_OF};
 use minipod_cluster_images::object_name;
 use minipod_kube_schema::text;
 use minipod_proto::{

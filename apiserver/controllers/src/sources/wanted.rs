@@ -1,6 +1,6 @@
 //! Decides which copies the present revision of a Deployment has.
 
-use minipod_api_types::release_sources::{ABSENT, COPIES, SourceName, SourceTable};
+use minipod_api_types::rollout_sources::{ABSENT, COPIES, SourceName, SourceTable};
 use minipod_proto::{
     releases, templates,
     v1::{Object, ObjectMeta},

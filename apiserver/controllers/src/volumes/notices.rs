@@ -5,7 +5,7 @@ use minipod_proto::{
     Kind, Resource,
     v1::{ObjectMeta, PersistentVolumeClaim as Claim},
 };
-use minipod_volume_binding::{Inventory, StorageIndex, StorageQuery, Wait, volume::Volume};
+use minipod_volume_binding::{Inventory, StorageIndex, StorageQuery, VolumeWaitReason, volume::Volume};
 
 use super::{claim::best_free, get_stored_volume, reserved_volumes};
 use crate::ClusterView;
@@ -55,13 +55,13 @@ pub(super) fn of_claim(claim: &Claim, index: &StorageIndex, view: &dyn ClusterVi
     let inventory = deciding_storage(claim, index, view);
     let warning = |reason, message| StorageNotice::warning(Kind::PersistentVolumeClaim, claim.meta(), reason, message);
     match inventory.wait_of(claim) {
-        Some(Wait::Provisioner(why)) => Some(warning("ExternalProvisioning", why).normal()),
-        Some(Wait::NoVolume(why)) => Some(warning("FailedBinding", why)),
-        Some(Wait::Lost(why)) => Some(warning("ClaimLost", why)),
+        Some(VolumeWaitReason::Provisioner(why)) => Some(warning("ExternalProvisioning", why).normal()),
+        Some(VolumeWaitReason::NoVolume(why)) => Some(warning("FailedBinding", why)),
+        Some(VolumeWaitReason::Lost(why)) => Some(warning("ClaimLost", why)),
         None if inventory.needs_node(claim) => {
             Some(warning("WaitForFirstConsumer", "the claim gets its volume with its first pod".to_owned()).normal())
         }
-        Some(Wait::Binding(_)) | None => None,
+        Some(VolumeWaitReason::Binding(_)) | None => None,
     }
 }
 
@@ -80,7 +80,7 @@ pub(super) fn deciding_storage(claim: &Claim, index: &StorageIndex, view: &dyn C
     }
 
     // The message names the first volume of the class that is not bound, and says why it does not fit.
-    if matches!(inventory.wait_of(claim), Some(Wait::NoVolume(_))) {
+    if matches!(inventory.wait_of(claim), Some(VolumeWaitReason::NoVolume(_))) {
         let unbound = index.keys(StorageQuery::UnboundVolumes, claim.class());
         let mut unbound = unbound.filter_map(|name| get_stored_volume(view, name));
         if let Some(volume) = unbound.find(|volume| volume.refusal(claim).is_some()) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minipod_cluster_images::{
-    AVAILABLE, ClusterImage, ClusterImageStatus, ImageVersion, REDUNDANT, WANTED_COPIES, can_keep, object_name,
+    AVAILABLE, ClusterImage, ClusterImageStatus, ImageVersion, REDUNDANT, WANTED_COPIES, can_hold_replicas, object_name,
 };
 use minipod_proto::{
     Kind,
@@ -35,7 +35,7 @@ impl KeeperState {
     #[must_use]
     pub fn of(node: &Node, is_overdue: bool) -> KeeperState {
         match (node.is_ready(), node.spec().unschedulable, is_overdue) {
-            _ if !can_keep(node) => KeeperState::Lost,
+            _ if !can_hold_replicas(node) => KeeperState::Lost,
             (true, false, _) => KeeperState::Fit,
             (true, true, false) => KeeperState::Cordoned,
             (true, true, true) => KeeperState::Leaving,
@@ -64,9 +64,9 @@ impl KeeperState {
 /// Whether a node can get the image of this name from other nodes.
 #[must_use]
 pub fn is_fetchable(view: &dyn ClusterView, node: &Node, name: &str) -> bool {
-    let stored = view.get(Kind::ClusterImage, &object_name(name)).filter(|_| can_keep(node));
+    let stored = view.get(Kind::ClusterImage, &object_name(name)).filter(|_| can_hold_replicas(node));
     let image = stored.and_then(|object| ClusterImage::read(&object));
-    image.is_some_and(|image| image.lacks(AVAILABLE).is_none() && !image.named_by(name).is_empty())
+    image.is_some_and(|image| image.false_condition(AVAILABLE).is_none() && !image.named_by(name).is_empty())
 }
 
 /// The versions for a node's table. While the image is not available, the node learns of no whole copy but its own. So
@@ -74,7 +74,7 @@ pub fn is_fetchable(view: &dyn ClusterView, node: &Node, name: &str) -> bool {
 #[must_use]
 pub fn versions_told_to(node: &str, image: &ClusterImage) -> Vec<ImageVersion> {
     let mut versions = image.status.versions.clone();
-    if image.lacks(AVAILABLE).is_some() {
+    if image.false_condition(AVAILABLE).is_some() {
         versions.iter_mut().for_each(|version| version.nodes.retain(|keeper| keeper == node));
     }
     versions
@@ -88,7 +88,7 @@ fn count(nodes: &[String], states: &KeeperStates, is_counted: fn(KeeperState) ->
 #[must_use]
 pub fn next_keepers(version: &ImageVersion, states: &KeeperStates) -> Vec<String> {
     let staying = count(&version.nodes, states, |state| state == KeeperState::Fit || state.is_temporary());
-    let has_source = version.keepers().any(|node| states.get(node).is_some_and(|state| state.answers()));
+    let has_source = version.replica_holders().any(|node| states.get(node).is_some_and(|state| state.answers()));
     if staying >= WANTED_COPIES || !has_source {
         return Vec::new();
     }
@@ -144,7 +144,7 @@ fn release_spare_keepers(version: &mut ImageVersion, states: &KeeperStates) {
 
 /// Says what has become of each copy of a version.
 fn lack(version: &ImageVersion, states: &KeeperStates) -> String {
-    let fates = version.keepers().map(|node| match states.get(node) {
+    let fates = version.replica_holders().map(|node| match states.get(node) {
         None => format!("node {node} is deleted"),
         Some(_) if version.damaged_nodes.contains(node) => format!("node {node} has lost a part"),
         Some(KeeperState::Lost) => format!("node {node} is lost"),

@@ -13,6 +13,6 @@ mod timers;
 mod versions;
 
 pub use copies::{KeeperState, KeeperStates, is_fetchable, next_keepers, settle, versions_told_to};
-pub use minipod_cluster_images::can_keep;
+pub use minipod_cluster_images::can_hold_replicas;
 pub use timers::{ImageTimers, OLD_VERSION_GRACE, VersionKey, version_key};
 pub use versions::{add_load, digests_in, remove_named};

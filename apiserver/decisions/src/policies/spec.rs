@@ -27,7 +27,7 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
         ..SelectingPolicy::default()
     };
     let Some(policy) = stored.decoded().parsed::<NetworkPolicy>() else { return message };
-    if policy.faults.iter().any(|fault| ["", "spec"].contains(&fault.path.as_str())) {
+    if policy.type_errors.iter().any(|fault| ["", "spec"].contains(&fault.path.as_str())) {
         return message;
     }
 
@@ -68,7 +68,7 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
 }
 
 fn is_readable(policy: &ParsedContent<NetworkPolicy>, path: &str) -> bool {
-    !policy.faults.iter().any(|fault| fault.is_within(path))
+    !policy.type_errors.iter().any(|fault| fault.is_within(path))
 }
 
 /// Whether the policy limits the traffic in a direction. Validation accepts the empty word, which names no direction.
@@ -96,7 +96,12 @@ impl RulePlace<'_> {
     /// The rule without its groups, and those of its peers that select pods. `None` if the rule allows nothing.
     fn rule(&self, peers: &[NetworkPolicyPeer], ports: &[NetworkPolicyPort]) -> Option<(Rule, Vec<Peer>)> {
         let peers_path = format!("{}.{}[", self.path, self.peers_field);
-        if self.policy.faults.iter().any(|fault| fault.is_within(&self.path) && !fault.path.starts_with(&peers_path)) {
+        if self
+            .policy
+            .type_errors
+            .iter()
+            .any(|fault| fault.is_within(&self.path) && !fault.path.starts_with(&peers_path))
+        {
             return None;
         }
 

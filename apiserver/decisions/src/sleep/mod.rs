@@ -18,7 +18,7 @@ mod status;
 mod wake;
 
 pub use client_names::{name_client, name_of};
-use minipod_api_types::{Deployment, DeploymentStrategyType, Service, dormant::is_enforced};
+use minipod_api_types::{Deployment, DeploymentStrategyType, Service, inactive::is_enforced};
 use minipod_proto::{
     Kind, Resource, claims,
     sleep::{CannotWake, Depth, Hold, OF_POD, PodSleep, Settings, Sleeping, State, WAKE_TIMEOUT},

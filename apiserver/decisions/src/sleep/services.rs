@@ -60,7 +60,7 @@ pub fn workloads_of(service: &TypedObject<Service>, view: &dyn ClusterView) -> V
     if service.spec.selected_labels().is_none() {
         return Vec::new();
     }
-    let all = KINDS.into_iter().flat_map(|kind| view.asking_for_sleep(kind, &service.meta().namespace));
+    let all = KINDS.into_iter().flat_map(|kind| view.with_sleep_enabled(kind, &service.meta().namespace));
     let sleepers = all.filter(|workload| settings_of(workload.meta()).is_some()).filter_map(StoredDocument::of);
     sleepers.filter(|workload| selects(service, workload)).collect()
 }

@@ -80,5 +80,5 @@ pub fn node_of(view: &dyn ClusterView, stand_in: &Pod) -> Option<String> {
 /// A namespace may have hundreds of workloads, so this test comes before the making of their pods.
 fn may_use(workload: &SharedObject, claim: &str) -> bool {
     let is_of_set = claim.rsplit_once('-').is_some_and(|(stem, _)| stem.ends_with(&workload.meta().name));
-    is_of_set || workload.decoded().workload().is_some_and(|fields| template::names_claim(fields.template, claim))
+    is_of_set || workload.decoded().workload().is_some_and(|fields| template::references_claim(fields.template, claim))
 }

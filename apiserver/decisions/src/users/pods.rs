@@ -24,7 +24,7 @@ pub fn first_pod_of(workload: &Object, view: &dyn ClusterView) -> Option<Pod> {
 /// The workloads that ask for sleep, in any state. The empty namespace stands for all.
 #[must_use]
 pub fn sleepers(view: &dyn ClusterView, namespace: &str) -> Vec<SharedObject> {
-    let all = templates::SLEEPING_KINDS.into_iter().flat_map(|kind| view.asking_for_sleep(kind, namespace));
+    let all = templates::SLEEPING_KINDS.into_iter().flat_map(|kind| view.with_sleep_enabled(kind, namespace));
     all.filter(|workload| templates::is_current(workload)).collect()
 }
 

@@ -12,7 +12,7 @@ use minipod_proto::{
     Kind, Resource,
     v1::{AccessLogResponse, open_stream, tunnel_frame::Frame},
 };
-use minipod_routing::control::{Access, AccessLog, Question};
+use minipod_routing::control::{AccessLog, AccessLogEntry, GatewayQuery};
 use tokio::time::{Instant, timeout_at};
 use tonic::Status;
 
@@ -56,7 +56,7 @@ pub(super) async fn collect(
     let mut questions = Vec::new();
     for node in nodes {
         let cursor = cursors.get(&node.name).cloned().unwrap_or_default();
-        let question = Question::AccessLog { source: source.to_owned(), cursor };
+        let question = GatewayQuery::AccessLog { source: source.to_owned(), cursor };
         let tunnels = Arc::clone(tunnels);
         questions.push(async move {
             if !node.is_ready {
@@ -89,7 +89,7 @@ pub(super) async fn collect(
     Ok(AccessLogResponse { entries: newest.entries.into_values().collect(), cursors, problems })
 }
 
-async fn ask(tunnels: &Tunnels, node: &str, question: &Question) -> Result<AccessLog, Status> {
+async fn ask(tunnels: &Tunnels, node: &str, question: &GatewayQuery) -> Result<AccessLog, Status> {
     let question = serde_json::to_vec(question).map_err(|error| Status::internal(error.to_string()))?;
     let mut tunnel = tunnels.open(node, open_stream::Request::GatewayQuestion(question.into()), "").await?;
     let mut json = Vec::new();
@@ -119,12 +119,12 @@ struct Newest {
 }
 
 impl Newest {
-    fn add(&mut self, node: &str, entries: Vec<Access>, max_bytes: usize) {
+    fn add(&mut self, node: &str, entries: Vec<AccessLogEntry>, max_bytes: usize) {
         let shared: Arc<str> = node.into();
         for (position, entry) in entries.into_iter().enumerate() {
             let key = (entry.time_ms, Arc::clone(&shared), position);
             // A node must not write entries in the name of another node.
-            let json = serde_json::to_vec(&Access { node: node.to_owned(), ..entry }).unwrap_or_default();
+            let json = serde_json::to_vec(&AccessLogEntry { node: node.to_owned(), ..entry }).unwrap_or_default();
             self.bytes += json.len();
             self.entries.insert(key, json.into());
 
@@ -144,12 +144,13 @@ mod tests {
 
     #[test]
     fn the_newest_entries_of_all_nodes_stay_in_the_order_of_time() {
-        let entry = |time_ms| Access { time_ms, node: "x".into(), ..Access::default() };
+        let entry = |time_ms| AccessLogEntry { time_ms, node: "x".into(), ..AccessLogEntry::default() };
         let max_bytes = 4 * serde_json::to_vec(&entry(1)).expect("JSON").len();
         let mut newest = Newest::default();
         newest.add("b", [1, 4, 4].map(entry).into(), max_bytes);
         newest.add("a", [2, 3, 5].map(entry).into(), max_bytes);
-        let read = newest.entries.values().map(|json| serde_json::from_slice::<Access>(json).expect("an entry"));
+        let read =
+            newest.entries.values().map(|json| serde_json::from_slice::<AccessLogEntry>(json).expect("an entry"));
         let shown: Vec<String> = read.map(|entry| format!("{}{}", entry.node, entry.time_ms)).collect();
         assert_eq!(shown, ["a3", "b4", "b4", "a5"]);
         assert_eq!(newest.left_out, [("a".to_owned(), 1), ("b".to_owned(), 1)].into());

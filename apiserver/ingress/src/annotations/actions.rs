@@ -2,7 +2,7 @@
 
 use minipod_routing::{
     path::normalise,
-    route::{Canary, Forward, Protocol, RequestPart, Sticky},
+    route::{Canary, Forward, Protocol, RequestPart, StickyCookie},
 };
 
 use super::reader::{Parsed, Reader, boolean, checked, number};
@@ -140,7 +140,7 @@ fn hashed_parts(text: &str) -> Parsed<Vec<RequestPart>> {
     })
 }
 
-fn sticky(reader: &mut Reader) -> Option<Sticky> {
+fn sticky(reader: &mut Reader) -> Option<StickyCookie> {
     let path = |text: &str| {
         let is_path = text.starts_with('/') && text::is_header_value(text) && !text.contains([';', ' ']);
         checked(text, is_path, "a path in ASCII without a semicolon")
@@ -152,7 +152,7 @@ fn sticky(reader: &mut Reader) -> Option<Sticky> {
     };
 
     let expires = reader.option("session-cookie-expires", number);
-    let sticky = Sticky {
+    let sticky = StickyCookie {
         name: reader.option("session-cookie-name", token).unwrap_or_else(|| COOKIE.to_owned()),
         path: reader.option("session-cookie-path", path).unwrap_or_default(),
         max_age_s: reader.option("session-cookie-max-age", number).or(expires).map(u64::from),

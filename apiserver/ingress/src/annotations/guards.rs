@@ -2,7 +2,7 @@
 
 use minipod_api_types::ServiceBackendPort;
 use minipod_routing::{
-    route::{Connections, ExternalAuth, Guards, Protocol, Rate},
+    route::{AccessRules, ConnectionLimit, ExternalAuth, Protocol, RateLimit},
     table::Range,
 };
 
@@ -22,7 +22,7 @@ const REALM: &str = "Authentication required";
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct GuardOptions {
     /// The guards that need no other object.
-    pub plain: Guards,
+    pub plain: AccessRules,
     pub basic: Option<BasicOptions>,
     pub external: Option<ExternalOptions>,
 }
@@ -63,13 +63,13 @@ pub(super) fn read(reader: &mut Reader, namespace: &str) -> GuardOptions {
     let basic = basic(reader, namespace);
     let external = external(reader, namespace);
     let old_spelling = reader.guard("whitelist-source-range", allowed_ranges);
-    let plain = Guards {
+    let plain = AccessRules {
         allowed: reader.guard("allowlist-source-range", allowed_ranges).or(old_spelling).unwrap_or_default(),
         denied: reader.guard("denylist-source-range", text::ranges).unwrap_or_default(),
-        connections: connections.map(|limit| Connections { limit, exempt: exempt.clone() }),
+        connections: connections.map(|limit| ConnectionLimit { limit, exempt: exempt.clone() }),
         rate: rate(reader, exempt),
         is_any_enough: satisfy.as_deref() == Some("any") && (basic.is_some() || external.is_some()),
-        ..Guards::default()
+        ..AccessRules::default()
     };
     GuardOptions { plain, basic, external }
 }
@@ -81,13 +81,13 @@ fn allowed_ranges(text: &str) -> Parsed<Vec<Range>> {
 }
 
 /// Of two limits, the one that allows fewer requests in a minute counts.
-fn rate(reader: &mut Reader, exempt: Vec<Range>) -> Option<Rate> {
+fn rate(reader: &mut Reader, exempt: Vec<Range>) -> Option<RateLimit> {
     let multiplier = reader.guard("limit-burst-multiplier", number).filter(|it| *it > 0).unwrap_or(BURST_MULTIPLIER);
     let limits = [("limit-rps", 60), ("limit-rpm", 1)].map(|(name, in_a_minute)| {
         let limit = reader.guard(name, number).filter(|limit| *limit > 0)?;
         Some((limit.saturating_mul(in_a_minute), limit.saturating_mul(multiplier)))
     });
-    limits.into_iter().flatten().min().map(|(per_minute, burst)| Rate { per_minute, burst, exempt })
+    limits.into_iter().flatten().min().map(|(per_minute, burst)| RateLimit { per_minute, burst, exempt })
 }
 
 fn basic(reader: &mut Reader, namespace: &str) -> Option<BasicOptions> {

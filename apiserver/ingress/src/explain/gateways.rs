@@ -8,7 +8,7 @@ use minipod_routing::{
     CLASS, CONTROLLER, HTTP_PORT, HTTPS_PORT,
     conditions::Request,
     gateway_api::{ApiKind, Listener, Mode, Port, Source, covers},
-    matching::{Choice, Matcher},
+    matching::{Matcher, RouteMatch},
     path,
     route::Route,
     table::{PORT_PREFIX, Row, SITE_PREFIX, Site},
@@ -316,10 +316,11 @@ fn through_port(facts: &ExplanationFacts, port: &Port, url: &RequestUrl, shared:
         let may_keep =
             |index| position == 0 && matcher.as_ref().is_ok_and(|matcher| matcher.may_keep(index, &request, &url.path));
         match matcher.as_ref().map(|matcher| matcher.choose_for(&request)) {
-            Ok(Choice::Route(index)) if path::has_dots(&path) && !may_keep(index) => {
-                return steps.wrong("route", format!("the gateway answers 400: {}", path::BadPath::HiddenDots.text()));
+            Ok(RouteMatch::Route(index)) if path::has_dots(&path) && !may_keep(index) => {
+                return steps
+                    .wrong("route", format!("the gateway answers 400: {}", path::PathError::HiddenDots.text()));
             }
-            Ok(Choice::Route(index)) if (facts.may_read)(Kind::Custom, &site.routes[index].source) => {
+            Ok(RouteMatch::Route(index)) if (facts.may_read)(Kind::Custom, &site.routes[index].source) => {
                 let chosen = &site.routes[index];
                 route::check(&site, chosen, &[], steps);
                 backend::check_all(facts, chosen, &site.host, &nodes::callers(facts), &mut BTreeSet::new(), steps);
@@ -328,11 +329,13 @@ fn through_port(facts: &ExplanationFacts, port: &Port, url: &RequestUrl, shared:
                 }
                 return;
             }
-            Ok(Choice::Route(_)) => return steps.warning("route", "the path belongs to a route that you may not read"),
-            Ok(Choice::Ambiguous) => {
+            Ok(RouteMatch::Route(_)) => {
+                return steps.warning("route", "the path belongs to a route that you may not read");
+            }
+            Ok(RouteMatch::Ambiguous) => {
                 return steps.wrong("route", "the gateway answers 400: some backends would read this as another path");
             }
-            Ok(Choice::None) | Err(_) => others.extend(site.routes),
+            Ok(RouteMatch::None) | Err(_) => others.extend(site.routes),
         }
     }
 

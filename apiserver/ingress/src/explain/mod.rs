@@ -30,7 +30,7 @@ use minipod_routing::{
     HTTP_PORT, HTTPS_PORT,
     conditions::Request,
     gateway_api::Source,
-    matching::{self, Choice, Matcher},
+    matching::{self, Matcher, RouteMatch},
     path,
     route::{Action, Route},
     table::Site,
@@ -176,18 +176,18 @@ fn choose<'a>(site: &'a Site, url: &RequestUrl) -> Result<&'a Route, String> {
         return Ok(route);
     }
 
-    let refusal = |bad: path::BadPath| format!("the gateway answers 400: {}", bad.text());
+    let refusal = |bad: path::PathError| format!("the gateway answers 400: {}", bad.text());
     let path = path::normalise_with_hidden_dots(&url.path).map_err(refusal)?;
     let matcher = Matcher::new(&site.routes).map_err(|_| "the gateway cannot read a pattern of this host")?;
     let choice = matcher.choose(&path);
-    if matches!(choice, Choice::Route(index) if !matcher.may_keep(index, &Request::get(&path), &url.path)) {
+    if matches!(choice, RouteMatch::Route(index) if !matcher.may_keep(index, &Request::get(&path), &url.path)) {
         path::normalise(&url.path).map_err(refusal)?;
     }
 
     match choice {
-        Choice::Route(index) => Ok(&site.routes[index]),
-        Choice::None => Err(format!("the gateway answers 404: no route of {} fits the path {path}", url.host)),
-        Choice::Ambiguous => Err(format!(
+        RouteMatch::Route(index) => Ok(&site.routes[index]),
+        RouteMatch::None => Err(format!("the gateway answers 404: no route of {} fits the path {path}", url.host)),
+        RouteMatch::Ambiguous => Err(format!(
             "the gateway answers 400: some backends would read {path} as another path, and that path has a guard"
         )),
     }

@@ -6,7 +6,7 @@ use minipod_proto::Kind;
 use minipod_routing::{
     conditions::ValueMatch,
     gateway_api::{ApiKind, Source},
-    route::{Action, Guards, NewPath, PathMatch, Route},
+    route::{AccessRules, Action, NewPath, PathMatch, Route},
     table::{Range, Site},
 };
 
@@ -139,7 +139,7 @@ pub(super) fn refused_routes(facts: &ExplanationFacts, host: &str, steps: &mut S
 
 /// Adds a step for each guard of a route.
 pub(super) fn guards(route: &Route, notes: &[&Note], worst: Verdict, steps: &mut Steps) {
-    let Guards { addresses, allowed, denied, rate, connections, basic, external, is_any_enough } = &route.guards;
+    let AccessRules { addresses, allowed, denied, rate, connections, basic, external, is_any_enough } = &route.guards;
     let ranges = |ranges: &[Range]| listed(ranges.iter().map(|range| range.0));
     if let Some(addresses) = addresses {
         steps.passes("guard", format!("the route is internal, and answers only at {}", listed(addresses)));

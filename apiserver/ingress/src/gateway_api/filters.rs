@@ -1,7 +1,7 @@
 //! Turns the filters and the timeouts of a rule into the parts of an action.
 
 use jiff::SignedDuration;
-use minipod_routing::route::{Action, Cors, Edited, Forward, HeaderEdit, NewPath, Relocation};
+use minipod_routing::route::{Action, ActionWithHeaderEdits, Cors, Forward, HeaderEdit, NewPath, Relocation};
 
 use super::objects::{CorsSpec, Filter, HeaderModifier, RuleSpec, UrlChange, ValueSpec};
 use crate::text::{self, quoted};
@@ -30,7 +30,7 @@ impl From<String> for Unusable {
 pub(super) struct Filters {
     /// The number of segments of the rule's prefix, if that is its only match.
     prefix: Option<usize>,
-    edits: Edited,
+    edits: ActionWithHeaderEdits,
     redirect: Option<Relocation>,
     /// Without its backend.
     pub forward: Forward,
@@ -70,10 +70,10 @@ impl Filters {
     /// `action` with the changes of headers. A redirect replaces it.
     pub fn around(&self, action: Action) -> Action {
         let action = self.redirect.clone().map_or(action, |redirect| Action::Relocate(Box::new(redirect)));
-        if self.edits == Edited::default() {
+        if self.edits == ActionWithHeaderEdits::default() {
             action
         } else {
-            Action::Edit(Box::new(Edited { action, ..self.edits.clone() }))
+            Action::Edit(Box::new(ActionWithHeaderEdits { action, ..self.edits.clone() }))
         }
     }
 

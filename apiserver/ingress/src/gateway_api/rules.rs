@@ -6,7 +6,7 @@
 use minipod_routing::{
     gateway_api::{ApiKind, Source},
     matching,
-    route::{Action, Forward, Protocol, Route, Share},
+    route::{Action, Forward, Protocol, Route, WeightedAction},
 };
 
 use super::{
@@ -153,7 +153,7 @@ impl Rules {
                     action
                 }
             };
-            shares.push(Share { weight: spec.weight.unwrap_or(1), action: own.around(action) });
+            shares.push(WeightedAction { weight: spec.weight.unwrap_or(1), action: own.around(action) });
         }
 
         shares.retain(|share| share.weight > 0);

@@ -1,7 +1,7 @@
 //! Makes the sites for the names of `server-alias` and `from-to-www-redirect`.
 
 use minipod_routing::{
-    route::{Action, Guards, PathMatch, Route},
+    route::{AccessRules, Action, PathMatch, Route},
     table::Site,
 };
 
@@ -31,7 +31,8 @@ pub(super) fn site<'a>(work: &mut Work<'a>, ingress: &'a Ingress, name: &str, al
     let empty = Site { host: name.to_owned(), ..Site::default() };
     let redirect = alias.redirects.then(|| {
         let action = Action::Redirect { status: 308, location: format!("$scheme://{}$request_uri", alias.host) };
-        let guards = Guards { addresses: ingress.options.guards.plain.addresses.clone(), ..Guards::default() };
+        let guards =
+            AccessRules { addresses: ingress.options.guards.plain.addresses.clone(), ..AccessRules::default() };
         Site {
             routes: vec![Route { source: ingress.key.clone(), guards, action, ..Route::default() }],
             ..empty.clone()

@@ -2,7 +2,7 @@
 
 use minipod_routing::{
     path::normalise,
-    route::{BasicAuth, ExternalAuth, Guards, HeaderEdit, Protocol},
+    route::{AccessRules, BasicAuth, ExternalAuth, HeaderEdit, Protocol},
 };
 
 use super::{
@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The guards of an Ingress at a host; `None` if its routes are not safe to serve.
-pub(super) fn resolve(work: &mut Work<'_>, ingress: &Ingress, host: &str, drafts: &Drafts<'_>) -> Option<Guards> {
+pub(super) fn resolve(work: &mut Work<'_>, ingress: &Ingress, host: &str, drafts: &Drafts<'_>) -> Option<AccessRules> {
     let wanted = &ingress.options.guards;
     if ingress.options.is_refused {
         return None;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use minipod_routing::{
     path::normalise,
-    route::{Action, Canary, Forward, Guards, HeaderEdit, Headers, PathMatch, Protocol, Route},
+    route::{AccessRules, Action, Canary, Forward, HeaderEdit, Headers, PathMatch, Protocol, Route},
 };
 
 use super::{
@@ -30,7 +30,7 @@ type Canaries<'a> = BTreeMap<(u8, &'a str), Candidate<'a>>;
 
 /// A route that answers 503.
 fn refusal(ingress: &Ingress, path: PathMatch) -> Route {
-    let guards = Guards { addresses: ingress.options.guards.plain.addresses.clone(), ..Guards::default() };
+    let guards = AccessRules { addresses: ingress.options.guards.plain.addresses.clone(), ..AccessRules::default() };
     Route { source: ingress.key.clone(), path, guards, ..Route::default() }
 }
 
@@ -84,7 +84,7 @@ pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> V
 
     let has_tls = draft.members.iter().any(|(_, rules)| rules.has_tls);
     let host_headers = host_headers(draft);
-    let mut known_guards: HashMap<&str, Option<Guards>> = HashMap::new();
+    let mut known_guards: HashMap<&str, Option<AccessRules>> = HashMap::new();
     let mut routes = Vec::with_capacity(draft.placed.len());
     for own in &draft.placed {
         let rewrite = after_rewrite(draft, own).filter(|_| !own.candidate.ingress.options.is_refused);
@@ -142,8 +142,8 @@ pub(super) fn passthrough(work: &mut Work<'_>, host: &str, draft: &Draft<'_>, ro
     let &(ingress, _) = draft.members.iter().find(|(it, _)| it.options.passes_tls && draft.closed_by.is_none())?;
     let root = routes.iter().find(|it| it.path == PathMatch::default() && matches!(it.action, Action::Forward(_)));
     let is_held = |route: &Route, root: &Route| {
-        let Guards { basic, external, .. } = &route.guards;
-        (route.guards == Guards::default() || route.guards == root.guards)
+        let AccessRules { basic, external, .. } = &route.guards;
+        (route.guards == AccessRules::default() || route.guards == root.guards)
             && basic.is_none()
             && external.is_none()
             && !matches!(route.action, Action::Refuse | Action::Fail { .. })

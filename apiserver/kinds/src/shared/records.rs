@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::{dormant, service_traffic};
+use minipod_api_types::{inactive, service_traffic};
 use minipod_proto::{Kind, releases, sleep_ignore, v1::ObjectMeta};
 
 use crate::{Subresource, WriteContext, facts_of};
@@ -12,12 +12,12 @@ pub(crate) const COPIED_LABELS: &str = "minipod.dev/copied-labels";
 pub(crate) const COPIED_ANNOTATIONS: &str = "minipod.dev/copied-annotations";
 /// These marks give an object its effect. They follow from a write of the whole object, and never of its status.
 const MARKS: [&str; 6] = [
-    dormant::ENFORCED,
-    service_traffic::TRAFFIC_MARK,
+    inactive::ENFORCED,
+    service_traffic::TRAFFIC_MARKER,
     sleep_ignore::ENFORCED,
     releases::ENFORCED,
-    dormant::QUOTA_SCOPE_MARK,
-    dormant::CUSTOM_COUNTS_MARK,
+    inactive::QUOTA_SCOPE_MARKER,
+    inactive::CUSTOM_COUNTS_MARKER,
 ];
 
 /// Gives the object of a client the stored records. `stored` is empty for a new object. The records of claims,

@@ -1,6 +1,6 @@
 //! The rules for the annotations of all workloads that can sleep.
 
-use minipod_api_types::dormant;
+use minipod_api_types::inactive;
 use minipod_proto::{
     problem::{Problem, near},
     sleep::{AFTER, DEPTH, Settings, WAKE_TIMEOUT},
@@ -22,7 +22,7 @@ pub(crate) fn enforce(new: &mut ObjectDraft, context: &WriteContext) {
     let meta = new.meta_mut();
     meta.annotations.remove(sleep_ignore::ENFORCED);
     if meta.annotations.contains_key(AFTER) {
-        dormant::enforce(meta);
+        inactive::enforce(meta);
         // A release that knew sleep may have stored these without effect, so they need a mark of their own.
         if [PORTS, PATHS, CLIENTS].into_iter().any(|name| meta.annotations.contains_key(name)) {
             meta.annotations.insert(sleep_ignore::ENFORCED.to_owned(), "true".to_owned());

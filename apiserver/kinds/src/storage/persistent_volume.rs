@@ -1,6 +1,6 @@
 //! The strategy of PersistentVolumes.
 
-use minipod_api_types::{OtherFields, PersistentVolume, PersistentVolumeSpec, ReclaimPolicy, dormant};
+use minipod_api_types::{OtherFields, PersistentVolume, PersistentVolumeSpec, ReclaimPolicy, inactive};
 use minipod_proto::{claims::STORAGE, names::dns_subdomain, problem::Problem, quantity::Quantity, validate};
 use minipod_volume_binding::volume::PROTECTION;
 use serde_json::json;
@@ -26,7 +26,7 @@ impl Strategy for VolumeStrategy {
 
     /// The write of a controller gives no effect to a volume of an earlier release, because nobody has looked at it.
     fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        if context.client.is_some() || dormant::is_enforced(old.meta()) {
+        if context.client.is_some() || inactive::is_enforced(old.meta()) {
             enforce(new);
         }
     }
@@ -50,7 +50,7 @@ impl Strategy for VolumeStrategy {
 }
 
 fn enforce(volume: &mut ObjectDraft) {
-    dormant::enforce(volume.meta_mut());
+    inactive::enforce(volume.meta_mut());
     protect(volume.meta_mut(), PROTECTION);
 }
 

@@ -1,6 +1,6 @@
 //! The strategy of StorageClasses.
 
-use minipod_api_types::{StorageClass, dormant};
+use minipod_api_types::{StorageClass, inactive};
 use minipod_proto::{claims, problem::Problem};
 use serde_json::Value as Json;
 
@@ -21,7 +21,7 @@ impl Strategy for StorageClassStrategy {
     /// client has written it.
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() && takes_claims_of_directories(new) {
-            dormant::enforce(new.meta_mut());
+            inactive::enforce(new.meta_mut());
         }
     }
 

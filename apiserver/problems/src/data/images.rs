@@ -1,6 +1,6 @@
 //! Loaded images that have no copy, or too few.
 
-use minipod_cluster_images::{AVAILABLE, ClusterImage, REDUNDANT, WANTED_COPIES, can_keep};
+use minipod_cluster_images::{AVAILABLE, ClusterImage, REDUNDANT, WANTED_COPIES, can_hold_replicas};
 use minipod_proto::{Kind, Resource, v1::Node};
 
 use super::report_unless;
@@ -12,7 +12,7 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
         let name = &image.spec.image;
         let object = ProblemObject::of(Kind::ClusterImage, &image.metadata);
         let command = minictl(&["image", "list"], "");
-        if let Some(lack) = image.lacks(AVAILABLE) {
+        if let Some(lack) = image.false_condition(AVAILABLE) {
             // The removal of the name would also end a current version that is whole.
             let lost = image.status.versions.iter().find(|version| version.nodes.is_empty());
             let removal = lost.map(|version| format!(", or give it up with minictl image rm {}", version.id));
@@ -21,9 +21,9 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
                 && image.status.versions.iter().flat_map(|version| &version.nodes).any(|keeper| is_lost(view, keeper));
             let problem = Problem::new(ProblemKind::ImageLost, object, &cause, command);
             report_unless(look, comes_back, lack.last_transition_time, problem);
-        } else if let Some(lack) = image.lacks(REDUNDANT) {
+        } else if let Some(lack) = image.false_condition(REDUNDANT) {
             // One copy is all that a cluster of one node can have, and a cordoned node gets no copy.
-            let able = || nodes.iter().filter(|node| can_keep(node));
+            let able = || nodes.iter().filter(|node| can_hold_replicas(node));
             if able().nth(WANTED_COPIES - 1).is_some() {
                 let mut usable = able().filter(|node| node.is_ready() && !node.spec().unschedulable);
                 let cause = format!("image {name} has too few copies: {}", lack.message);
@@ -40,7 +40,7 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
 /// A node that is not ready, and without which a version has too few copies. The image's condition does not show that
 /// yet, because the node may only reboot.
 fn missed_keeper<'a>(image: &ClusterImage, nodes: &[&'a Node]) -> Option<&'a str> {
-    let able = || nodes.iter().copied().filter(|node| can_keep(node));
+    let able = || nodes.iter().copied().filter(|node| can_hold_replicas(node));
     able().nth(WANTED_COPIES - 1)?;
     image.status.versions.iter().find_map(|version| {
         let keepers = able().filter(|node| version.nodes.iter().any(|keeper| keeper == node.name()));

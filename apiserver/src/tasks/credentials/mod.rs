@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-use minipod_api_types::dormant::is_enforced;
+use minipod_api_types::inactive::is_enforced;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::error::ApiError;

@@ -1,6 +1,6 @@
 //! Fills a Secret of the type `kubernetes.io/service-account-token`, and deletes it when its account is gone.
 
-use minipod_api_types::dormant::TOKEN_SECRET;
+use minipod_api_types::inactive::TOKEN_SECRET;
 use minipod_apiserver_pki::Pki;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{

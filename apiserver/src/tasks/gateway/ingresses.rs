@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use minipod_api_types::{ParsedContent, dormant};
+use minipod_api_types::{ParsedContent, inactive};
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_ingress::{
     ingress::{self, Ingress},
@@ -67,7 +67,7 @@ impl Ingresses {
             status.was_ours |= is_ours;
             // An Ingress that an earlier release has stored closes no path.
             let missing =
-                class.as_ref().filter(|class| !self.class_names.contains(*class) && dormant::is_enforced(meta));
+                class.as_ref().filter(|class| !self.class_names.contains(*class) && inactive::is_enforced(meta));
             let read = || Ingress::new(meta, &content, &self.classes);
             builder.set_ingress(key, missing.map(|class| read().into_orphan(class)).or_else(|| is_ours.then(read)));
         }

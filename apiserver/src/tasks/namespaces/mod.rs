@@ -16,7 +16,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use minipod_api_types::dormant::waits_for_finalizers;
+use minipod_api_types::inactive::waits_for_finalizers;
 use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
 use minipod_apiserver_kinds::needs_cleanup;
 use minipod_apiserver_storage::error::{ApiError, ignore_not_found};

@@ -46,7 +46,7 @@ pub async fn assign(
         old_exposure = Exposure::with_spec(old.maybe_without_text(), &stored);
         before = addresses_of(old.meta(), &stored);
         let port = stored.health_check_node_port;
-        let is_unchecked = port != 0 && !service_traffic::has_traffic_mark(old.meta());
+        let is_unchecked = port != 0 && !service_traffic::has_traffic_marker(old.meta());
         if is_unchecked && spec.health_check_node_port == port && gets_health_port(new.meta(), spec) {
             drop_unusable_health_port(registry, spec, &exposure, &before).await?;
             exposure = Exposure::with_spec(new.maybe_without_text(), spec);
@@ -95,7 +95,7 @@ async fn drop_unusable_health_port(
 }
 
 fn gets_health_port(service: &ObjectMeta, spec: &ServiceSpec) -> bool {
-    service_traffic::has_traffic_mark(service) && service_traffic::needs_health_port(spec)
+    service_traffic::has_traffic_marker(service) && service_traffic::needs_health_port(spec)
 }
 
 /// The cluster IP of a Service; empty for an alias. `own` has the addresses that are reserved for the Service.

@@ -1,6 +1,6 @@
 //! Checks the rights `approve` and `sign` on the signer of a CertificateSigningRequest.
 
-use minipod_api_types::{CertificateSigningRequest, dormant};
+use minipod_api_types::{CertificateSigningRequest, inactive};
 use minipod_apiserver_auth::{AccessControl, permissions::Permission};
 use minipod_apiserver_kinds::{ObjectDraft, Subresource};
 use minipod_apiserver_storage::error::ApiError;
@@ -26,12 +26,12 @@ pub fn admit(
         may("sign")?;
     }
 
-    let is_enforced = old.is_some_and(|old| dormant::is_enforced(old.meta()))
+    let is_enforced = old.is_some_and(|old| inactive::is_enforced(old.meta()))
         || (new.typed_with_faults::<CertificateSigningRequest>().awaits_built_in_signer() && may("approve").is_ok());
     if is_enforced {
-        dormant::enforce(new.meta_mut());
+        inactive::enforce(new.meta_mut());
     } else {
-        new.meta_mut().annotations.remove(dormant::ENFORCED);
+        new.meta_mut().annotations.remove(inactive::ENFORCED);
     }
 
     Ok(())

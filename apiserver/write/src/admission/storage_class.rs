@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use minipod_api_types::{ClusterView, StorageClass, TypedObject, dormant};
+use minipod_api_types::{ClusterView, StorageClass, TypedObject, inactive};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::volumes::get_class;
 use minipod_proto::{
@@ -51,7 +51,7 @@ fn choose<'a>(claim: &mut Claim, classes: impl Iterator<Item = &'a TypedObject<S
 
     let stated = &mut claim.spec.get_or_insert_default().storage_class_name;
     let chosen = classes
-        .filter(|class| dormant::is_enforced(class.meta()) && class.displaces_built_in(class.meta()))
+        .filter(|class| inactive::is_enforced(class.meta()) && class.displaces_built_in(class.meta()))
         .filter(|class| stated.is_empty() || class.name() == claims::CLASS)
         .min_by_key(|class| {
             let meta = class.meta();
@@ -93,7 +93,7 @@ pub async fn check_expansion(registry: &Registry, old: &Object, new: &Object) ->
 
 #[cfg(test)]
 mod tests {
-    use minipod_api_types::dormant::ENFORCED;
+    use minipod_api_types::inactive::ENFORCED;
     use minipod_proto::v1::Document;
     use serde_json::json;
 

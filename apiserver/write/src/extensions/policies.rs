@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use minipod_api_types::{
-    MutatingAdmissionPolicySpec, ParamKind, ParameterNotFoundAction, ValidatingAdmissionPolicySpec, dormant,
+    MutatingAdmissionPolicySpec, ParamKind, ParameterNotFoundAction, ValidatingAdmissionPolicySpec, inactive,
 };
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_cel::{AccessRequest, Decision, on_large_stack};
@@ -59,7 +59,7 @@ impl PolicySpec for ValidatingAdmissionPolicySpec {
     }
 
     fn is_in_effect(meta: &ObjectMeta) -> bool {
-        dormant::is_enforced(meta)
+        inactive::is_enforced(meta)
     }
 }
 

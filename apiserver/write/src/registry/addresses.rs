@@ -24,7 +24,7 @@ pub(crate) const NODE_PORTS: Range<u32> = 30_000..32_768;
 /// The addresses that a Service has: its cluster IP, and the numbers of its node ports. Earlier releases stored a
 /// `healthCheckNodePort` without a key, so that port counts only in a Service with the mark.
 pub(crate) fn addresses_of(service: &ObjectMeta, spec: &ServiceSpec) -> BTreeSet<String> {
-    let health_port = service_traffic::has_traffic_mark(service).then_some(spec.health_check_node_port);
+    let health_port = service_traffic::has_traffic_marker(service).then_some(spec.health_check_node_port);
     let ports = spec.ports.iter().map(|port| port.node_port).chain(health_port).filter(|number| *number > 0);
     let cluster_ip = (!spec.cluster_ip.is_empty() && !spec.is_headless()).then(|| spec.cluster_ip.clone());
     ports.map(|number| number.to_string()).chain(cluster_ip).collect()

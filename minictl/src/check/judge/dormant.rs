@@ -1,6 +1,6 @@
 //! Finds the objects that an earlier version has stored without effect.
 
-use minipod_api_types::dormant::Dormancy;
+use minipod_api_types::inactive::InactiveFeature;
 use minipod_identity::rbac::{ClusterRole, policy::impersonation};
 use minipod_proto::{Kind, names, releases, v1::Object};
 
@@ -14,8 +14,8 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
 }
 
 fn warning(kind: Kind, object: &Object) -> Option<String> {
-    let Dormancy { lack, advice, patch } =
-        Dormancy::of(object).or_else(|| of_role(kind, object)).or_else(|| of_deployment(kind, object))?;
+    let InactiveFeature { lack, advice, patch } =
+        InactiveFeature::of(object).or_else(|| of_role(kind, object)).or_else(|| of_deployment(kind, object))?;
     let meta = object.meta();
     let namespace = if kind.namespaced() { format!(" -n {}", meta.namespace) } else { String::new() };
 
@@ -30,17 +30,17 @@ fn warning(kind: Kind, object: &Object) -> Option<String> {
     Some(format!("{kind} {key} {lack}, because an earlier version has stored it. {}", remedy.trim_end_matches(". ")))
 }
 
-fn of_deployment(kind: Kind, object: &Object) -> Option<Dormancy> {
+fn of_deployment(kind: Kind, object: &Object) -> Option<InactiveFeature> {
     let meta = object.meta();
     let is_dormant = kind == Kind::Deployment && releases::asks_for_guard(meta) && !releases::is_guarded(meta);
-    is_dormant.then(|| Dormancy { lack: "has no guarded releases".to_owned(), advice: "", patch: None })
+    is_dormant.then(|| InactiveFeature { lack: "has no guarded releases".to_owned(), advice: "", patch: None })
 }
 
-fn of_role(kind: Kind, object: &Object) -> Option<Dormancy> {
+fn of_role(kind: Kind, object: &Object) -> Option<InactiveFeature> {
     // A Role has a subset of a ClusterRole's fields.
     let role: ClusterRole =
         object.as_document().filter(|_| matches!(kind, Kind::Role | Kind::ClusterRole))?.read().ok()?;
-    impersonation::is_dormant(&role.metadata, role.own_rules()).then(|| Dormancy {
+    impersonation::is_dormant(&role.metadata, role.own_rules()).then(|| InactiveFeature {
         lack: "allows no constrained impersonation".to_owned(),
         advice: "Read its rules first",
         patch: None,
@@ -49,7 +49,7 @@ fn of_role(kind: Kind, object: &Object) -> Option<Dormancy> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_api_types::dormant::{enforce, quota_marks};
+    use minipod_api_types::inactive::{enforce, quota_markers};
     use minipod_api_types::{ResourceQuota, service_traffic};
     use minipod_proto::v1::Document;
     use minipod_proto::{claims, manifest};
@@ -114,7 +114,7 @@ mod tests {
         };
         let found = warnings(&[Kind::ResourceQuota], |_| {
             let [mut written, stored] = ["written", "stored"].map(|name| quota(name, "CrossNamespacePodAffinity"));
-            let marks = quota_marks(&ResourceQuota::of_document(&written).spec);
+            let marks = quota_markers(&ResourceQuota::of_document(&written).spec);
             written.meta_mut().annotations.extend(marks);
             vec![written, stored, quota("other", "BestEffort")]
         });
@@ -167,7 +167,7 @@ mod tests {
             let mut written = stored.clone();
             let meta = written.meta_mut().expect("metadata");
             match kind {
-                Kind::Service => drop(meta.annotations.insert(service_traffic::TRAFFIC_MARK.into(), "true".into())),
+                Kind::Service => drop(meta.annotations.insert(service_traffic::TRAFFIC_MARKER.into(), "true".into())),
                 _ => enforce(meta),
             }
 

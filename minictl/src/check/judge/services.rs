@@ -41,7 +41,7 @@ fn ranges(facts: &Facts) -> Option<Vec<Ipv4Net>> {
     let mut all = vec![range_of_setting(facts, "--service-cidr=")?];
     let pods = range_of_setting(facts, "--cluster-cidr=")?;
     let listed = facts.objects.get(&Kind::ServiceCIDR)?.as_ref().ok()?;
-    let further = listed.iter().filter(|object| service_cidr::is_further(object.meta()));
+    let further = listed.iter().filter(|object| service_cidr::is_additional(object.meta()));
     all.extend(further.filter_map(|object| service_cidr::usable_network(&ServiceCIDR::of(object), pods).ok()));
     Some(all)
 }
@@ -52,7 +52,7 @@ fn range_of_setting(facts: &Facts, prefix: &str) -> Option<Ipv4Net> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_api_types::dormant;
+    use minipod_api_types::inactive;
     use minipod_proto::v1::Document;
     use serde_json::json;
 
@@ -81,7 +81,7 @@ mod tests {
 
     #[test]
     fn an_address_outside_of_all_ranges_is_a_warning() {
-        let meta = json!({"name": "sub", "annotations": {(dormant::ENFORCED): "true"}});
+        let meta = json!({"name": "sub", "annotations": {(inactive::ENFORCED): "true"}});
         for (further, address, count) in [
             ("10.44.0.0/24", "10.43.0.5", 0),
             ("10.44.0.0/24", "10.44.0.5", 0),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use minipod_client::DeleteOptions;
 use minipod_proto::Kind;
 use minipod_proto::v1::{AccessLogRequest, ExplainRouteRequest};
-use minipod_routing::control::Access;
+use minipod_routing::control::AccessLogEntry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -49,7 +49,7 @@ pub async fn run(stage: &Stage, ports: SitePorts) -> Result<(), CliError> {
         Ok(log.entries.last().cloned().ok_or_else(|| format!("an empty log, with the problems {:?}", log.problems)))
     };
     let last = stage.until_some("the log has the request", read_log).await?;
-    stage.quote(&gateway::access(&serde_json::from_slice::<Access>(&last).map_err(objects::unreadable)?));
+    stage.quote(&gateway::access(&serde_json::from_slice::<AccessLogEntry>(&last).map_err(objects::unreadable)?));
     stage.show_command("delete ingress shop");
     stage.client.delete_object(Kind::Ingress, NAMESPACE, "shop", &DeleteOptions::default()).await?;
     Ok(())

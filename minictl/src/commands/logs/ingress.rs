@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use minipod_proto::v1::{AccessLogRequest, Time};
-use minipod_routing::control::Access;
+use minipod_routing::control::AccessLogEntry;
 
 use super::LogsArgs;
 use crate::connection::Connection;
@@ -41,7 +41,7 @@ pub async fn run(connection: &Connection, options: &LogsArgs, served: sites::Ser
             print_warning!("the log lacks requests of node {node}: {problem}");
         }
 
-        let read = answer.entries.iter().map(|json| serde_json::from_slice::<Access>(json));
+        let read = answer.entries.iter().map(|json| serde_json::from_slice::<AccessLogEntry>(json));
         let mut entries = read.collect::<Result<Vec<_>, _>>().map_err(objects::unreadable)?;
         entries.retain(|entry| entry.time_ms >= first_ms);
         let skipped = tail.take().map_or(0, |lines| entries.len().saturating_sub(lines));

@@ -1,7 +1,7 @@
 //! `rollout history` and `rollout undo`. The earlier templates of a Deployment are in its ReplicaSets, those of a
 //! Sidecar in its status, and those of the other kinds in their ControllerRevisions.
 
-use minipod_api_types::release_sources::pinned_images;
+use minipod_api_types::rollout_sources::pinned_images;
 use minipod_api_types::{ControllerRevision, DecodedObject, ReplicaSet};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;

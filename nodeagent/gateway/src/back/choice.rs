@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use http::HeaderMap;
-use minipod_routing::route::{Action, Canary, Edited, Forward, RequestPart};
+use minipod_routing::route::{Action, ActionWithHeaderEdits, Canary, Forward, RequestPart};
 use ring::digest::{Context, SHA256};
 
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The action for one request, with the changes of headers on the way to it.
-pub fn action(mut action: &Action) -> (&Action, Vec<&Edited>) {
+pub fn action(mut action: &Action) -> (&Action, Vec<&ActionWithHeaderEdits>) {
     let mut edits = Vec::new();
     loop {
         action = match action {

@@ -9,7 +9,7 @@ use std::{
 };
 
 use http::StatusCode;
-use minipod_routing::route::Connections;
+use minipod_routing::route::ConnectionLimit;
 
 use super::rate::machine;
 use crate::{
@@ -26,7 +26,7 @@ pub struct Slot(Arc<AtomicU32>);
 
 impl Slots {
     /// Counts a request of `client` for the Ingress `source`, or refuses it. `None`: the client has no limit.
-    pub fn take(&self, guard: &Connections, source: &str, client: IpAddr) -> Result<Option<Slot>, Refusal> {
+    pub fn take(&self, guard: &ConnectionLimit, source: &str, client: IpAddr) -> Result<Option<Slot>, Refusal> {
         if is_in(&guard.exempt, client) {
             return Ok(None);
         }

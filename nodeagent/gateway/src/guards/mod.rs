@@ -8,12 +8,12 @@ pub mod rate;
 use std::net::IpAddr;
 
 use http::StatusCode;
-use minipod_routing::route::Guards;
+use minipod_routing::route::AccessRules;
 
 use crate::message::{forwarded::is_in, refusal::Refusal};
 
 /// Checks the source ranges. A denied range counts before an allowed one. Returns whether the client must log in.
-pub fn check_ranges(guards: &Guards, client: IpAddr) -> Result<bool, Refusal> {
+pub fn check_ranges(guards: &AccessRules, client: IpAddr) -> Result<bool, Refusal> {
     let is_listed = is_in(&guards.allowed, client);
     let has_login = guards.basic.is_some() || guards.external.is_some();
     let may_go_on = is_listed || guards.allowed.is_empty() || (guards.is_any_enough && has_login);

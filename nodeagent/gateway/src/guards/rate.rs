@@ -9,7 +9,7 @@ use std::{
 };
 
 use http::{StatusCode, header};
-use minipod_routing::route::Rate;
+use minipod_routing::route::RateLimit;
 
 use crate::message::{forwarded::is_in, refusal::Refusal};
 
@@ -39,7 +39,7 @@ impl Default for Buckets {
 
 impl Buckets {
     /// Counts a request of `client` for the Ingress `source`, or refuses it.
-    pub fn admit(&self, rate: &Rate, source: &str, client: IpAddr) -> Result<(), Refusal> {
+    pub fn admit(&self, rate: &RateLimit, source: &str, client: IpAddr) -> Result<(), Refusal> {
         if is_in(&rate.exempt, client) {
             return Ok(());
         }
@@ -64,7 +64,7 @@ pub fn machine(client: IpAddr) -> IpAddr {
 
 impl Generations {
     /// The error is the time until the next request may come.
-    fn take(&mut self, key: u64, rate: &Rate, now: u64) -> Result<(), Duration> {
+    fn take(&mut self, key: u64, rate: &RateLimit, now: u64) -> Result<(), Duration> {
         if self.young.len() >= GENERATION {
             self.old = std::mem::take(&mut self.young);
         }
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_burst_passes_and_then_the_rate() {
-        let rate = Rate { per_minute: 60, burst: 3, exempt: Vec::new() };
+        let rate = RateLimit { per_minute: 60, burst: 3, exempt: Vec::new() };
         let mut buckets = Generations::default();
         let mut passed = |second: u64| (0..10).filter(|_| buckets.take(1, &rate, second * SECOND).is_ok()).count();
         assert_eq!([0, 0, 1, 3, 100].map(&mut passed), [3, 0, 1, 2, 3]);
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn many_clients_take_bounded_memory_and_do_not_free_a_busy_one() {
-        let rate = Rate { per_minute: 1, burst: 1, exempt: Vec::new() };
+        let rate = RateLimit { per_minute: 1, burst: 1, exempt: Vec::new() };
         let mut buckets = Generations::default();
         assert_eq!(buckets.take(0, &rate, 0), Ok(()));
 

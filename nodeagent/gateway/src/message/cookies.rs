@@ -1,7 +1,7 @@
 //! Reads cookies, and writes the sticky one.
 
 use http::{HeaderMap, HeaderValue, header};
-use minipod_routing::route::Sticky;
+use minipod_routing::route::StickyCookie;
 
 /// The value of the first cookie of this name.
 pub fn find<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
@@ -16,7 +16,7 @@ pub fn sticky_token(headers: &HeaderMap, name: &str) -> Option<u64> {
 }
 
 /// The value of `Set-Cookie` that names an endpoint.
-pub fn sticky_cookie(sticky: &Sticky, token: u64, is_https: bool) -> Option<HeaderValue> {
+pub fn sticky_cookie(sticky: &StickyCookie, token: u64, is_https: bool) -> Option<HeaderValue> {
     let path = if sticky.path.is_empty() { "/" } else { &sticky.path };
     let mut parts = vec![format!("{}={token:016x}", sticky.name), format!("Path={path}"), "HttpOnly".to_owned()];
     parts.extend(sticky.max_age_s.map(|seconds| format!("Max-Age={seconds}")));
@@ -37,7 +37,7 @@ mod tests {
     #[test]
     fn a_cookie_is_found_among_others_by_its_whole_name() {
         let others = ["aroute=1", "route2=2", "x=route=3", "route", "", " ", "=", "y=\"ä\"", "Route=4"];
-        let sticky = Sticky { name: "route".into(), ..Sticky::default() };
+        let sticky = StickyCookie { name: "route".into(), ..StickyCookie::default() };
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..2_000 {
             let mut pairs: Vec<&str> = (0..random.usize(..5)).map(|_| others[random.usize(..others.len())]).collect();
@@ -54,6 +54,6 @@ mod tests {
             assert_eq!(token_in(&pairs), Some(token), "{pairs:?}");
         }
 
-        assert_eq!(sticky_cookie(&Sticky { path: "/; Domain=example".into(), ..sticky }, 1, false), None);
+        assert_eq!(sticky_cookie(&StickyCookie { path: "/; Domain=example".into(), ..sticky }, 1, false), None);
     }
 }

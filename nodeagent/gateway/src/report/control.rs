@@ -10,7 +10,7 @@ use std::{
 };
 
 use minipod_component_base::lock;
-use minipod_routing::control::Question;
+use minipod_routing::control::GatewayQuery;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{UnixListener, UnixStream},
@@ -52,14 +52,16 @@ async fn answer(mut stream: UnixStream, sources: Arc<Sources>) -> io::Result<()>
     BufReader::new((&mut stream).take(QUESTION_BYTES)).read_until(b'\n', &mut line).await?;
     let shared = &sources.shared;
     let answer = match serde_json::from_slice(&line)? {
-        Question::Metrics => {
+        GatewayQuery::Metrics => {
             let connections = sources.connections.iter().map(|count| count.load(Ordering::Relaxed)).sum();
             let lost = shared.lines.lost.load(Ordering::Relaxed);
             metrics::render(&shared.registry, &shared.table.get(), connections, lost).into()
         }
-        Question::Problem => lock(&shared.table.problem).clone().into(),
-        Question::LogLines => shared.lines.take(),
-        Question::AccessLog { source, cursor } => serde_json::to_vec(&shared.registry.access_log(&source, &cursor))?,
+        GatewayQuery::Problem => lock(&shared.table.problem).clone().into(),
+        GatewayQuery::LogLines => shared.lines.take(),
+        GatewayQuery::AccessLog { source, cursor } => {
+            serde_json::to_vec(&shared.registry.access_log(&source, &cursor))?
+        }
     };
     stream.write_all(&answer).await
 }

@@ -11,7 +11,7 @@ use std::{
 };
 
 use minipod_component_base::lock;
-use minipod_routing::control::{Access, AccessLog};
+use minipod_routing::control::{AccessLog, AccessLogEntry};
 
 use crate::{message::refusal::Refusal, named::Named};
 
@@ -130,10 +130,10 @@ impl Entry {
         size_of::<Entry>() + self.request.capacity()
     }
 
-    fn to_access(&self) -> Access {
+    fn to_access(&self) -> AccessLogEntry {
         let mut texts = self.request.split(' ').map(str::to_owned);
         let since_1970 = self.time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        Access {
+        AccessLogEntry {
             time_ms: u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX),
             node: String::new(),
             client: Some(self.client),

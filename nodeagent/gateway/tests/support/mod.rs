@@ -14,8 +14,8 @@ use std::{
 
 use minipod_nodeagent_gateway::{Config, InnerSockets, Limits, Tracer, run};
 use minipod_routing::{
-    control::{AccessLog, Question},
-    route::{Action, Forward, Guards, PathMatch, Route},
+    control::{AccessLog, GatewayQuery},
+    route::{AccessRules, Action, Forward, PathMatch, Route},
     table::{self, Range, Row, Site},
 };
 use tokio::{
@@ -64,7 +64,7 @@ pub fn route(prefix: &str, forward: Forward) -> Route {
 }
 
 /// A route to the backend `web` with these guards.
-pub fn guarded(prefix: &str, guards: Guards) -> Route {
+pub fn guarded(prefix: &str, guards: AccessRules) -> Route {
     Route { guards, ..route(prefix, web()) }
 }
 
@@ -188,7 +188,7 @@ impl Gateway {
         Connection::http1(self.http).await.ask(request).await
     }
 
-    pub async fn control(&self, question: &Question) -> String {
+    pub async fn control(&self, question: &GatewayQuery) -> String {
         let mut stream = UnixStream::connect(self.directory.path().join("control")).await.expect("the socket");
         let line = serde_json::to_string(question).expect("JSON") + "\n";
         stream.write_all(line.as_bytes()).await.expect("a question");
@@ -200,11 +200,11 @@ impl Gateway {
     /// The value of a series, without the start `minipod_gateway_` of its name.
     pub async fn metric(&self, series: &str) -> Option<f64> {
         let start = format!("minipod_gateway_{series} ");
-        self.control(&Question::Metrics).await.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok())
+        self.control(&GatewayQuery::Metrics).await.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok())
     }
 
     pub async fn log(&self, source: &str, cursor: &str) -> AccessLog {
-        let question = Question::AccessLog { source: source.into(), cursor: cursor.into() };
+        let question = GatewayQuery::AccessLog { source: source.into(), cursor: cursor.into() };
         serde_json::from_str(&self.control(&question).await).expect("a log")
     }
 

@@ -61,7 +61,7 @@ pub(crate) fn probe_address(pod_cidr: Cidr) -> Ipv4Addr {
 /// Whether packets for this address can mean another machine. `pod_cidr` is that of this node.
 pub(super) fn can_be_of_node(ip: Ipv4Addr, pod_cidr: Cidr, cluster_cidr: Option<Cidr>) -> bool {
     let is_taken = [pod_cidr, HELPER_RANGE].into_iter().chain(cluster_cidr).any(|range| range.contains(ip));
-    !is_taken && minipod_component_base::ip::is_callable(ip.into())
+    !is_taken && minipod_component_base::ip::is_routable(ip.into())
 }
 
 /// The InternalIP of each peer, in the order of `peers`, if it is in the peer's range set. A node chooses that address

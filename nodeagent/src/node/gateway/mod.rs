@@ -22,7 +22,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use minipod_proto::v1::{self, GatewayChanges};
-use minipod_routing::control::Question;
+use minipod_routing::control::GatewayQuery;
 use tokio::sync::Notify;
 
 pub use self::launch::Launcher;
@@ -97,7 +97,7 @@ impl NodeGateway {
                 let dir = access_log::directory(dirs);
                 let copy = move || {
                     // The node's status already says why no gateway answers.
-                    let lines = ask(&paths, &serde_json::to_vec(&Question::LogLines)?).unwrap_or_default();
+                    let lines = ask(&paths, &serde_json::to_vec(&GatewayQuery::LogLines)?).unwrap_or_default();
                     access_log::append(&dir, &lines, access_log::FILE_BYTES).map(|()| !lines.is_empty())
                 };
 
@@ -136,7 +136,7 @@ impl NodeGateway {
 
     /// Adds the problem that the gateway reports, because its process has no log. This call blocks.
     fn with_own_problem(&self, mut status: v1::NodeGateway) -> v1::NodeGateway {
-        let answer = ask_for_text(&self.paths, &Question::Problem);
+        let answer = ask_for_text(&self.paths, &GatewayQuery::Problem);
         let cause: String = answer.chars().filter(|letter| !letter.is_control()).take(PROBLEM_CHARS).collect();
         if !cause.is_empty() {
             let separator = if status.problem.is_empty() { "" } else { "; " };
@@ -186,7 +186,7 @@ pub fn check_host_port(paths: &Paths, network: &Network, mapping: &PortMapping) 
     Ok(())
 }
 
-/// Asks the gateway a [`Question`], which is given as JSON. This call blocks.
+/// Asks the gateway a [`GatewayQuery`], which is given as JSON. This call blocks.
 ///
 /// # Errors
 /// When no gateway runs, or it does not answer.
@@ -203,11 +203,11 @@ pub fn ask(paths: &Paths, question: &[u8]) -> io::Result<Vec<u8>> {
 /// The gateway's metrics in the format of Prometheus; empty if no gateway answers. This call blocks.
 #[must_use]
 pub fn metrics(paths: &Paths) -> String {
-    ask_for_text(paths, &Question::Metrics)
+    ask_for_text(paths, &GatewayQuery::Metrics)
 }
 
 /// Empty if no gateway answers.
-fn ask_for_text(paths: &Paths, question: &Question) -> String {
+fn ask_for_text(paths: &Paths, question: &GatewayQuery) -> String {
     let question = serde_json::to_vec(question).unwrap_or_default();
     ask(paths, &question).ok().and_then(|answer| String::from_utf8(answer).ok()).unwrap_or_default()
 }

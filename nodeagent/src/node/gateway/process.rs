@@ -45,7 +45,7 @@ pub fn serve(arguments: &[OsString]) -> Result<(), String> {
 }
 
 fn run(dir: &Path, ports: &[u16], netns: &Path, cgroups: &[OsString]) -> Outcome {
-    panics::end_process();
+    panics::abort_on_panic();
     prctl::set_name(c"minipod-gateway")?;
     prctl::set_no_new_privs()?;
     open_file_limit::raise_open_files();

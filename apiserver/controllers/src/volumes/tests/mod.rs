@@ -6,7 +6,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use minipod_api_types::dormant::ENFORCED;
+use minipod_api_types::inactive::ENFORCED;
 use minipod_proto::{Kind, manifest, selector::LabelSelector};
 use minipod_volume_binding::volume::PROTECTION;
 

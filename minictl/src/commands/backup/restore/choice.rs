@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use minipod_api_types::dormant::TOKEN_SECRET;
-use minipod_api_types::release_sources::SourceName;
+use minipod_api_types::inactive::TOKEN_SECRET;
+use minipod_api_types::rollout_sources::SourceName;
 use minipod_api_types::{Job, JobCondition, ReclaimPolicy, StatefulSet, template};
 use minipod_proto::claims::Directory;
 use minipod_proto::data_kinds::BackupPlan;

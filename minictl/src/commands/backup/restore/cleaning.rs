@@ -123,7 +123,7 @@ fn clean_service(document: &mut Document) {
     if !spec.is_headless() {
         (spec.cluster_ip, spec.cluster_ips) = Default::default();
     }
-    if !service_traffic::has_traffic_mark(document.meta()) {
+    if !service_traffic::has_traffic_marker(document.meta()) {
         spec.health_check_node_port = 0;
         keep_valid_ranges(document.meta_mut(), spec.r#type == ServiceType::LoadBalancer);
     }

@@ -1,6 +1,6 @@
 //! The first revision of a new Sidecar or Deployment has no way back. So a restore takes a proven one.
 
-use minipod_api_types::release_sources::pinned_images;
+use minipod_api_types::rollout_sources::pinned_images;
 use minipod_api_types::{Deployment, KindContent, ReplicaSet};
 use minipod_cluster_images::ClusterImage;
 use minipod_proto::Kind;

@@ -2,7 +2,7 @@
 
 use minipod_api_types::{
     JsonField, NetworkPolicy, NetworkPolicyPeer, NetworkPolicySpec, NetworkPolicyType, ServiceSpec, ServiceType,
-    WrongValue,
+    ValueTypeError,
 };
 use minipod_identity::rbac::Subject;
 use minipod_proto::data_kinds::new_object;
@@ -35,7 +35,7 @@ pub enum Omission {
     #[error("minictl cannot check it: {0}")]
     Unreadable(#[from] serde_json::Error),
     #[error("minictl cannot check it: {0}")]
-    WrongValue(WrongValue),
+    WrongValue(ValueTypeError),
 }
 
 impl Rehearsal<'_> {

@@ -17,9 +17,9 @@ use crate::{
 /// The annotation that gives an object its effect.
 pub const ENFORCED: &str = "minipod.dev/enforced";
 /// The annotation that gives a quota with the scope `CrossNamespacePodAffinity` its effect.
-pub const QUOTA_SCOPE_MARK: &str = "minipod.dev/enforced-scope";
+pub const QUOTA_SCOPE_MARKER: &str = "minipod.dev/enforced-scope";
 /// The annotation that gives a quota's counts of custom resources their effect.
-pub const CUSTOM_COUNTS_MARK: &str = "minipod.dev/counts-custom-resources";
+pub const CUSTOM_COUNTS_MARKER: &str = "minipod.dev/counts-custom-resources";
 /// The name of the ServiceCIDR that shows the cluster's `--service-cidr`. It needs no mark.
 pub const DEFAULT_SERVICE_CIDR: &str = "kubernetes";
 /// The type of the Secrets that get the token of a service account.
@@ -40,7 +40,7 @@ pub fn is_enforced(meta: &ObjectMeta) -> bool {
 
 /// The effect that an object lacks until a client writes it again, in words for users.
 #[derive(Debug)]
-pub struct Dormancy {
+pub struct InactiveFeature {
     /// The rest of a sentence that begins with the object, such as `gets no token`.
     pub lack: String,
     /// The facts that a user should know before the write, without the last full stop. It may be empty.
@@ -49,17 +49,17 @@ pub struct Dormancy {
     pub patch: Option<&'static str>,
 }
 
-impl Dormancy {
+impl InactiveFeature {
     /// `None` if the object has all the effect that it asks for. The annotations of Ingresses and of sleep have their
     /// rules in the crates that read them.
     #[must_use]
-    pub fn of(object: &Object) -> Option<Dormancy> {
+    pub fn of(object: &Object) -> Option<InactiveFeature> {
         let meta = object.meta();
         let (lack, advice) = match object.kind_of()? {
-            Kind::Service => return Dormancy::of_service(object),
-            Kind::ResourceQuota => return Dormancy::of_quota(meta, &ResourceQuota::of(object).spec),
+            Kind::Service => return InactiveFeature::of_service(object),
+            Kind::ResourceQuota => return InactiveFeature::of_quota(meta, &ResourceQuota::of(object).spec),
             _ if is_enforced(meta) => return None,
-            Kind::PersistentVolume => return Some(Dormancy::of_volume(&PersistentVolume::of(object))),
+            Kind::PersistentVolume => return Some(InactiveFeature::of_volume(&PersistentVolume::of(object))),
             Kind::ValidatingAdmissionPolicy | Kind::ValidatingAdmissionPolicyBinding => {
                 ("has no effect", "If this warning stays, the spec is invalid")
             }
@@ -72,7 +72,7 @@ impl Dormancy {
             {
                 ("gets no certificate", "Read its names first. You need the right to approve it")
             }
-            Kind::HorizontalPodAutoscaler if has_later_features(&HorizontalPodAutoscaler::of(object).spec) => {
+            Kind::HorizontalPodAutoscaler if uses_opt_in_features(&HorizontalPodAutoscaler::of(object).spec) => {
                 ("ignores its custom workload, metrics or tolerance", "It may then lower the replicas")
             }
             Kind::ServiceCIDR if meta.name != DEFAULT_SERVICE_CIDR => {
@@ -83,33 +83,36 @@ impl Dormancy {
             }
             _ => return None,
         };
-        Some(Dormancy::new(lack, advice))
+        Some(InactiveFeature::new(lack, advice))
     }
 
-    fn new(lack: &str, advice: &'static str) -> Dormancy {
-        Dormancy { lack: lack.to_owned(), advice, patch: None }
+    fn new(lack: &str, advice: &'static str) -> InactiveFeature {
+        InactiveFeature { lack: lack.to_owned(), advice, patch: None }
     }
 
-    fn of_service(service: &Object) -> Option<Dormancy> {
+    fn of_service(service: &Object) -> Option<InactiveFeature> {
         const ADVICE: &str = "Clients may then lose their access, and the nodes may open a port for health checks";
-        let wishes = service_traffic::rules_needing_mark(service.meta(), &ParsedContent::of(service));
-        let is_dormant = !wishes.is_empty() && !service_traffic::has_traffic_mark(service.meta());
-        is_dormant.then(|| Dormancy::new(&format!("works without {}", wishes.join(" and ")), ADVICE))
+        let wishes = service_traffic::rules_needing_marker(service.meta(), &ParsedContent::of(service));
+        let is_dormant = !wishes.is_empty() && !service_traffic::has_traffic_marker(service.meta());
+        is_dormant.then(|| InactiveFeature::new(&format!("works without {}", wishes.join(" and ")), ADVICE))
     }
 
-    fn of_quota(meta: &ObjectMeta, spec: &ResourceQuotaSpec) -> Option<Dormancy> {
+    fn of_quota(meta: &ObjectMeta, spec: &ResourceQuotaSpec) -> Option<InactiveFeature> {
         if limits_nothing(meta, spec) {
-            return Some(Dormancy::new("limits nothing", "Its scope CrossNamespacePodAffinity then takes effect"));
+            return Some(InactiveFeature::new(
+                "limits nothing",
+                "Its scope CrossNamespacePodAffinity then takes effect",
+            ));
         }
-        (has_custom_count(spec) && !counts_custom(meta)).then(|| Dormancy::new("limits no custom resources", ""))
+        (has_custom_count(spec) && !counts_custom(meta)).then(|| InactiveFeature::new("limits no custom resources", ""))
     }
 
-    fn of_volume(volume: &PersistentVolume) -> Dormancy {
+    fn of_volume(volume: &PersistentVolume) -> InactiveFeature {
         const ADVICE: &str = "If its claim is gone, its driver deletes the data after the next write";
         let spec = &volume.spec;
         let may_be_deleted = spec.claim_ref.is_some() && spec.persistent_volume_reclaim_policy == ReclaimPolicy::Delete;
         let patch = may_be_deleted.then_some("{spec: {persistentVolumeReclaimPolicy: Retain}}");
-        Dormancy { patch, ..Dormancy::new("has no effect", if may_be_deleted { ADVICE } else { "" }) }
+        InactiveFeature { patch, ..InactiveFeature::new("has no effect", if may_be_deleted { ADVICE } else { "" }) }
     }
 }
 
@@ -119,7 +122,7 @@ fn is_token_secret(object: &Object) -> bool {
 
 /// Whether an autoscaler has a custom workload, a metric of an adapter, or a tolerance.
 #[must_use]
-pub fn has_later_features(spec: &HorizontalPodAutoscalerSpec) -> bool {
+pub fn uses_opt_in_features(spec: &HorizontalPodAutoscalerSpec) -> bool {
     const OF_ADAPTERS: [MetricSourceType; 3] =
         [MetricSourceType::Pods, MetricSourceType::Object, MetricSourceType::External];
     let group = spec.scale_target_ref.api_version.split_once('/').unwrap_or_default().0;
@@ -145,7 +148,7 @@ pub fn enforce_finalizers(namespace: &mut Namespace) {
 
 /// Whether a namespace has `spec.finalizers` without effect.
 #[must_use]
-pub fn has_dormant_finalizers(namespace: &Namespace) -> bool {
+pub fn has_inactive_finalizers(namespace: &Namespace) -> bool {
     has_finalizers(namespace) && !is_enforced(namespace.meta())
 }
 
@@ -173,22 +176,22 @@ fn has_custom_count(spec: &ResourceQuotaSpec) -> bool {
 
 /// The annotations that give all parts of a quota their effect.
 #[must_use]
-pub fn quota_marks(spec: &ResourceQuotaSpec) -> Vec<(String, String)> {
-    let scope = has_cross_namespace_scope(spec).then_some((QUOTA_SCOPE_MARK, "CrossNamespacePodAffinity"));
-    let counts = has_custom_count(spec).then_some((CUSTOM_COUNTS_MARK, "true"));
+pub fn quota_markers(spec: &ResourceQuotaSpec) -> Vec<(String, String)> {
+    let scope = has_cross_namespace_scope(spec).then_some((QUOTA_SCOPE_MARKER, "CrossNamespacePodAffinity"));
+    let counts = has_custom_count(spec).then_some((CUSTOM_COUNTS_MARKER, "true"));
     scope.into_iter().chain(counts).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 
 /// Whether the quota with this metadata enforces its counts of custom resources.
 #[must_use]
 pub fn counts_custom(meta: &ObjectMeta) -> bool {
-    meta.annotations.contains_key(CUSTOM_COUNTS_MARK)
+    meta.annotations.contains_key(CUSTOM_COUNTS_MARKER)
 }
 
 /// Whether a quota limits nothing, because nobody has written it since its scope has an effect.
 #[must_use]
 pub fn limits_nothing(meta: &ObjectMeta, spec: &ResourceQuotaSpec) -> bool {
-    !meta.annotations.contains_key(QUOTA_SCOPE_MARK) && has_cross_namespace_scope(spec)
+    !meta.annotations.contains_key(QUOTA_SCOPE_MARKER) && has_cross_namespace_scope(spec)
 }
 
 #[cfg(test)]
@@ -198,15 +201,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_is_dormant_until_it_has_its_own_mark() {
+    fn an_object_is_inactive_until_it_has_its_own_marker() {
         let selected = "spec: {scopeSelector: {matchExpressions: [{scopeName: CrossNamespacePodAffinity}]}}";
         let deleted = "spec: {claimRef: {name: c}, persistentVolumeReclaimPolicy: Delete}";
         for (kind, fields, mark, lack) in [
             (Kind::Namespace, "spec: {finalizers: [example.com/a]}", ENFORCED, "ignores its spec.finalizers"),
             (Kind::Namespace, "spec: {finalizers: [kubernetes]}", ENFORCED, ""),
-            (Kind::ResourceQuota, selected, QUOTA_SCOPE_MARK, "limits nothing"),
-            (Kind::ResourceQuota, "spec: {hard: {count/a.example.com: '1'}}", CUSTOM_COUNTS_MARK, "limits no custom"),
-            (Kind::ResourceQuota, "spec: {hard: {count/jobs.batch: '1'}}", CUSTOM_COUNTS_MARK, ""),
+            (Kind::ResourceQuota, selected, QUOTA_SCOPE_MARKER, "limits nothing"),
+            (Kind::ResourceQuota, "spec: {hard: {count/a.example.com: '1'}}", CUSTOM_COUNTS_MARKER, "limits no custom"),
+            (Kind::ResourceQuota, "spec: {hard: {count/jobs.batch: '1'}}", CUSTOM_COUNTS_MARKER, ""),
             (Kind::ValidatingAdmissionPolicyBinding, "spec: {}", ENFORCED, "has no effect"),
             (Kind::PersistentVolume, deleted, ENFORCED, "has no effect"),
             (Kind::ServiceCIDR, "spec: {cidrs: [192.0.2.0/24]}", ENFORCED, "gives no addresses"),
@@ -214,7 +217,7 @@ mod tests {
         ] {
             let json = manifest::parse_value(&format!("{{kind: {kind}, metadata: {{name: a}}, {fields}}}"));
             let mut object = Object::from_json(kind, json.expect("YAML")).expect("an object");
-            let found = Dormancy::of(&object);
+            let found = InactiveFeature::of(&object);
             assert_eq!(found.is_some(), !lack.is_empty(), "{kind} {fields}");
 
             if let Some(found) = found {
@@ -223,7 +226,7 @@ mod tests {
             }
 
             object.meta_mut().expect("metadata").annotations.insert(mark.to_owned(), "true".to_owned());
-            assert!(Dormancy::of(&object).is_none(), "{kind} {fields}");
+            assert!(InactiveFeature::of(&object).is_none(), "{kind} {fields}");
         }
     }
 }

@@ -14,15 +14,15 @@ const LOG_EVERY: Duration = Duration::from_secs(20);
 
 /// The path of a data mark, which need not exist.
 #[derive(Debug)]
-pub struct DataMark(pub PathBuf);
+pub struct DataMarker(pub PathBuf);
 
-impl DataMark {
+impl DataMarker {
     /// Waits as long as the mark exists and `has_data` is false. `data` is the path for the message.
     pub async fn wait(&self, data: &Path, has_data: impl Fn() -> bool) {
         let mut logged: Option<Instant> = None;
         while self.0.exists() && !has_data() {
             if logged.is_none_or(|time| time.elapsed() >= LOG_EVERY) {
-                tracing::error!("{}; {}", DataMark::problem(data), self.remedy());
+                tracing::error!("{}; {}", DataMarker::problem(data), self.remedy());
                 logged = Some(Instant::now());
             }
             tokio::time::sleep(CHECK_EVERY).await;
