@@ -17,7 +17,7 @@ use minipod_apiserver_claim_data::decide::{
 use minipod_apiserver_storage::ledger::Ledger;
 use minipod_backup::{ClaimCopy, Manifest};
 use minipod_clock::Timers;
-use minipod_decisions::users::{idle_templates, named_among};
+use minipod_decisions::consumers::{idle_templates, named_among};
 use minipod_proto::{
     Kind, Resource,
     claim_data::{Hold, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},

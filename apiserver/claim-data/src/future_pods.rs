@@ -2,7 +2,7 @@
 //! restored. The node for the data has to fit these pods.
 
 use minipod_apiserver_storage::error::ApiError;
-use minipod_decisions::users;
+use minipod_decisions::consumers;
 use minipod_proto::{
     Resource,
     v1::{Object, ObjectMeta, Pod},
@@ -21,7 +21,7 @@ const MAX_PODS: usize = 8;
 pub async fn add_to(cluster: &Cluster, group: &Group) -> Group {
     let mut group = group.clone();
     if group.pods.is_empty() {
-        group.pods = users::idle_templates(cluster.cache(), &group.claims);
+        group.pods = consumers::idle_templates(cluster.cache(), &group.claims);
     }
 
     let mut admitted = 0;

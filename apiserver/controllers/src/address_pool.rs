@@ -15,7 +15,7 @@ use minipod_routing::pool::{MAX_ADDRESSES, Pool, SINCE};
 
 use crate::{
     ClusterView,
-    exposure::{self, Exposure, OLDER, Place, Port},
+    exposure::{self, ExposedAt, Exposure, OLDER_SERVICES, Port},
 };
 
 /// A Service that is this much older than the record of the pool still counts as younger. Both may come from one file.
@@ -39,13 +39,13 @@ pub fn closed_to_gateway(view: &dyn ClusterView) -> BTreeSet<Ipv4Addr> {
 pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4Addr) -> bool, now: Time) -> ConfigMap {
     let mut next = stored.clone();
     next.data.retain(|key, _| key != SINCE && key.parse::<Ipv4Addr>().is_err());
-    next.meta_mut().annotations.remove(OLDER);
+    next.meta_mut().annotations.remove(OLDER_SERVICES);
     let mut pool = exposure::pool_in(stored, view);
     let all = balancers(view, &pool);
 
     if pool.since_s.is_none() && !pool.addresses.is_empty() {
         // A time in the future comes from a wrong clock, so such a Service may have any age.
-        let is_old = |it: &&Exposure| (it.since_ms(&Place::Nodes) / 1_000 - now.seconds).abs() > SLACK_S;
+        let is_old = |it: &&Exposure| (it.since_ms(&ExposedAt::Nodes) / 1_000 - now.seconds).abs() > SLACK_S;
         pool.older = Some(all.iter().map(|it| &it.exposure).filter(is_old).map(|it| it.key.clone()).collect());
         pool.since_s = Some(now.seconds - SLACK_S);
         next.meta_mut().annotations.entry(GATEWAY_SWITCH.to_owned()).or_insert_with(|| "off".to_owned());
@@ -55,7 +55,7 @@ pub fn next(stored: &ConfigMap, view: &dyn ClusterView, is_usable: impl Fn(Ipv4A
         all.iter().partition(|it| it.exposure.uses_pool(&pool) || it.shown.is_some());
     if let Some(since_s) = pool.since_s.filter(|_| !pool.addresses.is_empty()) {
         next.data.insert(SINCE.to_owned(), since_s.to_string());
-        next.meta_mut().annotations.insert(OLDER.to_owned(), keys_of(&older));
+        next.meta_mut().annotations.insert(OLDER_SERVICES.to_owned(), keys_of(&older));
     }
 
     next.data.extend(
@@ -92,14 +92,14 @@ fn balancers(view: &dyn ClusterView, pool: &Pool) -> Vec<Balancer> {
         let exposure = Exposure::with_spec(service.object(), &service.spec);
         let shown = service.status.load_balancer.ingress.first().and_then(|it| it.ip.parse().ok());
         let shown = shown.filter(|address| pool.addresses.contains(address));
-        if exposure.places.contains(&Place::Nodes) {
+        if exposure.places.contains(&ExposedAt::Nodes) {
             all.push(Balancer { ports: exposure.ports.iter().cloned().collect(), exposure, shown });
         }
     }
 
     all.sort_by_cached_key(|Balancer { exposure, .. }| {
         let of_ports = exposure.ports.iter().map(|port| exposure.since_ms(port));
-        (of_ports.fold(exposure.since_ms(&Place::Nodes), i64::max), exposure.key.clone())
+        (of_ports.fold(exposure.since_ms(&ExposedAt::Nodes), i64::max), exposure.key.clone())
     });
     all
 }

@@ -36,7 +36,7 @@ fn time_in(meta: &ObjectMeta, annotation: &str) -> Option<Time> {
 /// Whether an ended Job comes from a clock that was ahead, and the real Job of its time will soon need its name.
 fn blocks_upcoming_job(job: &StoredJob, context: &PlanContext) -> bool {
     let is_near = |time: Time| context.is_ahead(time) && !context.is_ahead(time.plus_seconds(-FUTURE_JOB_CLEANUP_S));
-    !job.is_terminating() && job::end(job.status()).is_some() && time_in(job.meta(), SCHEDULED).is_some_and(is_near)
+    !job.is_terminating() && job::outcome(job.status()).is_some() && time_in(job.meta(), SCHEDULED).is_some_and(is_near)
 }
 
 /// The event for a Job that the status lists as active; `None` if it still is.
@@ -44,7 +44,7 @@ fn end_event(name: &str, jobs: &HashMap<&str, &StoredJob>) -> Option<(&'static s
     let Some(found) = jobs.get(name) else {
         return Some(("MissingJob", format!("the active job {name} is gone")));
     };
-    let result = if job::end(found.status())?.0 { "succeeded" } else { "failed" };
+    let result = if job::outcome(found.status())?.0 { "succeeded" } else { "failed" };
     Some(("SawCompletedJob", format!("job {name} has {result}")))
 }
 
@@ -53,7 +53,7 @@ pub(crate) fn plan(cron: &StoredCronJob, context: &PlanContext, plan: &mut Contr
         return;
     };
     jobs.sort_by_key(|job| creation_order(&job.object, context));
-    let active: Vec<&StoredJob> = jobs.iter().filter(|job| job::end(job.status()).is_none()).collect();
+    let active: Vec<&StoredJob> = jobs.iter().filter(|job| job::outcome(job.status()).is_none()).collect();
     let latest = |stored: Option<Time>, of_job: &dyn Fn(&StoredJob) -> Option<Time>| {
         let of_jobs = jobs.iter().filter_map(of_job).filter(|time| !context.is_ahead(*time));
         of_jobs.chain(stored.map(|time| context.corrected(time))).max_by_key(Time::unix_ms)
@@ -100,10 +100,9 @@ pub(crate) fn plan(cron: &StoredCronJob, context: &PlanContext, plan: &mut Contr
     for (has_succeeded, limit) in
         [(true, cron.spec().successful_jobs_history_limit()), (false, cron.spec().failed_jobs_history_limit())]
     {
-        let ended = jobs
-            .iter()
-            .rev()
-            .filter(|job| !job.is_terminating() && job::end(job.status()).is_some_and(|end| end.0 == has_succeeded));
+        let ended = jobs.iter().rev().filter(|job| {
+            !job.is_terminating() && job::outcome(job.status()).is_some_and(|end| end.0 == has_succeeded)
+        });
         ended.skip(count_to_usize(limit)).for_each(|job| plan.delete(&job.object));
     }
 

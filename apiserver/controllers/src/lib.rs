@@ -65,8 +65,8 @@ mod workload;
 pub use job::{TRACKING as JOB_TRACKING, indexes as job_indexes};
 use minipod_api_types::{ClusterView, ReplicaSet, ReplicationController, SharedObject, SpecAndStatus};
 use minipod_decisions::{
-    Conditions, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, Propagation, exposure,
-    needed_config, owner, pods, policies, release_judge, users,
+    Conditions, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, Propagation, consumers, exposure,
+    needed_config, owner, pods, policies, rollout_analysis,
 };
 use minipod_proto::Kind;
 pub use triggers::{ControllerTask, Triggers};

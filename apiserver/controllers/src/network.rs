@@ -19,7 +19,7 @@ use minipod_proto::{
 use crate::{
     ClusterView, SharedObject,
     endpoints::SERVICE_NAME,
-    exposure::{self, Exposure, Place},
+    exposure::{self, ExposedAt, Exposure},
 };
 
 type HintedEndpoint = (service_route::Endpoint, EndpointHints);
@@ -147,11 +147,11 @@ fn balancer(service: &Service, exposure: &Exposure, is_balancer_on: bool, is_enf
     let mut balancer = LimitedBalancer::default();
     if !is_balancer_on {
         balancer.addresses = assigned_addresses(service, is_enforced);
-    } else if let Some(address) = exposure.moving_address {
-        balancer.moving_address = address.to_string();
+    } else if let Some(address) = exposure.virtual_ip {
+        balancer.virtual_ip = address.to_string();
         balancer.addresses.push(address.to_string());
     } else {
-        balancer.is_on_nodes = exposure.places.contains(&Place::Nodes);
+        balancer.is_on_nodes = exposure.places.contains(&ExposedAt::Nodes);
     }
 
     balancer
@@ -172,14 +172,14 @@ fn expose(exposure: &Exposure, mut balancer: LimitedBalancer, ranges: Option<Vec
         return;
     }
 
-    route.load_balancer_since_ms = exposure.since_ms(&Place::Nodes);
+    route.load_balancer_since_ms = exposure.since_ms(&ExposedAt::Nodes);
     if let Some(ranges) = ranges {
         let valid = ranges.into_iter().filter(|range| service_traffic::is_range(range));
         balancer.source_ranges = valid.map(str::to_owned).collect();
         route.limited_balancer = Some(balancer);
     } else {
         route.is_load_balancer = balancer.is_on_nodes;
-        route.moving_address = balancer.moving_address;
+        route.virtual_ip = balancer.virtual_ip;
         route.external_ips.extend(balancer.addresses);
         route.external_ips_since_ms.resize(route.external_ips.len(), route.load_balancer_since_ms);
     }

@@ -9,7 +9,7 @@ use crate::{
     Conditions, ControllerPlan, PlanContext, SharedObject,
     owner::{count, count_to_usize, creation_order},
     pods::{self, BURST, is_active, is_available, is_ready},
-    sleep::{self, Order},
+    sleep::{self, SleepEffect},
     sources::CopiesOfSet,
     workload::{ReconciledObject, with_conditions},
 };
@@ -24,7 +24,7 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     let Some(owned) = set.adopt_children((context.view, Kind::Pod), |_| true, plan) else { return };
     let mut active: Vec<_> = pods::pods(&owned).filter(|(_, pod)| is_active(pod)).collect();
     let present = count(&active);
-    let order = Order::of_replica_set(set, context.view);
+    let order = SleepEffect::of_replica_set(set, context.view);
     let replicas = if order.is_stopped { 0 } else { stated };
     let wanted = if set.is_terminating() { present } else { replicas };
 

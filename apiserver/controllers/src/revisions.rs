@@ -114,8 +114,8 @@ fn find_by_name(set: &StoredDocument, all: &[Revision], context: &PlanContext) -
 }
 
 fn find_by_meaning(wanted: &Json, all: &[Revision]) -> Option<usize> {
-    let wanted = pods::meaning(wanted);
-    all.iter().rposition(|revision| pods::meaning(&revision.template) == wanted)
+    let wanted = pods::normalized_template(wanted);
+    all.iter().rposition(|revision| pods::normalized_template(&revision.template) == wanted)
 }
 
 fn name(set: &StoredDocument, hash: &str) -> String {

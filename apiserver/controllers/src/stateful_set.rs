@@ -21,7 +21,7 @@ use crate::{
     owner::{count, reference_to},
     pods::{self, BURST, is_active, is_available, is_ready},
     revisions::{LABEL, Revisions},
-    sleep::{self, Order, Rollout},
+    sleep::{self, Rollout, SleepEffect},
     workload::{ReconciledObject, with_conditions},
 };
 
@@ -38,7 +38,7 @@ struct Set<'a> {
     /// Pods below this number keep the current revision.
     partition: i64,
     /// The effect of the set's sleep. It leaves `wanted` alone, because that decides which claims are deleted.
-    order: Order,
+    order: SleepEffect,
 }
 
 pub(crate) fn plan(owner: &ReconciledObject<StatefulSet>, context: &PlanContext, plan: &mut ControllerPlan) {
@@ -53,7 +53,7 @@ pub(crate) fn plan(owner: &ReconciledObject<StatefulSet>, context: &PlanContext,
     let Some(revisions) = Revisions::of(owner, context, plan) else { return };
     let set = Set {
         pods: pods::pods(&owned).filter_map(|pod| Some((number(pod.0)?, pod))).collect(),
-        order: Order::of(owner, context.view),
+        order: SleepEffect::of(owner, context.view),
         ..Set::without_pods(owner, &revisions, context)
     };
     set.write_status(&owned, plan);
@@ -100,7 +100,7 @@ impl<'a> Set<'a> {
             revisions,
             current: if revisions.template(current).is_some() { current } else { revisions.newest() },
             partition: start + spec.update_strategy.rolling_update().partition,
-            order: Order::default(),
+            order: SleepEffect::default(),
         }
     }
 

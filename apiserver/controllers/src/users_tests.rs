@@ -7,7 +7,7 @@ use minipod_proto::{
 };
 
 use crate::fake::{Cluster, Objects, TEMPLATE};
-use minipod_decisions::users::{ClaimUsers, needed_among, pods_of, stand_ins, stopped_holder};
+use minipod_decisions::consumers::{ClaimUsers, needed_among, placeholder_pods, pods_of, stopped_holder};
 
 const CLAIMS: &str = "volumeClaimTemplates: [{metadata: {name: data}, spec: {}}]";
 const OWN_CLAIM: &str = "spec: {template: {spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: own}}]}}}";
@@ -87,18 +87,18 @@ fn a_stand_in_counts_until_its_real_pod_is_there() {
         (Kind::StatefulSet, "RollingOut", "", ""),
     ] {
         let mut world = world([workload(kind, state)]);
-        assert_eq!(names(&stand_ins(&world, "default")), alone, "{kind} {state}");
+        assert_eq!(names(&placeholder_pods(&world, "default")), alone, "{kind} {state}");
         let running = Cluster::with(&format!("kind: {kind}\nmetadata: {{name: a}}\nspec: {{{TEMPLATE}}}"));
         let mut pod = Object::clone(&running.context().view.list(Kind::Pod, "")[0]);
         put(&mut world, pod.clone());
-        assert_eq!(names(&stand_ins(&world, "default")), with_first_pod, "{kind} {state}");
+        assert_eq!(names(&placeholder_pods(&world, "default")), with_first_pod, "{kind} {state}");
         pod.meta_mut().expect("metadata").deletion_timestamp = Some(running.context().now);
         put(&mut world, pod);
-        assert_eq!(names(&stand_ins(&world, "default")), alone, "{kind} {state}");
+        assert_eq!(names(&placeholder_pods(&world, "default")), alone, "{kind} {state}");
     }
 
     let huge = patched(&workload(Kind::StatefulSet, "Stopped"), "spec: {replicas: 2000000000}");
-    assert_eq!(stand_ins(&world([huge]), "").len(), 500);
+    assert_eq!(placeholder_pods(&world([huge]), "").len(), 500);
 }
 
 #[test]

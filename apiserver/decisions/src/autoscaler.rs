@@ -33,18 +33,18 @@ impl From<&CrossVersionObjectReference> for Reference {
 
 /// A question to an adapter, within the namespace of the autoscaler.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Query {
+pub struct MetricQuery {
     /// The name of the metric.
     pub metric: String,
     /// The selector for the labels of the metric; empty: all.
     pub selector: String,
     /// The thing that the metric describes.
-    pub subject: Subject,
+    pub subject: MetricSubject,
 }
 
 /// The thing that a metric describes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Subject {
+pub enum MetricSubject {
     /// Each pod with this label selector.
     Pods(String),
     /// One object.
@@ -107,7 +107,7 @@ impl Scale {
             replicas: fields.replicas,
             status_replicas: fields.status_replicas,
             selector: fields.selector().map_err(|problem| problem.to_string()),
-            is_asleep: crate::sleep::rests(workload),
+            is_asleep: crate::sleep::is_down_for_sleep(workload),
         })
     }
 }

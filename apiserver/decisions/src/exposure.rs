@@ -36,7 +36,7 @@ const ADDRESS_ANNOTATIONS: [&str; 3] =
 const SHARING_ANNOTATIONS: [&str; 3] =
     ["minipod.dev/shared-address", "metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
 /// The annotation of the pool's ConfigMap with [`Pool::older`], with commas between the keys.
-pub const OLDER: &str = "minipod.dev/older-services";
+pub const OLDER_SERVICES: &str = "minipod.dev/older-services";
 const BALANCER: &str = "LoadBalancer";
 /// Nodes forward only the cluster IP of this Service.
 const API_SERVICE: &str = "default/kubernetes";
@@ -75,7 +75,7 @@ pub fn pool(view: &dyn ClusterView) -> Pool {
 pub fn pool_in(stored: &ConfigMap, view: &dyn ClusterView) -> Pool {
     let pool = Pool::read(&stored.data);
     if is_balancer_on(view) {
-        let older = stored.metadata.as_ref().and_then(|meta| meta.annotations.get(OLDER));
+        let older = stored.metadata.as_ref().and_then(|meta| meta.annotations.get(OLDER_SERVICES));
         let older = older.filter(|_| pool.since_s.is_some()).map(|keys| keys.split(',').map(str::to_owned).collect());
         return Pool { older, ..pool };
     }
@@ -99,18 +99,18 @@ impl fmt::Display for Port {
 
 /// The addresses at which a Service wants its ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum ExposedAt {
     /// At all addresses of all nodes, as a LoadBalancer.
     Nodes,
     /// At one of its `externalIPs`.
     Address(IpAddr),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ExposedAt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Nodes => f.write_str(BALANCER),
-            Place::Address(ip) => ip.fmt(f),
+            ExposedAt::Nodes => f.write_str(BALANCER),
+            ExposedAt::Address(ip) => ip.fmt(f),
         }
     }
 }
@@ -120,14 +120,14 @@ impl fmt::Display for Place {
 pub struct Exposure {
     /// The Service's key.
     pub key: String,
-    /// Empty for a Service without a cluster IP. A LoadBalancer with a `loadBalancerClass` lacks [`Place::Nodes`].
-    pub places: Vec<Place>,
+    /// Empty for a Service without a cluster IP. A LoadBalancer with a `loadBalancerClass` lacks [`ExposedAt::Nodes`].
+    pub places: Vec<ExposedAt>,
     /// In the order of `spec.ports`.
     pub ports: Vec<Port>,
     /// Its `nodePort`s, and its `healthCheckNodePort` if that has an effect.
     pub node_ports: Vec<Port>,
-    /// After [`Exposure::with_pool`]: the address that a LoadBalancer has from the pool, instead of [`Place::Nodes`].
-    pub moving_address: Option<Ipv4Addr>,
+    /// After [`Exposure::with_pool`]: the address that a LoadBalancer has from the pool, instead of [`ExposedAt::Nodes`].
+    pub virtual_ip: Option<Ipv4Addr>,
     /// After [`Exposure::with_pool`]: the addresses that the Service does not get, each as a sentence.
     pub denied: Vec<String>,
     /// The address that it wants from the pool: its `loadBalancerIP`, or else that of an annotation. It may be empty or
@@ -152,9 +152,9 @@ impl Exposure {
         let mut places = Vec::new();
         if spec.r#type != ServiceType::ExternalName && !spec.is_headless() && key != API_SERVICE {
             if spec.r#type == ServiceType::LoadBalancer && spec.load_balancer_class.is_none() {
-                places.push(Place::Nodes);
+                places.push(ExposedAt::Nodes);
             }
-            places.extend(spec.external_ips.iter().filter_map(|ip| ip.parse().ok().map(Place::Address)));
+            places.extend(spec.external_ips.iter().filter_map(|ip| ip.parse().ok().map(ExposedAt::Address)));
         }
 
         let numbered = |port: &ServicePort, number: i64| {
@@ -176,7 +176,7 @@ impl Exposure {
             places,
             ports: spec.ports.iter().filter_map(|port| numbered(port, port.port)).collect(),
             node_ports: node_ports.chain(health_port).collect(),
-            moving_address: None,
+            virtual_ip: None,
             denied: Vec::new(),
             named_address: named_address(service, spec),
             sharing_key: sharing_key(service.meta()).filter(|_| inactive::is_enforced(service.meta())).cloned(),
@@ -190,12 +190,12 @@ impl Exposure {
     pub fn uses_pool(&self, pool: &Pool) -> bool {
         let is_younger = match &pool.older {
             Some(older) => !older.contains(&self.key),
-            None => pool.since_s.is_some_and(|since_s| self.since_ms(&Place::Nodes) / 1_000 >= since_s),
+            None => pool.since_s.is_some_and(|since_s| self.since_ms(&ExposedAt::Nodes) / 1_000 >= since_s),
         };
         let is_offered =
             |ip| pool.addresses.contains(&ip) || (pool.is_of_gateway(ip) && pool.is_granted(ip, &self.key));
         let has_one = self.named_address.parse().is_ok_and(is_offered) || pool.address_of(&self.key).is_some();
-        self.places.contains(&Place::Nodes) && (has_one || (is_younger && !pool.addresses.is_empty()))
+        self.places.contains(&ExposedAt::Nodes) && (has_one || (is_younger && !pool.addresses.is_empty()))
     }
 
     /// Whether the Service may have this moving address, apart from other Services.
@@ -209,7 +209,8 @@ impl Exposure {
     /// The exposure in a cluster with this pool. No Service gets a moving address as an external IP.
     #[must_use]
     pub fn with_pool(mut self, pool: &Pool) -> Exposure {
-        let is_moving = |place: &mut Place| matches!(*place, Place::Address(IpAddr::V4(ip)) if pool.contains(ip));
+        let is_moving =
+            |place: &mut ExposedAt| matches!(*place, ExposedAt::Address(IpAddr::V4(ip)) if pool.contains(ip));
         let moving = self.places.extract_if(.., is_moving);
         self.denied =
             moving.map(|ip| format!("the external IP {ip}: it is one of the cluster's moving addresses")).collect();
@@ -217,11 +218,11 @@ impl Exposure {
             return self;
         }
 
-        self.places.retain(|place| *place != Place::Nodes);
-        self.moving_address = pool.address_of(&self.key).filter(|ip| self.may_have(*ip, pool));
+        self.places.retain(|place| *place != ExposedAt::Nodes);
+        self.virtual_ip = pool.address_of(&self.key).filter(|ip| self.may_have(*ip, pool));
         let named = &self.named_address;
         let why = match named.parse() {
-            _ if self.moving_address.is_some() => None,
+            _ if self.virtual_ip.is_some() => None,
             _ if named.is_empty() => (pool.count_free() == 0).then(|| "the pool has no free one".into()),
             Ok(ip) if self.may_have(ip, pool) => pool.given.values().any(|given| *given == ip).then(|| {
                 format!(
@@ -243,8 +244,8 @@ impl Exposure {
     /// The addresses among the places.
     pub fn external_ips(&self) -> impl Iterator<Item = IpAddr> {
         self.places.iter().filter_map(|place| match place {
-            Place::Address(ip) => Some(*ip),
-            Place::Nodes => None,
+            ExposedAt::Address(ip) => Some(*ip),
+            ExposedAt::Nodes => None,
         })
     }
 
@@ -256,12 +257,12 @@ impl Exposure {
 
     /// Whether the Service asks for this port at this place.
     #[must_use]
-    pub fn wants(&self, place: Place, port: &Port) -> bool {
+    pub fn wants(&self, place: ExposedAt, port: &Port) -> bool {
         self.ports.contains(port) && self.places.contains(&place)
     }
 
     /// Whether this Service has asked for a port before `other`. Nodes use the same order.
-    pub fn precedes(&self, other: &Exposure, place: Place, port: &Port) -> bool {
+    pub fn precedes(&self, other: &Exposure, place: ExposedAt, port: &Port) -> bool {
         let since_ms = |it: &Exposure| it.since_ms(&place).max(it.since_ms(port));
         self.wants(place, port) && (since_ms(self), &self.key) < (since_ms(other), &other.key)
     }
@@ -316,7 +317,7 @@ pub fn others_with_ports(view: &dyn ClusterView, key: &str, numbers: impl IntoIt
 
 /// The other Services that have a place and one of the ports of `own`.
 #[must_use]
-pub fn rivals(view: &dyn ClusterView, own: &Exposure) -> Vec<Exposure> {
+pub fn competing_services(view: &dyn ClusterView, own: &Exposure) -> Vec<Exposure> {
     if own.places.is_empty() {
         return Vec::new();
     }

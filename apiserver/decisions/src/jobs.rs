@@ -10,7 +10,7 @@ pub const SUCCESS: (&str, &str) = ("SuccessCriteriaMet", "Complete");
 pub const FAILURE: (&str, &str) = ("FailureTarget", "Failed");
 
 /// Whether a Job has succeeded, and when it ended. `None` if it has not ended yet.
-pub fn end(status: &JobStatus) -> Option<(bool, Time)> {
+pub fn outcome(status: &JobStatus) -> Option<(bool, Time)> {
     let is_final =
         |condition: &&JobCondition| [SUCCESS.1, FAILURE.1].contains(&&*condition.r#type) && condition.status == "True";
     let last = status.conditions.iter().find(is_final)?;

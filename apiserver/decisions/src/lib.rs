@@ -9,9 +9,9 @@
 //! | [`service_ranges`] | which ServiceCIDRs give addresses to Services |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
 //! | [`sidecar`] | the helpers of a pod |
-//! | [`release_judge`] | whether a new version works, and how many pods may get it at a time |
+//! | [`rollout_analysis`] | whether a new version works, and how many pods may get it at a time |
 //! | [`sleep`] | the effects of a workload's sleep, and which connection wakes it |
-//! | [`users`] | who uses a claim or an image, also while a workload is stopped |
+//! | [`consumers`] | who uses a claim or an image, also while a workload is stopped |
 //! | [`cluster_images`] | which nodes keep a loaded image, and which versions it has |
 //! | [`volumes`] | which PersistentVolumes a claim has or may get |
 //! | [`policies`] | the NetworkPolicies in the form that nodes need |
@@ -24,6 +24,7 @@
 pub mod autoscaler;
 pub mod cluster_images;
 mod conditions;
+pub mod consumers;
 mod context;
 pub mod exposure;
 pub mod fake;
@@ -36,13 +37,12 @@ pub mod pod_stage;
 pub mod pods;
 pub mod policies;
 pub mod quota;
-pub mod release_judge;
+pub mod rollout_analysis;
 pub mod service_ranges;
 pub mod sidecar;
 pub mod sleep;
 mod sums;
 pub mod timetable;
-pub mod users;
 pub mod volumes;
 
 pub use conditions::Conditions;

@@ -134,18 +134,18 @@ impl ControllerPlan {
     /// Creates pods, with one event for all of them. One event for each pod would displace the events of other objects.
     pub fn create_pods(&mut self, pods: impl IntoIterator<Item = Object>, why: &str) {
         let pods: Vec<Object> = pods.into_iter().collect();
-        self.tell("SuccessfulCreate", "created", pods.iter(), why);
+        self.record_event("SuccessfulCreate", "created", pods.iter(), why);
         self.writes.extend(pods.into_iter().map(PlannedWrite::Create));
     }
 
     /// Deletes pods, with one event for all of them.
     pub fn delete_pods<'a>(&mut self, pods: impl IntoIterator<Item = &'a Object>, why: &str) {
         let pods: Vec<&Object> = pods.into_iter().filter(|pod| pod.meta().deletion_timestamp.is_none()).collect();
-        self.tell("SuccessfulDelete", "deleted", pods.iter().copied(), why);
+        self.record_event("SuccessfulDelete", "deleted", pods.iter().copied(), why);
         pods.into_iter().for_each(|pod| self.delete(pod));
     }
 
-    fn tell<'a>(
+    fn record_event<'a>(
         &mut self,
         reason: &'static str,
         verb: &str,

@@ -9,7 +9,7 @@ use minipod_proto::{
 
 use crate::{
     pods,
-    release_judge::{EXITS_OF_A_START, LACKS_IMAGE},
+    rollout_analysis::{ALLOWED_STARTUP_EXITS, LACKS_IMAGE},
 };
 
 const MISCONFIGURED: &str = "CreateContainerConfigError";
@@ -21,7 +21,7 @@ const KILLED: [i32; 2] = [137, 143];
 #[expect(missing_docs, reason = "the names say it")]
 pub enum PodStage {
     /// The scheduler finds no node.
-    NoRoom,
+    Unschedulable,
     Starting,
     AwaitsUpload,
     LacksImage,
@@ -54,11 +54,11 @@ pub fn started_at(status: &ContainerStatus) -> Option<Time> {
 
 /// Whether a container runs or has run.
 pub fn has_begun(status: &ContainerStatus) -> bool {
-    started_at(status).is_some() || ends(status).next().is_some()
+    started_at(status).is_some() || terminations(status).next().is_some()
 }
 
 /// The known ends of a container, the newest first.
-pub fn ends(status: &ContainerStatus) -> impl Iterator<Item = &ContainerStateTerminated> {
+pub fn terminations(status: &ContainerStatus) -> impl Iterator<Item = &ContainerStateTerminated> {
     status.state.iter().chain(&status.last_state).filter_map(|state| state.terminated.as_ref())
 }
 
@@ -72,13 +72,13 @@ pub fn crash<'a>(
         "Completed" => !is_init(pod, spec),
         reason => matches!(reason, "Error" | "OOMKilled" | "StartError"),
     };
-    let end = ends(status).find(is_fault)?;
-    let is_down = started_at(status).is_none() && ends(status).next().as_ref().is_some_and(is_fault);
+    let end = terminations(status).find(is_fault)?;
+    let is_down = started_at(status).is_none() && terminations(status).next().as_ref().is_some_and(is_fault);
     Some(((i64::from(status.restart_count) + i64::from(is_down)).max(1), end))
 }
 
 /// The end of a container in words.
-pub fn describe_end(spec: &Container, end: &ContainerStateTerminated) -> String {
+pub fn describe_termination(spec: &Container, end: &ContainerStateTerminated) -> String {
     let name = &spec.name;
     let code = end.exit_code;
 
@@ -106,9 +106,9 @@ pub fn stage_of(pod: &Pod, allowed_exits: i64) -> Option<(PodStage, &str, String
 
     for (spec, status) in containers(pod) {
         // No client waits for an init container, and many of them fail until another service is up.
-        let allowed = if is_init(pod, spec) { allowed_exits.max(EXITS_OF_A_START) } else { allowed_exits };
+        let allowed = if is_init(pod, spec) { allowed_exits.max(ALLOWED_STARTUP_EXITS) } else { allowed_exits };
         if let Some((_, end)) = crash(pod, spec, status).filter(|(exits, _)| *exits > allowed) {
-            return Some((PodStage::Crashed, &spec.name, describe_end(spec, end)));
+            return Some((PodStage::Crashed, &spec.name, describe_termination(spec, end)));
         }
     }
 
@@ -119,7 +119,7 @@ pub fn stage_of(pod: &Pod, allowed_exits: i64) -> Option<(PodStage, &str, String
     if let Some(refusal) = pod.condition("PodScheduled").filter(|condition| condition.reason == "Unschedulable")
         && pod.node_name().is_none()
     {
-        return Some((PodStage::NoRoom, first, refusal.message.clone()));
+        return Some((PodStage::Unschedulable, first, refusal.message.clone()));
     }
 
     let unready = containers(pod).filter(|(_, status)| !status.ready);

@@ -44,7 +44,7 @@ pub fn from_template(owner: &StoredDocument, template: &Json, plan: &mut Control
 
 /// A template with today's defaults, and without unset fields. Two templates have the same meaning if these forms are
 /// equal, also if another version or Kubernetes has written one of them.
-pub fn meaning(template: &Json) -> Json {
+pub fn normalized_template(template: &Json) -> Json {
     let mut content = json!({"template": template});
     defaults::apply_to_json(Kind::PodTemplate, &mut ObjectMeta::default(), &mut content);
     content

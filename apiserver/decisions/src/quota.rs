@@ -238,7 +238,7 @@ pub fn charge(
     let stored_hard = &json["spec"]["hard"];
     let counted_pod = old.map(DecodedObject::object).filter(|old| is_in_scope(old, spec)).and_then(Object::as_pod);
     let new_pod = new.object().as_pod().filter(|_| is_in_scope(new.object(), spec));
-    if let Some(missing) = new_pod.and_then(|pod| unstated(pod, counted_pod, name, spec)) {
+    if let Some(missing) = new_pod.and_then(|pod| missing_resources(pod, counted_pod, name, spec)) {
         return Err(missing);
     }
 
@@ -320,7 +320,7 @@ pub fn refusal_of_successor(
 
 /// Returns a message if a container omits a CPU or memory amount that the quota limits. Such a container could use any
 /// amount. If the quota counts an earlier state of the pod, only new versions of helpers are checked.
-fn unstated(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &ResourceQuotaSpec) -> Option<String> {
+fn missing_resources(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &ResourceQuotaSpec) -> Option<String> {
     let is_new = |name: &str| {
         let helper = pod.spec().helper(name);
         counted.is_none_or(|old| helper.is_some_and(|helper| old.spec().helper_run_as(&helper.run_name).is_none()))

@@ -22,7 +22,7 @@ const PROTECTION: &str = "networking.k8s.io/service-cidr-finalizer";
 
 /// The IPv4 range of a ServiceCIDR that has an effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FurtherRange {
+pub struct AdditionalRange {
     /// The name of the ServiceCIDR.
     pub name: String,
     /// Its prefix has 8 to 30 bits, as that of `--service-cidr`.
@@ -42,20 +42,20 @@ pub enum RangeStep {
 
 /// The further ranges in the order of their names. `pods` is the cluster's range of pods.
 #[must_use]
-pub fn further_ranges(view: &dyn ClusterView, pods: Ipv4Net) -> Vec<FurtherRange> {
+pub fn additional_ranges(view: &dyn ClusterView, pods: Ipv4Net) -> Vec<AdditionalRange> {
     let all = view.list_typed::<ServiceCIDR>("").into_iter().filter(|stored| is_additional(stored.meta()));
     let usable = all.filter_map(|stored| {
         let is_terminating = stored.meta().deletion_timestamp.is_some();
         let network = usable_network(&stored, pods).ok()?;
-        Some(FurtherRange { name: stored.name().to_owned(), network, is_terminating })
+        Some(AdditionalRange { name: stored.name().to_owned(), network, is_terminating })
     });
     usable.collect()
 }
 
 /// The cluster IPs that Services have in further ranges. Such a range is not reserved as a whole.
 #[must_use]
-pub fn further_cluster_ips(view: &dyn ClusterView, pods: Ipv4Net) -> BTreeSet<Ipv4Addr> {
-    let ranges = further_ranges(view, pods);
+pub fn additional_cluster_ips(view: &dyn ClusterView, pods: Ipv4Net) -> BTreeSet<Ipv4Addr> {
+    let ranges = additional_ranges(view, pods);
     if ranges.is_empty() {
         return BTreeSet::new();
     }
@@ -76,7 +76,7 @@ pub fn next_step(name: &str, view: &dyn ClusterView, pods: Ipv4Net, services: Ip
     let network = usable_network(&typed, pods);
     let mut finalizers = stored.meta().finalizers.clone();
     let (status, reason, message) = if stored.is_terminating() {
-        let others = further_ranges(view, pods).into_iter().filter(|range| !range.is_terminating);
+        let others = additional_ranges(view, pods).into_iter().filter(|range| !range.is_terminating);
         let lasting: Vec<Ipv4Net> = others.map(|range| range.network).chain([services]).collect();
         let message = if let Some(key) = network.ok().and_then(|network| first_user(view, network, &lasting)) {
             format!("service {key} has an address that no other range has: delete the Services of this range")
@@ -171,7 +171,7 @@ mod tests {
             put(&mut view, Kind::ServiceCIDR, &format!("name: {name}, {mark}"), &format!("cidrs: [{cidrs}]"));
             let found = settle(&mut view, name);
             assert!(found.contains(want), "{cidrs}: {found}");
-            assert_eq!(further_ranges(&view, pods()).len(), usize::from(want == "1 True"), "{cidrs}");
+            assert_eq!(additional_ranges(&view, pods()).len(), usize::from(want == "1 True"), "{cidrs}");
         }
     }
 
@@ -182,7 +182,7 @@ mod tests {
         for (name, address) in [("a", "192.0.2.7"), ("b", "10.43.0.7"), ("c", "None")] {
             put(&mut view, Kind::Service, &format!("namespace: n, name: {name}"), &format!("clusterIP: {address}"));
         }
-        assert_eq!(further_cluster_ips(&view, pods()), [Ipv4Addr::new(192, 0, 2, 7)].into());
+        assert_eq!(additional_cluster_ips(&view, pods()), [Ipv4Addr::new(192, 0, 2, 7)].into());
     }
 
     #[test]

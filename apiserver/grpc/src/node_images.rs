@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
-use minipod_decisions::users;
+use minipod_decisions::consumers;
 use minipod_proto::v1::{NamedImages, NamedImagesRequest, node_images_server::NodeImages};
 use tonic::{Request, Response, Status};
 
@@ -24,8 +24,8 @@ impl NodeImagesApi {
         let cache = Arc::clone(&self.0.cache);
         // The search decodes every pod and template.
         let found = tokio::task::spawn_blocking(move || NamedImages {
-            references: users::named_among(&*cache, references),
-            needed: users::needed_among(&*cache, &node, present),
+            references: consumers::named_among(&*cache, references),
+            needed: consumers::needed_among(&*cache, &node, present),
         });
         found.await.map(Response::new).map_err(|_| Status::unavailable("the API server is ending"))
     }

@@ -9,7 +9,7 @@ use std::{
 use futures_util::future::{BoxFuture, join_all};
 use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion, WANTED_COPIES};
 use minipod_component_base::lock;
-use minipod_decisions::cluster_images::{KeeperState, settle};
+use minipod_decisions::cluster_images::{HolderState, reconcile_status};
 use tonic::{Code, Status};
 
 use crate::{
@@ -57,7 +57,7 @@ impl ImageKeepers {
 
         let states = self.states();
         let nothing = HashSet::new();
-        let is_cordoned = |node: &str| states.get(node) != Some(&KeeperState::Fit);
+        let is_cordoned = |node: &str| states.get(node) != Some(&HolderState::Healthy);
         let kept_by = |node: &str| kept.get(node).unwrap_or(&nothing);
         let shared = |node: &str| Reverse(total_bytes(blobs.iter().filter(|blob| kept_by(node).contains(blob))));
         nodes.sort_by_cached_key(|node| {
@@ -214,7 +214,7 @@ impl ImageKeepers {
             // The restore goes on at once, and the controller writes the conditions only after the second copy.
             let states = self.states();
             let now = self.registry.now();
-            self.edit(&image.metadata.name, &mut |image| settle(&mut image.status, &states, now)).await?;
+            self.edit(&image.metadata.name, &mut |image| reconcile_status(&mut image.status, &states, now)).await?;
             Ok(!stock.missing.is_empty() || !version.nodes.contains(&stock.node))
         })
     }

@@ -12,7 +12,7 @@ use minipod_cluster_images::{
     ArchiveFile, ClusterImage, DescribedImage, ImageBlob, ImageVersion, ImageWork, ImageWorkResponse, WANTED_COPIES,
     is_digest, object_name, version_for,
 };
-use minipod_decisions::cluster_images::{add_load, can_hold_replicas, settle};
+use minipod_decisions::cluster_images::{add_load, can_hold_replicas, reconcile_status};
 use minipod_proto::{
     Kind,
     v1::{ClusterImageLoadStart, ClusterImageLoadSummary, cluster_image_load_summary, image_load_summary::PerNode},
@@ -134,7 +134,7 @@ impl ImageLoad {
             before = image.named_by(name).iter().map(|version| version.id.clone()).collect();
             if image.metadata.deletion_timestamp.is_none() {
                 add_load(&mut image.status, versions);
-                settle(&mut image.status, &states, now);
+                reconcile_status(&mut image.status, &states, now);
             }
         };
         let image = self.keepers.edit(&new.metadata.name, &mut add).await?;

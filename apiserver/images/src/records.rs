@@ -10,7 +10,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_cluster_images::{ClusterImage, ImageVersion};
-use minipod_decisions::cluster_images::{KeeperState, KeeperStates};
+use minipod_decisions::cluster_images::{HolderState, HolderStates};
 use minipod_proto::{Kind, v1::Object};
 
 /// The nodes that keep the cluster's images.
@@ -73,17 +73,17 @@ impl ImageKeepers {
     }
 
     /// The states of all nodes, as if none were overdue.
-    pub(crate) fn states(&self) -> KeeperStates {
+    pub(crate) fn states(&self) -> HolderStates {
         let nodes = self.registry.cache.all(Kind::Node);
         nodes
             .iter()
-            .filter_map(|entry| Some((entry.key.clone(), KeeperState::of(entry.object.as_node()?, false))))
+            .filter_map(|entry| Some((entry.key.clone(), HolderState::of(entry.object.as_node()?, false))))
             .collect()
     }
 
     /// The ready nodes that can keep copies.
     pub(crate) fn ready_nodes(&self) -> Vec<String> {
-        self.states().into_iter().filter(|(_, state)| state.answers()).map(|(node, _)| node).collect()
+        self.states().into_iter().filter(|(_, state)| state.is_reachable()).map(|(node, _)| node).collect()
     }
 
     /// Changes the status of an image, and waits until the cache shows the result. `change` may run several times. An

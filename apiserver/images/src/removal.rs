@@ -3,7 +3,7 @@
 use futures_util::future::BoxFuture;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_cluster_images::{ClusterImage, ImageVersion, is_digest};
-use minipod_decisions::{cluster_images::remove_named, users};
+use minipod_decisions::{cluster_images::remove_named, consumers};
 use minipod_proto::{
     Kind, images, templates,
     v1::{ImageInfo, ImageListSummary, Pod},
@@ -56,7 +56,7 @@ impl ImageKeepers {
             !before.named_by(key).is_empty() && remaining.iter().all(|image| image.named_by(key).is_empty())
         };
 
-        let mut workloads = users::sleepers(&*self.registry.cache, "");
+        let mut workloads = consumers::workloads_with_sleep(&*self.registry.cache, "");
         workloads.retain(|workload| templates::may_stop(workload) && images::keys_in(workload).iter().any(is_lost));
         if let Some(workload) = workloads.first() {
             return Some(format!("a stopped workload needs it: {} {}", workload.kind_of()?, workload.key()));

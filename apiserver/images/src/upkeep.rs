@@ -12,7 +12,9 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::events::Recorder;
 use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageBlob, ImageVersion};
 use minipod_component_base::lock;
-use minipod_decisions::cluster_images::{ImageTimers, KeeperStates, digests_in, next_keepers, settle, version_key};
+use minipod_decisions::cluster_images::{
+    HolderStates, ImageTimers, candidate_holders, digests_in, reconcile_status, version_key,
+};
 use minipod_proto::{Kind, sidecars, templates, v1::ObjectMeta};
 use tonic::Status;
 
@@ -38,7 +40,7 @@ impl ImageUpkeep {
         lock(&self.timers).forget_node(node);
     }
 
-    fn states(&self) -> KeeperStates {
+    fn states(&self) -> HolderStates {
         let states = self.keepers.states();
         lock(&self.timers).mark_overdue(states, self.node_grace, self.began.elapsed())
     }
@@ -55,7 +57,7 @@ impl ImageUpkeep {
             let mut has_failed = false;
             // The newest version matters most.
             for version in image.status.versions.iter().rev() {
-                let nodes = next_keepers(version, &self.states());
+                let nodes = candidate_holders(version, &self.states());
                 if nodes.is_empty() {
                     continue;
                 }
@@ -78,13 +80,13 @@ impl ImageUpkeep {
         })
     }
 
-    async fn write_conditions(&self, name: &str, states: &KeeperStates) -> Result<ClusterImage, ApiError> {
+    async fn write_conditions(&self, name: &str, states: &HolderStates) -> Result<ClusterImage, ApiError> {
         let now = self.keepers.registry.now();
         let mut was_lost = false;
         let mut update = |image: &mut ClusterImage| {
             was_lost = image.false_condition(AVAILABLE).is_some();
             if !image.status.versions.is_empty() {
-                settle(&mut image.status, states, now);
+                reconcile_status(&mut image.status, states, now);
             }
         };
         let image = self.keepers.edit(name, &mut update).await?;

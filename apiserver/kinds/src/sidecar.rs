@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minipod_decisions::sidecar::{record_spec, steps::Share, versions::used_volumes};
+use minipod_decisions::sidecar::{record_spec, steps::StepSize, versions::used_volumes};
 use minipod_kube_schema::rules::Rules;
 use minipod_proto::{
     Kind, defaults,
@@ -219,12 +219,12 @@ fn check_rollout(rollout: &Rollout, problems: &mut Vec<Problem>) {
 
     let mut before = None;
     for (index, step) in steps.iter().enumerate() {
-        let share = Share::parse(step);
+        let share = StepSize::parse(step);
         let advice = match (std::mem::replace(&mut before, share), share) {
             (_, None) => WANT_SHARE,
-            (Some(Share::Percent(100)), _) => "want no step after 100%",
-            (Some(Share::Pods(earlier)), Some(Share::Pods(later)))
-            | (Some(Share::Percent(earlier)), Some(Share::Percent(later)))
+            (Some(StepSize::Percent(100)), _) => "want no step after 100%",
+            (Some(StepSize::Pods(earlier)), Some(StepSize::Pods(later)))
+            | (Some(StepSize::Percent(earlier)), Some(StepSize::Percent(later)))
                 if later <= earlier =>
             {
                 "want more than the step before: each step names the total that it reaches"

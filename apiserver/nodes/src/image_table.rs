@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use minipod_apiserver_cache::{Cache, Filter, Subscription, WatchTermination, wire::EncodedMessage};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_cluster_images::{ClusterImage, ImageRow};
-use minipod_decisions::cluster_images::{can_hold_replicas, versions_told_to};
+use minipod_decisions::cluster_images::{can_hold_replicas, versions_for_node};
 use minipod_proto::{
     Kind,
     v1::{ClusterImageChanges, ServerMessage, server_message},
@@ -66,7 +66,8 @@ impl AgentImages {
             if image.status.versions.is_empty() {
                 messages[0].removed_rows.push(entry.key.clone());
             } else {
-                let row = ImageRow { versions: versions_told_to(&self.node, &image), image: image.spec.image }.encode();
+                let row =
+                    ImageRow { versions: versions_for_node(&self.node, &image), image: image.spec.image }.encode();
                 messages.push(ClusterImageChanges { rows: [(entry.key.clone(), row)].into(), ..Default::default() });
             }
         }

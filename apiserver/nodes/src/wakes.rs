@@ -2,7 +2,7 @@
 //! wake does not wait for the leader of the controllers.
 
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
-use minipod_decisions::sleep::{self, Wake};
+use minipod_decisions::sleep::{self, WakeDecision};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Object, ServerMessage, Time, WakeRequest, server_message::Message};
 use tokio::sync::mpsc;
@@ -21,17 +21,17 @@ pub(super) async fn run(
     loop {
         let request = requests.recv().await?;
         match sleep::decide_wake(&request, node, &*registry.cache) {
-            Wake::Nothing => {}
-            Wake::Ignored => {
+            WakeDecision::Nothing => {}
+            WakeDecision::Ignored => {
                 let refusal = Message::WakeDenied(WakeRequest { is_ignored: true, ..request });
                 to_agent.send(Box::new(ServerMessage { message: Some(refusal) })).await.ok()?;
             }
-            Wake::Denied { keys, message } => {
+            WakeDecision::Denied { keys, message } => {
                 let denial = ServerMessage { message: Some(Message::WakeDenied(request)) };
                 to_agent.send(Box::new(denial)).await.ok()?;
                 write(registry, keys, &message, sleep::with_denial).await;
             }
-            Wake::Workloads { keys, message } => write(registry, keys, &message, sleep::woken).await,
+            WakeDecision::Workloads { keys, message } => write(registry, keys, &message, sleep::woken).await,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use minipod_apiserver_write::extensions::Extensions;
-use minipod_decisions::autoscaler::{Query, Reference, Sample, Subject};
+use minipod_decisions::autoscaler::{MetricQuery, MetricSubject, Reference, Sample};
 use minipod_identity::User;
 use minipod_proto::{Kind, names, quantity::Quantity};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -80,9 +80,10 @@ impl Outbound {
         &self,
         extensions: &Extensions,
         namespace: &str,
-        query: &Query,
+        query: &MetricQuery,
     ) -> Result<Vec<Sample>, String> {
-        let api = if query.subject == Subject::External { &self.adapters.external } else { &self.adapters.custom };
+        let api =
+            if query.subject == MetricSubject::External { &self.adapters.external } else { &self.adapters.custom };
         let server = self.adapter(api)?;
         let path = format!("/apis/{}/namespaces/{namespace}/{}", server.api_version, path_of(extensions, query)?);
         let fetch = async {
@@ -124,16 +125,16 @@ impl Outbound {
 }
 
 /// The part of a metric's URL after the namespace.
-fn path_of(extensions: &Extensions, query: &Query) -> Result<String, String> {
+fn path_of(extensions: &Extensions, query: &MetricQuery) -> Result<String, String> {
     let metric = segment(&query.metric)?;
     let (path, labels, metric_labels) = match &query.subject {
-        Subject::External => (metric, &*query.selector, ""),
-        Subject::Pods(selector) => (format!("pods/*/{metric}"), &**selector, &*query.selector),
+        MetricSubject::External => (metric, &*query.selector, ""),
+        MetricSubject::Pods(selector) => (format!("pods/*/{metric}"), &**selector, &*query.selector),
         // An autoscaler gets the metrics of its own namespace, whichever name it asks for.
-        Subject::Object(object) if object.kind == "Namespace" && object.group().is_empty() => {
+        MetricSubject::Object(object) if object.kind == "Namespace" && object.group().is_empty() => {
             (format!("metrics/{metric}"), "", &*query.selector)
         }
-        Subject::Object(object) => {
+        MetricSubject::Object(object) => {
             let resource = segment(&resource_name(extensions, object)?)?;
             (format!("{resource}/{}/{metric}", segment(&object.name)?), "", &*query.selector)
         }

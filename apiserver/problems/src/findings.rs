@@ -7,7 +7,7 @@ use minipod_api_types::{
 use minipod_decisions::{
     Conditions, jobs,
     owner::{StoredDocument, time},
-    sidecar::{history, versions::Reason},
+    sidecar::{history, versions::BlockerReason},
     sleep,
     timetable::FORMER_TIME,
 };
@@ -210,14 +210,15 @@ fn of_service(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
 
     let is_paused = stored.object.content::<Deployment>().is_some_and(|deployment| deployment.spec.paused);
     let cause = format!("it wants {}, and none is ready", counted(usize::try_from(counts.wanted).unwrap_or(0), "pod"));
-    (counts.is_down() && !sleep::rests(stored) && !is_paused).then(|| Finding {
+    (counts.is_down() && !sleep::is_down_for_sleep(stored) && !is_paused).then(|| Finding {
         likely_since: condition(stored, "Available", "False").and_then(|(_, since)| since),
         ..Finding::new(ProblemKind::NoReadyPod, subject.clone(), &cause, None)
     })
 }
 
 fn of_job(stored: &StoredDocument, subject: ProblemObject) -> Option<Finding> {
-    let (_, ended) = jobs::end(&stored.object.content::<Job>()?.status).filter(|(has_succeeded, _)| !has_succeeded)?;
+    let (_, ended) =
+        jobs::outcome(&stored.object.content::<Job>()?.status).filter(|(has_succeeded, _)| !has_succeeded)?;
     let (why, _) = condition(stored, jobs::FAILURE.1, "True")?;
     let cause = format!("the job {} has failed: {why}", stored.name());
     let mut finding = Finding::new(ProblemKind::JobFailed, subject, &cause, Some(ended));
@@ -261,10 +262,11 @@ fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Finding> {
         return Some(Finding { relation, ..finding });
     }
 
-    let obstacles = [Reason::NoRoom, Reason::Delayed, Reason::DisruptionBudget, Reason::NodeTooOld];
+    let obstacles =
+        [BlockerReason::NoRoom, BlockerReason::Delayed, BlockerReason::DisruptionBudget, BlockerReason::NodeTooOld];
     let obstacles = obstacles.map(|reason| format!("{reason:?}"));
     let own = status.problems.iter().find(|problem| obstacles.contains(&problem.reason));
-    let of_node = format!("{:?}", Reason::NodeNotReady);
+    let of_node = format!("{:?}", BlockerReason::NodeNotReady);
     let waiting = own.or_else(|| status.problems.iter().find(|problem| problem.reason == of_node))?;
     let relation = if own.is_some() { Relation::Apart } else { Relation::OfNode };
     let cause = format!("pod {} does not get revision {}: {}", waiting.pod, status.revision, waiting.message);

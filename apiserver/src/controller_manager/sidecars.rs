@@ -18,7 +18,7 @@ use minipod_controllers::{
 };
 use minipod_decisions::{
     ObjectRef, PlanContext,
-    sidecar::{Setback, TemplateTrial, versions::HelperChange},
+    sidecar::{FailedSidecarChange, TemplateTrial, versions::SidecarChange},
 };
 use minipod_proto::Kind;
 
@@ -119,7 +119,11 @@ impl Controllers {
     }
 
     /// Returns the failures, each with the uid of its pod.
-    async fn change_helpers(&self, changes: Vec<(ObjectRef, HelperChange)>, dry_run: bool) -> Vec<(String, Setback)> {
+    async fn change_helpers(
+        &self,
+        changes: Vec<(ObjectRef, SidecarChange)>,
+        dry_run: bool,
+    ) -> Vec<(String, FailedSidecarChange)> {
         let attempts = stream::iter(changes).map(|(target, change)| async move {
             let setback = self.chain.change_helper(&target, change, dry_run).await.err()?;
             Some((target.uid, setback))

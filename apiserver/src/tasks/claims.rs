@@ -12,7 +12,7 @@ use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, UpdateDecision};
 use minipod_controllers::volumes::{self, StorageQuery};
-use minipod_decisions::users;
+use minipod_decisions::consumers;
 use minipod_proto::{
     Kind, Resource, claims,
     references::Reference,
@@ -71,7 +71,7 @@ impl Controller for ClaimRemovalController {
         if is_held(claim.meta()) || has_pod(&self.registry, claim) {
             return Ok(TaskOutcome::DONE);
         }
-        if users::stopped_holder(&*self.registry.cache, claim).is_some() {
+        if consumers::stopped_holder(&*self.registry.cache, claim).is_some() {
             return Ok(TaskOutcome::again_after(HOLDER_CHECK_PAUSE));
         }
 

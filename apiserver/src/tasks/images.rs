@@ -7,7 +7,7 @@ use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_claim_data::runner::Lead;
 use minipod_apiserver_images::ImageUpkeep;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_decisions::cluster_images::{KeeperState, OLD_VERSION_GRACE};
+use minipod_decisions::cluster_images::{HolderState, OLD_VERSION_GRACE};
 use minipod_proto::Kind;
 
 use crate::controller_manager::{Controller, Leader, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
@@ -72,6 +72,6 @@ impl Controller for ImageController {
     }
 }
 
-fn state_of(node: Option<&Arc<CachedObject>>) -> Option<KeeperState> {
-    Some(KeeperState::of(node?.object.as_node()?, false))
+fn state_of(node: Option<&Arc<CachedObject>>) -> Option<HolderState> {
+    Some(HolderState::of(node?.object.as_node()?, false))
 }

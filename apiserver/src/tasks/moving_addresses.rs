@@ -13,7 +13,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, registry::UpdateDecision};
 use minipod_component_base::lock;
 use minipod_controllers::address_pool;
-use minipod_decisions::{exposure, service_ranges::further_cluster_ips};
+use minipod_decisions::{exposure, service_ranges::additional_cluster_ips};
 use minipod_proto::{Kind, Resource, v1::MovingAddresses};
 use minipod_routing::pool::{self, Pool};
 use ring::hmac;
@@ -86,7 +86,7 @@ impl Controller for AddressController {
         let settings = registry.settings.get();
         let nodes = cache.all(Kind::Node);
         let mut taken = own_addresses(&nodes, cache);
-        taken.extend(further_cluster_ips(cache, settings.pods.addresses()));
+        taken.extend(additional_cluster_ips(cache, settings.pods.addresses()));
         let is_usable =
             |ip: Ipv4Addr| !taken.contains(&ip) && !settings.pods.contains(ip) && !settings.services.contains(ip);
         let pool = exposure::pool_in(&stored, cache);

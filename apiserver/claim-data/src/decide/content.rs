@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::ClusterView;
 use minipod_backup::Manifest;
-use minipod_decisions::users;
+use minipod_decisions::consumers;
 use minipod_proto::{
     Kind, Phase, Resource, claims::Directory, data_kinds::PlanSpec, v1::PersistentVolumeClaim as Claim,
 };
@@ -42,7 +42,7 @@ pub fn is_wanted(spec: &PlanSpec, claim: &Claim) -> bool {
 fn is_going(view: &dyn ClusterView, claim: &Claim) -> bool {
     claim.meta().deletion_timestamp.is_some()
         && Group::of(view, vec![claim.clone()]).bound_pods().next().is_none()
-        && users::stopped_holder(view, claim).is_none()
+        && consumers::stopped_holder(view, claim).is_none()
 }
 
 fn why_no_data(view: &dyn ClusterView, claim: &Claim) -> Option<&'static str> {

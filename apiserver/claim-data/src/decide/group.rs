@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::ClusterView;
-use minipod_decisions::users::{self, ClaimUsers};
+use minipod_decisions::consumers::{self, ClaimUsers};
 use minipod_proto::{
     Kind, Resource, claims,
     v1::{PersistentVolumeClaim as Claim, Pod},
@@ -47,7 +47,7 @@ impl Group {
     /// The claims that move with `first`. A workload without pods could never start again with claims on two nodes.
     pub fn moving(view: &dyn ClusterView, first: &Claim) -> Group {
         let mut group = Group::around(view, first, Claim::is_directory);
-        let templates = if group.pods.is_empty() { users::idle_templates(view, &group.claims) } else { Vec::new() };
+        let templates = if group.pods.is_empty() { consumers::idle_templates(view, &group.claims) } else { Vec::new() };
         for name in BTreeSet::from_iter(templates.iter().flat_map(claims::of_pod)) {
             let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", first.namespace()));
             let Some(claim) = stored.as_ref().and_then(|object| object.as_claim()) else { continue };

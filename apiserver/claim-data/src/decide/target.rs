@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_storage::ledger::{self, Ledger, NodeFitError};
-use minipod_decisions::{users, volumes};
+use minipod_decisions::{consumers, volumes};
 use minipod_proto::{
     Kind, Resource,
     claim_data::Role,
@@ -259,11 +259,11 @@ fn stopped_neighbours(view: &dyn ClusterView, group: &Group) -> Vec<SharedObject
     let Some(namespace) = group.pods.first().map(Resource::namespace) else { return Vec::new() };
     let is_other = |pod: &Pod| group.claims.iter().all(|claim| !claims::of_pod(pod).contains(claim.name()));
     let placed = |mut pod: Pod| {
-        let node = users::node_of(view, &pod)?;
+        let node = consumers::node_of(view, &pod)?;
         pod.spec_mut().node_name = node;
         Some(SharedObject::from(Object::from(pod)))
     };
-    users::stand_ins(view, namespace).into_iter().filter(is_other).filter_map(placed).collect()
+    consumers::placeholder_pods(view, namespace).into_iter().filter(is_other).filter_map(placed).collect()
 }
 
 /// The node that the template of a pod's controller names. The pod's successor could run nowhere else.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use minipod_decisions::users;
+use minipod_decisions::consumers;
 use minipod_proto::{
     Kind, Phase, Resource,
     selector::LabelSelector,
@@ -39,7 +39,7 @@ impl Sleepers {
         let view = making.shelf.view();
         let is_selected = |pod: &Pod| selector.matches(&pod.meta().labels);
         let mut wakes = Vec::new();
-        for workload in users::sleepers(view, namespace) {
+        for workload in consumers::workloads_with_sleep(view, namespace) {
             let name = name_of(&workload);
             let wanted = templates::pods_of(&workload).into_iter().find(|pod| is_selected(pod) && needs_hook(pod));
             if let Some(pod) = wanted.filter(|_| !self.0.contains_key(&name)) {
@@ -51,7 +51,7 @@ impl Sleepers {
         let listed = view.select(Kind::Pod, namespace, selector);
         let running: Vec<&Pod> = listed.iter().filter_map(|pod| pod.as_pod()).filter(|pod| is_running(pod)).collect();
         let mut found = SleepingPods::default();
-        for workload in users::sleepers(view, namespace) {
+        for workload in consumers::workloads_with_sleep(view, namespace) {
             let name = name_of(&workload);
             // No pod of a stopped workload is ready, although one may run.
             let serving = if templates::stopped_state(&workload).is_some() { &[][..] } else { &running[..] };

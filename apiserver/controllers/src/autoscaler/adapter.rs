@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use minipod_api_types::{MetricSourceType, MetricTargetType, MetricValueStatus};
-use minipod_decisions::autoscaler::{Query, Sample, Subject};
+use minipod_decisions::autoscaler::{MetricQuery, MetricSubject, Sample};
 use minipod_proto::{Resource, quantity::Quantity, selector::LabelSelector, v1::Pod};
 
 use super::{
@@ -13,17 +13,17 @@ use super::{
 use crate::{owner::count, pods};
 
 /// The answer to each query, or the reason why there is none.
-pub type AdapterResponses = BTreeMap<Query, Result<Vec<Sample>, String>>;
+pub type AdapterResponses = BTreeMap<MetricQuery, Result<Vec<Sample>, String>>;
 
-pub(super) fn query(source: &AdapterSource, pods: &LabelSelector) -> Result<Query, String> {
+pub(super) fn query(source: &AdapterSource, pods: &LabelSelector) -> Result<MetricQuery, String> {
     let selector = source.metric.selector.as_ref().map(LabelSelector::from_message).transpose();
     let selector = selector.map_err(|why| format!("metric.selector: {why}"))?.unwrap_or_default();
     let subject = match source.kind {
-        MetricSourceType::Pods => Subject::Pods(pods.to_string()),
-        MetricSourceType::Object => Subject::Object(source.described_object.into()),
-        _ => Subject::External,
+        MetricSourceType::Pods => MetricSubject::Pods(pods.to_string()),
+        MetricSourceType::Object => MetricSubject::Object(source.described_object.into()),
+        _ => MetricSubject::External,
     };
-    Ok(Query { metric: source.metric.name.clone(), selector: selector.to_string(), subject })
+    Ok(MetricQuery { metric: source.metric.name.clone(), selector: selector.to_string(), subject })
 }
 
 pub(super) fn propose(

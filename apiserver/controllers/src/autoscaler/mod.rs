@@ -18,7 +18,7 @@ pub use history::ScalingHistory;
 use history::Smoothed;
 use metric::MetricSource;
 use minipod_api_types::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus, MetricSpec, inactive::is_enforced};
-use minipod_decisions::autoscaler::{Query, Reference, Scale};
+use minipod_decisions::autoscaler::{MetricQuery, Reference, Scale};
 use minipod_proto::{Kind, v1::ContainerUsage};
 use proposal::{Proposal, WorkloadState, tolerated_ratios};
 
@@ -54,7 +54,7 @@ pub struct AutoscalerNeeds {
     /// The label selector of the pods whose CPU or memory counts.
     pub measured_pods: Option<String>,
     /// The questions to adapters.
-    pub queries: BTreeSet<Query>,
+    pub queries: BTreeSet<MetricQuery>,
 }
 
 fn read(key: &str, view: &dyn ClusterView, plan: &mut ControllerPlan) -> Option<Autoscaler> {

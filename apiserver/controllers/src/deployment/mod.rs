@@ -212,8 +212,9 @@ fn find_new(
         if let Some(index) = candidates().find(|index| sets[*index].name() == name) {
             return NewSet::Altered(index);
         } else if context.view.get(Kind::ReplicaSet, &deployment.key_of(&name)).is_none() {
-            let meaning = pods::meaning(&wanted);
-            let equal = candidates().find(|index| pods::meaning(&without_hash(sets[*index].template())) == meaning);
+            let meaning = pods::normalized_template(&wanted);
+            let equal =
+                candidates().find(|index| pods::normalized_template(&without_hash(sets[*index].template())) == meaning);
             return equal.map_or(NewSet::Missing(hash), NewSet::Equal);
         }
         attempt += 1;

@@ -27,7 +27,7 @@ use crate::{
     ControllerPlan, PlanContext,
     owner::StoredDocument,
     pods,
-    sleep::{self, Stopping, ignored},
+    sleep::{self, ScaleToZeroWorkload, ignored},
     workload::ReconciledObject,
 };
 
@@ -72,7 +72,7 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
             let mut groups = Groups::new();
             let sleepers = sleep::workloads_of(&service.typed, context.view);
             let ignored = ignored::common_to(&sleepers, &service.typed, context.view);
-            let stopping = Stopping::among(sleepers);
+            let stopping = ScaleToZeroWorkload::among(sleepers);
             let selected = context.view.select(Kind::Pod, &service.meta().namespace, &selector);
 
             // Services have only IPv4. A pod in the network of a node with IPv6 only has no such address.
@@ -106,7 +106,7 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
     plan
 }
 
-fn endpoint(service: &StoredService, pod: &Pod, stopping: &[Stopping]) -> Endpoint {
+fn endpoint(service: &StoredService, pod: &Pod, stopping: &[ScaleToZeroWorkload]) -> Endpoint {
     let serving = pods::is_ready(pod) && !stopping.iter().any(|workload| workload.withdraws(pod));
     let terminating = pod.is_terminating();
     let ready = service.spec().publish_not_ready_addresses || (serving && !terminating);

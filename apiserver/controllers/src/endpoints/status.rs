@@ -14,7 +14,7 @@ use serde_json::{Value as Json, json};
 use super::StoredService;
 use crate::{
     Conditions, ControllerPlan, MetadataChange, PlanContext, PlannedWrite, SharedObject,
-    exposure::{self, Exposure, Place},
+    exposure::{self, ExposedAt, Exposure},
     owner::{hash_for_name, is_same_but_for_zeros},
 };
 
@@ -49,17 +49,17 @@ struct Outcome<'a> {
 pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut ControllerPlan) {
     let mut exposure = Exposure::with_spec(&service.object, service.spec());
     let is_on = exposure::is_balancer_on(context.view);
-    let is_classless_balancer = exposure.places.contains(&Place::Nodes);
-    exposure.places.retain(|place| is_on || *place != Place::Nodes);
+    let is_classless_balancer = exposure.places.contains(&ExposedAt::Nodes);
+    exposure.places.retain(|place| is_on || *place != ExposedAt::Nodes);
     if !exposure.places.is_empty() {
         exposure = exposure.with_pool(&exposure::pool(context.view));
     }
-    let moving_address = exposure.moving_address.map(|address| address.to_string());
-    let is_exposed = !exposure.places.is_empty() || moving_address.is_some() || !exposure.node_ports.is_empty();
+    let virtual_ip = exposure.virtual_ip.map(|address| address.to_string());
+    let is_exposed = !exposure.places.is_empty() || virtual_ip.is_some() || !exposure.node_ports.is_empty();
     let held: Vec<SharedObject> = if is_exposed { context.view.list(Kind::Node, "") } else { Vec::new() };
     let nodes: Vec<&Node> = held.iter().filter_map(|node| node.as_node()).collect();
-    let mut outcome = evaluate_ports(&exposure, &exposure::rivals(context.view, &exposure), &nodes);
-    match moving_address.as_deref() {
+    let mut outcome = evaluate_ports(&exposure, &exposure::competing_services(context.view, &exposure), &nodes);
+    match virtual_ip.as_deref() {
         Some(address) if is_outside(address, &nodes) => {
             outcome.lost.push(format!("an address: {address} of the pool lies in no network of the nodes"));
         }
@@ -126,7 +126,7 @@ fn are_of_nodes(ingress: &[LoadBalancerIngress], nodes: &[&Node]) -> bool {
 /// The time until which nodes may still refuse the newest port of a LoadBalancer; `None` if that time has passed.
 fn conflict_report_deadline(exposure: &Exposure, context: &PlanContext) -> Option<Time> {
     let asked_ms =
-        exposure.ports.iter().map(|port| exposure.since_ms(port)).max()?.max(exposure.since_ms(&Place::Nodes));
+        exposure.ports.iter().map(|port| exposure.since_ms(port)).max()?.max(exposure.since_ms(&ExposedAt::Nodes));
     // The clock of another API server may be ahead.
     let is_recent = asked_ms.abs_diff(context.now.unix_ms()) < CONFLICT_REPORT_WAIT_MS.unsigned_abs();
     is_recent.then(|| Time::from_unix_ms(asked_ms + CONFLICT_REPORT_WAIT_MS))
@@ -134,14 +134,14 @@ fn conflict_report_deadline(exposure: &Exposure, context: &PlanContext) -> Optio
 
 fn evaluate_ports<'a>(exposure: &Exposure, rivals: &[Exposure], nodes: &[&'a Node]) -> Outcome<'a> {
     let mut outcome = Outcome::default();
-    let mut is_balancer = exposure.places.contains(&Place::Nodes);
+    let mut is_balancer = exposure.places.contains(&ExposedAt::Nodes);
     for &place in &exposure.places {
         for port in &exposure.ports {
             let earlier = rivals.iter().filter(|rival| rival.precedes(exposure, place, port));
             let Some(first) = earlier.reduce(|a, b| if b.precedes(a, place, port) { b } else { a }) else { continue };
-            let at = if place == Place::Nodes { "the nodes".to_owned() } else { place.to_string() };
+            let at = if place == ExposedAt::Nodes { "the nodes".to_owned() } else { place.to_string() };
             outcome.lost.push(format!("{port} at {at}: service {} has asked for it first", first.key));
-            is_balancer &= place != Place::Nodes;
+            is_balancer &= place != ExposedAt::Nodes;
         }
     }
 

@@ -25,7 +25,9 @@ pub(crate) fn after(
     match kind {
         Kind::Service if before.zip(after).is_none_or(|(old, new)| has_new_spec(old, new)) => {
             for state in states().filter(|state| exposure::may_have_places(&Service::of(state))) {
-                keys.extend(exposure::rivals(view, &Exposure::of(state)).into_iter().map(|rival| rival.key));
+                keys.extend(
+                    exposure::competing_services(view, &Exposure::of(state)).into_iter().map(|rival| rival.key),
+                );
             }
         }
         Kind::Namespace if before.is_some_and(exposure::switches_off) != after.is_some_and(exposure::switches_off) => {

@@ -11,7 +11,7 @@ pub(crate) use count::INDEX;
 use count::JobPodCounts;
 pub use count::TRACKING;
 use minipod_api_types::Job;
-pub(crate) use minipod_decisions::jobs::end;
+pub(crate) use minipod_decisions::jobs::outcome;
 use minipod_decisions::jobs::{FAILURE, SUCCESS};
 use minipod_proto::{Kind, v1::Time};
 use serde_json::json;
@@ -26,7 +26,7 @@ use crate::{
 pub(crate) type StoredJob = ReconciledObject<Job>;
 
 pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut ControllerPlan) {
-    if let Some((_, ended)) = end(job.status()) {
+    if let Some((_, ended)) = outcome(job.status()) {
         return clean_up(job, ended, context, plan);
     }
     if !matches!(job.spec().managed_by(), "" | "kubernetes.io/job-controller") {

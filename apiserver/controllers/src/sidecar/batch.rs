@@ -12,11 +12,13 @@ use minipod_proto::{
 use super::{
     history,
     selected_pod::{SelectedPod, UpdateState},
-    versions::{HelperChange, Obstacle, Reason},
+    versions::{BlockerReason, InjectionBlocker, SidecarChange},
 };
 use crate::{
     ObjectRef, PlanContext,
-    release_judge::{self as judge, Before, Finding, Hold, Pace, Probes, Seat, seconds_to_fail},
+    rollout_analysis::{
+        self as judge, PodFinding, PriorHealth, ProbeResults, RolloutPacer, UpdateBlocker, UpdateSlot, seconds_to_fail,
+    },
 };
 
 /// For this long, a new pod that is not ready counts against its workload's limit. An app that never gets ready must
@@ -28,11 +30,11 @@ const RECOVERY_S: i64 = 15;
 /// The pods that change now.
 #[derive(Debug, Default)]
 pub(super) struct PodBatch {
-    pub changes: Vec<(ObjectRef, HelperChange)>,
+    pub changes: Vec<(ObjectRef, SidecarChange)>,
     /// The uids of the workloads whose limits the changes use. A pod without a workload stands for itself.
     pub workloads: HashSet<String>,
     /// The pods that a disruption budget holds, by uid.
-    pub budgeted: HashMap<String, Obstacle>,
+    pub budgeted: HashMap<String, InjectionBlocker>,
     /// Whether a pod waits for its turn or for a budget.
     pub has_waiting: bool,
 }
@@ -58,16 +60,17 @@ fn can_make_unready(member: &SelectedPod, wanted: Option<&Revision>) -> bool {
 
 /// Whether a pod that was well has begun to fail, apart from the gap of its hand-over.
 fn is_failing(member: &SelectedPod) -> bool {
-    member.evidence.as_ref().filter(|it| it.before == Before::Well).is_some_and(|it| match it.state {
-        judge::State::Up { probes, .. } => probes == Probes::Failing,
-        judge::State::Unready { .. } | judge::State::AppDown { .. } => !is_on_trial(member.pod),
-        judge::State::Changing { .. } | judge::State::Settled(_) => false,
+    member.evidence.as_ref().filter(|it| it.before == PriorHealth::Healthy).is_some_and(|it| match it.state {
+        judge::UpdatedPodState::Up { probes, .. } => probes == ProbeResults::Failing,
+        judge::UpdatedPodState::Unready { .. } | judge::UpdatedPodState::AppDown { .. } => !is_on_trial(member.pod),
+        judge::UpdatedPodState::Changing { .. } | judge::UpdatedPodState::Settled(_) => false,
     })
 }
 
 /// Whether the pod is ready with its new version alone, and shows no sign of harm.
 fn serves_well(member: &SelectedPod) -> bool {
-    member.evidence.as_ref().is_some_and(|it| matches!(it.state, judge::State::Up { .. })) && !is_failing(member)
+    member.evidence.as_ref().is_some_and(|it| matches!(it.state, judge::UpdatedPodState::Up { .. }))
+        && !is_failing(member)
 }
 
 impl BatchChooser<'_> {
@@ -100,7 +103,7 @@ impl BatchChooser<'_> {
 
         let limit = rollout.max_unavailable.as_ref().and_then(|limit| Amount::read(limit).ok());
         let seats = members.iter().filter_map(|it| Some((it.serving_workload()?, self.replica_state(it, is_release))));
-        let mut pace = Pace::new(context.view, limit, seats);
+        let mut pace = RolloutPacer::new(context.view, limit, seats);
         let goes_back_with_gap = !is_release && sidecar.spec.handover == Handover::Restart;
         let recovering = members.iter().filter(|member| goes_back_with_gap && self.recovers(member));
         let recovering: HashSet<&str> = recovering.filter_map(SelectedPod::serving_workload).collect();
@@ -124,10 +127,10 @@ impl BatchChooser<'_> {
             let is_paced = can_make_unready(member, wanted) && (workload.is_some() || pace.has_budget(pod));
             let turn = match (member.is_on_trial(), is_on_trial(pod) || self.busy.contains(pod.uid())) {
                 // With two new helpers at once, no harm could be traced to its cause.
-                (false, true) if is_release => Err(Hold::Turn),
+                (false, true) if is_release => Err(UpdateBlocker::WorkloadLimit),
                 // Its gap would come on top of the harm.
                 (true, _) if is_paced && serves_well(member) && workload.is_some_and(|it| recovering.contains(it)) => {
-                    Err(Hold::Turn)
+                    Err(UpdateBlocker::WorkloadLimit)
                 }
                 (_, false) if is_paced => pace.take(pod, workload),
                 _ => Ok(()),
@@ -140,9 +143,9 @@ impl BatchChooser<'_> {
                     choice.workloads.extend(is_paced.then(|| workload.unwrap_or(pod.uid()).to_owned()));
                     choice.changes.push(member.change_to(sidecar, wanted, is_paced));
                 }
-                Err(Hold::Turn) => awaits_first |= is_first(member),
-                Err(Hold::Budget(message)) => {
-                    choice.budgeted.insert(pod.uid().to_owned(), Reason::DisruptionBudget.because(message));
+                Err(UpdateBlocker::WorkloadLimit) => awaits_first |= is_first(member),
+                Err(UpdateBlocker::Budget(message)) => {
+                    choice.budgeted.insert(pod.uid().to_owned(), BlockerReason::DisruptionBudget.because(message));
                 }
             }
         }
@@ -157,7 +160,7 @@ impl BatchChooser<'_> {
         let is_back = member.current.is_some_and(|current| current.revision == status.stable_revision);
         let suffers = member.current.is_some_and(|current| current.on_trial && !current.replaces_unready)
             && (is_back || member.is_unready() || is_failing(member))
-            && matches!(member.finding(self.sidecar, self.context.now), Some(Finding::Open(_)));
+            && matches!(member.finding(self.sidecar, self.context.now), Some(PodFinding::Pending(_)));
         status.find(status.stable_revision).filter(|stable| suffers && stable.released && spec.rollout.auto_rollback)
     }
 
@@ -173,19 +176,19 @@ impl BatchChooser<'_> {
         }
     }
 
-    fn replica_state(&self, member: &SelectedPod, is_release: bool) -> Seat {
+    fn replica_state(&self, member: &SelectedPod, is_release: bool) -> UpdateSlot {
         let pod = member.pod;
         let now = self.context.now;
         let is_young = pod.meta().creation_timestamp.is_some_and(|at| (now.seconds - at.seconds).abs() < STARTING_S);
-        let is_open = || matches!(member.finding(self.sidecar, now), Some(Finding::Open(_)));
+        let is_open = || matches!(member.finding(self.sidecar, now), Some(PodFinding::Pending(_)));
         if member.serving_workload().is_some_and(|workload| self.busy.contains(workload))
             || (is_release && member.is_trying() && is_failing(member) && is_open())
         {
-            Seat::Blocking
+            UpdateSlot::Blocking
         } else if (member.is_reachable && is_on_trial(pod)) || (is_young && !pod.condition_true("Ready")) {
-            Seat::Taken
+            UpdateSlot::Taken
         } else {
-            Seat::Free
+            UpdateSlot::Free
         }
     }
 }

@@ -36,7 +36,7 @@ use self::{
     rollout::RolloutPlanner,
     selected_pod::{RECHECK_S, SelectedPod},
     selection::Selection,
-    versions::HelperChange,
+    versions::SidecarChange,
 };
 pub use self::{memory::RolloutMemory, selected_pod::FailedUpdates, templates::TemplateResults};
 use crate::{
@@ -52,9 +52,9 @@ pub struct SidecarPlan {
     /// The status and the events. They come first, so that no pod changes by a decision that is not stored.
     pub plan: ControllerPlan,
     /// Changes that are only tried. If admission blames the revision for one of them, no pod changes.
-    pub trials: Vec<(ObjectRef, HelperChange)>,
+    pub trials: Vec<(ObjectRef, SidecarChange)>,
     /// The changes of pods.
-    pub changes: Vec<(ObjectRef, HelperChange)>,
+    pub changes: Vec<(ObjectRef, SidecarChange)>,
     /// The uids of the workloads in which no other Sidecar may choose pods until the view shows `changes`.
     pub workloads: HashSet<String>,
     /// Questions to admission. The answers belong into [`RolloutMemory::templates`].
@@ -90,13 +90,13 @@ pub fn plan(
         let Some(pod) = live_pod(&object) else { continue };
         let is_selected = selection.as_ref().is_some_and(|selection| selection.has(pod, context.view));
         if is_selected || pod.spec().helper_from(&source, Role::Current).is_none() {
-            if versions::gone(pod, &source).next().is_some() {
-                out.changes.push((ObjectRef::of(&object), HelperChange::DropGone { source: source.clone() }));
+            if versions::droppable(pod, &source).next().is_some() {
+                out.changes.push((ObjectRef::of(&object), SidecarChange::DropTerminated { source: source.clone() }));
             }
         } else if selected_pod::node_obstacle(pod, context.view).is_some() {
             out.plan.wake_at(context.now.plus_seconds(RECHECK_S));
         } else {
-            out.changes.push((ObjectRef::of(&object), HelperChange::Remove { source: source.clone() }));
+            out.changes.push((ObjectRef::of(&object), SidecarChange::Remove { source: source.clone() }));
         }
     }
 
@@ -117,7 +117,7 @@ fn plan_rollout(
 ) -> SidecarPlan {
     let pods: Vec<&Pod> = selected.iter().filter_map(|object| live_pod(object)).collect();
     let mut members = SelectedPod::all(&sidecar, &pods, &mut memory.failed_updates, context);
-    let is_unproved = history::unproved(&sidecar.status).is_some();
+    let is_unproved = history::unverified(&sidecar.status).is_some();
     let ended = ended_pods(&sidecar, selected, &mut memory.evicted);
     let has_success = ended.iter().any(|pod| pod.phase() == minipod_proto::Phase::Succeeded);
     let failing_jobs = observe::failing_jobs(&sidecar, selected, context.view);
@@ -167,7 +167,7 @@ fn plan_rollout(
 /// The pods that have ended with a revision that is still judged. `evicted` loses all others.
 fn ended_pods<'a>(sidecar: &Sidecar, selected: &'a [SharedObject], evicted: &'a mut Vec<SharedObject>) -> Vec<&'a Pod> {
     let source = sidecar.source();
-    let judged = history::unproved(&sidecar.status).map(|revision| revision.number);
+    let judged = history::unverified(&sidecar.status).map(|revision| revision.number);
     let counts = |pod: &Pod| {
         let helper = pod.spec().helper_from(&source, Role::Current).filter(|_| pod.is_terminal());
         helper.is_some_and(|it| Some(it.revision) == judged && it.source_uid == sidecar.metadata.uid)

@@ -14,7 +14,10 @@ use super::{history, selected_pod::SelectedPod};
 use crate::{
     ClusterView, PlanContext, SharedObject,
     owner::{StoredDocument, top_workload},
-    release_judge::{Before, EXITS_OF_A_START, Evidence, Finding, LACKS_IMAGE, Probes, State, seconds_to_fail},
+    rollout_analysis::{
+        ALLOWED_STARTUP_EXITS, LACKS_IMAGE, PodEvidence, PodFinding, PriorHealth, ProbeResults, UpdatedPodState,
+        seconds_to_fail,
+    },
 };
 
 /// The reason of a pod that its node has ended, for example because a volume was full.
@@ -88,14 +91,14 @@ fn has_crashed_before(pod: &Pod, change: Time) -> bool {
     ends.any(|end| (change.seconds - NEAR_S..change.seconds).contains(&end.seconds))
 }
 
-fn before(pod: &Pod, version: &PodHelper, was_crashing: bool) -> Before {
+fn before(pod: &Pod, version: &PodHelper, was_crashing: bool) -> PriorHealth {
     let watch = pod.status().of_helper(version).and_then(|report| report.watch.as_ref());
     if version.replaces_unready || watch.map_or(was_crashing, |watch| watch.was_sick) {
-        Before::Sick
+        PriorHealth::Unhealthy
     } else if version.run_name == version.name() || pod.node_name().is_none() || watch.is_some_and(|it| it.was_new) {
-        Before::New
+        PriorHealth::New
     } else {
-        Before::Well
+        PriorHealth::Healthy
     }
 }
 
@@ -119,13 +122,13 @@ fn has_had_its_start(pod: &Pod, seen: &Observation, now: Time) -> bool {
         && now.seconds - seen.since.seconds >= seconds_to_fail(apps).max(LEAST_S)
 }
 
-fn breakage(report: &PodHelperStatus) -> Option<Finding> {
+fn breakage(report: &PodHelperStatus) -> Option<PodFinding> {
     let PodHelperStatus { crash, reason, message, .. } = report;
     if !crash.is_empty() {
-        return Some(Finding::Broken(format!("the helper has crashed: {crash}")));
+        return Some(PodFinding::Broken(format!("the helper has crashed: {crash}")));
     }
     let lacks_image = LACKS_IMAGE.contains(&reason.as_str());
-    lacks_image.then(|| Finding::Broken(format!("the helper cannot get its image: {reason}: {message}")))
+    lacks_image.then(|| PodFinding::Broken(format!("the helper cannot get its image: {reason}: {message}")))
 }
 
 impl Observer<'_> {
@@ -134,7 +137,7 @@ impl Observer<'_> {
         &self,
         member: &SelectedPod<'p>,
         known: Option<Observation>,
-    ) -> Option<(Evidence<'p>, Observation)> {
+    ) -> Option<(PodEvidence<'p>, Observation)> {
         let pod = member.pod;
         let now = self.context.now;
         let has_turn = member.report().is_none_or(|report| report.reason != POD_INITIALIZING);
@@ -150,48 +153,52 @@ impl Observer<'_> {
         (seen.since, seen.stage) = (if seen.stage == stage { earlier(seen.since, now) } else { now }, stage);
 
         let workload = member.workload.as_ref().map_or(pod.uid(), |owner| &owner.uid).to_owned();
-        let mut before =
-            if self.failing_jobs.contains(&workload) { Before::Sick } else { before(pod, current, seen.was_crashing) };
+        let mut before = if self.failing_jobs.contains(&workload) {
+            PriorHealth::Unhealthy
+        } else {
+            before(pod, current, seen.was_crashing)
+        };
 
         // A workload stops only while all its pods are ready.
-        let wake = if before == Before::New { self.wake_of(member) } else { None };
-        if wake == Some(sleep::State::WakeFailed) || (before == Before::New && current.on_trial) {
-            before = Before::Well;
+        let wake = if before == PriorHealth::New { self.wake_of(member) } else { None };
+        if wake == Some(sleep::State::WakeFailed) || (before == PriorHealth::New && current.on_trial) {
+            before = PriorHealth::Healthy;
         }
 
         let is_evaluating = wake.is_some() || current.revision != self.sidecar.status.stable_revision;
         let state = if pod.node_name().is_none() {
-            State::AppDown {
+            UpdatedPodState::AppDown {
                 since: seen.since,
                 what: self.unschedulable_message(pod, current).filter(|_| is_evaluating)?,
             }
         } else if let Some(fault) = self.fault(member, current, &seen, before).filter(|_| is_evaluating) {
-            State::Settled(fault)
+            UpdatedPodState::Settled(fault)
         } else if wake == Some(sleep::State::WakeFailed) && has_had_its_start(pod, &seen, now) {
-            State::Settled(Finding::Harmed("the app does not wake".to_owned()))
+            UpdatedPodState::Settled(PodFinding::AppFailed("the app does not wake".to_owned()))
         } else {
             self.progress(member, current, &seen, before, is_evaluating)
         };
-        Some((Evidence { pod, workload, before, state }, seen))
+        Some((PodEvidence { pod, workload, before, state }, seen))
     }
 
     /// The evidence of a pod that has ended.
-    pub fn of_ended<'p>(&self, pod: &'p Pod) -> Option<Evidence<'p>> {
+    pub fn of_ended<'p>(&self, pod: &'p Pod) -> Option<PodEvidence<'p>> {
         let version = pod.spec().helper_from(&self.sidecar.source(), Role::Current)?;
         let status = pod.status();
         let finding = if pod.phase() == Phase::Succeeded {
             let has_run = status.of_helper(version).is_some_and(|it| it.attempt.is_some() && it.crash.is_empty());
-            if has_run { Finding::Proved } else { Finding::Silent }
+            if has_run { PodFinding::Verified } else { PodFinding::Inconclusive }
         } else if status.reason == EVICTED && self.is_near(version, self.context.now) {
-            Finding::Harmed(format!("the node has evicted the pod: {}", status.message))
+            PodFinding::AppFailed(format!("the node has evicted the pod: {}", status.message))
         } else {
-            Finding::PodFailed
+            PodFinding::PodFailed
         };
 
         let workload =
             top_workload(pod.meta(), self.context.view).map_or_else(|| pod.uid().to_owned(), |owner| owner.uid);
-        let before = if self.failing_jobs.contains(&workload) { Before::Sick } else { before(pod, version, false) };
-        Some(Evidence { pod, workload, before, state: State::Settled(finding) })
+        let before =
+            if self.failing_jobs.contains(&workload) { PriorHealth::Unhealthy } else { before(pod, version, false) };
+        Some(PodEvidence { pod, workload, before, state: UpdatedPodState::Settled(finding) })
     }
 
     /// The state of a stopped workload that waits for this pod, if no pod has proved its helper. A wake that had
@@ -227,11 +234,17 @@ impl Observer<'_> {
             .then(|| format!("the pod fits no node with the helper: {}", refusal.message))
     }
 
-    fn fault(&self, member: &SelectedPod, current: &PodHelper, seen: &Observation, before: Before) -> Option<Finding> {
+    fn fault(
+        &self,
+        member: &SelectedPod,
+        current: &PodHelper,
+        seen: &Observation,
+        before: PriorHealth,
+    ) -> Option<PodFinding> {
         let report = member.report()?;
         let restarts =
             report.watch.as_ref().map_or(app_restarts(member.pod) - seen.restarts, |it| it.app_restarts.into());
-        if before == Before::New && (1..=EXITS_OF_A_START).contains(&restarts) {
+        if before == PriorHealth::New && (1..=ALLOWED_STARTUP_EXITS).contains(&restarts) {
             return breakage(report);
         }
 
@@ -239,7 +252,7 @@ impl Observer<'_> {
             Some(watch) => Some(watch.harm.as_str()),
             None => (restarts > 0 && self.is_near(current, self.context.now)).then_some("the app has restarted"),
         };
-        breakage(report).or_else(|| Some(Finding::Harmed(harm?.to_owned())))
+        breakage(report).or_else(|| Some(PodFinding::AppFailed(harm?.to_owned())))
     }
 
     fn progress(
@@ -247,9 +260,9 @@ impl Observer<'_> {
         member: &SelectedPod,
         current: &PodHelper,
         seen: &Observation,
-        before: Before,
+        before: PriorHealth,
         is_evaluating: bool,
-    ) -> State {
+    ) -> UpdatedPodState {
         let pod = member.pod;
         // A deadline begins again with each stage, so that one bad moment fails no release. The stored times let it
         // outlast a change of the leader, but they may lie in the future.
@@ -257,15 +270,15 @@ impl Observer<'_> {
             let stored = current.since.into_iter().chain(reported).max_by_key(Time::unix_ms);
             earlier(stored.unwrap_or(seen.since), seen.since)
         };
-        let Some(report) = member.report() else { return State::Changing { since: since(None) } };
+        let Some(report) = member.report() else { return UpdatedPodState::Changing { since: since(None) } };
 
         // The node ends its watch at the first harm, even if that does not count.
         let watch = report.watch.as_ref().filter(|watch| watch.harm.is_empty());
         let probes = match watch {
-            None => Probes::Unreported,
-            Some(watch) if watch.passed => Probes::Passed,
-            Some(watch) if watch.failing.is_empty() => Probes::Running,
-            Some(_) => Probes::Failing,
+            None => ProbeResults::Unreported,
+            Some(watch) if watch.passed => ProbeResults::Passed,
+            Some(watch) if watch.failing.is_empty() => ProbeResults::Running,
+            Some(_) => ProbeResults::Failing,
         };
 
         // The pods of short Jobs do not live through a watch.
@@ -276,29 +289,37 @@ impl Observer<'_> {
         let is_late = current.on_trial && is_latest && !current.previous_run_name.is_empty();
 
         // Its probes must have passed again before a pod that has gone back gets the next revision.
-        let recovers = current.on_trial && !is_latest && history::unproved(&self.sidecar.status).is_some();
+        let recovers = current.on_trial && !is_latest && history::unverified(&self.sidecar.status).is_some();
         match seen.stage {
             // The grace period of the old version does not count.
-            Stage::Unreported | Stage::HandingOver => State::Changing { since: self.context.now },
-            Stage::Unready if before == Before::Sick && matches!(report.reason.as_str(), CREATING | HANDING_OVER) => {
-                State::Changing { since: since(report.unready_since) }
+            Stage::Unreported | Stage::HandingOver => UpdatedPodState::Changing { since: self.context.now },
+            Stage::Unready
+                if before == PriorHealth::Unhealthy && matches!(report.reason.as_str(), CREATING | HANDING_OVER) =>
+            {
+                UpdatedPodState::Changing { since: since(report.unready_since) }
             }
             Stage::Unready => {
                 let why = format!("{}: {}", report.reason, report.message);
-                State::Unready { since: since(report.unready_since), why }
+                UpdatedPodState::Unready { since: since(report.unready_since), why }
             }
-            Stage::AppDown if !is_evaluating && !current.on_trial => State::Settled(Finding::Proved),
-            Stage::AppDown if !self.is_near(current, seen.since) => State::Settled(Finding::Silent),
+            Stage::AppDown if !is_evaluating && !current.on_trial => UpdatedPodState::Settled(PodFinding::Verified),
+            Stage::AppDown if !self.is_near(current, seen.since) => UpdatedPodState::Settled(PodFinding::Inconclusive),
             Stage::AppDown => {
-                let what = if before == Before::Well { "the app is no longer ready" } else { "the app is not ready" };
+                let what =
+                    if before == PriorHealth::Healthy { "the app is no longer ready" } else { "the app is not ready" };
                 // The node sets the deadline of an app that starts, because its startup probe may allow more time.
                 let starts = watch.is_some_and(|watch| watch.was_new && !watch.passed);
-                let since =
-                    if starts && before != Before::Sick && is_evaluating { self.context.now } else { seen.since };
-                State::AppDown { since, what: what.to_owned() }
+                let since = if starts && before != PriorHealth::Unhealthy && is_evaluating {
+                    self.context.now
+                } else {
+                    seen.since
+                };
+                UpdatedPodState::AppDown { since, what: what.to_owned() }
             }
-            Stage::Up if !(is_evaluating || is_late || recovers) || is_short => State::Settled(Finding::Proved),
-            Stage::Up => State::Up { since: seen.since, probes },
+            Stage::Up if !(is_evaluating || is_late || recovers) || is_short => {
+                UpdatedPodState::Settled(PodFinding::Verified)
+            }
+            Stage::Up => UpdatedPodState::Up { since: seen.since, probes },
         }
     }
 }

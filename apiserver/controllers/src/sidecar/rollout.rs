@@ -18,11 +18,11 @@ use super::{
     selected_pod::{RECHECK_S, SelectedPod, UpdateState},
     steps,
     templates::TemplateChecks,
-    versions::HelperChange,
+    versions::SidecarChange,
 };
 use crate::{
     ControllerPlan, ObjectRef,
-    release_judge::{self as judge, Before, Evidence, Finding, Rules, Verdict},
+    rollout_analysis::{self as judge, PodEvidence, PodFinding, PriorHealth, RolloutRules, RolloutVerdict},
 };
 
 /// How long a pod must be ready to prove a first revision. This is short, because an app may soon go to sleep.
@@ -39,19 +39,19 @@ pub(super) struct RolloutPlanner<'a> {
     members: &'a [SelectedPod<'a>],
     chooser: &'a BatchChooser<'a>,
     /// The pods that have ended with the newest revision.
-    ended: &'a [Evidence<'a>],
-    rules: Rules,
+    ended: &'a [PodEvidence<'a>],
+    rules: RolloutRules,
     now: Time,
     pub status: Status,
     pub plan: ControllerPlan,
-    pub trials: Vec<(ObjectRef, HelperChange)>,
+    pub trials: Vec<(ObjectRef, SidecarChange)>,
     pub choice: PodBatch,
 }
 
 /// Whether a pod that has the revision was well before. Only such pods count for the size of a step.
 fn was_healthy(member: &SelectedPod) -> bool {
     member.current.is_some_and(|current| !current.replaces_unready)
-        && member.evidence.as_ref().is_none_or(|evidence| evidence.before != Before::Sick)
+        && member.evidence.as_ref().is_none_or(|evidence| evidence.before != PriorHealth::Unhealthy)
 }
 
 fn works(member: &SelectedPod) -> bool {
@@ -62,7 +62,7 @@ impl<'a> RolloutPlanner<'a> {
     pub fn decide(
         chooser: &'a BatchChooser<'a>,
         observer: &Observer,
-        ended: &'a [Evidence<'a>],
+        ended: &'a [PodEvidence<'a>],
         template_checks: &TemplateChecks,
     ) -> Self {
         let BatchChooser { sidecar, members, context, .. } = *chooser;
@@ -104,7 +104,7 @@ impl<'a> RolloutPlanner<'a> {
             return if goes_on { self.change_all(Phase::RollingBack, Phase::RolledBack) } else { phase };
         }
 
-        let (evidence, refusal): (Vec<&Evidence>, _) = if is_stable {
+        let (evidence, refusal): (Vec<&PodEvidence>, _) = if is_stable {
             // A first revision stays in the pods that were made with it, unless it keeps an app from waking.
             let waking = self.updated().filter(|member| observer.wake_of(member).is_some());
             (waking.flat_map(|member| &member.evidence).collect(), None)
@@ -114,15 +114,15 @@ impl<'a> RolloutPlanner<'a> {
 
         let has_candidates = self.members.iter().any(|it| matches!(it.state, UpdateState::Outdated) && it.is_running());
         let verdict = match refusal.or_else(|| template_checks.failure.clone()) {
-            Some(cause) => Verdict::Failed(cause),
-            None => judge::judge(&evidence, has_candidates, &self.rules, self.now),
+            Some(cause) => RolloutVerdict::Failed(cause),
+            None => judge::evaluate(&evidence, has_candidates, &self.rules, self.now),
         };
-        if let Verdict::Wait(judge::Wait { until: Some(until), .. }) = verdict {
+        if let RolloutVerdict::Wait(judge::PendingVerdict { until: Some(until), .. }) = verdict {
             self.plan.wake_at(until);
         }
 
         match verdict {
-            Verdict::Failed(cause) => {
+            RolloutVerdict::Failed(cause) => {
                 self.edit_revision(status.revision, |it| (it.failure, it.released) = (cause, false));
                 self.after_failure()
             }
@@ -158,7 +158,7 @@ impl<'a> RolloutPlanner<'a> {
     }
 
     fn has_success(&self) -> bool {
-        self.ended.iter().any(|ended| ended.state == judge::State::Settled(Finding::Proved))
+        self.ended.iter().any(|ended| ended.state == judge::UpdatedPodState::Settled(PodFinding::Verified))
     }
 
     /// Records the first image that a node reports for the wanted revision. Returns whether it has done so.
@@ -202,9 +202,9 @@ impl<'a> RolloutPlanner<'a> {
         for member in self.members.iter().filter(|it| it.is_on_trial() && it.is_reachable) {
             match member.finding(self.sidecar, self.now) {
                 _ if changing.contains(member.pod.uid()) => {}
-                Some(Finding::Open(until)) => until.into_iter().for_each(|until| self.plan.wake_at(until)),
+                Some(PodFinding::Pending(until)) => until.into_iter().for_each(|until| self.plan.wake_at(until)),
                 _ => {
-                    let change = HelperChange::EndTrial { source: self.sidecar.source() };
+                    let change = SidecarChange::EndTrial { source: self.sidecar.source() };
                     self.choice.changes.push((member.target(), change));
                 }
             }
@@ -223,7 +223,7 @@ impl<'a> RolloutPlanner<'a> {
                 && member.current.is_some_and(|it| it.revision > self.status.stable_revision)
         };
         let has_rest = self.members.iter().any(|member| member.must_change() || keeps_another(member));
-        let evidence: Vec<&Evidence> = self.trying().flat_map(|member| &member.evidence).collect();
+        let evidence: Vec<&PodEvidence> = self.trying().flat_map(|member| &member.evidence).collect();
         let wait = judge::wait(&evidence, &self.rules, self.now);
         if let Some(until) = wait.and_then(|wait| wait.until) {
             self.plan.wake_at(until);
@@ -251,9 +251,9 @@ impl<'a> RolloutPlanner<'a> {
     }
 
     /// Performs the present step, or moves on to the next one.
-    fn advance(&mut self, verdict: &Verdict) -> Phase {
-        let is_changing = matches!(verdict, Verdict::Wait(wait) if wait.is_changing);
-        let lacks_verification = *verdict == Verdict::NoProof;
+    fn advance(&mut self, verdict: &RolloutVerdict) -> Phase {
+        let is_changing = matches!(verdict, RolloutVerdict::Wait(wait) if wait.is_changing);
+        let lacks_verification = *verdict == RolloutVerdict::Inconclusive;
         let steps = steps::of(&self.sidecar.spec.rollout);
         let step = self.status.step.clamp(1, steps.len());
         let is_last = step == steps.len();
@@ -276,7 +276,7 @@ impl<'a> RolloutPlanner<'a> {
         self.choose_pods(if is_last { usize::MAX } else { missing }, is_changing);
         let is_filled =
             if is_last { !self.members.iter().any(SelectedPod::must_change) } else { reached >= size_of(step) };
-        let is_filled = is_filled || (*verdict == Verdict::Proved && self.is_held_only_by_budgets());
+        let is_filled = is_filled || (*verdict == RolloutVerdict::Verified && self.is_held_only_by_budgets());
 
         // The watch begins again when its pods are gone. The pods of short Jobs have to share one.
         if !self.trying().any(works) && !self.has_success() {
@@ -293,7 +293,7 @@ impl<'a> RolloutPlanner<'a> {
         if !is_filled
             || is_changing
             || !(lacks_verification || self.watch_step())
-            || matches!(verdict, Verdict::Wait(_))
+            || matches!(verdict, RolloutVerdict::Wait(_))
         {
             return Phase::Progressing;
         }
@@ -330,7 +330,7 @@ impl<'a> RolloutPlanner<'a> {
         // The wall clock may have been set back.
         self.status.step_done_at.take_if(|at| at.seconds > self.now.seconds);
         let done_at = *self.status.step_done_at.get_or_insert(self.now.into());
-        let end = Time::from_unix(done_at.seconds, done_at.nanos).plus_seconds(self.rules.watch_s());
+        let end = Time::from_unix(done_at.seconds, done_at.nanos).plus_seconds(self.rules.observation_s());
         let is_over = self.chooser.context.has_come(end, &mut self.plan);
         if !is_over {
             // JSON has only whole seconds.

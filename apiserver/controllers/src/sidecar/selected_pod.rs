@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use minipod_decisions::sidecar::Setback;
+use minipod_decisions::sidecar::FailedSidecarChange;
 use minipod_proto::{
     Kind, Phase, Resource, features,
     helpers::{CREATING, HANDING_OVER, POD_INITIALIZING, Role},
@@ -13,12 +13,12 @@ use minipod_proto::{
 
 use super::{
     history, steps,
-    versions::{self, HelperChange, Obstacle, Reason},
+    versions::{self, BlockerReason, InjectionBlocker, SidecarChange},
 };
 use crate::{
     ClusterView, ObjectRef, PlanContext,
     owner::top_workload,
-    release_judge::{Evidence, Finding},
+    rollout_analysis::{PodEvidence, PodFinding},
 };
 
 /// Pause between two looks at a pod that waits for something without a trigger, such as its node.
@@ -28,7 +28,7 @@ const RETRY_WAITING_S: i64 = 2;
 const RETRY_SKIPPED_S: i64 = 30;
 
 /// The setbacks of one Sidecar, by the pod's uid.
-pub type FailedUpdates = HashMap<String, Setback>;
+pub type FailedUpdates = HashMap<String, FailedSidecarChange>;
 
 #[derive(Debug)]
 pub(super) enum UpdateState {
@@ -37,9 +37,9 @@ pub(super) enum UpdateState {
     /// The pod can get the wanted revision.
     Outdated,
     /// The last attempt has failed.
-    UpdateFailed(Setback),
+    UpdateFailed(FailedSidecarChange),
     /// An attempt would be in vain.
-    Blocked(Obstacle),
+    Blocked(InjectionBlocker),
     /// The pod has no helper and is not meant to get one, mostly because it is older than the Sidecar.
     LeftOut,
 }
@@ -54,7 +54,7 @@ pub(super) struct SelectedPod<'a> {
     pub is_reachable: bool,
     pub workload: Option<OwnerReference>,
     /// How the pod fares with its current version, if that matters and the pod can show it.
-    pub evidence: Option<Evidence<'a>>,
+    pub evidence: Option<PodEvidence<'a>>,
 }
 
 impl<'a> SelectedPod<'a> {
@@ -75,7 +75,7 @@ impl<'a> SelectedPod<'a> {
             let setback = known.remove(&pod.meta().uid).filter(|setback| setback.revision == revision);
             let state = match (state_of(pod, current, wanted.as_ref(), sidecar), of_node, setback) {
                 (UpdateState::Outdated, Some(obstacle), _) => UpdateState::Blocked(obstacle),
-                (UpdateState::Updated, Some(obstacle), _) if obstacle.reason == Reason::NodeTooOld => {
+                (UpdateState::Updated, Some(obstacle), _) if obstacle.reason == BlockerReason::NodeTooOld => {
                     UpdateState::Blocked(obstacle)
                 }
                 (UpdateState::Outdated, None, Some(setback)) => {
@@ -96,9 +96,11 @@ impl<'a> SelectedPod<'a> {
         pods.iter().copied().map(member).collect()
     }
 
-    pub fn obstacle(&self) -> Option<&Obstacle> {
+    pub fn obstacle(&self) -> Option<&InjectionBlocker> {
         match &self.state {
-            UpdateState::UpdateFailed(Setback { obstacle, .. }) | UpdateState::Blocked(obstacle) => Some(obstacle),
+            UpdateState::UpdateFailed(FailedSidecarChange { obstacle, .. }) | UpdateState::Blocked(obstacle) => {
+                Some(obstacle)
+            }
             UpdateState::Updated | UpdateState::Outdated | UpdateState::LeftOut => None,
         }
     }
@@ -109,7 +111,7 @@ impl<'a> SelectedPod<'a> {
         Some(&self.workload.as_ref()?.uid)
     }
 
-    pub fn finding(&self, sidecar: &Sidecar, now: Time) -> Option<Finding> {
+    pub fn finding(&self, sidecar: &Sidecar, now: Time) -> Option<PodFinding> {
         Some(self.evidence.as_ref()?.finding(&steps::rules(sidecar), now))
     }
 
@@ -177,8 +179,8 @@ impl<'a> SelectedPod<'a> {
     pub fn must_change(&self) -> bool {
         match &self.state {
             UpdateState::Outdated => true,
-            UpdateState::UpdateFailed(Setback { obstacle: Obstacle { reason, .. }, .. }) => {
-                *reason == Reason::DisruptionBudget || (reason.is_temporary() && self.current.is_some())
+            UpdateState::UpdateFailed(FailedSidecarChange { obstacle: InjectionBlocker { reason, .. }, .. }) => {
+                *reason == BlockerReason::DisruptionBudget || (reason.is_temporary() && self.current.is_some())
             }
             UpdateState::Updated | UpdateState::Blocked(_) | UpdateState::LeftOut => false,
         }
@@ -199,23 +201,24 @@ impl<'a> SelectedPod<'a> {
         sidecar: &Sidecar,
         revision: Option<&Revision>,
         on_trial: bool,
-    ) -> (ObjectRef, HelperChange) {
+    ) -> (ObjectRef, SidecarChange) {
         let target = self.target();
         let source = sidecar.source();
-        let Some(revision) = revision else { return (target, HelperChange::Remove { source }) };
+        let Some(revision) = revision else { return (target, SidecarChange::Remove { source }) };
         let mut version = versions::of(sidecar, revision, self.joins_later());
 
         // A gap is better than a rollback that waits for room.
         let goes_back = self.current.is_some_and(|current| current.revision > revision.number);
-        version.overlaps &= !(goes_back && self.obstacle().is_some_and(|obstacle| obstacle.reason == Reason::NoRoom));
+        version.overlaps &=
+            !(goes_back && self.obstacle().is_some_and(|obstacle| obstacle.reason == BlockerReason::NoRoom));
         let predecessor = self.pod.spec().helper_from(&source, Role::Predecessor);
         if predecessor.is_some_and(|old| is_wanted_version(self.pod, old, &version)) {
-            return (target, HelperChange::GoBack { source, on_trial });
+            return (target, SidecarChange::RollBack { source, on_trial });
         }
 
         // A rollback waits for the pods that the release has harmed.
         let replaces_unready = self.is_unready() && (!goes_back || self.current.is_some_and(|it| it.replaces_unready));
-        (target, HelperChange::Install(Box::new(PodHelper { replaces_unready, on_trial, ..version })))
+        (target, SidecarChange::Install(Box::new(PodHelper { replaces_unready, on_trial, ..version })))
     }
 }
 
@@ -245,17 +248,19 @@ fn is_wanted_version(pod: &Pod, version: &PodHelper, wanted: &PodHelper) -> bool
 }
 
 /// Why the node of a pod cannot change its helpers now.
-pub(super) fn node_obstacle(pod: &Pod, view: &dyn ClusterView) -> Option<Obstacle> {
+pub(super) fn node_obstacle(pod: &Pod, view: &dyn ClusterView) -> Option<InjectionBlocker> {
     let name = pod.node_name()?;
     let object = view.get(Kind::Node, name);
     let Some(node) = object.as_ref().and_then(|object| object.as_node()).filter(|node| node.is_ready()) else {
-        return Some(Reason::NodeNotReady.because(format!("node {name} is not ready")));
+        return Some(BlockerReason::NodeNotReady.because(format!("node {name} is not ready")));
     };
 
     if node_loss::has_stale_status(pod) {
-        return Some(Reason::NodeNotReady.because(format!("node {name} is back, and has not reported the pod yet")));
+        return Some(
+            BlockerReason::NodeNotReady.because(format!("node {name} is back, and has not reported the pod yet")),
+        );
     }
 
     let knows_helpers = node.declares(features::HELPERS);
-    (!knows_helpers).then(|| Reason::NodeTooOld.because(format!("the agent of node {name} needs an upgrade")))
+    (!knows_helpers).then(|| BlockerReason::NodeTooOld.because(format!("the agent of node {name} needs an upgrade")))
 }

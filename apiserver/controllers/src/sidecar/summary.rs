@@ -13,7 +13,7 @@ use super::{
     selected_pod::{SelectedPod, UpdateState},
     steps,
     templates::TemplateChecks,
-    versions::Obstacle,
+    versions::InjectionBlocker,
 };
 
 const MAX_PROBLEMS: usize = 20;
@@ -52,7 +52,7 @@ pub(super) fn fill(
     status.conditions = conditions(status, now);
 }
 
-fn obstacle<'a>(member: &'a SelectedPod, choice: &'a PodBatch) -> Option<&'a Obstacle> {
+fn obstacle<'a>(member: &'a SelectedPod, choice: &'a PodBatch) -> Option<&'a InjectionBlocker> {
     choice.budgeted.get(member.pod.uid()).or(member.obstacle())
 }
 

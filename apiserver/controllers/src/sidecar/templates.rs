@@ -78,7 +78,7 @@ impl TemplateResults {
         let view = context.view;
         let mut known = std::mem::take(&mut self.outcomes);
         let mut template_checks = TemplateChecks::default();
-        let Some(revision) = history::unproved(&sidecar.status) else {
+        let Some(revision) = history::unverified(&sidecar.status) else {
             return template_checks;
         };
 
@@ -211,7 +211,7 @@ impl TemplateInjector<'_> {
         let mut pod = pod.filter(|pod| self.selection.has(pod, view)).ok_or(Outcome::NotSelected)?;
         let others = self.others.entry(pod.namespace().to_owned());
         let others = others.or_insert_with_key(|namespace| Injectors::of(view, namespace).without(&sidecar.source()));
-        others.add_helpers(&mut pod, view);
+        others.add_sidecars(&mut pod, view);
 
         let with = |revision| versions::new_pod_with(&pod, versions::of(sidecar, revision, false));
         let stable = sidecar.status.find(sidecar.status.stable_revision).filter(|stable| stable.released);

@@ -13,7 +13,7 @@ use minipod_proto::{
 use minipod_routing::gateway_api::{ApiKind, GROUP};
 
 use super::{has_labels, selects, services_of};
-use crate::{ClusterView, owner::StoredDocument, pods, policies::NamespacePolicies, users};
+use crate::{ClusterView, consumers, owner::StoredDocument, pods, policies::NamespacePolicies};
 
 /// The message for a workload that stays awake. `present` has its pods, which a webhook or an operator may have
 /// changed.
@@ -23,7 +23,7 @@ pub(super) fn refusal(
     present: &[&Pod],
     view: &dyn ClusterView,
 ) -> Option<String> {
-    let pod = users::first_pod_of(&workload.object, view)?;
+    let pod = consumers::first_pod_of(&workload.object, view)?;
     let all = || present.iter().copied().chain([&pod]);
     if all().any(|pod| pod.spec().host_network) {
         return Some(

@@ -7,7 +7,7 @@ use minipod_proto::{
     v1::WakeRequest,
 };
 
-use super::{Wake, decide_wake, woken};
+use super::{WakeDecision, decide_wake, woken};
 use crate::{
     ControllerPlan, PlannedWrite, autoscaler,
     fake::{Cluster, TEMPLATE},
@@ -95,7 +95,7 @@ pub(crate) fn request(client: &str) -> WakeRequest {
 /// Does what the session of a node does for a client from outside.
 pub(crate) fn wake(cluster: &mut Cluster) -> &mut Cluster {
     let context = cluster.context();
-    let Wake::Workloads { keys, message } = decide_wake(&request("192.0.2.7"), "n", context.view) else {
+    let WakeDecision::Workloads { keys, message } = decide_wake(&request("192.0.2.7"), "n", context.view) else {
         panic!("no wake")
     };
     let written = keys.iter().filter_map(|(kind, key)| woken(&*context.view.get(*kind, key)?, &message, context.now));
@@ -141,7 +141,7 @@ fn ignored_ports_and_clients_wake_nothing_but_the_gateway_is_no_such_client() {
         ("ports", "8080", [true; 3]),
     ] {
         ignore(&mut cluster, kind, entries);
-        let found = requests.each_ref().map(|it| decide_wake(it, "n", cluster.context().view) == Wake::Ignored);
+        let found = requests.each_ref().map(|it| decide_wake(it, "n", cluster.context().view) == WakeDecision::Ignored);
         assert_eq!((found, state(&cluster)), (want, "Stopped"), "{entries}");
     }
 }
@@ -218,7 +218,7 @@ fn a_stopped_workload_looks_complete_and_wakes_with_all_its_replicas() {
 
         wake(&mut cluster);
         assert_eq!(state(&cluster), "Waking");
-        assert_eq!(decide_wake(&request("192.0.2.8"), "n", cluster.context().view), Wake::Nothing);
+        assert_eq!(decide_wake(&request("192.0.2.8"), "n", cluster.context().view), WakeDecision::Nothing);
 
         cluster.set_phase("", "Ready").set_phase("", "Ready").set_phase("", "Ready");
         assert_eq!(condition(&cluster).expect("a condition").message, "woken by 192.0.2.7 through the node n");
@@ -368,8 +368,8 @@ fn policies_judge_a_connection_by_the_labels_of_the_template() {
         (WakeRequest { is_node: true, ..request("198.51.100.7") }, "n", "woken by the node n"),
     ] {
         let found = match decide_wake(&request, node, cluster.context().view) {
-            Wake::Workloads { message, .. } => message,
-            Wake::Denied { .. } => "Denied".to_owned(),
+            WakeDecision::Workloads { message, .. } => message,
+            WakeDecision::Denied { .. } => "Denied".to_owned(),
             other => format!("{other:?}"),
         };
         assert_eq!(found, want, "{request:?}");

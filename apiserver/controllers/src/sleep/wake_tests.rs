@@ -7,7 +7,7 @@ use minipod_proto::{
 };
 
 use super::{
-    Wake, decide_wake, kept_awake,
+    WakeDecision, decide_wake, kept_awake,
     tests::{
         OF_PODS, SERVICE, condition, create, pod_names, report, report_idle, request, running, state, status, stopped,
         wake, workload,
@@ -43,7 +43,7 @@ fn policy(labels: &str, port: &str) -> String {
 }
 
 fn may_wake(cluster: &Cluster) -> bool {
-    matches!(decide_wake(&request("192.0.2.7"), "n", cluster.context().view), Wake::Workloads { .. })
+    matches!(decide_wake(&request("192.0.2.7"), "n", cluster.context().view), WakeDecision::Workloads { .. })
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn a_hold_thaws_pods_and_ends_after_the_clock_was_ahead() {
 #[test]
 fn denied_connections_leave_one_trace_a_minute_until_the_next_wake() {
     let mut cluster = stopped("StatefulSet", "", &[&policy("app: a", "1")]);
-    let Wake::Denied { message, .. } = decide_wake(&request("192.0.2.7"), "n", cluster.context().view) else {
+    let WakeDecision::Denied { message, .. } = decide_wake(&request("192.0.2.7"), "n", cluster.context().view) else {
         panic!("not denied")
     };
     let writes = (0..120).filter(|_| write(cluster.pass(1), |workload, now| with_denial(workload, &message, now)));

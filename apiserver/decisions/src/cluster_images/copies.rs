@@ -14,50 +14,50 @@ use crate::ClusterView;
 
 /// How well a node can keep copies. The best state comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum KeeperState {
+pub enum HolderState {
     /// Ready, and not cordoned.
-    Fit,
+    Healthy,
     /// Ready, and cordoned a short time ago, perhaps for a reboot.
     Cordoned,
     /// Ready, and cordoned for long. Its copies move to a fit node, if there is one.
     Leaving,
     /// Not ready for a short time. Its copies still count, so that a reboot copies nothing.
-    Away,
+    Unavailable,
     /// Not ready for long, or its agent is of an earlier release.
     Lost,
 }
 
 /// The state of each node that exists, by name.
-pub type KeeperStates = BTreeMap<String, KeeperState>;
+pub type HolderStates = BTreeMap<String, HolderState>;
 
-impl KeeperState {
+impl HolderState {
     /// `is_overdue`: the node has not been fit for longer than a reboot takes.
     #[must_use]
-    pub fn of(node: &Node, is_overdue: bool) -> KeeperState {
+    pub fn of(node: &Node, is_overdue: bool) -> HolderState {
         match (node.is_ready(), node.spec().unschedulable, is_overdue) {
-            _ if !can_hold_replicas(node) => KeeperState::Lost,
-            (true, false, _) => KeeperState::Fit,
-            (true, true, false) => KeeperState::Cordoned,
-            (true, true, true) => KeeperState::Leaving,
-            (false, _, false) => KeeperState::Away,
-            (false, _, true) => KeeperState::Lost,
+            _ if !can_hold_replicas(node) => HolderState::Lost,
+            (true, false, _) => HolderState::Healthy,
+            (true, true, false) => HolderState::Cordoned,
+            (true, true, true) => HolderState::Leaving,
+            (false, _, false) => HolderState::Unavailable,
+            (false, _, true) => HolderState::Lost,
         }
     }
 
     /// Whether the node answers now.
     #[must_use]
-    pub fn answers(self) -> bool {
-        self <= KeeperState::Leaving
+    pub fn is_reachable(self) -> bool {
+        self <= HolderState::Leaving
     }
 
     /// Whether the state changes when the node becomes overdue.
     #[must_use]
     pub fn is_temporary(self) -> bool {
-        matches!(self, KeeperState::Cordoned | KeeperState::Away)
+        matches!(self, HolderState::Cordoned | HolderState::Unavailable)
     }
 
     fn is_alive(self) -> bool {
-        self != KeeperState::Lost
+        self != HolderState::Lost
     }
 }
 
@@ -72,39 +72,42 @@ pub fn is_fetchable(view: &dyn ClusterView, node: &Node, name: &str) -> bool {
 /// The versions for a node's table. While the image is not available, the node learns of no whole copy but its own. So
 /// it does not collect its unpacked image, which may be the last usable form.
 #[must_use]
-pub fn versions_told_to(node: &str, image: &ClusterImage) -> Vec<ImageVersion> {
+pub fn versions_for_node(node: &str, image: &ClusterImage) -> Vec<ImageVersion> {
     let mut versions = image.status.versions.clone();
     if image.false_condition(AVAILABLE).is_some() {
-        versions.iter_mut().for_each(|version| version.nodes.retain(|keeper| keeper == node));
+        versions.iter_mut().for_each(|version| version.nodes.retain(|holder| holder == node));
     }
     versions
 }
 
-fn count(nodes: &[String], states: &KeeperStates, is_counted: fn(KeeperState) -> bool) -> usize {
+fn count(nodes: &[String], states: &HolderStates, is_counted: fn(HolderState) -> bool) -> usize {
     nodes.iter().filter(|node| states.get(*node).copied().is_some_and(is_counted)).count()
 }
 
 /// The nodes of which one should get a copy now. Empty if the version has enough copies, or no keeper could give one.
 #[must_use]
-pub fn next_keepers(version: &ImageVersion, states: &KeeperStates) -> Vec<String> {
-    let staying = count(&version.nodes, states, |state| state == KeeperState::Fit || state.is_temporary());
-    let has_source = version.replica_holders().any(|node| states.get(node).is_some_and(|state| state.answers()));
+pub fn candidate_holders(version: &ImageVersion, states: &HolderStates) -> Vec<String> {
+    let staying = count(&version.nodes, states, |state| state == HolderState::Healthy || state.is_temporary());
+    let has_source = version.replica_holders().any(|node| states.get(node).is_some_and(|state| state.is_reachable()));
     if staying >= WANTED_COPIES || !has_source {
         return Vec::new();
     }
     // A cordoned node is better than none, but no better than another cordoned node.
-    let is_short = count(&version.nodes, states, KeeperState::is_alive) < WANTED_COPIES;
-    let fitting = states.iter().filter(|(_, state)| **state == KeeperState::Fit || (is_short && state.answers()));
+    let is_short = count(&version.nodes, states, HolderState::is_alive) < WANTED_COPIES;
+    let fitting =
+        states.iter().filter(|(_, state)| **state == HolderState::Healthy || (is_short && state.is_reachable()));
     fitting.map(|(node, _)| node.clone()).filter(|node| !version.nodes.contains(node)).collect()
 }
 
 /// Releases the keepers that are not needed, and sets the conditions.
-pub fn settle(status: &mut ClusterImageStatus, states: &KeeperStates, now: Time) {
-    status.versions.iter_mut().for_each(|version| release_spare_keepers(version, states));
+pub fn reconcile_status(status: &mut ClusterImageStatus, states: &HolderStates, now: Time) {
+    status.versions.iter_mut().for_each(|version| release_surplus_holders(version, states));
     for (kind, wanted) in [(AVAILABLE, 1), (REDUNDANT, WANTED_COPIES)] {
         let short_of = |is_counted| status.versions.iter().rfind(|one| count(&one.nodes, states, is_counted) < wanted);
-        let (value, reason, message) = match (short_of(KeeperState::is_alive), short_of(KeeperState::answers)) {
-            (Some(version), _) => ("False", if wanted == 1 { "NoCopy" } else { "TooFewCopies" }, lack(version, states)),
+        let (value, reason, message) = match (short_of(HolderState::is_alive), short_of(HolderState::is_reachable)) {
+            (Some(version), _) => {
+                ("False", if wanted == 1 { "NoCopy" } else { "TooFewCopies" }, describe_copies(version, states))
+            }
             // A keeper is away, and may come back.
             (None, Some(_)) => continue,
             (None, None) => ("True", "Kept", String::new()),
@@ -127,13 +130,13 @@ pub fn settle(status: &mut ClusterImageStatus, states: &KeeperStates, now: Time)
 }
 
 /// A node that is released deletes its copy. So a lost node stays a keeper until others have taken its place.
-fn release_spare_keepers(version: &mut ImageVersion, states: &KeeperStates) {
-    if count(&version.nodes, states, |state| state <= KeeperState::Cordoned) >= WANTED_COPIES {
+fn release_surplus_holders(version: &mut ImageVersion, states: &HolderStates) {
+    if count(&version.nodes, states, |state| state <= HolderState::Cordoned) >= WANTED_COPIES {
         let mut best = version.nodes.clone();
-        best.sort_by_key(|node| states.get(node).copied().unwrap_or(KeeperState::Lost));
+        best.sort_by_key(|node| states.get(node).copied().unwrap_or(HolderState::Lost));
         version.nodes.retain(|node| best[..WANTED_COPIES].contains(node));
         version.damaged_nodes.clear();
-    } else if count(&version.nodes, states, KeeperState::answers) > 0 {
+    } else if count(&version.nodes, states, HolderState::is_reachable) > 0 {
         version.nodes.retain(|node| states.contains_key(node));
         version.damaged_nodes.retain(|node| states.contains_key(node));
     } else {
@@ -143,15 +146,15 @@ fn release_spare_keepers(version: &mut ImageVersion, states: &KeeperStates) {
 }
 
 /// Says what has become of each copy of a version.
-fn lack(version: &ImageVersion, states: &KeeperStates) -> String {
+fn describe_copies(version: &ImageVersion, states: &HolderStates) -> String {
     let fates = version.replica_holders().map(|node| match states.get(node) {
         None => format!("node {node} is deleted"),
         Some(_) if version.damaged_nodes.contains(node) => format!("node {node} has lost a part"),
-        Some(KeeperState::Lost) => format!("node {node} is lost"),
+        Some(HolderState::Lost) => format!("node {node} is lost"),
         Some(_) => format!("node {node} has a copy"),
     });
 
-    let advice = match count(&version.nodes, states, KeeperState::is_alive) {
+    let advice = match count(&version.nodes, states, HolderState::is_alive) {
         0 => "load the image again, or restore a backup",
         _ => "the next copy needs another ready node with room",
     };

@@ -12,7 +12,7 @@ mod tests;
 mod timers;
 mod versions;
 
-pub use copies::{KeeperState, KeeperStates, is_fetchable, next_keepers, settle, versions_told_to};
+pub use copies::{HolderState, HolderStates, candidate_holders, is_fetchable, reconcile_status, versions_for_node};
 pub use minipod_cluster_images::can_hold_replicas;
 pub use timers::{ImageTimers, OLD_VERSION_GRACE, VersionKey, version_key};
 pub use versions::{add_load, digests_in, remove_named};

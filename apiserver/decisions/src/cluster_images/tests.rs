@@ -7,8 +7,8 @@ use minipod_proto::{
 };
 
 use super::{
-    ImageTimers, KeeperState, KeeperStates, add_load, digests_in, next_keepers, remove_named, settle,
-    versions::unneeded, versions_told_to,
+    HolderState, HolderStates, ImageTimers, add_load, candidate_holders, digests_in, reconcile_status, remove_named,
+    versions::unneeded, versions_for_node,
 };
 
 fn digest(letter: &str) -> String {
@@ -20,13 +20,13 @@ fn names(letters: &str) -> Vec<String> {
 }
 
 /// The states of the nodes a, b, c and so on, each by its first letter. `x` is a lost node, and `-` a deleted one.
-fn states(letters: &str) -> KeeperStates {
+fn states(letters: &str) -> HolderStates {
     let state = |letter| match letter {
-        'f' => Some(KeeperState::Fit),
-        'c' => Some(KeeperState::Cordoned),
-        'l' => Some(KeeperState::Leaving),
-        'a' => Some(KeeperState::Away),
-        'x' => Some(KeeperState::Lost),
+        'f' => Some(HolderState::Healthy),
+        'c' => Some(HolderState::Cordoned),
+        'l' => Some(HolderState::Leaving),
+        'a' => Some(HolderState::Unavailable),
+        'x' => Some(HolderState::Lost),
         _ => None,
     };
     ('a'..).zip(letters.chars()).filter_map(|(node, letter)| Some((node.to_string(), state(letter)?))).collect()
@@ -66,22 +66,22 @@ fn copies_follow_the_nodes() {
     ] {
         let states = states(nodes);
         let case = format!("{nodes} {keepers}");
-        assert_eq!(next_keepers(&kept_by(keepers), &states), names(next), "{case}");
+        assert_eq!(candidate_holders(&kept_by(keepers), &states), names(next), "{case}");
 
         let mut status = ClusterImageStatus { versions: vec![kept_by(keepers)], conditions: Vec::new() };
-        settle(&mut status, &states, Time::default());
+        reconcile_status(&mut status, &states, Time::default());
         assert_eq!(status.versions, [kept_by(staying)], "{case}");
 
         let values: Vec<&str> = status.conditions.iter().map(|condition| condition.status.as_str()).collect();
         assert_eq!(values.join(" "), conditions, "{case}");
         let settled = status.clone();
-        settle(&mut status, &states, "2030-01-01T00:00:00Z".parse().expect("a time"));
+        reconcile_status(&mut status, &states, "2030-01-01T00:00:00Z".parse().expect("a time"));
         assert_eq!(status, settled, "{case}: a second round writes");
     }
 }
 
 #[test]
-fn an_absent_keeper_is_replaced_after_five_minutes_in_a_row() {
+fn an_absent_holder_is_replaced_after_five_minutes_in_a_row() {
     let mut timers = ImageTimers::default();
     // The second, the nodes, and who may get a copy.
     for (second, nodes, next) in [
@@ -96,20 +96,20 @@ fn an_absent_keeper_is_replaced_after_five_minutes_in_a_row() {
         (902, "fcf", "c"),
     ] {
         let states = timers.mark_overdue(states(nodes), Duration::from_secs(15), Duration::from_secs(second));
-        assert_eq!(next_keepers(&kept_by("ab"), &states), names(next), "second {second}");
+        assert_eq!(candidate_holders(&kept_by("ab"), &states), names(next), "second {second}");
     }
 }
 
 #[test]
-fn a_node_counts_on_no_copy_of_lost_keepers() {
+fn a_node_counts_on_no_copy_of_lost_holders() {
     let mut image = ClusterImage::new("web:1");
     image.status.versions.push(kept_by("ab"));
     // The nodes, and the keepers in the tables of a and of c. The last row is after a restart of the API server.
-    for (nodes, told) in
+    for (nodes, reported) in
         [("aaf", ["ab", "ab"]), ("xxf", ["a", ""]), ("fxf", ["ab", "ab"]), ("xxf", ["a", ""]), ("aaf", ["a", ""])]
     {
-        settle(&mut image.status, &states(nodes), Time::default());
-        assert_eq!(["a", "c"].map(|node| versions_told_to(node, &image)[0].nodes.concat()), told, "{nodes}");
+        reconcile_status(&mut image.status, &states(nodes), Time::default());
+        assert_eq!(["a", "c"].map(|node| versions_for_node(node, &image)[0].nodes.concat()), reported, "{nodes}");
     }
 }
 

@@ -9,7 +9,7 @@ use std::{
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 
 use super::{
-    copies::{KeeperState, KeeperStates},
+    copies::{HolderState, HolderStates},
     versions::unneeded,
 };
 
@@ -17,7 +17,7 @@ use super::{
 /// in a workload has this time, and so has one that replaces a workload.
 pub const OLD_VERSION_GRACE: Duration = Duration::from_secs(600);
 /// A node that is not fit for so many grace periods is overdue: 5 minutes by default, which is enough for a reboot.
-const PATIENCE_IN_GRACES: u32 = 20;
+const OVERDUE_GRACE_PERIODS: u32 = 20;
 
 /// The name of a ClusterImage, and the id and the load of one of its versions.
 pub type VersionKey = (String, String, u64);
@@ -31,23 +31,23 @@ pub fn version_key(name: &str, version: &ImageVersion) -> VersionKey {
 /// Since when nodes have been cordoned or not ready, and since when no object has named older versions.
 #[derive(Debug, Default)]
 pub struct ImageTimers {
-    unfit_since: HashMap<String, Duration>,
+    unhealthy_since: HashMap<String, Duration>,
     unneeded_since: HashMap<VersionKey, Duration>,
 }
 
 impl ImageTimers {
     /// Forgets how long a node has been unfit, because its state has changed.
     pub fn forget_node(&mut self, node: &str) {
-        self.unfit_since.remove(node);
+        self.unhealthy_since.remove(node);
     }
 
     /// Gives the overdue nodes their lasting states. `node_grace` is the time after which a silent node is not ready.
-    pub fn mark_overdue(&mut self, mut states: KeeperStates, node_grace: Duration, now: Duration) -> KeeperStates {
-        self.unfit_since.retain(|node, _| states.get(node).is_some_and(|state| state.is_temporary()));
+    pub fn mark_overdue(&mut self, mut states: HolderStates, node_grace: Duration, now: Duration) -> HolderStates {
+        self.unhealthy_since.retain(|node, _| states.get(node).is_some_and(|state| state.is_temporary()));
         for (node, state) in states.iter_mut().filter(|(_, state)| state.is_temporary()) {
-            let since = *self.unfit_since.entry(node.clone()).or_insert(now);
-            if now >= since + node_grace * PATIENCE_IN_GRACES {
-                *state = if state.answers() { KeeperState::Leaving } else { KeeperState::Lost };
+            let since = *self.unhealthy_since.entry(node.clone()).or_insert(now);
+            if now >= since + node_grace * OVERDUE_GRACE_PERIODS {
+                *state = if state.is_reachable() { HolderState::Leaving } else { HolderState::Lost };
             }
         }
         states

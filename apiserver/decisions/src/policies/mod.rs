@@ -30,7 +30,7 @@ use minipod_proto::{
     v1::{Pod, PolicyChanges, SelectingPolicy},
 };
 pub use resolved::resolved;
-pub use verdict::{Connection, End, NamespacePolicies};
+pub use verdict::{Connection, ConnectionEnd, NamespacePolicies};
 
 use crate::ClusterView;
 

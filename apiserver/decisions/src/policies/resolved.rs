@@ -32,11 +32,14 @@ pub fn resolved(set: &PolicySet, pods: &[&Pod]) -> Vec<PodPolicy> {
             }
 
             let message = &policy.message;
-            let mut room = MAX_ADDRESSES;
-            let ingress = message.ingress.iter().flat_map(|rule| permits(set, rule, &own_ports(rule, &own), &mut room));
+            let mut remaining = MAX_ADDRESSES;
+            let ingress =
+                message.ingress.iter().flat_map(|rule| permits(set, rule, &own_ports(rule, &own), &mut remaining));
             let ingress = ingress.collect();
-            let egress =
-                message.egress.iter().flat_map(|rule| permits(set, rule, &set.members(rule.port_group), &mut room));
+            let egress = message
+                .egress
+                .iter()
+                .flat_map(|rule| permits(set, rule, &set.members(rule.port_group), &mut remaining));
             all.push(PodPolicy {
                 key: message.key.clone(),
                 pods: own.iter().map(|pod| pod.status().pod_ip.clone()).collect(),
@@ -63,7 +66,7 @@ fn own_ports(rule: &Rule, pods: &[&Pod]) -> BTreeSet<u64> {
 }
 
 /// One permit for each block and port of a rule. `room` is the number of addresses that the policy may still have.
-fn permits(set: &PolicySet, rule: &Rule, named_ports: &BTreeSet<u64>, room: &mut usize) -> Vec<Permit> {
+fn permits(set: &PolicySet, rule: &Rule, named_ports: &BTreeSet<u64>, remaining: &mut usize) -> Vec<Permit> {
     let mut peers: Vec<(Vec<String>, &[String])> =
         rule.blocks.iter().map(|block| (vec![block.cidr.clone()], block.except.as_slice())).collect();
     let members = set.members(rule.peer_group);
@@ -73,11 +76,11 @@ fn permits(set: &PolicySet, rule: &Rule, named_ports: &BTreeSet<u64>, room: &mut
 
     let targets = targets(rule, named_ports);
     let peer_count: usize = peers.iter().map(|(addresses, except)| addresses.len() + except.len()).sum();
-    let Some(left) = room.checked_sub(peer_count * targets.len() + peers.len() * named_ports.len()) else {
+    let Some(left) = remaining.checked_sub(peer_count * targets.len() + peers.len() * named_ports.len()) else {
         return Vec::new();
     };
 
-    *room = left;
+    *remaining = left;
     let mut permits = Vec::new();
     for (addresses, except) in peers {
         for target in &targets {

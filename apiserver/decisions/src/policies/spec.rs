@@ -41,7 +41,7 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
 
     message.pod_selector = Some(spec.pod_selector.clone());
     for (index, given) in spec.ingress.iter().enumerate().filter(|_| message.isolates_ingress) {
-        let place = RulePlace { policy, namespace, path: format!("spec.ingress[{index}]"), peers_field: "from" };
+        let place = RuleLocation { policy, namespace, path: format!("spec.ingress[{index}]"), peers_field: "from" };
         let Some((mut rule, peers)) = place.rule(&given.from, &given.ports) else { continue };
         if !peers.is_empty() {
             rule.peer_group = group(Query::new(peers, &[]));
@@ -50,7 +50,7 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
     }
 
     for (index, given) in spec.egress.iter().enumerate().filter(|_| message.isolates_egress) {
-        let place = RulePlace { policy, namespace, path: format!("spec.egress[{index}]"), peers_field: "to" };
+        let place = RuleLocation { policy, namespace, path: format!("spec.egress[{index}]"), peers_field: "to" };
         let Some((mut rule, peers)) = place.rule(&given.to, &given.ports) else { continue };
         if rule.ports.iter().any(|port| !port.name.is_empty()) {
             // A block may contain any pod.
@@ -85,14 +85,14 @@ fn isolates(policy: &ParsedContent<NetworkPolicy>, direction: &NetworkPolicyType
 }
 
 /// The place of a rule in its policy.
-struct RulePlace<'a> {
+struct RuleLocation<'a> {
     policy: &'a ParsedContent<NetworkPolicy>,
     namespace: &'a str,
     path: String,
     peers_field: &'static str,
 }
 
-impl RulePlace<'_> {
+impl RuleLocation<'_> {
     /// The rule without its groups, and those of its peers that select pods. `None` if the rule allows nothing.
     fn rule(&self, peers: &[NetworkPolicyPeer], ports: &[NetworkPolicyPort]) -> Option<(Rule, Vec<Peer>)> {
         let peers_path = format!("{}.{}[", self.path, self.peers_field);

@@ -17,7 +17,7 @@ const TCP: u8 = 6;
 
 /// One end of a connection.
 #[derive(Debug, Clone)]
-pub struct End {
+pub struct ConnectionEnd {
     /// Its address.
     pub address: Ipv4Addr,
     /// The namespace of its pod; empty for an address that belongs to no pod.
@@ -30,12 +30,12 @@ pub struct End {
     pub named_ports: Vec<NamedPort>,
 }
 
-impl End {
+impl ConnectionEnd {
     /// An end without labels and ports of its own.
     #[must_use]
-    pub fn in_namespace(view: &dyn ClusterView, namespace: &str, address: Ipv4Addr) -> End {
+    pub fn in_namespace(view: &dyn ClusterView, namespace: &str, address: Ipv4Addr) -> ConnectionEnd {
         let stored = view.get(Kind::Namespace, namespace);
-        End {
+        ConnectionEnd {
             address,
             namespace: namespace.to_owned(),
             namespace_labels: stored.map(|it| it.meta().labels.clone()).unwrap_or_default(),
@@ -45,16 +45,16 @@ impl End {
     }
 
     /// A pod that has this address, or stands for one that will get an address like it.
-    pub fn of_pod(view: &dyn ClusterView, pod: &Pod, address: Ipv4Addr) -> End {
+    pub fn of_pod(view: &dyn ClusterView, pod: &Pod, address: Ipv4Addr) -> ConnectionEnd {
         let labels = pod.meta().labels.clone();
         let named_ports = NamedPort::all_of(pod.spec());
-        End { labels, named_ports, ..End::in_namespace(view, pod.namespace(), address) }
+        ConnectionEnd { labels, named_ports, ..ConnectionEnd::in_namespace(view, pod.namespace(), address) }
     }
 
     /// The gateway that has this address.
     #[must_use]
-    pub fn of_gateway(view: &dyn ClusterView, address: Ipv4Addr) -> End {
-        End { labels: gateway::labels(), ..End::in_namespace(view, gateway::NAMESPACE, address) }
+    pub fn of_gateway(view: &dyn ClusterView, address: Ipv4Addr) -> ConnectionEnd {
+        ConnectionEnd { labels: gateway::labels(), ..ConnectionEnd::in_namespace(view, gateway::NAMESPACE, address) }
     }
 }
 
@@ -62,9 +62,9 @@ impl End {
 #[derive(Debug, Clone, Copy)]
 pub struct Connection<'a> {
     /// The end that opens it.
-    pub from: &'a End,
+    pub from: &'a ConnectionEnd,
     /// The end that accepts it.
-    pub to: &'a End,
+    pub to: &'a ConnectionEnd,
     /// The port of `to`.
     pub port: u16,
 }
@@ -95,7 +95,7 @@ impl NamespacePolicies {
 
     /// The keys of the policies that keep the connection from its receiver, a pod of this namespace. Empty: it passes.
     #[must_use]
-    pub fn keep_out(&self, connection: Connection) -> Vec<&str> {
+    pub fn blocking_ingress(&self, connection: Connection) -> Vec<&str> {
         let isolating: Vec<_> = self.selecting(connection.to).filter(|policy| policy.isolates_ingress).collect();
         let mut rules = isolating.iter().flat_map(|policy| &policy.ingress);
         if rules.any(|rule| self.has_peer(rule, connection.from) && has_port(rule, connection)) {
@@ -106,7 +106,7 @@ impl NamespacePolicies {
 
     /// The keys of the policies that keep the connection in its sender, a pod of this namespace. Empty: it passes.
     #[must_use]
-    pub fn keep_in(&self, connection: Connection) -> Vec<&str> {
+    pub fn blocking_egress(&self, connection: Connection) -> Vec<&str> {
         let isolating: Vec<_> = self.selecting(connection.from).filter(|policy| policy.isolates_egress).collect();
         let mut rules = isolating.iter().flat_map(|policy| &policy.egress);
         if rules.any(|rule| self.has_peer(rule, connection.to) && has_port(rule, connection)) {
@@ -122,11 +122,11 @@ impl NamespacePolicies {
         Some(&policy.key)
     }
 
-    fn selecting<'a>(&'a self, pod: &End) -> impl Iterator<Item = &'a SelectingPolicy> {
+    fn selecting<'a>(&'a self, pod: &ConnectionEnd) -> impl Iterator<Item = &'a SelectingPolicy> {
         self.policies.iter().filter(|(_, selector)| selector.matches(&pod.labels)).map(|(policy, _)| policy)
     }
 
-    fn has_peer(&self, rule: &Rule, peer: &End) -> bool {
+    fn has_peer(&self, rule: &Rule, peer: &ConnectionEnd) -> bool {
         let has = |range: &String| cidr::parse_v4(range).is_some_and(|range| range.contains(&peer.address));
         let group = usize::try_from(rule.peer_group).ok().and_then(|id| self.groups.get(id.checked_sub(1)?));
         let selects = |query: &Query| query.selects(&peer.namespace, Some(&peer.namespace_labels), &peer.labels);

@@ -81,7 +81,7 @@ pub fn failure(status: &Status) -> Option<&str> {
 }
 
 /// The newest revision, while it is neither proved nor has failed.
-pub fn unproved(status: &Status) -> Option<&Revision> {
+pub fn unverified(status: &Status) -> Option<&Revision> {
     status.find(status.revision).filter(|revision| !revision.released && revision.failure.is_empty())
 }
 

@@ -10,7 +10,7 @@ use minipod_proto::{
     v1::{Object, Pod, Time},
 };
 
-use self::versions::Obstacle;
+use self::versions::InjectionBlocker;
 pub use self::{
     history::record_spec,
     selection::{Injector, Injectors, sort_by_precedence},
@@ -18,11 +18,11 @@ pub use self::{
 
 /// A change that the API server could not perform.
 #[derive(Debug, Clone)]
-pub struct Setback {
+pub struct FailedSidecarChange {
     /// The revision that the pod was to get.
     pub revision: i64,
     /// The cause.
-    pub obstacle: Obstacle,
+    pub obstacle: InjectionBlocker,
     /// Whether admission refuses the pod only with this revision.
     pub blames_revision: bool,
     /// The time of the attempt.

@@ -118,7 +118,7 @@ impl Injectors {
     }
 
     /// Gives a pod the helpers that it would get if it were created now.
-    pub fn add_helpers(&self, pod: &mut Pod, view: &dyn ClusterView) {
+    pub fn add_sidecars(&self, pod: &mut Pod, view: &dyn ClusterView) {
         for injector in &self.0 {
             // A skipped pod starts without that helper.
             _ = injector.inject(pod, view, Time::default());

@@ -5,44 +5,47 @@ use minipod_proto::{
     v1::{IntOrString, int_or_string::Value},
 };
 
-use crate::release_judge::Rules;
+use crate::rollout_analysis::RolloutRules;
 
 /// How many pods have the new revision after a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Share {
+pub enum StepSize {
     /// A number of pods.
     Pods(usize),
     /// A percentage of the pods, rounded up.
     Percent(usize),
 }
 
-impl Share {
-    const ALL: Share = Share::Percent(100);
+impl StepSize {
+    const ALL: StepSize = StepSize::Percent(100);
 
     /// `None` unless the step is a positive number, or 1% to 100%.
-    pub fn parse(step: &IntOrString) -> Option<Share> {
+    pub fn parse(step: &IntOrString) -> Option<StepSize> {
         match step.value.as_ref()? {
-            Value::Int(count) => usize::try_from(*count).ok().filter(|count| *count > 0).map(Share::Pods),
-            Value::Str(text) => {
-                text.strip_suffix('%')?.parse().ok().filter(|percent| (1..=100).contains(percent)).map(Share::Percent)
-            }
+            Value::Int(count) => usize::try_from(*count).ok().filter(|count| *count > 0).map(StepSize::Pods),
+            Value::Str(text) => text
+                .strip_suffix('%')?
+                .parse()
+                .ok()
+                .filter(|percent| (1..=100).contains(percent))
+                .map(StepSize::Percent),
         }
     }
 
     /// The number of pods, out of so many.
     pub fn of(self, pods: usize) -> usize {
         match self {
-            Share::Pods(count) => count.min(pods),
-            Share::Percent(percent) => (pods * percent).div_ceil(100),
+            StepSize::Pods(count) => count.min(pods),
+            StepSize::Percent(percent) => (pods * percent).div_ceil(100),
         }
     }
 }
 
 /// The settings for the judge.
-pub fn rules(sidecar: &Sidecar) -> Rules {
+pub fn rules(sidecar: &Sidecar) -> RolloutRules {
     let rollout = &sidecar.spec.rollout;
     let status = &sidecar.status;
-    Rules {
+    RolloutRules {
         subject: "the helper",
         pause_s: rollout.pause_seconds,
         deadline_s: rollout.deadline_seconds,
@@ -51,6 +54,12 @@ pub fn rules(sidecar: &Sidecar) -> Rules {
 }
 
 /// The steps of a release. Only the last one is 100%.
-pub fn of(rollout: &Rollout) -> Vec<Share> {
-    rollout.steps.iter().filter_map(Share::parse).take_while(|share| *share != Share::ALL).chain([Share::ALL]).collect()
+pub fn of(rollout: &Rollout) -> Vec<StepSize> {
+    rollout
+        .steps
+        .iter()
+        .filter_map(StepSize::parse)
+        .take_while(|share| *share != StepSize::ALL)
+        .chain([StepSize::ALL])
+        .collect()
 }

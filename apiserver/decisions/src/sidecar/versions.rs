@@ -21,7 +21,7 @@ const SUFFIX_CHARS: usize = 6;
 /// The reasons why a pod does not get a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(missing_docs, reason = "docs/reference/sidecars.md has the table")]
-pub enum Reason {
+pub enum BlockerReason {
     NoRoom,
     Delayed,
     DisruptionBudget,
@@ -33,26 +33,30 @@ pub enum Reason {
     Refused,
 }
 
-impl Reason {
+impl BlockerReason {
     /// Whether the pod waits. Otherwise it is skipped.
     pub fn is_temporary(self) -> bool {
         matches!(
             self,
-            Reason::NoRoom | Reason::Delayed | Reason::DisruptionBudget | Reason::NodeNotReady | Reason::NodeTooOld
+            BlockerReason::NoRoom
+                | BlockerReason::Delayed
+                | BlockerReason::DisruptionBudget
+                | BlockerReason::NodeNotReady
+                | BlockerReason::NodeTooOld
         )
     }
 
     /// An obstacle with this reason.
-    pub fn because(self, message: impl Into<String>) -> Obstacle {
-        Obstacle { reason: self, message: message.into() }
+    pub fn because(self, message: impl Into<String>) -> InjectionBlocker {
+        InjectionBlocker { reason: self, message: message.into() }
     }
 }
 
 /// Why a pod does not get a revision.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Obstacle {
+pub struct InjectionBlocker {
     /// The cause in one word.
-    pub reason: Reason,
+    pub reason: BlockerReason,
     /// The cause in one sentence.
     pub message: String,
 }
@@ -60,34 +64,34 @@ pub struct Obstacle {
 /// A change of one helper of a pod. `source` names its Sidecar.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(missing_docs, reason = "the fields are described above")]
-pub enum HelperChange {
+pub enum SidecarChange {
     /// Adds the helper, or replaces its current version. Only this change needs admission.
     Install(Box<PodHelper>),
     /// Makes the predecessor the current version again. If it still runs, it runs on.
-    GoBack { source: String, on_trial: bool },
+    RollBack { source: String, on_trial: bool },
     /// Lets the pod count as healthy again for its workload and its disruption budgets.
     EndTrial { source: String },
     /// Ends all versions.
     Remove { source: String },
     /// Drops the versions that have ended.
-    DropGone { source: String },
+    DropTerminated { source: String },
 }
 
-impl HelperChange {
+impl SidecarChange {
     fn source(&self) -> &str {
         match self {
-            HelperChange::Install(version) => &version.source,
-            HelperChange::GoBack { source, .. }
-            | HelperChange::EndTrial { source }
-            | HelperChange::Remove { source }
-            | HelperChange::DropGone { source } => source,
+            SidecarChange::Install(version) => &version.source,
+            SidecarChange::RollBack { source, .. }
+            | SidecarChange::EndTrial { source }
+            | SidecarChange::Remove { source }
+            | SidecarChange::DropTerminated { source } => source,
         }
     }
 
     /// Whether the change needs the consent of the pod's disruption budgets.
     pub fn begins_trial(&self) -> bool {
-        matches!(self, HelperChange::GoBack { on_trial: true, .. })
-            || matches!(self, HelperChange::Install(version) if version.on_trial)
+        matches!(self, SidecarChange::RollBack { on_trial: true, .. })
+            || matches!(self, SidecarChange::Install(version) if version.on_trial)
     }
 
     /// The versions of a pod that the change is about.
@@ -98,9 +102,11 @@ impl HelperChange {
     /// The revision that the change gives to a pod; 0 if it gives none.
     pub fn revision(&self, pod: &Pod) -> i64 {
         let version = match self {
-            HelperChange::Install(version) => Some(&**version),
-            HelperChange::GoBack { source, .. } => pod.spec().helper_from(source, Role::Predecessor),
-            HelperChange::EndTrial { .. } | HelperChange::Remove { .. } | HelperChange::DropGone { .. } => None,
+            SidecarChange::Install(version) => Some(&**version),
+            SidecarChange::RollBack { source, .. } => pod.spec().helper_from(source, Role::Predecessor),
+            SidecarChange::EndTrial { .. } | SidecarChange::Remove { .. } | SidecarChange::DropTerminated { .. } => {
+                None
+            }
         };
         version.map_or(0, |version| version.revision)
     }
@@ -109,21 +115,23 @@ impl HelperChange {
     ///
     /// # Errors
     /// When a new version does not fit the pod.
-    pub fn apply(&self, old: &Pod, now: Time) -> Result<Pod, Obstacle> {
+    pub fn apply(&self, old: &Pod, now: Time) -> Result<Pod, InjectionBlocker> {
         let mut list = old.spec().helpers.clone();
         match self {
-            HelperChange::Install(version) => {
+            SidecarChange::Install(version) => {
                 check_names(old, version)?;
                 install(&mut list, PodHelper { since: Some(now), ..PodHelper::clone(version) }, old);
             }
-            HelperChange::GoBack { source, on_trial } => go_back(&mut list, source, *on_trial, old),
-            HelperChange::EndTrial { source } => {
+            SidecarChange::RollBack { source, on_trial } => roll_back(&mut list, source, *on_trial, old),
+            SidecarChange::EndTrial { source } => {
                 list.iter_mut().filter(|it| it.source == *source).for_each(|it| it.on_trial = false);
             }
-            HelperChange::Remove { source } => {
+            SidecarChange::Remove { source } => {
                 list.iter_mut().filter(|it| it.source == *source).for_each(|it| it.set_role(Role::Leaving));
             }
-            HelperChange::DropGone { source } => list.retain(|it| !gone(old, source).any(|gone| gone == it)),
+            SidecarChange::DropTerminated { source } => {
+                list.retain(|it| !droppable(old, source).any(|gone| gone == it))
+            }
         }
 
         for version in &mut list {
@@ -172,7 +180,7 @@ pub fn of(sidecar: &Sidecar, revision: &Revision, joined_later: bool) -> PodHelp
     };
     if revision.number != sidecar.status.stable_revision {
         let rules = steps::rules(sidecar);
-        (helper.watch_seconds, helper.deadline_seconds) = (rules.watch_s(), rules.deadline_s);
+        (helper.watch_seconds, helper.deadline_seconds) = (rules.observation_s(), rules.deadline_s);
     }
 
     helper.set_role(Role::Current);
@@ -186,12 +194,14 @@ pub fn used_volumes(container: &Container) -> impl Iterator<Item = &String> {
 }
 
 /// Checks that the names of a version are free in a pod, and that the pod has the volumes which it mounts.
-pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), Obstacle> {
+pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), InjectionBlocker> {
     let spec = pod.spec();
     let check_owner = |what: &str, name: &str, owner: Option<&PodHelper>| match owner {
         Some(owner) if owner.source == version.source => Ok(()),
-        Some(owner) => Err(Reason::NameConflict.because(format!("the {what} {name:?} comes from {}", owner.source))),
-        None => Err(Reason::NameConflict.because(format!("the pod has a {what} {name:?} of its own"))),
+        Some(owner) => {
+            Err(BlockerReason::NameConflict.because(format!("the {what} {name:?} comes from {}", owner.source)))
+        }
+        None => Err(BlockerReason::NameConflict.because(format!("the pod has a {what} {name:?} of its own"))),
     };
 
     let name = version.name();
@@ -217,7 +227,7 @@ pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), Obstacle> {
     // The volume of another helper does not count, because it may go at any time.
     let is_there = |name: &str| has(&version.volumes, name) || (has(&spec.volumes, name) && owner_of(name).is_none());
     match version.container.iter().flat_map(used_volumes).find(|name| !is_there(name)) {
-        Some(name) => Err(Reason::MissingVolume.because(format!("the pod has no volume {name:?}"))),
+        Some(name) => Err(BlockerReason::MissingVolume.because(format!("the pod has no volume {name:?}"))),
         None => Ok(()),
     }
 }
@@ -226,7 +236,7 @@ pub fn check_names(pod: &Pod, version: &PodHelper) -> Result<(), Obstacle> {
 ///
 /// # Errors
 /// When the helper does not fit the pod, or makes it invalid.
-pub fn new_pod_with(pod: &Pod, version: PodHelper) -> Result<Pod, Obstacle> {
+pub fn new_pod_with(pod: &Pod, version: PodHelper) -> Result<Pod, InjectionBlocker> {
     check_names(pod, &version)?;
     let mut new = pod.clone();
     helpers::edit(&mut new, |list| {
@@ -243,7 +253,7 @@ pub fn new_pod_with(pod: &Pod, version: PodHelper) -> Result<Pod, Obstacle> {
         if problems.len() > own.len() {
             problems.retain(|problem| !own.contains(problem));
             let texts: Vec<String> = problems.iter().map(ToString::to_string).collect();
-            return Err(Reason::Invalid.because(texts.join("; ")));
+            return Err(BlockerReason::Invalid.because(texts.join("; ")));
         }
     }
 
@@ -304,7 +314,7 @@ fn inherit(version: &mut PodHelper, old: &PodHelper, pod: &Pod) {
     }
 }
 
-fn go_back(list: &mut [PodHelper], source: &str, on_trial: bool, pod: &Pod) {
+fn roll_back(list: &mut [PodHelper], source: &str, on_trial: bool, pod: &Pod) {
     let find = |role| pod.spec().helper_from(source, role);
     let (Some(failed), Some(_)) = (find(Role::Current), find(Role::Predecessor)) else { return };
     for version in list.iter_mut().filter(|version| version.source == source) {
@@ -326,7 +336,7 @@ fn go_back(list: &mut [PodHelper], source: &str, on_trial: bool, pod: &Pod) {
 
 /// The versions that can be dropped. A predecessor stays until the current version is ready, so that the way back needs
 /// no admission and finds its volumes. If the pod has gone back, the predecessor is the version that has failed.
-pub fn gone<'a>(pod: &'a Pod, source: &'a str) -> impl Iterator<Item = &'a PodHelper> {
+pub fn droppable<'a>(pod: &'a Pod, source: &'a str) -> impl Iterator<Item = &'a PodHelper> {
     let status = pod.status();
     let current = pod.spec().helper_from(source, Role::Current);
     let unready = current.filter(|current| !status.of_helper(current).is_some_and(|status| status.ready));

@@ -10,8 +10,8 @@ use minipod_proto::{
     v1::WakeRequest,
 };
 
-use super::services::Stopping;
-use crate::{ClusterView, SharedObject, owner::StoredDocument, pods, users};
+use super::services::ScaleToZeroWorkload;
+use crate::{ClusterView, SharedObject, consumers, owner::StoredDocument, pods};
 
 /// Whether a connection that a node holds is no use of the workload.
 pub(super) fn is_ignored(
@@ -53,13 +53,13 @@ pub fn common_to(workloads: &[StoredDocument], service: &Service, view: &dyn Clu
 }
 
 /// Whether no pod answers only because of sleep, and a visitor would wake one. `selected` has the Service's pods.
-pub fn is_asleep(stopping: &[Stopping], selected: &[SharedObject]) -> bool {
+pub fn is_asleep(stopping: &[ScaleToZeroWorkload], selected: &[SharedObject]) -> bool {
     let ready = pods::pods(selected).map(|(_, pod)| pod).filter(|pod| pods::is_active(pod) && pods::is_ready(pod));
     let mut endpoints = ready.filter(|pod| !stopping.iter().any(|workload| workload.withdraws(pod))).peekable();
     if endpoints.peek().is_some() {
         return endpoints.all(|pod| Depth::Freeze.is_reached_by(pod));
     }
-    stopping.iter().any(Stopping::is_asleep)
+    stopping.iter().any(ScaleToZeroWorkload::is_asleep)
 }
 
 /// The TCP ports of a Service that lead to ignored ports of the workload or of its helpers.
@@ -67,7 +67,7 @@ fn service_ports(ignored: &Ignored, workload: &StoredDocument, service: &Service
     if ignored.ports.is_empty() {
         return Vec::new();
     }
-    let Some(pod) = users::first_pod_of(&workload.object, view) else { return Vec::new() };
+    let Some(pod) = consumers::first_pod_of(&workload.object, view) else { return Vec::new() };
     let numbers: Vec<i64> = ignored.ports_of(&pod).into_iter().map(i64::from).collect();
     let tcp_ports = service.spec.ports.iter().filter(|port| port.protocol == Protocol::TCP);
     let ports =

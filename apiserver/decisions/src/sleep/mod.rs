@@ -27,9 +27,9 @@ use minipod_proto::{
     v1::{Object, ObjectMeta, Pod},
 };
 pub use requests::{kept_awake, with_conditions, with_denial, woken};
-pub use services::{Stopping, has_labels, selects, services_of, workloads_of};
+pub use services::{ScaleToZeroWorkload, has_labels, selects, services_of, workloads_of};
 pub use status::{SleepStatus, set_cannot_wake};
-pub use wake::{Wake, decide as decide_wake, decide_for_gateway, denies_gateways};
+pub use wake::{WakeDecision, decide as decide_wake, decide_for_gateway, denies_gateways};
 
 use crate::{ClusterView, ControllerPlan, MetadataChange, SharedObject, owner::StoredDocument, pods};
 
@@ -47,7 +47,7 @@ pub fn is_setting(annotation: &str) -> bool {
 }
 
 /// Whether a workload lacks running pods only because of its sleep.
-pub fn rests(workload: &StoredDocument) -> bool {
+pub fn is_down_for_sleep(workload: &StoredDocument) -> bool {
     let state = settings_of(workload.meta()).and_then(|_| Sleeping::of(workload.status_json())).map(|it| it.state);
     matches!(state, Some(State::Frozen | State::FallingAsleep | State::Stopped | State::Waking))
 }
@@ -61,12 +61,12 @@ pub fn awaits_predecessor(owned: &[SharedObject]) -> bool {
 #[must_use]
 pub fn explains_lack_of_pods(service: &str, view: &dyn ClusterView) -> bool {
     let Some(service) = view.get_typed::<Service>(service) else { return false };
-    Stopping::behind(&service, view).iter().any(Stopping::is_asleep)
+    ScaleToZeroWorkload::behind(&service, view).iter().any(ScaleToZeroWorkload::is_asleep)
 }
 
 /// The effect of a workload's stored state on its pods.
 #[derive(Default)]
-pub struct Order {
+pub struct SleepEffect {
     /// Whether the workload must have no pods.
     pub is_stopped: bool,
     /// Whether the next pods could not run, so that a stopped workload must not count as ready.
@@ -77,26 +77,26 @@ pub struct Order {
     is_exclusive: bool,
 }
 
-impl Order {
+impl SleepEffect {
     /// The order for the pods of a Deployment or a StatefulSet.
-    pub fn of(workload: &StoredDocument, view: &dyn ClusterView) -> Order {
-        let Some(Settings { after_s, depth, .. }) = settings_of(workload.meta()) else { return Order::default() };
+    pub fn of(workload: &StoredDocument, view: &dyn ClusterView) -> SleepEffect {
+        let Some(Settings { after_s, depth, .. }) = settings_of(workload.meta()) else { return SleepEffect::default() };
         let state = Sleeping::of(workload.status_json()).map_or(State::RollingOut, |it| it.state);
         if state == State::Refused {
-            return Order::default();
+            return SleepEffect::default();
         }
 
         let ports = services::target_ports(workload, view);
         // With `Stop` the controller keeps a hold, and the node hurries only the start of a pod that has the time.
-        let may_rest =
+        let may_sleep =
             state != State::RollingOut && (depth == Depth::Stop || Hold::of(workload.status_json()).is_none());
         let ignored = Ignored::of(workload.meta());
-        let sleep = PodSleep { after_seconds: may_rest.then_some(after_s), depth, ports, ignored };
+        let sleep = PodSleep { after_seconds: may_sleep.then_some(after_s), depth, ports, ignored };
         let is_stopped = depth == Depth::Stop && state == State::Stopped;
         let has_claims = || templates::pod_of(&workload.object).is_some_and(|pod| !claims::of_pod(&pod).is_empty());
         let strategy = workload.object.content::<Deployment>().map(|deployment| &deployment.spec.strategy);
         let recreates = strategy.is_some_and(|strategy| strategy.r#type == DeploymentStrategyType::Recreate);
-        Order {
+        SleepEffect {
             is_stopped,
             cannot_wake: CannotWake::of(workload.status_json()).is_some(),
             annotation: Some(sleep.to_annotation()),
@@ -105,12 +105,12 @@ impl Order {
     }
 
     /// A ReplicaSet follows its Deployment without a write between them, so that a wake takes less time.
-    pub fn of_replica_set(set: &StoredDocument, view: &dyn ClusterView) -> Order {
+    pub fn of_replica_set(set: &StoredDocument, view: &dyn ClusterView) -> SleepEffect {
         let deployment = set.meta().controller().and_then(|owner| {
             let found = view.get(Kind::Deployment, &set.key_of(&owner.name))?;
             (found.meta().uid == owner.uid && settings_of(found.meta()).is_some()).then_some(found)
         });
-        deployment.and_then(StoredDocument::of).map(|deployment| Order::of(&deployment, view)).unwrap_or_default()
+        deployment.and_then(StoredDocument::of).map(|deployment| SleepEffect::of(&deployment, view)).unwrap_or_default()
     }
 
     /// Gives a new pod its annotation.

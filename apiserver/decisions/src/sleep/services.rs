@@ -12,10 +12,10 @@ use minipod_proto::{
 };
 
 use super::{KINDS, settings_of};
-use crate::{ClusterView, owner::StoredDocument, pods, users};
+use crate::{ClusterView, consumers, owner::StoredDocument, pods};
 
 /// A workload with the depth `Stop` that a connection can wake.
-pub struct Stopping {
+pub struct ScaleToZeroWorkload {
     /// The Deployment or the StatefulSet.
     pub workload: StoredDocument,
     /// From its annotations.
@@ -24,20 +24,20 @@ pub struct Stopping {
     pub state: State,
 }
 
-impl Stopping {
+impl ScaleToZeroWorkload {
     /// The workloads behind a Service.
-    pub fn behind(service: &TypedObject<Service>, view: &dyn ClusterView) -> Vec<Stopping> {
-        Stopping::among(workloads_of(service, view))
+    pub fn behind(service: &TypedObject<Service>, view: &dyn ClusterView) -> Vec<ScaleToZeroWorkload> {
+        ScaleToZeroWorkload::among(workloads_of(service, view))
     }
 
     /// Those of these workloads.
-    pub fn among(workloads: Vec<StoredDocument>) -> Vec<Stopping> {
+    pub fn among(workloads: Vec<StoredDocument>) -> Vec<ScaleToZeroWorkload> {
         let read = |workload: StoredDocument| {
             let settings = settings_of(workload.meta()).filter(|settings| settings.depth == Depth::Stop)?;
             let state = Sleeping::of(workload.status_json())?.state;
             let has_replicas = workload.workload_fields()?.replicas > 0;
             let can_wake = has_replicas && state != State::Refused && !workload.is_terminating();
-            can_wake.then_some(Stopping { workload, settings, state })
+            can_wake.then_some(ScaleToZeroWorkload { workload, settings, state })
         };
         workloads.into_iter().filter_map(read).collect()
     }
@@ -74,7 +74,7 @@ pub fn services_of(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<Typ
 
 /// The TCP ports of a workload's pods that its Services lead to.
 pub(super) fn target_ports(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<u16> {
-    let Some(pod) = users::first_pod_of(&workload.object, view) else { return Vec::new() };
+    let Some(pod) = consumers::first_pod_of(&workload.object, view) else { return Vec::new() };
     let services = services_of(workload, view);
     let ports = services.iter().flat_map(|service| &service.spec.ports);
     let numbers = ports

@@ -10,16 +10,15 @@ use minipod_proto::{
     v1::{Pod, WakeRequest},
 };
 
-use super::{Stopping, ignored::is_ignored, services::has_labels};
+use super::{ScaleToZeroWorkload, ignored::is_ignored, services::has_labels};
 use crate::{
-    ClusterView, pods,
-    policies::{Connection, End, NamespacePolicies, address_of_gateway},
-    users,
+    ClusterView, consumers, pods,
+    policies::{Connection, ConnectionEnd, NamespacePolicies, address_of_gateway},
 };
 
 /// The effect of a [`WakeRequest`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum Wake {
+pub enum WakeDecision {
     /// No workload of the Service sleeps, or the request is about things that do not exist.
     Nothing,
     /// The connection is no use of the workloads, so the node refuses it.
@@ -43,59 +42,61 @@ pub enum Wake {
 /// The client of a connection.
 struct Client {
     /// The forms in which a pod may see it. Empty for a node, which reaches its own pods whatever the policies say.
-    ends: Vec<End>,
+    ends: Vec<ConnectionEnd>,
     name: String,
 }
 
 /// Judges a request that `node` has sent.
 #[must_use]
-pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake {
-    let Some(service) = view.get_typed::<Service>(&request.service) else { return Wake::Nothing };
-    let mut asleep = Stopping::behind(&service, view);
+pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> WakeDecision {
+    let Some(service) = view.get_typed::<Service>(&request.service) else { return WakeDecision::Nothing };
+    let mut asleep = ScaleToZeroWorkload::behind(&service, view);
     let ignoring = asleep.extract_if(.., |it| is_ignored(request, &it.workload, &service, view)).count();
     if ignoring > 0 && asleep.is_empty() {
-        return Wake::Ignored;
+        return WakeDecision::Ignored;
     }
 
     asleep.retain(|it| it.state.is_stopping());
-    let Ok(bridge) = request.bridge_address.parse() else { return Wake::Nothing };
+    let Ok(bridge) = request.bridge_address.parse() else { return WakeDecision::Nothing };
     let Some(client) = client_of(request, node, bridge, view).filter(|_| !asleep.is_empty()) else {
-        return Wake::Nothing;
+        return WakeDecision::Nothing;
     };
 
     let ports = &service.spec.ports;
-    let Some(port) = ports.iter().find(|port| port.port == i64::from(request.port)) else { return Wake::Nothing };
+    let Some(port) = ports.iter().find(|port| port.port == i64::from(request.port)) else {
+        return WakeDecision::Nothing;
+    };
     let of_receiver = NamespacePolicies::read(view, &service.meta().namespace);
     let is_allowed = |pod: &Pod| {
         // A webhook may add a port with this name. With the number 0, only the rules for all ports match.
         let port = pods::port_behind(port, pod).and_then(|target| u16::try_from(target.port()).ok()).unwrap_or(0);
 
         // The pod has no address yet. That of the bridge lies in the same range.
-        let to = End::of_pod(view, pod, bridge);
-        let passes = |from: &End| {
+        let to = ConnectionEnd::of_pod(view, pod, bridge);
+        let passes = |from: &ConnectionEnd| {
             let connection = Connection { from, to: &to, port };
-            let may_leave = || NamespacePolicies::read(view, &from.namespace).keep_in(connection).is_empty();
-            of_receiver.keep_out(connection).is_empty() && (from.namespace.is_empty() || may_leave())
+            let may_leave = || NamespacePolicies::read(view, &from.namespace).blocking_egress(connection).is_empty();
+            of_receiver.blocking_ingress(connection).is_empty() && (from.namespace.is_empty() || may_leave())
         };
         client.ends.is_empty() || client.ends.iter().any(passes)
     };
 
     let mut allowed = Vec::new();
     let mut denied = Vec::new();
-    for Stopping { workload, .. } in &asleep {
-        let mut pods = users::pods_of(&workload.object, view);
+    for ScaleToZeroWorkload { workload, .. } in &asleep {
+        let mut pods = consumers::pods_of(&workload.object, view);
         pods.retain(|pod| has_labels(pod, &service));
         let keys = if pods.iter().any(is_allowed) { &mut allowed } else { &mut denied };
         keys.extend(pods.first().map(|_| (workload.kind, workload.object.key())));
     }
 
     if !allowed.is_empty() {
-        return Wake::Workloads { keys: allowed, message: format!("{WOKEN_BY}{}", client.name) };
+        return WakeDecision::Workloads { keys: allowed, message: format!("{WOKEN_BY}{}", client.name) };
     }
 
     let target = format!("the port {} of the Service {}", request.port, service.name());
     let message = format!("a NetworkPolicy keeps {} from {target}, so its connection has woken nothing", client.name);
-    if denied.is_empty() { Wake::Nothing } else { Wake::Denied { keys: denied, message } }
+    if denied.is_empty() { WakeDecision::Nothing } else { WakeDecision::Denied { keys: denied, message } }
 }
 
 /// Whether NetworkPolicies keep all gateways from waking the workloads of a Service, at all ports that count as use.
@@ -110,9 +111,9 @@ pub fn denies_gateways(service: &TypedObject<Service>, view: &dyn ClusterView) -
     for gateway in nodes.iter().filter_map(|it| address_of_gateway(it.as_node()?)).take(MAX_GATEWAYS) {
         for port in ports.iter().filter_map(|it| u16::try_from(it.port).ok()) {
             match decide_for_gateway(gateway, &key, port, view) {
-                Wake::Denied { .. } => is_denied = true,
-                Wake::Ignored => {}
-                Wake::Nothing | Wake::Workloads { .. } => return false,
+                WakeDecision::Denied { .. } => is_denied = true,
+                WakeDecision::Ignored => {}
+                WakeDecision::Nothing | WakeDecision::Workloads { .. } => return false,
             }
         }
     }
@@ -122,7 +123,7 @@ pub fn denies_gateways(service: &TypedObject<Service>, view: &dyn ClusterView) -
 
 /// The decision that a visitor of the gateway with this address would meet.
 #[must_use]
-pub fn decide_for_gateway(gateway: Ipv4Addr, service: &str, port: u16, view: &dyn ClusterView) -> Wake {
+pub fn decide_for_gateway(gateway: Ipv4Addr, service: &str, port: u16, view: &dyn ClusterView) -> WakeDecision {
     let request = WakeRequest {
         service: service.to_owned(),
         port: port.into(),
@@ -140,10 +141,13 @@ fn client_of(request: &WakeRequest, node: &str, bridge: Ipv4Addr, view: &dyn Clu
         return Some(Client { ends: Vec::new(), name: format!("the node {node}") });
     }
     if request.is_gateway {
-        return Some(Client { ends: vec![End::of_gateway(view, address)], name: format!("the gateway of {node}") });
+        return Some(Client {
+            ends: vec![ConnectionEnd::of_gateway(view, address)],
+            name: format!("the gateway of {node}"),
+        });
     }
     if request.pod.is_empty() {
-        let ends = [address, bridge].map(|address| End::in_namespace(view, "", address));
+        let ends = [address, bridge].map(|address| ConnectionEnd::in_namespace(view, "", address));
         return Some(Client { ends: ends.into(), name: format!("{address} through the node {node}") });
     }
 
@@ -153,5 +157,5 @@ fn client_of(request: &WakeRequest, node: &str, bridge: Ipv4Addr, view: &dyn Clu
     // The readers of a workload must not learn the pods of other namespaces.
     let is_neighbour = request.service.split('/').next() == Some(pod.namespace());
     let name = if is_neighbour { format!("the pod {}", pod.name()) } else { address.to_string() };
-    Some(Client { ends: vec![End::of_pod(view, pod, address)], name })
+    Some(Client { ends: vec![ConnectionEnd::of_pod(view, pod, address)], name })
 }

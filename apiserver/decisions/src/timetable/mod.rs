@@ -10,7 +10,7 @@ pub use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use minipod_kube_schema::text;
 use minipod_proto::{problem::Problem, v1::Time};
-pub use schedule::{Around, Schedule};
+pub use schedule::{AdjacentTimes, Schedule};
 use serde_json::Value as Json;
 
 /// The annotation that keeps a CronJob's `lastScheduleTime` from before the clock was set back. That time may be right.
@@ -61,12 +61,12 @@ impl Timetable {
             (Rule::Extended(cron), Ok(now)) => {
                 let now = now.to_zoned_datetime(self.zone.clone());
                 let seconds = |zoned: ZonedDateTime| zoned.timestamp().as_second();
-                Around {
+                AdjacentTimes {
                     last_s: cron.find_previous_occurrence(&now, true).ok().map(seconds),
                     next_s: cron.find_next_occurrence(&now, false).ok().map(seconds),
                 }
             }
-            (Rule::Extended(_), Err(_)) => Around::default(),
+            (Rule::Extended(_), Err(_)) => AdjacentTimes::default(),
         };
         let time = |seconds: i64| Timestamp::from_second(seconds).ok().map(|_| Time::from_unix(seconds, 0));
         (around.last_s.and_then(time), around.next_s.and_then(time))

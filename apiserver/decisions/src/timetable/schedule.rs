@@ -129,14 +129,14 @@ impl Calendar {
         times
     }
 
-    fn around(&self, now_s: i64, zone: &TimeZone) -> Around {
-        let Ok(now) = Timestamp::from_second(now_s) else { return Around::default() };
+    fn around(&self, now_s: i64, zone: &TimeZone) -> AdjacentTimes {
+        let Ok(now) = Timestamp::from_second(now_s) else { return AdjacentTimes::default() };
         let today = zone.to_datetime(now).date();
         let days = |step: fn(Date) -> Option<Date>| {
             let dates = std::iter::successors(Some(today), move |date| step(*date)).take(SEARCHED_DAYS);
             dates.filter(|date| self.has_date(*date)).map(|date| self.times_of(date, zone).into_iter())
         };
-        Around {
+        AdjacentTimes {
             last_s: days(|date| date.yesterday().ok()).find_map(|times| times.filter(|time| *time <= now_s).max()),
             next_s: days(|date| date.tomorrow().ok()).find_map(|times| times.filter(|time| *time > now_s).min()),
         }
@@ -162,7 +162,7 @@ fn regular_midnight_s(date: Date, zone: &TimeZone) -> Option<i64> {
 
 /// The scheduled times on both sides of a moment, in seconds since the Unix epoch.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Around {
+pub struct AdjacentTimes {
     /// The last time up to the moment.
     pub last_s: Option<i64>,
     /// The first time after the moment.
@@ -219,13 +219,13 @@ impl Schedule {
 
     /// The times around `now_s`. The intervals of `@every` count from `since_s`.
     #[must_use]
-    pub fn around(&self, now_s: i64, since_s: i64, zone: &TimeZone) -> Around {
+    pub fn around(&self, now_s: i64, since_s: i64, zone: &TimeZone) -> AdjacentTimes {
         match &self.0 {
             Rule::Calendar(calendar) => calendar.around(now_s, zone),
             Rule::Every { interval_s } => {
                 let passed = now_s.saturating_sub(since_s).max(0) / interval_s;
                 let last_s = since_s + passed * interval_s;
-                Around { last_s: (passed > 0).then_some(last_s), next_s: last_s.checked_add(*interval_s) }
+                AdjacentTimes { last_s: (passed > 0).then_some(last_s), next_s: last_s.checked_add(*interval_s) }
             }
         }
     }

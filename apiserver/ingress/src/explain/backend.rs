@@ -6,8 +6,8 @@ use std::{
 };
 
 use minipod_decisions::{
-    policies::{Connection, End, NamespacePolicies, address_of},
-    sleep::{Wake, decide_for_gateway, explains_lack_of_pods},
+    policies::{Connection, ConnectionEnd, NamespacePolicies, address_of},
+    sleep::{WakeDecision, decide_for_gateway, explains_lack_of_pods},
 };
 use minipod_proto::Kind;
 use minipod_routing::{
@@ -147,8 +147,8 @@ fn policy(
         return;
     }
 
-    let senders: Vec<End> =
-        gateways.iter().take(MAX_GATEWAYS).map(|address| End::of_gateway(facts.view, *address)).collect();
+    let senders: Vec<ConnectionEnd> =
+        gateways.iter().take(MAX_GATEWAYS).map(|address| ConnectionEnd::of_gateway(facts.view, *address)).collect();
     let of_receivers = NamespacePolicies::read(facts.view, namespace);
     let of_senders = NamespacePolicies::read(facts.view, NAMESPACE);
     let pods = facts.view.list(Kind::Pod, namespace);
@@ -161,15 +161,15 @@ fn policy(
         let SocketAddr::V4(place) = endpoint else { continue };
         let pod = by_address.get(place.ip());
         let to = match pod {
-            Some(pod) => End::of_pod(facts.view, pod, *place.ip()),
-            None => End::in_namespace(facts.view, "", *place.ip()),
+            Some(pod) => ConnectionEnd::of_pod(facts.view, pod, *place.ip()),
+            None => ConnectionEnd::in_namespace(facts.view, "", *place.ip()),
         };
 
         for from in &senders {
             let connection = Connection { from, to: &to, port: place.port() };
-            kept_in.add(of_senders.keep_in(connection), *endpoint);
+            kept_in.add(of_senders.blocking_egress(connection), *endpoint);
             if pod.is_some() {
-                kept_out.add(of_receivers.keep_out(connection), *endpoint);
+                kept_out.add(of_receivers.blocking_ingress(connection), *endpoint);
             }
         }
     }
@@ -185,8 +185,9 @@ fn policy(
 
 /// A stopped workload has no endpoints, so this makes the decision that a request would meet.
 fn policy_of_wake(facts: &ExplanationFacts, service: &str, port: u16, gateways: &[Ipv4Addr], steps: &mut Steps) {
-    let is_denied =
-        |gateway: &Ipv4Addr| matches!(decide_for_gateway(*gateway, service, port, facts.view), Wake::Denied { .. });
+    let is_denied = |gateway: &Ipv4Addr| {
+        matches!(decide_for_gateway(*gateway, service, port, facts.view), WakeDecision::Denied { .. })
+    };
     if gateways.iter().take(MAX_GATEWAYS).any(is_denied) {
         let advice = format!("Its NetworkPolicies need this in spec.ingress: {{{}}}", from_gateway());
         steps.wrong("policy", format!("the gateway may not wake the workload. {advice}"));

@@ -6,7 +6,7 @@ mod choice;
 use std::collections::BTreeMap;
 
 use minipod_api_types::{ClusterView, CronJob, Job, SharedObject};
-use minipod_decisions::{jobs, owner::StoredDocument, timetable::next_time, users};
+use minipod_decisions::{consumers, jobs, owner::StoredDocument, timetable::next_time};
 use minipod_proto::{
     Kind, Resource, claims,
     v1::{Pod, Time},
@@ -155,7 +155,7 @@ fn refusals(suspects: &Suspects, look: &mut Look) -> Vec<Finding> {
 fn lacks_pods(workload: &SharedObject) -> bool {
     // A quota is a usual way to limit a large Job, which goes on all the same.
     if let Some(job) = workload.content::<Job>() {
-        return job.status.active == 0 && !job.spec.suspend() && jobs::end(&job.status).is_none();
+        return job.status.active == 0 && !job.spec.suspend() && jobs::outcome(&job.status).is_none();
     }
     workload.content::<CronJob>().is_some_and(|cron| !cron.spec.suspend && cron.status.active.is_empty())
         || PodCounts::of(workload).is_some_and(|counts| counts.present < counts.wanted)
@@ -287,7 +287,7 @@ impl<'a> Case<'a> {
         let cannot_wake = self.findings.iter().any(|finding| finding.problem.id.kind == ProblemKind::CannotWake);
         if cannot_wake
             && !self.is_explained
-            && let Some(stand_in) = subject.get(view).and_then(|stored| users::first_pod_of(&stored, view))
+            && let Some(stand_in) = subject.get(view).and_then(|stored| consumers::first_pod_of(&stored, view))
             && let Some(obstacle) = self.obstacle(subject, &stand_in, nodes, view)
         {
             obstacle.charge(subject, nodes);

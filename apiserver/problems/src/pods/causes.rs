@@ -4,7 +4,7 @@
 use minipod_api_types::ClusterView;
 use minipod_decisions::{
     needed_config,
-    pod_stage::{crash, describe_end, ends, has_begun, stage_of_container},
+    pod_stage::{crash, describe_termination, has_begun, stage_of_container, terminations},
 };
 use minipod_proto::{
     Resource, resize,
@@ -50,10 +50,10 @@ fn of_last_failure(pod: &Pod, spec: &Container, status: &ContainerStatus) -> Opt
     let (_, end) = crash(pod, spec, status)?;
     if end.exit_code == 0 && has_ended_itself(spec, end) {
         let advice = "but its pod wants it to keep running; a task that ends belongs in a Job";
-        return Some(format!("{}, {advice}", describe_end(spec, end)));
+        return Some(format!("{}, {advice}", describe_termination(spec, end)));
     }
     if end.reason != "OOMKilled" {
-        return Some(describe_end(spec, end));
+        return Some(describe_termination(spec, end));
     }
 
     let own_limit = spec.resources.as_ref().and_then(|resources| resources.limits.get(MEMORY));
@@ -77,7 +77,8 @@ fn of_failed_pod(pod: &Pod) -> (String, String) {
         None if status.reason.is_empty() => "the pod has failed".to_owned(),
         None => format!("the pod has failed ({}): {}", status.reason, status.message),
     };
-    let has_run = failed.filter(|(_, status)| ends(status).next().is_some_and(|end| end.reason != "StartError"));
+    let has_run =
+        failed.filter(|(_, status)| terminations(status).next().is_some_and(|end| end.reason != "StartError"));
     (cause, has_run.map(|(spec, _)| spec.name.clone()).unwrap_or_default())
 }
 

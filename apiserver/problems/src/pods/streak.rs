@@ -2,7 +2,7 @@
 
 use minipod_clock::Timers;
 use minipod_decisions::{
-    pod_stage::{crash, ends, is_init, started_at},
+    pod_stage::{crash, is_init, started_at, terminations},
     pods::is_active,
 };
 use minipod_proto::{
@@ -64,7 +64,7 @@ impl Streak {
     ) -> Option<Streak> {
         let (exits, end) = crash(pod, spec, status).filter(|_| is_active(pod))?;
         let may_finish = is_init(pod, spec) || !(spec.is_sidecar() || restarts_always(pod));
-        if may_finish && ends(status).next().is_some_and(|newest| newest.exit_code == 0) {
+        if may_finish && terminations(status).next().is_some_and(|newest| newest.exit_code == 0) {
             return None;
         }
 

@@ -4,7 +4,7 @@ use minipod_clock::Timers;
 use minipod_decisions::{
     pod_stage::{self, is_init, started_at},
     pods::is_ready,
-    release_judge::LACKS_IMAGE,
+    rollout_analysis::LACKS_IMAGE,
 };
 use minipod_proto::{
     Phase, Resource, defaults, node_loss, sleep,

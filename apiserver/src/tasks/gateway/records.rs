@@ -14,7 +14,7 @@ use minipod_apiserver_write::{
     registry::UpdateDecision,
     request::{Operation, WriteRequest},
 };
-use minipod_decisions::exposure::{self, Place, Port};
+use minipod_decisions::exposure::{self, ExposedAt, Port};
 use minipod_proto::{
     Kind,
     v1::{ConfigMap, Object, ObjectMeta},
@@ -103,10 +103,10 @@ impl StoredHosts {
 /// The key of a Service that asks for a TCP port of the nodes.
 pub(super) fn rival(cache: &Cache, nodes: &BTreeSet<Ipv4Addr>, port: u16) -> Option<String> {
     let port = Port { protocol: "TCP".to_owned(), number: port.into() };
-    let is_on_nodes = |place: &Place| match place {
-        Place::Nodes => exposure::is_balancer_on(cache),
-        Place::Address(IpAddr::V4(address)) => nodes.contains(address),
-        Place::Address(IpAddr::V6(_)) => false,
+    let is_on_nodes = |place: &ExposedAt| match place {
+        ExposedAt::Nodes => exposure::is_balancer_on(cache),
+        ExposedAt::Address(IpAddr::V4(address)) => nodes.contains(address),
+        ExposedAt::Address(IpAddr::V6(_)) => false,
     };
     exposure::others_with_ports(cache, "", [port.number]).into_iter().find_map(|exposure| {
         (exposure.ports.contains(&port) && exposure.places.iter().any(is_on_nodes)).then_some(exposure.key)

@@ -25,7 +25,7 @@ use minipod_apiserver_ingress::{
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_clock::Timers;
 use minipod_controllers::{address_pool, network::service_of};
-use minipod_decisions::{exposure, service_ranges::further_ranges};
+use minipod_decisions::{exposure, service_ranges::additional_ranges};
 use minipod_proto::{Kind, v1::Time};
 use minipod_routing::{HOSTS, NAMESPACE, PORTS, SETTINGS, gateway_api::Source, pool};
 use tokio::sync::watch;
@@ -239,7 +239,7 @@ impl GatewayState {
         let choice = self.settings.nodes.clone();
         self.nodes = if self.is_active { Nodes::load(&chain.registry.cache, choice) } else { Nodes::default() };
         let ranges = [cluster.pods.addresses(), cluster.services.addresses()];
-        let further = further_ranges(&*chain.registry.cache, cluster.pods.addresses());
+        let further = additional_ranges(&*chain.registry.cache, cluster.pods.addresses());
         self.network = Network {
             ranges: ranges.into_iter().chain(further.iter().map(|range| range.network)).collect(),
             nodes: self.nodes.addresses(),

@@ -12,7 +12,7 @@ use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_decisions::{
     exposure::{ADDED_AT, Exposure},
-    service_ranges::further_ranges,
+    service_ranges::additional_ranges,
 };
 use minipod_proto::{Kind, problem::Problem, v1::ObjectMeta};
 use serde_json::Value as Json;
@@ -163,7 +163,7 @@ impl FurtherAddresses {
     /// Waits for the cache, because one `apply` may create a ServiceCIDR and its Services.
     async fn read(registry: &Registry, settings: Settings) -> Result<FurtherAddresses, ApiError> {
         registry.catch_up().await?;
-        let all = further_ranges(&*registry.cache, settings.pods.addresses());
+        let all = additional_ranges(&*registry.cache, settings.pods.addresses());
         let networks = all.into_iter().filter(|range| !range.is_terminating).map(|range| range.network);
         let ranges = networks.map(|it| it.network().to_bits() + 1..it.broadcast().to_bits()).collect();
         let mut withheld = exposure::outer_addresses(registry);

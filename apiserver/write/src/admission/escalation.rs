@@ -5,7 +5,7 @@ use minipod_api_types::Service;
 use minipod_apiserver_auth::{AccessControl, permissions::Permission, roles};
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_decisions::exposure::{Exposure, Place};
+use minipod_decisions::exposure::{ExposedAt, Exposure};
 use minipod_identity::{User, rbac::RoleBinding, user::MASTERS};
 use minipod_proto::Kind;
 use serde::de::DeserializeOwned;
@@ -63,7 +63,7 @@ fn check_external_ips(
     let after = exposure(new);
     let has_new_port = after.ports.iter().any(|port| !before.ports.contains(port));
 
-    for ip in after.external_ips().filter(|ip| has_new_port || !before.places.contains(&Place::Address(*ip))) {
+    for ip in after.external_ips().filter(|ip| has_new_port || !before.places.contains(&ExposedAt::Address(*ip))) {
         let namespace = new.meta().namespace.clone();
         let name = ip.to_string();
         let permission = Permission { namespace, name, ..Permission::new("use", "minipod.dev", "externalips") };

@@ -9,8 +9,8 @@ use std::{
 use minipod_api_types::{ClusterView, Service};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::{
-    exposure::{self, BALANCER_SWITCH, Exposure, Place, SWITCH_NAMESPACE},
-    service_ranges::further_ranges,
+    exposure::{self, BALANCER_SWITCH, ExposedAt, Exposure, SWITCH_NAMESPACE},
+    service_ranges::additional_ranges,
 };
 use minipod_proto::{
     Kind,
@@ -32,9 +32,9 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
 
     let settings = registry.settings.get();
     let servers = server_ports(registry);
-    let further = further_ranges(&*registry.cache, settings.pods.addresses());
+    let further = additional_ranges(&*registry.cache, settings.pods.addresses());
     for ip in new.external_ips() {
-        let place = Place::Address(ip);
+        let place = ExposedAt::Address(ip);
         let range = match ip {
             _ if old.places.contains(&place) => None,
             IpAddr::V4(ip) if settings.pods.contains(ip) => Some(format!("{}, the range of pods", settings.pods)),
@@ -130,8 +130,8 @@ fn node_port_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Ve
     problems
 }
 
-fn is_on_nodes(registry: &Registry, place: Place) -> bool {
-    let Place::Address(ip) = place else { return exposure::is_balancer_on(&*registry.cache) };
+fn is_on_nodes(registry: &Registry, place: ExposedAt) -> bool {
+    let ExposedAt::Address(ip) = place else { return exposure::is_balancer_on(&*registry.cache) };
     let ip = ip.to_string();
     let nodes = registry.cache.all(Kind::Node);
     nodes.iter().filter_map(|node| node.object.as_node()).any(|node| node.address("InternalIP") == Some(ip.as_str()))

@@ -7,7 +7,7 @@ use minipod_apiserver_cache::Filter;
 use minipod_apiserver_http::notes::{self, Violation};
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_decisions::users;
+use minipod_decisions::consumers;
 use minipod_proto::{
     Kind, Resource,
     v1::{Object, ObjectMeta, Pod},
@@ -97,7 +97,7 @@ fn check_existing_pods(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft
 
     let (entries, _) = registry.cache.list(Kind::Pod, &Filter::parse(Kind::Pod, &new.meta().name, "", "")?);
     let pods = entries.iter().take(CHECKED_PODS).filter_map(|entry| entry.object.as_pod());
-    let stand_ins = users::stand_ins(&*registry.cache, &new.meta().name);
+    let stand_ins = consumers::placeholder_pods(&*registry.cache, &new.meta().name);
     let warning = warn_of_existing(enforced, pods.chain(&stand_ins));
     notes::add(|notes| notes.warnings.extend(warning));
     if entries.len() > CHECKED_PODS {

@@ -7,7 +7,7 @@ use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::{ObjectDraft, Subresource};
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_decisions::users;
+use minipod_decisions::consumers;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
@@ -61,7 +61,7 @@ impl WriteChain {
             return;
         }
         let Some(claim) = deleted.object.as_ref().and_then(Object::as_claim) else { return };
-        let Some(holder) = users::stopped_holder(&*self.registry.cache, claim) else { return };
+        let Some(holder) = consumers::stopped_holder(&*self.registry.cache, claim) else { return };
 
         let warning = format!(
             "{holder} cannot wake with the deleted claim {}. The claim and its data stay until you \

@@ -9,8 +9,8 @@ use minipod_apiserver_storage::error::{ApiError, ignore_not_found};
 use minipod_decisions::{
     ObjectRef,
     sidecar::{
-        Setback, TemplateTrial,
-        versions::{self, HelperChange, Obstacle, Reason},
+        FailedSidecarChange, TemplateTrial,
+        versions::{self, BlockerReason, InjectionBlocker, SidecarChange},
     },
 };
 use minipod_proto::{
@@ -34,9 +34,9 @@ impl WriteChain {
     pub fn change_helper<'a>(
         &'a self,
         target: &'a ObjectRef,
-        mut change: HelperChange,
+        mut change: SidecarChange,
         dry_run: bool,
-    ) -> BoxFuture<'a, Result<(), Setback>> {
+    ) -> BoxFuture<'a, Result<(), FailedSidecarChange>> {
         Box::pin(async move {
             let registry = &*self.registry;
 
@@ -48,21 +48,21 @@ impl WriteChain {
             };
 
             let revision = change.revision(pod);
-            if let HelperChange::Install(version) = &mut change {
+            if let SidecarChange::Install(version) = &mut change {
                 match self.admit_version(pod, version).await {
                     Ok(admitted) => **version = admitted,
                     Err(obstacle) => {
                         // The pod may predate the rule that rejects it. The revision is to blame only if the pod is
                         // admitted without it.
                         let blames_revision =
-                            obstacle.reason == Reason::Refused && self.trial(as_new(pod), "").await.is_ok();
-                        return Err(Setback { revision, obstacle, blames_revision, at: registry.now() });
+                            obstacle.reason == BlockerReason::Refused && self.trial(as_new(pod), "").await.is_ok();
+                        return Err(FailedSidecarChange { revision, obstacle, blames_revision, at: registry.now() });
                     }
                 }
 
                 if let Err(obstacle) = self.charge_change(pod, &change, dry_run).await {
-                    let blames_revision = obstacle.reason == Reason::Refused;
-                    return Err(Setback { revision, obstacle, blames_revision, at: registry.now() });
+                    let blames_revision = obstacle.reason == BlockerReason::Refused;
+                    return Err(FailedSidecarChange { revision, obstacle, blames_revision, at: registry.now() });
                 }
             }
 
@@ -78,7 +78,7 @@ impl WriteChain {
                 registry.modify_without_admission(Kind::Pod, &target.key, decide).await.map(drop)
             };
 
-            ignore_not_found(written).map_err(|error| Setback {
+            ignore_not_found(written).map_err(|error| FailedSidecarChange {
                 revision,
                 obstacle: obstacle_of(&error),
                 blames_revision: false,
@@ -90,7 +90,7 @@ impl WriteChain {
     /// Applies a change that was planned for the `cached` pod to the `stored` one. `None` if there is nothing to write.
     fn apply_change(
         &self,
-        change: &HelperChange,
+        change: &SidecarChange,
         target: &ObjectRef,
         cached: &Pod,
         stored: &Object,
@@ -113,8 +113,10 @@ impl WriteChain {
             let otherwise = self.try_new_pod(&trial.without).await.err().map(|error| obstacle_of(&error).reason);
 
             let is_to_blame = match refusal.reason {
-                Reason::Refused | Reason::Invalid => matches!(otherwise, None | Some(Reason::NoRoom)),
-                Reason::NoRoom => trial.needs_quota && otherwise.is_none(),
+                BlockerReason::Refused | BlockerReason::Invalid => {
+                    matches!(otherwise, None | Some(BlockerReason::NoRoom))
+                }
+                BlockerReason::NoRoom => trial.needs_quota && otherwise.is_none(),
                 _ => false,
             };
             is_to_blame.then_some(refusal.message)
@@ -133,7 +135,7 @@ impl WriteChain {
     }
 
     /// The version as admission leaves it.
-    async fn admit_version(&self, pod: &Pod, version: &PodHelper) -> Result<PodHelper, Obstacle> {
+    async fn admit_version(&self, pod: &Pod, version: &PodHelper) -> Result<PodHelper, InjectionBlocker> {
         let candidate = versions::new_pod_with(&as_new(pod), version.clone())?;
         let admitted = self.trial(candidate, &version.source).await.map_err(|error| obstacle_of(&error))?;
 
@@ -141,7 +143,7 @@ impl WriteChain {
             .as_pod()
             .and_then(|pod| pod.spec().helper_from(&version.source, Role::Current))
             .cloned()
-            .ok_or_else(|| Reason::Refused.because("admission has removed the helper"))
+            .ok_or_else(|| BlockerReason::Refused.because("admission has removed the helper"))
     }
 
     /// Runs the steps of a creation. Of their changes, only those to the helper from `source` count.
@@ -155,7 +157,7 @@ impl WriteChain {
     }
 
     /// Charges the quotas for what the new version needs beyond the old one.
-    async fn charge_change(&self, pod: &Pod, change: &HelperChange, dry_run: bool) -> Result<(), Obstacle> {
+    async fn charge_change(&self, pod: &Pod, change: &SidecarChange, dry_run: bool) -> Result<(), InjectionBlocker> {
         let quotas = quota::quotas_for(&self.registry.cache, Kind::Pod, pod.namespace());
         if quotas.is_empty() {
             return Ok(());
@@ -183,15 +185,17 @@ fn trial_request() -> WriteRequest<'static> {
     WriteRequest { origin: Origin::Trial, ..request }
 }
 
-fn obstacle_of(error: &ApiError) -> Obstacle {
+fn obstacle_of(error: &ApiError) -> InjectionBlocker {
     let reason = match error {
-        ApiError::Budget { detail, .. } => return Reason::DisruptionBudget.because(detail),
-        ApiError::NoRoom { .. } => Reason::NoRoom,
-        ApiError::Forbidden(message) if message.starts_with(minipod_decisions::quota::EXCEEDED) => Reason::NoRoom,
-        ApiError::Forbidden(_) | ApiError::Refused { code: ..500, .. } => Reason::Refused,
-        ApiError::Denied(denial) if denial.code < 500 => Reason::Refused,
-        ApiError::Invalid(_) | ApiError::TooLarge(_) => Reason::Invalid,
-        _ => Reason::Delayed,
+        ApiError::Budget { detail, .. } => return BlockerReason::DisruptionBudget.because(detail),
+        ApiError::NoRoom { .. } => BlockerReason::NoRoom,
+        ApiError::Forbidden(message) if message.starts_with(minipod_decisions::quota::EXCEEDED) => {
+            BlockerReason::NoRoom
+        }
+        ApiError::Forbidden(_) | ApiError::Refused { code: ..500, .. } => BlockerReason::Refused,
+        ApiError::Denied(denial) if denial.code < 500 => BlockerReason::Refused,
+        ApiError::Invalid(_) | ApiError::TooLarge(_) => BlockerReason::Invalid,
+        _ => BlockerReason::Delayed,
     };
     reason.because(error.to_string())
 }

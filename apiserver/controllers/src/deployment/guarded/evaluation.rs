@@ -11,7 +11,7 @@ use super::{
 use crate::{
     ControllerPlan, PlanContext, SharedObject,
     owner::{count, created_ms, hash_for_name},
-    release_judge::{self, Before, Evidence, Finding, Probes, Rules, State},
+    rollout_analysis::{self, PodEvidence, PodFinding, PriorHealth, ProbeResults, RolloutRules, UpdatedPodState},
 };
 
 /// How long a pod may lack room, admission or a ConfigMap. A refused creation is repeated after at most 20 s.
@@ -64,7 +64,7 @@ pub(super) struct ReplicaSetEvaluation<'a> {
     pub lacks_pods: bool,
     /// Whether the refusal is about the copy of a ConfigMap or a Secret.
     pub lacks_copy: bool,
-    pub rules: Rules,
+    pub rules: RolloutRules,
     /// Whether the old pods run and none of them is ready. A lost readiness then has a common cause.
     pub is_stable_down: bool,
     /// Whether pods are ending, which gives their room and their quota back.
@@ -84,20 +84,20 @@ impl ReplicaSetEvaluation<'_> {
         self.note_changes(progress);
 
         // A pod without room holds no step, because the end of the step makes room.
-        let placed = self.pods.iter().filter(|seen| seen.stage != PodStage::NoRoom);
-        let evidence: Vec<Evidence> = placed.map(|seen| self.evidence(seen, progress, plan)).collect();
-        let evidence: Vec<&Evidence> = evidence.iter().collect();
-        if let Some((pod, cause)) = release_judge::blame(&evidence, false, rules, now) {
+        let placed = self.pods.iter().filter(|seen| seen.stage != PodStage::Unschedulable);
+        let evidence: Vec<PodEvidence> = placed.map(|seen| self.evidence(seen, progress, plan)).collect();
+        let evidence: Vec<&PodEvidence> = evidence.iter().collect();
+        if let Some((pod, cause)) = rollout_analysis::blame(&evidence, false, rules, now) {
             let culprit = self.pods.iter().find(|seen| seen.pod.uid() == pod.uid());
             let detail = culprit.filter(|seen| seen.stage == PodStage::Ended).map(|seen| format!(": {}", seen.why));
             return EvaluationResult::Failed(RolloutFailure::new(&(cause + &detail.unwrap_or_default()), culprit));
         }
 
-        let wait = release_judge::wait(&evidence, rules, now);
+        let wait = rollout_analysis::wait(&evidence, rules, now);
         wait.and_then(|wait| wait.until).into_iter().for_each(|until| plan.wake_at(until));
 
         // The judge leaves a long pause to its caller.
-        let watch_s = self.ready().map(|seen| seen.seconds_to_be_killed().max(rules.watch_s())).max();
+        let watch_s = self.ready().map(|seen| seen.seconds_to_be_killed().max(rules.observation_s())).max();
         let end = watch_s.map(|watch_s| timer_start(progress.ready_since_ms, self.context).plus_seconds(watch_s));
         if wait.is_some() || end.is_some_and(|end| !self.context.has_come(end, plan)) {
             // A second watch of proved pods, after a start of the API server, is no progress.
@@ -130,34 +130,39 @@ impl ReplicaSetEvaluation<'_> {
         seen: &ObservedPod<'p>,
         progress: &RolloutProgress,
         plan: &mut ControllerPlan,
-    ) -> Evidence<'p> {
+    ) -> PodEvidence<'p> {
         let context = self.context;
         let why = seen.why.clone();
         let since = timer_start(seen.since_ms.max(progress.since_ms), context);
         let mut has_lasted = |seconds: i64| context.has_come(since.plus_seconds(seconds), plan);
 
         // The first release has no pods to protect, so it does not wait for a readiness probe that has just passed.
-        let (before, probes) =
-            if self.rules.has_predecessor { (Before::Well, Probes::Unreported) } else { (Before::New, Probes::Passed) };
+        let (before, probes) = if self.rules.has_predecessor {
+            (PriorHealth::Healthy, ProbeResults::Unreported)
+        } else {
+            (PriorHealth::New, ProbeResults::Passed)
+        };
         let state = match seen.stage {
-            PodStage::Ready => State::Up { since: timer_start(progress.ready_since_ms, context), probes },
-            PodStage::Crashed | PodStage::LacksImage => State::Settled(Finding::Broken(why)),
-            PodStage::Misconfigured if has_lasted(BLOCKED_TIMEOUT_S) => State::Settled(Finding::Broken(why)),
-            PodStage::NoLongerReady if !self.is_stable_down && !has_lasted(self.rules.deadline_s) => {
-                State::Settled(Finding::Harmed(why))
+            PodStage::Ready => UpdatedPodState::Up { since: timer_start(progress.ready_since_ms, context), probes },
+            PodStage::Crashed | PodStage::LacksImage => UpdatedPodState::Settled(PodFinding::Broken(why)),
+            PodStage::Misconfigured if has_lasted(BLOCKED_TIMEOUT_S) => {
+                UpdatedPodState::Settled(PodFinding::Broken(why))
             }
-            PodStage::Ended => State::Settled(Finding::PodFailed),
-            PodStage::AwaitsUpload => State::Changing { since: context.now },
-            PodStage::NoRoom | PodStage::Starting | PodStage::Misconfigured | PodStage::NoLongerReady => {
-                State::Unready { since, why }
+            PodStage::NoLongerReady if !self.is_stable_down && !has_lasted(self.rules.deadline_s) => {
+                UpdatedPodState::Settled(PodFinding::AppFailed(why))
+            }
+            PodStage::Ended => UpdatedPodState::Settled(PodFinding::PodFailed),
+            PodStage::AwaitsUpload => UpdatedPodState::Changing { since: context.now },
+            PodStage::Unschedulable | PodStage::Starting | PodStage::Misconfigured | PodStage::NoLongerReady => {
+                UpdatedPodState::Unready { since, why }
             }
         };
-        Evidence { pod: seen.pod, workload: String::new(), before, state }
+        PodEvidence { pod: seen.pod, workload: String::new(), before, state }
     }
 
     /// The lack of room or the refusal that has stopped all progress for too long.
     fn blocked_failure(&self, progress: &mut RolloutProgress, plan: &mut ControllerPlan) -> Option<RolloutFailure> {
-        let homeless = self.pods.iter().find(|seen| seen.stage == PodStage::NoRoom);
+        let homeless = self.pods.iter().find(|seen| seen.stage == PodStage::Unschedulable);
         let (cause, is_final) = match (self.refusal, homeless) {
             (Some(refusal), _) if self.lacks_copy => {
                 let need =

@@ -10,7 +10,7 @@ use minipod_proto::{
     v1::{Container, Pod, Time},
 };
 
-use crate::{ClusterView, PlanContext, needed_config, release_judge::seconds_to_fail};
+use crate::{ClusterView, PlanContext, needed_config, rollout_analysis::seconds_to_fail};
 
 /// The reason of a pod that its node has ended, for example because a volume was full.
 const EVICTED: &str = "Evicted";

@@ -24,7 +24,7 @@ use crate::{
     ControllerPlan, PlanContext, SharedObject,
     owner::count,
     pods,
-    release_judge::{EXITS_OF_A_START, Rules},
+    rollout_analysis::{ALLOWED_STARTUP_EXITS, RolloutRules},
     sources::CopiesOfSet,
 };
 
@@ -147,7 +147,7 @@ impl<'a> PhaseInputs<'a> {
         };
 
         let stable = self.find(&record.verdict.stable);
-        let rules = Rules {
+        let rules = RolloutRules {
             subject: "the revision",
             pause_s: self.settings.watch_s.into(),
             deadline_s: self.deployment.spec().progress_deadline_seconds(),
@@ -179,7 +179,7 @@ impl<'a> PhaseInputs<'a> {
         if needs_proof {
             let after_failure = self.after_failure(record);
             // A quick verdict helps only where the old pods can return.
-            let of_start = if after_failure == ReleasePhase::GoingBack { 0 } else { EXITS_OF_A_START };
+            let of_start = if after_failure == ReleasePhase::GoingBack { 0 } else { ALLOWED_STARTUP_EXITS };
             let owned = self.pods_of(&name, record);
             let evaluation = self.evaluation(&name, &owned, record.progress.forgiven_exits.max(of_start), record);
             let ready = count(evaluation.ready());
@@ -263,7 +263,7 @@ impl<'a> PhaseInputs<'a> {
     /// Why the pods of the stable revision do not return.
     fn fault_of_stable(&self, record: &mut RolloutRecord, plan: &mut ControllerPlan) -> Option<RolloutFailure> {
         let owned = self.pods_of(&record.verdict.stable, record);
-        let mut evaluation = self.evaluation(&record.verdict.stable, &owned, EXITS_OF_A_START, record);
+        let mut evaluation = self.evaluation(&record.verdict.stable, &owned, ALLOWED_STARTUP_EXITS, record);
         evaluation.pods.retain(|seen| !pods::is_ready(seen.pod));
         let deadline_s = evaluation.rules.deadline_s;
         let has_unready_pod = !evaluation.pods.is_empty();

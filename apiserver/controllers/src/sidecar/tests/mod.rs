@@ -12,7 +12,7 @@ use minipod_proto::{
 };
 use serde_json::json;
 
-use super::{versions::Reason, *};
+use super::{versions::BlockerReason, *};
 use crate::fake::Objects;
 
 struct World {
@@ -145,9 +145,13 @@ impl World {
         for (target, change) in &changes {
             let pod = self.pods.iter_mut().find(|pod| pod.key() == target.key).expect("a pod");
             if self.lacking_capacity.contains(&pod.name()) {
-                let obstacle = Reason::NoRoom.because("full");
-                let setback =
-                    Setback { revision: change.revision(pod), obstacle, blames_revision: false, at: self.now };
+                let obstacle = BlockerReason::NoRoom.because("full");
+                let setback = FailedSidecarChange {
+                    revision: change.revision(pod),
+                    obstacle,
+                    blames_revision: false,
+                    at: self.now,
+                };
                 self.memory.failed_updates.insert(target.uid.clone(), setback);
             } else {
                 *pod = change.apply(pod, self.now).expect("the helper fits");

@@ -11,7 +11,7 @@ use minipod_proto::{
 
 use super::{
     claims::node_of,
-    pods::{complete, sleepers},
+    pods::{complete, workloads_with_sleep},
 };
 use crate::ClusterView;
 
@@ -32,7 +32,7 @@ pub fn needed_among(view: &dyn ClusterView, node: &str, references: Vec<String>)
     };
 
     // A real pod replaces no stand-in here: after the next stop, its successor may get another node.
-    let stopped = sleepers(view, "").into_iter().filter(|workload| templates::may_stop(workload));
+    let stopped = workloads_with_sleep(view, "").into_iter().filter(|workload| templates::may_stop(workload));
     let of_stopped = stopped.flat_map(|workload| {
         let pods = templates::pods_of(&workload).into_iter().filter(may_run_here).collect();
         complete(pods, view).into_iter().flat_map(|pod| images::keys_of_spec(pod.spec()))

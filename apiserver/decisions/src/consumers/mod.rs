@@ -10,4 +10,4 @@ mod pods;
 
 pub use claims::{ClaimUsers, idle_templates, node_of, stopped_holder};
 pub use images::{named_among, needed_among};
-pub use pods::{first_pod_of, pods_of, sleepers, stand_ins};
+pub use pods::{first_pod_of, placeholder_pods, pods_of, workloads_with_sleep};

@@ -1,5 +1,5 @@
 //! Judges a release by its pods, and decides how many of them may change at a time. The caller knows what is released,
-//! and turns each changed pod into [`Evidence`].
+//! and turns each changed pod into [`PodEvidence`].
 //!
 //! | file | what it decides |
 //! |---|---|
@@ -14,7 +14,10 @@ mod tests;
 mod verdict;
 
 pub use self::{
-    evidence::{Before, EXITS_OF_A_START, Evidence, Finding, LACKS_IMAGE, Probes, Rules, State, seconds_to_fail},
-    pace::{Hold, Pace, Seat},
-    verdict::{Verdict, Wait, blame, judge, wait},
+    evidence::{
+        ALLOWED_STARTUP_EXITS, LACKS_IMAGE, PodEvidence, PodFinding, PriorHealth, ProbeResults, RolloutRules,
+        UpdatedPodState, seconds_to_fail,
+    },
+    pace::{RolloutPacer, UpdateBlocker, UpdateSlot},
+    verdict::{PendingVerdict, RolloutVerdict, blame, evaluate, wait},
 };

@@ -16,7 +16,7 @@ const DEFAULT_LIMIT: Amount = Amount::Percent(25);
 
 /// The part that a pod has in the limit of its workload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Seat {
+pub enum UpdateSlot {
     /// The pod does not count against the limit.
     Free,
     /// The pod is changing, or is not proved yet.
@@ -27,15 +27,15 @@ pub enum Seat {
 
 /// Why a pod may not change now.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Hold {
+pub enum UpdateBlocker {
     /// Other pods of its workload come first.
-    Turn,
+    WorkloadLimit,
     /// A disruption budget forbids it, with this message.
     Budget(String),
 }
 
 #[derive(Default)]
-struct Load {
+struct SlotUsage {
     pods: usize,
     taken: usize,
     is_blocked: bool,
@@ -48,29 +48,29 @@ struct Budget {
 }
 
 /// The room for changes in one plan.
-pub struct Pace<'a> {
+pub struct RolloutPacer<'a> {
     view: &'a dyn ClusterView,
     limit: Amount,
-    workloads: HashMap<&'a str, Load>,
+    workloads: HashMap<&'a str, SlotUsage>,
     /// By namespace, read at the first use.
     budgets: HashMap<&'a str, Vec<Budget>>,
 }
 
-impl<'a> Pace<'a> {
+impl<'a> RolloutPacer<'a> {
     /// `limit` is for each workload, and is a quarter by default. `pods` has the workload and the seat of each pod.
     pub fn new(
         view: &'a dyn ClusterView,
         limit: Option<Amount>,
-        pods: impl IntoIterator<Item = (&'a str, Seat)>,
-    ) -> Pace<'a> {
-        let mut workloads = HashMap::<&str, Load>::new();
-        for (workload, seat) in pods {
+        pods: impl IntoIterator<Item = (&'a str, UpdateSlot)>,
+    ) -> RolloutPacer<'a> {
+        let mut workloads = HashMap::<&str, SlotUsage>::new();
+        for (workload, slot) in pods {
             let load = workloads.entry(workload).or_default();
             load.pods += 1;
-            load.taken += usize::from(seat == Seat::Taken);
-            load.is_blocked |= seat == Seat::Blocking;
+            load.taken += usize::from(slot == UpdateSlot::Taken);
+            load.is_blocked |= slot == UpdateSlot::Blocking;
         }
-        Pace { view, limit: limit.unwrap_or(DEFAULT_LIMIT), workloads, budgets: HashMap::new() }
+        RolloutPacer { view, limit: limit.unwrap_or(DEFAULT_LIMIT), workloads, budgets: HashMap::new() }
     }
 
     /// Whether a disruption budget selects the pod.
@@ -82,14 +82,14 @@ impl<'a> Pace<'a> {
     ///
     /// # Errors
     /// When the pod has to wait. Then nothing is counted.
-    pub fn take(&mut self, pod: &'a Pod, workload: Option<&'a str>) -> Result<(), Hold> {
+    pub fn take(&mut self, pod: &'a Pod, workload: Option<&'a str>) -> Result<(), UpdateBlocker> {
         if pod.condition_true("Ready") {
             let load = workload.and_then(|workload| self.workloads.get(workload));
             if load.is_some_and(|load| load.is_blocked || load.taken >= self.limit_of(load.pods)) {
-                return Err(Hold::Turn);
+                return Err(UpdateBlocker::WorkloadLimit);
             }
             if let Some(Budget { name, standing, .. }) = self.budgets_of(pod).find(|it| it.standing.allowed == 0) {
-                return Err(Hold::Budget(format!("the disruption budget {name} {standing}")));
+                return Err(UpdateBlocker::Budget(format!("the disruption budget {name} {standing}")));
             }
             self.budgets_of(pod).for_each(|budget| budget.standing = budget.standing.without(pod));
         }

@@ -23,15 +23,15 @@ pub fn first_pod_of(workload: &Object, view: &dyn ClusterView) -> Option<Pod> {
 
 /// The workloads that ask for sleep, in any state. The empty namespace stands for all.
 #[must_use]
-pub fn sleepers(view: &dyn ClusterView, namespace: &str) -> Vec<SharedObject> {
+pub fn workloads_with_sleep(view: &dyn ClusterView, namespace: &str) -> Vec<SharedObject> {
     let all = templates::SLEEPING_KINDS.into_iter().flat_map(|kind| view.with_sleep_enabled(kind, namespace));
     all.filter(|workload| templates::is_current(workload)).collect()
 }
 
 /// The pods that the stopped and waking workloads of a namespace lack. The empty namespace stands for all.
 #[must_use]
-pub fn stand_ins(view: &dyn ClusterView, namespace: &str) -> Vec<Pod> {
-    let workloads = sleepers(view, namespace);
+pub fn placeholder_pods(view: &dyn ClusterView, namespace: &str) -> Vec<Pod> {
+    let workloads = workloads_with_sleep(view, namespace);
     let listed = if workloads.is_empty() { Vec::new() } else { view.list(Kind::Pod, namespace) };
     let real: Vec<&Pod> = listed.iter().filter_map(|object| object.as_pod()).collect();
     complete(templates::stand_ins(workloads.iter().map(|workload| &**workload), &real), view)
@@ -50,7 +50,7 @@ pub(super) fn complete(mut pods: Vec<Pod>, view: &dyn ClusterView) -> Vec<Pod> {
 
         let injectors = Injectors::of(view, neighbours[0].namespace());
         for pod in neighbours {
-            injectors.add_helpers(pod, view);
+            injectors.add_sidecars(pod, view);
         }
     }
 
@@ -58,9 +58,9 @@ pub(super) fn complete(mut pods: Vec<Pod>, view: &dyn ClusterView) -> Vec<Pod> {
 }
 
 /// The pods of a stand-in's StatefulSet that keep the template from before its update.
-fn below_partition(stand_in: &Pod, view: &dyn ClusterView) -> Option<Vec<Pod>> {
-    let (_, name) = templates::workload_of(stand_in).filter(|(kind, _)| *kind == Kind::StatefulSet)?;
-    let key_of = |name: &str| format!("{}/{name}", stand_in.namespace());
+fn below_partition(placeholder: &Pod, view: &dyn ClusterView) -> Option<Vec<Pod>> {
+    let (_, name) = templates::workload_of(placeholder).filter(|(kind, _)| *kind == Kind::StatefulSet)?;
+    let key_of = |name: &str| format!("{}/{name}", placeholder.namespace());
     let set = view.get_typed::<StatefulSet>(&key_of(name))?;
     let partition =
         Some(set.checked().ok()?.spec.update_strategy.rolling_update().partition).filter(|first| *first > 0)?;

@@ -6,7 +6,7 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
 
-use super::pods::{complete, sleepers};
+use super::pods::{complete, workloads_with_sleep};
 use crate::{ClusterView, SharedObject};
 
 /// The users of the claims of one namespace: the pods that have not ended, and the stand-ins.
@@ -26,7 +26,7 @@ impl<'a> ClaimUsers<'a> {
         let listed = view.list(Kind::Pod, namespace);
         let pods = listed.iter().filter_map(|object| object.as_pod());
         let rest = pods.filter(|pod| !pod.is_terminal() && !claims::of_pod(pod).is_empty()).cloned().collect();
-        ClaimUsers { view, listed, rest, unread: sleepers(view, namespace) }
+        ClaimUsers { view, listed, rest, unread: workloads_with_sleep(view, namespace) }
     }
 
     /// The users of a claim, without those that an earlier call has returned.
@@ -59,7 +59,7 @@ pub fn idle_templates(view: &dyn ClusterView, claims: &[Claim]) -> Vec<Pod> {
 #[must_use]
 pub fn stopped_holder(view: &dyn ClusterView, claim: &Claim) -> Option<String> {
     claim.status.as_ref().filter(|status| status.phase == claims::BOUND)?;
-    let holder = sleepers(view, claim.namespace()).into_iter().find(|workload| {
+    let holder = workloads_with_sleep(view, claim.namespace()).into_iter().find(|workload| {
         may_use(workload, claim.name())
             && templates::may_stop(workload)
             && templates::pods_of(workload).iter().any(|pod| claims::of_pod(pod).contains(claim.name()))
@@ -69,12 +69,12 @@ pub fn stopped_holder(view: &dyn ClusterView, claim: &Claim) -> Option<String> {
 
 /// The only node on which a stand-in can run, because of its template or its data.
 #[must_use]
-pub fn node_of(view: &dyn ClusterView, stand_in: &Pod) -> Option<String> {
+pub fn node_of(view: &dyn ClusterView, placeholder: &Pod) -> Option<String> {
     let of_claim = |name: &str| {
-        let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", stand_in.namespace()))?;
+        let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", placeholder.namespace()))?;
         stored.as_claim().filter(|claim| !claim.is_lost())?.node().map(str::to_owned)
     };
-    stand_in.node_name().map(str::to_owned).or_else(|| claims::of_pod(stand_in).into_iter().find_map(of_claim))
+    placeholder.node_name().map(str::to_owned).or_else(|| claims::of_pod(placeholder).into_iter().find_map(of_claim))
 }
 
 /// A namespace may have hundreds of workloads, so this test comes before the making of their pods.

@@ -18,32 +18,32 @@ fn ready_pod() -> Pod {
 }
 
 /// Reads `WORKLOAD:STATE`. The workloads `sick` and `new` were not well before. Each state has begun at second 0.
-fn evidence<'a>(pod: &'a Pod, word: &str) -> Evidence<'a> {
+fn evidence<'a>(pod: &'a Pod, word: &str) -> PodEvidence<'a> {
     let ((workload, state), since) = (word.split_once(':').expect("a colon"), Time::default());
     let before = match workload {
-        "sick" => Before::Sick,
-        "new" => Before::New,
-        _ => Before::Well,
+        "sick" => PriorHealth::Unhealthy,
+        "new" => PriorHealth::New,
+        _ => PriorHealth::Healthy,
     };
 
     let state = match state {
-        "unready" => State::Unready { since, why: String::new() },
-        "down" => State::AppDown { since, what: String::new() },
-        "passed" => State::Up { since, probes: Probes::Passed },
-        "failing" => State::Up { since, probes: Probes::Failing },
-        "unreported" => State::Up { since, probes: Probes::Unreported },
-        "broken" => State::Settled(Finding::Broken(String::new())),
-        "harmed" => State::Settled(Finding::Harmed(String::new())),
-        "failed" => State::Settled(Finding::PodFailed),
+        "unready" => UpdatedPodState::Unready { since, why: String::new() },
+        "down" => UpdatedPodState::AppDown { since, what: String::new() },
+        "passed" => UpdatedPodState::Up { since, probes: ProbeResults::Passed },
+        "failing" => UpdatedPodState::Up { since, probes: ProbeResults::Failing },
+        "unreported" => UpdatedPodState::Up { since, probes: ProbeResults::Unreported },
+        "broken" => UpdatedPodState::Settled(PodFinding::Broken(String::new())),
+        "harmed" => UpdatedPodState::Settled(PodFinding::AppFailed(String::new())),
+        "failed" => UpdatedPodState::Settled(PodFinding::PodFailed),
         other => panic!("{other}"),
     };
-    Evidence { pod, workload: workload.to_owned(), before, state }
+    PodEvidence { pod, workload: workload.to_owned(), before, state }
 }
 
 #[test]
 fn only_harm_that_begins_with_the_change_counts() {
     let pod = ready_pod();
-    let rules = Rules { subject: "it", pause_s: 10, deadline_s: 120, has_predecessor: true };
+    let rules = RolloutRules { subject: "it", pause_s: 10, deadline_s: 120, has_predecessor: true };
     for (pods, second, want) in [
         ("", 0, "no proof"),
         ("a:passed", 9, "until 10"),
@@ -69,13 +69,13 @@ fn only_harm_that_begins_with_the_change_counts() {
         ("a:failed", 0, "no proof"),
         ("a:failed b:failed c:passed", 0, "failed"),
     ] {
-        let all: Vec<Evidence> = pods.split_whitespace().map(|word| evidence(&pod, word)).collect();
-        let got = match judge(&all.iter().collect::<Vec<_>>(), false, &rules, Time::from_unix(second, 0)) {
-            Verdict::Wait(Wait { until: Some(until), .. }) => &format!("until {}", until.seconds),
-            Verdict::Wait(_) => "until a report",
-            Verdict::Proved => "proved",
-            Verdict::Failed(_) => "failed",
-            Verdict::NoProof => "no proof",
+        let all: Vec<PodEvidence> = pods.split_whitespace().map(|word| evidence(&pod, word)).collect();
+        let got = match evaluate(&all.iter().collect::<Vec<_>>(), false, &rules, Time::from_unix(second, 0)) {
+            RolloutVerdict::Wait(PendingVerdict { until: Some(until), .. }) => &format!("until {}", until.seconds),
+            RolloutVerdict::Wait(_) => "until a report",
+            RolloutVerdict::Verified => "proved",
+            RolloutVerdict::Failed(_) => "failed",
+            RolloutVerdict::Inconclusive => "no proof",
         };
         assert_eq!(got, want, "{pods} at {second} s");
     }
@@ -86,15 +86,16 @@ fn the_limit_is_rounded_down_to_at_least_one_pod() {
     let pod = ready_pod();
     let view = Objects::default();
     for (pods, limit, first, want) in [
-        (1, None, Seat::Free, 1),
-        (7, None, Seat::Free, 1),
-        (8, None, Seat::Free, 2),
-        (8, None, Seat::Taken, 1),
-        (8, None, Seat::Blocking, 0),
-        (8, Some(Amount::Count(3)), Seat::Free, 3),
-        (8, Some(Amount::Percent(100)), Seat::Free, 8),
+        (1, None, UpdateSlot::Free, 1),
+        (7, None, UpdateSlot::Free, 1),
+        (8, None, UpdateSlot::Free, 2),
+        (8, None, UpdateSlot::Taken, 1),
+        (8, None, UpdateSlot::Blocking, 0),
+        (8, Some(Amount::Count(3)), UpdateSlot::Free, 3),
+        (8, Some(Amount::Percent(100)), UpdateSlot::Free, 8),
     ] {
-        let mut pace = Pace::new(&view, limit, (0..pods).map(|at| ("a", if at == 0 { first } else { Seat::Free })));
+        let mut pace =
+            RolloutPacer::new(&view, limit, (0..pods).map(|at| ("a", if at == 0 { first } else { UpdateSlot::Free })));
         assert_eq!((0..pods).filter(|_| pace.take(&pod, Some("a")).is_ok()).count(), want, "{pods} {limit:?}");
     }
 }

@@ -5,15 +5,15 @@ use minipod_proto::v1::{Container, Pod, Probe, Time};
 /// The waiting reasons that fail a release before its deadline. One failed pull may be the registry's fault.
 pub const LACKS_IMAGE: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
 /// An app may exit this often at its start, for example until its database is there.
-pub const EXITS_OF_A_START: i64 = 2;
+pub const ALLOWED_STARTUP_EXITS: i64 = 2;
 /// A program without a probe is ready as soon as it runs, even if it crashes in the next moment.
-const MIN_WATCH_S: i64 = 1;
+const MIN_OBSERVATION_S: i64 = 1;
 /// A longer pause is for the whole step. It would be multiplied if each batch of a workload waited for it.
 const MAX_PAUSE_OF_POD_S: i64 = 10;
 
 /// The settings of a release.
 #[derive(Debug, Clone, Copy)]
-pub struct Rules {
+pub struct RolloutRules {
     /// The released thing in messages, such as `the helper`.
     pub subject: &'static str,
     /// The shortest watch of a step.
@@ -24,27 +24,27 @@ pub struct Rules {
     pub has_predecessor: bool,
 }
 
-impl Rules {
+impl RolloutRules {
     /// How long a step is watched from the time when its pods are ready. Their probes may need longer.
-    pub fn watch_s(&self) -> i64 {
-        self.pause_s.max(MIN_WATCH_S)
+    pub fn observation_s(&self) -> i64 {
+        self.pause_s.max(MIN_OBSERVATION_S)
     }
 }
 
 /// The state of the app before the change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Before {
+pub enum PriorHealth {
     /// It worked, so harm has begun with the change.
-    Well,
+    Healthy,
     /// It was unready or kept crashing.
-    Sick,
+    Unhealthy,
     /// It has started with the new version.
     New,
 }
 
 /// The results of a pod's probes with the new version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Probes {
+pub enum ProbeResults {
     /// All have passed as often as they may fail.
     Passed,
     /// None has failed so far. The node reports the result.
@@ -58,7 +58,7 @@ pub enum Probes {
 /// The present state of a changed pod. No `since` may lie in the future.
 #[derive(Debug, Clone, PartialEq)]
 #[expect(missing_docs, reason = "the variants describe their fields")]
-pub enum State {
+pub enum UpdatedPodState {
     /// The node is at work, and the new version has not had its chance yet.
     Changing { since: Time },
     /// The new version is not ready.
@@ -66,72 +66,74 @@ pub enum State {
     /// The new version shows no fault of its own, but the pod does not serve.
     AppDown { since: Time, what: String },
     /// The pod is ready with the new version alone.
-    Up { since: Time, probes: Probes },
+    Up { since: Time, probes: ProbeResults },
     /// The result needs no more time.
-    Settled(Finding),
+    Settled(PodFinding),
 }
 
 /// The meaning of one pod for the release.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Finding {
+pub enum PodFinding {
     /// The result is open until this time, or until the node reports more.
-    Open(Option<Time>),
+    Pending(Option<Time>),
     /// The new version works here.
-    Proved,
+    Verified,
     /// The new version itself has failed.
     Broken(String),
     /// The app has failed.
-    Harmed(String),
+    AppFailed(String),
     /// The pod has ended with a failure, as pods of Jobs may do.
     PodFailed,
     /// The pod shows nothing.
-    Silent,
+    Inconclusive,
 }
 
 /// The facts about one pod that has the new version.
 #[derive(Debug, Clone)]
-pub struct Evidence<'a> {
+pub struct PodEvidence<'a> {
     /// The pod.
     pub pod: &'a Pod,
     /// Equal for the replicas of one app.
     pub workload: String,
     /// The state of the app before the change.
-    pub before: Before,
+    pub before: PriorHealth,
     /// The present state.
-    pub state: State,
+    pub state: UpdatedPodState,
 }
 
-impl Evidence<'_> {
+impl PodEvidence<'_> {
     /// Applies the deadline and the watch to the pod's state.
-    pub fn finding(&self, rules: &Rules, now: Time) -> Finding {
-        let Rules { subject, deadline_s, .. } = *rules;
+    pub fn finding(&self, rules: &RolloutRules, now: Time) -> PodFinding {
+        let RolloutRules { subject, deadline_s, .. } = *rules;
         let open = |since: &Time, seconds: i64| {
             let end = since.plus_seconds(seconds);
-            (now.unix_ms() < end.unix_ms()).then_some(Finding::Open(Some(end)))
+            (now.unix_ms() < end.unix_ms()).then_some(PodFinding::Pending(Some(end)))
         };
 
         let probes_s = || seconds_to_fail(self.pod.spec().all_containers());
-        let pause_s = rules.watch_s().min(MAX_PAUSE_OF_POD_S);
+        let pause_s = rules.observation_s().min(MAX_PAUSE_OF_POD_S);
         match &self.state {
-            State::Changing { since } => open(since, deadline_s).unwrap_or(Finding::Silent),
-            State::Unready { since, why } => open(since, deadline_s)
-                .unwrap_or_else(|| Finding::Broken(format!("{subject} is not ready after {deadline_s} s: {why}"))),
+            UpdatedPodState::Changing { since } => open(since, deadline_s).unwrap_or(PodFinding::Inconclusive),
+            UpdatedPodState::Unready { since, why } => open(since, deadline_s)
+                .unwrap_or_else(|| PodFinding::Broken(format!("{subject} is not ready after {deadline_s} s: {why}"))),
             // The new version may be the cure.
-            State::AppDown { since, .. } if self.before == Before::Sick => {
-                open(since, probes_s().min(deadline_s)).unwrap_or(Finding::Silent)
+            UpdatedPodState::AppDown { since, .. } if self.before == PriorHealth::Unhealthy => {
+                open(since, probes_s().min(deadline_s)).unwrap_or(PodFinding::Inconclusive)
             }
-            State::AppDown { since, what } => {
-                open(since, deadline_s.max(probes_s())).unwrap_or_else(|| Finding::Harmed(what.clone()))
+            UpdatedPodState::AppDown { since, what } => {
+                open(since, deadline_s.max(probes_s())).unwrap_or_else(|| PodFinding::AppFailed(what.clone()))
             }
-            State::Up { since, probes: Probes::Passed } if self.before != Before::Sick => {
-                open(since, pause_s).unwrap_or(Finding::Proved)
+            UpdatedPodState::Up { since, probes: ProbeResults::Passed } if self.before != PriorHealth::Unhealthy => {
+                open(since, pause_s).unwrap_or(PodFinding::Verified)
             }
             // The node leaves the probes of a sick container out.
-            State::Up { since, probes: Probes::Passed | Probes::Unreported } => {
-                open(since, pause_s.max(probes_s())).unwrap_or(Finding::Proved)
+            UpdatedPodState::Up { since, probes: ProbeResults::Passed | ProbeResults::Unreported } => {
+                open(since, pause_s.max(probes_s())).unwrap_or(PodFinding::Verified)
             }
-            State::Up { probes: Probes::Running | Probes::Failing, .. } => Finding::Open(None),
-            State::Settled(finding) => finding.clone(),
+            UpdatedPodState::Up { probes: ProbeResults::Running | ProbeResults::Failing, .. } => {
+                PodFinding::Pending(None)
+            }
+            UpdatedPodState::Settled(finding) => finding.clone(),
         }
     }
 }
