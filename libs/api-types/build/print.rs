@@ -75,8 +75,8 @@ fn print_value(code: &mut String, name: &str, members: &[Member]) -> fmt::Result
     writeln!(
         code,
         "impl JsonField for {name} {{
-    fn read(&mut self, json: Json, faults: &mut Vec<WrongValue>) {{
-        let mut reader = FieldReader::new(json, faults);
+    fn read(&mut self, json: Json, type_errors: &mut Vec<ValueTypeError>) {{
+        let mut reader = FieldReader::new(json, type_errors);
 {reads}        self.other_fields = reader.rest();
     }}
     fn write(&self) -> Json {{
