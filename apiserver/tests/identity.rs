@@ -14,7 +14,7 @@ use minipod_apiserver_pki::PkiSettings;
 use minipod_client::daemon;
 use minipod_identity::{
     KeyAndCertificate, NODE_REMOVED,
-    authority::{Authority, MONTH, Subject, signing_request},
+    authority::{CertificateAuthority, MONTH, Subject, signing_request},
     credentials::Credentials,
     join::JoinToken,
     tls::{OwnCertificate, Trust, fingerprint},
@@ -38,7 +38,7 @@ use crate::support::{Cluster, PATIENCE, create, delete, eventually, get, list, n
 /// A server with a secure port, and its CA.
 struct Secure {
     cluster: Cluster,
-    authority: Authority,
+    authority: CertificateAuthority,
     address: SocketAddr,
     _files: TempDir,
 }
@@ -61,7 +61,7 @@ impl Secure {
 
         // The server checks the login of a node only with a filled cache.
         cluster.server.until_cache_is_filled().await;
-        let authority = Authority::from_pem(&pki.shared.authority_certificate, &pki.shared.authority_key);
+        let authority = CertificateAuthority::from_pem(&pki.shared.authority_certificate, &pki.shared.authority_key);
         let address = cluster.server.secure.expect("a secure port");
         Secure { cluster, authority: authority.expect("the CA"), address, _files: files }
     }
@@ -75,7 +75,7 @@ impl Secure {
     }
 
     /// A connection with a client certificate that `authority` issues at the time `now` for this user and group.
-    fn with(&self, authority: &Authority, (name, group): (&str, &str), now: SystemTime) -> Channel {
+    fn with(&self, authority: &CertificateAuthority, (name, group): (&str, &str), now: SystemTime) -> Channel {
         let subject = Subject { name: name.to_owned(), group: group.to_owned(), hosts: Vec::new(), lifetime: MONTH };
         self.show(&authority.issue(&subject, now).expect("a certificate"))
     }
@@ -127,7 +127,7 @@ async fn only_a_valid_certificate_is_a_login() {
     assert_eq!(list_pods(secure.user("admin", MASTERS)).await.expect("an administrator"), 0);
 
     let now = SystemTime::now();
-    let other = Authority::create(now).expect("another CA");
+    let other = CertificateAuthority::create(now).expect("another CA");
     let year = Duration::from_secs(365 * 86_400);
     let admin = ("admin", MASTERS);
     for (channel, why) in [

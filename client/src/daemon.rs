@@ -67,7 +67,7 @@ pub enum JoinError {
     },
     /// The private key for the certificate could not be generated.
     #[error(transparent)]
-    Key(#[from] minipod_identity::authority::AuthorityError),
+    Key(#[from] minipod_identity::authority::CaError),
     /// The API server refuses the daemon.
     #[error("join the cluster: {0}")]
     Refused(String),

@@ -4,7 +4,9 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use minipod_kube_schema::{Message, Schema, owners::Owners, owners::Writer, protobuf, strategic};
+use minipod_kube_schema::{
+    Message, Schema, managed_fields::FieldManager, managed_fields::ManagedFields, protobuf, strategic,
+};
 
 fuzz_target!(|input: &[u8]| {
     let mut body = b"k8s\0\n\t\n\x02v1\x12\x03Pod".to_vec();
@@ -17,9 +19,9 @@ fuzz_target!(|input: &[u8]| {
 
     let mut values = input.split(|byte| *byte == b'\n').map(serde_json::from_slice);
     if let (Some(Ok(pod)), Some(Ok(patch))) = (values.next(), values.next()) {
-        let (message, mut owners) = (Message::of_kind("v1", "Pod").expect("a pod"), Owners::default());
-        if owners.apply(Schema::Message(message), &pod, &patch, &Writer::default(), true).is_ok() {
-            assert!(Owners::parse(&owners.to_text()).is_some());
+        let (message, mut owners) = (Message::of_kind("v1", "Pod").expect("a pod"), ManagedFields::default());
+        if owners.apply(Schema::Message(message), &pod, &patch, &FieldManager::default(), true).is_ok() {
+            assert!(ManagedFields::parse(&owners.to_text()).is_some());
         }
         let patched = strategic::apply(message, pod, patch);
         assert!(patched.ok().is_none_or(|pod| pod.is_object()));

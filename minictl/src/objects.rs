@@ -61,7 +61,7 @@ pub fn strategic_patch(kind: Kind, json: Value, patch: Value) -> Result<Value, S
 
 /// The merge patch (RFC 7386) that turns `before` into `after`. `None` if they are equal.
 pub fn merge_patch(before: &Value, after: &Value) -> Option<Value> {
-    let patch = three_way::patch(None, three_way::States { last_applied: before, manifest: after, live: before });
+    let patch = three_way::patch(None, three_way::MergeInputs { last_applied: before, manifest: after, live: before });
     (!patch.is_empty()).then(|| patch.into())
 }
 

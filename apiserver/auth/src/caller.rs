@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc, time::SystemTime};
 
 use minipod_identity::{
     Certificate, User,
-    tls::{ClientCertificates, Refusal},
+    tls::{ClientCertificateError, ClientCertificates},
     user::MASTERS,
 };
 use rustls::pki_types::CertificateDer;
@@ -20,7 +20,7 @@ pub enum PeerCredentials {
     Certificate(Arc<Certificate>),
     /// The client has shown a certificate of the cluster's CA that has expired or is not valid yet. At most, the
     /// client may renew it.
-    Outdated(Arc<Certificate>, Refusal),
+    Outdated(Arc<Certificate>, ClientCertificateError),
     /// The client has shown no certificate.
     None,
     /// The client has connected to the secure port without TLS, and is refused.

@@ -4,7 +4,7 @@
 use std::{collections::HashMap, sync::Mutex};
 
 use minipod_component_base::lock;
-use minipod_identity::{Certificate, NODE_REMOVED, tls::Refusal, user::SCHEDULER};
+use minipod_identity::{Certificate, NODE_REMOVED, tls::ClientCertificateError, user::SCHEDULER};
 use minipod_proto::{Kind, v1::Time};
 use tokio::sync::Notify;
 use tonic::{Code, Status, metadata::MetadataValue};
@@ -42,10 +42,14 @@ impl AccessControl {
     }
 
     /// Checks that an outdated certificate may be renewed.
-    pub(super) fn check_renewable(&self, certificate: &Certificate, why: &Refusal) -> Result<(), Status> {
+    pub(super) fn check_renewable(
+        &self,
+        certificate: &Certificate,
+        why: &ClientCertificateError,
+    ) -> Result<(), Status> {
         let Some(node) = certificate.user.node_name() else {
             // Nobody can revoke a scheduler, so its expiry is final. An early certificate would become valid anyway.
-            let is_renewable = certificate.user.name == SCHEDULER && *why == Refusal::NotYetValid;
+            let is_renewable = certificate.user.name == SCHEDULER && *why == ClientCertificateError::NotYetValid;
             return if is_renewable { Ok(()) } else { Err(Status::unauthenticated(why.to_string())) };
         };
 
@@ -64,7 +68,7 @@ impl AccessControl {
     }
 
     /// The answer to an outdated certificate, for every request but a renewal.
-    pub(super) fn outdated_certificate_error(&self, certificate: &Certificate, why: &Refusal) -> Status {
+    pub(super) fn outdated_certificate_error(&self, certificate: &Certificate, why: &ClientCertificateError) -> Status {
         let advice = "the daemon renews it by itself when its clock and the API server's agree, and its disk has room";
         self.check_renewable(certificate, why).err().unwrap_or_else(|| outdated(certificate, why, advice))
     }
@@ -87,8 +91,8 @@ impl AccessControl {
     }
 }
 
-fn outdated(certificate: &Certificate, why: &Refusal, advice: &str) -> Status {
-    let state = if *why == Refusal::Expired { "has expired" } else { "is not valid yet" };
+fn outdated(certificate: &Certificate, why: &ClientCertificateError, advice: &str) -> Status {
+    let state = if *why == ClientCertificateError::Expired { "has expired" } else { "is not valid yet" };
     let [from, to] = [certificate.not_before, certificate.not_after].map(Time::from);
     Status::unauthenticated(format!("the login {state} (it is for {from} to {to}); {advice}"))
 }

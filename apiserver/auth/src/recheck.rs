@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use minipod_component_base::lock;
-use minipod_identity::{Certificate, User, token::Bound};
+use minipod_identity::{Certificate, User, token::BoundObjects};
 use tokio::{sync::oneshot, time::MissedTickBehavior};
 use tonic::{Status, body::Body, codegen::http::HeaderMap};
 
@@ -27,7 +27,7 @@ pub(super) struct RecheckInputs {
     /// The caller's certificate. A node's certificate is revoked when its Node object is deleted.
     pub certificate: Option<Arc<Certificate>>,
     /// The objects that the caller's token is bound to. The token ends when one of them is deleted.
-    pub token: Option<Bound>,
+    pub token: Option<BoundObjects>,
     /// The checked rights, each with the user who needs them. With impersonation there are up to two users: the one who
     /// has logged in, and the impersonated one.
     pub permissions: Vec<(Arc<User>, Vec<Permission>)>,

@@ -8,7 +8,7 @@ use std::{
 
 use minipod_apiserver_cache::Cache;
 use minipod_component_base::lock;
-use minipod_identity::rbac::{ClusterObjects, Objects, Policy, due_defaults, reconcile};
+use minipod_identity::rbac::{ClusterObjects, Objects, Policy, applicable_defaults, reconcile};
 use minipod_proto::Kind;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -87,7 +87,7 @@ impl Roles {
         // The server writes the default roles and bindings at its start. The policy includes them before that, so that
         // requests need not wait for the write.
         if !source.are_defaults_stored {
-            let missing = reconcile(&objects.cluster, &due_defaults(&objects).0).create;
+            let missing = reconcile(&objects.cluster, &applicable_defaults(&objects).0).create;
             objects.cluster.roles.extend(missing.roles);
             objects.cluster.bindings.extend(missing.bindings);
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use minipod_identity::{
     User,
-    token::{API, Bound, Claims, ObjectId, SECRET_KEY},
+    token::{API, BoundObjects, Claims, ObjectId, SECRET_KEY},
     user::SERVICE_ACCOUNT,
 };
 use minipod_proto::{
@@ -25,7 +25,7 @@ const CACHE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Default)]
 pub struct TokenParams {
     /// The service account, and optionally a pod, Secret or node. The token ends when one of them is deleted.
-    pub objects: Bound,
+    pub objects: BoundObjects,
     /// The services that will check the token; empty: the API server.
     pub audiences: Vec<String>,
     /// Seconds until the token expires; 0: one hour.
@@ -53,11 +53,16 @@ impl AccessControl {
     ///
     /// # Errors
     /// When this server lacks the signing key.
-    pub fn make_non_expiring_token(&self, objects: Bound) -> Result<String, Status> {
+    pub fn make_non_expiring_token(&self, objects: BoundObjects) -> Result<String, Status> {
         self.sign(objects, Vec::new(), None).map(|made| made.token)
     }
 
-    fn sign(&self, objects: Bound, audiences: Vec<String>, lifetime_s: Option<i64>) -> Result<TokenResponse, Status> {
+    fn sign(
+        &self,
+        objects: BoundObjects,
+        audiences: Vec<String>,
+        lifetime_s: Option<i64>,
+    ) -> Result<TokenResponse, Status> {
         let pki = self.pki.get().ok_or_else(|| Status::unavailable("this API server has no key for tokens yet"))?;
         let now = now_s();
         let claims = Claims {
@@ -100,7 +105,7 @@ impl AccessControl {
     }
 
     /// Checks that none of the objects to which a token is bound is deleted.
-    pub(super) fn check_objects(&self, objects: &Bound) -> Result<(), String> {
+    pub(super) fn check_objects(&self, objects: &BoundObjects) -> Result<(), String> {
         match self.first_deleted(objects) {
             Some(Deleted { kind, name, .. }) => {
                 Err(format!("the token has ended, because its {kind} {name} was deleted"))
@@ -111,7 +116,7 @@ impl AccessControl {
     }
 
     /// Whether a token without an expiry is missing in its Secret.
-    fn has_left_secret(&self, objects: &Bound) -> bool {
+    fn has_left_secret(&self, objects: &BoundObjects) -> bool {
         let stored = || {
             let key = format!("{}/{}", objects.namespace, objects.secret.as_ref()?.name);
             let entry = self.cache.get(Kind::Secret, &key)?;
@@ -123,7 +128,7 @@ impl AccessControl {
 
     /// The first of a token's objects that is not in the cache, has another uid there, or [ends its
     /// tokens](ends_tokens).
-    fn first_deleted<'a>(&self, objects: &'a Bound) -> Option<Deleted<'a>> {
+    fn first_deleted<'a>(&self, objects: &'a BoundObjects) -> Option<Deleted<'a>> {
         let namespace = &objects.namespace;
         let all = [
             (Kind::ServiceAccount, Some(&objects.serviceaccount)),
@@ -170,7 +175,7 @@ pub fn invalidates_tokens(object: &Object, now: Time) -> bool {
 /// The service account of a token.
 #[must_use]
 pub fn user(claims: &Claims) -> User {
-    let Bound { namespace, serviceaccount, pod, node, .. } = &claims.kubernetes;
+    let BoundObjects { namespace, serviceaccount, pod, node, .. } = &claims.kubernetes;
     let mut user = User::service_account(namespace, &serviceaccount.name);
     user.uid.clone_from(&serviceaccount.uid);
     let mut add =

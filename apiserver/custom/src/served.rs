@@ -1,7 +1,7 @@
 //! The names, versions and schemas of a custom kind, read from a valid CustomResourceDefinition.
 
 use minipod_columns::jsonpath::{self, Path};
-use minipod_kube_schema::{Trail, elements, review, text};
+use minipod_kube_schema::{ProblemCollector, elements, review, text};
 use minipod_proto::{problem::Problem, v1::Time};
 use serde_json::{Value as Json, json};
 
@@ -143,7 +143,7 @@ impl Version {
         let api_version = format!("{group}/{}", text(&version["name"]));
         let mut schema = version["schema"]["openAPIV3Schema"].clone();
         let mut has_rules = false;
-        definition::each_schema(&mut Trail::default(), &mut schema, &mut |_, schema| {
+        definition::each_schema(&mut ProblemCollector::default(), &mut schema, &mut |_, schema| {
             schema.as_object_mut().map(|schema| schema.swap_remove("description"));
             has_rules |= !schema[RULES].is_null();
         });
@@ -174,19 +174,19 @@ impl Version {
     }
 
     /// Removes the fields that the schema does not know, and records each of them as a problem in `trail`.
-    pub fn remove_unknown(&self, trail: &mut Trail, object: &mut Json) {
+    pub fn remove_unknown(&self, trail: &mut ProblemCollector, object: &mut Json) {
         shape::remove_unknown(trail, &self.schema, object, true);
     }
 
     /// Removes the fields that the schema lacks, and gives numbers their normal form.
     pub fn prune(&self, object: &mut Json) {
-        self.remove_unknown(&mut Trail::default(), object);
+        self.remove_unknown(&mut ProblemCollector::default(), object);
         shape::normalize_numbers(object);
     }
 
     /// As [`Version::prune`], and sets the defaults.
     pub fn complete(&self, object: &mut Json) {
-        self.remove_unknown(&mut Trail::default(), object);
+        self.remove_unknown(&mut ProblemCollector::default(), object);
         shape::set_defaults(&self.schema, object);
         shape::normalize_numbers(object);
     }

@@ -1,6 +1,6 @@
 //! Gives a custom resource the shape of its schema: removes unknown fields, and sets defaults.
 
-use minipod_kube_schema::{Trail, check::remove_unknown_metadata};
+use minipod_kube_schema::{ProblemCollector, check::remove_unknown_metadata};
 use serde_json::Value as Json;
 
 use crate::embedded::EMBEDDED;
@@ -20,12 +20,12 @@ pub fn member<'a>(schema: &'a Json, name: &str) -> Option<&'a Json> {
 
 /// Removes unknown fields, and records them in `trail`. If `is_resource` is true, the value is a whole object, which
 /// may have `apiVersion`, `kind` and `metadata` even if the schema does not list them.
-pub fn remove_unknown(trail: &mut Trail, schema: &Json, value: &mut Json, is_resource: bool) {
+pub fn remove_unknown(trail: &mut ProblemCollector, schema: &Json, value: &mut Json, is_resource: bool) {
     prune(trail, schema, value, is_resource, false);
 }
 
 /// `is_preserved` is true for the elements of a list that preserves unknown fields.
-fn prune(trail: &mut Trail, schema: &Json, value: &mut Json, is_resource: bool, is_preserved: bool) {
+fn prune(trail: &mut ProblemCollector, schema: &Json, value: &mut Json, is_resource: bool, is_preserved: bool) {
     let is_preserved = is_preserved || schema[PRESERVE] == true;
     // With `false`, the check against the schema refuses all fields.
     let refuses_all = schema["additionalProperties"] == false && schema["properties"].is_null() && !is_resource;

@@ -1,6 +1,6 @@
 //! Tests of definitions, schemas and rules. `cargo xtask judge` also compares them with a real server.
 
-use minipod_kube_schema::Trail;
+use minipod_kube_schema::ProblemCollector;
 use minipod_proto::manifest::parse_value;
 use serde_json::{Value as Json, json};
 
@@ -82,7 +82,7 @@ fn unknown_fields_go_and_defaults_come() {
     );
     let version = &Definition::read(&with_spec(&schema)).expect("a definition").versions[0];
     let mut object = yaml("{kind: A, spec: {siz: 2, size: null, none: null, free: {a: 1}, description: b}}");
-    let mut trail = Trail::default();
+    let mut trail = ProblemCollector::default();
     version.remove_unknown(&mut trail, &mut object);
     assert_eq!(trail.problems[0].to_string(), "spec.siz: unknown field, did you mean size?");
 
@@ -158,7 +158,7 @@ fn a_wrong_definition_is_refused_unless_it_is_stored() {
 #[test]
 fn unknown_keywords_are_removed() {
     let mut sent = with_spec(&yaml("{type: object, x-order: 1, properties: {const: {type: string, patern: a}}}"));
-    let mut trail = Trail::default();
+    let mut trail = ProblemCollector::default();
     definition::remove_unknown_keywords(&mut trail, &mut sent);
     assert_eq!(sent, with_spec(&yaml("{type: object, properties: {const: {type: string}}}")));
     assert!(

@@ -8,7 +8,7 @@ use minipod_apiserver_storage::{CommitOutcome, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_write::registry::Registry;
 use minipod_identity::{
     Certificate, User,
-    authority::{Authority, MONTH, Subject, YEAR},
+    authority::{CertificateAuthority, MONTH, Subject, YEAR},
     user::{NODES, SCHEDULER},
 };
 use prost::Message;
@@ -19,7 +19,7 @@ const ATTEMPTS: usize = 5;
 
 /// A daemon's request for a certificate.
 pub(crate) struct Signing<'a> {
-    pub authority: &'a Authority,
+    pub authority: &'a CertificateAuthority,
     /// The certificate signing request, PEM.
     pub request: &'a str,
 }

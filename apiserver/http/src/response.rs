@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use http_body::Frame;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
-use minipod_kube_schema::owners::Conflict;
+use minipod_kube_schema::managed_fields::Conflict;
 use minipod_proto::{Kind, problem::Problem};
 use serde_json::{Value as Json, json};
 use tonic::{Code, Status, body::Body, codegen::http};

@@ -3,7 +3,7 @@
 use std::{borrow::Cow, sync::OnceLock};
 
 use minipod_api_types::{DecodedObject, KindContent, ParsedContent};
-use minipod_kube_schema::{defaults, meaning};
+use minipod_kube_schema::{defaults, semantic_equality};
 use minipod_proto::{
     Kind,
     v1::{Document, Object, ObjectMeta, Pod, object},
@@ -250,14 +250,14 @@ impl ObjectDraft {
         self.set_text(from.text().map(str::to_owned));
     }
 
-    /// See [`meaning::keep_spelling`].
+    /// See [`semantic_equality::preserve_representation`].
     pub(crate) fn keep_spelling(&mut self, stored: &ObjectDraft) {
-        meaning::keep_spelling(&stored.object, &mut self.object);
+        semantic_equality::preserve_representation(&stored.object, &mut self.object);
         let Some(kind) = self.kind_of().filter(|kind| *kind != Kind::Custom && kind.is_open()) else { return };
         let Some(before) = Some(stored.content()).filter(|content| content.is_object()) else { return };
         let Some(mut content) = self.take_content() else { return };
         if content != *before {
-            meaning::keep_spelling_of_content(kind, before, &mut content);
+            semantic_equality::preserve_content_representation(kind, before, &mut content);
         }
 
         self.set_content(content);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::{elements, meaning::is_same_at, rules};
+use minipod_kube_schema::{elements, rules, semantic_equality::is_same_at};
 use minipod_proto::{Kind, problem::Problem};
 use serde_json::{Value as Json, json};
 

@@ -9,12 +9,12 @@ use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 pub const ROLE: RbacStrategy<Role> = RbacStrategy {
     set_defaults: |_| {},
     validate: |_, role| validate::role(role),
-    is_dormant: |role| impersonation::is_dormant(&role.metadata, &role.rules),
+    is_dormant: |role| impersonation::has_inactive_verbs(&role.metadata, &role.rules),
 };
 pub const CLUSTER_ROLE: RbacStrategy<ClusterRole> = RbacStrategy {
     set_defaults: |_| {},
     validate: |_, role| validate::cluster_role(role),
-    is_dormant: |role| impersonation::is_dormant(&role.metadata, role.own_rules()),
+    is_dormant: |role| impersonation::has_inactive_verbs(&role.metadata, role.own_rules()),
 };
 pub const ROLE_BINDING: RbacStrategy<RoleBinding> =
     RbacStrategy { set_defaults: RoleBinding::set_defaults, validate: validate::role_binding, is_dormant: |_| false };
@@ -45,7 +45,7 @@ impl<T: Serialize + DeserializeOwned> Strategy for RbacStrategy<T> {
 
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() && new.read::<T>().is_ok_and(|typed| (self.is_dormant)(&typed)) {
-            new.meta_mut().annotations.insert(impersonation::MARK.to_owned(), "true".to_owned());
+            new.meta_mut().annotations.insert(impersonation::ENABLE_ANNOTATION.to_owned(), "true".to_owned());
         }
     }
 

@@ -64,7 +64,7 @@ fn only_a_client_gives_a_dormant_object_its_effect() {
 
 #[test]
 fn only_a_client_gives_the_verbs_of_constrained_impersonation_their_effect() {
-    use minipod_identity::rbac::policy::impersonation::MARK;
+    use minipod_identity::rbac::policy::impersonation::ENABLE_ANNOTATION;
 
     let client = User::default();
     for kind in [Kind::Role, Kind::ClusterRole] {
@@ -75,7 +75,7 @@ fn only_a_client_gives_the_verbs_of_constrained_impersonation_their_effect() {
         ] {
             let stored = object(kind, &format!("rules: [{{verbs: ['{verb}'], apiGroups: [a], resources: [users]}}]"));
             let written = updated(&stored, stored.clone(), client).expect("valid");
-            assert_eq!(written.meta().annotations.contains_key(MARK), want, "{kind} {verb}");
+            assert_eq!(written.meta().annotations.contains_key(ENABLE_ANNOTATION), want, "{kind} {verb}");
         }
     }
 }

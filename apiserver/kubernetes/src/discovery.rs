@@ -6,7 +6,7 @@ use minipod_apiserver_auth::public_endpoints;
 use minipod_apiserver_http::{HttpError, HttpResponse, response};
 use minipod_apiserver_outbound::aggregated::ResourcesByVersion;
 use minipod_apiserver_write::resource::{ApiResource, CustomVersion};
-use minipod_kube_schema::openapi::{self, Described, old, prefix};
+use minipod_kube_schema::openapi::{self, KindDescription, prefix, v2};
 use minipod_proto::Kind;
 use serde_json::{Value as Json, json};
 use tonic::codegen::http::{Method, header::ACCEPT};
@@ -51,11 +51,11 @@ impl KubernetesApi {
             ("/flagz", _) => return self.process.flagz(request.headers()),
             ("/metrics", _) => return Ok(response::text(200, &self.metrics.render())),
             ("/openapi/v2", _) => {
-                let custom = served.iter().filter_map(|served| self.described(served)).map(old::simplified);
+                let custom = served.iter().filter_map(|served| self.described(served)).map(v2::simplified);
                 let document =
-                    old::document(&openapi::document(Kind::ALL.map(Described::from).into_iter().chain(custom)));
+                    v2::document(&openapi::document(Kind::ALL.map(KindDescription::from).into_iter().chain(custom)));
                 if accepted.ends_with("protobuf") {
-                    return Ok(response::buffered(200, "application/octet-stream", old::to_protobuf(&document)));
+                    return Ok(response::buffered(200, "application/octet-stream", v2::to_protobuf(&document)));
                 }
                 Some(document)
             }
@@ -83,24 +83,30 @@ impl KubernetesApi {
     fn schemas(&self, path: &str, served: &[CustomVersion]) -> Option<Json> {
         let custom = served.iter().filter(|served| prefix(&served.version().api_version) == path);
         let custom = custom.filter_map(|served| self.described(served));
-        let kinds: Vec<Described> =
+        let kinds: Vec<KindDescription> =
             built_in_kinds().filter(|kind| prefix(kind.api_version) == path).chain(custom).collect();
         (!kinds.is_empty()).then(|| openapi::document(kinds))
     }
 
-    fn described<'a>(&self, served: &'a CustomVersion) -> Option<Described<'a>> {
+    fn described<'a>(&self, served: &'a CustomVersion) -> Option<KindDescription<'a>> {
         let definition = &served.definition;
         let api_version = &served.version().api_version;
         let schema = Some(self.chain.extensions.stored_schema(served)?);
         let is_namespaced = definition.is_namespaced;
-        Some(Described { api_version, kind: definition.kind(), plural: definition.plural(), is_namespaced, schema })
+        Some(KindDescription {
+            api_version,
+            kind: definition.kind(),
+            plural: definition.plural(),
+            is_namespaced,
+            schema,
+        })
     }
 }
 
-fn built_in_kinds<'a>() -> impl Iterator<Item = Described<'a>> {
+fn built_in_kinds<'a>() -> impl Iterator<Item = KindDescription<'a>> {
     let converted =
-        |served: &'static ApiResource| Described { api_version: served.api_version(), ..served.kind().into() };
-    Kind::ALL.into_iter().map(Described::from).chain(ApiResource::CONVERTED.iter().map(converted))
+        |served: &'static ApiResource| KindDescription { api_version: served.api_version(), ..served.kind().into() };
+    Kind::ALL.into_iter().map(KindDescription::from).chain(ApiResource::CONVERTED.iter().map(converted))
 }
 
 /// The checks of `/readyz` in Prometheus' format.

@@ -10,8 +10,8 @@ use minipod_apiserver_kinds::{Subresource, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::{
     decodable,
-    go_form::{AddedMembers, add_empty_members},
-    owners::{Owners, Refusal, Writer},
+    go_compat::{AddedMembers, add_empty_members},
+    managed_fields::{ApplyError, FieldManager, ManagedFields},
     strategic,
 };
 use minipod_proto::{
@@ -142,7 +142,7 @@ pub struct Apply<'a> {
     scope: &'a RequestScope,
     call: &'a ResourceRequest,
     fields: Json,
-    writer: Writer,
+    writer: FieldManager,
 }
 
 impl<'a> Apply<'a> {
@@ -151,7 +151,7 @@ impl<'a> Apply<'a> {
         scope: &'a RequestScope,
         call: &'a ResourceRequest,
         mut fields: Json,
-        writer: Writer,
+        writer: FieldManager,
     ) -> Result<Apply<'a>, ApiError> {
         let resource = &scope.resource;
         let api_version = resource.api_version();
@@ -191,12 +191,12 @@ impl<'a> Apply<'a> {
         }
 
         let stored = old.map_or_else(|| json!({}), |old| scope.resource.encode(old));
-        let mut record = old.and_then(|old| Owners::parse(&old.meta().managed_fields_json)).unwrap_or_default();
+        let mut record = old.and_then(|old| ManagedFields::parse(&old.meta().managed_fields_json)).unwrap_or_default();
         let schema = managed_fields::schema(scope.resource.kind(), scope.resource.custom_schema());
         let merged = record.apply(schema, &stored, fields, writer, call.query.is_on("force"));
         let merged = merged.map_err(|refusal| match refusal {
-            Refusal::Conflicts(conflicts) => ApiError::Conflicts(conflicts),
-            Refusal::Duplicate(path) => {
+            ApplyError::Conflicts(conflicts) => ApiError::Conflicts(conflicts),
+            ApplyError::Duplicate(path) => {
                 ApiError::Invalid(format!("{}: is in its list twice: want it once", path.trim_start_matches('.')))
             }
         })?;
@@ -210,6 +210,6 @@ impl<'a> Apply<'a> {
 }
 
 /// Whether a user applies the export of another cluster, which has that cluster's metadata.
-fn is_export(fields: &Json, writer: &Writer) -> bool {
+fn is_export(fields: &Json, writer: &FieldManager) -> bool {
     writer.manager == "kubectl" && fields["metadata"]["creationTimestamp"].is_string()
 }

@@ -128,7 +128,7 @@ impl OutputFormat {
     /// Writes an item of a list.
     pub fn write_item(self, out: &mut Vec<u8>, scope: &RequestScope, mut object: Object, now: Time) {
         object.set_type();
-        minipod_kube_schema::readable::mend(&mut object);
+        minipod_kube_schema::timestamps::repair_timestamps(&mut object);
         let start = out.len();
         match self {
             OutputFormat::Whole if matches!(scope.resource, ApiResource::EventsV1 | ApiResource::AutoscalerV1) => {
@@ -138,7 +138,7 @@ impl OutputFormat {
                 out.extend(as_go_writes(&object.to_json()).as_bytes())
             }
             OutputFormat::Whole => {
-                minipod_kube_schema::go_form::add_null_lists(&mut object);
+                minipod_kube_schema::go_compat::add_null_lists(&mut object);
                 write(out, &object);
             }
             OutputFormat::Metadata => {

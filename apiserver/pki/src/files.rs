@@ -11,7 +11,7 @@ use std::{
 };
 
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
-use minipod_identity::cluster_keys::{self, AUTHORITY_CERTIFICATE, AUTHORITY_KEY, BACKUP, SECRETS_KEYS, TOKEN_KEY};
+use minipod_identity::cluster_keys::{self, BACKUP, CA_CERTIFICATE, CA_KEY, SECRETS_KEYS, TOKEN_KEY};
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 
 use crate::PkiError;
@@ -64,8 +64,7 @@ impl PkiDirectory {
     /// # Errors
     /// When a file exists and cannot be read.
     pub fn read(&self) -> Result<Option<SharedFiles>, FilesError> {
-        let (Some(certificate), Some(key)) = (self.existing(AUTHORITY_CERTIFICATE), self.existing(AUTHORITY_KEY))
-        else {
+        let (Some(certificate), Some(key)) = (self.existing(CA_CERTIFICATE), self.existing(CA_KEY)) else {
             return Ok(None);
         };
 
@@ -101,7 +100,7 @@ impl PkiDirectory {
     /// When a file cannot be written.
     pub fn write_first(&self, files: &SharedFiles) -> Result<(), FilesError> {
         let lock = self.lock()?;
-        let has_one = self.existing(AUTHORITY_CERTIFICATE).and(self.existing(AUTHORITY_KEY)).is_some();
+        let has_one = self.existing(CA_CERTIFICATE).and(self.existing(CA_KEY)).is_some();
         if has_one { Ok(()) } else { self.write_locked(files, &lock) }
     }
 
@@ -123,8 +122,8 @@ impl PkiDirectory {
         let invalid = || io::Error::other("want the FILE.keys that `minictl store snapshot FILE` has saved");
         let mut take = |name| texts.remove(name).ok_or_else(invalid).map_err(failed("read", &path));
         self.write(&SharedFiles {
-            authority_certificate: take(AUTHORITY_CERTIFICATE)?,
-            authority_key: take(AUTHORITY_KEY)?,
+            authority_certificate: take(CA_CERTIFICATE)?,
+            authority_key: take(CA_KEY)?,
             secrets_keys: take(SECRETS_KEYS)?,
             token_key: take(TOKEN_KEY)?,
         })?;
@@ -157,8 +156,8 @@ impl PkiDirectory {
         self.add_keys_locked(&keys.map_err(failed("write", &self.0.join(SECRETS_KEYS)))?, lock)?;
         let texts = [
             (TOKEN_KEY, &files.token_key),
-            (AUTHORITY_KEY, &files.authority_key),
-            (AUTHORITY_CERTIFICATE, &files.authority_certificate),
+            (CA_KEY, &files.authority_key),
+            (CA_CERTIFICATE, &files.authority_certificate),
         ];
 
         // The old certificate is moved away first, and the new one is written last. A directory without a certificate
@@ -255,9 +254,9 @@ mod tests {
     fn a_half_written_directory_counts_as_empty() {
         let dir = tempfile::tempdir().expect("a directory");
         let directory = PkiDirectory(dir.path().to_owned());
-        directory.write_file(AUTHORITY_KEY, "x").expect("written");
+        directory.write_file(CA_KEY, "x").expect("written");
         assert!(directory.read().expect("nothing").is_none());
-        directory.write_file(AUTHORITY_CERTIFICATE, "x").expect("written");
+        directory.write_file(CA_CERTIFICATE, "x").expect("written");
         assert!(directory.read().expect("a CA").is_some_and(|files| files.secrets_keys.is_empty()));
         directory.write_file(SECRETS_KEYS, "x").expect("written");
         let said = directory.read().expect_err("the keys are invalid").to_string();

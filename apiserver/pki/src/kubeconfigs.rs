@@ -9,7 +9,7 @@ use std::{
 
 use minipod_identity::{
     Certificate,
-    authority::{Authority, Subject, YEAR},
+    authority::{CertificateAuthority, Subject, YEAR},
     kubeconfig::{Kubeconfig, ResolvedContext},
     tls::Trust,
     user::{MASTERS, SCHEDULER},
@@ -29,7 +29,7 @@ static UPDATE_LOCK: Mutex<()> = Mutex::new(());
 /// # Errors
 /// When a certificate cannot be issued, or a file cannot be written.
 pub fn renew(
-    authority: &Authority,
+    authority: &CertificateAuthority,
     directory: &PkiDirectory,
     server: &str,
     now: SystemTime,
@@ -55,7 +55,11 @@ pub fn renew(
 ///
 /// # Errors
 /// When a file cannot be written.
-pub fn set_servers(authority: &Authority, directory: &PkiDirectory, servers: &[String]) -> Result<(), Box<dyn Error>> {
+pub fn set_servers(
+    authority: &CertificateAuthority,
+    directory: &PkiDirectory,
+    servers: &[String],
+) -> Result<(), Box<dyn Error>> {
     let _changing = UPDATE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     for (file, user, _) in KUBECONFIGS {
         let Some(mut context) = read(&directory.0.join(file), authority) else { continue };
@@ -73,7 +77,7 @@ pub fn set_servers(authority: &Authority, directory: &PkiDirectory, servers: &[S
 }
 
 /// The current context of a file, if the file is a kubeconfig of this CA.
-fn read(path: &Path, authority: &Authority) -> Option<ResolvedContext> {
+fn read(path: &Path, authority: &CertificateAuthority) -> Option<ResolvedContext> {
     let context = Kubeconfig::read(path).and_then(|file| file.resolve(None, path, None)).ok()?;
     (context.login.trust == Trust::Authorities(authority.certificate().to_owned())).then_some(context)
 }
@@ -93,7 +97,7 @@ mod tests {
     #[test]
     fn the_admin_kubeconfig_is_renewed_after_two_thirds_of_a_year() {
         let (dir, now) = (tempfile::tempdir().expect("a directory"), SystemTime::now());
-        let authority = Authority::create(now).expect("a CA");
+        let authority = CertificateAuthority::create(now).expect("a CA");
         let directory = PkiDirectory(dir.path().to_owned());
         let [first, early, late] = [0, 230, 250].map(|days| {
             let then = now + Duration::from_secs(days * 86_400);
@@ -107,7 +111,7 @@ mod tests {
     fn the_kubeconfig_still_lists_the_other_servers_after_a_renewal() {
         let dir = tempfile::tempdir().expect("a directory");
         let now = SystemTime::now();
-        let authority = Authority::create(now).expect("a CA");
+        let authority = CertificateAuthority::create(now).expect("a CA");
         let directory = PkiDirectory(dir.path().to_owned());
         let present = || read(&dir.path().join("admin.conf"), &authority).expect("a login");
         renew(&authority, &directory, "https://b:1", now).expect("written");
@@ -125,7 +129,7 @@ mod tests {
     #[test]
     fn both_kubeconfigs_are_valid_after_each_clock_jump() {
         let dir = tempfile::tempdir().expect("a directory");
-        let authority = Authority::create(SystemTime::now()).expect("a CA");
+        let authority = CertificateAuthority::create(SystemTime::now()).expect("a CA");
         for day in [20_400, 20_000, 20_001, 20_000, 0, 20_000, 19_997] {
             let now = SystemTime::UNIX_EPOCH + Duration::from_secs(day * 86_400);
             renew(&authority, &PkiDirectory(dir.path().to_owned()), "https://localhost:1", now).expect("written");

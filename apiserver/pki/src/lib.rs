@@ -22,7 +22,7 @@ use std::{
 };
 
 use minipod_identity::{
-    authority::{Authority, AuthorityError},
+    authority::{CaError, CertificateAuthority},
     front_proxy,
     tls::{ClientCertificates, OwnCertificate, TlsError},
     token::{TokenKey, TokenKeyError},
@@ -37,7 +37,7 @@ pub use serving::hosts;
 /// Everything that needs the CA. It exists once this server has the shared files.
 pub struct Pki {
     /// The CA, which issues certificates.
-    pub authority: Authority,
+    pub authority: CertificateAuthority,
     /// The shared files as they were when this server started. [`PkiSlot::shared`] also has the keys of later
     /// rotations.
     pub shared: SharedFiles,
@@ -59,7 +59,7 @@ const FRONT_PROXY_RENEWAL: Duration = Duration::from_secs(3_600);
 pub enum PkiError {
     /// The CA cannot issue certificates.
     #[error(transparent)]
-    Authority(#[from] AuthorityError),
+    Authority(#[from] CaError),
     /// The certificates cannot be used for TLS.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -77,7 +77,7 @@ impl Pki {
     /// # Errors
     /// When the files are invalid.
     pub fn new(shared: SharedFiles, hosts: Vec<String>) -> Result<Pki, PkiError> {
-        let authority = Authority::from_pem(&shared.authority_certificate, &shared.authority_key)?;
+        let authority = CertificateAuthority::from_pem(&shared.authority_certificate, &shared.authority_key)?;
         let (own, clients) = tls_certificates(&authority, hosts)?;
         let tokens = TokenKey::from_pem(&shared.token_key)?;
         Ok(Pki { authority, shared, own, clients, tokens, front_proxy: Mutex::default() })
@@ -115,7 +115,7 @@ impl Pki {
 /// # Errors
 /// When a host is invalid, or the CA cannot be used.
 pub fn tls_certificates(
-    authority: &Authority,
+    authority: &CertificateAuthority,
     hosts: Vec<String>,
 ) -> Result<(Arc<OwnCertificate>, Arc<ClientCertificates>), PkiError> {
     let issued = serving::issue(authority, hosts, minipod_clock::now())?;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::SocketAddr, time::SystemTime};
 
 use minipod_identity::{
     KeyAndCertificate,
-    authority::{Authority, AuthorityError, Subject, YEAR},
+    authority::{CaError, CertificateAuthority, Subject, YEAR},
     user::MASTERS,
 };
 
@@ -47,7 +47,11 @@ pub fn hosts(listen: SocketAddr, advertise: &str, names: &[String]) -> Vec<Strin
 ///
 /// # Errors
 /// When a host is invalid.
-pub fn issue(authority: &Authority, hosts: Vec<String>, now: SystemTime) -> Result<KeyAndCertificate, AuthorityError> {
+pub fn issue(
+    authority: &CertificateAuthority,
+    hosts: Vec<String>,
+    now: SystemTime,
+) -> Result<KeyAndCertificate, CaError> {
     let subject = Subject { name: "system:apiserver".to_owned(), group: MASTERS.to_owned(), hosts, lifetime: YEAR };
     let mut issued = authority.issue(&subject, now)?;
     // A machine that joins checks the fingerprint of the CA's certificate, so the server sends that certificate too.
@@ -66,7 +70,7 @@ mod tests {
         for host in ["10.9.8.7", "fe80::1", "api.example.org", "127.0.0.1", "localhost", "kubernetes.default.svc"] {
             assert!(found.iter().any(|known| known == host), "{host} in {found:?}");
         }
-        let authority = Authority::create(SystemTime::now()).expect("an authority");
+        let authority = CertificateAuthority::create(SystemTime::now()).expect("an authority");
         assert!(issue(&authority, found, SystemTime::now()).is_ok());
     }
 }

@@ -9,7 +9,7 @@ use minipod_apiserver_auth::listener::{Acceptor, Connection, ListenerKind};
 use minipod_apiserver_members::growth::MemberRecord;
 use minipod_apiserver_pki::{Pki, tls_certificates};
 use minipod_apiserver_write::settings::SettingsSlot;
-use minipod_identity::authority::Authority;
+use minipod_identity::authority::CertificateAuthority;
 use tokio::{
     net::TcpListener,
     sync::mpsc,
@@ -40,11 +40,11 @@ impl EarlyDoor {
             return None;
         }
         let files = config.pki.shared_files().ok()??;
-        let authority = Authority::from_pem(&files.authority_certificate, &files.authority_key).ok()?;
+        let authority = CertificateAuthority::from_pem(&files.authority_certificate, &files.authority_key).ok()?;
         EarlyDoor::of(&authority, config.hosts(SettingsSlot::new(config.settings.values))())
     }
 
-    fn of(authority: &Authority, hosts: Vec<String>) -> Option<EarlyDoor> {
+    fn of(authority: &CertificateAuthority, hosts: Vec<String>) -> Option<EarlyDoor> {
         let (own, clients) = tls_certificates(authority, hosts).ok()?;
         let door = ListenerKind::secure(own, clients).ok()?;
         let (doors, held) = Acceptor::new();

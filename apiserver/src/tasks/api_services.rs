@@ -19,7 +19,7 @@ use minipod_apiserver_write::{
 };
 use minipod_component_base::metrics::Registry;
 use minipod_decisions::{Conditions, owner::StoredDocument};
-use minipod_identity::{authority::Authority, front_proxy, rbac::RoleBinding};
+use minipod_identity::{authority::CertificateAuthority, front_proxy, rbac::RoleBinding};
 use minipod_proto::{
     Kind,
     v1::{ConfigMap, Document, Object, ObjectMeta},
@@ -149,7 +149,7 @@ impl ApiServiceController {
 }
 
 /// Writes the ConfigMap [`SETTINGS`]. A server needs it to start, which may be before its APIService exists.
-async fn publish_authorities(chain: &WriteChain, cluster: &Authority) -> Result<(), ApiError> {
+async fn publish_authorities(chain: &WriteChain, cluster: &CertificateAuthority) -> Result<(), ApiError> {
     let (namespace, name) = SETTINGS;
     let proxy = front_proxy::authority(cluster).map_err(|error| ApiError::Unavailable(error.to_string()))?;
     let list = |text: &str| json!([text]).to_string();

@@ -8,7 +8,9 @@ use minipod_apiserver_auth::roles::{KINDS, cluster_objects, objects};
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_write::chain::WriteChain;
-use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, due_defaults, external_ips_for_all, reconcile};
+use minipod_identity::rbac::{
+    ClusterObjects, ClusterRole, aggregate, applicable_defaults, external_ips_for_all, reconcile,
+};
 use minipod_proto::{
     Kind,
     v1::{Document, Object},
@@ -88,7 +90,7 @@ async fn keep_external_ips(chain: &WriteChain) -> Result<(), ApiError> {
 async fn write_defaults(chain: &WriteChain) -> Result<(), ApiError> {
     keep_external_ips(chain).await?;
     let existing = objects(&chain.registry.cache);
-    let (due, withheld) = due_defaults(&existing);
+    let (due, withheld) = applicable_defaults(&existing);
     let changes = reconcile(&existing.cluster, &due);
 
     // The registry joins writes of the same moment into one transaction.

@@ -61,7 +61,7 @@ pub enum ApiError {
     },
     /// A server-side apply would change fields that other field managers own.
     #[error("the apply would change fields that others own")]
-    Conflicts(Vec<minipod_kube_schema::owners::Conflict>),
+    Conflicts(Vec<minipod_kube_schema::managed_fields::Conflict>),
     /// A disruption budget does not allow the eviction of a pod now.
     #[error("cannot evict pod {pod} as it would violate the pod's disruption budget: {detail}")]
     Budget {

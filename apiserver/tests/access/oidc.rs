@@ -8,7 +8,7 @@ use std::{
 use minipod_apiserver_auth::oidc::{self, OidcArgs};
 use minipod_client::Query;
 use minipod_identity::{
-    authority::{Authority, MONTH, Subject},
+    authority::{CertificateAuthority, MONTH, Subject},
     tls::{self, ClientCertificates, OwnCertificate},
     token::encode,
 };
@@ -42,7 +42,7 @@ struct Provider {
 
 impl Provider {
     async fn start() -> Provider {
-        let authority = Authority::create(SystemTime::now()).expect("a CA");
+        let authority = CertificateAuthority::create(SystemTime::now()).expect("a CA");
         let subject =
             Subject { name: "provider".into(), group: String::new(), hosts: vec!["127.0.0.1".into()], lifetime: MONTH };
         let own = OwnCertificate::new(&authority.issue(&subject, SystemTime::now()).expect("issued")).expect("good");

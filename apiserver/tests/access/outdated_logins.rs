@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use minipod_client::{Client, DeleteOptions, Kubeconfig, Options, daemon::DaemonLogin};
 use minipod_identity::{
     Certificate, KeyAndCertificate, NODE_REMOVED,
-    authority::{Authority, MONTH, Subject, signing_request},
+    authority::{CertificateAuthority, MONTH, Subject, signing_request},
     user::{MASTERS, NODES, SCHEDULER},
 };
 use minipod_proto::{
@@ -38,7 +38,7 @@ impl Key {
     }
 
     /// A login that is issued this many days from now.
-    fn login(&self, authority: &Authority, days: i64) -> KeyAndCertificate {
+    fn login(&self, authority: &CertificateAuthority, days: i64) -> KeyAndCertificate {
         let shift = Duration::from_secs(days.unsigned_abs() * 86_400);
         let time = if days < 0 { SystemTime::now() - shift } else { SystemTime::now() + shift };
         let certificate = authority.sign(&self.request, &self.subject, time).expect("signed");
@@ -68,7 +68,7 @@ async fn assert_final(secure: &Secure, login: &KeyAndCertificate, why: &str) {
 async fn an_outdated_login_with_the_nodes_key_is_good_only_for_a_renewal() {
     let secure = Secure::start().await;
     let ca = &secure.authority;
-    let other_ca = Authority::create(SystemTime::now()).expect("a CA");
+    let other_ca = CertificateAuthority::create(SystemTime::now()).expect("a CA");
     for (days, state) in [(-31, "has expired"), (-3_650, "has expired"), (25, "not valid yet"), (400, "not valid yet")]
     {
         let [first, lost, second, third] = [(); 4].map(|()| Key::of_node());

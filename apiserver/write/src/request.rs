@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_policies::Attributes;
 use minipod_identity::{User, user::MASTERS};
-use minipod_kube_schema::owners::Writer;
+use minipod_kube_schema::managed_fields::FieldManager;
 use minipod_proto::v1::Time;
 
 use crate::resource::ApiResource;
@@ -124,8 +124,8 @@ impl<'a> WriteRequest<'a> {
     }
 
     /// The sender as an owner in `managedFields`.
-    pub fn field_owner(&self, now: Time) -> Writer {
-        Writer {
+    pub fn field_owner(&self, now: Time) -> FieldManager {
+        FieldManager {
             manager: self.field_manager.chars().filter(|c| !c.is_control()).take(MANAGER_CHARS).collect(),
             api_version: self.resource.api_version().to_owned(),
             subresource: self.subresource.name().to_owned(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use minipod_apiserver_custom::{Definition, Version};
-use minipod_kube_schema::{Message, Trail, check};
+use minipod_kube_schema::{Message, ProblemCollector, check};
 use minipod_proto::{
     Kind, autoscaler_v1,
     manifest::{self, Problem, Problems},
@@ -144,7 +144,7 @@ impl ApiResource {
 
     /// Removes the fields that the schema lacks, and returns a problem for each.
     pub fn remove_unknown_fields(&self, json: &mut Json) -> Vec<Problem> {
-        let mut trail = Trail::default();
+        let mut trail = ProblemCollector::default();
         if let Some(schema) = self.custom_schema() {
             schema.remove_unknown(&mut trail, json);
         } else if let Some(schema) = self.built_in_schema() {

@@ -24,7 +24,7 @@ pub const MONTH: Duration = Duration::from_secs(30 * 86_400);
 /// memory of one process.
 pub const MILLENNIUM: Duration = Duration::from_secs(365_000 * 86_400);
 /// Validity of the CA's own certificate: 100 years, because all certificates of the cluster would expire with it.
-const AUTHORITY_DAYS: u32 = 36_500;
+const CA_VALIDITY_DAYS: u32 = 36_500;
 /// A certificate's validity begins this long before the time of issue, because the clocks of machines differ.
 pub const CLOCK_SKEW: Duration = Duration::from_secs(2 * 86_400);
 
@@ -33,7 +33,7 @@ const ED25519_PREFIX: [u8; 16] = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65
 
 /// Why a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
-pub enum AuthorityError {
+pub enum CaError {
     /// The CA's key or certificate cannot be read.
     #[error("the CA's certificate and key do not belong together, or are no PEM: {0}")]
     Files(rcgen::Error),
@@ -51,7 +51,7 @@ pub enum AuthorityError {
 }
 
 /// The certificate authority, with its key.
-pub struct Authority {
+pub struct CertificateAuthority {
     certificate: String,
     pub(crate) issuer: Issuer<'static, KeyPair>,
 }
@@ -79,50 +79,50 @@ pub struct KeyAndCertificate {
     pub key: String,
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// Makes a new authority.
     ///
     /// # Errors
     /// When the random generator or the key's algorithm fails.
-    pub fn create(now: SystemTime) -> Result<Authority, AuthorityError> {
+    pub fn create(now: SystemTime) -> Result<CertificateAuthority, CaError> {
         let name = "minipod";
-        let key = KeyPair::generate().map_err(|source| AuthorityError::Make { whom: name.to_owned(), source })?;
-        Authority::with_key(name, key, now)
+        let key = KeyPair::generate().map_err(|source| CaError::Make { whom: name.to_owned(), source })?;
+        CertificateAuthority::with_key(name, key, now)
     }
 
     /// Makes an authority whose key follows from its name and from `cluster_key`, the PEM key of the cluster's CA.
-    pub(crate) fn derived(cluster_key: &str, name: &str, now: SystemTime) -> Result<Authority, AuthorityError> {
-        let secret = KeyPair::from_pem(cluster_key).map_err(AuthorityError::Files)?.serialize_der();
+    pub(crate) fn derived(cluster_key: &str, name: &str, now: SystemTime) -> Result<CertificateAuthority, CaError> {
+        let secret = KeyPair::from_pem(cluster_key).map_err(CaError::Files)?.serialize_der();
         let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), name.as_bytes());
-        let key = KeyPair::try_from([&ED25519_PREFIX, seed.as_ref()].concat()).map_err(AuthorityError::Files)?;
-        Authority::with_key(name, key, now)
+        let key = KeyPair::try_from([&ED25519_PREFIX, seed.as_ref()].concat()).map_err(CaError::Files)?;
+        CertificateAuthority::with_key(name, key, now)
     }
 
     /// Makes an authority with this name and key.
-    fn with_key(name: &str, key: KeyPair, now: SystemTime) -> Result<Authority, AuthorityError> {
-        let failed = |source| AuthorityError::Make { whom: name.to_owned(), source };
+    fn with_key(name: &str, key: KeyPair, now: SystemTime) -> Result<CertificateAuthority, CaError> {
+        let failed = |source| CaError::Make { whom: name.to_owned(), source };
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages =
             vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-        set_validity(&mut params, now, DAY * AUTHORITY_DAYS);
+        set_validity(&mut params, now, DAY * CA_VALIDITY_DAYS);
 
         // Clients in Go check the CA's dates, and nobody can replace a CA that was made while the clock was ahead.
         params.not_before = rcgen::date_time_ymd(1970, 1, 1);
         let certificate = params.self_signed(&key).map_err(failed)?.pem();
-        Ok(Authority { certificate, issuer: Issuer::new(params, key) })
+        Ok(CertificateAuthority { certificate, issuer: Issuer::new(params, key) })
     }
 
     /// Reads an authority from the PEM of its certificate and its key.
     ///
     /// # Errors
     /// When the certificate or the key is invalid.
-    pub fn from_pem(certificate: &str, key: &str) -> Result<Authority, AuthorityError> {
-        let key = KeyPair::from_pem(key).map_err(AuthorityError::Files)?;
-        let issuer = Issuer::from_ca_cert_pem(certificate, key).map_err(AuthorityError::Files)?;
-        Ok(Authority { certificate: certificate.to_owned(), issuer })
+    pub fn from_pem(certificate: &str, key: &str) -> Result<CertificateAuthority, CaError> {
+        let key = KeyPair::from_pem(key).map_err(CaError::Files)?;
+        let issuer = Issuer::from_ca_cert_pem(certificate, key).map_err(CaError::Files)?;
+        Ok(CertificateAuthority { certificate: certificate.to_owned(), issuer })
     }
 
     /// The authority's certificate, as PEM.
@@ -141,8 +141,8 @@ impl Authority {
     ///
     /// # Errors
     /// When a host name is invalid.
-    pub fn issue(&self, subject: &Subject, now: SystemTime) -> Result<KeyAndCertificate, AuthorityError> {
-        let failed = |source| AuthorityError::Make { whom: subject.name.clone(), source };
+    pub fn issue(&self, subject: &Subject, now: SystemTime) -> Result<KeyAndCertificate, CaError> {
+        let failed = |source| CaError::Make { whom: subject.name.clone(), source };
         let key = KeyPair::generate().map_err(failed)?;
         let certificate = params(subject, now).and_then(|params| params.signed_by(&key, &self.issuer));
         Ok(KeyAndCertificate { certificate: certificate.map_err(failed)?.pem(), key: key.serialize_pem() })
@@ -153,23 +153,23 @@ impl Authority {
     ///
     /// # Errors
     /// When the request is invalid or not signed by its own key.
-    pub fn sign(&self, request: &str, subject: &Subject, now: SystemTime) -> Result<String, AuthorityError> {
+    pub fn sign(&self, request: &str, subject: &Subject, now: SystemTime) -> Result<String, CaError> {
         self.sign_after(request, subject, now, SystemTime::UNIX_EPOCH)
     }
 
-    /// As [`Authority::sign`]. The certificate counts as issued after `revocation`, also if that time is in the future.
+    /// As [`CertificateAuthority::sign`]. The certificate counts as issued after `revocation`, also if that time is in the future.
     /// Its validity depends only on `now`.
     ///
     /// # Errors
-    /// As [`Authority::sign`].
+    /// As [`CertificateAuthority::sign`].
     pub fn sign_after(
         &self,
         request: &str,
         subject: &Subject,
         now: SystemTime,
         revocation: SystemTime,
-    ) -> Result<String, AuthorityError> {
-        let failed = |source| AuthorityError::Make { whom: subject.name.clone(), source };
+    ) -> Result<String, CaError> {
+        let failed = |source| CaError::Make { whom: subject.name.clone(), source };
         let mut request = parse_request(request)?;
         request.params = params(subject, now).map_err(failed)?;
         request.params.serial_number = Some(serial(now.max(revocation + Duration::from_micros(1))));
@@ -182,8 +182,8 @@ impl Authority {
 ///
 /// # Errors
 /// When the random generator or the key's algorithm fails.
-pub fn signing_request() -> Result<(String, String), AuthorityError> {
-    let failed = |source| AuthorityError::Make { whom: "a signing request".to_owned(), source };
+pub fn signing_request() -> Result<(String, String), CaError> {
+    let failed = |source| CaError::Make { whom: "a signing request".to_owned(), source };
     let key = KeyPair::generate().map_err(failed)?;
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -211,8 +211,8 @@ pub(crate) fn params(subject: &Subject, now: SystemTime) -> Result<CertificatePa
     Ok(params)
 }
 
-fn parse_request(pem: &str) -> Result<CertificateSigningRequestParams, AuthorityError> {
-    let invalid = |why: String| AuthorityError::Request(why);
+fn parse_request(pem: &str) -> Result<CertificateSigningRequestParams, CaError> {
+    let invalid = |why: String| CaError::Request(why);
     let der =
         CertificateSigningRequestDer::from_pem_slice(pem.as_bytes()).map_err(|error| invalid(error.to_string()))?;
     let (_, request) = X509CertificationRequest::from_der(&der).map_err(|error| invalid(error.to_string()))?;

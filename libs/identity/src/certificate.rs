@@ -104,7 +104,7 @@ fn issue_time(serial: &[u8]) -> SystemTime {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authority::{Authority, MONTH, Subject, signing_request};
+    use crate::authority::{CertificateAuthority, MONTH, Subject, signing_request};
 
     fn subject(name: &str, group: &str, hosts: &[&str]) -> Subject {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn a_certificate_names_its_user() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_micros(1_790_000_000_123_456);
-        let authority = Authority::create(now).expect("an authority");
+        let authority = CertificateAuthority::create(now).expect("an authority");
         let issued = authority.issue(&subject("system:node:a", "system:nodes", &[]), now).expect("a certificate");
         let read = Certificate::from_pem(&issued.certificate).expect("it can be read");
         assert_eq!(read.user, User::node("a"));
@@ -126,8 +126,8 @@ mod tests {
     #[test]
     fn the_authority_and_not_the_request_decides_on_the_names() {
         let now = SystemTime::now();
-        let authority = Authority::create(now).expect("an authority");
-        let again = Authority::from_pem(authority.certificate(), &authority.key()).expect("its files");
+        let authority = CertificateAuthority::create(now).expect("an authority");
+        let again = CertificateAuthority::from_pem(authority.certificate(), &authority.key()).expect("its files");
         let (_, request) = signing_request().expect("a request");
         let signed = again.sign(&request, &subject("eve", "", &["10.0.0.1", "eve"]), now).expect("a certificate");
         let read = Certificate::from_pem(&signed).expect("it can be read");
@@ -152,7 +152,7 @@ mod tests {
     fn a_ca_that_a_wrong_clock_has_dated_is_valid() {
         let now = SystemTime::now();
         for wrong in [SystemTime::UNIX_EPOCH, now - MONTH, now + MONTH, now + 600 * MONTH] {
-            let authority = Authority::create(wrong).expect("an authority");
+            let authority = CertificateAuthority::create(wrong).expect("an authority");
             assert!(Certificate::from_pem(authority.certificate()).expect("PEM").is_valid_at(now), "{wrong:?}");
         }
     }

@@ -5,12 +5,12 @@ use std::time::SystemTime;
 use minipod_proto::{base64, v1::SharedFilesResponse as SharedFiles};
 use ring::rand::{SecureRandom, SystemRandom};
 
-use crate::{authority::Authority, tls::TlsError, token::TokenKey};
+use crate::{authority::CertificateAuthority, tls::TlsError, token::TokenKey};
 
 /// The file with the certificate of the cluster's CA.
-pub const AUTHORITY_CERTIFICATE: &str = "ca.pem";
+pub const CA_CERTIFICATE: &str = "ca.pem";
 /// The file with the CA's private key.
-pub const AUTHORITY_KEY: &str = "ca-key.pem";
+pub const CA_KEY: &str = "ca-key.pem";
 /// The file with the keys that encrypt Secrets in the store.
 pub const SECRETS_KEYS: &str = "secrets.key";
 /// The file with the key that signs the tokens of service accounts.
@@ -24,7 +24,7 @@ pub const BACKUP: &str = "backup.keys";
 /// When the system's random number generator fails.
 pub fn generate(now: SystemTime) -> Result<SharedFiles, TlsError> {
     let failed = |error: &dyn std::fmt::Display| TlsError::Unusable(format!("make the cluster's keys: {error}"));
-    let authority = Authority::create(now).map_err(|error| failed(&error))?;
+    let authority = CertificateAuthority::create(now).map_err(|error| failed(&error))?;
     let mut key = [0; 32];
     SystemRandom::new().fill(&mut key).map_err(|error| failed(&error))?;
     Ok(SharedFiles {
@@ -49,7 +49,7 @@ pub fn files(keys: &SharedFiles) -> [(&'static str, &str); 4] {
     [
         (SECRETS_KEYS, &keys.secrets_keys),
         (TOKEN_KEY, &keys.token_key),
-        (AUTHORITY_KEY, &keys.authority_key),
-        (AUTHORITY_CERTIFICATE, &keys.authority_certificate),
+        (CA_KEY, &keys.authority_key),
+        (CA_CERTIFICATE, &keys.authority_certificate),
     ]
 }

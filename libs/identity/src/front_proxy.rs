@@ -5,12 +5,12 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::authority::{Authority, AuthorityError, KeyAndCertificate, Subject};
+use crate::authority::{CaError, CertificateAuthority, KeyAndCertificate, Subject};
 
 /// The name in the client certificate, as in clusters that kubeadm has made.
 pub const CLIENT: &str = "front-proxy-client";
 /// The name of the CA. Servers of all versions must agree on it.
-const AUTHORITY: &str = "minipod front proxy";
+const CA_NAME: &str = "minipod front proxy";
 /// A client certificate is used for an hour. It lasts longer because the clocks of machines differ.
 const LIFETIME: Duration = Duration::from_secs(2 * 86_400);
 
@@ -18,15 +18,15 @@ const LIFETIME: Duration = Duration::from_secs(2 * 86_400);
 ///
 /// # Errors
 /// When the key of the cluster's CA is invalid.
-pub fn authority(cluster: &Authority) -> Result<Authority, AuthorityError> {
-    Authority::derived(&cluster.key(), AUTHORITY, SystemTime::UNIX_EPOCH)
+pub fn authority(cluster: &CertificateAuthority) -> Result<CertificateAuthority, CaError> {
+    CertificateAuthority::derived(&cluster.key(), CA_NAME, SystemTime::UNIX_EPOCH)
 }
 
 /// Issues a client certificate of the front proxy's CA.
 ///
 /// # Errors
 /// When the key of the cluster's CA is invalid.
-pub fn client(cluster: &Authority, now: SystemTime) -> Result<KeyAndCertificate, AuthorityError> {
+pub fn client(cluster: &CertificateAuthority, now: SystemTime) -> Result<KeyAndCertificate, CaError> {
     let subject = Subject { name: CLIENT.to_owned(), group: String::new(), hosts: Vec::new(), lifetime: LIFETIME };
     authority(cluster)?.issue(&subject, now)
 }
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn each_cluster_has_one_certificate_for_its_front_proxy() {
-        let [ours, theirs] = [(); 2].map(|()| Authority::create(SystemTime::now()).expect("a CA"));
+        let [ours, theirs] = [(); 2].map(|()| CertificateAuthority::create(SystemTime::now()).expect("a CA"));
         let certificate = |cluster| authority(cluster).expect("derived").certificate().to_owned();
         assert_eq!(certificate(&ours), certificate(&ours));
         assert_ne!(certificate(&ours), certificate(&theirs));

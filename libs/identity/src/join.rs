@@ -8,7 +8,7 @@ use std::{fmt, str::FromStr};
 use ring::rand::{SecureRandom, SystemRandom};
 
 /// The characters that the id and the secret of a bootstrap token consist of, as in Kubernetes.
-const LETTERS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+const ALPHABET: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 const ID_LENGTH: usize = 6;
 const SECRET_LENGTH: usize = 16;
 
@@ -54,8 +54,8 @@ impl BootstrapToken {
             let mut bytes = [0; 32];
             random.fill(&mut bytes).ok()?;
             // All 36 letters must be equally likely. So only 252 values of a byte are used, which is a multiple of 36.
-            let indices = bytes.iter().filter(|byte| **byte < 252).map(|byte| usize::from(*byte) % LETTERS.len());
-            letters.extend(indices.filter_map(|index| LETTERS.get(index)).map(|letter| char::from(*letter)));
+            let indices = bytes.iter().filter(|byte| **byte < 252).map(|byte| usize::from(*byte) % ALPHABET.len());
+            letters.extend(indices.filter_map(|index| ALPHABET.get(index)).map(|letter| char::from(*letter)));
         }
 
         let (id, rest) = letters.split_at(ID_LENGTH);
@@ -79,7 +79,7 @@ impl FromStr for BootstrapToken {
     type Err = TokenError;
 
     fn from_str(text: &str) -> Result<BootstrapToken, TokenError> {
-        let is_part = |part: &str, length| part.len() == length && part.bytes().all(|byte| LETTERS.contains(&byte));
+        let is_part = |part: &str, length| part.len() == length && part.bytes().all(|byte| ALPHABET.contains(&byte));
         match text.split_once('.') {
             Some((id, secret)) if is_part(id, ID_LENGTH) && is_part(secret, SECRET_LENGTH) => {
                 Ok(BootstrapToken { id: id.to_owned(), secret: secret.to_owned() })

@@ -6,11 +6,11 @@
 
 use std::time::SystemTime;
 
-use crate::authority::{Authority, AuthorityError, KeyAndCertificate, MILLENNIUM, Subject};
+use crate::authority::{CaError, CertificateAuthority, KeyAndCertificate, MILLENNIUM, Subject};
 
 /// The name of the members' authority. It is also an input of the key derivation, so servers of all versions must use
 /// the same name.
-const AUTHORITY: &str = "minipod joined members";
+const CA_NAME: &str = "minipod joined members";
 
 /// The certificates of one member.
 pub struct MemberCertificates {
@@ -25,8 +25,8 @@ pub struct MemberCertificates {
 ///
 /// # Errors
 /// When the key or the host is invalid.
-pub fn issue(cluster_key: &str, host: &str) -> Result<MemberCertificates, AuthorityError> {
-    let authority = Authority::derived(cluster_key, AUTHORITY, SystemTime::UNIX_EPOCH)?;
+pub fn issue(cluster_key: &str, host: &str) -> Result<MemberCertificates, CaError> {
+    let authority = CertificateAuthority::derived(cluster_key, CA_NAME, SystemTime::UNIX_EPOCH)?;
     let name = host.to_owned();
     let hosts = vec![host.to_owned()];
     let subject = Subject { name, group: String::new(), hosts, lifetime: MILLENNIUM };
@@ -48,8 +48,9 @@ mod tests {
     #[test]
     fn the_members_of_one_cluster_have_one_authority_of_their_own() {
         let now = SystemTime::now();
-        let [ours, theirs] = [(); 2].map(|()| Authority::create(now).expect("a CA"));
-        let key = |cluster: &Authority, host| public_key(&issue(&cluster.key(), host).expect("issued").authority);
+        let [ours, theirs] = [(); 2].map(|()| CertificateAuthority::create(now).expect("a CA"));
+        let key =
+            |cluster: &CertificateAuthority, host| public_key(&issue(&cluster.key(), host).expect("issued").authority);
         assert_eq!(key(&ours, "10.0.0.1"), key(&ours, "b.example"));
         assert_ne!(key(&ours, "10.0.0.1"), key(&theirs, "10.0.0.1"));
         assert_ne!(key(&ours, "10.0.0.1"), public_key(ours.certificate()));

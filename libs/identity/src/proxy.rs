@@ -21,7 +21,7 @@ pub struct Proxy {
     /// `http://HOST:PORT`, whatever the protocol is.
     address: Uri,
     /// The user and the password.
-    login: Option<(String, String)>,
+    credentials: Option<(String, String)>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,11 +57,11 @@ impl FromStr for Proxy {
             None => return Err(WANTED),
         };
         let address = format!("http://{}:{port}", authority.host()).parse().map_err(|_| WANTED)?;
-        let login = authority.as_str().rsplit_once('@').map(|(login, _)| {
-            let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        let credentials = authority.as_str().rsplit_once('@').map(|(credentials, _)| {
+            let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
             (unescaped(user), unescaped(password))
         });
-        Ok(Proxy { url: url.to_owned(), protocol, address, login })
+        Ok(Proxy { url: url.to_owned(), protocol, address, credentials })
     }
 }
 
@@ -82,7 +82,7 @@ impl Proxy {
         let stream = match self.protocol {
             Protocol::Http => {
                 let mut tunnel = Tunnel::new(self.address.clone(), HttpConnector::new());
-                if let Some((user, password)) = &self.login {
+                if let Some((user, password)) = &self.credentials {
                     let basic = format!("Basic {}", base64::encode(format!("{user}:{password}").as_bytes()));
                     tunnel = tunnel.with_auth(HeaderValue::try_from(basic).map_err(io::Error::other)?);
                 }
@@ -90,7 +90,7 @@ impl Proxy {
             }
             Protocol::Socks5 => {
                 let mut socks = SocksV5::new(self.address.clone(), HttpConnector::new());
-                if let Some((user, password)) = &self.login {
+                if let Some((user, password)) = &self.credentials {
                     socks = socks.with_auth(user.clone(), password.clone());
                 }
                 socks.call(server).await.map_err(|error| failed(&error))?

@@ -41,7 +41,7 @@ pub struct Claims {
     pub jti: String,
     /// The service account, and the object that the token is bound to.
     #[serde(rename = "kubernetes.io")]
-    pub kubernetes: Bound,
+    pub kubernetes: BoundObjects,
     /// The time from which the token is valid ("not before"), seconds since 1970.
     pub nbf: i64,
     /// The user name of the service account: `system:serviceaccount:NAMESPACE:NAME`.
@@ -52,7 +52,7 @@ pub struct Claims {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[allow(missing_docs)]
-pub struct Bound {
+pub struct BoundObjects {
     pub namespace: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<ObjectId>,
@@ -205,8 +205,12 @@ mod tests {
 
     fn claims() -> Claims {
         let id = |name: &str| ObjectId { name: name.into(), uid: "u".into() };
-        let kubernetes =
-            Bound { namespace: "web".into(), serviceaccount: id("bot"), pod: Some(id("p")), ..Bound::default() };
+        let kubernetes = BoundObjects {
+            namespace: "web".into(),
+            serviceaccount: id("bot"),
+            pod: Some(id("p")),
+            ..BoundObjects::default()
+        };
         Claims {
             aud: vec![API.into()],
             exp: Some(200),
@@ -257,7 +261,7 @@ mod tests {
     fn a_clock_that_was_ahead_gives_no_user_a_token_for_years() {
         let key = TokenKey::from_pem(&TokenKey::generate().unwrap()).unwrap();
         let of_pod = claims();
-        let of_user = Claims { kubernetes: Bound::default(), ..claims() };
+        let of_user = Claims { kubernetes: BoundObjects::default(), ..claims() };
         let of_secret = Claims { exp: None, ..of_user.clone() };
         let refusal =
             |claims, days_ahead: i64| key.verify(&key.sign(claims).unwrap(), &[API], -days_ahead * 86_400).err();

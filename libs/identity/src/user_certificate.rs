@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateSigningRequestDer, pem::PemObject};
 use x509_parser::{certification_request::X509CertificationRequest, prelude::FromDer, x509::AttributeTypeAndValue};
 use yasna::models::ObjectIdentifier;
 
-use crate::authority::{self, Authority, AuthorityError, Subject, YEAR};
+use crate::authority::{self, CaError, CertificateAuthority, Subject, YEAR};
 
 /// The prefix of all users and groups to which minipod itself gives rights.
 const RESERVED: &str = "system:";
@@ -58,8 +58,13 @@ impl UserRequest {
     ///
     /// # Errors
     /// When the authority's key cannot sign.
-    pub fn sign(&self, authority: &Authority, lifetime: Duration, now: SystemTime) -> Result<String, AuthorityError> {
-        let failed = |source| AuthorityError::Make { whom: self.user.clone(), source };
+    pub fn sign(
+        &self,
+        authority: &CertificateAuthority,
+        lifetime: Duration,
+        now: SystemTime,
+    ) -> Result<String, CaError> {
+        let failed = |source| CaError::Make { whom: self.user.clone(), source };
         let lifetime = lifetime.min(YEAR - CLOCK_SKEW);
         let subject = Subject { name: self.user.clone(), group: String::new(), hosts: Vec::new(), lifetime };
         let mut params = authority::params(&subject, now).map_err(failed)?;
@@ -162,7 +167,7 @@ mod tests {
     #[test]
     fn a_certificate_is_for_a_client_and_for_a_year_at_most() {
         let now = SystemTime::now();
-        let authority = Authority::create(now).unwrap();
+        let authority = CertificateAuthority::create(now).unwrap();
         let request = UserRequest::parse(request(&["ann"], &["dev", "ops"]).as_bytes()).unwrap();
         let hour = Duration::from_secs(3_600);
         for (lifetime, want) in [(hour, hour + CLOCK_SKEW), (YEAR, YEAR), (Duration::MAX, YEAR)] {

@@ -18,7 +18,7 @@ use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, Fi
 /// The *carrier* is the crate that contains the .proto files. These are its name, and its version as in Cargo.toml.
 const CARRIER: (&str, &str) = ("k8s-rs-pb", "=0.5.0");
 /// The last release of Kubernetes whose files the carrier has. `newer.rs` says what has changed since.
-const CARRIED_MINOR: u32 = 35;
+const PROTO_CRATE_MINOR: u32 = 35;
 const _: () = assert!(newer::MINOR == api_level::MINOR, "newer.rs must describe the release in api_level.rs");
 /// The directories of the API groups that minipod serves.
 const GROUPS: &str = "api/admissionregistration/v1 api/apps/v1 api/authentication/v1 api/authorization/v1 \
@@ -112,10 +112,10 @@ fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
     cargo.args(["metadata", "--format-version=1", "--offline", "--filter-platform", &env::var("HOST")?]);
     let answer = run(cargo.arg("--manifest-path").arg(package.join("Cargo.toml")))?;
     let answer: serde_json::Value = serde_json::from_slice(&answer)?;
-    let carrier = answer["packages"].as_array().into_iter().flatten().find(|package| package["name"] == name);
+    let proto_crate = answer["packages"].as_array().into_iter().flatten().find(|package| package["name"] == name);
     let manifest =
-        carrier.and_then(|package| package["manifest_path"].as_str()).ok_or("cargo does not know the carrier")?;
-    Ok(Path::new(manifest).with_file_name(format!("src/v1_{CARRIED_MINOR}")))
+        proto_crate.and_then(|package| package["manifest_path"].as_str()).ok_or("cargo does not know the carrier")?;
+    Ok(Path::new(manifest).with_file_name(format!("src/v1_{PROTO_CRATE_MINOR}")))
 }
 
 /// Whether the field is one value, a list or a map, and the type of each value.

@@ -69,8 +69,8 @@ apimachinery.pkg.apis.meta.v1.ShardInfo
 ";
 
 /// Turns the carrier's messages into those of the release `MINOR`.
-pub fn apply(carried: Vec<Definition>) -> Result<Vec<Definition>, Failure> {
-    let mut messages: Vec<Definition> = carried.into_iter().filter_map(carry_over).collect();
+pub fn apply(upstream: Vec<Definition>) -> Result<Vec<Definition>, Failure> {
+    let mut messages: Vec<Definition> = upstream.into_iter().filter_map(carry_over).collect();
     for (name, comment) in MESSAGES {
         messages.push(Definition { name: name.to_owned(), comment: comment.to_owned(), fields: Vec::new() });
     }

@@ -12,7 +12,7 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use crate::{
-    Trail,
+    ProblemCollector,
     table::{Field, Message, OBJECT_META, Shape, Type},
 };
 
@@ -25,13 +25,13 @@ pub const MISSING: &str = "missing: the field is required";
 /// Finds the problems of an object. Its defaults must already be applied.
 #[must_use]
 pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
-    let mut trail = Trail::default();
+    let mut trail = ProblemCollector::default();
     object(&mut trail, message, json);
     trail.problems
 }
 
 /// Removes the fields that `message` does not define, and records each of them as a problem in `trail`.
-pub fn remove_unknown(trail: &mut Trail, message: &'static Message, json: &mut Json) {
+pub fn remove_unknown(trail: &mut ProblemCollector, message: &'static Message, json: &mut Json) {
     let Json::Object(fields) = json else { return };
     fields.retain(|name, value| {
         let Some(field) = message.field(name) else {
@@ -55,7 +55,7 @@ pub fn remove_unknown(trail: &mut Trail, message: &'static Message, json: &mut J
 }
 
 /// As [`remove_unknown`], for the metadata of any object.
-pub fn remove_unknown_metadata(trail: &mut Trail, metadata: &mut Json) {
+pub fn remove_unknown_metadata(trail: &mut ProblemCollector, metadata: &mut Json) {
     Message::named(OBJECT_META).into_iter().for_each(|message| remove_unknown(trail, message, metadata));
 }
 
@@ -66,11 +66,11 @@ fn is_tolerated(message: &'static Message, name: &str) -> bool {
         || minipod_proto::schema::message(message.short_name()).is_some_and(|ours| ours.field(name).is_some())
 }
 
-fn unknown(trail: &mut Trail, message: &Message, name: &str) {
+fn unknown(trail: &mut ProblemCollector, message: &Message, name: &str) {
     trail.unknown(name, message.members.iter().map(|field| field.name));
 }
 
-fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
+fn object(trail: &mut ProblemCollector, message: &'static Message, json: &Json) {
     let Json::Object(fields) = json else { return trail.found(json, "a map") };
     for (name, json) in fields {
         trail.field(name, |trail| match message.field(name) {
@@ -99,10 +99,10 @@ fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
 /// Calls `visit` with the value of a field, or with each value of its list or map. The error names the shape that
 /// `json` should have.
 pub(crate) fn each_value(
-    trail: &mut Trail,
+    trail: &mut ProblemCollector,
     field: &Field,
     json: &Json,
-    visit: fn(&mut Trail, &Field, &Json),
+    visit: fn(&mut ProblemCollector, &Field, &Json),
 ) -> Result<(), &'static str> {
     match field.shape {
         Shape::One => visit(trail, field, json),
@@ -121,7 +121,7 @@ pub(crate) fn each_value(
     Ok(())
 }
 
-fn value(trail: &mut Trail, field: &Field, json: &Json) {
+fn value(trail: &mut ProblemCollector, field: &Field, json: &Json) {
     if let Some(message) = field.message() {
         return object(trail, message, json);
     }
@@ -166,7 +166,7 @@ mod tests {
         let unknown = ["spec.tipe: unknown field, did you mean type?", "spec.ports[1].x: unknown field"];
         assert!(unknown.iter().all(|one| shown(problems(service, &json)).contains(&(*one).to_owned())));
 
-        let mut trail = Trail::default();
+        let mut trail = ProblemCollector::default();
         remove_unknown(&mut trail, service, &mut json);
         assert_eq!(shown(trail.problems), unknown);
 

@@ -5,7 +5,7 @@ use minipod_proto::{base64, problem::Problem, v1::Time};
 use serde_json::Value as Json;
 
 use crate::{
-    Trail,
+    ProblemCollector,
     check::each_value,
     table::{Field, Message, OBJECT_META, Type},
     text,
@@ -15,7 +15,7 @@ use crate::{
 /// because the object may be a Secret.
 #[must_use]
 pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
-    let mut trail = Trail::default();
+    let mut trail = ProblemCollector::default();
     object(&mut trail, message, json);
     trail.problems
 }
@@ -23,7 +23,7 @@ pub fn problems(message: &'static Message, json: &Json) -> Vec<Problem> {
 /// As [`problems`], for the metadata of any object.
 #[must_use]
 pub fn metadata_problems(json: &Json) -> Vec<Problem> {
-    let mut trail = Trail::default();
+    let mut trail = ProblemCollector::default();
     if let Some(message) = Message::named(OBJECT_META) {
         trail.field("metadata", |trail| object(trail, message, &json["metadata"]));
     }
@@ -34,12 +34,12 @@ pub fn metadata_problems(json: &Json) -> Vec<Problem> {
 /// boolean. Other writes drop such a field, but an apply would own it.
 #[must_use]
 pub fn null_scalars(schema: &Json, json: &Json) -> Vec<Problem> {
-    let mut trail = Trail::default();
+    let mut trail = ProblemCollector::default();
     find_nulls(&mut trail, schema, json);
     trail.problems
 }
 
-fn find_nulls(trail: &mut Trail, schema: &Json, json: &Json) {
+fn find_nulls(trail: &mut ProblemCollector, schema: &Json, json: &Json) {
     match (json, text(&schema["type"])) {
         (Json::Object(fields), _) => {
             for (name, value) in fields {
@@ -61,7 +61,7 @@ fn find_nulls(trail: &mut Trail, schema: &Json, json: &Json) {
     }
 }
 
-fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
+fn object(trail: &mut ProblemCollector, message: &'static Message, json: &Json) {
     let Json::Object(fields) = json else { return wrong_type(trail, json, "a map") };
     for (name, json) in fields {
         let Some(field) = message.field(name) else { continue };
@@ -73,7 +73,7 @@ fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
     }
 }
 
-fn value(trail: &mut Trail, field: &Field, json: &Json) {
+fn value(trail: &mut ProblemCollector, field: &Field, json: &Json) {
     let is_int32 = json.as_i64().is_some_and(|number| i32::try_from(number).is_ok());
     let wanted = match (field.value, json) {
         (Type::Message(name), _) => {
@@ -113,7 +113,7 @@ fn value(trail: &mut Trail, field: &Field, json: &Json) {
     wrong_type(trail, json, wanted);
 }
 
-fn wrong_type(trail: &mut Trail, json: &Json, wanted: &str) {
+fn wrong_type(trail: &mut ProblemCollector, json: &Json, wanted: &str) {
     let found = match json {
         // Go reads null into any type.
         Json::Null => return,

@@ -32,7 +32,7 @@ pub fn apply(document: &mut Document) {
 /// As [`apply`], for a parsed document. `content` has the object's fields without apiVersion, kind and metadata.
 pub fn apply_to_json(kind: Kind, meta: &mut ObjectMeta, content: &mut Json) {
     let Some(message) = Message::of(kind) else { return };
-    tidy(message, content, true);
+    normalize(message, content, true);
     if matches!(kind, Kind::Job | Kind::ReplicationController) && meta.labels.is_empty() {
         let labels = content["spec"]["template"]["metadata"]["labels"].clone();
         meta.labels = serde_json::from_value(labels).unwrap_or_default();
@@ -42,10 +42,10 @@ pub fn apply_to_json(kind: Kind, meta: &mut ObjectMeta, content: &mut Json) {
 /// Removes the fields that are not set: null, empty lists and maps, and zero values (`0`, `""`, `false`) that mean the
 /// same as an absent field.
 pub(crate) fn remove_unset(message: &'static Message, json: &mut Json) {
-    tidy(message, json, false);
+    normalize(message, json, false);
 }
 
-fn tidy(message: &'static Message, json: &mut Json, sets_defaults: bool) {
+fn normalize(message: &'static Message, json: &mut Json, sets_defaults: bool) {
     let Json::Object(fields) = json else { return };
     fields.retain(|name, value| !message.field(name).is_some_and(|field| is_unset(field, value)));
     if sets_defaults {
@@ -58,7 +58,7 @@ fn tidy(message: &'static Message, json: &mut Json, sets_defaults: bool) {
     for (name, value) in fields {
         let Some(field) = message.field(name) else { continue };
         field.each_value(value, |value| match (field.message(), field.value, &*value) {
-            (Some(inner), ..) => tidy(inner, value, sets_defaults),
+            (Some(inner), ..) => normalize(inner, value, sets_defaults),
             (_, Type::Quantity, Json::String(text)) => *value = quantity::canonical(text).into(),
             (_, Type::Quantity, Json::Number(number)) => *value = quantity::canonical(&number.to_string()).into(),
             (_, Type::MicroTime, Json::String(text)) => {

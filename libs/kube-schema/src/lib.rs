@@ -10,12 +10,12 @@
 //! - [`defaults`] sets an object's defaults, and removes its unset fields.
 //! - [`decodable`] finds the values that Go's types cannot decode.
 //! - [`check`] finds unknown fields and wrong values. [`rules`] finds the problems that are specific to a kind.
-//! - [`meaning`] keeps the stored spelling of what an update does not change. [`readable`] mends stored times.
-//! - [`review`] chooses the version of a webhook's request. [`go_form`] adds the empty members that webhooks expect.
+//! - [`semantic_equality`] keeps the stored spelling of what an update does not change. [`timestamps`] mends stored times.
+//! - [`review`] chooses the version of a webhook's request. [`go_compat`] adds the empty members that webhooks expect.
 //! - [`ineffective`] warns of the fields that minipod stores and does not act on.
 //! - [`selection`] says whether a Service selects the pods of a workload.
 //! - [`strategic`] applies strategic merge patches. [`three_way`] makes the patch of `kubectl apply`.
-//! - [`owners`] carries out server-side apply. It also serves custom resources, through [`Schema`].
+//! - [`managed_fields`] carries out server-side apply. It also serves custom resources, through [`Schema`].
 //! - [`openapi`] describes objects for `kubectl explain`, and [`inlined`] for the type checks of policies.
 #![forbid(unsafe_code)]
 
@@ -23,31 +23,31 @@ pub mod check;
 pub mod decodable;
 pub mod defaults;
 mod facts;
-pub mod go_form;
+pub mod go_compat;
 pub mod ineffective;
 pub mod inlined;
 mod json_names;
-pub mod meaning;
+pub mod managed_fields;
 pub mod openapi;
-pub mod owners;
+mod problem_collector;
 pub mod protobuf;
-pub mod readable;
 pub mod review;
 mod rule_error;
 pub mod rules;
 mod schema;
 pub mod selection;
+pub mod semantic_equality;
 pub mod strategic;
 mod table;
 mod template;
 pub mod three_way;
-mod trail;
+pub mod timestamps;
 mod validation;
 
+pub use problem_collector::ProblemCollector;
 pub use rule_error::RuleError;
 pub use schema::Schema;
 pub use table::Message;
-pub use trail::Trail;
 
 /// The annotation that names the class of an Ingress, from the time before `spec.ingressClassName`.
 pub const INGRESS_CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";

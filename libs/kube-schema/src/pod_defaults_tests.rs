@@ -95,6 +95,6 @@ fn an_update_keeps_the_volumes_of_a_pod_that_was_stored_with_fewer_defaults() {
     let stored = Object::from_json(Kind::Pod, json!({"spec": spec})).expect("a pod");
     let mut new = stored.clone();
     minipod_proto::defaults::apply(&mut new);
-    crate::meaning::keep_spelling(&stored, &mut new);
+    crate::semantic_equality::preserve_representation(&stored, &mut new);
     assert_eq!(new.to_json()["spec"], stored.to_json()["spec"]);
 }

@@ -2,7 +2,7 @@
 
 use serde_json::Value as Json;
 
-use crate::{Trail, elements};
+use crate::{ProblemCollector, elements};
 
 /// The versions that the API server can send. Both have the same fields.
 const KNOWN: [&str; 2] = ["v1", "v1beta1"];
@@ -14,7 +14,7 @@ pub fn version(versions: &Json) -> Option<&'static str> {
 }
 
 /// Checks the field `path`, in which a webhook lists its versions.
-pub fn check_versions(trail: &mut Trail, path: &str, versions: &Json) {
+pub fn check_versions(trail: &mut ProblemCollector, path: &str, versions: &Json) {
     trail.expect(version(versions).is_some(), path, versions, "a list with v1 or v1beta1");
 }
 
@@ -33,7 +33,7 @@ mod tests {
             (json!(["v2"]), None),
             (json!(null), None),
         ] {
-            let mut trail = Trail::default();
+            let mut trail = ProblemCollector::default();
             check_versions(&mut trail, "versions", &listed);
             assert_eq!((version(&listed), trail.problems.is_empty()), (want, want.is_some()), "{listed}");
         }

@@ -10,7 +10,7 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Message, Trail, check, defaults, template, text, validation};
+use crate::{Message, ProblemCollector, check, defaults, template, text, validation};
 
 /// Finds the problems of the document `new`, whose defaults must already be applied. `old` is the stored document that
 /// `new` replaces; its problems do not count in fields that stay the same. If `new` violates the schema, only those
@@ -136,7 +136,7 @@ pub fn example_pod(spec: &Json) -> Option<Object> {
 }
 
 /// Checks the address of a webhook.
-pub fn client_config(trail: &mut Trail, config: &Json) {
+pub fn client_config(trail: &mut ProblemCollector, config: &Json) {
     let url = &config["url"];
     if url.is_null() == config["service"].is_null() {
         trail.problem("want either url or service");

@@ -18,7 +18,7 @@ type Object = Map<String, Json>;
 
 /// Three states of one value. `Json::Null` stands for a value that is absent.
 #[derive(Debug, Clone, Copy)]
-pub struct States<'a> {
+pub struct MergeInputs<'a> {
     /// The value in the manifest of the last apply.
     pub last_applied: &'a Json,
     /// The value in the new manifest.
@@ -30,10 +30,10 @@ pub struct States<'a> {
 /// The patch that brings the live object to the state of the manifest; empty if nothing differs. With a `message` it is
 /// a [strategic](crate::strategic) merge patch. Without one, as for a custom resource, it is a JSON merge patch.
 #[must_use]
-pub fn patch(message: Option<&'static Message>, states: States) -> Object {
+pub fn patch(message: Option<&'static Message>, states: MergeInputs) -> Object {
     let mut patch = Object::new();
     for (name, manifest) in states.manifest.as_object().into_iter().flatten() {
-        let member = States { last_applied: &states.last_applied[name], manifest, live: &states.live[name] };
+        let member = MergeInputs { last_applied: &states.last_applied[name], manifest, live: &states.live[name] };
         let field = message.and_then(|message| message.field(name));
         match (manifest, member.live, field) {
             (Json::Object(_), Json::Object(_), _) => {
@@ -61,7 +61,7 @@ pub fn patch(message: Option<&'static Message>, states: States) -> Object {
 }
 
 /// The patch for an object that is the value of `field`, or an element of that list.
-fn object_patch(field: Option<&Field>, states: States) -> Object {
+fn object_patch(field: Option<&Field>, states: MergeInputs) -> Object {
     let mut changes = patch(field.and_then(Field::message), states);
     // Some objects have fields that exclude each other, such as the sources of a volume. They keep only the manifest's.
     if field.is_some_and(|field| field.patch_strategy.contains("retainKeys"))
@@ -78,7 +78,7 @@ fn object_patch(field: Option<&Field>, states: States) -> Object {
 }
 
 /// The members of a patch for a list that changes element by element: the changes and their directives.
-fn list_patch(field: &Field, states: States) -> Object {
+fn list_patch(field: &Field, states: MergeInputs) -> Object {
     let last_applied = elements(states.last_applied);
     let manifest = elements(states.manifest);
     let live = elements(states.live);
@@ -96,7 +96,7 @@ fn list_patch(field: &Field, states: States) -> Object {
         };
 
         let last_applied = earlier.get(key).copied().unwrap_or(&Json::Null);
-        let mut change = object_patch(Some(field), States { last_applied, manifest: element, live });
+        let mut change = object_patch(Some(field), MergeInputs { last_applied, manifest: element, live });
         if !change.is_empty() {
             change.insert(field.merge_key.to_owned(), key.clone());
             changes.push(change.into());
@@ -130,11 +130,11 @@ fn list_patch(field: &Field, states: States) -> Object {
 
 /// The patch for a list whose keys do not identify its elements, such as one port for TCP and for UDP. If an element
 /// differs, the patch replaces the whole list. kubectl can change or remove the wrong element of such a list.
-fn replacement(field: &Field, states: States) -> Object {
+fn replacement(field: &Field, states: MergeInputs) -> Object {
     let manifest = elements(states.manifest);
     let is_unchanged = |at: usize| {
         let element =
-            States { last_applied: &states.last_applied[at], manifest: &manifest[at], live: &states.live[at] };
+            MergeInputs { last_applied: &states.last_applied[at], manifest: &manifest[at], live: &states.live[at] };
         element.manifest == element.live || (element.manifest.is_object() && patch(field.message(), element).is_empty())
     };
     if manifest.len() == elements(states.live).len() && (0..manifest.len()).all(is_unchanged) {
@@ -161,7 +161,7 @@ mod tests {
     use super::*;
     use crate::{strategic, text};
 
-    fn applied(states: States) -> Json {
+    fn applied(states: MergeInputs) -> Json {
         let message = Message::of_kind(text(&states.live["apiVersion"]), text(&states.live["kind"])).expect("a kind");
         strategic::apply(message, states.live.clone(), patch(Some(message), states).into()).expect("a valid patch")
     }
@@ -173,7 +173,7 @@ mod tests {
         for line in include_str!("../testdata/three_way.txt").lines() {
             let parts: Vec<Json> = line.split(" | ").map(|part| serde_json::from_str(part).expect(part)).collect();
             assert_eq!(
-                applied(States { last_applied: &parts[0], manifest: &parts[1], live: &parts[2] }),
+                applied(MergeInputs { last_applied: &parts[0], manifest: &parts[1], live: &parts[2] }),
                 parts[3],
                 "{line}"
             );
@@ -192,16 +192,16 @@ mod tests {
                 let spec = json!({"containers": [{"name": "a", "env": env}]});
                 json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"finalizers": finalizers}, "spec": spec})
             });
-            assert_eq!(applied(States { last_applied: &old, manifest: &new, live: &old }), new, "{old}");
+            assert_eq!(applied(MergeInputs { last_applied: &old, manifest: &new, live: &old }), new, "{old}");
 
-            let again = States { last_applied: &new, manifest: &new, live: &new };
+            let again = MergeInputs { last_applied: &new, manifest: &new, live: &new };
             assert_eq!(patch(Message::of_kind("v1", "Pod"), again), Object::new(), "{new}");
         }
     }
 
     #[test]
     fn the_lists_of_a_custom_resource_are_replaced() {
-        let states = States {
+        let states = MergeInputs {
             last_applied: &json!({"spec": {"list": [{"name": "a"}], "old": 1, "same": 1}}),
             manifest: &json!({"spec": {"list": [{"name": "b"}], "same": 1}}),
             live: &json!({"spec": {"list": [{"name": "a"}, {"name": "c"}], "old": 1, "same": 1, "other": 1}}),

@@ -3,9 +3,9 @@
 use maud::{Markup, html};
 
 use crate::text::{self, cut, natural_order, word};
-use crate::widgets::{self, MAX_ITEMS, address, bar, facts, more, node_link, part, section, state_of, tally};
+use crate::widgets::{self, MAX_ITEMS, address, bar, facts, health_counts, more, node_link, part, section, state_of};
 use crate::{
-    AppAddress, AppClaim, AppView, GonePod, PageFrame, PageRoute, PodTile, TitledFact, ViewPart, frame, problems,
+    AppAddress, AppClaim, AppView, DeletedPod, LabeledValue, PageFrame, PageRoute, PodTile, ViewPart, frame, problems,
 };
 
 /// The view of an app.
@@ -36,7 +36,7 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
                 (optional("urls", "Addresses", &entrances, &view.addresses, addresses))
                 (section("pods", "Pods", &format!("minictl get pods -o wide -n {namespace}"), pods))
                 (optional("gone", "Deleted pods", &format!("minictl logs {target} --list"), &view.gone_pods, |pods| {
-                    gone_table(pods, &app.namespace)
+                    deleted_pod_table(pods, &app.namespace)
                 }))
             }
             div {
@@ -65,7 +65,7 @@ fn optional<T>(
     section(id, title, same_command, part(items, &subject, |items| content(items)))
 }
 
-fn facts_card(lines: &[TitledFact]) -> Markup {
+fn facts_card(lines: &[LabeledValue]) -> Markup {
     html! { div.card.padded { (facts(lines)) } }
 }
 
@@ -154,7 +154,7 @@ fn pod_table(pods: &[PodTile]) -> Markup {
                 @if !rest.is_empty() {
                     p.more {
                         "and " (text::counted(rest.len(), "more pod")) " "
-                        (tally(rest.iter().map(|pod| pod.state.health)))
+                        (health_counts(rest.iter().map(|pod| pod.state.health)))
                     }
                 }
             }
@@ -162,14 +162,14 @@ fn pod_table(pods: &[PodTile]) -> Markup {
     }
 }
 
-fn gone_table(pods: &[GonePod], namespace: &str) -> Markup {
+fn deleted_pod_table(pods: &[DeletedPod], namespace: &str) -> Markup {
     html! {
         div.card {
             table.rows {
                 thead { tr { th { "Log of pod" } th { "End" } th { "Node" } th.figure { "Deleted" } } }
                 tbody {
                     @for pod in pods.iter().take(MAX_ITEMS) {
-                        @let route = PageRoute::gone_pod(namespace, &pod.name, &pod.uid);
+                        @let route = PageRoute::deleted_pod(namespace, &pod.name, &pod.uid);
                         tr data-key=(pod.uid) {
                             th scope="row" { a href=(route.href()) { (pod.name) } }
                             td.lead { (state_of(&pod.state)) }

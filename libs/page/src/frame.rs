@@ -52,12 +52,12 @@ pub fn shell() -> String {
 }
 
 /// The children of `#view`. `trail` has the views above this one, without the cluster's.
-pub(crate) fn framed(frame: &PageFrame, title: &str, trail: &[(PageRoute, &str)], content: Markup) -> String {
+pub(crate) fn framed(frame: &PageFrame, title: &str, breadcrumbs: &[(PageRoute, &str)], content: Markup) -> String {
     let view = html! {
         header.top id="top" {
             nav aria-label="Views above this one" {
                 a.brand href="/" { "minipod" span.unseen { ": the cluster" } }
-                @for (route, name) in trail { a href=(route.href()) title=(name) { (name) } }
+                @for (route, name) in breadcrumbs { a href=(route.href()) title=(name) { (name) } }
             }
             p.login {
                 @if !frame.user.is_empty() { span title=(frame.user) { (frame.user) } " " }

@@ -27,7 +27,7 @@ pub enum PageRoute {
         /// The pod's name.
         name: String,
         /// The uid of a deleted pod, because a StatefulSet gives its next pod the same name. Empty for the newest pod.
-        gone_uid: String,
+        deleted_uid: String,
         /// The container whose log the view shows. Empty for the container that `minictl logs` chooses.
         container: String,
         /// Whether the log is that of the run before the last restart.
@@ -38,15 +38,15 @@ pub enum PageRoute {
 impl PageRoute {
     /// The view of a pod with its usual log.
     pub fn pod(namespace: &str, name: &str) -> PageRoute {
-        PageRoute::gone_pod(namespace, name, "")
+        PageRoute::deleted_pod(namespace, name, "")
     }
 
     /// The view of a deleted pod with its usual log.
-    pub(crate) fn gone_pod(namespace: &str, name: &str, uid: &str) -> PageRoute {
+    pub(crate) fn deleted_pod(namespace: &str, name: &str, uid: &str) -> PageRoute {
         let namespace = namespace.to_owned();
         let name = name.to_owned();
-        let gone_uid = uid.to_owned();
-        PageRoute::Pod { namespace, name, gone_uid, container: String::new(), is_previous: false }
+        let deleted_uid = uid.to_owned();
+        PageRoute::Pod { namespace, name, deleted_uid, container: String::new(), is_previous: false }
     }
 
     /// The path and the query, such as `/pod?namespace=shop&name=web-1`. The values are percent-encoded.
@@ -58,12 +58,12 @@ impl PageRoute {
             PageRoute::App(AppName { namespace, name, kind }) => {
                 with_query("/app", &[("namespace", namespace), ("kind", kind), ("name", name)])
             }
-            PageRoute::Pod { namespace, name, gone_uid, container, is_previous } => {
+            PageRoute::Pod { namespace, name, deleted_uid, container, is_previous } => {
                 let previous = if *is_previous { "1" } else { "" };
                 let query = [
                     ("namespace", &**namespace),
                     ("name", name),
-                    ("gone", gone_uid),
+                    ("gone", deleted_uid),
                     ("container", container),
                     ("previous", previous),
                 ];

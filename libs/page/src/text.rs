@@ -108,7 +108,7 @@ pub(crate) fn duration(ms: f64) -> String {
 }
 
 /// Such as `12%`. A small part is `<1%`, so that it does not look like nothing.
-pub(crate) fn share(part: u64, whole: u64) -> String {
+pub(crate) fn format_percentage(part: u64, whole: u64) -> String {
     let percent = part as f64 * 100.0 / whole.max(1) as f64;
     if part > 0 && percent < 1.0 { "<1%".to_owned() } else { format!("{percent:.0}%") }
 }

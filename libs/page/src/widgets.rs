@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use crate::text::{self, cut};
-use crate::{AppName, Health, PageRoute, StateText, TitledFact, ViewPart};
+use crate::{AppName, Health, LabeledValue, PageRoute, StateText, ViewPart};
 
 /// The length at which a list of an app or a pod is cut.
 pub(crate) const MAX_ITEMS: usize = 50;
@@ -39,7 +39,7 @@ impl Health {
         }
     }
 
-    pub(crate) fn is_trouble(self) -> bool {
+    pub(crate) fn is_unhealthy(self) -> bool {
         self <= Health::Warning
     }
 
@@ -118,7 +118,7 @@ pub(crate) fn state_of(value: &StateText) -> Markup {
 }
 
 /// The number of items in each state, such as "2 failing, 18 ready".
-pub(crate) fn tally(healths: impl IntoIterator<Item = Health>) -> Markup {
+pub(crate) fn health_counts(healths: impl IntoIterator<Item = Health>) -> Markup {
     let mut counts = std::collections::BTreeMap::<Health, usize>::new();
     for health in healths {
         *counts.entry(health).or_default() += 1;
@@ -138,7 +138,7 @@ pub(crate) fn more(all: usize, shown: usize, noun: &str) -> Markup {
     html! { @if all > shown { p.more { "and " (text::counted(all - shown, &format!("more {noun}"))) } } }
 }
 
-pub(crate) fn facts(facts: &[TitledFact]) -> Markup {
+pub(crate) fn facts(facts: &[LabeledValue]) -> Markup {
     html! {
         @if !facts.is_empty() {
             dl.facts {

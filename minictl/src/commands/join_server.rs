@@ -5,7 +5,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use minipod_client::Client;
 use minipod_client::daemon::{self, DaemonLogin};
 use minipod_component_base::ip;
-use minipod_identity::cluster_keys::AUTHORITY_CERTIFICATE;
+use minipod_identity::cluster_keys::CA_CERTIFICATE;
 use minipod_identity::join::JoinToken;
 use minipod_identity::tls::fingerprint;
 use minipod_proto::v1::{JoinResponse, JoiningMachine, StoreMember};
@@ -68,7 +68,7 @@ pub async fn join_as_server(
     address::open_ipv6_if_new(&mut options);
     let dir = StoreDir::of(&options);
     let login = dir.admin_login();
-    let own_authority = std::fs::read_to_string(login.with_file_name(AUTHORITY_CERTIFICATE));
+    let own_authority = std::fs::read_to_string(login.with_file_name(CA_CERTIFICATE));
     if own_authority.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
         let message = "this machine has the API server of another cluster";
         let hint = format!(

@@ -9,8 +9,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use minipod_identity::authority::{Authority, MONTH, Subject, YEAR};
-use minipod_identity::cluster_keys::{AUTHORITY_CERTIFICATE, AUTHORITY_KEY, SECRETS_KEYS, TOKEN_KEY};
+use minipod_identity::authority::{CertificateAuthority, MONTH, Subject, YEAR};
+use minipod_identity::cluster_keys::{CA_CERTIFICATE, CA_KEY, SECRETS_KEYS, TOKEN_KEY};
 use minipod_identity::credentials::Credentials;
 use minipod_identity::kubeconfig::Kubeconfig;
 use minipod_identity::user::{NODES, SCHEDULER};
@@ -25,7 +25,7 @@ const MEMBER_DAYS: u32 = 3_650;
 /// The cluster's certificate authority (CA), which issues logins.
 pub struct Logins {
     dir: PathBuf,
-    authority: Authority,
+    authority: CertificateAuthority,
     /// The URLs of the API servers' secure ports.
     servers: Vec<String>,
 }
@@ -46,20 +46,15 @@ impl Logins {
             let path = dir.join(CLUSTER_KEYS).join(name);
             fs::read_to_string(&path).map_err(LocalError::file("read", path))
         };
-        let authority = Authority::from_pem(&read(AUTHORITY_CERTIFICATE)?, &read(AUTHORITY_KEY)?).map_err(failed)?;
+        let authority = CertificateAuthority::from_pem(&read(CA_CERTIFICATE)?, &read(CA_KEY)?).map_err(failed)?;
         Ok(Logins { dir: dir.to_owned(), authority, servers })
     }
 
     /// The flags with which an API server uses the cluster's keys.
     #[must_use]
     pub fn apiserver_flags(&self) -> [String; 4] {
-        [
-            ("ca-cert", AUTHORITY_CERTIFICATE),
-            ("ca-key", AUTHORITY_KEY),
-            ("secrets-key", SECRETS_KEYS),
-            ("token-key", TOKEN_KEY),
-        ]
-        .map(|(flag, name)| format!("--{flag}={}", self.dir.join(CLUSTER_KEYS).join(name).display()))
+        [("ca-cert", CA_CERTIFICATE), ("ca-key", CA_KEY), ("secrets-key", SECRETS_KEYS), ("token-key", TOKEN_KEY)]
+            .map(|(flag, name)| format!("--{flag}={}", self.dir.join(CLUSTER_KEYS).join(name).display()))
     }
 
     /// The URLs of the API servers' secure ports.

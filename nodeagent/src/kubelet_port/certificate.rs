@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use minipod_identity::KeyAndCertificate;
-use minipod_identity::authority::{Authority, MILLENNIUM, Subject};
+use minipod_identity::authority::{CertificateAuthority, MILLENNIUM, Subject};
 use minipod_identity::reload::Reloaded;
 use minipod_identity::tls::{self, ClientCertificates, OwnCertificate, TlsError};
 use rustls::ServerConfig;
@@ -25,7 +25,7 @@ impl ServingCertificate {
         let start = std::time::UNIX_EPOCH;
         let hosts = vec![node.to_owned(), ip.to_string()];
         let subject = Subject { name: node.to_owned(), group: String::new(), hosts, lifetime: MILLENNIUM };
-        let own = Authority::create(start).and_then(|authority| authority.issue(&subject, start));
+        let own = CertificateAuthority::create(start).and_then(|authority| authority.issue(&subject, start));
         config(&own.map_err(|error| error.to_string())?).map(Self::SelfSigned).map_err(|error| error.to_string())
     }
 

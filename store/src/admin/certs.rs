@@ -136,7 +136,7 @@ fn load_or_create_authority(dir: &Path, files: &mut Vec<NewFile>) -> Result<Issu
 
 /// The files with new keys that API servers share; none if the directory has such keys.
 fn new_cluster_keys(dir: &Path) -> Result<Vec<NewFile>, CertsError> {
-    if dir.join(cluster_keys::AUTHORITY_CERTIFICATE).exists() {
+    if dir.join(cluster_keys::CA_CERTIFICATE).exists() {
         return Ok(Vec::new());
     }
     std::fs::create_dir_all(dir).map_err(|source| file_error("make", dir, source))?;

@@ -1,6 +1,6 @@
 //! Checks the CEL rules and the defaults of a structural schema.
 
-use minipod_kube_schema::{Trail, elements, text};
+use minipod_kube_schema::{ProblemCollector, elements, text};
 use minipod_proto::problem::{Problem, Reason};
 use serde_json::Value as Json;
 
@@ -77,7 +77,7 @@ impl Walk {
     /// As in Kubernetes, a default must be valid before the defaults of its fields are set.
     fn default(&mut self, at: Path, schema: &Json, place: Place) {
         let mut value = schema["default"].clone();
-        let mut unknown = Trail::default();
+        let mut unknown = ProblemCollector::default();
         shape::remove_unknown(&mut unknown, schema, &mut value, place.is_root);
         shape::normalize_numbers(&mut value);
         match unknown.problems.first().filter(|_| !place.is_in_metadata) {

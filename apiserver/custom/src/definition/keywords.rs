@@ -1,6 +1,6 @@
 //! The keywords that a schema may have, and the types of their values.
 
-use minipod_kube_schema::Trail;
+use minipod_kube_schema::ProblemCollector;
 use serde_json::Value as Json;
 
 use crate::rules::RULES;
@@ -38,7 +38,7 @@ pub fn all_of(schema: &Json) -> impl Iterator<Item = &str> {
 }
 
 /// Removes the unknown keywords from the schemas of a CustomResourceDefinition, and records them in `trail`.
-pub fn remove_unknown_keywords(trail: &mut Trail, definition: &mut Json) {
+pub fn remove_unknown_keywords(trail: &mut ProblemCollector, definition: &mut Json) {
     let versions = definition.pointer_mut("/spec/versions").and_then(Json::as_array_mut);
     for (index, version) in versions.into_iter().flatten().enumerate() {
         if let Some(schema) = version.pointer_mut("/schema/openAPIV3Schema") {
@@ -48,7 +48,7 @@ pub fn remove_unknown_keywords(trail: &mut Trail, definition: &mut Json) {
     }
 }
 
-fn remove_unknown(trail: &mut Trail, schema: &mut Json) {
+fn remove_unknown(trail: &mut ProblemCollector, schema: &mut Json) {
     let Json::Object(keywords) = schema else { return };
     keywords.retain(|name, _| {
         if !is_known(name) {
@@ -59,7 +59,11 @@ fn remove_unknown(trail: &mut Trail, schema: &mut Json) {
 }
 
 /// Calls `visit` for `schema` and for all schemas within it.
-pub fn each_schema(trail: &mut Trail, schema: &mut Json, visit: &mut impl FnMut(&mut Trail, &mut Json)) {
+pub fn each_schema(
+    trail: &mut ProblemCollector,
+    schema: &mut Json,
+    visit: &mut impl FnMut(&mut ProblemCollector, &mut Json),
+) {
     visit(trail, schema);
     for (keyword, value) in schema.as_object_mut().into_iter().flatten() {
         trail.field(keyword, |trail| match (keyword.as_str(), value) {

@@ -15,7 +15,7 @@ mod version;
 
 use std::collections::HashSet;
 
-use minipod_kube_schema::{Trail, elements, review, rules::client_config, text};
+use minipod_kube_schema::{ProblemCollector, elements, review, rules::client_config, text};
 use minipod_proto::{Kind, names, problem::Problem};
 use serde_json::Value as Json;
 
@@ -152,7 +152,7 @@ fn version_list_problems(versions: &[Json], stored_versions: &Json) -> Vec<Probl
 
 fn conversion_problems(conversion: &Json) -> Vec<Problem> {
     let webhook = &conversion["webhook"];
-    let mut trail = Trail::default();
+    let mut trail = ProblemCollector::default();
     match text(&conversion["strategy"]) {
         "Webhook" => trail.field("spec.conversion.webhook", |trail| {
             trail.field("clientConfig", |trail| client_config(trail, &webhook["clientConfig"]));

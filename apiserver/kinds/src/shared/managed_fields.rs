@@ -3,7 +3,7 @@
 use minipod_apiserver_custom::Version;
 use minipod_kube_schema::{
     Message, Schema,
-    owners::{Owners, Writer},
+    managed_fields::{FieldManager, ManagedFields},
 };
 use minipod_proto::{
     Kind,
@@ -50,12 +50,12 @@ pub fn record_update(
     new: &mut ObjectDraft,
     subresource: Subresource,
     custom: Option<&Version>,
-    writer: impl FnOnce() -> Writer,
+    writer: impl FnOnce() -> FieldManager,
 ) {
     let Some(kind) = new.kind_of() else { return };
     let owners = match old {
-        Some(old) => Owners::parse(sent_or_stored(old.meta(), new.meta())),
-        None => facts_of(kind).has_field_owners.then(Owners::default),
+        Some(old) => ManagedFields::parse(sent_or_stored(old.meta(), new.meta())),
+        None => facts_of(kind).has_field_owners.then(ManagedFields::default),
     };
 
     let mut record = String::new();
@@ -96,5 +96,8 @@ pub fn is_same_but_for_times(old: &Object, new: &Object) -> bool {
     if let Some(meta) = new.meta_mut() {
         meta.managed_fields_json.clone_from(before);
     }
-    *old == new && Owners::parse(before).zip(Owners::parse(after)).is_some_and(|(before, after)| before.is_like(&after))
+    *old == new
+        && ManagedFields::parse(before)
+            .zip(ManagedFields::parse(after))
+            .is_some_and(|(before, after)| before.is_like(&after))
 }

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use minipod_kube_schema::{
     RuleError,
-    meaning::is_same_at,
     rules::{self, Rules},
+    semantic_equality::is_same_at,
 };
 use minipod_proto::{Kind, problem::Problem, v1::Object, validate};
 

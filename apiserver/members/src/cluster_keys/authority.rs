@@ -9,7 +9,7 @@ use minipod_apiserver_pki::{
     keyring::{Key, RESTORE_KEYS_ADVICE},
 };
 use minipod_apiserver_storage::{CommitOutcome, Encryption, Guard, KeyWrite, error::ApiError, keys};
-use minipod_identity::{authority::Authority, tls::fingerprint, token::TokenKey};
+use minipod_identity::{authority::CertificateAuthority, tls::fingerprint, token::TokenKey};
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 
 use super::{Keeper, keys_of, warn_unsaved};
@@ -156,7 +156,7 @@ impl Keeper {
 /// Derives an encryption key from the CA's private key. The token key in the store is encrypted with the derived key.
 /// So servers that get the same CA by flags can read the token key without reaching each other.
 fn key_of_authority(files: &SharedFiles) -> Result<Key, PkiError> {
-    Ok(Key::derive(&Authority::from_pem(&files.authority_certificate, &files.authority_key)?.key()))
+    Ok(Key::derive(&CertificateAuthority::from_pem(&files.authority_certificate, &files.authority_key)?.key()))
 }
 
 fn encrypted_token_key(files: &SharedFiles) -> Result<Vec<u8>, PkiError> {

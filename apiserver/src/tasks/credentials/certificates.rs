@@ -11,7 +11,7 @@ use minipod_apiserver_write::{
 };
 use minipod_decisions::Conditions;
 use minipod_identity::{
-    authority::{Authority, YEAR},
+    authority::{CertificateAuthority, YEAR},
     user_certificate::UserRequest,
 };
 use minipod_proto::{Kind, base64, v1::Object};
@@ -21,7 +21,11 @@ const OTHER_USES: [&str; 2] = ["digital signature", "key encipherment"];
 /// The shortest life of a certificate. Earlier releases stored requests for less.
 const SHORTEST_LIFE_S: i64 = 600;
 
-pub(super) async fn serve(chain: &WriteChain, authority: &Authority, stored: &Object) -> Result<(), ApiError> {
+pub(super) async fn serve(
+    chain: &WriteChain,
+    authority: &CertificateAuthority,
+    stored: &Object,
+) -> Result<(), ApiError> {
     let request = ParsedContent::<CertificateSigningRequest>::of(stored);
     if !request.awaits_built_in_signer() {
         return Ok(());

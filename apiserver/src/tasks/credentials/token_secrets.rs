@@ -8,7 +8,7 @@ use minipod_apiserver_write::{
     registry::delete::DeleteOptions,
     request::{Operation, WriteRequest},
 };
-use minipod_identity::token::{API, Bound, ObjectId, SECRET_KEY};
+use minipod_identity::token::{API, BoundObjects, ObjectId, SECRET_KEY};
 use minipod_proto::{
     Kind, Resource,
     v1::{Object, ObjectMeta, Secret, object},
@@ -63,11 +63,11 @@ pub(super) async fn serve(chain: &WriteChain, pki: &Pki, stored: &Object) -> Res
 
 fn filled(chain: &WriteChain, pki: &Pki, secret: &Secret, account: &ObjectMeta) -> Result<Secret, ApiError> {
     let id = |meta: &ObjectMeta| ObjectId { name: meta.name.clone(), uid: meta.uid.clone() };
-    let objects = Bound {
+    let objects = BoundObjects {
         namespace: account.namespace.clone(),
         serviceaccount: id(account),
         secret: Some(id(secret.meta())),
-        ..Bound::default()
+        ..BoundObjects::default()
     };
 
     // A token that the author has brought stays, as in Kubernetes. But the copy of a token Secret gets its own token,

@@ -100,14 +100,14 @@ fn read_secret(key: &str, stored: Option<&Object>, is_of_site: bool) -> (Option<
 
 #[cfg(test)]
 mod tests {
-    use minipod_identity::authority::Authority;
+    use minipod_identity::authority::CertificateAuthority;
     use minipod_proto::{Resource, v1::Secret};
 
     use super::*;
 
     #[test]
     fn only_the_clusters_own_secret_tells_why_a_site_lacks_its_certificate() {
-        let pem = Authority::create(minipod_clock::now()).expect("a CA").certificate().to_owned();
+        let pem = CertificateAuthority::create(minipod_clock::now()).expect("a CA").certificate().to_owned();
         for (annotations, is_of_site, has_life, want) in [
             (&[PROBLEM_ANNOTATION][..], false, true, None),
             (&[HOST_ANNOTATION], true, true, None),

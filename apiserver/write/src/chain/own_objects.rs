@@ -3,7 +3,7 @@
 use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::{kind_of, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_kube_schema::owners::{Owners, Writer};
+use minipod_kube_schema::managed_fields::{FieldManager, ManagedFields};
 use minipod_proto::{
     Kind, Resource,
     accounts::DEFAULT_ACCOUNT,
@@ -117,9 +117,9 @@ fn with_forced_ownership(
     old: &Object,
     kind: Kind,
     fields: &serde_json::Value,
-    writer: &Writer,
+    writer: &FieldManager,
 ) -> Object {
-    let mut owners = Owners::parse(&old.meta().managed_fields_json).unwrap_or_default();
+    let mut owners = ManagedFields::parse(&old.meta().managed_fields_json).unwrap_or_default();
     let merged = owners.apply(managed_fields::schema(kind, None), &old.to_json(), fields, writer, true);
 
     let mut new = object.clone();

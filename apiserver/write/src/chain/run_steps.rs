@@ -96,7 +96,7 @@ impl<'a> Admission<'a> {
         for step in steps::of(request) {
             match step {
                 Step::StoreSpace => registry.space.admit()?,
-                Step::IneffectiveFields if has_spec && ineffective::concerns(kind, new.as_pod()) => {
+                Step::IneffectiveFields if has_spec && ineffective::may_have_warnings(kind, new.as_pod()) => {
                     notes::add(|notes| notes.warnings.extend(ineffective::warnings(kind, &new.to_json())));
                 }
                 Step::Defaults => {

@@ -8,7 +8,7 @@ use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_identity::{
     User,
-    token::{Bound, ObjectId},
+    token::{BoundObjects, ObjectId},
 };
 use minipod_proto::{
     Kind, Resource,
@@ -27,7 +27,8 @@ impl WriteChain {
     /// When the request is invalid, one of its objects does not exist, or a webhook or a policy refuses it.
     pub async fn issue_token(&self, user: &User, request: CreateTokenRequest) -> Result<TokenResponse, ApiError> {
         let account = self.account_id(&request.namespace, &request.name).await?;
-        let mut objects = Bound { namespace: request.namespace.clone(), serviceaccount: account, ..Bound::default() };
+        let mut objects =
+            BoundObjects { namespace: request.namespace.clone(), serviceaccount: account, ..BoundObjects::default() };
         if !request.bound_kind.is_empty() {
             let kind = Kind::from_name(&request.bound_kind).ok_or_else(|| invalid_bound_kind(&request))?;
             let bound_object = match kind {
@@ -54,13 +55,13 @@ impl WriteChain {
     ///
     /// # Errors
     /// When the pod's service account does not exist, or is deleted.
-    pub async fn token_objects_of(&self, pod: &Pod) -> Result<Bound, ApiError> {
-        Ok(Bound {
+    pub async fn token_objects_of(&self, pod: &Pod) -> Result<BoundObjects, ApiError> {
+        Ok(BoundObjects {
             namespace: pod.namespace().to_owned(),
             serviceaccount: self.account_id(pod.namespace(), &pod.spec().service_account_name).await?,
             pod: Some(ObjectId { name: pod.name().to_owned(), uid: pod.uid().to_owned() }),
             node: self.object_id(Kind::Node, "", &pod.spec().node_name, "").await.ok(),
-            ..Bound::default()
+            ..BoundObjects::default()
         })
     }
 

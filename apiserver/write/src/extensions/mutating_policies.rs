@@ -10,7 +10,7 @@ use minipod_apiserver_kinds::{ObjectDraft, Subresource};
 use minipod_apiserver_policies::{Input, MutatingPolicy, Patch};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::User;
-use minipod_kube_schema::{Schema, decodable, owners};
+use minipod_kube_schema::{Schema, decodable, managed_fields};
 use minipod_proto::problem::Problem;
 use serde_json::Value as Json;
 
@@ -212,7 +212,7 @@ fn patched(
                 Some(version) => Schema::Resource(&version.schema),
                 None => resource.built_in_schema().map_or(Schema::Any, Schema::Message),
             };
-            let merged = owners::overlay(schema, shown, &configuration);
+            let merged = managed_fields::overlay(schema, shown, &configuration);
             merged.map_err(|why| format!("error applying patch: invalid ApplyConfiguration: {why}"))?
         }
         Patch::Operations(list) => {

@@ -11,7 +11,7 @@ use super::{
 use crate::{Certificate, authority::KeyAndCertificate, tls::Trust};
 
 /// The content of a new file.
-struct Draft<'a> {
+struct KubeconfigBuilder<'a> {
     servers: &'a [String],
     /// The fields that the entries of all servers have in common.
     cluster: ClusterFields,
@@ -25,7 +25,14 @@ impl Kubeconfig {
     /// `USER@minipod`, `USER@minipod-2` and so on.
     #[must_use]
     pub fn new(servers: &[String], authority: &str, user: &str, certificate: &KeyAndCertificate) -> Kubeconfig {
-        Draft { servers, cluster: trusting(authority), user, login: showing(certificate), namespace: "" }.named("")
+        KubeconfigBuilder {
+            servers,
+            cluster: cluster_with_ca(authority),
+            user,
+            login: user_with_certificate(certificate),
+            namespace: "",
+        }
+        .named("")
     }
 
     /// A file for a user who logs in with a token. All contexts get `namespace` as their namespace. Its names differ
@@ -33,7 +40,7 @@ impl Kubeconfig {
     #[must_use]
     pub fn with_token(servers: &[String], authority: &str, user: &str, token: String, namespace: &str) -> Kubeconfig {
         let login = UserFields { token, ..UserFields::default() };
-        Draft { servers, cluster: trusting(authority), user, login, namespace }.distinct()
+        KubeconfigBuilder { servers, cluster: cluster_with_ca(authority), user, login, namespace }.distinct()
     }
 
     /// A kubeconfig that contains only this login. Its names differ from those of every other file.
@@ -51,10 +58,10 @@ impl Kubeconfig {
             tls_server_name: login.server_name.clone().unwrap_or_default(),
             insecure_skip_tls_verify: matches!(login.trust, Trust::Everybody),
             proxy_url: context.proxy.as_ref().map(|proxy| proxy.url().to_owned()).unwrap_or_default(),
-            ..trusting(if let Trust::Authorities(pem) = &login.trust { pem } else { "" })
+            ..cluster_with_ca(if let Trust::Authorities(pem) = &login.trust { pem } else { "" })
         };
 
-        let mut fields = login.certificate.as_ref().map(showing).unwrap_or_default();
+        let mut fields = login.certificate.as_ref().map(user_with_certificate).unwrap_or_default();
         fields.token = login.token.clone().unwrap_or_default();
         let certificate = login.certificate.as_ref().and_then(|own| Certificate::from_pem(&own.certificate).ok());
         let mut user = certificate.as_ref().map_or("user", |certificate| certificate.user.name.as_str());
@@ -64,15 +71,16 @@ impl Kubeconfig {
             fields.as_groups.clone_from(&other.groups);
         }
 
-        Draft { servers: &context.servers(), cluster, user, login: fields, namespace: &login.namespace }.distinct()
+        KubeconfigBuilder { servers: &context.servers(), cluster, user, login: fields, namespace: &login.namespace }
+            .distinct()
     }
 }
 
-fn trusting(authority: &str) -> ClusterFields {
+fn cluster_with_ca(authority: &str) -> ClusterFields {
     ClusterFields { certificate_authority_data: base64::encode(authority.as_bytes()), ..ClusterFields::default() }
 }
 
-fn showing(certificate: &KeyAndCertificate) -> UserFields {
+fn user_with_certificate(certificate: &KeyAndCertificate) -> UserFields {
     UserFields {
         client_certificate_data: base64::encode(certificate.certificate.as_bytes()),
         client_key_data: base64::encode(certificate.key.as_bytes()),
@@ -80,7 +88,7 @@ fn showing(certificate: &KeyAndCertificate) -> UserFields {
     }
 }
 
-impl Draft<'_> {
+impl KubeconfigBuilder<'_> {
     /// The file with a digest of its content in all names. With `KUBECONFIG=a:b`, an entry of `a` hides an entry of
     /// `b` with the same name.
     fn distinct(&self) -> Kubeconfig {

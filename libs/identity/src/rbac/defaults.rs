@@ -305,7 +305,7 @@ pub(super) const LATER_ROLES: &[(&str, &str, &[Rule])] = &[
 
 /// The roles that collect rules. In each pair, the first role is such a collector, and the second role in turn collects
 /// the rules of the first. An empty second name means that no role does.
-const COLLECTORS: &[(&str, &str)] = &[("admin", ""), ("edit", "admin"), ("view", "edit")];
+const AGGREGATED_ROLES: &[(&str, &str)] = &[("admin", ""), ("edit", "admin"), ("view", "edit")];
 
 /// The default roles and bindings. `admin`, `edit` and `view` come with their collected rules filled in.
 #[must_use]
@@ -313,13 +313,13 @@ pub fn defaults() -> ClusterObjects {
     let mut roles = vec![ClusterRole::new("cluster-admin", everything().into())];
     roles.extend(ROLES.iter().map(|(name, collector, rules)| {
         let mut role = ClusterRole::new(name, rules.iter().copied().map(policy_rule).collect());
-        role.metadata.labels = collected_by(collector);
+        role.metadata.labels = aggregate_to_label(collector);
         role
     }));
-    roles.extend(COLLECTORS.iter().map(|(name, collector)| {
-        let selector = LabelSelector { match_labels: collected_by(name), ..LabelSelector::default() };
+    roles.extend(AGGREGATED_ROLES.iter().map(|(name, collector)| {
+        let selector = LabelSelector { match_labels: aggregate_to_label(name), ..LabelSelector::default() };
         let mut role = ClusterRole::new(name, Vec::new());
-        role.metadata.labels = collected_by(collector);
+        role.metadata.labels = aggregate_to_label(collector);
         role.aggregation_rule = Some(AggregationRule { cluster_role_selectors: vec![selector] });
         role
     }));
@@ -371,7 +371,7 @@ fn same_name(name: &str, subjects: Vec<Subject>) -> ClusterRoleBinding {
 }
 
 /// The label that makes the role `collector` collect a role's rules. No label if `collector` is empty.
-fn collected_by(collector: &str) -> BTreeMap<String, String> {
+fn aggregate_to_label(collector: &str) -> BTreeMap<String, String> {
     let label = || (format!("rbac.authorization.k8s.io/aggregate-to-{collector}"), "true".to_owned());
     (!collector.is_empty()).then(label).into_iter().collect()
 }

@@ -154,7 +154,7 @@ fn list(text: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn roles_of_people() {
+fn user_facing_roles() {
     let eve = User::new("eve", []);
     let mut lines = PEOPLE.lines().map(str::trim).filter(|line| !line.is_empty());
     let roles: Vec<&str> = lines.next().unwrap().split_whitespace().skip(1).collect();

@@ -16,7 +16,7 @@ use crate::user::{ANONYMOUS, SERVICE_ACCOUNT, User};
 /// The role that allows everything. A reason names it, but never advises to bind it.
 const CLUSTER_ADMIN: &str = "cluster-admin";
 /// The default roles for people, the least powerful first.
-const FOR_PEOPLE: [&str; 5] = [EXTERNAL_IPS, "view", "edit", "admin", CLUSTER_ADMIN];
+const USER_FACING_ROLES: [&str; 5] = [EXTERNAL_IPS, "view", "edit", "admin", CLUSTER_ADMIN];
 
 /// A denied request.
 struct Denial<'a> {
@@ -67,13 +67,16 @@ pub(super) fn path(policy: &Policy, request: &PathRequest) -> String {
     denial.sentence(default_roles(policy, |role| role.allows_path(verb, path)))
 }
 
-/// The roles of [`FOR_PEOPLE`] that allow a request, in their order.
+/// The roles of [`USER_FACING_ROLES`] that allow a request, in their order.
 fn default_roles(policy: &Policy, allows: impl Fn(&IndexedRole) -> bool) -> Vec<&'static str> {
-    FOR_PEOPLE.into_iter().filter(|name| policy.role("", &RoleRef::cluster_role(name)).is_some_and(&allows)).collect()
+    USER_FACING_ROLES
+        .into_iter()
+        .filter(|name| policy.role("", &RoleRef::cluster_role(name)).is_some_and(&allows))
+        .collect()
 }
 
 /// Describes the caller for a message, such as `user "eve"` or `service account "web/bot"`.
-pub(super) fn who(user: &User) -> String {
+pub(super) fn describe_user(user: &User) -> String {
     match user.name.strip_prefix(SERVICE_ACCOUNT).and_then(|account| account.split_once(':')) {
         Some((namespace, name)) => format!("service account {:?}", format!("{namespace}/{name}")),
         None => format!("user {:?}", user.name),
@@ -83,7 +86,7 @@ pub(super) fn who(user: &User) -> String {
 impl Denial<'_> {
     /// `roles` are the default roles that allow the request, the least powerful first.
     fn sentence(&self, mut roles: Vec<&str>) -> String {
-        let denied = format!("{} cannot {}", who(self.user), self.action);
+        let denied = format!("{} cannot {}", describe_user(self.user), self.action);
         if self.user.name == ANONYMOUS {
             return format!("{denied}: the request has no login, send a client certificate or a bearer token");
         }
@@ -109,7 +112,7 @@ impl Denial<'_> {
     /// The commands that make a role for this request, and give it to the user.
     fn own_role(&self) -> Option<String> {
         let flags = self.rule_flags.as_ref()?;
-        let (kind, scope) = self.place();
+        let (kind, scope) = self.scope();
         Some(format!("minictl create {kind} NAME {flags}{scope} && {}", self.binding(&format!("--{kind}=NAME"))))
     }
 
@@ -119,12 +122,12 @@ impl Denial<'_> {
             Some(account) => format!("--serviceaccount={}", shell_quote(account)),
             None => format!("--user={}", shell_quote(&self.user.name)),
         };
-        let (kind, scope) = self.place();
+        let (kind, scope) = self.scope();
         format!("minictl create {kind}binding NAME {role} {subject}{scope}")
     }
 
     /// The kind of role for the request's scope, and the flag for its namespace.
-    fn place(&self) -> (&'static str, String) {
+    fn scope(&self) -> (&'static str, String) {
         match self.namespace {
             "" => ("clusterrole", String::new()),
             namespace => ("role", format!(" -n {}", shell_quote(namespace))),

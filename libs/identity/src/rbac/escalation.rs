@@ -8,7 +8,7 @@
 use minipod_proto::v1::ObjectMeta;
 
 use super::{
-    denial::who,
+    denial::describe_user,
     policy::{Policy, Request},
     rule,
     types::{ALL, ClusterRole, GROUP, PolicyRule, Role, RoleRef},
@@ -20,11 +20,11 @@ const MAX_RULES: usize = 10;
 
 /// Why a user may not write a role or a binding.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Escalation {
+pub enum EscalationError {
     /// The role has rules that the user does not have.
     #[error(
         "{who} cannot grant rights that they do not have: {}; the verb {verb} on {resource} allows it",
-        in_words(.missing)
+        format_rules(.missing)
     )]
     Missing {
         /// The user, as the message names them.
@@ -71,13 +71,18 @@ impl Policy {
     ///
     /// # Errors
     /// The role has rules that the user does not have.
-    pub fn may_write_role(&self, user: &User, old: Option<&Role>, new: &Role) -> Result<(), Escalation> {
+    pub fn may_write_role(&self, user: &User, old: Option<&Role>, new: &Role) -> Result<(), EscalationError> {
         let namespace = &new.metadata.namespace;
         let same = old.is_some_and(|old| old.rules == new.rules && only_gc_fields_differ(&old.metadata, &new.metadata));
         if same || self.may_escalate(user, "roles", namespace, old.map(|old| &old.metadata)) {
             return Ok(());
         }
-        let missing = |missing| Escalation::Missing { who: who(user), missing, verb: "escalate", resource: "roles" };
+        let missing = |missing| EscalationError::Missing {
+            who: describe_user(user),
+            missing,
+            verb: "escalate",
+            resource: "roles",
+        };
         self.covers(user, namespace, &new.rules).map_err(missing)
     }
 
@@ -91,7 +96,7 @@ impl Policy {
         user: &User,
         old: Option<&ClusterRole>,
         new: &ClusterRole,
-    ) -> Result<(), Escalation> {
+    ) -> Result<(), EscalationError> {
         let same = old.is_some_and(|old| {
             (&old.rules, &old.aggregation_rule) == (&new.rules, &new.aggregation_rule)
                 && only_gc_fields_differ(&old.metadata, &new.metadata)
@@ -100,11 +105,16 @@ impl Policy {
             return Ok(());
         }
 
-        let missing =
-            |missing| Escalation::Missing { who: who(user), missing, verb: "escalate", resource: "clusterroles" };
+        let missing = |missing| EscalationError::Missing {
+            who: describe_user(user),
+            missing,
+            verb: "escalate",
+            resource: "clusterroles",
+        };
         self.covers(user, "", &new.rules).map_err(missing)?;
         if new.aggregation_rule.is_some() || old.is_some_and(|old| old.aggregation_rule.is_some()) {
-            self.covers(user, "", &everything()).map_err(|_| Escalation::Aggregation { who: who(user) })?;
+            self.covers(user, "", &everything())
+                .map_err(|_| EscalationError::Aggregation { who: describe_user(user) })?;
         }
 
         Ok(())
@@ -115,7 +125,7 @@ impl Policy {
     ///
     /// # Errors
     /// The role does not exist, or it has rules that the user does not have in `namespace`.
-    pub fn may_bind(&self, user: &User, namespace: &str, role_ref: &RoleRef) -> Result<(), Escalation> {
+    pub fn may_bind(&self, user: &User, namespace: &str, role_ref: &RoleRef) -> Result<(), EscalationError> {
         let resource = if role_ref.kind == "Role" { "roles" } else { "clusterroles" };
         let bind = Request { group: GROUP, namespace, name: &role_ref.name, ..Request::new(user, "bind", resource) };
         if self.allows(&bind) {
@@ -123,9 +133,9 @@ impl Policy {
         }
 
         let Some(role) = self.role(namespace, role_ref) else {
-            return Err(Escalation::NoRole { kind: role_ref.kind.clone(), name: role_ref.name.clone() });
+            return Err(EscalationError::NoRole { kind: role_ref.kind.clone(), name: role_ref.name.clone() });
         };
-        let missing = |missing| Escalation::Missing { who: who(user), missing, verb: "bind", resource };
+        let missing = |missing| EscalationError::Missing { who: describe_user(user), missing, verb: "bind", resource };
         self.covers(user, namespace, &role.rules).map_err(missing)
     }
 
@@ -154,7 +164,7 @@ fn only_gc_fields_differ(old: &ObjectMeta, new: &ObjectMeta) -> bool {
     *new == ObjectMeta { owner_references, finalizers, ..old.clone() }
 }
 
-fn in_words(rules: &[PolicyRule]) -> String {
+fn format_rules(rules: &[PolicyRule]) -> String {
     let more = rules.len().saturating_sub(MAX_RULES);
     let rules: Vec<String> = rules.iter().take(MAX_RULES).map(ToString::to_string).collect();
     let more = if more > 0 { format!("; and {more} more") } else { String::new() };

@@ -102,18 +102,18 @@ fn a_role_needs_its_rules_or_the_verb_escalate() {
 }
 
 #[test]
-fn an_aggregation_rule_needs_all_rights() {
+fn an_aggregation_rule_needs_all_permissions() {
     let policy = policy();
     let plain = ClusterRole::new("a", Vec::new());
     let aggregated = ClusterRole { aggregation_rule: Some(AggregationRule::default()), ..plain.clone() };
     let write = |who: &str, old, new| policy.may_write_cluster_role(&user(who), old, new);
     assert_eq!(write("eve", None, &plain), Ok(()));
 
-    let error = Escalation::Aggregation { who: "user \"eve\"".into() };
+    let error = EscalationError::Aggregation { who: "user \"eve\"".into() };
     assert_eq!(write("eve", None, &aggregated), Err(error.clone()));
     assert_eq!(write("eve", Some(&aggregated), &plain), Err(error));
     assert_eq!(write("ann", None, &aggregated), Ok(()));
 
     let nodes = ClusterRole::new("a", vec![rule("get - nodes -")]);
-    assert!(matches!(write("eve", None, &nodes), Err(Escalation::Missing { resource: "clusterroles", .. })));
+    assert!(matches!(write("eve", None, &nodes), Err(EscalationError::Missing { resource: "clusterroles", .. })));
 }

@@ -15,12 +15,12 @@
 pub mod aggregate;
 pub mod defaults;
 mod denial;
-mod due;
 pub mod escalation;
 pub mod policy;
 pub mod reconcile;
 mod rule;
 pub mod types;
+mod upgrade;
 pub mod validate;
 
 #[cfg(test)]
@@ -31,11 +31,11 @@ mod testing;
 pub use aggregate::aggregate;
 pub use defaults::{defaults, external_ips_for_all};
 pub use denial::shell_quote;
-pub use due::due_defaults;
-pub use escalation::Escalation;
+pub use escalation::EscalationError;
 pub use policy::{Decision, PathRequest, Policy, Request};
 pub use reconcile::{Changes, reconcile};
 pub use types::{
     AggregationRule, ClusterObjects, ClusterRole, ClusterRoleBinding, Objects, PolicyRule, Role, RoleBinding, RoleRef,
     Subject,
 };
+pub use upgrade::applicable_defaults;

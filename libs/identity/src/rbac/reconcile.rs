@@ -61,7 +61,7 @@ pub fn reconcile(existing: &ClusterObjects, defaults: &ClusterObjects) -> Change
 /// A notice for the log, when only one of the two roles has an aggregation rule. As an exception, an `existing` role
 /// without any rules gets the aggregation rule of `default`.
 pub fn extended_role(existing: &ClusterRole, default: &ClusterRole) -> Result<Option<ClusterRole>, String> {
-    if is_fixed(&existing.metadata) {
+    if is_autoupdate_disabled(&existing.metadata) {
         return Ok(None);
     }
 
@@ -94,7 +94,7 @@ pub fn extended_binding(
     existing: &ClusterRoleBinding,
     default: &ClusterRoleBinding,
 ) -> Result<Option<ClusterRoleBinding>, String> {
-    if is_fixed(&existing.metadata) {
+    if is_autoupdate_disabled(&existing.metadata) {
         return Ok(None);
     }
 
@@ -127,7 +127,7 @@ fn notice(role: &ClusterRole, has: &str) -> String {
 
 /// Whether an annotation keeps this object from being reconciled.
 #[must_use]
-pub fn is_fixed(metadata: &ObjectMeta) -> bool {
+pub fn is_autoupdate_disabled(metadata: &ObjectMeta) -> bool {
     metadata.annotations.get(AUTOUPDATE).is_some_and(|value| value == "false")
 }
 

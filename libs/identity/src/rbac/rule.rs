@@ -13,7 +13,7 @@ use super::{
 /// Maximum number of rights in a rule that [`missing`] checks one by one. A larger rule counts as missing unless a
 /// single rule covers it. Without the limit, a rule with a thousand verbs, resources and names would keep the API
 /// server busy.
-const MAX_RIGHTS: usize = 10_000;
+const MAX_PERMISSIONS: usize = 10_000;
 
 impl PolicyRule {
     /// The resources of the rule as kubectl writes them, and its paths.
@@ -65,7 +65,7 @@ impl PolicyRule {
     }
 
     /// Number of single rights in the rule.
-    fn rights(&self) -> usize {
+    fn permission_count(&self) -> usize {
         let objects = [self.resources.len(), self.resource_names.len().max(1)];
         let objects = objects.into_iter().fold(self.api_groups.len(), usize::saturating_mul);
         objects.saturating_add(self.non_resource_urls.len()).saturating_mul(self.verbs.len())
@@ -110,7 +110,7 @@ pub(super) fn missing(own: &[&PolicyRule], wanted: &[PolicyRule]) -> Vec<PolicyR
     let covered = |rule: &PolicyRule| own.iter().any(|own| own.covers(rule));
     let mut missing = Vec::new();
     for rule in wanted.iter().filter(|rule| !covered(rule)) {
-        if rule.rights() > MAX_RIGHTS {
+        if rule.permission_count() > MAX_PERMISSIONS {
             missing.push(rule.clone());
         } else {
             missing.extend(rule.break_down().into_iter().filter(|right| !covered(right)));
@@ -183,7 +183,7 @@ mod tests {
     use super::{super::testing::rule, *};
 
     #[test]
-    fn missing_rights() {
+    fn missing_permissions() {
         let cases: &[(&[&str], &str, &[&str])] = &[
             (&["* * * -"], "get,list apps deployments,deployments/scale a", &[]),
             (&["* * * -"], "get /metrics", &["get /metrics"]),

@@ -191,7 +191,7 @@ pub struct ClientCertificates {
 
 /// Why a client's certificate is refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum ClientCertificateError {
     /// The certificate has expired.
     #[error("the client's certificate has expired; ask the cluster's administrator for a new login or join token")]
     Expired,
@@ -224,8 +224,13 @@ impl ClientCertificates {
     ///
     /// # Errors
     /// The reason why the client is refused.
-    pub fn check(&self, shown: &[CertificateDer<'_>], now: SystemTime) -> Result<Certificate, Refusal> {
-        let (own, intermediates) = shown.split_first().ok_or_else(|| Refusal::Other("there is none".to_owned()))?;
+    pub fn check(
+        &self,
+        presented: &[CertificateDer<'_>],
+        now: SystemTime,
+    ) -> Result<Certificate, ClientCertificateError> {
+        let (own, intermediates) =
+            presented.split_first().ok_or_else(|| ClientCertificateError::Other("there is none".to_owned()))?;
         let now = unix_time(now);
         let mut verified = self.usual.verify_client_cert(own, intermediates, now).map(drop);
         if verified.is_err()
@@ -233,19 +238,25 @@ impl ClientCertificates {
         {
             verified = old.check(&self.authorities, &self.algorithms, now);
             if verified == Err(Reason::UnknownIssuer.into()) && !intermediates.is_empty() {
-                return Err(Refusal::Other(format!(
+                return Err(ClientCertificateError::Other(format!(
                     "it has X.509 version 1, and is not signed by the CA itself; {REMEDY}"
                 )));
             }
         }
 
         verified.map_err(|error| match error {
-            Error::InvalidCertificate(Reason::Expired | Reason::ExpiredContext { .. }) => Refusal::Expired,
-            Error::InvalidCertificate(Reason::NotValidYet | Reason::NotValidYetContext { .. }) => Refusal::NotYetValid,
-            Error::InvalidCertificate(Reason::UnknownIssuer | Reason::BadSignature) => Refusal::OtherAuthority,
-            other => Refusal::Other(other.to_string()),
+            Error::InvalidCertificate(Reason::Expired | Reason::ExpiredContext { .. }) => {
+                ClientCertificateError::Expired
+            }
+            Error::InvalidCertificate(Reason::NotValidYet | Reason::NotValidYetContext { .. }) => {
+                ClientCertificateError::NotYetValid
+            }
+            Error::InvalidCertificate(Reason::UnknownIssuer | Reason::BadSignature) => {
+                ClientCertificateError::OtherAuthority
+            }
+            other => ClientCertificateError::Other(other.to_string()),
         })?;
-        Certificate::from_der(own).map_err(|error| Refusal::Other(error.to_string()))
+        Certificate::from_der(own).map_err(|error| ClientCertificateError::Other(error.to_string()))
     }
 }
 

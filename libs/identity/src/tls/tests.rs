@@ -6,9 +6,9 @@ use rustls::{ClientConnection, Connection, ServerConnection, SupportedProtocolVe
 use x509_parser::asn1_rs::{Any, FromDer};
 
 use super::*;
-use crate::authority::{Authority, MONTH, Subject};
+use crate::authority::{CertificateAuthority, MONTH, Subject};
 
-fn issue(authority: &Authority, hosts: &[&str]) -> KeyAndCertificate {
+fn issue(authority: &CertificateAuthority, hosts: &[&str]) -> KeyAndCertificate {
     let hosts = hosts.iter().map(ToString::to_string).collect();
     let subject = Subject { name: "anna".into(), group: "shop".into(), hosts, lifetime: MONTH };
     authority.issue(&subject, SystemTime::now()).expect("a certificate")
@@ -93,7 +93,7 @@ fn encoded(tag: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// The same certificate without its version and its extensions, signed by `signer`. rcgen makes only version 3.
-fn as_version_1(own: &KeyAndCertificate, signer: &Authority) -> KeyAndCertificate {
+fn as_version_1(own: &KeyAndCertificate, signer: &CertificateAuthority) -> KeyAndCertificate {
     let der = CertificateDer::from_pem_slice(own.certificate.as_bytes()).expect("PEM");
     let parts = members(&der);
     let body = encoded(0x30, &members(parts[0])[1..7].concat());
@@ -109,7 +109,7 @@ fn as_version_1(own: &KeyAndCertificate, signer: &Authority) -> KeyAndCertificat
 #[test]
 fn a_user_may_have_a_certificate_of_version_1() {
     let now = SystemTime::now();
-    let [authority, other] = [(); 2].map(|()| Authority::create(now).expect("a CA"));
+    let [authority, other] = [(); 2].map(|()| CertificateAuthority::create(now).expect("a CA"));
     let clients = ClientCertificates::of(authority.certificate()).expect("a CA");
     let server = server(OwnCertificate::new(&issue(&authority, &["server"])).expect("usable"), clients.clone());
     let server = server.expect("TLS");
@@ -131,10 +131,10 @@ fn a_user_may_have_a_certificate_of_version_1() {
         assert_eq!(refused, Err(Reason::BadSignature.into()));
     }
     let year = Duration::from_secs(365 * 86_400);
-    assert_eq!(clients.check(&chain, now + year), Err(Refusal::Expired));
-    assert_eq!(clients.check(&chain, now - year), Err(Refusal::NotYetValid));
+    assert_eq!(clients.check(&chain, now + year), Err(ClientCertificateError::Expired));
+    assert_eq!(clients.check(&chain, now - year), Err(ClientCertificateError::NotYetValid));
     let forged = certificates("certificate", &as_version_1(&issue(&authority, &[]), &other).certificate).expect("PEM");
-    assert_eq!(clients.check(&forged, now), Err(Refusal::OtherAuthority));
+    assert_eq!(clients.check(&forged, now), Err(ClientCertificateError::OtherAuthority));
     let indirect = clients.check(&[forged[0].clone(), chain[0].clone()], now).expect_err("not by the CA");
     assert!(indirect.to_string().contains("-extfile"), "{indirect}");
 
@@ -153,7 +153,7 @@ fn a_user_may_have_a_certificate_of_version_1() {
 #[test]
 fn members_of_the_store_accept_each_other_by_every_clock() {
     let now = SystemTime::now();
-    let member = crate::members::issue(&Authority::create(now).expect("a CA").key(), "a").expect("issued");
+    let member = crate::members::issue(&CertificateAuthority::create(now).expect("a CA").key(), "a").expect("issued");
     let chain = certificates("certificate", &member.own.certificate).expect("PEM");
     for time in [SystemTime::UNIX_EPOCH, now, now + 1_200 * MONTH] {
         ClientCertificates::of(&member.authority).expect("a CA").check(&chain, time).expect("accepted");

@@ -19,8 +19,8 @@ use crate::{elements, text};
 #[must_use]
 pub fn warnings(kind: Kind, object: &Json) -> Vec<String> {
     let mut warnings = Vec::new();
-    for row in ROWS {
-        let asked = row.paths_in(kind).filter(|path| row.is_asked(path, object, object));
+    for row in WARNING_RULES {
+        let asked = row.paths_in(kind).filter(|path| row.should_warn(path, object, object));
         warnings.extend(asked.map(|path| format!("{path} has no effect: {}; {}", row.reason, row.advice)));
     }
     warnings
@@ -28,17 +28,17 @@ pub fn warnings(kind: Kind, object: &Json) -> Vec<String> {
 
 /// Whether [`warnings`] can find anything in an object. `pod` is the object if it is a pod.
 #[must_use]
-pub fn concerns(kind: Kind, pod: Option<&Pod>) -> bool {
+pub fn may_have_warnings(kind: Kind, pod: Option<&Pod>) -> bool {
     match pod {
-        Some(pod) => may_ask(pod.spec()),
-        None => ROWS.iter().any(|row| row.paths_in(kind).next().is_some()),
+        Some(pod) => may_need_warning(pod.spec()),
+        None => WARNING_RULES.iter().any(|row| row.paths_in(kind).next().is_some()),
     }
 }
 
 /// Whether a pod may have a field without effect. This spares most pods the conversion to JSON.
-fn may_ask(spec: &PodSpec) -> bool {
+fn may_need_warning(spec: &PodSpec) -> bool {
     let has_huge_pages = |stated: &ResourceRequirements| stated.limits.keys().any(|name| name.starts_with("hugepages"));
-    let container_may_ask = |container: &Container| {
+    let container_may_need_warning = |container: &Container| {
         container.security_context.as_ref().is_some_and(|context| context.se_linux_options.is_some())
             || container.lifecycle.as_ref().is_some_and(|lifecycle| !lifecycle.stop_signal.is_empty())
             || container.resources.as_ref().is_some_and(has_huge_pages)
@@ -47,22 +47,22 @@ fn may_ask(spec: &PodSpec) -> bool {
     let of_pod = spec.security_context.as_ref();
     of_pod.is_some_and(|context| context.se_linux_options.is_some() || !context.se_linux_change_policy.is_empty())
         || spec.resources.as_deref().is_some_and(has_huge_pages)
-        || spec.all_containers().any(container_may_ask)
+        || spec.all_containers().any(container_may_need_warning)
         || !spec.ephemeral_containers.is_empty()
 }
 
 /// Fields that have no effect for the same reason.
-struct Row {
+struct WarningRule {
     kind: Kind,
     /// A path passes through all elements of a list. A final `*` stands for the rest of a key.
     paths: &'static [&'static str],
     /// Whether the value of a field asks for something. The second parameter is the object that has the field.
-    asks: fn(&Json, &Json) -> bool,
+    warn_if: fn(&Json, &Json) -> bool,
     reason: &'static str,
     advice: &'static str,
 }
 
-impl Row {
+impl WarningRule {
     /// The places of the row's fields in an object of `kind`, which may have them in a template.
     fn paths_in(&self, kind: Kind) -> impl Iterator<Item = String> {
         self.paths.iter().filter_map(move |&path| match (self.kind, kind) {
@@ -78,16 +78,16 @@ impl Row {
         })
     }
 
-    fn is_asked(&self, path: &str, value: &Json, parent: &Json) -> bool {
+    fn should_warn(&self, path: &str, value: &Json, parent: &Json) -> bool {
         match value {
             Json::Null => false,
-            Json::Array(_) => elements(value).iter().any(|element| self.is_asked(path, element, parent)),
-            _ if path.is_empty() => (self.asks)(value, parent),
+            Json::Array(_) => elements(value).iter().any(|element| self.should_warn(path, element, parent)),
+            _ if path.is_empty() => (self.warn_if)(value, parent),
             _ => {
                 let (name, rest) = path.split_once('.').unwrap_or((path, ""));
                 let is_named = |key: &str| name.strip_suffix('*').map_or(key == name, |start| key.starts_with(start));
                 let mut fields = value.as_object().into_iter().flatten();
-                fields.any(|(key, field)| is_named(key) && self.is_asked(rest, field, value))
+                fields.any(|(key, field)| is_named(key) && self.should_warn(rest, field, value))
             }
         }
     }
@@ -98,8 +98,8 @@ const CUSTOM_GROUP_PRIORITY: i64 = 1_000;
 /// With this annotation, Kubernetes lets the pods of a service account use only the Secrets that the account lists.
 const MOUNTABLE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 
-const ROWS: &[Row] = &[
-    Row {
+const WARNING_RULES: &[WarningRule] = &[
+    WarningRule {
         kind: Kind::Pod,
         paths: &[
             "spec.securityContext.seLinuxOptions",
@@ -108,85 +108,85 @@ const ROWS: &[Row] = &[
             "spec.initContainers.securityContext.seLinuxOptions",
             "spec.ephemeralContainers.securityContext.seLinuxOptions",
         ],
-        asks: |value, parent| value.is_string() || has_entries(value, parent),
+        warn_if: |value, parent| value.is_string() || has_entries(value, parent),
         reason: "nodes set no SELinux labels",
         advice: "confine the containers with seccompProfile or appArmorProfile",
     },
-    Row {
+    WarningRule {
         kind: Kind::Pod,
         paths: &[
             "spec.resources.limits.hugepages-*",
             "spec.containers.resources.limits.hugepages-*",
             "spec.initContainers.resources.limits.hugepages-*",
         ],
-        asks: |_, _| true,
+        warn_if: |_, _| true,
         reason: "nodes do not limit huge pages",
         advice: "limit them in the program, and give the agent's --allocatable enough of them",
     },
-    Row {
+    WarningRule {
         kind: Kind::Pod,
         paths: &["spec.containers.lifecycle.stopSignal", "spec.initContainers.lifecycle.stopSignal"],
-        asks: |signal, _| signal == "SIGIOT" || signal == "SIGPOLL",
+        warn_if: |signal, _| signal == "SIGIOT" || signal == "SIGPOLL",
         reason: "nodes do not know the names SIGIOT and SIGPOLL",
         advice: "write SIGABRT or SIGIO, which are the same signals",
     },
-    Row {
+    WarningRule {
         kind: Kind::Sidecar,
         paths: &["spec.container.resources.limits.ephemeral-storage", "spec.volumes.emptyDir.sizeLimit"],
-        asks: |_, parent| parent["medium"] != "Memory",
+        warn_if: |_, parent| parent["medium"] != "Memory",
         reason: "nodes do not limit a helper's use of the disk, because an eviction would end the app",
         advice: "use an emptyDir with the medium Memory",
     },
-    Row {
+    WarningRule {
         kind: Kind::Service,
         paths: &["spec.externalIPs"],
-        asks: is_ipv6,
+        warn_if: is_ipv6,
         reason: "nodes ignore an IPv6 address",
         advice: "list IPv4 addresses",
     },
-    Row {
+    WarningRule {
         kind: Kind::Endpoints,
         paths: &["subsets.addresses.ip", "subsets.notReadyAddresses.ip"],
-        asks: is_ipv6,
+        warn_if: is_ipv6,
         reason: "nodes ignore an IPv6 address",
         advice: "list IPv4 addresses",
     },
-    Row {
+    WarningRule {
         kind: Kind::EndpointSlice,
         paths: &["addressType"],
-        asks: |family, _| family != "IPv4",
+        warn_if: |family, _| family != "IPv4",
         reason: "nodes ignore a slice of the type IPv6 or FQDN",
         advice: "list IPv4 addresses, or use a Service of the type ExternalName",
     },
-    Row {
+    WarningRule {
         kind: Kind::EndpointSlice,
         paths: &["endpoints.deprecatedTopology"],
-        asks: has_entries,
+        warn_if: has_entries,
         reason: "Kubernetes ignores it too",
         advice: "use nodeName and zone",
     },
-    Row {
+    WarningRule {
         kind: Kind::StatefulSet,
         paths: &["spec.updateStrategy.rollingUpdate.maxUnavailable"],
-        asks: |count, _| count != 1,
+        warn_if: |count, _| count != 1,
         reason: "an update replaces one pod at a time",
         advice: "to replace more, use the strategy OnDelete and delete them",
     },
-    Row {
+    WarningRule {
         kind: Kind::StatefulSet,
         paths: &["spec.volumeClaimTemplates.metadata.finalizers", "spec.volumeClaimTemplates.metadata.ownerReferences"],
-        asks: |_, _| true,
+        warn_if: |_, _| true,
         reason: "a claim gets only the labels and annotations of its template",
         advice: "add the field to the claims",
     },
-    Row {
+    WarningRule {
         kind: Kind::PersistentVolumeClaim,
         paths: &["spec.resources.limits"],
-        asks: has_entries,
+        warn_if: has_entries,
         reason: "only the request chooses a volume's size",
         advice: "remove the field",
     },
-    Row {
+    WarningRule {
         kind: Kind::PersistentVolume,
         paths: &[
             "spec.awsElasticBlockStore",
@@ -208,77 +208,77 @@ const ROWS: &[Row] = &[
             "spec.storageos",
             "spec.vsphereVolume",
         ],
-        asks: |_, _| true,
+        warn_if: |_, _| true,
         reason: "nodes cannot mount this type, so the volume's pods wait",
         advice: "use csi, nfs, local or hostPath",
     },
-    Row {
+    WarningRule {
         kind: Kind::PersistentVolume,
         paths: &["spec.mountOptions"],
-        asks: |_, spec| spec["hostPath"].is_object(),
+        warn_if: |_, spec| spec["hostPath"].is_object(),
         reason: "nodes mount a hostPath without options",
         advice: "use the type local",
     },
-    Row {
+    WarningRule {
         kind: Kind::PersistentVolume,
         paths: &["spec.persistentVolumeReclaimPolicy"],
-        asks: |policy, _| policy == "Recycle",
+        warn_if: |policy, _| policy == "Recycle",
         reason: "minipod recycles no volume, so it becomes Failed when its claim is deleted",
         advice: "use Retain, and remove the data yourself",
     },
-    Row {
+    WarningRule {
         kind: Kind::StorageClass,
         paths: &["mountOptions"],
-        asks: makes_directories,
+        warn_if: makes_directories,
         reason: "the built-in provisioner makes plain directories",
         advice: "set the options on the node's file system",
     },
-    Row {
+    WarningRule {
         kind: Kind::StorageClass,
         paths: &["allowedTopologies"],
-        asks: makes_directories,
+        warn_if: makes_directories,
         reason: "the built-in provisioner uses the node of the first pod",
         advice: "give the pods a nodeSelector",
     },
-    Row {
+    WarningRule {
         kind: Kind::CSIDriver,
         paths: &["spec.nodeAllocatableUpdatePeriodSeconds"],
-        asks: |_, _| true,
+        warn_if: |_, _| true,
         reason: "a node asks for the driver's limit of volumes only when the driver registers",
         advice: "restart the driver's pod after the limit changes",
     },
-    Row {
+    WarningRule {
         kind: Kind::CSIDriver,
         paths: &["spec.preventPodSchedulingIfMissing"],
-        asks: |value, _| value == true,
+        warn_if: |value, _| value == true,
         reason: "the field is alpha, and Kubernetes ignores it too by default",
         advice: "give the pods a nodeSelector for the driver's nodes",
     },
-    Row {
+    WarningRule {
         kind: Kind::ServiceAccount,
         paths: &["secrets"],
-        asks: |_, account| text(&account["metadata"]["annotations"][MOUNTABLE_SECRETS]).eq_ignore_ascii_case("true"),
+        warn_if: |_, account| text(&account["metadata"]["annotations"][MOUNTABLE_SECRETS]).eq_ignore_ascii_case("true"),
         reason: "pods may use other Secrets, even with the annotation kubernetes.io/enforce-mountable-secrets",
         advice: "keep the other Secrets in another namespace",
     },
-    Row {
+    WarningRule {
         kind: Kind::APIService,
         paths: &["spec.groupPriorityMinimum"],
-        asks: |priority, _| priority.as_i64().is_some_and(|priority| priority > CUSTOM_GROUP_PRIORITY),
+        warn_if: |priority, _| priority.as_i64().is_some_and(|priority| priority > CUSTOM_GROUP_PRIORITY),
         reason: "discovery lists the built-in groups first, and then the others by name",
         advice: "name the group in commands if two groups have the same resource",
     },
-    Row {
+    WarningRule {
         kind: Kind::APIService,
         paths: &["spec.service"],
-        asks: |_, spec| !Kind::is_custom_group(text(&spec["group"])),
+        warn_if: |_, spec| !Kind::is_custom_group(text(&spec["group"])),
         reason: "no APIService serves a built-in group, such as metrics.k8s.io, or a group without a dot",
         advice: "use another group, or remove the APIService",
     },
-    Row {
+    WarningRule {
         kind: Kind::Lease,
         paths: &["spec.strategy"],
-        asks: |strategy, _| strategy == "OldestEmulationVersion",
+        warn_if: |strategy, _| strategy == "OldestEmulationVersion",
         reason: "the API server elects no leaders",
         advice: "let the candidates take the Lease themselves",
     },

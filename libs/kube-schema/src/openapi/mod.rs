@@ -1,7 +1,7 @@
 //! Describes kinds in OpenAPI 3. `kubectl explain` prints these descriptions. `kubectl apply` learns from them how
-//! lists are merged, and that the server checks the fields. [`old`] converts them for kubectl before 1.27.
+//! lists are merged, and that the server checks the fields. [`v2`] converts them for kubectl before 1.27.
 
-pub mod old;
+pub mod v2;
 
 use minipod_proto::Kind;
 use serde_json::{Map, Value as Json, json};
@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json, json};
 use crate::table::{Field, Message, Shape, Type, descriptions};
 
 /// A kind that an OpenAPI document describes.
-pub struct Described<'a> {
+pub struct KindDescription<'a> {
     /// The API group and its version.
     pub api_version: &'a str,
     /// The name of the kind.
@@ -22,11 +22,11 @@ pub struct Described<'a> {
     pub schema: Option<Json>,
 }
 
-impl From<Kind> for Described<'_> {
+impl From<Kind> for KindDescription<'_> {
     fn from(kind: Kind) -> Self {
         let api_version = kind.api_version();
         let is_namespaced = kind.namespaced();
-        Described { api_version, kind: kind.name(), plural: kind.plural(), is_namespaced, schema: None }
+        KindDescription { api_version, kind: kind.name(), plural: kind.plural(), is_namespaced, schema: None }
     }
 }
 
@@ -37,10 +37,10 @@ pub fn prefix(api_version: &str) -> String {
 }
 
 /// Builds the OpenAPI 3 document that describes these kinds.
-pub fn document<'a>(kinds: impl IntoIterator<Item = Described<'a>>) -> Json {
+pub fn document<'a>(kinds: impl IntoIterator<Item = KindDescription<'a>>) -> Json {
     let mut schemas = Schemas { by_name: Map::new(), texts: descriptions() };
     let mut paths = Map::new();
-    for Described { api_version, kind, plural, is_namespaced, schema } in kinds {
+    for KindDescription { api_version, kind, plural, is_namespaced, schema } in kinds {
         let (group, version) = api_version.rsplit_once('/').unwrap_or(("", api_version));
         let is_custom = schema.is_some();
         let name = match (schema, Message::of_kind(api_version, kind)) {
@@ -236,9 +236,14 @@ mod tests {
         });
 
         let definition = |schema: Json| {
-            let kind =
-                Described { api_version: "a.b/v1", kind: "C", plural: "cs", is_namespaced: true, schema: Some(schema) };
-            old::document(&document([old::simplified(kind)]))["definitions"]["b.a.v1.C"].clone()
+            let kind = KindDescription {
+                api_version: "a.b/v1",
+                kind: "C",
+                plural: "cs",
+                is_namespaced: true,
+                schema: Some(schema),
+            };
+            v2::document(&document([v2::simplified(kind)]))["definitions"]["b.a.v1.C"].clone()
         };
         let old = definition(json!({"type": "object", "properties": fields, "required": ["port", "size"]}));
         let types = ["port", "free", "size"].map(|name| old["properties"][name]["type"].as_str());
@@ -260,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_document_has_all_that_it_refers_to() {
-        let document = document(Kind::ALL.map(Described::from));
+        let document = document(Kind::ALL.map(KindDescription::from));
         let text = document.to_string();
         let schemas = &document["components"]["schemas"];
         for after in text.split("#/components/schemas/").skip(1) {

@@ -2,7 +2,7 @@
 
 use minipod_proto::names;
 
-use super::{field::Field, forms};
+use super::{field::Field, formats};
 
 /// The types of metrics, each with the field that describes it.
 const SOURCES: [(&str, &str); 5] = [
@@ -69,7 +69,7 @@ fn metric_source(kind: &str, source: &Field) {
         source.get("metric.name").form(names::path_segment);
     }
     if kind == "ContainerResource" {
-        source.get("name").form(forms::container_resource);
+        source.get("name").form(formats::container_resource);
         source.get("container").form(names::dns_label);
     }
     if kind == "Object" {

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::{
     field::Field,
-    forms::{self, Cidr},
+    formats::{self, Cidr},
 };
 use crate::elements;
 
@@ -28,7 +28,7 @@ pub(super) fn api_service(object: &Field) {
     }
 
     group.form(names::dns_subdomain);
-    version.require("want a version such as v1").form(forms::label_with_letter);
+    version.require("want a version such as v1").form(formats::label_with_letter);
     spec.get("groupPriorityMinimum").between(1..=20_000);
     spec.get("versionPriority").between(1..=1_000);
     let skips_check = spec.get("insecureSkipTLSVerify");
@@ -109,7 +109,7 @@ pub(super) fn lease(spec: &Field) {
 pub(super) fn runtime_class(object: &Field) {
     object.get("handler").form(names::dns_label);
     for (name, amount) in object.get("overhead.podFixed").entries() {
-        if let Err(wanted) = forms::container_resource(name) {
+        if let Err(wanted) = formats::container_resource(name) {
             amount.invalid(wanted);
         }
         amount.check(amount.quantity().is_none_or(|it| it.sign() >= 0), "must be greater than or equal to 0");

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use minipod_proto::{names, problem::Reason};
 
-use super::{field::Field, forms};
+use super::{field::Field, formats};
 
 pub(super) fn endpoints(object: &Field) {
     for subset in object.get("subsets").items() {
@@ -72,7 +72,7 @@ fn slice_address(address_type: &str, address: &Field) {
 
 /// Any other address would lead to a program of the client's own node, such as its nameserver.
 fn reachable(address: &Field) {
-    if let Some(why) = address.ip().and_then(forms::unreachable) {
+    if let Some(why) = address.ip().and_then(formats::unreachable) {
         address.invalid(why);
     }
 }

@@ -4,7 +4,7 @@
 use minipod_proto::{names, problem::Reason};
 use serde_json::Value as Json;
 
-use super::{field::Field, forms};
+use super::{field::Field, formats};
 use crate::INGRESS_CLASS_ANNOTATION;
 
 pub(super) fn ingress(old: &Json, object: &Field) {
@@ -16,7 +16,7 @@ pub(super) fn ingress(old: &Json, object: &Field) {
     }
 
     for rule in rules.items() {
-        rule.get("host").form(forms::host_pattern);
+        rule.get("host").form(formats::host_pattern);
         let Some(http) = rule.given("http") else { continue };
         for one in http.get("paths").require("want at least one path").items() {
             path(&one);
@@ -80,7 +80,7 @@ fn reference(reference: &Field) {
 
 pub(super) fn class(spec: &Field) {
     let controller = spec.get("controller");
-    controller.require("want a name such as example.com/controller").form(forms::domain_prefixed_path);
+    controller.require("want a name such as example.com/controller").form(formats::domain_prefixed_path);
     controller.at_most_bytes(250);
     let Some(parameters) = spec.given("parameters") else { return };
     reference(&parameters);

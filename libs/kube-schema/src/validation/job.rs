@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use minipod_proto::{names, problem::Reason};
 
-use super::{field::Field, forms, workload};
+use super::{field::Field, formats, workload};
 
 /// The most completions of an indexed Job, and the most pods that it runs at once.
 const MAX_INDEXES: i64 = 100_000;
@@ -62,7 +62,7 @@ fn job_spec(spec: &Field) {
 
     workload::runtime_class(spec);
     let manager = spec.get("managedBy");
-    manager.form(forms::domain_prefixed_path);
+    manager.form(formats::domain_prefixed_path);
     manager.at_most_bytes(63);
     if spec.get("maxFailedIndexes").is_set() {
         spec.get("backoffLimitPerIndex").require("when maxFailedIndexes is specified");
@@ -115,7 +115,8 @@ fn success_rule(rule: &Field, completions: i64) {
     }
 
     indexes.at_most_bytes(64 << 10);
-    let possible = if indexes.is_set() { forms::count_indexes(indexes.text(), completions) } else { Some(completions) };
+    let possible =
+        if indexes.is_set() { formats::count_indexes(indexes.text(), completions) } else { Some(completions) };
     match possible {
         Some(possible) => count.between(0..=possible),
         None => indexes.invalid(format_args!("want ascending indexes below {completions}, as in 0,2-3")),

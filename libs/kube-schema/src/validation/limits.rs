@@ -10,7 +10,7 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use super::{field::Field, forms};
+use super::{field::Field, formats};
 use crate::elements;
 
 const PRIORITY_CLASS: &str = "PriorityClass";
@@ -116,7 +116,7 @@ pub(super) fn limit_range(spec: &Field) {
     for item in spec.get("limits").items() {
         let kind = item.get("type");
         kind.unique(&mut seen, kind.text());
-        let mut form: fn(&str) -> Check = forms::container_resource;
+        let mut form: fn(&str) -> Check = formats::container_resource;
         match kind.text() {
             "Container" => {}
             "Pod" => {

@@ -6,7 +6,7 @@ mod cluster;
 mod endpoints;
 mod field;
 mod flow_control;
-pub(crate) mod forms;
+pub(crate) mod formats;
 mod ingress;
 mod job;
 mod limits;

@@ -2,7 +2,7 @@
 
 use minipod_proto::problem::Reason;
 
-use super::{field::Field, forms::Cidr};
+use super::{field::Field, formats::Cidr};
 
 /// Each rule may need a list of all pods on each node.
 const MAX_RULES: usize = 250;

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::{
     field::Field,
-    forms::{self, Cidr},
+    formats::{self, Cidr},
 };
 use crate::elements;
 
@@ -147,7 +147,7 @@ fn external_ips(old: &Json, spec: &Field) {
     let stored: HashSet<&Json> = elements(addresses.in_object(old)).iter().collect();
     for address in addresses.items().iter().filter(|address| !stored.contains(address.json)) {
         let Some(ip) = address.ip() else { continue };
-        match forms::unreachable(ip) {
+        match formats::unreachable(ip) {
             Some(why) => address.invalid(why),
             None => address.check(!ip.is_multicast() && ip != Ipv4Addr::BROADCAST, "want the address of one machine"),
         }

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use minipod_proto::{base64, problem::Reason};
 use serde_json::Value as Json;
 
-use super::{field::Field, forms};
+use super::{field::Field, formats};
 use crate::{elements, text};
 
 /// All numbers at the top of a status count something.
@@ -59,7 +59,7 @@ pub(super) fn job(old: &Json, object: &Field) {
     let counts_by_index = spec.get("backoffLimitPerIndex").is_set();
     for (name, is_used) in [("completedIndexes", is_indexed), ("failedIndexes", counts_by_index)] {
         let Some(indexes) = status.given(name) else { continue };
-        let is_right = is_used && forms::count_indexes(indexes.text(), completions).is_some();
+        let is_right = is_used && formats::count_indexes(indexes.text(), completions).is_some();
         indexes.check(is_right, "want ascending indexes below completions, and only in a Job that counts them");
     }
 
@@ -123,7 +123,7 @@ pub(super) fn service(object: &Field) {
 pub(super) fn balancer_addresses(list: &Field) {
     for entry in list.items() {
         entry.get("ip").ip();
-        entry.get("hostname").form(forms::host_name);
+        entry.get("hostname").form(formats::host_name);
     }
 }
 

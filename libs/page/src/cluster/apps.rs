@@ -2,22 +2,22 @@
 
 use maud::{Markup, html};
 
-use super::ClusterShare;
+use super::FilteredCluster;
 use crate::AppRow;
 use crate::text::{counted, cut, natural_order};
-use crate::widgets::{address, part, section, state, state_of, tally};
+use crate::widgets::{address, health_counts, part, section, state, state_of};
 
 const MAX_ROWS: usize = 50;
 /// The view of a namespace or a node is the way to the apps that the cluster's view leaves out.
 const MAX_FILTERED_ROWS: usize = 300;
 
-pub(super) fn table(share: &ClusterShare) -> Markup {
-    let same_command = format!("minictl get all {}", share.namespace_flag());
-    section("apps", "Apps", &same_command, part(&share.view.apps, "the apps", |_| rows(share)))
+pub(super) fn table(filtered: &FilteredCluster) -> Markup {
+    let same_command = format!("minictl get all {}", filtered.namespace_flag());
+    section("apps", "Apps", &same_command, part(&filtered.view.apps, "the apps", |_| rows(filtered)))
 }
 
-fn rows(share: &ClusterShare) -> Markup {
-    let mut apps = share.apps.clone();
+fn rows(filtered: &FilteredCluster) -> Markup {
+    let mut apps = filtered.apps.clone();
     apps.sort_by_key(|app| {
         (
             app.health.min(app.backup.health).urgency(),
@@ -27,8 +27,9 @@ fn rows(share: &ClusterShare) -> Markup {
         )
     });
 
-    let (shown, rest) = apps.split_at(apps.len().min(if share.is_filtered() { MAX_FILTERED_ROWS } else { MAX_ROWS }));
-    let has_namespaces = share.namespace.is_none() && share.view.only_namespaces.len() != 1;
+    let (shown, rest) =
+        apps.split_at(apps.len().min(if filtered.is_filtered() { MAX_FILTERED_ROWS } else { MAX_ROWS }));
+    let has_namespaces = filtered.namespace.is_none() && filtered.view.only_namespaces.len() != 1;
     let has_urls = shown.iter().any(|app| !app.urls.is_empty());
     let has_sleep = shown.iter().any(|app| !app.sleep.is_empty());
     let has_backups = shown.iter().any(|app| !app.backup.text.is_empty());
@@ -63,8 +64,8 @@ fn rows(share: &ClusterShare) -> Markup {
                 }
                 @if !rest.is_empty() {
                     p.more {
-                        "and " (counted(rest.len(), "more app")) " " (tally(rest.iter().map(|app| app.health)))
-                        @if !share.is_filtered() { " Choose a namespace to see them." }
+                        "and " (counted(rest.len(), "more app")) " " (health_counts(rest.iter().map(|app| app.health)))
+                        @if !filtered.is_filtered() { " Choose a namespace to see them." }
                     }
                 }
             }

@@ -1,7 +1,7 @@
 //! The view of the cluster, of a namespace or of a node: problems, the picture, and the apps.
 
 mod apps;
-mod picture;
+mod node_map;
 mod tiles;
 
 use std::collections::BTreeSet;
@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use maud::{Markup, html};
 
 use crate::text::{self, counted, cut, word};
-use crate::widgets::{MAX_ITEMS, command, more, part, section, state, tally};
+use crate::widgets::{MAX_ITEMS, command, health_counts, more, part, section, state};
 use crate::{
     AppName, AppRow, ClusterView, Health, PageFrame, PageRoute, PodTile, ProblemReport, ProblemRow, ViewPart, frame,
     problems,
@@ -20,7 +20,7 @@ const NAMESPACES_IN_A_ROW: usize = 6;
 const MAX_NAMESPACES: usize = 300;
 
 /// The objects of a [`ClusterView`] that a route asks for.
-struct ClusterShare<'a> {
+struct FilteredCluster<'a> {
     view: &'a ClusterView,
     namespace: Option<&'a str>,
     node: Option<&'a str>,
@@ -28,8 +28,8 @@ struct ClusterShare<'a> {
     apps: Vec<&'a AppRow>,
 }
 
-impl<'a> ClusterShare<'a> {
-    fn new(view: &'a ClusterView, route: &'a PageRoute) -> ClusterShare<'a> {
+impl<'a> FilteredCluster<'a> {
+    fn new(view: &'a ClusterView, route: &'a PageRoute) -> FilteredCluster<'a> {
         let (namespace, node) = match route {
             PageRoute::Namespace(namespace) => (Some(namespace.as_str()), None),
             PageRoute::Node(node) => (None, Some(node.as_str())),
@@ -46,7 +46,7 @@ impl<'a> ClusterShare<'a> {
             apps.retain(|app| on_node.contains(&app.name));
         }
 
-        ClusterShare { view, namespace, node, pods, apps }
+        FilteredCluster { view, namespace, node, pods, apps }
     }
 
     fn is_filtered(&self) -> bool {
@@ -75,7 +75,7 @@ impl<'a> ClusterShare<'a> {
     }
 
     /// Whether the picture shows a pod or a node in trouble that none of the problems leads to.
-    fn has_unlisted_fault(&self, rows: &[&ProblemRow]) -> bool {
+    fn has_unlisted_failure(&self, rows: &[&ProblemRow]) -> bool {
         let listed: BTreeSet<&PageRoute> = rows.iter().filter_map(|row| row.route.as_ref()).collect();
         let has_node = |name: &str| listed.contains(&PageRoute::Node(name.to_owned()));
         let has_pod = |pod: &PodTile| {
@@ -87,14 +87,14 @@ impl<'a> ClusterShare<'a> {
         let is_shown = |name: &str| !self.is_filtered() || self.node == Some(name);
         let mut nodes = self.view.nodes.shown().into_iter().flatten();
         nodes.any(|node| node.state.health == Health::Failing && is_shown(&node.name) && !has_node(&node.name))
-            || self.pods.iter().any(|pod| pod.state.health.is_trouble() && !has_pod(pod))
+            || self.pods.iter().any(|pod| pod.state.health.is_unhealthy() && !has_pod(pod))
     }
 }
 
 /// The view of the cluster. The routes of a namespace and of a node show their share of it.
 pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) -> String {
-    let share = ClusterShare::new(view, route);
-    let (kind, title) = match (share.namespace, share.node) {
+    let filtered = FilteredCluster::new(view, route);
+    let (kind, title) = match (filtered.namespace, filtered.node) {
         (Some(namespace), _) => ("namespace", namespace),
         (_, Some(node)) => ("node", node),
         _ if view.only_namespaces.is_empty() => ("", "Cluster"),
@@ -103,40 +103,40 @@ pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) ->
     };
 
     let is_known = view.pods.shown().is_some() && view.apps.shown().is_some();
-    let is_empty = is_known && share.node.is_none() && share.pods.is_empty() && share.apps.is_empty();
-    let problems_command = share.namespace.map(|namespace| format!(" -n {}", word(namespace))).unwrap_or_default();
-    let problems = part(&view.problems, "the problems", |report| verdict(frame, &share, report));
+    let is_empty = is_known && filtered.node.is_none() && filtered.pods.is_empty() && filtered.apps.is_empty();
+    let problems_command = filtered.namespace.map(|namespace| format!(" -n {}", word(namespace))).unwrap_or_default();
+    let problems = part(&view.problems, "the problems", |report| problem_summary(frame, &filtered, report));
     let content = html! {
         div.head id="head" {
             div {
                 h1 { (title) @if !kind.is_empty() { " " small { (kind) } } }
-                @if !share.pods.is_empty() {
+                @if !filtered.pods.is_empty() {
                     p.census {
-                        strong { (counted(share.pods.len(), "pod")) } " "
-                        (tally(share.pods.iter().map(|pod| pod.state.health)))
+                        strong { (counted(filtered.pods.len(), "pod")) } " "
+                        (health_counts(filtered.pods.iter().map(|pod| pod.state.health)))
                     }
                 }
             }
-            @if share.node.is_none() { (namespace_filter(&share)) }
+            @if filtered.node.is_none() { (namespace_filter(&filtered)) }
         }
         (section("problems", "Problems", &format!("minictl problems{problems_command}"), problems))
-        @if is_empty { (first_steps(&share)) }
-        (picture::nodes(&share))
-        @if !is_empty { (apps::table(&share)) }
+        @if is_empty { (first_steps(&filtered)) }
+        (node_map::nodes(&filtered))
+        @if !is_empty { (apps::table(&filtered)) }
     };
     frame::framed(frame, title, &[], content)
 }
 
 /// The problems. The view says that there are none only if that is certain.
-fn verdict(frame: &PageFrame, share: &ClusterShare, report: &ProblemReport) -> Markup {
-    let rows = share.problems(report);
-    let (elsewhere, left_out) = match share.is_filtered() {
+fn problem_summary(frame: &PageFrame, filtered: &FilteredCluster, report: &ProblemReport) -> Markup {
+    let rows = filtered.problems(report);
+    let (elsewhere, left_out) = match filtered.is_filtered() {
         true => ((report.rows.len() - rows.len()).saturating_add(report.left_out), 0),
         false => (0, report.left_out),
     };
     let is_certain = frame.outage.is_none() && report.doubts.is_empty() && report.left_out == 0;
-    let is_whole = !share.is_filtered() && share.view.only_namespaces.is_empty();
-    let delay = (report.left_out == 0 && share.has_unlisted_fault(&rows))
+    let is_whole = !filtered.is_filtered() && filtered.view.only_namespaces.is_empty();
+    let delay = (report.left_out == 0 && filtered.has_unlisted_failure(&rows))
         .then_some("A fault of a pod or a node becomes a problem only when it lasts.");
     html! {
         @if !rows.is_empty() {
@@ -162,8 +162,8 @@ fn verdict(frame: &PageFrame, share: &ClusterShare, report: &ProblemReport) -> M
     }
 }
 
-fn namespace_filter(share: &ClusterShare) -> Markup {
-    let view = share.view;
+fn namespace_filter(filtered: &FilteredCluster) -> Markup {
+    let view = filtered.view;
     let mut namespaces: BTreeSet<&String> = view.only_namespaces.iter().collect();
     namespaces.extend(view.pods.shown().into_iter().flatten().map(|pod| &pod.namespace));
     namespaces.extend(view.apps.shown().into_iter().flatten().map(|app| &app.name.namespace));
@@ -171,9 +171,9 @@ fn namespace_filter(share: &ClusterShare) -> Markup {
     namespaces.sort_by_key(|namespace| text::natural_order(namespace));
 
     let links = html! {
-        a href="/" aria-current=[share.namespace.is_none().then_some("page")] { "All" }
+        a href="/" aria-current=[filtered.namespace.is_none().then_some("page")] { "All" }
         @for namespace in namespaces.iter().take(MAX_NAMESPACES) {
-            @let current = (share.namespace == Some(namespace.as_str())).then_some("page");
+            @let current = (filtered.namespace == Some(namespace.as_str())).then_some("page");
             @let href = PageRoute::Namespace((*namespace).clone()).href();
             a href=(href) aria-current=[current] data-key=(namespace) title=(namespace) { (namespace) }
         }
@@ -184,14 +184,14 @@ fn namespace_filter(share: &ClusterShare) -> Markup {
                 summary { (text::number(namespaces.len())) " namespaces" }
                 nav.card aria-label="Namespaces" { (links) (more(namespaces.len(), MAX_NAMESPACES, "namespace")) }
             }
-        } @else if namespaces.len() > 1 || share.namespace.is_some() {
+        } @else if namespaces.len() > 1 || filtered.namespace.is_some() {
             nav.tabs aria-label="Namespaces" { (links) }
         }
     }
 }
 
-fn first_steps(share: &ClusterShare) -> Markup {
-    let flag = share.namespace_flag();
+fn first_steps(filtered: &FilteredCluster) -> Markup {
+    let flag = filtered.namespace_flag();
     let flag = if flag == "-A" { String::new() } else { format!(" {flag}") };
     let steps = [
         ("Start a web server", format!("minictl create deployment web --image=nginx{flag}")),
@@ -199,7 +199,7 @@ fn first_steps(share: &ClusterShare) -> Markup {
         ("Run a compose file", format!("minictl compose up{flag}")),
     ];
 
-    let lacks_nodes = matches!(&share.view.nodes, ViewPart::Shown(nodes) if nodes.is_empty());
+    let lacks_nodes = matches!(&filtered.view.nodes, ViewPart::Shown(nodes) if nodes.is_empty());
     html! {
         section.card.welcome id="welcome" aria-labelledby="welcome-title" {
             h2 id="welcome-title" { "Nothing runs here yet" }

@@ -33,7 +33,7 @@ pub(super) fn pods(pods: &[&PodTile], limits: TileLimits, names_all: bool) -> Ma
     pods.sort_by_key(|pod| {
         (pod.state.health.urgency(), &pod.namespace, pod.app.as_ref().map(app_order), natural_order(&pod.name))
     });
-    let named = pods.iter().take(limits.named).take_while(|pod| names_all || pod.state.health.is_trouble()).count();
+    let named = pods.iter().take(limits.named).take_while(|pod| names_all || pod.state.health.is_unhealthy()).count();
     let (named, rest) = pods.split_at(named);
     html! {
         @if !named.is_empty() { ul.named data-key="named" { @for pod in named { (named_pod(pod)) } } }

@@ -1,6 +1,6 @@
 //! The facts of an app's view.
 
-use super::{AppName, PodTile, ProblemRow, StateText, TitledFact, ViewPart};
+use super::{AppName, LabeledValue, PodTile, ProblemRow, StateText, ViewPart};
 
 /// An app. A part with an empty list is left out, except for the pods.
 #[derive(Debug, Clone, Default)]
@@ -16,9 +16,9 @@ pub struct AppView {
     /// The ways to reach the app.
     pub addresses: ViewPart<Vec<AppAddress>>,
     /// The release, in the order of display: for example the revision, the images and the verdict.
-    pub release: ViewPart<Vec<TitledFact>>,
+    pub release: ViewPart<Vec<LabeledValue>>,
     /// The helpers. The title is the helper's name, and the value has its origin and its state.
-    pub helpers: ViewPart<Vec<TitledFact>>,
+    pub helpers: ViewPart<Vec<LabeledValue>>,
     /// The sentences about the app's sleep, its state first. Empty if the app cannot sleep.
     pub sleep: ViewPart<Vec<String>>,
     /// The app's claims.
@@ -26,7 +26,7 @@ pub struct AppView {
     /// The app's pods.
     pub pods: ViewPart<Vec<PodTile>>,
     /// The deleted pods whose logs a node still has, the newest first.
-    pub gone_pods: ViewPart<Vec<GonePod>>,
+    pub gone_pods: ViewPart<Vec<DeletedPod>>,
 }
 
 /// A way to reach an app.
@@ -52,12 +52,12 @@ pub struct AppClaim {
     /// The claim's size. 0 if it is unknown.
     pub size_bytes: u64,
     /// The standby copy, the last backup and their problems, in the order of display.
-    pub facts: Vec<TitledFact>,
+    pub facts: Vec<LabeledValue>,
 }
 
 /// A deleted pod. Its name links to the pod's view, which has its log.
 #[derive(Debug, Clone, Default)]
-pub struct GonePod {
+pub struct DeletedPod {
     /// The pod's name.
     pub name: String,
     /// The pod's uid.

@@ -7,7 +7,7 @@ mod app;
 mod cluster;
 mod pod;
 
-pub use app::{AppAddress, AppClaim, AppView, GonePod};
+pub use app::{AppAddress, AppClaim, AppView, DeletedPod};
 pub use cluster::{AppRow, ClusterView, NodeBox, NodeGauge, PodTile, ProblemReport, ProblemRow};
 pub use pod::{ContainerCard, LogExcerpt, PodView, StageProgress, StartStage, StartTimeline, UsageSample};
 
@@ -73,17 +73,17 @@ impl StateText {
 
 /// A line with a title, such as "Standby copy: on node b, 4s old".
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TitledFact {
+pub struct LabeledValue {
     /// The title, without a colon.
     pub title: String,
     /// The fact.
     pub value: StateText,
 }
 
-impl TitledFact {
+impl LabeledValue {
     /// Makes a fact.
-    pub fn new(title: impl Into<String>, health: Health, text: impl Into<String>) -> TitledFact {
-        TitledFact { title: title.into(), value: StateText::new(health, text) }
+    pub fn new(title: impl Into<String>, health: Health, text: impl Into<String>) -> LabeledValue {
+        LabeledValue { title: title.into(), value: StateText::new(health, text) }
     }
 }
 

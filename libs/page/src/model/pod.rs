@@ -1,6 +1,6 @@
 //! The facts of a pod's view.
 
-use super::{PodTile, ProblemRow, StateText, TitledFact, ViewPart};
+use super::{LabeledValue, PodTile, ProblemRow, StateText, ViewPart};
 
 /// A pod.
 #[derive(Debug, Clone, Default)]
@@ -8,9 +8,9 @@ pub struct PodView {
     /// The pod's name, place and state.
     pub pod: PodTile,
     /// The pod's uid if the pod is deleted. The view then has only the head and the log.
-    pub gone_uid: Option<String>,
+    pub deleted_uid: Option<String>,
     /// Further facts for the head, such as the pod's address.
-    pub facts: Vec<TitledFact>,
+    pub facts: Vec<LabeledValue>,
     /// The problems of the pod and of its app.
     pub problems: Vec<ProblemRow>,
     /// The output of `minictl why`.

@@ -15,7 +15,7 @@ const MAX_LINES: usize = 200;
 pub(super) fn excerpt(view: &PodView, target: &str) -> Markup {
     let log = &view.log;
     let mut same_command = format!("minictl logs {target}");
-    same_command.extend(view.gone_uid.as_ref().map(|uid| format!(" --gone --uid {}", word(uid))));
+    same_command.extend(view.deleted_uid.as_ref().map(|uid| format!(" --gone --uid {}", word(uid))));
     same_command.extend((!log.container.is_empty()).then(|| format!(" -c {}", word(&log.container))));
     same_command.extend(log.is_previous.then_some(" -p"));
     let body = html! { (choices(view)) (part(&log.text, "the log", |text| lines(text))) };
@@ -35,9 +35,9 @@ fn choices(view: &PodView) -> Markup {
             nav.tabs aria-label="Logs" {
                 @for (container, is_previous) in logs {
                     @let (namespace, name) = (view.pod.namespace.clone(), view.pod.name.clone());
-                    @let gone_uid = view.gone_uid.clone().unwrap_or_default();
+                    @let deleted_uid = view.deleted_uid.clone().unwrap_or_default();
                     @let route =
-                        PageRoute::Pod { namespace, name, gone_uid, container: container.clone(), is_previous };
+                        PageRoute::Pod { namespace, name, deleted_uid, container: container.clone(), is_previous };
                     @let is_shown = *container == view.log.container && is_previous == view.log.is_previous;
                     a href={ (route.href()) "#log" } aria-current=[is_shown.then_some("page")] title=(container) {
                         @if is_previous { "previous run of " } (container)

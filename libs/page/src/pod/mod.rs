@@ -13,27 +13,27 @@ use crate::{PageFrame, PageRoute, PodView, frame, problems};
 /// The view of a pod.
 pub fn pod_view(frame: &PageFrame, view: &PodView) -> String {
     let pod = &view.pod;
-    let is_gone = view.gone_uid.is_some();
+    let is_deleted = view.deleted_uid.is_some();
     let target = format!("{} -n {}", word(&pod.name), word(&pod.namespace));
     let start = part(&view.start, "the stages of the start", waterfall::table);
     let top = format!("minictl top pods {target} --containers");
     let content = html! {
         div.head id="head" {
             div {
-                h1 { (pod.name) " " small { @if is_gone { "deleted pod" } @else { "pod" } } }
+                h1 { (pod.name) " " small { @if is_deleted { "deleted pod" } @else { "pod" } } }
                 p.census {
                     (state_of(&pod.state)) " "
                     @if !pod.node.is_empty() { span { span.quiet { "Node " } (node_link(&pod.node)) } " " }
-                    @if !pod.age.is_empty() && !is_gone { span { span.quiet { "Age " } (pod.age) } " " }
+                    @if !pod.age.is_empty() && !is_deleted { span { span.quiet { "Age " } (pod.age) } " " }
                     @for fact in view.facts.iter().take(MAX_ITEMS) {
                         span { span.quiet { (cut(&fact.title)) " " } (state_of(&fact.value)) } " "
                     }
                 }
             }
-            @if !is_gone { (command(&format!("minictl describe pod {target}"))) }
+            @if !is_deleted { (command(&format!("minictl describe pod {target}"))) }
         }
         (problems::of_object(&view.problems, &pod.namespace))
-        @if !is_gone {
+        @if !is_deleted {
             (widgets::why(&view.why, &target))
             div.columns.even id="columns" {
                 (section("timeline", "Start", &format!("minictl timeline {target}"), start))
@@ -43,7 +43,7 @@ pub fn pod_view(frame: &PageFrame, view: &PodView) -> String {
         (log::excerpt(view, &target))
     };
 
-    let mut trail = vec![(PageRoute::Namespace(pod.namespace.clone()), pod.namespace.as_str())];
-    trail.extend(pod.app.as_ref().map(|app| (PageRoute::App(app.clone()), app.name.as_str())));
-    frame::framed(frame, &pod.name, &trail, content)
+    let mut breadcrumbs = vec![(PageRoute::Namespace(pod.namespace.clone()), pod.namespace.as_str())];
+    breadcrumbs.extend(pod.app.as_ref().map(|app| (PageRoute::App(app.clone()), app.name.as_str())));
+    frame::framed(frame, &pod.name, &breadcrumbs, content)
 }

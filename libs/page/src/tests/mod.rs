@@ -106,7 +106,7 @@ fn hostile_text_in_every_field_stays_text() {
 #[test]
 fn the_links_and_the_command_of_a_deleted_pod_have_its_uid() {
     assert!(app_view(&PLAIN.frame(), &PLAIN.app()).contains("name=web-6c8d7f5b9-h4n8r&amp;gone=5b1f"));
-    let html = pod_view(&PLAIN.frame(), &PodView { gone_uid: Some("5b1f".to_owned()), ..PLAIN.pod(0) });
+    let html = pod_view(&PLAIN.frame(), &PodView { deleted_uid: Some("5b1f".to_owned()), ..PLAIN.pod(0) });
     assert_eq!(values(&html, "data-copy"), ["minictl logs web-7d9c5b6f4-b7t4z -n shop --gone --uid 5b1f -c app"]);
     assert!(html.contains("&amp;gone=5b1f&amp;container=app&amp;previous=1#log"));
 }
@@ -126,16 +126,16 @@ fn a_large_cluster_is_summed_up_and_no_pod_is_lost() {
         let tab_stops = tags(&html).filter(|tag| tag.contains("class=\"tile") && !tag.contains("tabindex=\"-1\""));
         assert_eq!(tab_stops.count(), 0);
 
-        let (picture, further) = html.split_once("<details class=\"card further\"").unwrap_or((&html, ""));
-        let further_pods = further.split_once("<strong>with ").map(|(_, tally)| tally);
+        let (picture, remaining) = html.split_once("<details class=\"card further\"").unwrap_or((&html, ""));
+        let remaining_pods = remaining.split_once("<strong>with ").map(|(_, tally)| tally);
         for (class, word, expected) in [("failing", " failing<", pods / 100), ("good", " ready<", pods - pods / 100)] {
             assert_eq!(number_before(&html, word), expected, "the head");
-            let folded = further_pods.map_or(0, |tally| number_before(tally, word));
+            let folded = remaining_pods.map_or(0, |tally| number_before(tally, word));
             assert_eq!(pods_in_tiles(picture, class) + folded, expected, "{class} of {pods} pods on {nodes} nodes");
         }
 
         let boxes = picture.matches("class=\"card node ").count();
-        assert_eq!(boxes + further_pods.map_or(0, |_| number_before(further, " more nodes")), nodes);
+        assert_eq!(boxes + remaining_pods.map_or(0, |_| number_before(remaining, " more nodes")), nodes);
         let first_box = picture.split("class=\"card node ").nth(1).expect("a box");
         assert!(nodes <= 12 || first_box.starts_with(&format!("failing\" data-key=\"node-{}\"", nodes - 1)));
         assert_eq!(5 + number_before(&html, " more problem"), pods / 100 + 3);
@@ -231,7 +231,7 @@ fn the_first_steps_of_a_namespace_stay_in_it() {
 }
 
 #[test]
-fn a_namespace_and_a_node_show_their_share() {
+fn namespace_and_node_views_are_filtered() {
     for (route, shown, hidden) in [
         (PageRoute::Namespace("home".to_owned()), ["4 pods", "NodeLost", "2 other problems"], ["worker", "node-b"]),
         (PageRoute::Node("node-a".to_owned()), ["6 pods", "OutOfMemory", "2 other problems"], ["NodeLost", "photos"]),

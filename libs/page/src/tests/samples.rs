@@ -18,8 +18,11 @@ impl Samples {
         StateText::new(health, self.text(text))
     }
 
-    fn facts(&self, facts: &[(&str, Health, &str)]) -> Vec<TitledFact> {
-        facts.iter().map(|(title, health, text)| TitledFact::new(self.text(title), *health, self.text(text))).collect()
+    fn facts(&self, facts: &[(&str, Health, &str)]) -> Vec<LabeledValue> {
+        facts
+            .iter()
+            .map(|(title, health, text)| LabeledValue::new(self.text(title), *health, self.text(text)))
+            .collect()
     }
 
     /// `path` is such as `shop/deployment/web`.
@@ -185,7 +188,7 @@ impl Samples {
                 .facts(&[("Standby copy", Good, "on node-b, 4s old"), ("Last backup", Warning, "nightly, 2d old")]),
         };
 
-        let gone = GonePod {
+        let deleted = DeletedPod {
             name: self.text("web-6c8d7f5b9-h4n8r"),
             uid: self.text("5b1f"),
             node: self.text("node-b"),
@@ -217,7 +220,7 @@ impl Samples {
                 self.tile(app, "7d9c5b6f4-m2v9c", "node-a", 160, (Good, "Running")),
                 self.tile(app, "7d9c5b6f4-b7t4z", "node-b", 160, (Failing, "OOMKilled")),
             ]),
-            gone_pods: Shown(vec![gone]),
+            gone_pods: Shown(vec![deleted]),
         }
     }
 
@@ -265,7 +268,7 @@ impl Samples {
                    events, newest first:\n  12s ago (3 times): Unhealthy: the readiness probe gets status 503";
         PodView {
             pod: self.tile("shop/deployment/web", "7d9c5b6f4-b7t4z", "node-b", 256, (Warning, "Running, not ready")),
-            gone_uid: None,
+            deleted_uid: None,
             facts: self.facts(&[("Address", Neutral, "10.42.1.17")]),
             problems: Vec::new(),
             why: Shown(self.text(why)),
@@ -318,7 +321,7 @@ impl Samples {
             ("node", cluster_view(&frame, &self.large(500, 5), &PageRoute::Node(self.text("node-1")))),
             ("app", app_view(&frame, &self.app())),
             ("pod", pod_view(&frame, &self.pod(60))),
-            ("gone", pod_view(&frame, &PodView { gone_uid: Some(self.text("5b1f")), ..self.pod(0) })),
+            ("gone", pod_view(&frame, &PodView { deleted_uid: Some(self.text("5b1f")), ..self.pod(0) })),
             ("missing", notice_view(&frame, &PageNotice::NotFound(self.text("deployment shop/web")))),
             ("denied", notice_view(&frame, &PageNotice::NotAllowed(self.text("deployment shop/web")))),
             ("failed", notice_view(&frame, &PageNotice::Failed(self.text("no answer within 10s")))),

@@ -38,16 +38,16 @@ fn a_log_loses_its_colours_and_nothing_else() {
 
 #[test]
 fn a_name_stays_one_value_of_an_address() {
-    let route = PageRoute::gone_pod("a&name=b", "%41+#?/ü", "5b1f-0.a");
+    let route = PageRoute::deleted_pod("a&name=b", "%41+#?/ü", "5b1f-0.a");
     assert_eq!(route.href(), "/pod?namespace=a%26name%3Db&name=%2541%2B%23%3F%2F%C3%BC&gone=5b1f-0.a");
     assert_eq!(PageRoute::pod("a", "b").href(), "/pod?namespace=a&name=b");
 }
 
 #[test]
-fn figures_are_short() {
+fn numbers_are_short() {
     assert_eq!([0, 999, 1_005, 1_234_567].map(number), ["0", "999", "1,005", "1,234,567"]);
     assert_eq!([0, 1_536, 100 << 20, 2 << 30].map(memory), ["0 B", "1.5 KiB", "100 MiB", "2 GiB"]);
-    assert_eq!([0, 1, 10, 1_200].map(|part| share(part, 1_000)), ["0%", "<1%", "1%", "120%"]);
+    assert_eq!([0, 1, 10, 1_200].map(|part| format_percentage(part, 1_000)), ["0%", "<1%", "1%", "120%"]);
     assert_eq!([0, 999, 1_000, 1_500, 16_000].map(cpu), ["0m", "999m", "1 core", "1.5 cores", "16 cores"]);
     assert_eq!([-1.0, 0.44, 2_140.0, 840_000.0, 3e10].map(duration), ["0 ms", "0.4 ms", "2.1 s", "14 min", "347 d"]);
 }

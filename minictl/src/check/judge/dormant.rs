@@ -40,7 +40,7 @@ fn of_role(kind: Kind, object: &Object) -> Option<InactiveFeature> {
     // A Role has a subset of a ClusterRole's fields.
     let role: ClusterRole =
         object.as_document().filter(|_| matches!(kind, Kind::Role | Kind::ClusterRole))?.read().ok()?;
-    impersonation::is_dormant(&role.metadata, role.own_rules()).then(|| InactiveFeature {
+    impersonation::has_inactive_verbs(&role.metadata, role.own_rules()).then(|| InactiveFeature {
         lack: "allows no constrained impersonation".to_owned(),
         advice: "Read its rules first",
         patch: None,
@@ -87,7 +87,11 @@ mod tests {
                 Document::from_json(json).expect("JSON")
             };
             let verb = "impersonate:user-info";
-            vec![role("stored", verb, "a"), role("written", verb, impersonation::MARK), role("other", "*", "a")]
+            vec![
+                role("stored", verb, "a"),
+                role("written", verb, impersonation::ENABLE_ANNOTATION),
+                role("other", "*", "a"),
+            ]
         });
         assert_eq!(found.len(), 2, "{found:?}");
         assert!(found.iter().all(|text| text.contains("stored allows no constrained impersonation")), "{found:?}");

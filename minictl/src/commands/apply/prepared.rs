@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::three_way::{self, States};
-use minipod_kube_schema::{Message, Schema, owners::Owners};
+use minipod_kube_schema::three_way::{self, MergeInputs};
+use minipod_kube_schema::{Message, Schema, managed_fields::ManagedFields};
 use minipod_proto::{manifest, v1::Object};
 use serde_json::{Value, json};
 
@@ -64,7 +64,7 @@ impl PreparedManifest {
             remove_field(json, &["metadata", "namespace"]);
         }
 
-        let patch = three_way::patch(self.message, States { last_applied: &last, manifest: &manifest, live });
+        let patch = three_way::patch(self.message, MergeInputs { last_applied: &last, manifest: &manifest, live });
         (!patch.is_empty()).then(|| patch.into())
     }
 
@@ -83,7 +83,7 @@ impl PreparedManifest {
 
     /// The fields of the last server-side apply. minictl 0.1.1 applied most kinds in that way, without the annotation.
     fn applied_server_side(&self, live: &Value, field_manager: &str) -> Option<Value> {
-        let owners = Owners::parse(&live["metadata"]["managedFields"].to_string())?;
+        let owners = ManagedFields::parse(&live["metadata"]["managedFields"].to_string())?;
         owners.applied_by(field_manager, self.message.map_or(Schema::Any, Schema::Message), live)
     }
 }
@@ -122,7 +122,7 @@ fn user_fields(mut json: Value, message: Option<&Message>) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use minipod_kube_schema::{owners::Writer, strategic};
+    use minipod_kube_schema::{managed_fields::FieldManager, strategic};
     use minipod_proto::{Kind, manifest};
 
     use super::*;
@@ -179,8 +179,8 @@ mod tests {
         let two = "{template: {spec: {containers: [{name: c, image: x, args: [y]}, {name: d, image: x}]}}}";
         let old = prepared(Kind::Deployment, "labels: {a: b, c: d}", two);
         let schema = Schema::Message(old.message.expect("a known kind"));
-        let mut owners = Owners::default();
-        let writer = Writer { manager: "minictl".into(), ..Writer::default() };
+        let mut owners = ManagedFields::default();
+        let writer = FieldManager { manager: "minictl".into(), ..FieldManager::default() };
         let mut live = owners.apply(schema, &json!({}), &old.written, &writer, true).expect("no conflict");
         live["metadata"]["managedFields"] = serde_json::from_str(&owners.to_text()).expect("JSON");
         live["metadata"]["labels"]["other"] = "e".into();

@@ -3,7 +3,7 @@
 
 use clap::{ArgAction, Args};
 use minipod_client::{Client, DeleteOptions};
-use minipod_identity::rbac::reconcile::{extended_binding, extended_role, is_fixed};
+use minipod_identity::rbac::reconcile::{extended_binding, extended_role, is_autoupdate_disabled};
 use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding};
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
@@ -81,7 +81,7 @@ async fn reconcile(
     // A Role is parsed as a ClusterRole, and a RoleBinding as a ClusterRoleBinding. No field is lost that way, so one
     // function serves both kinds.
     let step = match kind {
-        _ if is_fixed(live.meta()) => return Ok("unchanged, because its annotation autoupdate is false"),
+        _ if is_autoupdate_disabled(live.meta()) => return Ok("unchanged, because its annotation autoupdate is false"),
         Kind::Role | Kind::ClusterRole => for_role(&read(&live)?, read(&desired)?, options.remove_extra_permissions)?,
         _ => for_binding(&read(&live)?, read(&desired)?, options.remove_extra_subjects)?,
     };

@@ -5,7 +5,8 @@ use std::rc::Rc;
 
 use futures_util::future::join_all;
 use minipod_page::{
-    AppAddress, AppClaim, AppName, AppView, GonePod, Health, PageNotice, PageRoute, StateText, TitledFact, ViewPart,
+    AppAddress, AppClaim, AppName, AppView, DeletedPod, Health, LabeledValue, PageNotice, PageRoute, StateText,
+    ViewPart,
 };
 use minipod_proto::v1::{FindGonePodsRequest, GonePodList, PersistentVolumeClaim, Time};
 use minipod_proto::{Kind, Resource, kept_logs};
@@ -121,7 +122,7 @@ async fn add_certificate(look: &ViewSources<'_>, connection: &Connection, addres
 }
 
 /// A fact for each revision of each helper.
-fn helpers(pods: &[Rc<PodSummary>]) -> Vec<TitledFact> {
+fn helpers(pods: &[Rc<PodSummary>]) -> Vec<LabeledValue> {
     let mut versions = BTreeMap::<(&str, &str), Vec<Option<&str>>>::new();
     for helper in pods.iter().flat_map(|pod| &pod.helpers) {
         versions.entry((&helper.name, &helper.origin)).or_default().push(helper.problem.as_deref());
@@ -131,8 +132,8 @@ fn helpers(pods: &[Rc<PodSummary>]) -> Vec<TitledFact> {
         let ready = problems.iter().filter(|problem| problem.is_none()).count();
         let text = format!("{origin}, ready in {ready} of {} pods", problems.len());
         match problems.into_iter().flatten().next() {
-            Some(problem) => TitledFact::new(name, Health::Warning, format!("{text}: {problem}")),
-            None => TitledFact::new(name, Health::Good, text),
+            Some(problem) => LabeledValue::new(name, Health::Warning, format!("{text}: {problem}")),
+            None => LabeledValue::new(name, Health::Good, text),
         }
     });
     facts.collect()
@@ -192,11 +193,11 @@ async fn claim_facts(
         state,
         used_bytes: measured.map(|size| size.bytes),
         size_bytes: claim.capacity_bytes(),
-        facts: facts.map(|(title, text)| TitledFact::new(title, health(title), text)).collect(),
+        facts: facts.map(|(title, text)| LabeledValue::new(title, health(title), text)).collect(),
     }
 }
 
-async fn gone_pods(look: &ViewSources<'_>, kind: Kind, app: &AppName) -> ViewPart<Vec<GonePod>> {
+async fn gone_pods(look: &ViewSources<'_>, kind: Kind, app: &AppName) -> ViewPart<Vec<DeletedPod>> {
     let workload = kept_logs::workload(kind.name(), &app.name);
     let found = look
         .gone_pods(FindGonePodsRequest { namespace: app.namespace.clone(), workload, ..Default::default() }, "")
@@ -204,8 +205,8 @@ async fn gone_pods(look: &ViewSources<'_>, kind: Kind, app: &AppName) -> ViewPar
     map_part(&found, |list| gone_rows(list, look.now))
 }
 
-fn gone_rows(list: &GonePodList, now: Time) -> Vec<GonePod> {
-    let rows = list.pods.iter().map(|pod| GonePod {
+fn gone_rows(list: &GonePodList, now: Time) -> Vec<DeletedPod> {
+    let rows = list.pods.iter().map(|pod| DeletedPod {
         name: pod.name.clone(),
         uid: pod.uid.clone(),
         node: pod.node.clone(),

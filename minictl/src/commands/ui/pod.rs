@@ -5,7 +5,7 @@ use std::rc::Rc;
 use minipod_client::{ClientError, Logs};
 use minipod_component_base::clock::boot_ms;
 use minipod_page::{
-    ContainerCard, Health, LogExcerpt, PageNotice, PageRoute, PodTile, PodView, StartTimeline, StateText, TitledFact,
+    ContainerCard, Health, LabeledValue, LogExcerpt, PageNotice, PageRoute, PodTile, PodView, StartTimeline, StateText,
     UsageSample, ViewPart,
 };
 use minipod_proto::v1::{Container, FindGonePodsRequest, GonePod, LogsRequest, Pod, UsageRequest};
@@ -26,11 +26,11 @@ use crate::view::{age, helpers, timeline};
 const LOG_LINES: i64 = 200;
 const LOG_BYTES: usize = 64 << 10;
 
-/// `gone_uid` is empty for the newest pod of the name. `container` and `is_previous` choose the log.
+/// `deleted_uid` is empty for the newest pod of the name. `container` and `is_previous` choose the log.
 pub async fn view(
     look: &ViewSources<'_>,
     (namespace, name): (&str, &str),
-    gone_uid: &str,
+    deleted_uid: &str,
     container: &str,
     is_previous: bool,
 ) -> Result<PodView, PageNotice> {
@@ -47,9 +47,9 @@ pub async fn view(
         tail_lines: Some(LOG_LINES),
         ..LogsRequest::default()
     };
-    match Option::clone(&*required(look.part(pod), &subject)?).filter(|_| gone_uid.is_empty()) {
+    match Option::clone(&*required(look.part(pod), &subject)?).filter(|_| deleted_uid.is_empty()) {
         Some(pod) => Ok(present_pod(look, connection, Rc::new(pod), &apps, request).await),
-        None => gone_pod(look, subject, gone_uid, &apps, request).await,
+        None => gone_pod(look, subject, deleted_uid, &apps, request).await,
     }
 }
 
@@ -98,8 +98,8 @@ async fn present_pod(
     let spec = pod.spec();
     PodView {
         pod: tile,
-        gone_uid: None,
-        facts: Vec::from_iter(address.map(|address| TitledFact::new("Address", Health::Neutral, address))),
+        deleted_uid: None,
+        facts: Vec::from_iter(address.map(|address| LabeledValue::new("Address", Health::Neutral, address))),
         problems,
         why,
         start: map_part(&look.part(recorded), |recorded| StartTimeline {
@@ -234,8 +234,8 @@ async fn gone_pod(
             state: pods::gone_state(pod),
             ..PodTile::default()
         },
-        gone_uid: Some(pod.uid.clone()),
-        facts: vec![TitledFact::new(
+        deleted_uid: Some(pod.uid.clone()),
+        facts: vec![LabeledValue::new(
             "Deleted",
             Health::Neutral,
             format!("{} ago", age::since(pod.removed_at, look.now)),

@@ -1,7 +1,7 @@
 //! The facts of an app's release: the revisions that its pods have, and the revision that they shall get.
 
 use minipod_api_types::ReplicaSet;
-use minipod_page::{Health, TitledFact};
+use minipod_page::{Health, LabeledValue};
 use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
@@ -36,8 +36,8 @@ impl RevisionSummary {
         }
     }
 
-    fn facts(&self, title: &str, image_title: &str, remark: &str) -> Vec<TitledFact> {
-        let fact = |title: String, text: String| TitledFact::new(title, Health::Neutral, text);
+    fn facts(&self, title: &str, image_title: &str, remark: &str) -> Vec<LabeledValue> {
+        let fact = |title: String, text: String| LabeledValue::new(title, Health::Neutral, text);
         let number = self.number.map(|number| fact(title.to_owned(), format!("{number}{remark}")));
         let images = self.images.iter().map(|(name, image)| fact(format!("{image_title} of {name}"), image.clone()));
         number.into_iter().chain(images).collect()
@@ -45,7 +45,7 @@ impl RevisionSummary {
 }
 
 /// The earlier revisions that still serve come first. The cause of a failure is in the answer of `why`.
-pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<TitledFact> {
+pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<LabeledValue> {
     let newest = RevisionSummary::new(app);
     let verdict = ReleaseVerdict::of(app.meta());
     let failure = verdict.as_ref().filter(|verdict| verdict.phase.has_failed());
@@ -76,7 +76,7 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<TitledFa
             (UpdateProgress::Stuck(_), None) => (Health::Warning, "stopped".to_owned()),
             (UpdateProgress::Stuck(_), Some(verdict)) => (Health::Warning, failure_words(verdict.phase).to_owned()),
         };
-        TitledFact::new(if verdict.is_some() { "Guarded rollout" } else { "Rollout" }, health, words)
+        LabeledValue::new(if verdict.is_some() { "Guarded rollout" } else { "Rollout" }, health, words)
     }));
     facts
 }

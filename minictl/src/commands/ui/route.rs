@@ -20,7 +20,7 @@ pub fn parse(path: &str, query: &str) -> Option<PageRoute> {
         "/pod" => Some(PageRoute::Pod {
             namespace: label("namespace")?,
             name: subdomain("name")?,
-            gone_uid: if has("gone") { label("gone")? } else { String::new() },
+            deleted_uid: if has("gone") { label("gone")? } else { String::new() },
             container: if has("container") { label("container")? } else { String::new() },
             is_previous: value(query, "previous") == "1",
         }),

@@ -132,8 +132,8 @@ impl PageServer {
             Some(PageRoute::App(name)) => {
                 app::view(&look, name).await.map(|app| minipod_page::app_view(&frame(), &app))
             }
-            Some(PageRoute::Pod { namespace, name, gone_uid, container, is_previous }) => {
-                let gathered = pod::view(&look, (namespace, name), gone_uid, container, *is_previous).await;
+            Some(PageRoute::Pod { namespace, name, deleted_uid, container, is_previous }) => {
+                let gathered = pod::view(&look, (namespace, name), deleted_uid, container, *is_previous).await;
                 gathered.map(|pod| minipod_page::pod_view(&frame(), &pod))
             }
             Some(route) => {

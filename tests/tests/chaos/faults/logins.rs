@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use minipod_identity::authority::{Authority, Subject};
+use minipod_identity::authority::{CertificateAuthority, Subject};
 use minipod_identity::kubeconfig::Kubeconfig;
 use minipod_identity::user::{NODES, User};
 use minipod_tests::wait;
@@ -27,7 +27,8 @@ fn restart_with_certificate(run: &mut Run, node: &str, issued: SystemTime) -> (P
         .map(|flag| std::fs::read_to_string(file_of_flag(run, &server, flag)).expect("readable"));
     let subject =
         Subject { name: User::node(node).name, group: NODES.to_owned(), hosts: Vec::new(), lifetime: LIFETIME };
-    let own = Authority::from_pem(&certificate, &key).and_then(|authority| authority.issue(&subject, issued));
+    let own =
+        CertificateAuthority::from_pem(&certificate, &key).and_then(|authority| authority.issue(&subject, issued));
     let servers: Vec<String> = run.cluster.local.server().split(',').map(str::to_owned).collect();
     let login = Kubeconfig::new(&servers, &certificate, "node", &own.expect("a certificate")).to_yaml();
     let path = file_of_flag(run, node, "--kubeconfig=");

@@ -6,8 +6,8 @@ use std::process::Command;
 use std::time::SystemTime;
 
 use minipod_client::{Credentials, Kubeconfig};
-use minipod_identity::authority::{Authority, MONTH, Subject, YEAR};
-use minipod_identity::cluster_keys::{AUTHORITY_CERTIFICATE, AUTHORITY_KEY};
+use minipod_identity::authority::{CertificateAuthority, MONTH, Subject, YEAR};
+use minipod_identity::cluster_keys::{CA_CERTIFICATE, CA_KEY};
 use minipod_identity::{Certificate, user::NODES};
 use minipod_proto::v1::{RenewRequest, identities_client::IdentitiesClient};
 use minipod_store::admin::certs::CLUSTER_KEYS;
@@ -17,7 +17,7 @@ use crate::daemons::run;
 /// Gives the key of the first node a certificate of last year, and renews that. `data` is the cluster's directory.
 pub fn assert_expired_one_is_renewed(data: &Path) {
     let read = |name| fs::read_to_string(data.join("certs").join(CLUSTER_KEYS).join(name)).expect("a file of the CA");
-    let authority = Authority::from_pem(&read(AUTHORITY_CERTIFICATE), &read(AUTHORITY_KEY)).expect("the CA");
+    let authority = CertificateAuthority::from_pem(&read(CA_CERTIFICATE), &read(CA_KEY)).expect("the CA");
     let path = data.join("agent-0.conf");
     let mut login = Kubeconfig::read(&path).and_then(|file| file.login(None, &path)).expect("the node's login");
     let own = login.certificate.as_mut().expect("a certificate");

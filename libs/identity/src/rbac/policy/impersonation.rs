@@ -11,7 +11,7 @@ use crate::rbac::types::{ClusterRole, PolicyRule};
 pub const GROUP: &str = "authentication.k8s.io";
 /// The annotation that gives a role's verbs of constrained impersonation their effect. Earlier releases stored these
 /// verbs without effect, and an upgrade must not grant anything.
-pub const MARK: &str = "minipod.dev/constrained-impersonation";
+pub const ENABLE_ANNOTATION: &str = "minipod.dev/constrained-impersonation";
 
 /// The kind of identity that a user takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,10 +63,11 @@ pub fn is_constrained_verb(verb: &str) -> bool {
     is_identity_verb(verb) || on.is_some_and(|(name, _)| Mode::ALL.into_iter().any(|mode| mode.name() == name))
 }
 
-/// Whether a role with these rules names verbs of constrained impersonation, and lacks the [`MARK`].
+/// Whether a role with these rules names verbs of constrained impersonation, and lacks the [`ENABLE_ANNOTATION`].
 #[must_use]
-pub fn is_dormant(meta: &ObjectMeta, rules: &[PolicyRule]) -> bool {
-    !meta.annotations.contains_key(MARK) && rules.iter().flat_map(|rule| &rule.verbs).any(|it| is_constrained_verb(it))
+pub fn has_inactive_verbs(meta: &ObjectMeta, rules: &[PolicyRule]) -> bool {
+    !meta.annotations.contains_key(ENABLE_ANNOTATION)
+        && rules.iter().flat_map(|rule| &rule.verbs).any(|it| is_constrained_verb(it))
 }
 
 impl ClusterRole {
@@ -80,7 +81,7 @@ impl ClusterRole {
 /// The rules of a role without its dormant verbs.
 pub(super) fn rules_in_effect(meta: &ObjectMeta, rules: &[PolicyRule]) -> Vec<PolicyRule> {
     let mut rules = rules.to_vec();
-    if is_dormant(meta, &rules) {
+    if has_inactive_verbs(meta, &rules) {
         rules.retain_mut(|rule| {
             rule.verbs.retain(|verb| !is_constrained_verb(verb));
             !rule.verbs.is_empty()
@@ -91,7 +92,7 @@ pub(super) fn rules_in_effect(meta: &ObjectMeta, rules: &[PolicyRule]) -> Vec<Po
 
 /// The cluster roles without their dormant verbs, so that no aggregated role collects these.
 pub(super) fn cluster_roles_in_effect(roles: &[ClusterRole]) -> Cow<'_, [ClusterRole]> {
-    if !roles.iter().any(|role| is_dormant(&role.metadata, role.own_rules())) {
+    if !roles.iter().any(|role| has_inactive_verbs(&role.metadata, role.own_rules())) {
         return Cow::Borrowed(roles);
     }
     let in_effect =
@@ -115,12 +116,12 @@ mod tests {
     const AS_ACCOUNT: &str = "impersonate:serviceaccount serviceaccounts.authentication.k8s.io";
 
     /// A policy in which the user eve has these rules in the namespace `a`. `way` is the kind of role that she has.
-    fn policy(way: &str, rules: &[&str], is_marked: bool) -> Policy {
+    fn policy(role_kind: &str, rules: &[&str], is_annotated: bool) -> Policy {
         let mut source = ClusterRole::new("source", rules.iter().map(|text| rule(text)).collect());
-        source.metadata.annotations.extend(is_marked.then(|| (MARK.to_owned(), "true".to_owned())));
+        source.metadata.annotations.extend(is_annotated.then(|| (ENABLE_ANNOTATION.to_owned(), "true".to_owned())));
         let mut objects = Objects::default();
         let eve = vec![Subject::user("eve")];
-        if way == "namespaced" {
+        if role_kind == "namespaced" {
             let mut role = Role::new("a", "source", source.rules);
             role.metadata.annotations = source.metadata.annotations;
             let role_ref = RoleRef { kind: "Role".into(), ..RoleRef::cluster_role("source") };
@@ -130,27 +131,27 @@ mod tests {
             let aggregation_rule = Some(AggregationRule { cluster_role_selectors: vec![LabelSelector::default()] });
             let aggregated = ClusterRole { aggregation_rule, ..ClusterRole::new("aggregated", source.rules.clone()) };
             objects.cluster.roles = vec![source, aggregated];
-            objects.cluster.bindings.push(ClusterRoleBinding::new("b", way, eve));
+            objects.cluster.bindings.push(ClusterRoleBinding::new("b", role_kind, eve));
         }
 
         Policy::new(&objects)
     }
 
     #[test]
-    fn stored_verbs_grant_nothing_without_the_mark() {
+    fn stored_verbs_grant_nothing_without_the_annotation() {
         let eve = User::new("eve", []);
         let rules = [
             "impersonate:serviceaccount authentication.k8s.io serviceaccounts -",
             "get,impersonate-on:serviceaccount:list - pods -",
         ];
 
-        for way in ["source", "aggregated", "namespaced"] {
-            for is_marked in [false, true] {
-                let policy = policy(way, &rules, is_marked);
+        for role_kind in ["source", "aggregated", "namespaced"] {
+            for is_annotated in [false, true] {
+                let policy = policy(role_kind, &rules, is_annotated);
                 let found = [AS_ACCOUNT, "impersonate-on:serviceaccount:list pods", "get pods"]
                     .map(|request| allows(&policy, &eve, request, "a", ""));
-                assert_eq!(found, [is_marked, is_marked, true], "{way}");
-                assert_eq!(policy.covers(&eve, "a", &[rule(rules[0])]).is_ok(), is_marked, "{way}");
+                assert_eq!(found, [is_annotated, is_annotated, true], "{role_kind}");
+                assert_eq!(policy.covers(&eve, "a", &[rule(rules[0])]).is_ok(), is_annotated, "{role_kind}");
             }
         }
     }

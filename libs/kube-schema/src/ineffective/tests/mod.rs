@@ -23,10 +23,10 @@ const DOCS: &str = "docs/reference/kubernetes-differences.md";
 const NO_READERS: [&str; 7] =
     ["test", "valid", "defaults", "ineffective", "libs/columns", "apiserver/kinds", "minictl"];
 /// The test reads the table when it runs, so that a change of the table needs no new build.
-static VERDICTS: LazyLock<String> = LazyLock::new(|| read("libs/kube-schema/testdata/fields.txt"));
+static CLASSIFICATIONS: LazyLock<String> = LazyLock::new(|| read("libs/kube-schema/testdata/fields.txt"));
 
 /// One field of one line in `fields.txt`.
-struct Verdict {
+struct Classification {
     word: &'static str,
     /// A file, a program or a case.
     argument: &'static str,
@@ -36,17 +36,17 @@ struct Verdict {
     name_in_file: &'static str,
 }
 
-impl Verdict {
+impl Classification {
     fn key(&self) -> String {
         format!("{} {}", self.message, self.field)
     }
 }
 
-fn verdicts() -> Vec<Verdict> {
-    let mut verdicts = Vec::new();
+fn classifications() -> Vec<Classification> {
+    let mut classifications = Vec::new();
     let mut word = "";
     let mut argument = "";
-    for line in VERDICTS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+    for line in CLASSIFICATIONS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let Some(entry) = line.strip_prefix("  ") else {
             (word, argument) = line.split_once(' ').unwrap_or((line, ""));
             continue;
@@ -56,16 +56,20 @@ fn verdicts() -> Vec<Verdict> {
         for message in messages.split(',') {
             for field in fields.split(' ') {
                 let (field, name_in_file) = field.split_once('=').unwrap_or((field, field));
-                verdicts.push(Verdict { word, argument, message, field, name_in_file });
+                classifications.push(Classification { word, argument, message, field, name_in_file });
             }
         }
     }
 
-    verdicts
+    classifications
 }
 
 fn keys_with(words: &[&str]) -> BTreeSet<String> {
-    verdicts().iter().filter(|verdict| words.contains(&verdict.word)).map(Verdict::key).collect()
+    classifications()
+        .iter()
+        .filter(|classification| words.contains(&classification.word))
+        .map(Classification::key)
+        .collect()
 }
 
 /// The name of a field in `fields.txt`, such as `core.ServiceSpec ports`.
@@ -99,7 +103,7 @@ fn collect(message: &'static Message, read_fields: &BTreeSet<String>, found: &mu
     }
 }
 
-fn fields_to_judge() -> BTreeMap<String, &'static Field> {
+fn fields_to_classify() -> BTreeMap<String, &'static Field> {
     let read_fields = keys_with(&["read"]);
     let mut fields = BTreeMap::new();
     for (_, message) in active_kinds() {
@@ -109,45 +113,45 @@ fn fields_to_judge() -> BTreeMap<String, &'static Field> {
 }
 
 #[test]
-fn every_field_has_a_verdict_and_every_verdict_a_field() {
-    let fields = fields_to_judge();
+fn every_field_is_classified_and_every_classification_has_a_field() {
+    let fields = fields_to_classify();
     // `values` and `ignored` only add to another verdict.
-    let judged = keys_with(&["read", "write", "refused", "foreign", "reported", "pod", "data", "warned", "noted"]);
-    let without_verdict: Vec<_> = fields.keys().filter(|key| !judged.contains(*key)).collect();
-    let mut without_field: Vec<_> = verdicts().iter().map(Verdict::key).collect();
+    let classified = keys_with(&["read", "write", "refused", "foreign", "reported", "pod", "data", "warned", "noted"]);
+    let unclassified: Vec<_> = fields.keys().filter(|key| !classified.contains(*key)).collect();
+    let mut without_field: Vec<_> = classifications().iter().map(Classification::key).collect();
 
     // The schema lacks the Gateway API.
     without_field.retain(|key| !fields.contains_key(key) && !key.starts_with("gateway."));
     assert!(
-        without_verdict.is_empty() && without_field.is_empty(),
-        "testdata/fields.txt lacks {without_verdict:#?}, and has too much: {without_field:#?}"
+        unclassified.is_empty() && without_field.is_empty(),
+        "testdata/fields.txt lacks {unclassified:#?}, and has too much: {without_field:#?}"
     );
 }
 
 #[test]
-fn each_verdict_has_its_evidence() {
+fn each_classification_has_evidence() {
     let mut failures = Vec::new();
     let docs = read(DOCS);
-    for group in verdicts().chunk_by(|left, right| left.argument == right.argument) {
+    for group in classifications().chunk_by(|left, right| left.argument == right.argument) {
         let file = group[0].argument;
         let source = read(file);
         let names = SourceNames::of(&source);
-        for verdict in group {
-            let is_read = names.reads(verdict.name_in_file);
+        for classification in group {
+            let is_read = names.reads(classification.name_in_file);
             let may_read = !NO_READERS.iter().any(|part| file.contains(part));
-            let short_name = verdict.message.rsplit('.').next().unwrap_or_default();
-            let has_evidence = match verdict.word {
+            let short_name = classification.message.rsplit('.').next().unwrap_or_default();
+            let has_evidence = match classification.word {
                 "read" | "reported" => is_read && may_read,
                 "values" => !source.is_empty() && may_read,
                 "write" => is_read,
-                "refused" => file.contains("test") && source.contains(verdict.field),
-                "data" | "ignored" => !verdict.argument.is_empty(),
-                "noted" => docs.contains(&format!("`{short_name}.{}`", verdict.field)),
+                "refused" => file.contains("test") && source.contains(classification.field),
+                "data" | "ignored" => !classification.argument.is_empty(),
+                "noted" => docs.contains(&format!("`{short_name}.{}`", classification.field)),
                 // The other tests of this file have the evidence.
                 word => matches!(word, "foreign" | "pod" | "warned"),
             };
             if !has_evidence {
-                failures.push(format!("{}: {} {file}", verdict.key(), verdict.word));
+                failures.push(format!("{}: {} {file}", classification.key(), classification.word));
             }
         }
     }
@@ -157,13 +161,13 @@ fn each_verdict_has_its_evidence() {
 
 #[test]
 fn the_readers_of_a_field_name_its_allowed_values() {
-    let mut readers = verdicts();
-    readers.retain(|verdict| matches!(verdict.word, "read" | "values"));
+    let mut readers = classifications();
+    readers.retain(|classification| matches!(classification.word, "read" | "values"));
     let read_fields = keys_with(&["read"]);
     let excused = keys_with(&["refused", "reported", "data", "warned"]);
     let mut failures = Vec::new();
 
-    for (key, field) in fields_to_judge() {
+    for (key, field) in fields_to_classify() {
         if field.facts.allowed.is_empty() || !read_fields.contains(&key) || excused.contains(&key) {
             continue;
         }
@@ -253,9 +257,9 @@ fn a_typed_kind_has_each_field_of_kubernetes_or_refuses_it_with_a_reason() {
 }
 
 #[test]
-fn the_warnings_are_about_the_fields_with_that_verdict() {
+fn warnings_cover_the_fields_classified_as_warned() {
     let mut warned = BTreeSet::new();
-    for row in ROWS {
+    for row in WARNING_RULES {
         for path in row.paths {
             let mut message = Message::of(row.kind);
             let mut last = String::new();
@@ -291,11 +295,11 @@ fn only_a_value_that_asks_for_something_gets_a_warning() {
         let found = warnings(kind, &object);
         let paths: Vec<_> = found.iter().filter_map(|warning| warning.split(' ').next()).collect();
         assert_eq!(paths.join(" "), want.trim(), "{line}");
-        assert!(concerns(kind, pod.as_ref()), "{line}");
+        assert!(may_have_warnings(kind, pod.as_ref()), "{line}");
         seen.extend(want.split_whitespace().map(|path| (kind, path)));
     }
 
-    for row in ROWS {
+    for row in WARNING_RULES {
         let cases = row.paths.iter().filter(|path| seen.contains(&(row.kind, **path))).count();
         // Only a case shows that `may_ask` knows a path.
         let least = if row.kind == Kind::Pod { row.paths.len() } else { 1 };
@@ -312,8 +316,8 @@ fn a_usual_pod_needs_no_json() {
     });
     let spec = json!({"securityContext": {"fsGroup": 1}, "containers": [container]});
     let pod: Pod = serde_json::from_value(json!({"spec": spec})).expect("a pod");
-    assert!(!concerns(Kind::Pod, Some(&pod)));
-    assert!(!concerns(Kind::ConfigMap, None));
+    assert!(!may_have_warnings(Kind::Pod, Some(&pod)));
+    assert!(!may_have_warnings(Kind::ConfigMap, None));
 }
 
 /// The path of the first PodSpec below a message.
@@ -339,7 +343,7 @@ fn each_pod_template_gets_the_warnings_of_a_pod() {
 #[test]
 fn the_docs_have_the_table_of_warnings() {
     let mut table = "| kind | field | why it has no effect | what to do |\n|---|---|---|---|\n".to_owned();
-    for Row { kind, paths, reason, advice, .. } in ROWS {
+    for WarningRule { kind, paths, reason, advice, .. } in WARNING_RULES {
         table += &format!("| {kind} | `{}` | {reason} | {advice} |\n", paths.join("`, `"));
     }
     let marked = format!("<!-- ineffective:begin -->\n{table}<!-- ineffective:end -->");

@@ -18,14 +18,14 @@ use crate::{
 
 /// Gives each part of `new` that means the same as in `stored` the stored spelling. So such an update changes no
 /// immutable field, raises no generation, rolls no workload and restarts no container. For documents, see
-/// [`keep_spelling_of_content`].
-pub fn keep_spelling(stored: &Object, new: &mut Object) {
+/// [`preserve_content_representation`].
+pub fn preserve_representation(stored: &Object, new: &mut Object) {
     match (&stored.kind, &mut new.kind) {
         (Some(object::Kind::Pod(stored)), Some(object::Kind::Pod(new))) => {
             // JSON lacks these fields.
             let helpers = new.spec().helpers.clone();
             let additions = new.spec().additions.clone();
-            respell_spec("api.core.v1.PodSpec", &stored.spec, &mut new.spec);
+            restore_unchanged_spec("api.core.v1.PodSpec", &stored.spec, &mut new.spec);
             if let Some(spec) = &mut new.spec {
                 spec.helpers = helpers;
                 spec.additions = additions;
@@ -34,7 +34,7 @@ pub fn keep_spelling(stored: &Object, new: &mut Object) {
         (Some(object::Kind::PersistentVolumeClaim(stored)), Some(object::Kind::PersistentVolumeClaim(new))) => {
             // Reading JSON loses an empty class.
             let empty_class = new.spec.as_ref().and_then(|spec| spec.empty_storage_class_name.clone());
-            respell_spec("api.core.v1.PersistentVolumeClaimSpec", &stored.spec, &mut new.spec);
+            restore_unchanged_spec("api.core.v1.PersistentVolumeClaimSpec", &stored.spec, &mut new.spec);
             if let Some(spec) = &mut new.spec {
                 spec.empty_storage_class_name = empty_class;
             }
@@ -43,14 +43,14 @@ pub fn keep_spelling(stored: &Object, new: &mut Object) {
     }
 }
 
-/// As [`keep_spelling`], for the parsed content of a document.
-pub fn keep_spelling_of_content(kind: Kind, stored: &Json, new: &mut Json) {
+/// As [`preserve_representation`], for the parsed content of a document.
+pub fn preserve_content_representation(kind: Kind, stored: &Json, new: &mut Json) {
     if let Some(message) = Message::of(kind) {
-        respell(message, stored, new);
+        restore_unchanged(message, stored, new);
     }
 }
 
-fn respell_spec<T: Clone + PartialEq + Serialize + DeserializeOwned>(message: &str, stored: &T, new: &mut T) {
+fn restore_unchanged_spec<T: Clone + PartialEq + Serialize + DeserializeOwned>(message: &str, stored: &T, new: &mut T) {
     if stored == new {
         return;
     }
@@ -58,7 +58,7 @@ fn respell_spec<T: Clone + PartialEq + Serialize + DeserializeOwned>(message: &s
     let Some(message) = Message::named(message) else { return };
     let (Ok(before), Ok(given)) = (serde_json::to_value(stored), serde_json::to_value(&*new)) else { return };
     let mut after = given.clone();
-    respell(message, &before, &mut after);
+    restore_unchanged(message, &before, &mut after);
     if after != given
         && let Ok(respelled) = serde_json::from_value(after)
     {
@@ -66,7 +66,7 @@ fn respell_spec<T: Clone + PartialEq + Serialize + DeserializeOwned>(message: &s
     }
 }
 
-fn respell(message: &'static Message, stored: &Json, new: &mut Json) {
+fn restore_unchanged(message: &'static Message, stored: &Json, new: &mut Json) {
     // A template that has changed keeps the client's spelling. A rollback needs that to get the hash of its revision.
     if message.short_name() == "PodTemplateSpec" {
         return;
@@ -81,18 +81,18 @@ fn respell(message: &'static Message, stored: &Json, new: &mut Json) {
                 None => fields.shift_remove(field.name),
             };
         } else if let Some(after) = fields.get_mut(field.name) {
-            respell_parts(field, before, after);
+            restore_unchanged_parts(field, before, after);
         }
     }
 }
 
 /// Respells the unchanged parts of a field that has changed.
-fn respell_parts(field: &Field, stored: &Json, new: &mut Json) {
+fn restore_unchanged_parts(field: &Field, stored: &Json, new: &mut Json) {
     let respell_value = |stored: &Json, new: &mut Json| {
         if is_same_value(field, stored, new) {
             new.clone_from(stored);
         } else if let Some(message) = field.message() {
-            respell(message, stored, new);
+            restore_unchanged(message, stored, new);
         }
     };
 
@@ -195,10 +195,10 @@ mod tests {
     fn update(stored: &str, new: &str) -> Object {
         let stored = object(stored);
         let mut new = object(new);
-        keep_spelling(&stored, &mut new);
+        preserve_representation(&stored, &mut new);
         if let Some(document) = new.as_document_mut() {
             let mut json = document.to_json();
-            keep_spelling_of_content(document.kind_of().expect("a kind"), &stored.to_json(), &mut json);
+            preserve_content_representation(document.kind_of().expect("a kind"), &stored.to_json(), &mut json);
             document.set_content(json);
         }
         new

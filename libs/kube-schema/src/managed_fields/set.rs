@@ -11,11 +11,11 @@ use crate::schema::{Elements, Schema};
 
 /// A set of fields below one value, as a tree of steps.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Set {
+pub struct FieldSet {
     /// Whether the value itself is in the set.
     pub is_member: bool,
     /// The sets for the parts of the value, by step. None of these sets is empty.
-    pub children: BTreeMap<String, Set>,
+    pub children: BTreeMap<String, FieldSet>,
 }
 
 /// A part of a value that can have an owner of its own.
@@ -58,17 +58,17 @@ pub fn parts<'v, 's>(schema: Schema<'s>, value: &'v Json) -> Option<Vec<Part<'v,
     }
 }
 
-impl Set {
-    fn member() -> Set {
-        Set { is_member: true, children: BTreeMap::new() }
+impl FieldSet {
+    fn member() -> FieldSet {
+        FieldSet { is_member: true, children: BTreeMap::new() }
     }
 
     /// The fields that a client owns by applying this value.
-    pub fn of_applied(schema: Schema, value: &Json) -> Set {
-        let Some(parts) = parts(schema, value) else { return Set::member() };
-        let mut set = Set { is_member: parts.is_empty() && value.is_object(), children: BTreeMap::new() };
+    pub fn of_applied(schema: Schema, value: &Json) -> FieldSet {
+        let Some(parts) = parts(schema, value) else { return FieldSet::member() };
+        let mut set = FieldSet { is_member: parts.is_empty() && value.is_object(), children: BTreeMap::new() };
         for Part { step, schema, is_named, value } in parts {
-            let mut child = Set::of_applied(schema, value);
+            let mut child = FieldSet::of_applied(schema, value);
             child.is_member |= !is_named;
             set.insert(step, child);
         }
@@ -76,9 +76,9 @@ impl Set {
     }
 
     /// Compares two values. Returns the set of new or changed fields, and the set of removed fields.
-    pub fn of_change(schema: Schema, old: Option<&Json>, new: Option<&Json>) -> (Set, Set) {
-        let mut changed = Set::default();
-        let mut removed = Set::default();
+    pub fn of_change(schema: Schema, old: Option<&Json>, new: Option<&Json>) -> (FieldSet, FieldSet) {
+        let mut changed = FieldSet::default();
+        let mut removed = FieldSet::default();
         if old == new {
             return (changed, removed);
         }
@@ -94,14 +94,14 @@ impl Set {
         }
 
         for (step, (schema, [old, new])) in both {
-            let (changed_below, removed_below) = Set::of_change(schema, old, new);
+            let (changed_below, removed_below) = FieldSet::of_change(schema, old, new);
             changed.insert(step.clone(), changed_below);
             removed.insert(step, removed_below);
         }
         (changed, removed)
     }
 
-    fn insert(&mut self, step: String, child: Set) {
+    fn insert(&mut self, step: String, child: FieldSet) {
         if !child.is_empty() {
             self.children.insert(step, child);
         }
@@ -111,12 +111,12 @@ impl Set {
         !self.is_member && self.children.is_empty()
     }
 
-    pub fn add(&mut self, other: &Set) {
+    pub fn add(&mut self, other: &FieldSet) {
         self.is_member |= other.is_member;
         other.children.iter().for_each(|(step, child)| self.children.entry(step.clone()).or_default().add(child));
     }
 
-    pub fn remove(&mut self, other: &Set) {
+    pub fn remove(&mut self, other: &FieldSet) {
         self.is_member &= !other.is_member;
         self.children.retain(|step, child| {
             other.children.get(step).into_iter().for_each(|other| child.remove(other));
@@ -132,7 +132,7 @@ impl Set {
             false => matches!(identity, Elements::Atomic),
         };
         if self.children.keys().any(is_atomic) {
-            *self = Set::member();
+            *self = FieldSet::member();
         }
         for (step, child) in &mut self.children {
             child.adapt_to(step.strip_prefix("f:").map_or(element, |name| schema.member(name).0));
@@ -140,7 +140,7 @@ impl Set {
     }
 
     /// The fields that are in both sets.
-    pub fn shared(&self, other: &Set) -> Set {
+    pub fn shared(&self, other: &FieldSet) -> FieldSet {
         let mut only_ours = self.clone();
         only_ours.remove(other);
         let mut shared = self.clone();
@@ -149,7 +149,7 @@ impl Set {
     }
 
     /// Removes the fields of a whole object that nobody can own, such as its name.
-    pub fn without_identity(mut self) -> Set {
+    pub fn without_identity(mut self) -> FieldSet {
         const OWNED: [&str; 5] = ["f:annotations", "f:finalizers", "f:generateName", "f:labels", "f:ownerReferences"];
         self.is_member = false;
         self.children.retain(|step, child| {
@@ -182,11 +182,11 @@ impl Set {
     }
 
     /// Reads `fieldsV1`. In that format, the key `.` says that a value with children is itself a member of the set.
-    pub fn from_json(json: &Json) -> Set {
+    pub fn from_json(json: &Json) -> FieldSet {
         let steps = json.as_object().into_iter().flatten().filter(|(step, _)| *step != ".");
-        let children: BTreeMap<String, Set> =
-            steps.map(|(step, child)| (step.clone(), Set::from_json(child))).collect();
-        Set { is_member: children.is_empty() || json.get(".").is_some(), children }
+        let children: BTreeMap<String, FieldSet> =
+            steps.map(|(step, child)| (step.clone(), FieldSet::from_json(child))).collect();
+        FieldSet { is_member: children.is_empty() || json.get(".").is_some(), children }
     }
 
     /// Writes `fieldsV1`.

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use super::ClusterShare;
+use super::FilteredCluster;
 use super::tiles::{self, TileLimits};
 use crate::text::{self, counted, natural_order, word};
-use crate::widgets::{bar, command, more, node_link, part, section, state, state_of, tally};
+use crate::widgets::{bar, command, health_counts, more, node_link, part, section, state, state_of};
 use crate::{Health, NodeBox, NodeGauge, PageRoute, PodTile, ViewPart};
 
 /// With more nodes, those in trouble get the boxes.
 const MAX_BOXES: usize = 12;
 /// The number of further nodes that a folded list names.
 const MAX_LISTED: usize = 200;
-const AMONG_OTHERS: TileLimits = TileLimits { named: 4, single: 48, stacks: 9 };
-const ALONE: TileLimits = TileLimits { named: 50, single: 500, stacks: 100 };
+const MULTI_NODE_LIMITS: TileLimits = TileLimits { named: 4, single: 48, stacks: 9 };
+const SINGLE_NODE_LIMITS: TileLimits = TileLimits { named: 50, single: 500, stacks: 100 };
 
 /// A node with its pods.
 #[derive(Default)]
@@ -36,7 +36,7 @@ impl NodeWithPods<'_> {
     }
 }
 
-pub(super) fn nodes(share: &ClusterShare) -> Markup {
+pub(super) fn nodes(share: &FilteredCluster) -> Markup {
     let view = share.view;
     let (waiting, nodes) = by_node(share);
     let (boxes, rest) = nodes.split_at(nodes.len().min(MAX_BOXES));
@@ -59,10 +59,10 @@ pub(super) fn nodes(share: &ClusterShare) -> Markup {
         @if !waiting.is_empty() {
             div.card.node.waiting id="waiting" {
                 div.title { h3 { "Without a node" } span.quiet { (counted(waiting.len(), "pod")) } }
-                (tiles::pods(&waiting, TileLimits { single: 0, ..AMONG_OTHERS }, true))
+                (tiles::pods(&waiting, TileLimits { single: 0, ..MULTI_NODE_LIMITS }, true))
             }
         }
-        @if !rest.is_empty() { (further_nodes(rest)) }
+        @if !rest.is_empty() { (remaining_nodes(rest)) }
         @if matches!(view.nodes, ViewPart::NotAllowed) {
             p.note.absent.locked { "Your login may not read the nodes, so the boxes show only your pods." }
         }
@@ -74,7 +74,7 @@ pub(super) fn nodes(share: &ClusterShare) -> Markup {
                 } @else if !of_pods.is_empty() {
                     " " span { "The bars of " (of_pods.join(", ")) " show the use of the pods, not of the machine." }
                 }
-                @if boxes.iter().any(|node| node.facts.is_some_and(has_mark)) {
+                @if boxes.iter().any(|node| node.facts.is_some_and(has_request_marker)) {
                     " " span { "The mark on a bar shows how much the pods request." }
                 }
             }
@@ -93,7 +93,7 @@ pub(super) fn nodes(share: &ClusterShare) -> Markup {
 }
 
 /// The pods without a node, and the nodes in the order of display.
-fn by_node<'a>(share: &ClusterShare<'a>) -> (Vec<&'a PodTile>, Vec<NodeWithPods<'a>>) {
+fn by_node<'a>(share: &FilteredCluster<'a>) -> (Vec<&'a PodTile>, Vec<NodeWithPods<'a>>) {
     let mut by_name = BTreeMap::<&str, NodeWithPods>::new();
     for pod in &share.pods {
         by_name.entry(&pod.node).or_default().pods.push(pod);
@@ -116,10 +116,10 @@ fn by_node<'a>(share: &ClusterShare<'a>) -> (Vec<&'a PodTile>, Vec<NodeWithPods<
 
 fn node_box(node: &NodeWithPods, is_alone: bool, are_pods_known: bool) -> Markup {
     let limits = match node.health() {
-        _ if is_alone => ALONE,
+        _ if is_alone => SINGLE_NODE_LIMITS,
         // The pods of a lost node all have the same trouble, so their names would add nothing.
-        Health::Failing => TileLimits { named: 0, ..AMONG_OTHERS },
-        _ => AMONG_OTHERS,
+        Health::Failing => TileLimits { named: 0, ..MULTI_NODE_LIMITS },
+        _ => MULTI_NODE_LIMITS,
     };
     html! {
         div.card.node.(node.health().class()) data-key=(node.name) {
@@ -140,12 +140,12 @@ fn node_box(node: &NodeWithPods, is_alone: bool, are_pods_known: bool) -> Markup
 }
 
 /// A mark at zero would look like a flaw of the bar.
-fn mark(gauge: NodeGauge) -> Option<u64> {
+fn request_marker(gauge: NodeGauge) -> Option<u64> {
     gauge.requested.filter(|requested| *requested > 0)
 }
 
-fn has_mark(node: &NodeBox) -> bool {
-    mark(node.cpu_millis).or(mark(node.memory_bytes)).is_some()
+fn has_request_marker(node: &NodeBox) -> bool {
+    request_marker(node.cpu_millis).or(request_marker(node.memory_bytes)).is_some()
 }
 
 fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Markup {
@@ -158,7 +158,7 @@ fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Markup {
                     span.quiet { (title) } " "
                     span {
                         @if let Some(used) = used {
-                            strong { (text::share(used, capacity)) }
+                            strong { (text::format_percentage(used, capacity)) }
                         } @else {
                             span aria-hidden="true" { "?" } span.unseen { "an unknown part" }
                         }
@@ -166,29 +166,29 @@ fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Markup {
                     }
                     @if let Some(requests) = &requests { span.unseen { ". " (requests) } }
                 }
-                (bar(used, mark(gauge), capacity))
+                (bar(used, request_marker(gauge), capacity))
             }
         }
     }
 }
 
-fn further_nodes(nodes: &[NodeWithPods]) -> Markup {
+fn remaining_nodes(nodes: &[NodeWithPods]) -> Markup {
     let pods = || nodes.iter().flat_map(|node| &node.pods);
     html! {
-        details.card.further id="more-nodes" {
+        details.card.remaining id="more-nodes" {
             summary {
-                strong { (counted(nodes.len(), "more node")) } " " (tally(nodes.iter().map(NodeWithPods::health))) " "
-                strong { "with " (counted(pods().count(), "pod")) } " " (tally(pods().map(|pod| pod.state.health)))
+                strong { (counted(nodes.len(), "more node")) } " " (health_counts(nodes.iter().map(NodeWithPods::health))) " "
+                strong { "with " (counted(pods().count(), "pod")) } " " (health_counts(pods().map(|pod| pod.state.health)))
             }
             ul {
                 @for node in nodes.iter().take(MAX_LISTED) {
-                    @let troubled = node.pods.iter().map(|pod| pod.state.health).filter(|health| health.is_trouble());
+                    @let troubled = node.pods.iter().map(|pod| pod.state.health).filter(|health| health.is_unhealthy());
                     li data-key=(node.name) {
                         a href=(PageRoute::Node(node.name.to_owned()).href()) title=(node.name) {
                             (state(node.health(), node.name))
                             @if let Some(facts) = node.facts { span.unseen { ", " (text::cut(&facts.state.text)) } }
                             " "
-                            small { (tally(troubled)) (counted(node.pods.len(), "pod")) }
+                            small { (health_counts(troubled)) (counted(node.pods.len(), "pod")) }
                         }
                     }
                 }

@@ -9,14 +9,14 @@ use super::{
 /// The default roles and bindings that a cluster with these objects should have. Also returns a message for the log
 /// about each role that the cluster does not get.
 #[must_use]
-pub fn due_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) {
-    let mut due = defaults();
+pub fn applicable_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) {
+    let mut applicable = defaults();
     let mut notices = Vec::new();
     let stored = |name: &str| existing.cluster.roles.iter().find(|role| role.metadata.name == name);
 
     // Only an API server that has written the default roles before can have stored bindings without effect.
     if stored("system:aggregate-to-edit").is_none() {
-        return (due, notices);
+        return (applicable, notices);
     }
 
     for (name, ..) in LATER_ROLES {
@@ -33,11 +33,11 @@ pub fn due_defaults(existing: &Objects) -> (ClusterObjects, Vec<String>) {
             }
         }
 
-        due.roles.retain(|role| role.metadata.name != *name);
-        due.bindings.retain(|binding| binding.role_ref.name != *name);
+        applicable.roles.retain(|role| role.metadata.name != *name);
+        applicable.bindings.retain(|binding| binding.role_ref.name != *name);
     }
 
-    (due, notices)
+    (applicable, notices)
 }
 
 /// The kind and the name of a binding that refers to a ClusterRole. A default binding does not count, because a server
@@ -91,9 +91,9 @@ mod tests {
                 _ => {}
             }
 
-            let (due, notices) = due_defaults(&existing);
-            assert_eq!(due.roles.iter().any(|role| role.metadata.name == ROLE), gets_role, "{stored}");
-            assert_eq!(due.bindings.iter().any(|binding| binding.role_ref.name == ROLE), gets_role, "{stored}");
+            let (applicable, notices) = applicable_defaults(&existing);
+            assert_eq!(applicable.roles.iter().any(|role| role.metadata.name == ROLE), gets_role, "{stored}");
+            assert_eq!(applicable.bindings.iter().any(|binding| binding.role_ref.name == ROLE), gets_role, "{stored}");
             assert_eq!(notices.is_empty(), notice.is_empty(), "{stored}");
             assert!(notices.concat().contains(notice), "{stored}: {notices:?}");
         }

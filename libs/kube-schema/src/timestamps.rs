@@ -5,22 +5,22 @@ use minipod_proto::{
     v1::{Object, Time},
 };
 
-use crate::owners::Owners;
+use crate::managed_fields::ManagedFields;
 
 /// Brings the times of a stored Lease, and those in any object's `managedFields`, into a form that Go can decode. It
 /// parses JSON only for a Lease or when it has found a wrong time.
-pub fn mend(object: &mut Object) {
+pub fn repair_timestamps(object: &mut Object) {
     if let Some(lease) = object.as_document_mut().filter(|document| document.kind_of() == Some(Kind::Lease)) {
         crate::defaults::apply(lease);
     }
     if let Some(meta) = object.meta_mut().filter(|meta| has_wrong_time(&meta.managed_fields_json))
-        && let Some(owners) = Owners::parse(&meta.managed_fields_json)
+        && let Some(owners) = ManagedFields::parse(&meta.managed_fields_json)
     {
         meta.managed_fields_json = owners.to_text();
     }
 }
 
-/// `record` is compact JSON, as [`Owners::to_text`] writes it.
+/// `record` is compact JSON, as [`ManagedFields::to_text`] writes it.
 fn has_wrong_time(record: &str) -> bool {
     let mut times = record.split(r#""time":""#).skip(1).filter_map(|rest| rest.split('"').next());
     times.any(|text| !text.parse::<Time>().is_ok_and(|time| time.to_string() == text))
@@ -41,7 +41,7 @@ mod tests {
         let entry = |time: &str| json!({"manager": time, "time": time, "fieldsV1": {"f:spec": {}}});
         lease.meta_mut().expect("metadata").managed_fields_json =
             json!([entry("soon"), entry("2030-01-01t00:00:00z")]).to_string();
-        mend(&mut lease);
+        repair_timestamps(&mut lease);
 
         let json = lease.to_json();
         assert_eq!(json["spec"]["renewTime"], "2030-01-01T00:00:00.123000Z");

@@ -5,14 +5,14 @@ use crate::Message;
 
 /// A pod and the record of its owners.
 #[derive(Clone, Debug, PartialEq)]
-struct Pod(Json, Owners);
+struct Pod(Json, ManagedFields);
 
 fn schema() -> Schema<'static> {
     Schema::Message(Message::of_kind("v1", "Pod").expect("a pod"))
 }
 
-fn writer(manager: &str) -> Writer {
-    Writer { manager: manager.into(), api_version: "v1".into(), ..Writer::default() }
+fn writer(manager: &str) -> FieldManager {
+    FieldManager { manager: manager.into(), api_version: "v1".into(), ..FieldManager::default() }
 }
 
 fn containers(list: impl Into<Json>) -> Json {
@@ -21,13 +21,13 @@ fn containers(list: impl Into<Json>) -> Json {
 
 impl Pod {
     fn new() -> Pod {
-        Pod(json!({}), Owners::default())
+        Pod(json!({}), ManagedFields::default())
     }
 
-    fn apply(&self, manager: &str, applied: &Json, force: bool) -> Result<Pod, Refusal> {
+    fn apply(&self, manager: &str, applied: &Json, force: bool) -> Result<Pod, ApplyError> {
         let mut owners = self.1.clone();
         let merged = owners.apply(schema(), &self.0, applied, &writer(manager), force)?;
-        assert_eq!(Owners::parse(&owners.to_text()).as_ref(), Some(&owners));
+        assert_eq!(ManagedFields::parse(&owners.to_text()).as_ref(), Some(&owners));
         Ok(Pod(merged, owners))
     }
 }
@@ -39,24 +39,29 @@ fn a_field_belongs_to_who_has_changed_it_last() {
     pod.1.update(schema(), &pod.0, &image("2"), &writer("editor"));
     pod.0 = image("2");
     let conflict = Conflict { owner: "\"editor\" using v1".into(), field: ".spec.containers[name=\"c\"].image".into() };
-    assert_eq!(pod.apply("a", &image("1"), false), Err(Refusal::Conflicts(vec![conflict])));
+    assert_eq!(pod.apply("a", &image("1"), false), Err(ApplyError::Conflicts(vec![conflict])));
     assert_eq!(pod.apply("a", &image("2"), false).map(|pod| pod.1.0.len()), Ok(2), "an equal value is shared");
     assert_eq!(pod.apply("a", &image("1"), true).map(|pod| (pod.0, pod.1.0.len())), Ok((image("1"), 1)));
 
     let twice =
         containers([json!({"name": "c", "ports": [{"containerPort": 1}, {"containerPort": 1, "protocol": "TCP"}]})]);
     let path = ".spec.containers[name=\"c\"].ports[containerPort=1,protocol=\"TCP\"]";
-    assert_eq!(pod.apply("a", &twice, true), Err(Refusal::Duplicate(path.into())));
+    assert_eq!(pod.apply("a", &twice, true), Err(ApplyError::Duplicate(path.into())));
 }
 
 #[test]
 fn the_record_of_updaters_is_bounded() {
-    let mut owners = Owners::default();
+    let mut owners = ManagedFields::default();
     let mut old = json!({"metadata": {"labels": {}}});
     for number in 0..30 {
         let mut new = old.clone();
         new["metadata"]["labels"][number.to_string()] = "".into();
-        owners.update(schema(), &old, &new, &Writer { time: format!("{number:02}"), ..writer(&number.to_string()) });
+        owners.update(
+            schema(),
+            &old,
+            &new,
+            &FieldManager { time: format!("{number:02}"), ..writer(&number.to_string()) },
+        );
         old = new;
     }
     assert_eq!((owners.0.len(), owners.0[0].fields.paths("").len()), (MAX_UPDATERS, 21));
@@ -95,10 +100,10 @@ fn an_object_has_exactly_what_its_managers_have_applied_last() {
 #[test]
 fn the_owner_of_a_part_owns_a_map_that_has_become_atomic() {
     let atomic = json!({"properties": {"spec": {"x-kubernetes-map-type": "atomic"}}});
-    let writer = |manager: &str| Writer { manager: manager.into(), ..Writer::default() };
-    let mut owners = Owners::default();
+    let writer = |manager: &str| FieldManager { manager: manager.into(), ..FieldManager::default() };
+    let mut owners = ManagedFields::default();
     let first = owners.apply(Schema::Resource(&json!({})), &json!({}), &json!({"spec": {"a": 1}}), &writer("a"), false);
     let stored = first.expect("no conflict");
     let second = owners.apply(Schema::Resource(&atomic), &stored, &json!({"spec": {"b": 1}}), &writer("b"), false);
-    assert_eq!(second, Err(Refusal::Conflicts(vec![Conflict { owner: "\"a\"".into(), field: ".spec".into() }])));
+    assert_eq!(second, Err(ApplyError::Conflicts(vec![Conflict { owner: "\"a\"".into(), field: ".spec".into() }])));
 }

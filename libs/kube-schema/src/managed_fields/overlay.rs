@@ -3,7 +3,7 @@
 use serde_json::Value as Json;
 
 use super::merge::{duplicate, merge};
-use crate::{Schema, Trail, schema::Elements};
+use crate::{ProblemCollector, Schema, schema::Elements};
 
 /// Returns `object` with all fields that `configuration` sets.
 ///
@@ -11,7 +11,7 @@ use crate::{Schema, Trail, schema::Elements};
 /// When the configuration has a list element twice, or sets a part that can only be replaced as a whole. A policy
 /// would then delete the client's values by accident.
 pub fn overlay(schema: Schema, object: &Json, configuration: &Json) -> Result<Json, String> {
-    let mut trail = Trail::default();
+    let mut trail = ProblemCollector::default();
     find_atomic_parts(&mut trail, schema, configuration);
     if !trail.problems.is_empty() {
         let paths: Vec<String> = trail.problems.iter().map(|problem| format!(".{}", problem.path)).collect();
@@ -24,7 +24,7 @@ pub fn overlay(schema: Schema, object: &Json, configuration: &Json) -> Result<Js
 }
 
 /// As in Kubernetes, the entry of a map and a field without a schema may have any value.
-fn find_atomic_parts(trail: &mut Trail, schema: Schema, value: &Json) {
+fn find_atomic_parts(trail: &mut ProblemCollector, schema: Schema, value: &Json) {
     match value {
         Json::Object(_) if schema.is_atomic() => trail.problem(""),
         Json::Object(members) => {

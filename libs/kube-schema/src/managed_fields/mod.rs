@@ -15,7 +15,7 @@ use minipod_proto::validate::MAX_ANNOTATION_BYTES;
 use serde_json::{Value as Json, json};
 
 pub use self::overlay::overlay;
-use self::set::Set;
+use self::set::FieldSet;
 use crate::{Schema, text};
 
 /// The owner of the fields that an object had before anybody applied it, if it had no record of owners.
@@ -28,7 +28,7 @@ const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// A client that writes an object.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Writer {
+pub struct FieldManager {
     /// The name that the client gives itself.
     pub manager: String,
     /// The `apiVersion` that the client uses.
@@ -41,13 +41,13 @@ pub struct Writer {
 
 /// The owners of an object's fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Owners(Vec<Owner>);
+pub struct ManagedFields(Vec<ManagedFieldsEntry>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Owner {
-    writer: Writer,
+struct ManagedFieldsEntry {
+    writer: FieldManager,
     has_applied: bool,
-    fields: Set,
+    fields: FieldSet,
 }
 
 /// A field that an apply would change, and that another manager owns.
@@ -61,15 +61,15 @@ pub struct Conflict {
 
 /// The reason why an apply fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ApplyError {
     /// Other managers own fields that the apply would change.
     Conflicts(Vec<Conflict>),
     /// A list has the element with this path twice.
     Duplicate(String),
 }
 
-impl Owner {
-    fn is(&self, writer: &Writer, has_applied: bool) -> bool {
+impl ManagedFieldsEntry {
+    fn is(&self, writer: &FieldManager, has_applied: bool) -> bool {
         let own = &self.writer;
         (self.has_applied, &own.manager, &own.subresource) == (has_applied, &writer.manager, &writer.subresource)
             && (has_applied || own.api_version == writer.api_version)
@@ -80,34 +80,34 @@ impl Owner {
     }
 
     fn name(&self) -> String {
-        let Writer { manager, api_version, subresource, .. } = &self.writer;
+        let FieldManager { manager, api_version, subresource, .. } = &self.writer;
         let part = if subresource.is_empty() { String::new() } else { format!(" with subresource {subresource:?}") };
         if self.has_applied { format!("{manager:?}{part}") } else { format!("{manager:?}{part} using {api_version}") }
     }
 }
 
-impl Owners {
+impl ManagedFields {
     /// Reads the text of `managedFields`; `None` if the text is not a JSON list. Entries without fields are left out,
     /// and so are times that are not valid.
     #[must_use]
-    pub fn parse(json: &str) -> Option<Owners> {
+    pub fn parse(json: &str) -> Option<ManagedFields> {
         let owner = |entry: &Json| {
             let [manager, api_version, subresource] =
                 ["manager", "apiVersion", "subresource"].map(|name| text(&entry[name]).to_owned());
             let time = text(&entry["time"]).parse::<minipod_proto::v1::Time>();
             let time = time.map(|time| time.to_string()).unwrap_or_default();
             let has_applied = entry["operation"] == "Apply";
-            let fields = Set::from_json(&entry["fieldsV1"]).without_identity();
-            Owner { writer: Writer { manager, api_version, subresource, time }, has_applied, fields }
+            let fields = FieldSet::from_json(&entry["fieldsV1"]).without_identity();
+            ManagedFieldsEntry { writer: FieldManager { manager, api_version, subresource, time }, has_applied, fields }
         };
         let entries: Vec<Json> = serde_json::from_str(json).ok()?;
-        Some(Owners(entries.iter().map(owner).filter(|owner| !owner.fields.is_empty()).collect()))
+        Some(ManagedFields(entries.iter().map(owner).filter(|owner| !owner.fields.is_empty()).collect()))
     }
 
     /// The text of `managedFields`.
     #[must_use]
     pub fn to_text(&self) -> String {
-        let entry = |Owner { writer, has_applied, fields }: &Owner| {
+        let entry = |ManagedFieldsEntry { writer, has_applied, fields }: &ManagedFieldsEntry| {
             let mut entry = json!({
                 "manager": writer.manager, "operation": if *has_applied { "Apply" } else { "Update" },
                 "apiVersion": writer.api_version, "time": writer.time, "fieldsType": "FieldsV1",
@@ -121,22 +121,22 @@ impl Owners {
 
     /// Whether both records have the same owners with the same fields, whatever their times.
     #[must_use]
-    pub fn is_like(&self, other: &Owners) -> bool {
-        let has = |owner: &Owner| {
+    pub fn is_like(&self, other: &ManagedFields) -> bool {
+        let has = |owner: &ManagedFieldsEntry| {
             other.0.iter().any(|one| one.is(&owner.writer, owner.has_applied) && one.fields == owner.fields)
         };
         self.0.len() == other.0.len() && self.0.iter().all(has)
     }
 
     /// Records an update, or a creation if `old` is an empty object.
-    pub fn update(&mut self, schema: Schema, old: &Json, new: &Json, writer: &Writer) {
-        let (changed, removed) = Set::of_change(schema, Some(old), Some(new));
+    pub fn update(&mut self, schema: Schema, old: &Json, new: &Json, writer: &FieldManager) {
+        let (changed, removed) = FieldSet::of_change(schema, Some(old), Some(new));
         let mut fields = changed.without_identity();
         self.take_away(&removed);
         if !fields.is_empty() {
             self.take_away(&fields);
             self.0.extract_if(.., |owner| owner.is(writer, false)).for_each(|owner| fields.add(&owner.fields));
-            self.0.push(Owner { writer: writer.clone(), has_applied: false, fields });
+            self.0.push(ManagedFieldsEntry { writer: writer.clone(), has_applied: false, fields });
         }
 
         self.join_old_updaters();
@@ -147,17 +147,17 @@ impl Owners {
     /// an empty JSON object.
     ///
     /// # Errors
-    /// See [`Refusal`]. After an error `self` may be partly changed, and the caller must discard it.
+    /// See [`ApplyError`]. After an error `self` may be partly changed, and the caller must discard it.
     pub fn apply(
         &mut self,
         schema: Schema,
         stored: &Json,
         applied: &Json,
-        writer: &Writer,
+        writer: &FieldManager,
         force: bool,
-    ) -> Result<Json, Refusal> {
+    ) -> Result<Json, ApplyError> {
         if let Some(path) = merge::duplicate(schema, applied) {
-            return Err(Refusal::Duplicate(path));
+            return Err(ApplyError::Duplicate(path));
         }
 
         if let Schema::Resource(_) = schema {
@@ -168,26 +168,32 @@ impl Owners {
         }
 
         if self.0.is_empty() {
-            self.update(schema, &json!({}), stored, &Writer { manager: BEFORE_FIRST_APPLY.into(), ..writer.clone() });
+            self.update(
+                schema,
+                &json!({}),
+                stored,
+                &FieldManager { manager: BEFORE_FIRST_APPLY.into(), ..writer.clone() },
+            );
         }
 
         // The manager's own client-side apply counts as its last apply. kubectl makes that change by a request of its
         // own.
-        let inherits =
-            |owner: &Owner| writer.manager != "kubectl" && owner.is(writer, false) && owner.has_last_applied();
-        let mut before = Set::default();
+        let inherits = |owner: &ManagedFieldsEntry| {
+            writer.manager != "kubectl" && owner.is(writer, false) && owner.has_last_applied()
+        };
+        let mut before = FieldSet::default();
         for owner in self.0.extract_if(.., |owner| owner.is(writer, true) || inherits(owner)) {
             before.add(&owner.fields);
         }
 
-        let fields = Set::of_applied(schema, applied);
+        let fields = FieldSet::of_applied(schema, applied);
         let mut owned = fields.clone();
         self.0.iter().for_each(|owner| owned.add(&owner.fields));
         let mut merged = merge::merge(schema, stored, applied);
         merge::prune(schema, &mut merged, &before, Some(&owned));
 
-        let (changed, removed) = Set::of_change(schema, Some(stored), Some(&merged));
-        let mut contested = if force { Set::default() } else { changed.clone() };
+        let (changed, removed) = FieldSet::of_change(schema, Some(stored), Some(&merged));
+        let mut contested = if force { FieldSet::default() } else { changed.clone() };
         if writer.manager == "kubectl" || (writer.manager == "minictl" && !force) {
             contested.remove(&continue_client_side_apply(schema, stored, applied, &mut merged));
         }
@@ -197,12 +203,16 @@ impl Owners {
         });
         let conflicts: Vec<Conflict> = conflicts.collect();
         if !conflicts.is_empty() {
-            return Err(Refusal::Conflicts(conflicts));
+            return Err(ApplyError::Conflicts(conflicts));
         }
 
         self.take_away(&changed);
         self.take_away(&removed);
-        self.0.push(Owner { writer: writer.clone(), has_applied: true, fields: fields.without_identity() });
+        self.0.push(ManagedFieldsEntry {
+            writer: writer.clone(),
+            has_applied: true,
+            fields: fields.without_identity(),
+        });
         self.0.retain(|owner| !owner.fields.is_empty());
         self.sort();
         Ok(merged)
@@ -211,19 +221,19 @@ impl Owners {
     /// The part of `stored` that a manager has applied and still owns; `None` if it has applied nothing.
     #[must_use]
     pub fn applied_by(&self, manager: &str, schema: Schema, stored: &Json) -> Option<Json> {
-        let writer = Writer { manager: manager.to_owned(), ..Writer::default() };
+        let writer = FieldManager { manager: manager.to_owned(), ..FieldManager::default() };
         let owner = self.0.iter().find(|owner| owner.is(&writer, true))?;
         Some(merge::extract(schema, stored, &owner.fields))
     }
 
-    fn take_away(&mut self, fields: &Set) {
+    fn take_away(&mut self, fields: &FieldSet) {
         self.0.iter_mut().for_each(|owner| owner.fields.remove(fields));
         self.0.retain(|owner| !owner.fields.is_empty());
     }
 
     /// Sorts the owners as Kubernetes does: managers that have applied come first, and each group is sorted by time.
     fn sort(&mut self) {
-        self.0.sort_by_cached_key(|Owner { writer, has_applied, .. }| {
+        self.0.sort_by_cached_key(|ManagedFieldsEntry { writer, has_applied, .. }| {
             (!has_applied, writer.time.clone(), writer.manager.clone())
         });
     }
@@ -242,9 +252,9 @@ impl Owners {
 /// Lets a user switch from `apply` to `apply --server-side`. Returns the fields whose stored values
 /// still equal the last-applied annotation: these fields cause no conflicts. The function also writes the new manifest
 /// into the annotation in `merged`, so that the user can switch back.
-fn continue_client_side_apply(schema: Schema, stored: &Json, applied: &Json, merged: &mut Json) -> Set {
+fn continue_client_side_apply(schema: Schema, stored: &Json, applied: &Json, merged: &mut Json) -> FieldSet {
     let Ok(last) = serde_json::from_str(text(&stored["metadata"]["annotations"][LAST_APPLIED])) else {
-        return Set::default();
+        return FieldSet::default();
     };
     let annotation = merged.pointer_mut("/metadata/annotations").and_then(|all| all.get_mut(LAST_APPLIED));
     if let Some(annotation) = annotation.filter(|_| applied["metadata"]["annotations"][LAST_APPLIED].is_null()) {
@@ -255,7 +265,7 @@ fn continue_client_side_apply(schema: Schema, stored: &Json, applied: &Json, mer
         }
     }
 
-    let mut unchanged = Set::of_applied(schema, &last);
-    unchanged.remove(&Set::of_change(schema, Some(stored), Some(&last)).0);
+    let mut unchanged = FieldSet::of_applied(schema, &last);
+    unchanged.remove(&FieldSet::of_change(schema, Some(stored), Some(&last)).0);
     unchanged
 }

@@ -10,25 +10,25 @@ use serde_json::Value as Json;
 
 /// The path of the field that a walk is visiting, and the problems that it has found so far.
 #[derive(Default)]
-pub struct Trail {
+pub struct ProblemCollector {
     path: String,
     /// At most [`MAX_PROBLEMS`].
     pub problems: Vec<Problem>,
 }
 
-impl Trail {
+impl ProblemCollector {
     /// Calls `walk` with the field `name` appended to the current path.
-    pub fn field<T>(&mut self, name: &str, walk: impl FnOnce(&mut Trail) -> T) -> T {
+    pub fn field<T>(&mut self, name: &str, walk: impl FnOnce(&mut ProblemCollector) -> T) -> T {
         let dot = if self.path.is_empty() { "" } else { "." };
         self.below(format_args!("{dot}{name:.100}"), walk)
     }
 
     /// Calls `walk` with the list index `index` appended to the current path.
-    pub fn element<T>(&mut self, index: usize, walk: impl FnOnce(&mut Trail) -> T) -> T {
+    pub fn element<T>(&mut self, index: usize, walk: impl FnOnce(&mut ProblemCollector) -> T) -> T {
         self.below(format_args!("[{index}]"), walk)
     }
 
-    fn below<T>(&mut self, step: impl Display, walk: impl FnOnce(&mut Trail) -> T) -> T {
+    fn below<T>(&mut self, step: impl Display, walk: impl FnOnce(&mut ProblemCollector) -> T) -> T {
         let length = self.path.len();
         // Writing to a string cannot fail.
         let _ = write!(self.path, "{step}");

@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value as Json, json};
 
-use super::Described;
+use super::KindDescription;
 use crate::{elements, text};
 
 const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
@@ -11,12 +11,12 @@ const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
 /// A custom kind without the parts of its schema that OpenAPI 2 cannot state. Old clients check objects against the
 /// result, so it must accept every object that the whole schema accepts.
 #[must_use]
-pub fn simplified(kind: Described<'_>) -> Described<'_> {
+pub fn simplified(kind: KindDescription<'_>) -> KindDescription<'_> {
     let simplified = |root: &Json| match root[PRESERVE] == true {
         true => json!({"type": "object", PRESERVE: true}),
         false => simplified_schema(root),
     };
-    Described { schema: kind.schema.as_ref().map(simplified), ..kind }
+    KindDescription { schema: kind.schema.as_ref().map(simplified), ..kind }
 }
 
 fn simplified_schema(new: &Json) -> Json {

@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::Value as Json;
 
-use super::set::{Part, Set, parts};
+use super::set::{FieldSet, Part, parts};
 use crate::Schema;
 
 /// Returns `stored`, overlaid with all fields that `applied` sets.
@@ -52,7 +52,7 @@ fn merge_lists(stored: &[Part], applied: &[Part]) -> Json {
 
 /// Removes from `value` the fields that the client has applied the last time (`before`), unless a client still owns
 /// them (`owned`). A field that the schema names counts as a member of a set if the set has any field below it.
-pub fn prune(schema: Schema, value: &mut Json, before: &Set, owned: Option<&Set>) {
+pub fn prune(schema: Schema, value: &mut Json, before: &FieldSet, owned: Option<&FieldSet>) {
     let Some(parts) = parts(schema, value) else { return };
     let parts: Vec<_> = parts.into_iter().map(|part| (part.step, part.schema, part.is_named)).collect();
     let mut parts = parts.into_iter();
@@ -60,7 +60,7 @@ pub fn prune(schema: Schema, value: &mut Json, before: &Set, owned: Option<&Set>
         let Some((step, schema, is_named)) = parts.next() else { return true };
         let Some(before) = before.children.get(&step) else { return true };
         let owned = owned.and_then(|owned| owned.children.get(&step));
-        let has_it = |set: &Set| set.is_member || is_named;
+        let has_it = |set: &FieldSet| set.is_member || is_named;
         prune(schema, value, before, owned);
         !has_it(before) || owned.is_some_and(has_it)
     };
@@ -72,7 +72,7 @@ pub fn prune(schema: Schema, value: &mut Json, before: &Set, owned: Option<&Set>
 }
 
 /// The part of `value` that is in `fields`.
-pub fn extract(schema: Schema, value: &Json, fields: &Set) -> Json {
+pub fn extract(schema: Schema, value: &Json, fields: &FieldSet) -> Json {
     let Some(parts) = parts(schema, value) else { return value.clone() };
     let extracted = parts.iter().map(|part| Some(extract(part.schema, part.value, fields.children.get(&part.step)?)));
     match value {
@@ -86,7 +86,10 @@ pub fn duplicate(schema: Schema, value: &Json) -> Option<String> {
     let mut seen = HashSet::new();
     parts(schema, value)?.into_iter().find_map(|Part { step, schema, value, .. }| {
         let below = if seen.insert(step.clone()) { duplicate(schema, value)? } else { String::new() };
-        let here = Set { is_member: false, children: [(step, Set { is_member: true, ..Set::default() })].into() };
+        let here = FieldSet {
+            is_member: false,
+            children: [(step, FieldSet { is_member: true, ..FieldSet::default() })].into(),
+        };
         Some(here.paths("").concat() + &below)
     })
 }
