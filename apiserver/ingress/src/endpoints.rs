@@ -78,7 +78,7 @@ pub struct Network {
 
 /// The holder of an address, among the pods of a Service's namespace that have not ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Holder {
+pub enum AddressOwner {
     /// A pod with a network of its own.
     Pod,
     /// A pod in the network of its node.
@@ -89,7 +89,7 @@ pub enum Holder {
 
 /// Why the gateway does not call an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum EndpointAddressError {
     /// It is no IPv4 address of a single other machine: loopback, link-local, multicast or reserved.
     Special,
     /// A node has it.
@@ -105,32 +105,36 @@ impl Network {
     ///
     /// # Errors
     /// When it must not.
-    pub fn admit(&self, address: Ipv4Addr, holder: Holder) -> Result<(), Refusal> {
+    pub fn admit(&self, address: Ipv4Addr, holder: AddressOwner) -> Result<(), EndpointAddressError> {
         // 0.0.0.0/8 means this machine. Multicast begins at 224, and the reserved addresses follow it.
         if matches!(address.octets()[0], 0 | 224..) || address.is_loopback() || address.is_link_local() {
-            return Err(Refusal::Special);
+            return Err(EndpointAddressError::Special);
         }
 
         match holder {
-            _ if self.nodes.contains(&address) => Err(Refusal::Node),
-            Holder::HostNetworkPod => Err(Refusal::Node),
-            Holder::Pod => Ok(()),
-            Holder::Nobody if self.ranges.iter().any(|range| range.contains(&address)) => Err(Refusal::Foreign),
-            Holder::Nobody if self.allows_outside => Ok(()),
-            Holder::Nobody => Err(Refusal::Outside),
+            _ if self.nodes.contains(&address) => Err(EndpointAddressError::Node),
+            AddressOwner::HostNetworkPod => Err(EndpointAddressError::Node),
+            AddressOwner::Pod => Ok(()),
+            AddressOwner::Nobody if self.ranges.iter().any(|range| range.contains(&address)) => {
+                Err(EndpointAddressError::Foreign)
+            }
+            AddressOwner::Nobody if self.allows_outside => Ok(()),
+            AddressOwner::Nobody => Err(EndpointAddressError::Outside),
         }
     }
 }
 
-impl Refusal {
+impl EndpointAddressError {
     fn cause(self) -> String {
         match self {
-            Refusal::Special => "it is no IPv4 address of a pod or of another machine".to_owned(),
-            Refusal::Node => "a node has it. For a pod with hostNetwork, at another port than 80 and 443, an \
+            EndpointAddressError::Special => "it is no IPv4 address of a pod or of another machine".to_owned(),
+            EndpointAddressError::Node => {
+                "a node has it. For a pod with hostNetwork, at another port than 80 and 443, an \
                               administrator can run: minictl gateway set host-network-backends=NAMESPACE"
-                .to_owned(),
-            Refusal::Foreign => "no running pod of this namespace has it".to_owned(),
-            Refusal::Outside => format!(
+                    .to_owned()
+            }
+            EndpointAddressError::Foreign => "no running pod of this namespace has it".to_owned(),
+            EndpointAddressError::Outside => format!(
                 "it lies outside of the cluster. An administrator can set \"outside-backends: allow\" in the ConfigMap \
                  {NAMESPACE}/{SETTINGS}"
             ),
@@ -149,12 +153,12 @@ pub struct ServiceEndpoints<'a> {
 }
 
 /// Finds the holder of an address. It also gets the name of the pod, if the endpoint states one.
-pub type FindHolder<'a> = &'a mut dyn FnMut(Ipv4Addr, Option<&str>) -> Holder;
+pub type FindAddressOwner<'a> = &'a mut dyn FnMut(Ipv4Addr, Option<&str>) -> AddressOwner;
 
 impl ServiceEndpoints<'_> {
     /// The row of a backend, and the note for the Ingresses that use it. The row has the ready endpoints. Without any,
     /// it has those that are terminating and still serve, unless requests can wait for a new pod.
-    pub fn resolve(&self, backend: &BackendRef, holder: FindHolder<'_>) -> (Backend, Option<Note>) {
+    pub fn resolve(&self, backend: &BackendRef, holder: FindAddressOwner<'_>) -> (Backend, Option<Note>) {
         let mut row = Backend { name: backend.name.clone(), ..Backend::default() };
         let mut note = match port_of(self.service, backend) {
             Ok(port) => {
@@ -189,7 +193,12 @@ impl ServiceEndpoints<'_> {
         (ignored != IgnoredTraffic::default()).then_some(IgnoredTraffic { is_asleep: sleep.is_asleep, ..ignored })
     }
 
-    fn endpoints(&self, backend: &BackendRef, port: &str, holder: FindHolder<'_>) -> (Vec<SocketAddr>, Option<Note>) {
+    fn endpoints(
+        &self,
+        backend: &BackendRef,
+        port: &str,
+        holder: FindAddressOwner<'_>,
+    ) -> (Vec<SocketAddr>, Option<Note>) {
         let mut ready = BTreeMap::new();
         let mut ending = BTreeMap::new();
         let mut refused = None;
@@ -207,14 +216,16 @@ impl ServiceEndpoints<'_> {
                 // Kubernetes gives the further addresses no meaning.
                 let Some(text) = endpoint.addresses.first() else { continue };
                 let pod = endpoint.target_ref.as_ref().map(|target| target.name.as_str());
-                let address = text.parse().map_err(|_| Refusal::Special);
+                let address = text.parse().map_err(|_| EndpointAddressError::Special);
 
                 // At the gateway's own ports, a request would run in a circle.
                 let may_be_node = allows_host_network && ![HTTP_PORT, HTTPS_PORT].contains(&target_port);
                 let admit = |address| {
                     let holder = holder(address, pod);
                     match self.network.admit(address, holder) {
-                        Err(Refusal::Node) if may_be_node && holder == Holder::HostNetworkPod => Ok(address),
+                        Err(EndpointAddressError::Node) if may_be_node && holder == AddressOwner::HostNetworkPod => {
+                            Ok(address)
+                        }
                         verdict => verdict.map(|()| address),
                     }
                 };
@@ -222,7 +233,7 @@ impl ServiceEndpoints<'_> {
                 match address.and_then(admit) {
                     Ok(address) => drop(list.entry(address).or_insert(target_port)),
                     // The slice names a pod for a moment after its end. That is no mistake of its owner.
-                    Err(Refusal::Foreign) if pod.is_some() => {}
+                    Err(EndpointAddressError::Foreign) if pod.is_some() => {}
                     Err(refusal) => refused = refused.or(Some((text, refusal))),
                 }
             }

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// A record stays for this long after its last use.
-pub const KEPT_S: i64 = 24 * 3_600;
+pub const RETENTION_S: i64 = 24 * 3_600;
 /// The bytes of the records of one namespace. That is about 2,000 usual names.
 const NAMESPACE_BYTES: usize = 128 << 10;
 /// The bytes of all records. A ConfigMap has 1 MiB, and the administrator needs room for grants.
@@ -35,11 +35,11 @@ pub struct HostRecords(BTreeMap<String, Record>);
 struct Record {
     /// Empty if the record is unreadable.
     namespace: String,
-    tenure: Tenure,
+    tenure: RecordState,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Tenure {
+enum RecordState {
     Granted,
     Used,
     /// Unused, and kept until this time in seconds since 1970.
@@ -51,9 +51,9 @@ enum Tenure {
 impl Record {
     fn read(value: &str) -> Option<Record> {
         let (namespace, tenure) = match value.split_whitespace().collect::<Vec<_>>()[..] {
-            [namespace] => (namespace, Tenure::Granted),
-            [namespace, "used"] => (namespace, Tenure::Used),
-            [namespace, "until", time] => (namespace, Tenure::Until(time.parse::<Timestamp>().ok()?.as_second())),
+            [namespace] => (namespace, RecordState::Granted),
+            [namespace, "used"] => (namespace, RecordState::Used),
+            [namespace, "until", time] => (namespace, RecordState::Until(time.parse::<Timestamp>().ok()?.as_second())),
             _ => return None,
         };
         text::is_name(namespace).then(|| Record { namespace: namespace.to_owned(), tenure })
@@ -62,17 +62,19 @@ impl Record {
     fn text(&self) -> String {
         let Record { namespace, tenure } = self;
         match tenure {
-            Tenure::Granted => namespace.clone(),
-            Tenure::Used => format!("{namespace} used"),
-            Tenure::Until(end) => format!("{namespace} until {}", Timestamp::from_second(*end).unwrap_or_default()),
-            Tenure::Unreadable(value) => value.clone(),
+            RecordState::Granted => namespace.clone(),
+            RecordState::Used => format!("{namespace} used"),
+            RecordState::Until(end) => {
+                format!("{namespace} until {}", Timestamp::from_second(*end).unwrap_or_default())
+            }
+            RecordState::Unreadable(value) => value.clone(),
         }
     }
 }
 
 /// The end of an unused record. It differs from the stored time if the clock has jumped.
 fn end_ms(until_s: i64, timers: Timers) -> i64 {
-    timers.end_ms((until_s - KEPT_S) * 1_000, KEPT_S)
+    timers.end_ms((until_s - RETENTION_S) * 1_000, RETENTION_S)
 }
 
 /// The key of a host's record. The key of a ConfigMap cannot be empty or have a `*`.
@@ -95,7 +97,7 @@ impl HostRecords {
     pub fn read<'a>(data: impl IntoIterator<Item = (&'a String, &'a String)>) -> HostRecords {
         let record = |(key, value): (&String, &String)| {
             let host = host_of(key);
-            let unreadable = || Record { namespace: String::new(), tenure: Tenure::Unreadable(value.clone()) };
+            let unreadable = || Record { namespace: String::new(), tenure: RecordState::Unreadable(value.clone()) };
             let record = Record::read(value).filter(|_| text::is_host(&host)).unwrap_or_else(unreadable);
             (host, record)
         };
@@ -112,7 +114,7 @@ impl HostRecords {
     #[must_use]
     pub fn problems(&self) -> Vec<String> {
         let problem = |(host, record): (&String, &Record)| match &record.tenure {
-            Tenure::Unreadable(value) => Some(format!(
+            RecordState::Unreadable(value) => Some(format!(
                 "found {} with the value {}: write a host in lower case as the key, and a namespace as the value. \
                  Until then no namespace gets this host",
                 quoted(&key_of(host)),
@@ -126,7 +128,8 @@ impl HostRecords {
     /// The time at which the next record ends, in seconds since 1970.
     #[must_use]
     pub fn next_end_s(&self, timers: Timers) -> Option<i64> {
-        let ends = self.0.values().filter_map(|it| if let Tenure::Until(end) = it.tenure { Some(end) } else { None });
+        let ends =
+            self.0.values().filter_map(|it| if let RecordState::Until(end) = it.tenure { Some(end) } else { None });
         ends.map(|end| end_ms(end, timers) / 1_000).min()
     }
 
@@ -144,7 +147,7 @@ impl HostRecords {
 
 /// Why a namespace does not get a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Refusal {
+pub(crate) enum HostDenial {
     Taken,
     UnderWildcard,
     NotAlone,
@@ -152,15 +155,15 @@ pub(crate) enum Refusal {
     AllIsFull,
 }
 
-impl Refusal {
+impl HostDenial {
     /// The reason and the message of the note. The message does not name the other namespace.
     fn explain(self, namespace: &str, host: &str) -> (&'static str, String) {
         let (reason, cause) = match self {
-            Refusal::Taken => ("HostTaken", "another namespace has the record"),
-            Refusal::UnderWildcard => ("HostTaken", "another namespace has the wildcard above it"),
-            Refusal::NotAlone => ("HostNeedsGrant", "other namespaces have routes too"),
-            Refusal::NamespaceIsFull => ("TooManyHosts", "the host records of that namespace have reached 128 KiB"),
-            Refusal::AllIsFull => ("TooManyHosts", "the host records of the cluster have reached 896 KiB"),
+            HostDenial::Taken => ("HostTaken", "another namespace has the record"),
+            HostDenial::UnderWildcard => ("HostTaken", "another namespace has the wildcard above it"),
+            HostDenial::NotAlone => ("HostNeedsGrant", "other namespaces have routes too"),
+            HostDenial::NamespaceIsFull => ("TooManyHosts", "the host records of that namespace have reached 128 KiB"),
+            HostDenial::AllIsFull => ("TooManyHosts", "the host records of the cluster have reached 896 KiB"),
         };
         let message = format!(
             "the namespace {namespace} does not get {}, because {cause}. An administrator can run: minictl gateway give \
@@ -180,7 +183,7 @@ pub struct HostPlan {
     /// The namespaces that have a host which they use.
     with_routes: HashSet<String>,
     /// By namespace and host.
-    refusals: HashMap<(String, String), Refusal>,
+    refusals: HashMap<(String, String), HostDenial>,
 }
 
 impl HostPlan {
@@ -189,38 +192,38 @@ impl HostPlan {
     pub fn new(stored: &HostRecords, ingresses: &[&Ingress], shared: &[SharedHost], timers: Timers) -> HostPlan {
         let claims =
             ingresses.iter().flat_map(|&ingress| ingress.claims().map(move |host| (&*ingress.namespace, host)));
-        let claims = claims.chain(shared.iter().map(|wish| (&*wish.gateway.namespace, &*wish.host)));
+        let claims = claims.chain(shared.iter().map(|requested| (&*requested.gateway.namespace, &*requested.host)));
         let mut plan = HostPlan { records: stored.clone(), ..HostPlan::default() };
         let mut used = HashSet::new();
-        let mut wishes = Vec::new();
+        let mut requested_hosts = Vec::new();
 
         for (namespace, host) in claims {
             if stored.owner(host) == Some(namespace) {
                 used.insert(host);
                 plan.with_routes.insert(namespace.to_owned());
             } else {
-                wishes.push((namespace, host));
+                requested_hosts.push((namespace, host));
             }
         }
 
         plan.records.0.retain(|host, record| {
             match (&record.tenure, used.contains(host.as_str())) {
-                (Tenure::Until(_), true) => record.tenure = Tenure::Used,
-                (Tenure::Until(end), false) if !timers.is_ahead((end - KEPT_S) * 1_000) => {
+                (RecordState::Until(_), true) => record.tenure = RecordState::Used,
+                (RecordState::Until(end), false) if !timers.is_ahead((end - RETENTION_S) * 1_000) => {
                     return end_ms(*end, timers) > timers.now_ms;
                 }
                 // An end from a clock that was ahead is replaced, or each restart would begin the day again.
-                (Tenure::Used | Tenure::Until(_), false) => {
-                    record.tenure = Tenure::Until(timers.now_ms / 1_000 + KEPT_S);
+                (RecordState::Used | RecordState::Until(_), false) => {
+                    record.tenure = RecordState::Until(timers.now_ms / 1_000 + RETENTION_S);
                 }
                 _ => {}
             }
             true
         });
 
-        let mut room = None;
-        for (namespace, host) in wishes {
-            if let Err(refusal) = plan.take(namespace, host, &mut room) {
+        let mut usage = None;
+        for (namespace, host) in requested_hosts {
+            if let Err(refusal) = plan.take(namespace, host, &mut usage) {
                 plan.refusals.insert((namespace.to_owned(), host.to_owned()), refusal);
             }
         }
@@ -241,24 +244,24 @@ impl HostPlan {
 
     /// All that a decision about sites reads of the records and of this plan: each host with its owner, and with each
     /// refused namespace.
-    pub(crate) fn verdicts<'a>(&'a self, stored: &'a HostRecords) -> BTreeSet<(&'a str, &'a str, Option<Refusal>)> {
+    pub(crate) fn verdicts<'a>(&'a self, stored: &'a HostRecords) -> BTreeSet<(&'a str, &'a str, Option<HostDenial>)> {
         let refused = self.refusals.iter().map(|((namespace, host), refusal)| (&**host, &**namespace, Some(*refusal)));
         stored.owners().map(|(host, namespace)| (host, namespace, None)).chain(refused).collect()
     }
 
-    fn take(&mut self, namespace: &str, host: &str, room: &mut Option<Room>) -> Result<(), Refusal> {
+    fn take(&mut self, namespace: &str, host: &str, usage: &mut Option<RecordUsage>) -> Result<(), HostDenial> {
         if let Some(owner) = self.records.owner(host) {
-            return if owner == namespace { Ok(()) } else { Err(Refusal::Taken) };
+            return if owner == namespace { Ok(()) } else { Err(HostDenial::Taken) };
         }
         if text::is_broad(host) && self.with_routes.iter().any(|other| other != namespace) {
-            return Err(Refusal::NotAlone);
+            return Err(HostDenial::NotAlone);
         }
         if text::wildcard_of(host).and_then(|it| self.records.owner(&it)).is_some_and(|owner| owner != namespace) {
-            return Err(Refusal::UnderWildcard);
+            return Err(HostDenial::UnderWildcard);
         }
 
-        room.get_or_insert_with(|| Room::of(&self.records)).reserve(namespace, host, &mut self.records)?;
-        self.records.0.insert(host.to_owned(), Record { namespace: namespace.to_owned(), tenure: Tenure::Used });
+        usage.get_or_insert_with(|| RecordUsage::of(&self.records)).reserve(namespace, host, &mut self.records)?;
+        self.records.0.insert(host.to_owned(), Record { namespace: namespace.to_owned(), tenure: RecordState::Used });
         self.with_routes.insert(namespace.to_owned());
         Ok(())
     }
@@ -266,13 +269,13 @@ impl HostPlan {
 
 /// The space that the records take.
 #[derive(Default)]
-struct Room {
+struct RecordUsage {
     bytes: usize,
-    namespaces: HashMap<String, Share>,
+    namespaces: HashMap<String, NamespaceRecords>,
 }
 
 #[derive(Default)]
-struct Share {
+struct NamespaceRecords {
     /// Without the administrator's grants.
     bytes: usize,
     /// The ends and the hosts of the unused records. The last one ends first.
@@ -283,37 +286,37 @@ fn bytes_of(namespace: &str, host: &str) -> usize {
     host.len() + namespace.len() + RECORD_BYTES
 }
 
-impl Room {
-    fn of(records: &HostRecords) -> Room {
-        let mut room = Room::default();
+impl RecordUsage {
+    fn of(records: &HostRecords) -> RecordUsage {
+        let mut usage = RecordUsage::default();
         for (host, Record { namespace, tenure }) in &records.0 {
-            room.bytes += bytes_of(namespace, host);
-            if matches!(tenure, Tenure::Used | Tenure::Until(_)) {
-                let share = room.namespaces.entry(namespace.clone()).or_default();
+            usage.bytes += bytes_of(namespace, host);
+            if matches!(tenure, RecordState::Used | RecordState::Until(_)) {
+                let share = usage.namespaces.entry(namespace.clone()).or_default();
                 share.bytes += bytes_of(namespace, host);
-                if let Tenure::Until(end) = tenure {
+                if let RecordState::Until(end) = tenure {
                     share.unused.push((*end, host.clone()));
                 }
             }
         }
 
-        room.namespaces.values_mut().for_each(|share| share.unused.sort_by(|a, b| b.cmp(a)));
-        room
+        usage.namespaces.values_mut().for_each(|share| share.unused.sort_by(|a, b| b.cmp(a)));
+        usage
     }
 
     /// A namespace at its limit gives up its own unused records, so that short-lived hosts do not block it for a day.
-    fn reserve(&mut self, namespace: &str, host: &str, records: &mut HostRecords) -> Result<(), Refusal> {
+    fn reserve(&mut self, namespace: &str, host: &str, records: &mut HostRecords) -> Result<(), HostDenial> {
         let share = self.namespaces.entry(namespace.to_owned()).or_default();
         let needed = bytes_of(namespace, host);
         while share.bytes + needed > NAMESPACE_BYTES {
-            let (_, unused) = share.unused.pop().ok_or(Refusal::NamespaceIsFull)?;
+            let (_, unused) = share.unused.pop().ok_or(HostDenial::NamespaceIsFull)?;
             records.0.remove(&unused);
             share.bytes -= bytes_of(namespace, &unused);
             self.bytes -= bytes_of(namespace, &unused);
         }
 
         if self.bytes + needed > ALL_BYTES {
-            return Err(Refusal::AllIsFull);
+            return Err(HostDenial::AllIsFull);
         }
 
         share.bytes += needed;

@@ -14,10 +14,10 @@ use minipod_proto::v1::{Object, ObjectMeta};
 use minipod_routing::class::Classes;
 
 use crate::{
-    annotations::{AuthServer, Options, Reply, is_for_routes},
+    annotations::{AuthServer, Options, SnippetAction, is_for_routes},
     endpoints::BackendRef,
     note::{AWAITS_WRITE, Note, Stage},
-    paths::{PATTERN_SIGNS, Path},
+    paths::{Path, REGEX_METACHARACTERS},
     text::{self, quoted},
 };
 
@@ -135,7 +135,7 @@ pub(crate) enum Target {
     /// The redirect of the annotation `app-root`, to this path.
     AppRoot(String),
     /// A location or a rewrite of a snippet.
-    Snippet(Reply),
+    Snippet(SnippetAction),
     /// The rule is invalid.
     Nothing,
 }
@@ -166,8 +166,9 @@ pub fn class(ingress: &Object) -> Option<String> {
 }
 
 /// Whether an Ingress may mean more to this release than to an earlier one.
-fn needs_mark(annotations: &BTreeMap<String, String>, spec: &IngressSpec) -> bool {
-    annotations.keys().any(|name| is_for_routes(name)) || spec.paths().any(|rule| rule.path.contains(PATTERN_SIGNS))
+fn needs_enforced_annotation(annotations: &BTreeMap<String, String>, spec: &IngressSpec) -> bool {
+    annotations.keys().any(|name| is_for_routes(name))
+        || spec.paths().any(|rule| rule.path.contains(REGEX_METACHARACTERS))
 }
 
 /// Gives an Ingress that a client writes its whole meaning.
@@ -175,7 +176,7 @@ pub fn enforce(meta: &mut ObjectMeta, spec: &IngressSpec) {
     // Such a path closes while its class is missing.
     let has_inner_path = spec.paths().any(|rule| rule.path.len() > 1);
     let may_lose_class = has_inner_path && spec.class(meta).is_some_and(|class| class != minipod_routing::CLASS);
-    if may_lose_class || needs_mark(&meta.annotations, spec) {
+    if may_lose_class || needs_enforced_annotation(&meta.annotations, spec) {
         inactive::enforce(meta);
     }
 }
@@ -235,7 +236,7 @@ impl Ingress {
             spec = &no_rules;
         }
 
-        let is_stored = !inactive::is_enforced(meta) && needs_mark(&meta.annotations, spec);
+        let is_stored = !inactive::is_enforced(meta) && needs_enforced_annotation(&meta.annotations, spec);
         let (options, of_options) = Options::read(&meta.namespace, &meta.annotations, is_stored);
         notes.extend(of_options);
         let key = format!("{}/{}", meta.namespace, meta.name);

@@ -82,10 +82,10 @@ pub struct KeyPair {
     pub(crate) name: String,
     pub(crate) row: EncodedRow,
     pub(crate) leaf: LeafCertificate,
-    /// The result of [`KeyPair::judged_by`].
-    pub(crate) has_known_authority: bool,
-    /// Empty after [`KeyPair::judged_by`].
-    unjudged_chain: Vec<CertificateDer<'static>>,
+    /// The result of [`KeyPair::verified_against`].
+    pub(crate) has_trusted_ca: bool,
+    /// Empty after [`KeyPair::verified_against`].
+    unverified_chain: Vec<CertificateDer<'static>>,
 }
 
 impl KeyPair {
@@ -116,18 +116,18 @@ impl KeyPair {
 
         let certificate = Certificate { name: name.to_owned(), chain: chain.to_owned(), key: key.to_owned() };
         let row = encode(&Row::Certificate(certificate));
-        Ok(KeyPair { name: name.to_owned(), row, leaf, has_known_authority: false, unjudged_chain: certificates })
+        Ok(KeyPair { name: name.to_owned(), row, leaf, has_trusted_ca: false, unverified_chain: certificates })
     }
 
     /// Notes whether the chain leads to one of these authorities. The result is kept as long as the Secret, so it is
     /// that for the middle of the certificate's life, and not for the clock's time.
     #[must_use]
-    pub fn judged_by(mut self, authorities: &RootCertStore) -> KeyPair {
+    pub fn verified_against(mut self, authorities: &RootCertStore) -> KeyPair {
         let middle = Duration::from_secs(self.leaf.not_before_s.midpoint(self.leaf.not_after_s).unsigned_abs());
         let time = UnixTime::since_unix_epoch(middle);
         let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
-        let chain = std::mem::take(&mut self.unjudged_chain);
-        self.has_known_authority = chain.split_first().is_some_and(|(first, issuers)| {
+        let chain = std::mem::take(&mut self.unverified_chain);
+        self.has_trusted_ca = chain.split_first().is_some_and(|(first, issuers)| {
             ParsedCertificate::try_from(first).is_ok_and(|first| {
                 verify_server_cert_signed_by_trust_anchor(&first, authorities, issuers, time, algorithms).is_ok()
             })

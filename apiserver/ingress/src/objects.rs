@@ -56,7 +56,7 @@ impl<F: FnMut(Kind, &str) -> Option<SharedObject>> ObjectReader<F> {
 
 fn read_pair(key: &str, secret: &Secret, authorities: &RootCertStore) -> Result<KeyPair, String> {
     let data = |name| secret.data.get(name).map_or(&[][..], |data| &data[..]);
-    KeyPair::read(key, data(CHAIN_KEY), data(PRIVATE_KEY)).map(|pair| pair.judged_by(authorities))
+    KeyPair::read(key, data(CHAIN_KEY), data(PRIVATE_KEY)).map(|pair| pair.verified_against(authorities))
 }
 
 impl<F: FnMut(Kind, &str) -> Option<SharedObject>> ReferencedObjects for ObjectReader<F> {

@@ -11,7 +11,7 @@ use crate::text::percent_encoded;
 /// The longest path of a rule, after its encoding.
 const PATH_BYTES: usize = 1_024;
 /// A path of the type `Prefix` is a pattern only with one of these characters. A dot alone is common in plain paths.
-pub(crate) const PATTERN_SIGNS: [char; 12] = ['(', ')', '[', ']', '{', '}', '|', '*', '+', '?', '$', '\\'];
+pub(crate) const REGEX_METACHARACTERS: [char; 12] = ['(', ')', '[', ']', '{', '}', '|', '*', '+', '?', '$', '\\'];
 
 /// The place of a path among those of its host. The smaller rank comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -73,7 +73,7 @@ impl Path {
         let text = if text.is_empty() { "/" } else { text };
         let is_pattern = match path_type {
             PathType::Exact => false,
-            PathType::Prefix => may_be_pattern && text.contains(PATTERN_SIGNS),
+            PathType::Prefix => may_be_pattern && text.contains(REGEX_METACHARACTERS),
             _ => may_be_pattern && text != "/",
         };
 
@@ -160,7 +160,9 @@ fn plain_start(pattern: &str) -> &str {
     if has_outer_alternatives(pattern) {
         return "";
     }
-    let end = pattern.find(|sign| PATTERN_SIGNS.contains(&sign) || sign == '.' || sign == '^').unwrap_or(pattern.len());
+    let end = pattern
+        .find(|sign| REGEX_METACHARACTERS.contains(&sign) || sign == '.' || sign == '^')
+        .unwrap_or(pattern.len());
     let mut start = pattern[..end].chars();
     if pattern[end..].starts_with(['?', '*', '{']) {
         start.next_back();

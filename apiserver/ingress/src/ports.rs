@@ -38,10 +38,14 @@ pub struct GatewayPorts {
 impl GatewayPorts {
     /// The gateway keeps the `recorded` ports while it has routes. It gets another port only while no Service asks for
     /// it. `rival` returns the key of such a Service.
-    pub fn decide(recorded: &[u16], has_routes: bool, mut rival: impl FnMut(u16) -> Option<String>) -> GatewayPorts {
+    pub fn decide(
+        recorded: &[u16],
+        has_routes: bool,
+        mut competitor: impl FnMut(u16) -> Option<String>,
+    ) -> GatewayPorts {
         let mut ports = GatewayPorts::default();
         for port in PORTS.into_iter().filter(|_| has_routes) {
-            match if recorded.contains(&port) { None } else { rival(port) } {
+            match if recorded.contains(&port) { None } else { competitor(port) } {
                 Some(service) => ports.withheld.push((port, service)),
                 None => ports.held.push(port),
             }

@@ -104,10 +104,10 @@ pub(crate) fn json_bytes(value: &impl serde::Serialize) -> usize {
 }
 
 /// Percent-encodes the characters that are not visible ASCII, and those of `further`.
-pub(crate) fn percent_encoded(text: &str, further: &[u8]) -> String {
+pub(crate) fn percent_encoded(text: &str, additional: &[u8]) -> String {
     let mut encoded = String::with_capacity(text.len());
     for byte in text.bytes() {
-        if byte.is_ascii_graphic() && !further.contains(&byte) {
+        if byte.is_ascii_graphic() && !additional.contains(&byte) {
             encoded.push(byte.into());
         } else {
             // A write into a String cannot fail.

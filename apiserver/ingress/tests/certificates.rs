@@ -114,7 +114,7 @@ fn default_certificate(table: &Table) -> Option<&str> {
     settings.default_certificate.as_deref()
 }
 
-fn wishes(table: &Table) -> Vec<&str> {
+fn requested_hosts(table: &Table) -> Vec<&str> {
     table.decision.uncertified_hosts.keys().map(String::as_str).collect()
 }
 
@@ -126,18 +126,21 @@ fn a_default_secret_serves_the_hosts_that_it_covers_in_all_namespaces() {
     world.add("a/i", &[], &spec(&["a.example/ Prefix web", "deep.a.example/ Prefix web"]));
     let table = world.add("b/i", &[], &with_tls("own.example", "own.example", "own")).table();
     assert!(table.messages("a/i").contains("infra/any of the gateway's setting default-certificate does not exist"));
-    assert_eq!(wishes(&table), ["a.example", "deep.a.example"]);
+    assert_eq!(requested_hosts(&table), ["a.example", "deep.a.example"]);
 
     world.stored.secrets.insert("infra/any".into(), secret("*.example"));
     let table = world.add("c/i", &[], &with_tls("c.example", "c.example", "missing")).table();
     let found = ["a.example", "c.example", "own.example", "deep.a.example"].map(|host| certificate(&table, host));
     assert_eq!(found, [Some("infra/any"), Some("infra/any"), Some("b/own"), None]);
-    assert_eq!((wishes(&table), default_certificate(&table)), (vec!["deep.a.example"], Some("infra/any")));
+    assert_eq!((requested_hosts(&table), default_certificate(&table)), (vec!["deep.a.example"], Some("infra/any")));
     assert_eq!(table.reasons("a/i"), NO_NOTES);
 
     world.elapsed_s = 20 * 365 * 86_400;
     let table = world.table();
-    assert_eq!((certificate(&table, "a.example"), wishes(&table)), (Some("infra/any"), vec!["deep.a.example"]));
+    assert_eq!(
+        (certificate(&table, "a.example"), requested_hosts(&table)),
+        (Some("infra/any"), vec!["deep.a.example"])
+    );
     assert_eq!(table.reasons("a/i"), ["CertificateExpired"]);
 }
 
@@ -164,7 +167,7 @@ fn issue(world: &mut World, host: &str, signer: Signer) {
         _ => params.signed_by(&key, &rcgen::Issuer::new(ca, ca_key)),
     };
     let pair = KeyPair::read(host, chain.expect("signed").pem().as_bytes(), key.serialize_pem().as_bytes());
-    let issued = ClusterCertificate { pair: Some(pair.expect("a pair").judged_by(&roots)), challenge: None };
+    let issued = ClusterCertificate { pair: Some(pair.expect("a pair").verified_against(&roots)), challenge: None };
     world.stored.cluster_certificates.insert(host.into(), issued.into());
 }
 
@@ -178,13 +181,13 @@ fn a_host_keeps_its_signed_certificate_until_the_wildcard_is_signed() {
     let table = world.add("b/i", &[], &spec(&["new.example/ Prefix web"])).table();
     let hosts = ["old.example", "new.example"];
     assert_eq!(hosts.map(|host| certificate(&table, host)), [Some("old.example"), Some("*.example")]);
-    assert_eq!(wishes(&table), ["*.example", "*.unused.example", "old.example"]);
+    assert_eq!(requested_hosts(&table), ["*.example", "*.unused.example", "old.example"]);
     assert_eq!(table.decision.uncertified_hosts["*.example"], ["a/i", "b/i"].map(String::from).into());
 
     issue(&mut world, "*.example", Signer::Unknown);
     let table = world.table();
     assert_eq!(hosts.map(|host| certificate(&table, host)), [Some("*.example"); 2]);
-    assert_eq!(wishes(&table), ["*.example", "*.unused.example"]);
+    assert_eq!(requested_hosts(&table), ["*.example", "*.unused.example"]);
     assert_eq!(default_certificate(&table), Some("*.example"));
 }
 

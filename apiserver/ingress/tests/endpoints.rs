@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use minipod_api_types::{ParsedContent, Service, ServiceBackendPort};
 use minipod_apiserver_ingress::{
-    endpoints::{BackendRef, Holder, Network, Refusal, ServiceEndpoints},
+    endpoints::{AddressOwner, BackendRef, EndpointAddressError, Network, ServiceEndpoints},
     objects::{BackendService, BackendSlice},
 };
 use serde_json::{Value as Json, json};
@@ -21,20 +21,20 @@ fn network(allows_outside: bool) -> Network {
 
 #[test]
 fn only_own_pods_and_allowed_outside_addresses_get_requests() {
-    use Refusal::{Foreign, Node, Outside, Special};
+    use EndpointAddressError::{Foreign, Node, Outside, Special};
     for (address, holder, by_default, if_allowed) in [
-        ("10.42.0.5", Holder::Pod, Ok(()), Ok(())),
-        ("10.42.0.6", Holder::Nobody, Err(Foreign), Err(Foreign)),
-        ("10.43.0.1", Holder::Nobody, Err(Foreign), Err(Foreign)),
-        ("198.51.100.1", Holder::Nobody, Err(Outside), Ok(())),
-        ("192.0.2.1", Holder::Nobody, Err(Node), Err(Node)),
-        ("10.42.0.1", Holder::Pod, Err(Node), Err(Node)),
-        ("198.51.100.1", Holder::HostNetworkPod, Err(Node), Err(Node)),
-        ("127.0.0.2", Holder::Pod, Err(Special), Err(Special)),
-        ("169.254.1.1", Holder::Nobody, Err(Special), Err(Special)),
-        ("0.0.0.0", Holder::Nobody, Err(Special), Err(Special)),
-        ("224.0.0.1", Holder::Nobody, Err(Special), Err(Special)),
-        ("255.255.255.255", Holder::Nobody, Err(Special), Err(Special)),
+        ("10.42.0.5", AddressOwner::Pod, Ok(()), Ok(())),
+        ("10.42.0.6", AddressOwner::Nobody, Err(Foreign), Err(Foreign)),
+        ("10.43.0.1", AddressOwner::Nobody, Err(Foreign), Err(Foreign)),
+        ("198.51.100.1", AddressOwner::Nobody, Err(Outside), Ok(())),
+        ("192.0.2.1", AddressOwner::Nobody, Err(Node), Err(Node)),
+        ("10.42.0.1", AddressOwner::Pod, Err(Node), Err(Node)),
+        ("198.51.100.1", AddressOwner::HostNetworkPod, Err(Node), Err(Node)),
+        ("127.0.0.2", AddressOwner::Pod, Err(Special), Err(Special)),
+        ("169.254.1.1", AddressOwner::Nobody, Err(Special), Err(Special)),
+        ("0.0.0.0", AddressOwner::Nobody, Err(Special), Err(Special)),
+        ("224.0.0.1", AddressOwner::Nobody, Err(Special), Err(Special)),
+        ("255.255.255.255", AddressOwner::Nobody, Err(Special), Err(Special)),
     ] {
         let found = [false, true].map(|allows| network(allows).admit(address.parse().expect("an address"), holder));
         assert_eq!(found, [by_default, if_allowed], "{address}");
@@ -50,8 +50,9 @@ fn resolve(service: Option<&Json>, endpoints: &[Json]) -> (Vec<String>, Option<&
     let backend =
         BackendRef::new("a", "web", ServiceBackendPort { number: 80, ..Default::default() }).expect("valid names");
     let source = ServiceEndpoints { service: service.as_ref(), slices: &slices, network: &network(false) };
-    let mut holder =
-        |address: Ipv4Addr, _: Option<&str>| if address.octets()[2] == 1 { Holder::Pod } else { Holder::Nobody };
+    let mut holder = |address: Ipv4Addr, _: Option<&str>| {
+        if address.octets()[2] == 1 { AddressOwner::Pod } else { AddressOwner::Nobody }
+    };
     let (row, note) = source.resolve(&backend, &mut holder);
     assert!(
         note.iter().all(|note| note.is_fatal == row.endpoints.is_empty() && note.backend == Some(row.name.clone()))
@@ -114,11 +115,11 @@ fn a_pod_with_host_network_needs_the_setting_for_its_namespace() {
     let backend =
         BackendRef::new("a", "web", ServiceBackendPort { number: 80, ..Default::default() }).expect("valid names");
     for (setting, holder, port, want) in [
-        ("b, a", Holder::HostNetworkPod, 8123, 1),
-        ("*", Holder::HostNetworkPod, 8123, 1),
-        ("b", Holder::HostNetworkPod, 8123, 0),
-        ("*", Holder::Nobody, 8123, 0),
-        ("*", Holder::HostNetworkPod, 80, 0),
+        ("b, a", AddressOwner::HostNetworkPod, 8123, 1),
+        ("*", AddressOwner::HostNetworkPod, 8123, 1),
+        ("b", AddressOwner::HostNetworkPod, 8123, 0),
+        ("*", AddressOwner::Nobody, 8123, 0),
+        ("*", AddressOwner::HostNetworkPod, 80, 0),
     ] {
         let slice = json!({"ports": [{"name": "http", "port": port}], "endpoints": [{"addresses": ["192.0.2.1"]}]});
         let slices = &[read_slice(slice)];

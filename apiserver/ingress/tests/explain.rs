@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_ingress::{
-    explain::{ExplanationFacts, IngressSummary, RequestUrl, ingress, url},
+    explain::{ExplanationInputs, IngressSummary, RequestUrl, ingress, url},
     note::{Note, Stage},
     table::GatewayTable,
 };
@@ -157,7 +157,7 @@ impl World {
     fn explain(&self, subject: &str) -> Vec<Step> {
         let may_read = |_: Kind, key: &str| self.home.is_none_or(|home| key.starts_with(&format!("{home}/")));
         let facts =
-            ExplanationFacts { view: self, table: &self.table, now: Time::from_unix(NOW_S, 0), may_read: &may_read };
+            ExplanationInputs { view: self, table: &self.table, now: Time::from_unix(NOW_S, 0), may_read: &may_read };
         match self.get(Kind::Ingress, subject) {
             Some(stored) => ingress(&facts, &IngressSummary::read(&stored)),
             None => url(&facts, &RequestUrl::parse(subject).expect("a URL")).steps,

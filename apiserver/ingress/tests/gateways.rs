@@ -6,7 +6,7 @@ use minipod_api_types::{KindContent, Service, service_traffic};
 use minipod_apiserver_ingress::gateway_api::{
     ApiObject,
     inner_ports::InnerPorts,
-    service::{Balancer, Cluster, NodeGateway, name_for},
+    service::{Cluster, LoadBalancerProvider, NodeGateway, name_for},
     status::GatewayApiStatus,
 };
 use minipod_apiserver_ingress::objects::BackendService;
@@ -356,7 +356,7 @@ fn the_service_of_a_gateway_is_repaired_and_no_other_is_taken() {
     let gateways = [on("a", true), on("b", false)];
     let cluster = Cluster {
         inner_ports: &world.inner_ports,
-        balancer: Balancer::Absent,
+        balancer: LoadBalancerProvider::Absent,
         gateways: &gateways,
         shared_addresses: &[],
     };

@@ -1,6 +1,6 @@
 //! The records that say which namespace has which host.
 
-use minipod_apiserver_ingress::hosts::{HostPlan, HostRecords, KEPT_S};
+use minipod_apiserver_ingress::hosts::{HostPlan, HostRecords, RETENTION_S};
 use minipod_clock::Timers;
 use serde_json::json;
 
@@ -32,12 +32,12 @@ fn a_record_stays_for_a_day_after_its_last_use() {
     world.remove("a/shop").add("b/shop", &[], &spec(&["h/ Prefix web"])).table().expect(&[("h/", "404")]);
     assert_eq!(world.records, map(&[("h", "a until 2030-01-02T00:00:00Z")]));
 
-    world.elapsed_s = KEPT_S - 1;
+    world.elapsed_s = RETENTION_S - 1;
     world.add("a/shop", &[], &spec(&["h/ Prefix web"])).table().expect(&[("h/", "a/web")]);
     assert_eq!(world.records, map(&[("h", "a used")]));
 
     world.remove("a/shop").table();
-    world.elapsed_s += KEPT_S - 1;
+    world.elapsed_s += RETENTION_S - 1;
     world.table().expect(&[("h/", "404")]);
     world.elapsed_s += 1;
     world.table().expect(&[("h/", "b/web")]);
@@ -49,7 +49,7 @@ fn an_administrator_gives_a_host_and_a_slip_gives_it_to_nobody() {
     world.records = map(&[("h", " b\n"), ("slip", "b forever"), ("Upper", "b"), ("_.x", "b"), ("unused", "b")]);
     let given = HostRecords::read(&world.records).to_data();
     world.add("a/i", &[], &spec(&["h/ Prefix web", "slip/ Prefix web", "a/ Prefix web"]));
-    world.elapsed_s = 9 * KEPT_S;
+    world.elapsed_s = 9 * RETENTION_S;
 
     let table = world.add("b/i", &[], &spec(&["h/ Prefix web", "*.x/ Prefix web"])).table();
     table.expect(&[("h/", "b/web"), ("slip/", "404"), ("y.x/", "b/web"), ("a/", "a/web")]);
@@ -86,7 +86,7 @@ fn the_requests_for_a_kept_host_do_not_reach_another_team() {
     let table = world.add("b/all", &[], &json!({"defaultBackend": backend("all")})).table();
     assert_eq!(table.reasons("b/all"), ["HostNeedsGrant!"]);
     world.remove("a/shop").table().expect(&[("shop.example/", "404"), ("other.example/", "b/all")]);
-    world.elapsed_s = KEPT_S;
+    world.elapsed_s = RETENTION_S;
     world.table().expect(&[("shop.example/", "b/all")]);
 }
 
@@ -123,7 +123,7 @@ fn no_order_of_changes_gives_a_used_host_to_another_namespace() {
             let before = world.table();
             match random.usize(..4) {
                 0 => drop(world.remove(&key)),
-                1 => world.elapsed_s += KEPT_S / 2,
+                1 => world.elapsed_s += RETENTION_S / 2,
                 _ => drop(world.add(&key, &[], &spec(&[&format!("{}/ Prefix web", hosts[random.usize(..6)])]))),
             }
 

@@ -5,6 +5,7 @@ mod world;
 
 // Tests.
 mod annotations;
+mod auth_server;
 mod authentication;
 mod certificates;
 mod endpoints;
@@ -12,7 +13,6 @@ mod explain;
 mod gateways;
 mod hosts;
 mod locations;
-mod login;
 mod own_service;
 mod paths;
 mod rules;

@@ -44,13 +44,13 @@ fn only_a_label_that_no_node_can_give_itself_chooses_nodes() {
 
 #[test]
 fn the_gateway_keeps_its_ports_and_takes_none_from_a_service() {
-    let rival = |_| Some("b/traefik".to_owned());
+    let competitor = |_| Some("b/traefik".to_owned());
     assert_eq!(GatewayPorts::decide(&[80, 443], false, |_| None), GatewayPorts::default());
     assert_eq!(ports::read(&ports::annotation(&GatewayPorts::decide(&[], true, |_| None).held)), [80, 443]);
     let status = |ports: &GatewayPorts| json!(ports.status(["192.0.2.1"].into_iter()));
-    assert_eq!(status(&GatewayPorts::decide(&[80, 443], true, rival)), json!([{"ip": "192.0.2.1"}]));
+    assert_eq!(status(&GatewayPorts::decide(&[80, 443], true, competitor)), json!([{"ip": "192.0.2.1"}]));
 
-    let one = GatewayPorts::decide(&[443], true, rival);
+    let one = GatewayPorts::decide(&[443], true, competitor);
     let listed =
         json!([{"port": 80, "protocol": "TCP", "error": "minipod.dev/PortTaken"}, {"port": 443, "protocol": "TCP"}]);
     assert_eq!(status(&one), json!([{"ip": "192.0.2.1", "ports": listed}]));
@@ -58,7 +58,7 @@ fn the_gateway_keeps_its_ports_and_takes_none_from_a_service() {
         |namespace| one.notes(namespace).map(|it| (it.message.contains("traefik"), it.is_fatal)).collect::<Vec<_>>();
     assert_eq!([named("a"), named("b")], [[(false, false)], [(true, false)]]);
 
-    let none = GatewayPorts::decide(&[], true, rival);
+    let none = GatewayPorts::decide(&[], true, competitor);
     assert_eq!(none.notes("a").filter(|note| note.is_fatal).count(), 2);
     assert!(status(&none)[0]["ip"].is_null() && status(&none)[0]["ports"][1]["error"].is_string());
 }

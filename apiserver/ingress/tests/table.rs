@@ -12,12 +12,12 @@ use minipod_api_types::inactive::ENFORCED;
 use minipod_apiserver_ingress::{
     endpoints::BackendRef,
     gateway_api::ApiObject,
-    hosts::{HostRecords, KEPT_S},
+    hosts::{HostRecords, RETENTION_S},
     ingress::{Ingress, keep_most_important},
     key_pair::{ClusterCertificate, KeyPair},
     note::{Note, Stage},
     ports::GatewayPorts,
-    table::{GatewayPlaces, GatewayTable, ResolvedBackend, TableBuilder},
+    table::{GatewayPlacement, GatewayTable, ResolvedBackend, TableBuilder},
 };
 use minipod_clock::Timers;
 use minipod_proto::Kind;
@@ -78,7 +78,7 @@ impl Follower {
             self.builder.decide_gateways(&objects, &labels_of, &self.world.inner_ports, &mut self.world.stored, now_s);
         }
 
-        if std::mem::take(&mut self.has_new_records) || self.builder.has_new_claims() {
+        if std::mem::take(&mut self.has_new_records) || self.builder.has_new_host_claims() {
             let timers = Timers::steady(now_s * 1_000);
             self.records = self.builder.plan_hosts(&self.records, timers).records;
             self.builder.set_hosts(self.records.clone(), self.builder.plan_hosts(&self.records, timers));
@@ -89,7 +89,7 @@ impl Follower {
             self.builder.set_backend(&backend.name, self.resolve(&backend));
         }
 
-        self.builder.set_places(GatewayPlaces { ports: self.ports(), ..GatewayPlaces::default() });
+        self.builder.set_placement(GatewayPlacement { ports: self.ports(), ..GatewayPlacement::default() });
         let update = self.builder.publish(&mut self.table);
         assert!(!self.builder.has_work());
         update.sources.into_iter().map(|(source, _)| source).collect()
@@ -272,7 +272,7 @@ impl Follower {
                 put(rng, &mut self.world.records, host, namespace.to_owned());
                 (self.records, self.has_new_records) = (HostRecords::read(&self.world.records), true);
             }
-            2 => (self.world.elapsed_s, self.has_new_records) = (self.world.elapsed_s + KEPT_S, true),
+            2 => (self.world.elapsed_s, self.has_new_records) = (self.world.elapsed_s + RETENTION_S, true),
             3 => self.is_port_taken = !self.is_port_taken,
             _ => {
                 let route = format!("{}/HTTPRoute/r", pick(rng, &NAMESPACES));
@@ -386,7 +386,7 @@ fn one_change_among_many_decides_only_the_ingresses_of_its_host() {
     follower.send();
     let hosts = Arc::clone(&follower.table.uncertified_hosts);
     let effects = |follower: &mut Follower| {
-        assert!(!follower.builder.has_new_claims());
+        assert!(!follower.builder.has_new_host_claims());
         (follower.round().join(" "), follower.send().join(" "))
     };
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_auth::{caller::Caller, permissions::Permission};
 use minipod_apiserver_ingress::{
-    explain::{self, ExplanationFacts, IngressSummary, RequestUrl},
+    explain::{self, ExplanationInputs, IngressSummary, RequestUrl},
     table::GatewayTable,
 };
 use minipod_apiserver_nodes::gateway::GatewayTables;
@@ -101,7 +101,8 @@ impl GatewayApi {
             };
 
             let view = &*chain.registry.cache;
-            let facts = ExplanationFacts { view, table: &table, now: minipod_clock::now().into(), may_read: &may_read };
+            let facts =
+                ExplanationInputs { view, table: &table, now: minipod_clock::now().into(), may_read: &may_read };
             let steps = match (source, ingress) {
                 (Some(source), _) => explain::api_object(&facts, &source),
                 (None, Some(ingress)) => explain::ingress(&facts, &IngressSummary::read(&ingress)),

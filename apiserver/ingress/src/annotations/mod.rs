@@ -11,26 +11,26 @@
 //! | `unknown.rs` | the annotations that the gateway does not follow, also those of other controllers |
 //! | `later.rs` | the annotations that an earlier release has stored without effect |
 
+mod access_rules;
 mod actions;
 mod cors;
 mod directives;
-mod guards;
 pub(crate) mod headers;
-mod later;
+mod legacy;
 mod reader;
 mod snippets;
 mod unknown;
 
 use std::collections::BTreeMap;
 
+pub(crate) use access_rules::{AccessRuleOptions, AuthServer};
 pub(crate) use actions::Redirect;
-pub(crate) use guards::{AuthServer, GuardOptions};
-pub(crate) use later::awaits_write;
+pub(crate) use legacy::awaits_write;
 use minipod_routing::route::{Canary, Cors, Forward, HeaderEdit, Headers, Protocol};
 use reader::{Parsed, Reader, boolean};
 pub(crate) use reader::{REFUSED, is_for_routes};
-use snippets::Place;
-pub(crate) use snippets::Reply;
+pub(crate) use snippets::SnippetAction;
+use snippets::SnippetContext;
 
 use crate::{note::Note, paths::Path, text};
 
@@ -59,12 +59,12 @@ pub(crate) struct Options {
     /// The changes for all routes of its hosts.
     pub host_headers: Headers,
     /// The locations and rewrites of its snippets.
-    pub snippet_rules: Vec<(Path, Reply)>,
+    pub snippet_rules: Vec<(Path, SnippetAction)>,
     /// Whether the hosts of `spec.tls` redirect to HTTPS.
     pub redirects_tls_hosts: bool,
     /// Whether all hosts do.
     pub redirects_all_hosts: bool,
-    pub guards: GuardOptions,
+    pub guards: AccessRuleOptions,
     pub cors: Option<Cors>,
     pub redirect: Option<Redirect>,
     /// The target of the redirect for the path `/`.
@@ -86,8 +86,8 @@ impl Options {
         let mut reader = Reader::new(annotations, is_stored);
         let redirect = actions::redirect(&mut reader);
         let mut forward = actions::forward(&mut reader);
-        let of_host = reader.snippet("server-snippet", |text| snippets::read(text, Place::Server));
-        let mut own = reader.snippet("configuration-snippet", |text| snippets::read(text, Place::Location));
+        let of_host = reader.snippet("server-snippet", |text| snippets::read(text, SnippetContext::Server));
+        let mut own = reader.snippet("configuration-snippet", |text| snippets::read(text, SnippetContext::Location));
 
         for limits in [&own.limits, &of_host.limits] {
             forward.max_body_bytes = forward.max_body_bytes.or(limits.max_body_bytes);
@@ -96,17 +96,17 @@ impl Options {
             forward.send_timeout_ms = forward.send_timeout_ms.or(limits.send_timeout_ms);
         }
 
-        own.headers.answer.extend(reader.option(later::RESPONSE_HEADERS, headers::lines).into_iter().flatten());
-        let mut guards = guards::read(&mut reader, namespace);
+        own.headers.answer.extend(reader.option(legacy::RESPONSE_HEADERS, headers::lines).into_iter().flatten());
+        let mut guards = access_rules::read(&mut reader, namespace);
         match &mut guards.external {
             Some(external) => {
-                let names = &mut external.question.response_headers;
-                names.retain(|name| own.login_headers.iter().all(|(own, _)| own != name));
+                let names = &mut external.auth_request.response_headers;
+                names.retain(|name| own.auth_headers.iter().all(|(own, _)| own != name));
                 // A gateway of an earlier release refuses a name with `=`.
-                names.extend(own.login_headers.iter().map(|(name, source)| format!("{name}={source}")));
+                names.extend(own.auth_headers.iter().map(|(name, source)| format!("{name}={source}")));
             }
             // The app believes these headers, so no client may send them.
-            None => own.headers.request.extend(own.login_headers.into_iter().map(|it| HeaderEdit::Remove(it.0))),
+            None => own.headers.request.extend(own.auth_headers.into_iter().map(|it| HeaderEdit::Remove(it.0))),
         }
 
         let has_passthrough = reader.peek("ssl-passthrough").is_some_and(|it| !matches!(it, "" | "off"));
@@ -168,12 +168,12 @@ impl Options {
 
     /// Whether the owner wants to keep some clients out.
     pub(crate) fn is_guarded(&self) -> bool {
-        self.is_refused || self.guards != GuardOptions::default()
+        self.is_refused || self.guards != AccessRuleOptions::default()
     }
 
     /// Whether any stranger passes the guards, if there are some.
-    pub(crate) fn admits_strangers(&self) -> bool {
-        let GuardOptions { plain, basic, external } = &self.guards;
+    pub(crate) fn admits_anonymous(&self) -> bool {
+        let AccessRuleOptions { plain, basic, external } = &self.guards;
         !self.is_refused
             && plain.allowed.is_empty()
             && plain.addresses.is_none()
@@ -183,7 +183,7 @@ impl Options {
 
     /// About the bytes that the options take in each route, without the users' passwords.
     pub(crate) fn route_bytes(&self) -> usize {
-        let external = self.guards.external.as_ref().map(|external| &external.question);
+        let external = self.guards.external.as_ref().map(|external| &external.auth_request);
         let realm = self.guards.basic.as_ref().map(|basic| &basic.realm);
         let location = self.redirect.as_ref().map(|redirect| &redirect.location);
         let guards = (&self.guards.plain, external, realm);

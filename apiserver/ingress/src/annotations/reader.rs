@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    later,
+    legacy,
     unknown::{self, Effect, PREFIX},
 };
 use crate::{
@@ -22,11 +22,11 @@ pub(super) struct Reader<'a> {
     /// The annotations that nobody has taken yet. Those of ingress-nginx lack their prefix.
     rest: BTreeMap<&'a str, &'a str>,
     is_stored: bool,
-    found: Findings,
+    found: AnnotationFindings,
 }
 
 #[derive(Default)]
-pub(super) struct Findings {
+pub(super) struct AnnotationFindings {
     /// The Ingress is not safe to serve if one of them is fatal.
     pub notes: Vec<Note>,
     pub closes_hosts: bool,
@@ -35,14 +35,14 @@ pub(super) struct Findings {
 
 /// Whether an annotation is meant for the gateway or for another ingress controller.
 pub(crate) fn is_for_routes(annotation: &str) -> bool {
-    unknown::is_of_controller(annotation) || annotation == later::RESPONSE_HEADERS
+    unknown::is_of_controller(annotation) || annotation == legacy::RESPONSE_HEADERS
 }
 
 impl<'a> Reader<'a> {
     pub fn new(all: &'a BTreeMap<String, String>, is_stored: bool) -> Reader<'a> {
-        let mut reader = Reader { all, rest: BTreeMap::new(), is_stored, found: Findings::default() };
+        let mut reader = Reader { all, rest: BTreeMap::new(), is_stored, found: AnnotationFindings::default() };
         for (name, value) in all.iter().filter(|(name, _)| is_for_routes(name)) {
-            let note = if is_stored { later::note(name, value.trim()) } else { None };
+            let note = if is_stored { legacy::note(name, value.trim()) } else { None };
             // A refused Ingress keeps the annotation, which may guard the paths of other Ingresses.
             if note.as_ref().is_none_or(|note| note.is_fatal) {
                 reader.rest.insert(name.strip_prefix(PREFIX).unwrap_or(name), value.trim());
@@ -109,7 +109,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Judges the annotations that nobody has taken.
-    pub fn finish(mut self) -> Findings {
+    pub fn finish(mut self) -> AnnotationFindings {
         let rest = std::mem::take(&mut self.rest);
         let asks_no_certificate = rest.get("auth-tls-verify-client") == Some(&"off");
         for (&short, &value) in &rest {
@@ -133,13 +133,13 @@ impl<'a> Reader<'a> {
                     let message = format!("the gateway does not know the annotation {shown}, and ignores it{advice}");
                     self.found.notes.push(Note::warning(Stage::Route, "UnknownAnnotation", message));
                 }
-                effect @ (Effect::Guard | Effect::HostGuard) => {
+                effect @ (Effect::AccessRule | Effect::HostAccessRule) => {
                     let problem = format!(
                         "the gateway does not know the annotation {shown}, which may keep clients out: {}",
                         advice.unwrap_or("replace or remove it")
                     );
                     let is_off = asks_no_certificate && short.starts_with("auth-tls-") && short != "auth-tls-match-cn";
-                    self.refuse_unknown(&problem, effect == Effect::HostGuard && !is_off);
+                    self.refuse_unknown(&problem, effect == Effect::HostAccessRule && !is_off);
                 }
             }
         }

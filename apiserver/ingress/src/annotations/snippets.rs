@@ -11,7 +11,7 @@ use super::{
     headers,
     reader::Parsed,
 };
-use crate::paths::{PATTERN_SIGNS, Path};
+use crate::paths::{Path, REGEX_METACHARACTERS};
 
 /// The most locations and rewrites of a snippet.
 const RULES: usize = 32;
@@ -45,18 +45,18 @@ const NEEDLESS: [&str; 24] = [
 
 /// The place of a snippet in nginx's configuration.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum SnippetContext {
     /// `server-snippet`: the whole host.
     Server,
     /// `configuration-snippet`: each path of the Ingress.
     Location,
     /// `auth-snippet`: the question to the login server.
-    Question,
+    AuthRequest,
 }
 
 /// The answer to the requests for a path of a snippet.
 #[derive(Debug, Clone)]
-pub(crate) enum Reply {
+pub(crate) enum SnippetAction {
     Deny(u16),
     Redirect(Redirect),
     /// The route of this path and query gets the request.
@@ -67,16 +67,16 @@ pub(crate) enum Reply {
 pub(super) struct Snippet {
     pub headers: Headers,
     /// Headers for the backend, each with its name in the login server's answer.
-    pub login_headers: Vec<(String, String)>,
+    pub auth_headers: Vec<(String, String)>,
     /// In the order in which nginx tries them.
-    pub rules: Vec<(Path, Reply)>,
+    pub rules: Vec<(Path, SnippetAction)>,
     /// Only its limits are set.
     pub limits: Forward,
     /// The header of the login server's answer in each variable.
     variables: HashMap<String, String>,
 }
 
-pub(super) fn read(text: &str, place: Place) -> Parsed<Snippet> {
+pub(super) fn read(text: &str, context: SnippetContext) -> Parsed<Snippet> {
     let mut snippet = Snippet::default();
     let mut all = directives::parse(text)?;
 
@@ -91,7 +91,7 @@ pub(super) fn read(text: &str, place: Place) -> Parsed<Snippet> {
     });
 
     for directive in &all {
-        snippet.add(directive, place).map_err(|wanted| directive.problem(&format!("write {wanted}")))?;
+        snippet.add(directive, context).map_err(|wanted| directive.problem(&format!("write {wanted}")))?;
         if snippet.rules.len() > RULES {
             return Err(directive.problem(&format!("write at most {RULES} locations and rewrites")));
         }
@@ -115,16 +115,16 @@ fn only_copies_cookies(lua: &str) -> bool {
 }
 
 impl Snippet {
-    fn add(&mut self, directive: &Directive, place: Place) -> Parsed<()> {
+    fn add(&mut self, directive: &Directive, context: SnippetContext) -> Parsed<()> {
         let words = directive.words();
         let Headers { request, answer } = &mut self.headers;
         let limits = &mut self.limits;
         match words[..] {
             _ if is_needless(&words) => {}
             // A location of ingress-nginx sets headers itself, so it inherits none.
-            ["proxy_set_header" | "grpc_set_header", _, _] if place == Place::Server => {}
-            ["proxy_set_header" | "grpc_set_header", name, value] => self.set_request_header(name, value, place)?,
-            _ if place == Place::Question => return Err("only proxy_set_header".to_owned()),
+            ["proxy_set_header" | "grpc_set_header", _, _] if context == SnippetContext::Server => {}
+            ["proxy_set_header" | "grpc_set_header", name, value] => self.set_request_header(name, value, context)?,
+            _ if context == SnippetContext::AuthRequest => return Err("only proxy_set_header".to_owned()),
             ["add_header", _, ""] => {}
             // The gateway hands all cookies of the login server to the client.
             ["add_header", _, value, ..] if self.variables.get(value).is_some_and(|it| it == "set-cookie") => {}
@@ -137,7 +137,7 @@ impl Snippet {
                 set_all(answer, lines)?
             }
             ["more_set_input_headers" | "more_clear_input_headers", ref lines @ ..] => set_all(request, lines)?,
-            ["auth_request_set", variable, source] if place == Place::Location => {
+            ["auth_request_set", variable, source] if context == SnippetContext::Location => {
                 let header = source.strip_prefix("$upstream_http_").ok_or("auth-response-headers instead")?;
                 self.variables.insert(variable.to_owned(), header.replace('_', "-").to_ascii_lowercase());
             }
@@ -145,8 +145,8 @@ impl Snippet {
             ["proxy_connect_timeout", time] => limits.connect_timeout_ms = Some(actions::timeout_ms(time)?),
             ["proxy_read_timeout" | "grpc_read_timeout", it] => limits.read_timeout_ms = Some(actions::timeout_ms(it)?),
             ["proxy_send_timeout" | "grpc_send_timeout", it] => limits.send_timeout_ms = Some(actions::timeout_ms(it)?),
-            ["rewrite", pattern, target, ref flag @ ..] => self.rules.push(rewrite(pattern, target, flag, place)?),
-            ["location", ref test @ ..] if place == Place::Server => {
+            ["rewrite", pattern, target, ref flag @ ..] => self.rules.push(rewrite(pattern, target, flag, context)?),
+            ["location", ref test @ ..] if context == SnippetContext::Server => {
                 let path = location(test)?;
                 self.rules.extend(reply(directive.block.as_deref().ok_or("a block")?)?.map(|reply| (path, reply)));
             }
@@ -155,16 +155,16 @@ impl Snippet {
             _ => return Err("only directives for headers, and in a server-snippet also plain locations".to_owned()),
         }
 
-        headers::check_count(self.headers.request.len() + self.headers.answer.len() + self.login_headers.len())
+        headers::check_count(self.headers.request.len() + self.headers.answer.len() + self.auth_headers.len())
     }
 
-    fn set_request_header(&mut self, name: &str, value: &str, place: Place) -> Parsed<()> {
+    fn set_request_header(&mut self, name: &str, value: &str, context: SnippetContext) -> Parsed<()> {
         let name = name.to_ascii_lowercase();
         let is_unchanged = value.eq_ignore_ascii_case(&format!("$http_{}", name.replace('-', "_")));
         match (name.as_str(), self.variables.get(value)) {
-            (_, Some(source)) => self.login_headers.push((headers::name(&name)?, headers::name(source)?)),
+            (_, Some(source)) => self.auth_headers.push((headers::name(&name)?, headers::name(source)?)),
             ("upgrade" | "connection" | "content-length", _) => {}
-            ("host", _) if place == Place::Question => return Err("the host into auth-url".to_owned()),
+            ("host", _) if context == SnippetContext::AuthRequest => return Err("the host into auth-url".to_owned()),
             ("host", _) if matches!(value, "$host" | "$http_host" | "$best_http_host") => {}
             ("host", _) => return Err("upstream-vhost instead".to_owned()),
             _ if is_unchanged => {}
@@ -202,7 +202,7 @@ fn location(test: &[&str]) -> Parsed<Path> {
 }
 
 /// `None` for a location that changes nothing.
-fn reply(block: &[Directive]) -> Parsed<Option<Reply>> {
+fn reply(block: &[Directive]) -> Parsed<Option<SnippetAction>> {
     let mut returned = None;
     let mut is_denied = false;
     for directive in block {
@@ -211,32 +211,32 @@ fn reply(block: &[Directive]) -> Parsed<Option<Reply>> {
             _ if is_needless(&words) => {}
             ["allow", "all"] => {}
             ["deny", "all"] => is_denied = true,
-            ["return", "403" | "444", ..] => returned = returned.or(Some(Reply::Deny(403))),
-            ["return", "404", ..] | ["internal"] => returned = returned.or(Some(Reply::Deny(404))),
+            ["return", "403" | "444", ..] => returned = returned.or(Some(SnippetAction::Deny(403))),
+            ["return", "404", ..] | ["internal"] => returned = returned.or(Some(SnippetAction::Deny(404))),
             ["return", status, url] if status.starts_with('3') => {
                 let redirect =
                     Redirect { status: actions::redirect_status(status)?, location: actions::location(url)? };
-                returned = returned.or(Some(Reply::Redirect(redirect)));
+                returned = returned.or(Some(SnippetAction::Redirect(redirect)));
             }
             _ => return Err("an Ingress for this path. A location may only deny all clients, or redirect".to_owned()),
         }
     }
 
-    Ok(returned.or(is_denied.then_some(Reply::Deny(403))))
+    Ok(returned.or(is_denied.then_some(SnippetAction::Deny(403))))
 }
 
-fn rewrite(pattern: &str, target: &str, flag: &[&str], place: Place) -> Parsed<(Path, Reply)> {
+fn rewrite(pattern: &str, target: &str, flag: &[&str], context: SnippetContext) -> Parsed<(Path, SnippetAction)> {
     let whole = pattern.strip_prefix('^').and_then(|it| it.strip_suffix('$'));
     let group = whole.and_then(|it| it.strip_prefix('(')?.strip_suffix(')'));
-    let single_path = group.or(whole).filter(|path| !path.contains(PATTERN_SIGNS));
+    let single_path = group.or(whole).filter(|path| !path.contains(REGEX_METACHARACTERS));
     let reply = match *flag {
         // The rule holds for the whole host. So a snippet for some paths may redirect only a single path.
-        [flag @ ("permanent" | "redirect")] if place == Place::Server || single_path.is_some() => {
+        [flag @ ("permanent" | "redirect")] if context == SnippetContext::Server || single_path.is_some() => {
             let target = group.and(single_path).map_or_else(|| target.to_owned(), |path| target.replace("$1", path));
-            Reply::Redirect(actions::rewrite_to_url(&target, if flag == "permanent" { 301 } else { 302 })?)
+            SnippetAction::Redirect(actions::rewrite_to_url(&target, if flag == "permanent" { 301 } else { 302 })?)
         }
-        [] | ["last" | "break"] if place == Place::Server && !target.contains('$') => {
-            Reply::Rewrite(actions::rewrite_target(target)?)
+        [] | ["last" | "break"] if context == SnippetContext::Server && !target.contains('$') => {
+            SnippetAction::Rewrite(actions::rewrite_target(target)?)
         }
         _ => return Err("an Ingress with rewrite-target for this path".to_owned()),
     };

@@ -23,7 +23,7 @@ const CONTROLLER_DOMAINS: [&str; 12] = [
 ];
 /// A controller's annotation with one of these words in its name may keep clients out. The names are compared without
 /// their separators, so that a misspelled guard counts too.
-const GUARD_WORDS: [&str; 22] = [
+const ACCESS_RULE_WORDS: [&str; 22] = [
     "auth",
     "snippet",
     "satisfy",
@@ -60,7 +60,7 @@ const LATER_DOMAINS: [&str; 8] = [
     "bunkerweb.io",
     "tailscale.com",
 ];
-/// As [`GUARD_WORDS`], for other controllers than ingress-nginx. An earlier release has served their Ingresses.
+/// As [`ACCESS_RULE_WORDS`], for other controllers than ingress-nginx. An earlier release has served their Ingresses.
 const LATER_WORDS: [&str; 10] =
     ["internal", "private", "limit", "deny", "block", "clientca", "entrypoints", "matcher", "httpallow", "listenports"];
 /// The starts of the annotations that tune nginx itself. Requests and answers are the same without them.
@@ -118,9 +118,9 @@ pub(super) enum Effect {
     /// It keeps plain HTTP away from the backend.
     HttpsOnly,
     /// It may keep clients away from its Ingress.
-    Guard,
+    AccessRule,
     /// It may keep clients away from all Ingresses of its hosts.
-    HostGuard,
+    HostAccessRule,
     Other,
 }
 
@@ -141,7 +141,7 @@ pub(super) fn is_of_controller(annotation: &str) -> bool {
 
 /// Whether an earlier release, which did not know this annotation, has refused its Ingress.
 pub(super) fn was_refused(annotation: &str, value: &str) -> bool {
-    is_in(annotation, &CONTROLLER_DOMAINS) && has_word(annotation, &GUARD_WORDS) && !OFF.contains(&value)
+    is_in(annotation, &CONTROLLER_DOMAINS) && has_word(annotation, &ACCESS_RULE_WORDS) && !OFF.contains(&value)
 }
 
 pub(super) fn effect(annotation: &str, value: &str) -> Effect {
@@ -161,16 +161,16 @@ pub(super) fn effect(annotation: &str, value: &str) -> Effect {
         // Some charts have this name of another controller, for WebSockets. ingress-nginx ignores it.
         "nginx.ingress.kubernetes.io/server-snippets" => {
             if ["allow", "auth", "deny", "return"].iter().any(|word| value.contains(word)) {
-                Effect::Guard
+                Effect::AccessRule
             } else {
                 Effect::Needless
             }
         }
         _ if value.is_empty() || (!is_foreign && name == "proxy-ssl-verify" && !is_on) => Effect::Needless,
         _ if !is_on => Effect::Other,
-        _ if has_word(annotation, &["authtls", "tlsoptions", "serversnippet"]) => Effect::HostGuard,
-        _ if has_word(annotation, &GUARD_WORDS) => Effect::Guard,
-        _ if is_foreign && (has_word(annotation, &LATER_WORDS) || value == "internal") => Effect::Guard,
+        _ if has_word(annotation, &["authtls", "tlsoptions", "serversnippet"]) => Effect::HostAccessRule,
+        _ if has_word(annotation, &ACCESS_RULE_WORDS) => Effect::AccessRule,
+        _ if is_foreign && (has_word(annotation, &LATER_WORDS) || value == "internal") => Effect::AccessRule,
         _ if is_foreign && has_word(annotation, &["sslredirect", "redirecttohttps", "forcehttps", "httptohttps"]) => {
             Effect::HttpsOnly
         }

@@ -16,7 +16,7 @@ use minipod_routing::{
     table::{BACKEND_PREFIX, Backend, Row},
 };
 
-use super::facts::{ExplanationFacts, Steps, Verdict, listed};
+use super::inputs::{ExplanationInputs, StepResult, Steps, listed};
 use crate::note::{Note, Stage};
 
 /// The numbers of endpoints and of gateways for which the step `policy` checks each connection.
@@ -28,7 +28,7 @@ const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 /// Adds the steps for each backend of a route that is not in `checked` yet. `gateways` has the addresses from which the
 /// gateways call pods.
 pub(super) fn check_all(
-    facts: &ExplanationFacts,
+    facts: &ExplanationInputs,
     route: &Route,
     host: &str,
     gateways: &[Ipv4Addr],
@@ -58,7 +58,7 @@ pub(super) fn check_all(
 }
 
 fn check(
-    facts: &ExplanationFacts,
+    facts: &ExplanationInputs,
     source: &str,
     backend: &str,
     notes: &[&Note],
@@ -68,7 +68,7 @@ fn check(
     let (service, port) = backend.rsplit_once(':').unwrap_or((backend, ""));
     let (namespace, name) = service.split_once('/').unwrap_or(("", service));
     let is_fatal = |stage| notes.iter().any(|note| note.stage == stage && note.is_fatal);
-    steps.notes(notes, Stage::Service, Verdict::Wrong);
+    steps.notes(notes, Stage::Service, StepResult::Fails);
     if is_fatal(Stage::Service) {
         return;
     }
@@ -97,24 +97,24 @@ fn check(
         _ => Vec::new(),
     };
     if endpoints.is_empty() {
-        steps.notes(notes, Stage::Endpoints, Verdict::Wrong);
-        let verdict = if is_fatal(Stage::Endpoints) { Verdict::Warning } else { Verdict::Wrong };
+        steps.notes(notes, Stage::Endpoints, StepResult::Fails);
+        let verdict = if is_fatal(Stage::Endpoints) { StepResult::Warning } else { StepResult::Fails };
         return steps.add("endpoints", verdict, format!("without a ready pod, the gateway answers 503. See: {advice}"));
     }
 
     steps.passes("endpoints", format!("{} ready: {}", endpoints.len(), listed(&endpoints)));
-    steps.notes(notes, Stage::Endpoints, Verdict::Warning);
+    steps.notes(notes, Stage::Endpoints, StepResult::Warning);
     policy(facts, namespace, &endpoints, gateways, steps);
 }
 
 /// The policies that refuse connections in one direction, and the endpoints that they cut off.
 #[derive(Default)]
-struct Refusals<'a> {
+struct PolicyDenials<'a> {
     policies: BTreeSet<&'a str>,
     endpoints: BTreeSet<SocketAddr>,
 }
 
-impl<'a> Refusals<'a> {
+impl<'a> PolicyDenials<'a> {
     fn add(&mut self, policies: Vec<&'a str>, endpoint: SocketAddr) {
         if !policies.is_empty() {
             self.endpoints.insert(endpoint);
@@ -123,7 +123,7 @@ impl<'a> Refusals<'a> {
     }
 
     /// Adds a step if there are refusals. The rule that would help has the field `field` and the peers `peers`.
-    fn tell(&self, facts: &ExplanationFacts, effect: &str, field: &str, peers: &str, steps: &mut Steps) {
+    fn tell(&self, facts: &ExplanationInputs, effect: &str, field: &str, peers: &str, steps: &mut Steps) {
         let Some(port) = self.endpoints.first().map(SocketAddr::port) else { return };
         let readable: Vec<_> = self.policies.iter().filter(|key| (facts.may_read)(Kind::NetworkPolicy, key)).collect();
         let subject = match readable[..] {
@@ -137,7 +137,7 @@ impl<'a> Refusals<'a> {
 }
 
 fn policy(
-    facts: &ExplanationFacts,
+    facts: &ExplanationInputs,
     namespace: &str,
     endpoints: &[SocketAddr],
     gateways: &[Ipv4Addr],
@@ -154,8 +154,8 @@ fn policy(
     let pods = facts.view.list(Kind::Pod, namespace);
     let by_address: HashMap<Ipv4Addr, _> =
         pods.iter().filter_map(|pod| pod.as_pod()).filter_map(|pod| Some((address_of(pod)?, pod))).collect();
-    let mut kept_out = Refusals::default();
-    let mut kept_in = Refusals::default();
+    let mut kept_out = PolicyDenials::default();
+    let mut kept_in = PolicyDenials::default();
 
     for endpoint in endpoints.iter().take(MAX_ENDPOINTS) {
         let SocketAddr::V4(place) = endpoint else { continue };
@@ -184,7 +184,7 @@ fn policy(
 }
 
 /// A stopped workload has no endpoints, so this makes the decision that a request would meet.
-fn policy_of_wake(facts: &ExplanationFacts, service: &str, port: u16, gateways: &[Ipv4Addr], steps: &mut Steps) {
+fn policy_of_wake(facts: &ExplanationInputs, service: &str, port: u16, gateways: &[Ipv4Addr], steps: &mut Steps) {
     let is_denied = |gateway: &Ipv4Addr| {
         matches!(decide_for_gateway(*gateway, service, port, facts.view), WakeDecision::Denied { .. })
     };

@@ -7,7 +7,7 @@ use minipod_routing::{
     table::{Row, Site},
 };
 
-use super::facts::{ExplanationFacts, Steps, Verdict, listed};
+use super::inputs::{ExplanationInputs, StepResult, Steps, listed};
 use crate::{
     key_pair::LeafCertificate,
     note::{Note, Stage},
@@ -19,11 +19,11 @@ const SOON_S: i64 = 7 * 24 * 3_600;
 
 /// Adds the step for a client that asks `site` for `host`. A certificate that clients refuse gets the verdict `worst`.
 pub(super) fn check(
-    facts: &ExplanationFacts,
+    facts: &ExplanationInputs,
     site: &Site,
     host: &str,
     notes: &[&Note],
-    worst: Verdict,
+    worst: StepResult,
     steps: &mut Steps,
 ) {
     let of_wildcard = site.host.split_once('.').map(|(_, parent)| cluster_secret(&format!("*.{parent}")));
@@ -38,27 +38,31 @@ pub(super) fn check(
     };
 
     let (verdict, text) = match leaf {
-        Some(leaf) => judge(&leaf, host, facts.now, is_of_cluster),
-        None if default_leaf(facts).is_some_and(|leaf| judge(&leaf, host, facts.now, true).0 == Verdict::Passes) => {
-            (Verdict::Passes, "is the default one, which is valid for this host".into())
+        Some(leaf) => evaluate(&leaf, host, facts.now, is_of_cluster),
+        None if default_leaf(facts)
+            .is_some_and(|leaf| evaluate(&leaf, host, facts.now, true).0 == StepResult::Passes) =>
+        {
+            (StepResult::Passes, "is the default one, which is valid for this host".into())
         }
-        None if site.host.is_empty() => (Verdict::Wrong, "is the default one, because no rule names the host".into()),
+        None if site.host.is_empty() => {
+            (StepResult::Fails, "is the default one, because no rule names the host".into())
+        }
         None if site.host.starts_with('*') => {
             let advice = "A wildcard needs a Secret of your own in spec.tls, or the setting default-certificate";
-            (Verdict::Wrong, format!("is the default one. {advice}"))
+            (StepResult::Fails, format!("is the default one. {advice}"))
         }
-        None => (Verdict::Wrong, "is not there yet, so clients get the default one and refuse it".into()),
+        None => (StepResult::Fails, "is not there yet, so clients get the default one and refuse it".into()),
     };
     steps.add(
         "certificate",
-        if verdict == Verdict::Wrong { worst } else { verdict },
+        if verdict == StepResult::Fails { worst } else { verdict },
         format!("{host}: {subject} {text}"),
     );
 
     if let Some(secret) = facts.view.get(Kind::Secret, &of_cluster).filter(|_| is_of_cluster && !site.host.is_empty()) {
         let annotations = &secret.meta().annotations;
         // The state of a good certificate would only repeat the step.
-        let state = annotations.get(STATE_ANNOTATION).filter(|_| verdict != Verdict::Passes);
+        let state = annotations.get(STATE_ANNOTATION).filter(|_| verdict != StepResult::Passes);
         for text in state.into_iter().chain(annotations.get(PROBLEM_ANNOTATION)) {
             steps.warning("certificate", text.as_str());
         }
@@ -67,14 +71,14 @@ pub(super) fn check(
     steps.notes(notes, Stage::Certificate, worst);
 }
 
-fn default_leaf(facts: &ExplanationFacts) -> Option<LeafCertificate> {
+fn default_leaf(facts: &ExplanationInputs) -> Option<LeafCertificate> {
     match facts.row("settings")? {
         Row::Settings(settings) => leaf_of(facts, settings.default_certificate.as_ref()?),
         _ => None,
     }
 }
 
-fn leaf_of(facts: &ExplanationFacts, name: &str) -> Option<LeafCertificate> {
+fn leaf_of(facts: &ExplanationInputs, name: &str) -> Option<LeafCertificate> {
     match facts.row(&format!("certificate/{name}"))? {
         Row::Certificate(certificate) => LeafCertificate::from_pem(certificate.chain.as_bytes()),
         _ => None,
@@ -83,7 +87,7 @@ fn leaf_of(facts: &ExplanationFacts, name: &str) -> Option<LeafCertificate> {
 
 /// As [`check`], for the listener of a Gateway. `shared` is the host's site at the nodes' ports.
 pub(super) fn check_listener(
-    facts: &ExplanationFacts,
+    facts: &ExplanationInputs,
     listener: &Listener,
     shared: Option<&Site>,
     host: &str,
@@ -93,7 +97,7 @@ pub(super) fn check_listener(
         listener.certificates.iter().min_by_key(|name| leaf_of(facts, name).is_none_or(|leaf| !leaf.covers(host)));
     let site = own.map(|name| Site { host: host.to_owned(), certificate: Some(name.clone()), ..Site::default() });
     match site.as_ref().or(shared) {
-        Some(site) => check(facts, site, host, &[], Verdict::Wrong, steps),
+        Some(site) => check(facts, site, host, &[], StepResult::Fails, steps),
         None => {
             steps.wrong("certificate", "the listener has no usable certificate, so the gateway closes the connection")
         }
@@ -101,21 +105,21 @@ pub(super) fn check_listener(
 }
 
 /// The verdict, and the rest of a sentence whose subject is the certificate.
-fn judge(leaf: &LeafCertificate, host: &str, now: Time, is_renewed: bool) -> (Verdict, String) {
+fn evaluate(leaf: &LeafCertificate, host: &str, now: Time, is_renewed: bool) -> (StepResult, String) {
     let [not_before, not_after] = [leaf.not_before_s, leaf.not_after_s].map(|seconds| Time::from_unix(seconds, 0));
     if leaf.hosts.is_empty() {
-        (Verdict::Wrong, "has no subjectAltName with a host".to_owned())
+        (StepResult::Fails, "has no subjectAltName with a host".to_owned())
     } else if !leaf.covers(host) {
-        (Verdict::Wrong, format!("is only for {}", listed(&leaf.hosts)))
+        (StepResult::Fails, format!("is only for {}", listed(&leaf.hosts)))
     } else if not_after.seconds < now.seconds {
-        (Verdict::Wrong, format!("has expired at {not_after}"))
+        (StepResult::Fails, format!("has expired at {not_after}"))
     } else if not_before.seconds > now.seconds {
-        (Verdict::Wrong, format!("is not valid before {not_before}"))
+        (StepResult::Fails, format!("is not valid before {not_before}"))
     } else if leaf.is_self_signed {
-        (Verdict::Warning, format!("is self-signed, so browsers warn. It is valid until {not_after}"))
+        (StepResult::Warning, format!("is self-signed, so browsers warn. It is valid until {not_after}"))
     } else if !is_renewed && not_after.seconds < now.seconds + SOON_S {
-        (Verdict::Warning, format!("expires soon, at {not_after}"))
+        (StepResult::Warning, format!("expires soon, at {not_after}"))
     } else {
-        (Verdict::Passes, format!("is valid until {not_after}, and signed by {}", leaf.issuer))
+        (StepResult::Passes, format!("is valid until {not_after}, and signed by {}", leaf.issuer))
     }
 }

@@ -16,7 +16,7 @@ use minipod_routing::{
 
 use super::{
     RequestUrl, backend, certificate,
-    facts::{ExplanationFacts, Steps, Verdict, listed},
+    inputs::{ExplanationInputs, StepResult, Steps, listed},
     nodes, route,
 };
 use crate::{
@@ -28,7 +28,7 @@ use crate::{
 const MAX_OBJECTS: usize = 3;
 const STAGES: [Stage; 5] = [Stage::Listener, Stage::Certificate, Stage::Route, Stage::Service, Stage::Endpoints];
 
-impl ExplanationFacts<'_> {
+impl ExplanationInputs<'_> {
     /// The rows whose keys begin with `start`.
     fn rows_below<'s>(&'s self, start: &'s str) -> impl Iterator<Item = Row> + 's {
         let rows = self.table.rows.range::<str, _>((Bound::Included(start), Bound::Unbounded));
@@ -59,7 +59,7 @@ fn gateway_of(port: &Port) -> Source {
 }
 
 /// Checks a Gateway, or each rule of a route.
-pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Steps) {
+pub(super) fn object(facts: &ExplanationInputs, source: &Source, steps: &mut Steps) {
     let key = source.to_string();
     let gateways: BTreeSet<Source> = match facts.api_object(source) {
         _ if source.kind == ApiKind::Gateway => [source.clone()].into(),
@@ -93,7 +93,7 @@ pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Step
                 let routes = sites.iter().flat_map(|site| site.routes.iter().map(move |route| (site, route)));
                 if gateway == source {
                     let count = routes.map(|(_, route)| &route.source).collect::<BTreeSet<_>>().len();
-                    let verdict = if count == 0 { Verdict::Warning } else { Verdict::Passes };
+                    let verdict = if count == 0 { StepResult::Warning } else { StepResult::Passes };
                     steps.add("listener", verdict, format!("{}. Routes: {count}", listener_text(&port, listener)));
                     continue;
                 }
@@ -115,12 +115,12 @@ pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Step
     }
 
     for stage in STAGES {
-        steps.notes(&facts.all_notes(&key), stage, Verdict::Wrong);
+        steps.notes(&facts.all_notes(&key), stage, StepResult::Fails);
     }
 }
 
 /// Adds the step `address`. Returns the addresses, unless minipod does not serve the Gateway.
-fn check_gateway(facts: &ExplanationFacts, source: &Source, steps: &mut Steps) -> Option<Vec<String>> {
+fn check_gateway(facts: &ExplanationInputs, source: &Source, steps: &mut Steps) -> Option<Vec<String>> {
     let key = source.key();
     let text = source.to_string();
     let may_read = (facts.may_read)(Kind::Custom, &text);
@@ -154,16 +154,16 @@ fn check_gateway(facts: &ExplanationFacts, source: &Source, steps: &mut Steps) -
     }
 
     if may_read {
-        steps.notes(&facts.all_notes(&text), Stage::Listener, Verdict::Wrong);
+        steps.notes(&facts.all_notes(&text), Stage::Listener, StepResult::Fails);
     }
     Some(addresses)
 }
 
-fn is_cluster_ip(facts: &ExplanationFacts, gateway: &Source, address: &str) -> bool {
+fn is_cluster_ip(facts: &ExplanationInputs, gateway: &Source, address: &str) -> bool {
     facts.view.get_typed::<Service>(&key_for(gateway)).is_some_and(|service| service.spec.cluster_ip == address)
 }
 
-fn class_problem(facts: &ExplanationFacts, gateway: &ApiObject) -> String {
+fn class_problem(facts: &ExplanationInputs, gateway: &ApiObject) -> String {
     let name = gateway.class().unwrap_or_default();
     let Some(class) = facts.api_object(&Source::new(ApiKind::GatewayClass, "", name)) else {
         return format!("has the class {name}, and there is no such GatewayClass. minipod's class is {CLASS}");
@@ -190,7 +190,7 @@ fn listener_text(port: &Port, listener: &Listener) -> String {
 }
 
 /// Follows a request that the nodes' ports lead to a Gateway.
-pub(super) fn shared_url(facts: &ExplanationFacts, url: &RequestUrl, site: &Site, gateway: &str, steps: &mut Steps) {
+pub(super) fn shared_url(facts: &ExplanationInputs, url: &RequestUrl, site: &Site, gateway: &str, steps: &mut Steps) {
     let number = if url.is_https { HTTPS_PORT } else { HTTP_PORT };
     nodes::check(facts, &[number], &[], steps);
     match facts.row(&format!("{PORT_PREFIX}{}", Port::name_of(gateway, number))) {
@@ -202,7 +202,7 @@ pub(super) fn shared_url(facts: &ExplanationFacts, url: &RequestUrl, site: &Site
 
 /// The sites of the listener that gets a URL, the most specific first.
 fn sites_for<'a>(
-    facts: &'a ExplanationFacts,
+    facts: &'a ExplanationInputs,
     listener: &'a Listener,
     url: &'a RequestUrl,
 ) -> impl Iterator<Item = Site> + 'a {
@@ -210,7 +210,7 @@ fn sites_for<'a>(
 }
 
 /// Whether the caller may read the Gateway, or one of its routes for the URL's host.
-fn is_visible(facts: &ExplanationFacts, port: &Port, url: &RequestUrl) -> bool {
+fn is_visible(facts: &ExplanationInputs, port: &Port, url: &RequestUrl) -> bool {
     let sites = port.listener(&url.host).into_iter().flat_map(|listener| sites_for(facts, listener, url));
     let sources: BTreeSet<String> = sites.flat_map(|site| site.routes).map(|route| route.source).collect();
     sources.iter().chain([&gateway_of(port).to_string()]).any(|source| (facts.may_read)(Kind::Custom, source))
@@ -220,7 +220,7 @@ fn is_visible(facts: &ExplanationFacts, port: &Port, url: &RequestUrl) -> bool {
 /// Gateway, it adds no step and returns `None`. Otherwise it returns their addresses. `has_default` says whether an
 /// Ingress has the requests for all other hosts.
 pub(super) fn own_url(
-    facts: &ExplanationFacts,
+    facts: &ExplanationInputs,
     url: &RequestUrl,
     has_default: bool,
     steps: &mut Steps,
@@ -271,7 +271,7 @@ pub(super) fn own_url(
 }
 
 /// Explains the routes that name the URL's host. Returns whether there is one.
-fn unserved_routes(facts: &ExplanationFacts, url: &RequestUrl, steps: &mut Steps) -> bool {
+fn unserved_routes(facts: &ExplanationInputs, url: &RequestUrl, steps: &mut Steps) -> bool {
     let mut found = 0;
     for stored in facts.view.list(Kind::Custom, "") {
         if let Some(Source { kind, .. }) =
@@ -291,12 +291,16 @@ fn unserved_routes(facts: &ExplanationFacts, url: &RequestUrl, steps: &mut Steps
 }
 
 /// `shared` is the site at the nodes' ports that has led the request to the Gateway.
-fn through_port(facts: &ExplanationFacts, port: &Port, url: &RequestUrl, shared: Option<&Site>, steps: &mut Steps) {
+fn through_port(facts: &ExplanationInputs, port: &Port, url: &RequestUrl, shared: Option<&Site>, steps: &mut Steps) {
     let Some(listener) = port.listener(&url.host) else {
         return steps.wrong("listener", format!("no listener at port {} has the host {}", port.number, url.host));
     };
     let fits_scheme = port.has_tls() == url.is_https;
-    steps.add("listener", if fits_scheme { Verdict::Passes } else { Verdict::Wrong }, listener_text(port, listener));
+    steps.add(
+        "listener",
+        if fits_scheme { StepResult::Passes } else { StepResult::Fails },
+        listener_text(port, listener),
+    );
     if !fits_scheme {
         return;
     }

@@ -13,8 +13,8 @@
 
 mod backend;
 mod certificate;
-mod facts;
 mod gateways;
+mod inputs;
 mod nodes;
 mod route;
 mod summary;
@@ -36,8 +36,8 @@ use minipod_routing::{
     table::Site,
 };
 
-pub use facts::ExplanationFacts;
-use facts::{Steps, Verdict};
+pub use inputs::ExplanationInputs;
+use inputs::{StepResult, Steps};
 pub use summary::IngressSummary;
 
 use crate::note::{Note, Stage};
@@ -59,7 +59,7 @@ pub struct RequestUrl {
 
 /// A text that is no URL of a request.
 #[derive(Debug, thiserror::Error)]
-pub enum InvalidUrl {
+pub enum InvalidUrlError {
     /// It has this number of bytes.
     #[error("url: {0} bytes, want at most {most}", most = URL_BYTES)]
     TooLong(usize),
@@ -73,9 +73,9 @@ impl RequestUrl {
     ///
     /// # Errors
     /// When the text is too long, or no URL of HTTP or HTTPS.
-    pub fn parse(text: &str) -> Result<RequestUrl, InvalidUrl> {
+    pub fn parse(text: &str) -> Result<RequestUrl, InvalidUrlError> {
         if text.len() > URL_BYTES {
-            return Err(InvalidUrl::TooLong(text.len()));
+            return Err(InvalidUrlError::TooLong(text.len()));
         }
 
         let uri = text.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
@@ -85,12 +85,12 @@ impl RequestUrl {
             let port = uri.port_u16().unwrap_or(if is_https { HTTPS_PORT } else { HTTP_PORT });
             Some(RequestUrl { is_https, host, port, path: uri.path().to_owned() })
         });
-        url.filter(|url| !url.host.is_empty()).ok_or_else(|| InvalidUrl::Malformed(text.to_owned()))
+        url.filter(|url| !url.host.is_empty()).ok_or_else(|| InvalidUrlError::Malformed(text.to_owned()))
     }
 }
 
 /// Follows one request.
-pub fn url(facts: &ExplanationFacts, url: &RequestUrl) -> RouteExplanation {
+pub fn url(facts: &ExplanationInputs, url: &RequestUrl) -> RouteExplanation {
     let mut steps = Steps::default();
     let site = matching::site_for(&url.host, |host| facts.site(host));
     if let Some((site, gateway)) = site.as_ref().and_then(|site| Some((site, site.gateway.as_ref()?))) {
@@ -99,7 +99,7 @@ pub fn url(facts: &ExplanationFacts, url: &RequestUrl) -> RouteExplanation {
     }
 
     let has_ingress = site.as_ref().is_some_and(|site| !site.host.is_empty() && !site.routes.is_empty())
-        || route::unserved_claims(facts, &url.host, &BTreeSet::new(), Verdict::Wrong, &mut Steps::default());
+        || route::unserved_claims(facts, &url.host, &BTreeSet::new(), StepResult::Fails, &mut Steps::default());
     let has_default = site.as_ref().is_some_and(|site| !site.routes.is_empty());
     match if has_ingress { None } else { gateways::own_url(facts, url, has_default, &mut steps) } {
         Some(addresses) => RouteExplanation { steps: steps.list, addresses },
@@ -108,13 +108,13 @@ pub fn url(facts: &ExplanationFacts, url: &RequestUrl) -> RouteExplanation {
 }
 
 /// Checks a Gateway, or each rule of a route.
-pub fn api_object(facts: &ExplanationFacts, source: &Source) -> Vec<Step> {
+pub fn api_object(facts: &ExplanationInputs, source: &Source) -> Vec<Step> {
     let mut steps = Steps::default();
     gateways::object(facts, source, &mut steps);
     steps.list
 }
 
-fn url_of_ingress(facts: &ExplanationFacts, url: &RequestUrl, site: Option<Site>) -> Vec<Step> {
+fn url_of_ingress(facts: &ExplanationInputs, url: &RequestUrl, site: Option<Site>) -> Vec<Step> {
     let mut steps = Steps::default();
     let routes = site.as_ref().map_or(&[][..], |site| &site.routes);
     let all_sources: BTreeSet<&str> = routes.iter().map(|route| route.source.as_str()).collect();
@@ -125,13 +125,13 @@ fn url_of_ingress(facts: &ExplanationFacts, url: &RequestUrl, site: Option<Site>
     let gateways = nodes::check(facts, &[if url.is_https { HTTPS_PORT } else { HTTP_PORT }], &notes, &mut steps);
     route::refused_routes(facts, &url.host, &mut steps);
     let Some(site) = site.as_ref().filter(|_| !sources.is_empty()) else {
-        if !route::unserved_claims(facts, &url.host, &all_sources, Verdict::Wrong, &mut steps) {
+        if !route::unserved_claims(facts, &url.host, &all_sources, StepResult::Fails, &mut steps) {
             route::no_site(&url.host, site.as_ref(), &mut steps);
         }
         return steps.list;
     };
     if url.is_https {
-        check_tls(facts, site, &url.host, &notes, Verdict::Wrong, &mut steps);
+        check_tls(facts, site, &url.host, &notes, StepResult::Fails, &mut steps);
     }
     match choose(site, url) {
         Ok(route) if sources.contains(&route.source.as_str()) => {
@@ -139,16 +139,16 @@ fn url_of_ingress(facts: &ExplanationFacts, url: &RequestUrl, site: Option<Site>
                 let RequestUrl { host, path, .. } = url;
                 steps.passes("route", format!("the gateway redirects to https://{host}{path} (308), and then:"));
                 nodes::check_port(facts, HTTPS_PORT, &notes, &mut steps);
-                check_tls(facts, site, host, &notes, Verdict::Wrong, &mut steps);
+                check_tls(facts, site, host, &notes, StepResult::Fails, &mut steps);
             }
 
             let notes = facts.notes(&route.source, &site.host);
             route::check(site, route, &notes, &mut steps);
 
             // The request fails only because of the notes of its own route. Others may be about another path.
-            let worst = if route.action == Action::Refuse { Verdict::Wrong } else { Verdict::Warning };
+            let worst = if route.action == Action::Refuse { StepResult::Fails } else { StepResult::Warning };
             steps.notes(&notes, Stage::Route, worst);
-            route::unserved_claims(facts, &url.host, &all_sources, Verdict::Warning, &mut steps);
+            route::unserved_claims(facts, &url.host, &all_sources, StepResult::Warning, &mut steps);
             route::guards(route, &notes, worst, &mut steps);
             backend::check_all(facts, route, &site.host, &gateways, &mut BTreeSet::new(), &mut steps);
         }
@@ -156,14 +156,21 @@ fn url_of_ingress(facts: &ExplanationFacts, url: &RequestUrl, site: Option<Site>
         Err(problem) => {
             steps.wrong("route", problem);
             route::list_paths(site, &sources, &mut steps);
-            steps.notes(&notes, Stage::Route, Verdict::Wrong);
-            route::unserved_claims(facts, &url.host, &all_sources, Verdict::Warning, &mut steps);
+            steps.notes(&notes, Stage::Route, StepResult::Fails);
+            route::unserved_claims(facts, &url.host, &all_sources, StepResult::Warning, &mut steps);
         }
     }
     steps.list
 }
 
-fn check_tls(facts: &ExplanationFacts, site: &Site, host: &str, notes: &[&Note], worst: Verdict, steps: &mut Steps) {
+fn check_tls(
+    facts: &ExplanationInputs,
+    site: &Site,
+    host: &str,
+    notes: &[&Note],
+    worst: StepResult,
+    steps: &mut Steps,
+) {
     match site.passthrough {
         Some(_) => steps.passes("certificate", "the gateway passes TLS through, so the pod shows its own certificate"),
         None => certificate::check(facts, site, host, notes, worst, steps),
@@ -194,7 +201,7 @@ fn choose<'a>(site: &'a Site, url: &RequestUrl) -> Result<&'a Route, String> {
 }
 
 /// Checks each host and each path of an Ingress.
-pub fn ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> Vec<Step> {
+pub fn ingress(facts: &ExplanationInputs, ingress: &IngressSummary) -> Vec<Step> {
     let mut steps = Steps::default();
     let key = ingress.key.as_str();
     let Some(all_notes) = facts.table.notes.get(key) else {
@@ -219,11 +226,11 @@ pub fn ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> Vec<Step> 
 
         if !routes.is_empty() && !host.is_empty() {
             let needs_https = routes.iter().any(|route| route.needs_https);
-            let worst = if needs_https { Verdict::Wrong } else { Verdict::Warning };
+            let worst = if needs_https { StepResult::Fails } else { StepResult::Warning };
             check_tls(facts, &site, host, &notes, worst, &mut steps);
         }
 
-        steps.notes(&notes, Stage::Route, Verdict::Wrong);
+        steps.notes(&notes, Stage::Route, StepResult::Fails);
         for route in routes {
             if followed == MAX_ROUTES {
                 steps.warning("route", format!("these are the first {MAX_ROUTES} paths. Ask for the others by URL"));
@@ -237,14 +244,14 @@ pub fn ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> Vec<Step> 
             }
 
             route::check(&site, route, &notes, &mut steps);
-            route::guards(route, &notes, Verdict::Wrong, &mut steps);
+            route::guards(route, &notes, StepResult::Fails, &mut steps);
             backend::check_all(facts, route, host, &gateways, &mut checked_backends, &mut steps);
         }
     }
 
     // Some notes belong to no route, because they are the reason why a route is missing.
     for stage in [Stage::Certificate, Stage::Route, Stage::Guard, Stage::Service, Stage::Endpoints] {
-        steps.notes(&all_notes, stage, Verdict::Wrong);
+        steps.notes(&all_notes, stage, StepResult::Fails);
     }
     steps.list
 }

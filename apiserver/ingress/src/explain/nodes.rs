@@ -10,14 +10,14 @@ use minipod_proto::{
 };
 use minipod_routing::HTTP_PORT;
 
-use super::facts::{ExplanationFacts, Steps, Verdict, listed};
+use super::inputs::{ExplanationInputs, StepResult, Steps, listed};
 use crate::note::{Note, Stage};
 
 /// Maximum number of different problems of nodes that a step lists.
 const MAX_PROBLEMS: usize = 5;
 
 /// Adds both steps. Returns the addresses from which the running gateways call pods.
-pub(super) fn check(facts: &ExplanationFacts, ports: &[u16], notes: &[&Note], steps: &mut Steps) -> Vec<Ipv4Addr> {
+pub(super) fn check(facts: &ExplanationInputs, ports: &[u16], notes: &[&Note], steps: &mut Steps) -> Vec<Ipv4Addr> {
     if facts.table.rows.is_empty() {
         steps.warning("address", "no node runs a gateway, because the cluster has no route");
         return Vec::new();
@@ -58,18 +58,18 @@ pub(super) fn check(facts: &ExplanationFacts, ports: &[u16], notes: &[&Note], st
     }
 
     if !running.is_empty() {
-        check_moving_address(facts, &chosen, steps);
+        check_virtual_ip(facts, &chosen, steps);
         for port in ports {
             check_port(facts, *port, notes, steps);
         }
     }
 
-    steps.notes(notes, Stage::Listener, Verdict::Warning);
+    steps.notes(notes, Stage::Listener, StepResult::Warning);
     callers(facts)
 }
 
 /// Adds a step if the gateway has an address that moves between the nodes.
-fn check_moving_address(facts: &ExplanationFacts, nodes: &[SharedObject], steps: &mut Steps) {
+fn check_virtual_ip(facts: &ExplanationInputs, nodes: &[SharedObject], steps: &mut Steps) {
     let Some(address) = exposure::pool(facts.view).gateway.map(|address| address.to_string()) else { return };
     let holds_it =
         |node: &&Node| node.status().moving_addresses.as_ref().is_some_and(|moving| moving.held.contains(&address));
@@ -82,11 +82,11 @@ fn check_moving_address(facts: &ExplanationFacts, nodes: &[SharedObject], steps:
 }
 
 /// Adds the step `listener` for one port.
-pub(super) fn check_port(facts: &ExplanationFacts, port: u16, notes: &[&Note], steps: &mut Steps) {
+pub(super) fn check_port(facts: &ExplanationInputs, port: u16, notes: &[&Note], steps: &mut Steps) {
     let is_given = if port == HTTP_PORT { facts.table.has_http } else { facts.table.has_https };
     if !is_given {
         steps.wrong("listener", format!("the gateways do not listen at port {port}, because an older Service has it"));
-        steps.notes(notes, Stage::Listener, Verdict::Warning);
+        steps.notes(notes, Stage::Listener, StepResult::Warning);
         return;
     }
 
@@ -107,19 +107,19 @@ pub(super) fn check_port(facts: &ExplanationFacts, port: u16, notes: &[&Note], s
         steps.passes("listener", format!("{subject} at port {port}"));
     }
 
-    let verdict = if listening > 0 { Verdict::Warning } else { Verdict::Wrong };
+    let verdict = if listening > 0 { StepResult::Warning } else { StepResult::Fails };
     for (problem, nodes) in problems.into_iter().take(MAX_PROBLEMS) {
         steps.add("listener", verdict, format!("no gateway listens at port {port} of {}: {problem}", listed(nodes)));
     }
 }
 
 /// The addresses from which the running gateways call pods.
-pub(super) fn callers(facts: &ExplanationFacts) -> Vec<Ipv4Addr> {
+pub(super) fn callers(facts: &ExplanationInputs) -> Vec<Ipv4Addr> {
     chosen(facts).iter().filter_map(|node| gateway_of(node.as_node()?).ok()?.address.parse().ok()).collect()
 }
 
 /// The nodes that should run a gateway.
-fn chosen(facts: &ExplanationFacts) -> Vec<SharedObject> {
+fn chosen(facts: &ExplanationInputs) -> Vec<SharedObject> {
     let mut nodes = facts.view.list(Kind::Node, "");
     nodes.retain(|node| facts.table.is_for(&node.meta().name));
     nodes

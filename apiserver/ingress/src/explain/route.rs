@@ -12,7 +12,7 @@ use minipod_routing::{
 
 use super::{
     IngressSummary,
-    facts::{ExplanationFacts, Steps, Verdict, listed},
+    inputs::{ExplanationInputs, StepResult, Steps, listed},
 };
 use crate::note::{Note, Stage};
 
@@ -116,9 +116,9 @@ pub(super) fn check(site: &Site, route: &Route, notes: &[&Note], steps: &mut Ste
     let has_reason =
         route.action == Action::Refuse && notes.iter().any(|note| note.is_fatal && note.stage >= Stage::Route);
     let verdict = match has_failure(&route.action) {
-        true if has_reason => Verdict::Warning,
-        true => Verdict::Wrong,
-        false => Verdict::Passes,
+        true if has_reason => StepResult::Warning,
+        true => StepResult::Fails,
+        false => StepResult::Passes,
     };
 
     let is_tls = source.is_some_and(|source| source.kind == ApiKind::TlsRoute);
@@ -127,7 +127,7 @@ pub(super) fn check(site: &Site, route: &Route, notes: &[&Note], steps: &mut Ste
 }
 
 /// Names the routes of shared Gateways that want a host in vain.
-pub(super) fn refused_routes(facts: &ExplanationFacts, host: &str, steps: &mut Steps) {
+pub(super) fn refused_routes(facts: &ExplanationInputs, host: &str, steps: &mut Steps) {
     let refusals = facts.table.notes.iter().filter_map(|(key, notes)| {
         let note = notes.iter().find(|note| note.host.as_deref() == Some(host))?;
         Some((Source::parse(key).filter(|_| (facts.may_read)(Kind::Custom, key))?, note))
@@ -138,7 +138,7 @@ pub(super) fn refused_routes(facts: &ExplanationFacts, host: &str, steps: &mut S
 }
 
 /// Adds a step for each guard of a route.
-pub(super) fn guards(route: &Route, notes: &[&Note], worst: Verdict, steps: &mut Steps) {
+pub(super) fn guards(route: &Route, notes: &[&Note], worst: StepResult, steps: &mut Steps) {
     let AccessRules { addresses, allowed, denied, rate, connections, basic, external, is_any_enough } = &route.guards;
     let ranges = |ranges: &[Range]| listed(ranges.iter().map(|range| range.0));
     if let Some(addresses) = addresses {
@@ -198,7 +198,7 @@ pub(super) fn list_paths(site: &Site, sources: &[&str], steps: &mut Steps) {
 }
 
 /// Why the table has nothing of an Ingress.
-pub(super) fn unknown_ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> String {
+pub(super) fn unknown_ingress(facts: &ExplanationInputs, ingress: &IngressSummary) -> String {
     let too_new = || format!("the API server has not read Ingress {} yet. Ask again in a moment", ingress.key);
     ingress.class_problem(facts.view).unwrap_or_else(too_new)
 }
@@ -206,10 +206,10 @@ pub(super) fn unknown_ingress(facts: &ExplanationFacts, ingress: &IngressSummary
 /// Adds the reasons why Ingresses that name a host have no route there. `served` has the Ingresses with such routes.
 /// Returns whether it has found a reason.
 pub(super) fn unserved_claims(
-    facts: &ExplanationFacts,
+    facts: &ExplanationInputs,
     host: &str,
     served: &BTreeSet<&str>,
-    verdict: Verdict,
+    verdict: StepResult,
     steps: &mut Steps,
 ) -> bool {
     let parent = host.split_once('.').map_or(host, |(_, parent)| parent);

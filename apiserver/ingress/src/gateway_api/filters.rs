@@ -12,16 +12,16 @@ const FRAMING: [&str; 6] = ["connection", "content-length", "keep-alive", "te", 
 const CORS_MAX_AGE_S: u64 = 5;
 
 /// Why the gateway cannot follow a filter.
-pub(super) enum Unusable {
+pub(super) enum FilterError {
     /// The text says what would be right.
     Value(String),
     /// The filter refers to an object of another controller.
     Extension,
 }
 
-impl From<String> for Unusable {
-    fn from(why: String) -> Unusable {
-        Unusable::Value(why)
+impl From<String> for FilterError {
+    fn from(why: String) -> FilterError {
+        FilterError::Value(why)
     }
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Filters {
 }
 
 impl Filters {
-    pub fn of_rule(rule: &RuleSpec, prefix: Option<usize>) -> Result<Filters, Unusable> {
+    pub fn of_rule(rule: &RuleSpec, prefix: Option<usize>) -> Result<Filters, FilterError> {
         if rule.retry.is_some() || rule.session_persistence.is_some() {
             return Err("the gateway has neither retry nor sessionPersistence: remove the field".to_owned().into());
         }
@@ -58,9 +58,9 @@ impl Filters {
     }
 
     /// These filters, and then those of a backend.
-    pub fn with_those_of_backend(&self, further: &[Filter]) -> Result<Filters, Unusable> {
+    pub fn with_those_of_backend(&self, additional: &[Filter]) -> Result<Filters, FilterError> {
         let mut filters = self.clone();
-        further.iter().try_for_each(|filter| filters.add(filter))?;
+        additional.iter().try_for_each(|filter| filters.add(filter))?;
         if filters.cors != self.cors {
             return Err("move the filter CORS from the backend to its rule".to_owned().into());
         }
@@ -77,7 +77,7 @@ impl Filters {
         }
     }
 
-    fn add(&mut self, filter: &Filter) -> Result<(), Unusable> {
+    fn add(&mut self, filter: &Filter) -> Result<(), FilterError> {
         match filter.r#type.as_str() {
             "RequestHeaderModifier" => self.edits.request.extend(edits(&filter.request_header_modifier)?),
             "ResponseHeaderModifier" => self.edits.answer.extend(edits(&filter.response_header_modifier)?),
@@ -96,7 +96,7 @@ impl Filters {
                 self.forward.new_path = self.path(&filter.url_rewrite)?.or(self.forward.new_path.take());
             }
             "CORS" => self.cors = Some(cors(&filter.cors)),
-            "ExtensionRef" => return Err(Unusable::Extension),
+            "ExtensionRef" => return Err(FilterError::Extension),
             other => return Err(format!("the gateway has no filter {}: remove it", quoted(other)).into()),
         }
 

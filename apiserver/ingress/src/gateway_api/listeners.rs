@@ -12,10 +12,10 @@ use minipod_routing::{
 };
 
 use super::{
+    context::{GatewayApiContext, INVALID_CERTIFICATE},
     objects::{AllowedNamespaces, ApiObject, GatewaySpec, Infrastructure, ListenerSpec},
     service::key_for,
-    status::{ACCEPTED, Condition, Problem, UNSUPPORTED_VALUE},
-    work::{INVALID_CERTIFICATE, Work},
+    status::{ACCEPTED, Condition, ConditionFailure, UNSUPPORTED_VALUE},
 };
 use crate::{
     note::{Note, Stage},
@@ -37,7 +37,7 @@ pub struct Gateway {
     pub(super) address: Option<Ipv4Addr>,
     pub(super) infrastructure: Infrastructure,
     /// Set if the Gateway is shared, and its Service has source ranges.
-    pub(super) ignored_ranges: Option<Problem>,
+    pub(super) ignored_ranges: Option<ConditionFailure>,
 }
 
 #[derive(Default)]
@@ -49,10 +49,10 @@ pub(super) struct Listener {
     pub kinds: Vec<ApiKind>,
     pub namespaces: Namespaces,
     /// Why it gets no connections at all.
-    pub refusal: Option<Problem>,
-    pub conflict: Option<Problem>,
+    pub refusal: Option<ConditionFailure>,
+    pub conflict: Option<ConditionFailure>,
     /// The first reference that is not resolved.
-    pub unresolved: Option<Problem>,
+    pub unresolved: Option<ConditionFailure>,
     /// Whether it ends TLS without a usable certificate. It still keeps its hosts from other listeners.
     pub lacks_certificate: bool,
     pub attached_routes: usize,
@@ -67,13 +67,13 @@ pub(super) enum Namespaces {
     Selected(LabelSelector),
 }
 
-pub(super) fn no_parameters(field: &str) -> Problem {
-    Problem::new("InvalidParameters", format!("minipod has no parameters: remove {field}"))
+pub(super) fn no_parameters(field: &str) -> ConditionFailure {
+    ConditionFailure::new("InvalidParameters", format!("minipod has no parameters: remove {field}"))
 }
 
 impl Gateway {
     pub(super) fn check<'a>(
-        work: &mut Work<'a>,
+        context: &mut GatewayApiContext<'a>,
         object: &'a ApiObject,
         spec: &GatewaySpec,
         is_shared: bool,
@@ -83,31 +83,31 @@ impl Gateway {
         mark_conflicts(&mut listeners);
         for (listener, spec) in listeners.iter_mut().zip(&spec.listeners) {
             if matches!(listener.row.mode, Mode::Https | Mode::Terminate) {
-                listener.resolve_certificates(work, source, spec, is_shared);
+                listener.resolve_certificates(context, source, spec, is_shared);
             }
         }
 
         let ports: BTreeSet<u16> = listeners.iter().filter(|it| it.refusal.is_none()).map(|it| it.port).collect();
         let address = wanted_address(spec);
-        let used_ports = work.ports.entry(&source.namespace).or_default();
+        let used_ports = context.ports.entry(&source.namespace).or_default();
         let problem = if spec.infrastructure.parameters_ref.is_some() {
             Some(no_parameters("spec.infrastructure.parametersRef"))
         } else if ports.is_empty() {
-            Some(Problem::new("ListenersNotValid", "no listener is valid".to_owned()))
+            Some(ConditionFailure::new("ListenersNotValid", "no listener is valid".to_owned()))
         } else if *used_ports + ports.len() > NAMESPACE_PORTS {
             let message = format!("the Gateways of a namespace may have {NAMESPACE_PORTS} ports together");
-            Some(Problem::new("Invalid", message))
+            Some(ConditionFailure::new("Invalid", message))
         } else {
             let bytes = listeners.iter().map(|listener| text::json_bytes(&listener.row)).sum();
-            let limit = work.budget.take_of_namespace(&source.namespace, bytes, 0).err();
-            address.clone().err().or(limit.map(|limit| Problem::new("Invalid", limit.to_string())))
+            let limit = context.budget.take_of_namespace(&source.namespace, bytes, 0).err();
+            address.clone().err().or(limit.map(|limit| ConditionFailure::new("Invalid", limit.to_string())))
         };
         if problem.is_none() {
             *used_ports += ports.len();
         }
 
-        let ignored_ranges = if is_shared { ignored_ranges(work, source) } else { None };
-        let notes = work.notes(source);
+        let ignored_ranges = if is_shared { ignored_ranges(context, source) } else { None };
+        let notes = context.notes(source);
         notes
             .extend(ignored_ranges.iter().map(|problem| Note { is_fatal: false, ..problem.note(Stage::Listener, "") }));
         notes.extend(problem.iter().map(|problem| problem.note(Stage::Listener, "")));
@@ -147,20 +147,20 @@ impl Gateway {
 }
 
 /// The clients of a shared Gateway come by the nodes' ports, and do not pass its Service.
-fn ignored_ranges(work: &mut Work<'_>, gateway: &Source) -> Option<Problem> {
+fn ignored_ranges(context: &mut GatewayApiContext<'_>, gateway: &Source) -> Option<ConditionFailure> {
     let key = key_for(gateway);
-    work.objects.service(&key).filter(|service| service.has_source_ranges)?;
+    context.objects.service(&key).filter(|service| service.has_source_ranges)?;
     let message = format!(
         "the source ranges of the Service {key} have no effect, because the Gateway is shared: all clients reach it. \
          Remove the ranges, or take the Gateway out of the setting shared-gateways"
     );
-    Some(Problem::new("SourceRangesIgnored", message))
+    Some(ConditionFailure::new("SourceRangesIgnored", message))
 }
 
-fn wanted_address(spec: &GatewaySpec) -> Result<Option<Ipv4Addr>, Problem> {
+fn wanted_address(spec: &GatewaySpec) -> Result<Option<Ipv4Addr>, ConditionFailure> {
     let unsupported = |found: String| {
         let message = format!("spec.addresses: found {found}: write one IPv4 address of the pool, or none");
-        Problem::new("UnsupportedAddress", message)
+        ConditionFailure::new("UnsupportedAddress", message)
     };
     match &spec.addresses[..] {
         [] => Ok(None),
@@ -196,7 +196,10 @@ impl Listener {
         let unresolved = named.iter().find(|it| find(&it.group, &it.kind).is_none()).map(|wrong| {
             let kind = quoted(&wrong.kind);
             let protocol = quoted(&spec.protocol);
-            Problem::new("InvalidRouteKinds", format!("the gateway serves no routes of the kind {kind} for {protocol}"))
+            ConditionFailure::new(
+                "InvalidRouteKinds",
+                format!("the gateway serves no routes of the kind {kind} for {protocol}"),
+            )
         });
 
         let namespaces = Namespaces::read(&spec.allowed_routes.namespaces);
@@ -208,7 +211,7 @@ impl Listener {
                 "protocol: found {}: write HTTP, HTTPS or TLS. For TCP and UDP, use a Service of the type LoadBalancer",
                 quoted(&spec.protocol)
             );
-            return Listener { refusal: Some(Problem::new("UnsupportedProtocol", message)), ..listener };
+            return Listener { refusal: Some(ConditionFailure::new("UnsupportedProtocol", message)), ..listener };
         };
 
         let refusal = unsupported_value(gateway_spec, spec, mode).or(namespaces.as_ref().err().cloned());
@@ -216,33 +219,36 @@ impl Listener {
         Listener {
             kinds: possible.iter().copied().filter(is_named).collect(),
             namespaces: namespaces.unwrap_or(Namespaces::Same),
-            refusal: refusal.map(|message| Problem::new(UNSUPPORTED_VALUE, message)),
+            refusal: refusal.map(|message| ConditionFailure::new(UNSUPPORTED_VALUE, message)),
             unresolved,
             ..listener
         }
     }
 
     /// `other` has the same port.
-    fn conflict_with(&self, other: &Listener) -> Option<Problem> {
+    fn conflict_with(&self, other: &Listener) -> Option<ConditionFailure> {
         let (reason, cause) = match (other.row.mode == Mode::Http) == (self.row.mode == Mode::Http) {
             _ if self.refusal.is_some() || other.refusal.is_some() => return None,
             false => ("ProtocolConflict", "and only one of them has TLS"),
             true if other.row.host == self.row.host => ("HostnameConflict", "with the same hostname"),
             true => return None,
         };
-        Some(Problem::new(reason, format!("the listener {} has the port {} too, {cause}", other.name, self.port)))
+        Some(ConditionFailure::new(
+            reason,
+            format!("the listener {} has the port {} too, {cause}", other.name, self.port),
+        ))
     }
 
     fn resolve_certificates<'a>(
         &mut self,
-        work: &mut Work<'a>,
+        context: &mut GatewayApiContext<'a>,
         gateway: &'a Source,
         spec: &ListenerSpec,
         is_shared: bool,
     ) {
         let mut problem = None;
         for reference in &spec.tls.certificate_refs {
-            match work.certificate(gateway, reference) {
+            match context.certificate(gateway, reference) {
                 Ok(name) if self.row.certificates.contains(&name) => {}
                 Ok(name) => self.row.certificates.push(name),
                 Err(new) => problem = problem.or(Some(new)),
@@ -253,7 +259,7 @@ impl Listener {
         if spec.tls.certificate_refs.is_empty() && !gets_one_from_cluster {
             let message = "name a Secret in tls.certificateRefs. Only the port 443 of a Gateway in the setting \
                            shared-gateways gets certificates from the cluster";
-            problem = Some(Problem::new(INVALID_CERTIFICATE, message.to_owned()));
+            problem = Some(ConditionFailure::new(INVALID_CERTIFICATE, message.to_owned()));
         }
 
         self.lacks_certificate = self.row.certificates.is_empty() && !gets_one_from_cluster;
@@ -299,7 +305,7 @@ fn mark_conflicts(listeners: &mut [Listener]) {
         let others = listeners.iter().filter(|other| !std::ptr::eq(*other, own));
         others.filter(|other| other.port == own.port).find_map(|other| own.conflict_with(other))
     };
-    let conflicts: Vec<Option<Problem>> = listeners.iter().map(conflict_of).collect();
+    let conflicts: Vec<Option<ConditionFailure>> = listeners.iter().map(conflict_of).collect();
     for (listener, conflict) in listeners.iter_mut().zip(conflicts) {
         listener.refusal = listener.refusal.take().or(conflict.clone());
         listener.conflict = conflict;

@@ -20,7 +20,7 @@ const FULL_MATCH_SUFFIX: &str = ")$";
 /// The precedence of the Gateway API. The lowest rank wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    sort: Sort,
+    sort: MatchKind,
     /// For HTTP: the length of the path, and whether it has a method. For gRPC: the lengths of service and method.
     lengths: Reverse<(usize, usize)>,
     /// The numbers of headers and of parameters.
@@ -29,7 +29,7 @@ pub(super) struct Rank {
 
 /// The Gateway API leaves the place of patterns open. After the prefixes, the prefix `/` would hide them all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Sort {
+enum MatchKind {
     Grpc,
     Exact,
     Pattern,
@@ -52,8 +52,10 @@ impl Match {
             query: values(&spec.query_params, str::to_owned)?,
         };
         let (sort, path, lengths) = match &spec.method {
-            Some(MethodSpec::Grpc(call)) => (Sort::Grpc, grpc_path(call)?, (call.service.len(), call.method.len())),
-            None if conditions.is_grpc => (Sort::Grpc, PathMatch::default(), (0, 0)),
+            Some(MethodSpec::Grpc(call)) => {
+                (MatchKind::Grpc, grpc_path(call)?, (call.service.len(), call.method.len()))
+            }
+            None if conditions.is_grpc => (MatchKind::Grpc, PathMatch::default(), (0, 0)),
             method => {
                 if let Some(MethodSpec::Http(method)) = method {
                     conditions.method = Some(method.clone());
@@ -121,17 +123,19 @@ fn values(specs: &[ValueSpec], spelling: fn(&str) -> String) -> Result<Vec<(Stri
     Ok(tests)
 }
 
-fn http_path(spec: Option<&ValueSpec>) -> Result<(Sort, PathMatch, usize), String> {
+fn http_path(spec: Option<&ValueSpec>) -> Result<(MatchKind, PathMatch, usize), String> {
     let (path_type, written) = spec.map_or(("", "/"), |spec| (spec.r#type.as_str(), spec.value.as_str()));
     if path_type == PATTERN {
-        return Ok((Sort::Pattern, PathMatch::Pattern(whole(written)), written.len()));
+        return Ok((MatchKind::Pattern, PathMatch::Pattern(whole(written)), written.len()));
     }
 
     let encoded = text::percent_encoded(written, b"");
     let path = normalise(&encoded).map_err(|bad| format!("found {}: {}", quoted(written), bad.text()))?;
     match path_type {
-        "Exact" => Ok((Sort::Exact, PathMatch::Exact(path.to_string()), path.len())),
-        "" | "PathPrefix" => Ok((Sort::Prefix, PathMatch::Prefix(path.to_string()), path.trim_end_matches('/').len())),
+        "Exact" => Ok((MatchKind::Exact, PathMatch::Exact(path.to_string()), path.len())),
+        "" | "PathPrefix" => {
+            Ok((MatchKind::Prefix, PathMatch::Prefix(path.to_string()), path.trim_end_matches('/').len()))
+        }
         other => Err(unknown_type(other)),
     }
 }

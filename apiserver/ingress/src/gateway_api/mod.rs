@@ -14,6 +14,7 @@
 //! | [`service`] | the Service and the EndpointSlice that give a Gateway its address |
 //! | [`status`] | the stored form of conditions |
 
+mod context;
 mod filters;
 pub mod inner_ports;
 mod listeners;
@@ -24,10 +25,10 @@ mod rules;
 pub mod service;
 mod size;
 pub mod status;
-mod work;
 
 use std::collections::{BTreeMap, HashMap};
 
+use context::GatewayApiContext;
 use inner_ports::InnerPorts;
 pub use listeners::Gateway;
 use minipod_routing::{
@@ -37,8 +38,7 @@ use minipod_routing::{
 };
 pub use objects::ApiObject;
 use objects::{ParentRef, Spec};
-use status::{Condition, Problem};
-use work::Work;
+use status::{Condition, ConditionFailure};
 
 use crate::{
     key_pair::encode,
@@ -79,7 +79,7 @@ pub fn decide<'a>(
     inputs: &GatewayApiInputs<'a>,
     objects: &'a mut dyn ReferencedObjects,
 ) -> (GatewayApiOutcome, SiteDecision) {
-    let mut work = Work::new(inputs, objects);
+    let mut context = GatewayApiContext::new(inputs, objects);
     let mut outcome = GatewayApiOutcome::default();
     for object in inputs.objects {
         if let Spec::Class(class) = &object.spec
@@ -95,21 +95,21 @@ pub fn decide<'a>(
             && outcome.classes.get(&spec.gateway_class_name).is_some_and(|class| class.is_true)
         {
             let is_shared = inputs.settings.shared_gateways.contains(&object.source.key());
-            outcome.gateways.insert(object.source.clone(), Gateway::check(&mut work, object, spec, is_shared));
+            outcome.gateways.insert(object.source.clone(), Gateway::check(&mut context, object, spec, is_shared));
         }
     }
 
     let mut sites = parents::Sites::default();
     for object in inputs.objects {
         if let Spec::Route(route) = &object.spec {
-            let parents = parents::attach(&mut work, object, route, &mut outcome, &mut sites);
+            let parents = parents::attach(&mut context, object, route, &mut outcome, &mut sites);
             if !parents.is_empty() {
                 outcome.routes.insert(object.source.clone(), parents);
             }
         }
     }
 
-    let mut decision = work.decision;
+    let mut decision = context.decision;
     decision.rows.extend(sites.into_rows());
     (outcome, decision)
 }
@@ -120,8 +120,9 @@ impl GatewayApiOutcome {
         for (route, parents) in &mut self.routes {
             let notes = notes.get(&route.to_string()).into_iter().flatten();
             let refusals = notes.filter(|note| note.host.is_some() && note.reason != HOST_PENDING);
-            let refusals: Vec<Problem> = refusals.map(|note| Problem::new(note.reason, note.message.clone())).collect();
-            let problem = Problem::joined(&refusals);
+            let refusals: Vec<ConditionFailure> =
+                refusals.map(|note| ConditionFailure::new(note.reason, note.message.clone())).collect();
+            let problem = ConditionFailure::joined(&refusals);
             for (parent, conditions) in parents {
                 conditions.retain(|condition| condition.r#type != status::HAS_HOSTS);
                 let gateway = parent.gateway(&route.namespace).and_then(|source| self.gateways.get(&source));

@@ -11,12 +11,12 @@ use minipod_routing::{
 
 use super::{
     GatewayApiOutcome,
+    context::GatewayApiContext,
     listeners::{Gateway, Listener, Namespaces},
     matches::Rank,
     objects::{ApiObject, ParentRef, RouteSpec},
     rules::Rules,
-    status::{ACCEPTED, Condition, PARTIALLY_INVALID, Problem, RESOLVED_REFS, UNSUPPORTED_VALUE},
-    work::Work,
+    status::{ACCEPTED, Condition, ConditionFailure, PARTIALLY_INVALID, RESOLVED_REFS, UNSUPPORTED_VALUE},
 };
 use crate::{
     key_pair::{EncodedRow, encode},
@@ -41,24 +41,24 @@ impl Sites {
 }
 
 /// The position of a listener in its Gateway.
-type Place = (Source, usize);
+type ListenerPosition = (Source, usize);
 
 /// Returns the conditions of the route for each parent that is a Gateway of `outcome`.
 pub(super) fn attach<'a>(
-    work: &mut Work<'a>,
+    context: &mut GatewayApiContext<'a>,
     object: &'a ApiObject,
     spec: &RouteSpec,
     outcome: &mut GatewayApiOutcome,
     sites: &mut Sites,
 ) -> Vec<(ParentRef, Vec<Condition>)> {
     let source = &object.source;
-    let mut places: BTreeSet<Place> = BTreeSet::new();
-    let mut parents: Vec<(&ParentRef, Option<Problem>)> = Vec::new();
+    let mut places: BTreeSet<ListenerPosition> = BTreeSet::new();
+    let mut parents: Vec<(&ParentRef, Option<ConditionFailure>)> = Vec::new();
     for parent in &spec.parent_refs {
         let Some(gateway) = parent.gateway(&source.namespace).and_then(|it| outcome.gateways.get(&it)) else {
             continue;
         };
-        let found = listeners_for(work, source, spec, parent, gateway);
+        let found = listeners_for(context, source, spec, parent, gateway);
         places.extend(found.iter().flatten().map(|index| (gateway.source.clone(), *index)));
         parents.push((parent, found.err()));
     }
@@ -67,13 +67,15 @@ pub(super) fn attach<'a>(
         return Vec::new();
     }
 
-    let listener_at = |(gateway, index): &Place| &outcome.gateways[gateway].listeners[*index];
+    let listener_at = |(gateway, index): &ListenerPosition| &outcome.gateways[gateway].listeners[*index];
     let wanted = || places.iter().map(listener_at).flat_map(|it| hosts_at(spec, it).map(move |host| (it, host)));
-    let (mut rules, refusal) = match (!places.is_empty()).then(|| Rules::read(work, source, spec, wanted().count())) {
+    let (mut rules, refusal) = match (!places.is_empty()).then(|| Rules::read(context, source, spec, wanted().count()))
+    {
         Some(Ok(rules)) => (rules, None),
         other => {
-            let too_large = |limit| Problem::new(UNSUPPORTED_VALUE, format!("the route is too large: {limit}"));
-            (Rules::unused(work, source, spec), other.and_then(Result::err).map(too_large))
+            let too_large =
+                |limit| ConditionFailure::new(UNSUPPORTED_VALUE, format!("the route is too large: {limit}"));
+            (Rules::unused(context, source, spec), other.and_then(Result::err).map(too_large))
         }
     };
 
@@ -81,7 +83,7 @@ pub(super) fn attach<'a>(
         let bytes = rules.bytes();
         for (listener, host) in wanted() {
             // Other teams can fill a site. The route must still work in its other sites.
-            match work.budget.take_of_site(&format!("{}/{host}", listener.row.name), bytes) {
+            match context.budget.take_of_site(&format!("{}/{host}", listener.row.name), bytes) {
                 Ok(()) => {
                     sites.0.entry((listener.row.name.clone(), host.to_owned())).or_default().extend(rules.routes())
                 }
@@ -93,7 +95,7 @@ pub(super) fn attach<'a>(
         }
 
         for backend in &rules.backends {
-            work.decision.use_backend(&source.to_string(), backend);
+            context.decision.use_backend(&source.to_string(), backend);
         }
         for place in &places {
             let wanted = shared_hosts(source, spec, &outcome.gateways[&place.0], listener_at(place));
@@ -101,14 +103,14 @@ pub(super) fn attach<'a>(
         }
     }
 
-    let each_unsupported: Vec<Problem> =
-        rules.unsupported.iter().map(|it| Problem::new(UNSUPPORTED_VALUE, it.clone())).collect();
-    let notes = work.notes(source);
+    let each_unsupported: Vec<ConditionFailure> =
+        rules.unsupported.iter().map(|it| ConditionFailure::new(UNSUPPORTED_VALUE, it.clone())).collect();
+    let notes = context.notes(source);
     let of_parents = parents.iter().filter_map(|(_, problem)| problem.as_ref());
     notes.extend(of_parents.chain(&refusal).chain(&each_unsupported).map(|problem| problem.note(Stage::Route, "")));
     notes.extend(rules.unresolved.iter().map(|problem| problem.note(Stage::Service, "")));
 
-    let unsupported = Problem::joined(&each_unsupported);
+    let unsupported = ConditionFailure::joined(&each_unsupported);
     let refusal = refusal.or(unsupported.clone().filter(|_| !rules.has_valid_rule()));
     for (gateway, index) in places.iter().filter(|_| refusal.is_none()) {
         if let Some(gateway) = outcome.gateways.get_mut(gateway) {
@@ -116,7 +118,7 @@ pub(super) fn attach<'a>(
         }
     }
 
-    let with_conditions = |(parent, problem): (&ParentRef, Option<Problem>)| {
+    let with_conditions = |(parent, problem): (&ParentRef, Option<ConditionFailure>)| {
         let accepted = Condition::of(ACCEPTED, problem.or(refusal.clone()));
         let partly = unsupported.clone().filter(|_| accepted.is_true).map(|problem| Condition {
             is_true: true,
@@ -124,7 +126,7 @@ pub(super) fn attach<'a>(
             message: format!("Dropped Rule: {}", problem.message),
             ..Condition::of(PARTIALLY_INVALID, Some(problem))
         });
-        let resolved = Condition::of(RESOLVED_REFS, Problem::joined(&rules.unresolved));
+        let resolved = Condition::of(RESOLVED_REFS, ConditionFailure::joined(&rules.unresolved));
         (parent.clone(), [accepted, resolved].into_iter().chain(partly).collect())
     };
     parents.into_iter().map(with_conditions).collect()
@@ -132,12 +134,12 @@ pub(super) fn attach<'a>(
 
 /// The positions of the listeners that take the route.
 fn listeners_for<'a>(
-    work: &mut Work<'a>,
+    context: &mut GatewayApiContext<'a>,
     route: &'a Source,
     spec: &RouteSpec,
     parent: &ParentRef,
     gateway: &Gateway,
-) -> Result<Vec<usize>, Problem> {
+) -> Result<Vec<usize>, ConditionFailure> {
     let key = gateway.source.key();
     let mut found: Vec<(usize, &Listener)> = gateway.listeners.iter().enumerate().collect();
     found.retain(|(_, listener)| {
@@ -146,7 +148,7 @@ fn listeners_for<'a>(
     });
     if found.is_empty() {
         let message = format!("the Gateway {key} has no listener with the sectionName and the port of this parentRef");
-        return Err(Problem::new("NoMatchingParent", message));
+        return Err(ConditionFailure::new("NoMatchingParent", message));
     }
 
     found.retain(|(_, listener)| {
@@ -154,7 +156,7 @@ fn listeners_for<'a>(
             && match &listener.namespaces {
                 Namespaces::Same => route.namespace == gateway.source.namespace,
                 Namespaces::All => true,
-                Namespaces::Selected(selector) => selector.matches(work.labels(&route.namespace)),
+                Namespaces::Selected(selector) => selector.matches(context.labels(&route.namespace)),
             }
     });
 
@@ -165,13 +167,13 @@ fn listeners_for<'a>(
             "the listeners of the Gateway {key} take no {kind} of the namespace {namespace}: check their protocol and \
              their allowedRoutes"
         );
-        return Err(Problem::new("NotAllowedByListeners", message));
+        return Err(ConditionFailure::new("NotAllowedByListeners", message));
     }
 
     found.retain(|(_, listener)| hosts_at(spec, listener).next().is_some());
     if found.is_empty() {
         let message = format!("none of the route's hostnames fits the hostname of a listener of the Gateway {key}");
-        return Err(Problem::new("NoMatchingListenerHostname", message));
+        return Err(ConditionFailure::new("NoMatchingListenerHostname", message));
     }
     Ok(found.into_iter().map(|(index, _)| index).collect())
 }

@@ -10,11 +10,11 @@ use minipod_routing::{
 };
 
 use super::{
-    filters::{Filters, Unusable},
+    context::GatewayApiContext,
+    filters::{FilterError, Filters},
     matches::{self, Match, Rank},
     objects::{MatchSpec, RouteSpec, RuleSpec},
-    status::Problem,
-    work::Work,
+    status::ConditionFailure,
 };
 use crate::{endpoints::BackendRef, sites::ReachedLimit, text::quoted};
 
@@ -27,7 +27,7 @@ pub(super) struct Rules {
     routes: Vec<Ranked>,
     pub backends: Vec<BackendRef>,
     /// The references that lead nowhere.
-    pub unresolved: Vec<Problem>,
+    pub unresolved: Vec<ConditionFailure>,
     /// The things that the gateway cannot do.
     pub unsupported: Vec<String>,
 }
@@ -48,22 +48,27 @@ fn failure(source: &Source, cause: &str) -> Action {
 
 impl Rules {
     /// The rules of a route for this number of sites.
-    pub fn read(work: &mut Work<'_>, source: &Source, spec: &RouteSpec, sites: usize) -> Result<Rules, ReachedLimit> {
-        work.budget.take_of_namespace(&source.namespace, sites.saturating_mul(SITE_NAME_BYTES + spec.bytes), 0)?;
+    pub fn read(
+        context: &mut GatewayApiContext<'_>,
+        source: &Source,
+        spec: &RouteSpec,
+        sites: usize,
+    ) -> Result<Rules, ReachedLimit> {
+        context.budget.take_of_namespace(&source.namespace, sites.saturating_mul(SITE_NAME_BYTES + spec.bytes), 0)?;
         let mut rules = Rules::default();
         for (index, rule) in spec.rules.iter().enumerate() {
-            rules.add(work, source, rule, index);
+            rules.add(context, source, rule, index);
         }
         let patterns = rules.routes.iter().flat_map(|it| matches::patterns(&it.route)).count();
-        work.budget.take_of_namespace(&source.namespace, 0, patterns * sites)?;
+        context.budget.take_of_namespace(&source.namespace, 0, patterns * sites)?;
         rules.drop_invalid_patterns(spec);
         Ok(rules)
     }
 
     /// Only the references of a route that gets no requests.
-    pub fn unused(work: &mut Work<'_>, source: &Source, spec: &RouteSpec) -> Rules {
+    pub fn unused(context: &mut GatewayApiContext<'_>, source: &Source, spec: &RouteSpec) -> Rules {
         let backends = spec.rules.iter().flat_map(|rule| &rule.backend_refs);
-        Rules { unresolved: backends.filter_map(|it| work.backend(source, it).err()).collect(), ..Rules::default() }
+        Rules { unresolved: backends.filter_map(|it| context.backend(source, it).err()).collect(), ..Rules::default() }
     }
 
     /// The bytes that the routes take in one site.
@@ -95,7 +100,7 @@ impl Rules {
         });
     }
 
-    fn add(&mut self, work: &mut Work<'_>, source: &Source, rule: &RuleSpec, index: usize) {
+    fn add(&mut self, context: &mut GatewayApiContext<'_>, source: &Source, rule: &RuleSpec, index: usize) {
         let everything = [MatchSpec::default()];
         let mut matches = Vec::new();
         for spec in if rule.matches.is_empty() { &everything[..] } else { &rule.matches } {
@@ -108,15 +113,15 @@ impl Rules {
         let prefix = if let [only] = &matches[..] { only.prefix_segments() } else { None };
         let filters = Filters::of_rule(rule, prefix);
         let cors = filters.as_ref().ok().and_then(|filters| filters.cors.clone());
-        let (action, is_valid) = match filters.and_then(|filters| self.action(work, source, rule, &filters)) {
+        let (action, is_valid) = match filters.and_then(|filters| self.action(context, source, rule, &filters)) {
             Ok(action) => (action, true),
-            Err(Unusable::Value(why)) => {
+            Err(FilterError::Value(why)) => {
                 self.unsupported.push(format!("spec.rules[{index}]: {why}"));
                 (failure(source, &why), false)
             }
-            Err(Unusable::Extension) => {
+            Err(FilterError::Extension) => {
                 let why = "the gateway has no filters of the type ExtensionRef";
-                self.unresolved.push(Problem::new("InvalidKind", format!("spec.rules[{index}]: {why}")));
+                self.unresolved.push(ConditionFailure::new("InvalidKind", format!("spec.rules[{index}]: {why}")));
                 (failure(source, why), true)
             }
         };
@@ -128,15 +133,15 @@ impl Rules {
 
     fn action(
         &mut self,
-        work: &mut Work<'_>,
+        context: &mut GatewayApiContext<'_>,
         source: &Source,
         rule: &RuleSpec,
         filters: &Filters,
-    ) -> Result<Action, Unusable> {
+    ) -> Result<Action, FilterError> {
         let mut shares = Vec::new();
         for spec in &rule.backend_refs {
             let own = filters.with_those_of_backend(&spec.filters)?;
-            let action = match work.backend(source, spec) {
+            let action = match context.backend(source, spec) {
                 Ok((backend, stated)) => {
                     let protocol = match stated {
                         Protocol::Https if source.kind == ApiKind::GrpcRoute => Protocol::H2,

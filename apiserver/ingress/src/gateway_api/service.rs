@@ -17,7 +17,7 @@ use serde_json::json;
 use super::{
     Gateway,
     inner_ports::{InnerPorts, MAX_PORTS},
-    status::Problem,
+    status::ConditionFailure,
 };
 
 /// The label of both objects. Its value is the Gateway's name, if that fits into a label.
@@ -35,13 +35,13 @@ const NOT_ASSIGNED: &str = "AddressNotAssigned";
 
 /// The source of addresses for LoadBalancers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Balancer {
+pub enum LoadBalancerProvider {
     /// None: a LoadBalancer would take the nodes' ports, so a Gateway gets a cluster IP.
     Absent,
     /// The cluster's pool.
     Pool,
     /// Another controller, such as MetalLB or that of a cloud.
-    Foreign,
+    ThirdParty,
 }
 
 /// The gateway of one node.
@@ -59,7 +59,7 @@ pub struct Cluster<'a> {
     /// The stored records.
     pub inner_ports: &'a InnerPorts,
     /// The source of addresses.
-    pub balancer: Balancer,
+    pub balancer: LoadBalancerProvider,
     /// The gateways of the nodes.
     pub gateways: &'a [NodeGateway<'a>],
     /// The addresses at which the Ingresses are served.
@@ -73,7 +73,7 @@ pub struct GatewayServicePlan {
     /// The same for the EndpointSlice.
     pub slice: Option<Document>,
     /// The addresses, or why the Gateway has none that works.
-    pub addresses: Result<Vec<String>, Problem>,
+    pub addresses: Result<Vec<String>, ConditionFailure>,
 }
 
 /// The name of a Gateway's Service and EndpointSlice.
@@ -121,13 +121,15 @@ impl Gateway {
         if service.into_iter().chain(slice).any(|stored| !belongs_to(stored.meta(), &self.uid)) {
             let message =
                 format!("a Service or an EndpointSlice {name} exists already: delete it, or rename the Gateway");
-            return without_writes(Problem::new(NOT_ASSIGNED, message));
+            return without_writes(ConditionFailure::new(NOT_ASSIGNED, message));
         }
         let with_inner = |number: u16| Some((number, cluster.inner_ports.get(&self.uid, number)?));
         let Some(ports) = self.ports().iter().map(|port| with_inner(port.number)).collect::<Option<Vec<_>>>() else {
             return without_writes(match cluster.inner_ports.is_full() {
-                true => Problem::new("NoResources", format!("all Gateways may have {MAX_PORTS} ports together")),
-                false => Problem::pending("the API server has not stored the Gateway's ports yet"),
+                true => {
+                    ConditionFailure::new("NoResources", format!("all Gateways may have {MAX_PORTS} ports together"))
+                }
+                false => ConditionFailure::pending("the API server has not stored the Gateway's ports yet"),
             });
         };
         let stored = service.map(Service::of_document).unwrap_or_default();
@@ -135,12 +137,12 @@ impl Gateway {
         let spec = self.spec(cluster.balancer, &ports, &stored.spec);
         let wanted_slice = wanted_slice(&ports, cluster.gateways);
         let addresses = if !cluster.gateways.iter().any(|gateway| gateway.is_ready) {
-            Err(Problem::pending("no ready node runs a gateway yet"))
+            Err(ConditionFailure::pending("no ready node runs a gateway yet"))
         } else if stored.spec.r#type != spec.r#type
             || stored.spec.ports != spec.ports
             || stored_slice.endpoints.is_empty()
         {
-            Err(Problem::pending(&format!(
+            Err(ConditionFailure::pending(&format!(
                 "the Service {name} is not written yet. The Gateway's events have the errors"
             )))
         } else {
@@ -163,10 +165,10 @@ impl Gateway {
     }
 
     /// The stored spec with the fields that the gateway sets.
-    fn spec(&self, balancer: Balancer, ports: &[(u16, u16)], stored: &ServiceSpec) -> ServiceSpec {
+    fn spec(&self, balancer: LoadBalancerProvider, ports: &[(u16, u16)], stored: &ServiceSpec) -> ServiceSpec {
         // A shared Gateway has the addresses of the Ingresses, and would waste one of the pool.
-        let is_balanced = balancer != Balancer::Absent && !self.is_shared;
-        let has_node_ports = is_balanced && balancer == Balancer::Foreign;
+        let is_balanced = balancer != LoadBalancerProvider::Absent && !self.is_shared;
+        let has_node_ports = is_balanced && balancer == LoadBalancerProvider::ThirdParty;
         let port = |&(number, inner): &(u16, u16)| {
             let present = stored.ports.iter().find(|port| port.port == i64::from(number));
             ServicePort {
@@ -194,7 +196,7 @@ impl Gateway {
         }
     }
 
-    fn addresses(&self, cluster: &Cluster<'_>, stored: &Service, name: &str) -> Result<Vec<String>, Problem> {
+    fn addresses(&self, cluster: &Cluster<'_>, stored: &Service, name: &str) -> Result<Vec<String>, ConditionFailure> {
         let addresses: Vec<String> = if self.is_shared && !cluster.shared_addresses.is_empty() {
             cluster.shared_addresses.iter().map(|address| (*address).to_owned()).collect()
         } else if stored.spec.r#type == ServiceType::LoadBalancer {
@@ -209,21 +211,21 @@ impl Gateway {
         };
         let cause = match (cluster.balancer, stored.status.conditions.iter().find(|it| it.status == "True")) {
             _ if self.is_shared => "a shared Gateway has the addresses of the Ingresses",
-            (Balancer::Absent, _) => {
+            (LoadBalancerProvider::Absent, _) => {
                 "the cluster has no pool. An administrator can set one: minictl address set --pool"
             }
             (_, Some(conflict)) => &conflict.message,
-            (Balancer::Pool, None) => "the pool has not given it yet",
-            (Balancer::Foreign, None) => "the controller for LoadBalancers has not given it yet",
+            (LoadBalancerProvider::Pool, None) => "the pool has not given it yet",
+            (LoadBalancerProvider::ThirdParty, None) => "the controller for LoadBalancers has not given it yet",
         };
 
         match self.address.map(|wanted| wanted.to_string()) {
             Some(wanted) if !addresses.contains(&wanted) => {
                 let message = format!("the Gateway does not get {wanted}: {cause}");
-                Err(Problem::new("AddressNotUsable", message))
+                Err(ConditionFailure::new("AddressNotUsable", message))
             }
             _ if addresses.is_empty() => {
-                Err(Problem::new(NOT_ASSIGNED, format!("the Service {name} has no address: {cause}")))
+                Err(ConditionFailure::new(NOT_ASSIGNED, format!("the Service {name} has no address: {cause}")))
             }
             _ => Ok(addresses),
         }

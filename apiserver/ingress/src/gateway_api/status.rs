@@ -74,31 +74,31 @@ const FEATURES: &[&str] = &[
 
 /// Why a condition does not hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Problem {
+pub struct ConditionFailure {
     /// One of the Gateway API's reasons.
     pub reason: &'static str,
     /// The fault and its remedy.
     pub message: String,
 }
 
-impl Problem {
-    pub(super) fn new(reason: &'static str, message: String) -> Problem {
-        Problem { reason, message }
+impl ConditionFailure {
+    pub(super) fn new(reason: &'static str, message: String) -> ConditionFailure {
+        ConditionFailure { reason, message }
     }
 
     /// One problem with the reason of the first, and the first messages.
-    pub(super) fn joined(all: &[Problem]) -> Option<Problem> {
+    pub(super) fn joined(all: &[ConditionFailure]) -> Option<ConditionFailure> {
         let mut messages: Vec<&str> = Vec::new();
         for problem in all {
             if messages.len() < MESSAGES && !messages.contains(&problem.message.as_str()) {
                 messages.push(&problem.message);
             }
         }
-        Some(Problem::new(all.first()?.reason, messages.join("; ")))
+        Some(ConditionFailure::new(all.first()?.reason, messages.join("; ")))
     }
 
-    pub(super) fn pending(message: &str) -> Problem {
-        Problem::new("Pending", message.to_owned())
+    pub(super) fn pending(message: &str) -> ConditionFailure {
+        ConditionFailure::new("Pending", message.to_owned())
     }
 
     pub(super) fn note(&self, stage: Stage, subject: &str) -> Note {
@@ -116,14 +116,14 @@ pub(super) struct Condition {
 
 impl Condition {
     /// A condition that holds unless it has a problem.
-    pub fn of(r#type: &'static str, problem: Option<Problem>) -> Condition {
+    pub fn of(r#type: &'static str, problem: Option<ConditionFailure>) -> Condition {
         let is_true = problem.is_none();
-        let Problem { reason, message } = problem.unwrap_or(Problem::new(r#type, String::new()));
+        let ConditionFailure { reason, message } = problem.unwrap_or(ConditionFailure::new(r#type, String::new()));
         Condition { r#type, is_true, reason, message }
     }
 
-    fn problem(&self) -> Option<Problem> {
-        (!self.is_true).then(|| Problem::new("Invalid", self.message.clone()))
+    fn problem(&self) -> Option<ConditionFailure> {
+        (!self.is_true).then(|| ConditionFailure::new("Invalid", self.message.clone()))
     }
 }
 
@@ -256,7 +256,7 @@ impl GatewayApiStatus {
         &self,
         object: &ApiObject,
         gateway: &Gateway,
-        addresses: Result<Vec<String>, Problem>,
+        addresses: Result<Vec<String>, ConditionFailure>,
         now: &str,
     ) -> GatewayApiStatus {
         let stamp = Stamp { generation: object.generation, now };
@@ -274,7 +274,7 @@ impl GatewayApiStatus {
         };
         let listeners = gateway.listeners.iter().map(of_listener).collect();
         let is_idle = gateway.listeners.iter().all(|listener| defect(listener).is_some());
-        let problem = problem.or(is_idle.then(|| Problem::new("Invalid", "no listener works".to_owned())));
+        let problem = problem.or(is_idle.then(|| ConditionFailure::new("Invalid", "no listener works".to_owned())));
         let mut conditions = vec![gateway.accepted.clone(), Condition::of(PROGRAMMED, problem)];
         conditions.extend(gateway.ignored_ranges.clone().map(|problem| Condition::of(LIMITS_CLIENTS, Some(problem))));
 
@@ -302,21 +302,22 @@ impl GatewayApiStatus {
     pub fn without_class(&self, object: &ApiObject, now: &str) -> GatewayApiStatus {
         let message =
             format!("the GatewayClass {} does not exist, or is not accepted", object.class().unwrap_or_default());
-        let conditions = [ACCEPTED, PROGRAMMED].map(|name| Condition::of(name, Some(Problem::pending(&message))));
+        let conditions =
+            [ACCEPTED, PROGRAMMED].map(|name| Condition::of(name, Some(ConditionFailure::pending(&message))));
         let conditions = Stamp { generation: object.generation, now }.conditions(&conditions, &self.conditions);
         GatewayApiStatus { conditions, ..GatewayApiStatus::default() }
     }
 }
 
 /// Why a listener serves no client.
-fn defect(listener: &Listener) -> Option<&Problem> {
+fn defect(listener: &Listener) -> Option<&ConditionFailure> {
     listener.refusal.as_ref().or(listener.unresolved.as_ref().filter(|_| listener.lacks_certificate))
 }
 
-fn listener_conditions(listener: &Listener, of_gateway: Option<&Problem>) -> [Condition; 4] {
-    let invalid = defect(listener).map(|problem| Problem::new("Invalid", problem.message.clone()));
-    let waiting = of_gateway.map(|problem| Problem::pending(&problem.message));
-    let conflict = listener.conflict.clone().unwrap_or(Problem::new("NoConflicts", String::new()));
+fn listener_conditions(listener: &Listener, of_gateway: Option<&ConditionFailure>) -> [Condition; 4] {
+    let invalid = defect(listener).map(|problem| ConditionFailure::new("Invalid", problem.message.clone()));
+    let waiting = of_gateway.map(|problem| ConditionFailure::pending(&problem.message));
+    let conflict = listener.conflict.clone().unwrap_or(ConditionFailure::new("NoConflicts", String::new()));
     [
         Condition::of(ACCEPTED, listener.refusal.clone()),
         Condition::of(PROGRAMMED, invalid.or(waiting)),

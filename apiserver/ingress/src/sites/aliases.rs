@@ -5,7 +5,7 @@ use minipod_routing::{
     table::Site,
 };
 
-use super::work::{Draft, Work};
+use super::context::{SiteContext, SiteDraft};
 use crate::{
     ingress::{Alias, Ingress},
     note::{Note, Stage},
@@ -13,21 +13,27 @@ use crate::{
 };
 
 /// The site of a host with aliases. Its size is measured once, so that an alias above the limit costs no time.
-pub(super) struct Main<'a> {
+pub(super) struct PrimarySite<'a> {
     site: &'a Site,
     bytes: usize,
     patterns: usize,
 }
 
-impl Main<'_> {
-    pub(super) fn of(site: &Site) -> Main<'_> {
+impl PrimarySite<'_> {
+    pub(super) fn of(site: &Site) -> PrimarySite<'_> {
         let patterns = site.routes.iter().filter(|route| matches!(route.path, PathMatch::Pattern(_))).count();
-        Main { site, bytes: json_bytes(site), patterns }
+        PrimarySite { site, bytes: json_bytes(site), patterns }
     }
 }
 
 /// The site of an alias, without its certificate.
-pub(super) fn site<'a>(work: &mut Work<'a>, ingress: &'a Ingress, name: &str, alias: &Alias, main: &Main<'_>) -> Site {
+pub(super) fn site<'a>(
+    context: &mut SiteContext<'a>,
+    ingress: &'a Ingress,
+    name: &str,
+    alias: &Alias,
+    main: &PrimarySite<'_>,
+) -> Site {
     let empty = Site { host: name.to_owned(), ..Site::default() };
     let redirect = alias.redirects.then(|| {
         let action = Action::Redirect { status: 308, location: format!("$scheme://{}$request_uri", alias.host) };
@@ -40,21 +46,26 @@ pub(super) fn site<'a>(work: &mut Work<'a>, ingress: &'a Ingress, name: &str, al
     });
     let (site, bytes, patterns) =
         redirect.as_ref().map_or((main.site, main.bytes, main.patterns), |site| (site, json_bytes(site), 0));
-    let Err(limit) = work.budget.take(&ingress.namespace, &[(name, bytes)], patterns) else {
+    let Err(limit) = context.budget.take(&ingress.namespace, &[(name, bytes)], patterns) else {
         return Site { host: empty.host, ..site.clone() };
     };
 
     let message = format!("the gateway does not serve the host {name}, because {limit}");
-    work.note(ingress, Note::fatal(Stage::Route, "LimitReached", message).at_host(name));
+    context.note(ingress, Note::fatal(Stage::Route, "LimitReached", message).at_host(name));
     empty
 }
 
 /// The draft that chooses the certificate of an alias. Without a Secret of its own, it takes its host's if that fits.
-pub(super) fn draft<'a>(work: &mut Work<'a>, ingress: &'a Ingress, name: &str, alias: &'a Alias) -> Draft<'a> {
+pub(super) fn draft<'a>(
+    context: &mut SiteContext<'a>,
+    ingress: &'a Ingress,
+    name: &str,
+    alias: &'a Alias,
+) -> SiteDraft<'a> {
     let of_host = ingress.hosts.get(&alias.host).filter(|rules| {
-        let pair = rules.secret.as_ref().and_then(|secret| work.objects.key_pair(secret));
+        let pair = rules.secret.as_ref().and_then(|secret| context.objects.key_pair(secret));
         alias.tls.secret.is_none()
             && pair.is_some_and(|pair| Result::as_ref(&pair).is_ok_and(|pair| pair.leaf.covers(name)))
     });
-    Draft { members: vec![(ingress, of_host.unwrap_or(&alias.tls))], ..Draft::default() }
+    SiteDraft { members: vec![(ingress, of_host.unwrap_or(&alias.tls))], ..SiteDraft::default() }
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use crate::{
-    annotations::Reply,
+    annotations::SnippetAction,
     ingress::{Ingress, Rule, Target},
 };
 
@@ -29,7 +29,7 @@ pub(crate) enum ReachedLimit {
 
 /// The part of its limits that a namespace has taken.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct NamespaceSpending {
+pub struct NamespaceUsage {
     pub(crate) bytes: usize,
     pub(crate) patterns: usize,
     /// How often a limit of the namespace has refused something.
@@ -39,8 +39,8 @@ pub struct NamespaceSpending {
 #[derive(Default)]
 pub(crate) struct Budget<'a> {
     /// The spending of the other decisions for the same table.
-    pub elsewhere: Option<&'a HashMap<String, NamespaceSpending>>,
-    pub spent: HashMap<String, NamespaceSpending>,
+    pub elsewhere: Option<&'a HashMap<String, NamespaceUsage>>,
+    pub spent: HashMap<String, NamespaceUsage>,
     pub sites: HashMap<String, usize>,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Budget<'a> {
 pub(super) fn route_bytes(ingress: &Ingress, rule: &Rule) -> usize {
     let backend = match &rule.target {
         Target::Service(backend) => backend.name.len(),
-        Target::Snippet(Reply::Redirect(redirect)) => redirect.location.len(),
+        Target::Snippet(SnippetAction::Redirect(redirect)) => redirect.location.len(),
         _ => 0,
     };
     // JSON may double the path by its escapes, and a cookie repeats it.

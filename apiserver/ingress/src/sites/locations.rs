@@ -19,15 +19,15 @@ use minipod_api_types::PathType;
 use minipod_routing::route::PathMatch;
 
 use super::{
+    access_rules,
     budget::{self, ReachedLimit},
-    guards,
-    work::{Candidate, Draft, Placed, Work},
+    context::{Candidate, PlannedRoute, SiteContext, SiteDraft},
 };
 use crate::{
     annotations::awaits_write,
     ingress::{Ingress, Rule, Target},
     note::{Note, Stage},
-    paths::{PATTERN_SIGNS, Path, Rank},
+    paths::{Path, REGEX_METACHARACTERS, Rank},
     text::{describe_host, quoted},
 };
 
@@ -41,7 +41,7 @@ struct Location<'a> {
     candidate: Candidate<'a>,
     position: Position<'a>,
     /// The Ingress with an `Exact` rule of the same text. ingress-nginx then adds a slash to this one.
-    exact_rival: Option<&'a Ingress>,
+    exact_duplicate: Option<&'a Ingress>,
 }
 
 impl<'a> Location<'a> {
@@ -51,14 +51,14 @@ impl<'a> Location<'a> {
         match rule.text.as_str() {
             _ if self.position.1 == REPEATED => None,
             "" | "/" => (rule.path.rank > Rank::Exact).then_some(rule),
-            _ => Some(rule.as_pattern(self.exact_rival.is_some())),
+            _ => Some(rule.as_pattern(self.exact_duplicate.is_some())),
         }
     }
 
     /// Whether the text has the signs of a pattern, and the gateway takes them literally.
     fn is_literal(&self) -> bool {
         let rule = self.candidate.rule;
-        rule.text.contains(PATTERN_SIGNS) && (!rule.path.is_pattern() || is_text_prefix(&rule.path))
+        rule.text.contains(REGEX_METACHARACTERS) && (!rule.path.is_pattern() || is_text_prefix(&rule.path))
     }
 }
 
@@ -68,7 +68,11 @@ fn is_text_prefix(path: &Path) -> bool {
 }
 
 /// Fills `draft.placed`.
-pub(super) fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) -> Result<(), ReachedLimit> {
+pub(super) fn order_routes<'a>(
+    context: &mut SiteContext<'a>,
+    host: &str,
+    draft: &mut SiteDraft<'a>,
+) -> Result<(), ReachedLimit> {
     let Some(&(oldest, _)) = draft.members.first() else { return Ok(()) };
     let mut all = locations(&draft.candidates);
     let differs =
@@ -78,12 +82,12 @@ pub(super) fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) 
     let has_patterns = has_patterns(draft, oldest);
     if has_patterns {
         let is_new = |it: &&Location| (is_mixed || it.is_literal()) && !it.candidate.rule.path.is_pattern();
-        work.budget.take(&oldest.namespace, &[], all.iter().filter(is_new).count())?;
+        context.budget.take(&oldest.namespace, &[], all.iter().filter(is_new).count())?;
     }
 
     let mut own = all.clone();
     for location in own.iter_mut().filter(|it| it.is_literal()) {
-        read_literal(work, host, location, has_patterns);
+        read_literal(context, host, location, has_patterns);
     }
 
     // The sort is stable, and the older Ingress came first.
@@ -94,11 +98,11 @@ pub(super) fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) 
             rank => (rank, None, is_public),
         }
     });
-    drop_repeated(work, host, &mut own, is_mixed);
-    note_hidden(work, host, &own);
+    drop_repeated(context, host, &mut own, is_mixed);
+    note_hidden(context, host, &own);
     all.sort_by_key(|it| (it.position, it.candidate.ingress.internal_class.is_none()));
     draft.placed = match (is_mixed, has_patterns) {
-        (false, _) => own.iter().map(|it| Placed::of(it.candidate)).collect(),
+        (false, _) => own.iter().map(|it| PlannedRoute::of(it.candidate)).collect(),
         (true, false) => with_guards_of_prefixes(&own),
         (true, true) => with_guards_of_patterns(&own, &all, is_stored),
     };
@@ -107,7 +111,7 @@ pub(super) fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) 
     for placed in draft.placed.iter().filter(|it| it.is_added) {
         let Candidate { ingress, rule } = placed.candidate;
         let guard = placed.guarded_by.unwrap_or(ingress);
-        bytes += budget::route_bytes(ingress, rule) + guard.route_bytes + guards::object_bytes(work, guard);
+        bytes += budget::route_bytes(ingress, rule) + guard.route_bytes + access_rules::object_bytes(context, guard);
         if placed.guarded_by.is_none() {
             let message = format!(
                 "the gateway answers 503 for some paths like {} of {}, because ingress-nginx would give them the guard \
@@ -116,14 +120,14 @@ pub(super) fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) 
                 describe_host(host),
                 if is_stored { "the Ingresses of this host again, or write " } else { "" }
             );
-            work.note(ingress, Note::warning(Stage::Guard, "GuardsOverlap", message).at_host(host));
+            context.note(ingress, Note::warning(Stage::Guard, "GuardsOverlap", message).at_host(host));
         }
     }
 
-    work.budget.take(&oldest.namespace, &[(host, bytes)], 0)
+    context.budget.take(&oldest.namespace, &[(host, bytes)], 0)
 }
 
-fn has_patterns(draft: &Draft<'_>, oldest: &Ingress) -> bool {
+fn has_patterns(draft: &SiteDraft<'_>, oldest: &Ingress) -> bool {
     let mut seen = HashSet::new();
     let mut rules = draft.members.iter().flat_map(|(ingress, rules)| rules.rules.iter().map(move |it| (ingress, it)));
     let has_rule = rules.any(|(ingress, rule)| {
@@ -142,18 +146,19 @@ fn locations<'a>(candidates: &[Candidate<'a>]) -> Vec<Location<'a>> {
 
     let location = |(index, &candidate): (usize, &Candidate<'a>)| {
         let Rule { text, is_exact, .. } = candidate.rule;
-        let rival = firsts.get(&key(candidate, !is_exact)).copied();
+        let competitor = firsts.get(&key(candidate, !is_exact)).copied();
         let is_repeated = !text.is_empty() && firsts.get(&key(candidate, *is_exact)) != Some(&index);
-        let number = if is_repeated { REPEATED } else { rival.is_some_and(|rival| rival < index).into() };
+        let number =
+            if is_repeated { REPEATED } else { competitor.is_some_and(|competitor| competitor < index).into() };
         let gets_slash = !is_exact && !text.ends_with('/') && !candidate.ingress.options.makes_pattern(text);
-        let exact_rival = rival.filter(|_| gets_slash).map(|rival| candidates[rival].ingress);
-        Location { candidate, position: (Reverse((text.len(), text.as_str())), number), exact_rival }
+        let exact_duplicate = competitor.filter(|_| gets_slash).map(|competitor| candidates[competitor].ingress);
+        Location { candidate, position: (Reverse((text.len(), text.as_str())), number), exact_duplicate }
     };
     candidates.iter().enumerate().map(location).collect()
 }
 
 /// Makes a pattern of a path that looks like one, if ingress-nginx does so.
-fn read_literal(work: &mut Work<'_>, host: &str, location: &mut Location<'_>, has_patterns: bool) {
+fn read_literal(context: &mut SiteContext<'_>, host: &str, location: &mut Location<'_>, has_patterns: bool) {
     let Candidate { ingress, rule } = location.candidate;
     let path = quoted(&rule.text);
     let note = if !has_patterns {
@@ -170,11 +175,11 @@ fn read_literal(work: &mut Work<'_>, host: &str, location: &mut Location<'_>, ha
         let message = format!("the gateway does not serve the path {path}: write a valid pattern without look-around");
         Note::fatal(Stage::Route, "InvalidRule", message)
     };
-    work.note(ingress, note.at_host(host));
+    context.note(ingress, note.at_host(host));
 }
 
 /// Of two rules of a class with the same path, only the first stays.
-fn drop_repeated(work: &mut Work<'_>, host: &str, own: &mut Vec<Location<'_>>, is_mixed: bool) {
+fn drop_repeated(context: &mut SiteContext<'_>, host: &str, own: &mut Vec<Location<'_>>, is_mixed: bool) {
     let mut seen = HashSet::new();
     own.retain(|&Location { candidate: Candidate { ingress, rule }, position, .. }| {
         let has_stored_guard = ingress.options.is_stored && ingress.options.is_guarded();
@@ -186,14 +191,14 @@ fn drop_repeated(work: &mut Work<'_>, host: &str, own: &mut Vec<Location<'_>>, i
                 quoted(&rule.text),
                 describe_host(host)
             );
-            work.note(ingress, Note::warning(Stage::Route, "PathTaken", message).at_host(host));
+            context.note(ingress, Note::warning(Stage::Route, "PathTaken", message).at_host(host));
         }
         stays
     });
 }
 
 /// At a public address, the gateway passes an internal route only for one with the same test.
-fn note_hidden(work: &mut Work<'_>, host: &str, own: &[Location<'_>]) {
+fn note_hidden(context: &mut SiteContext<'_>, host: &str, own: &[Location<'_>]) {
     let mut internal = HashMap::new();
     for Candidate { ingress, rule } in own.iter().map(|it| it.candidate).filter(|it| !it.rule.text.is_empty()) {
         let key = (rule.text.trim_end_matches('/'), rule.is_exact);
@@ -202,13 +207,13 @@ fn note_hidden(work: &mut Work<'_>, host: &str, own: &[Location<'_>]) {
         } else if !rule.is_exact && internal.get(&key).is_some_and(|test| **test != rule.path.test) {
             let message =
                 format!("an internal rule hides the path {}: give both the same pathType", quoted(&rule.text));
-            work.note(ingress, Note::fatal(Stage::Route, "PathTaken", message).at_host(host));
+            context.note(ingress, Note::fatal(Stage::Route, "PathTaken", message).at_host(host));
         }
     }
 }
 
 /// `/ab` keeps the backend of `/a`, and gets the guard of the rule above `/a`.
-fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<Placed<'a>> {
+fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<PlannedRoute<'a>> {
     let mut prefixes = HashMap::new();
     for it in own.iter().filter(|it| it.candidate.rule.path.rank > Rank::Exact && it.position.1 != REPEATED) {
         prefixes.entry(it.candidate.rule.text.trim_end_matches('/')).or_insert(it.candidate.ingress);
@@ -229,14 +234,16 @@ fn with_guards_of_prefixes<'a>(own: &[Location<'a>]) -> Vec<Placed<'a>> {
         if stricter.is_some() && position.1 != REPEATED {
             placed.push(narrowed(candidate, &PathType::Prefix));
         }
-        placed.push(stricter.map_or_else(|| Placed::of(candidate), |other| behind(other, Placed::of(candidate))));
+        placed.push(
+            stricter.map_or_else(|| PlannedRoute::of(candidate), |other| behind(other, PlannedRoute::of(candidate))),
+        );
     }
 
     placed
 }
 
 /// Puts the pattern of each guarded rule before the first route that ingress-nginx tries later.
-fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_stored: bool) -> Vec<Placed<'a>> {
+fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_stored: bool) -> Vec<PlannedRoute<'a>> {
     let mut guarded = all.iter().filter(|it| it.candidate.ingress.options.is_guarded()).peekable();
     let mut placed = Vec::new();
     for next in own.iter().map(Some).chain([None]) {
@@ -245,7 +252,7 @@ fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_st
         };
         while let Some(location) = guarded.next_if(is_due) {
             let (Some(rule), ingress) = (location.pattern(), location.candidate.ingress) else { continue };
-            let mut wide = Placed { is_added: true, ..Placed::of(Candidate { ingress, rule }) };
+            let mut wide = PlannedRoute { is_added: true, ..PlannedRoute::of(Candidate { ingress, rule }) };
 
             // An upgrade must not replace one guard by another.
             let had_requests = |it: &Location| {
@@ -255,7 +262,7 @@ fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_st
             };
 
             // Nor must it show more of a backend, such as `/a-private` for `/a`, behind a mere limit.
-            let would_open = ingress.options.is_stored && ingress.options.admits_strangers() && !location.is_literal();
+            let would_open = ingress.options.is_stored && ingress.options.admits_anonymous() && !location.is_literal();
             if would_open || (is_stored && own.iter().any(had_requests)) {
                 placed.extend(routes_of(location, all));
                 wide.guarded_by = None;
@@ -274,11 +281,11 @@ fn with_guards_of_patterns<'a>(own: &[Location<'a>], all: &[Location<'a>], is_st
 }
 
 /// The route of a rule, after one for its paths that lie outside of its own pattern, such as `/a` of `/a/`.
-fn routes_of<'a>(location: &Location<'a>, all: &[Location<'a>]) -> Vec<Placed<'a>> {
+fn routes_of<'a>(location: &Location<'a>, all: &[Location<'a>]) -> Vec<PlannedRoute<'a>> {
     let candidate @ Candidate { ingress, rule } = location.candidate;
     let is_stricter = |other: &Ingress| other.options.is_stricter_than(&ingress.options);
-    let yields = !rule.text.contains(PATTERN_SIGNS) && location.exact_rival.is_some_and(is_stricter);
-    let own = if yields { narrowed(candidate, &PathType::Prefix) } else { Placed::of(candidate) };
+    let yields = !rule.text.contains(REGEX_METACHARACTERS) && location.exact_duplicate.is_some_and(is_stricter);
+    let own = if yields { narrowed(candidate, &PathType::Prefix) } else { PlannedRoute::of(candidate) };
     if rule.text.is_empty() || (rule.path.is_pattern() && !is_text_prefix(&rule.path)) {
         return vec![own];
     }
@@ -295,17 +302,17 @@ fn routes_of<'a>(location: &Location<'a>, all: &[Location<'a>]) -> Vec<Placed<'a
 }
 
 /// The route of a rule with another `pathType`, and without a last slash.
-fn narrowed<'a>(candidate: Candidate<'a>, path_type: &PathType) -> Placed<'a> {
+fn narrowed<'a>(candidate: Candidate<'a>, path_type: &PathType) -> PlannedRoute<'a> {
     let Rule { text, is_exact, .. } = candidate.rule;
     match Path::read(if *is_exact { text } else { text.trim_end_matches('/') }, path_type, false) {
-        Ok(path) => Placed { path: Cow::Owned(path), ..Placed::of(candidate) },
-        Err(_) => Placed { guarded_by: None, ..Placed::of(candidate) },
+        Ok(path) => PlannedRoute { path: Cow::Owned(path), ..PlannedRoute::of(candidate) },
+        Err(_) => PlannedRoute { guarded_by: None, ..PlannedRoute::of(candidate) },
     }
 }
 
 /// Gives a route the guards of another Ingress. A route with guards of its own cannot have both, and refuses.
-fn behind<'a>(other: &'a Ingress, placed: Placed<'a>) -> Placed<'a> {
-    Placed {
+fn behind<'a>(other: &'a Ingress, placed: PlannedRoute<'a>) -> PlannedRoute<'a> {
+    PlannedRoute {
         guarded_by: Some(other).filter(|_| !placed.candidate.ingress.options.is_guarded()),
         is_added: true,
         ..placed

@@ -14,28 +14,28 @@
 //! | `certificates.rs` | chooses the certificate of a site |
 //! | `shared.rs` | leads hosts at the nodes' ports to Gateways |
 
+mod access_rules;
 mod aliases;
+mod auth_server;
 mod budget;
 mod certificates;
-mod guards;
+mod context;
 mod locations;
-mod login;
 mod orphans;
 mod routes;
 mod shared;
-mod work;
 
 use std::collections::HashMap;
 
-pub use budget::NamespaceSpending;
+pub use budget::NamespaceUsage;
 pub(crate) use budget::{Budget, ReachedLimit};
+use context::{Candidate, SiteContext, SiteDraft, SiteDrafts};
+pub use context::{ReferencedObjects, SiteDecision, UsedBackend};
 use minipod_routing::{
     matching::site_for,
     table::{self, Row, Site},
 };
 pub use shared::SharedHost;
-use work::{Candidate, Draft, Drafts, Work};
-pub use work::{ReferencedObjects, SiteDecision, UsedBackend};
 
 use crate::{
     hosts::{HostPlan, HostRecords},
@@ -68,7 +68,7 @@ pub struct SiteInputs<'a> {
     /// The administrator's settings.
     pub settings: &'a Settings,
     /// The part of its limits that each namespace has taken for other Ingresses than these.
-    pub spent_elsewhere: &'a HashMap<String, NamespaceSpending>,
+    pub spent_elsewhere: &'a HashMap<String, NamespaceUsage>,
     /// The time, in seconds since 1970.
     pub now_s: i64,
 }
@@ -83,30 +83,30 @@ pub fn decide<'a>(
     mut decision: SiteDecision,
 ) -> SiteDecision {
     decision.notes.extend(inputs.ingresses.iter().map(|ingress| (ingress.key.clone(), ingress.notes.clone())));
-    let mut work = Work::new(inputs, objects, decision);
-    let mut drafts = Drafts::new();
+    let mut context = SiteContext::new(inputs, objects, decision);
+    let mut drafts = SiteDrafts::new();
     for ingress in inputs.ingresses {
-        add_ingress(&mut work, ingress, &mut drafts);
+        add_ingress(&mut context, ingress, &mut drafts);
     }
     for ingress in inputs.ingresses {
-        add_to_foreign_hosts(&mut work, ingress, &mut drafts);
+        add_to_foreign_hosts(&mut context, ingress, &mut drafts);
     }
 
-    orphans::add(&mut work, &mut drafts);
-    shared::add(&mut work, &mut drafts);
-    share_default_backend(&mut work, &mut drafts);
+    orphans::add(&mut context, &mut drafts);
+    shared::add(&mut context, &mut drafts);
+    share_default_backend(&mut context, &mut drafts);
     for (host, draft) in &mut drafts {
-        place(&mut work, host, draft);
+        order_or_close(&mut context, host, draft);
     }
 
-    let mut aliases = Drafts::new();
+    let mut aliases = SiteDrafts::new();
     for host in drafts.keys() {
-        let rows = rows_of(&mut work, host, &drafts, &mut aliases);
-        work.decision.rows.extend(rows);
+        let rows = rows_of(&mut context, host, &drafts, &mut aliases);
+        context.decision.rows.extend(rows);
     }
 
-    work.decision.notes.values_mut().for_each(keep_most_important);
-    SiteDecision { spent: work.budget.spent, ..work.decision }
+    context.decision.notes.values_mut().for_each(keep_most_important);
+    SiteDecision { spent: context.budget.spent, ..context.decision }
 }
 
 /// Adds the rows that a table with any route needs: the settings, the default certificate, and the reserved hosts.
@@ -117,39 +117,39 @@ pub fn decide_common<'a>(
     has_site: &dyn Fn(&str) -> bool,
     decision: SiteDecision,
 ) -> SiteDecision {
-    let mut work = Work::new(inputs, objects, decision);
+    let mut context = SiteContext::new(inputs, objects, decision);
     let SiteInputs { settings, records, .. } = inputs;
     let row = Row::Settings(table::Settings {
         trusted_proxies: settings.trusted_proxies.clone(),
-        default_certificate: certificates::default(&mut work),
+        default_certificate: certificates::default(&mut context),
         proxy_protocol: settings.proxy_protocol.clone(),
         foreign_addresses: settings.foreign_addresses.clone(),
         service_ports: Some(table::SERVICE_PORTS),
         access_log: settings.access_log,
     });
-    work.decision.rows.extend([encode(&row)]);
+    context.decision.rows.extend([encode(&row)]);
 
     // An unused host gets a site without routes if its requests would otherwise reach another namespace.
     let namespace_of = |host: &str| records.owner(host).filter(|_| has_site(host));
     for (host, namespace) in records.owners() {
         if is_host(host) && site_for(host, namespace_of).is_some_and(|other| other != namespace) {
-            work.decision.rows.extend([encode(&Row::Site(Site { host: host.to_owned(), ..Site::default() }))]);
+            context.decision.rows.extend([encode(&Row::Site(Site { host: host.to_owned(), ..Site::default() }))]);
         }
     }
 
-    work.decision
+    context.decision
 }
 
-fn add_ingress<'a>(work: &mut Work<'a>, ingress: &'a Ingress, drafts: &mut Drafts<'a>) {
-    let records = work.inputs.records;
+fn add_ingress<'a>(context: &mut SiteContext<'a>, ingress: &'a Ingress, drafts: &mut SiteDrafts<'a>) {
+    let records = context.inputs.records;
     let hosts = ingress.hosts.iter().filter(|(host, _)| records.owner(host) == Some(&ingress.namespace));
     let hosts: Vec<(&str, &HostRules)> = hosts.map(|(host, rules)| (host.as_str(), rules)).collect();
-    let passwords = guards::object_bytes(work, ingress);
+    let passwords = access_rules::object_bytes(context, ingress);
     let bytes = |rules: &HostRules| rules.rules.iter().map(|rule| budget::route_bytes(ingress, rule) + passwords).sum();
     let sizes: Vec<(&str, usize)> = hosts.iter().map(|(host, rules)| (*host, bytes(rules))).collect();
     let patterns = hosts.iter().flat_map(|(_, rules)| &rules.rules).filter(|rule| rule.path.is_pattern()).count();
 
-    if let Err(limit) = work.budget.take(&ingress.namespace, &sizes, patterns) {
+    if let Err(limit) = context.budget.take(&ingress.namespace, &sizes, patterns) {
         let mut message = format!("the gateway does not serve this Ingress, because {limit}");
         let options = &ingress.options;
         let has_guard = options.is_guarded() || options.passes_tls || !options.snippet_rules.is_empty();
@@ -160,7 +160,7 @@ fn add_ingress<'a>(work: &mut Work<'a>, ingress: &'a Ingress, drafts: &mut Draft
                 drafts.entry(host).or_default().closed_by = Some(ingress);
             }
         }
-        return work.note(ingress, Note::fatal(Stage::Route, "LimitReached", message));
+        return context.note(ingress, Note::fatal(Stage::Route, "LimitReached", message));
     }
 
     for (host, rules) in hosts {
@@ -168,7 +168,7 @@ fn add_ingress<'a>(work: &mut Work<'a>, ingress: &'a Ingress, drafts: &mut Draft
         draft.closed_by = draft.closed_by.or(ingress.options.closes_hosts.then_some(ingress));
         let candidates = rules.rules.iter().filter_map(|rule| {
             let Some(invalid) = rule.invalid_pattern() else { return Some(Candidate { ingress, rule }) };
-            work.note(ingress, invalid.note.clone().at_host(host));
+            context.note(ingress, invalid.note.clone().at_host(host));
             ingress.options.is_guarded().then_some(Candidate { ingress, rule: &invalid.refusal })
         });
 
@@ -177,7 +177,7 @@ fn add_ingress<'a>(work: &mut Work<'a>, ingress: &'a Ingress, drafts: &mut Draft
         } else {
             draft.members.push((ingress, rules));
             draft.candidates.extend(candidates);
-            work.decision.served.insert(ingress.key.clone());
+            context.decision.served.insert(ingress.key.clone());
         }
     }
 }
@@ -198,46 +198,47 @@ fn lacking_host(plan: &HostPlan, ingress: &Ingress, host: &str, rules: &HostRule
 }
 
 /// An Ingress with only a default backend also gets the requests that fit no path of its namespace's other hosts.
-fn share_default_backend<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
+fn share_default_backend<'a>(context: &mut SiteContext<'a>, drafts: &mut SiteDrafts<'a>) {
     let mut hostless = drafts.get("").into_iter().flat_map(|draft| draft.candidates.iter().copied());
     let Some(default) = hostless.find(|it| it.rule.path.rank == Rank::DefaultBackend && !it.ingress.has_rules) else {
         return;
     };
 
     let namespace = default.ingress.namespace.as_str();
-    let bytes = budget::route_bytes(default.ingress, default.rule) + guards::object_bytes(work, default.ingress);
+    let bytes =
+        budget::route_bytes(default.ingress, default.rule) + access_rules::object_bytes(context, default.ingress);
     for (&host, draft) in drafts.iter_mut().filter(|(host, _)| !host.is_empty()) {
         let is_own = draft.members.first().is_some_and(|(member, _)| member.namespace == namespace);
-        if is_own && work.budget.take(namespace, &[(host, bytes)], 0).is_ok() {
+        if is_own && context.budget.take(namespace, &[(host, bytes)], 0).is_ok() {
             draft.candidates.push(default);
         }
     }
 }
 
 /// Orders the rules of a host, or closes it if its routes would be above a limit.
-fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) {
+fn order_or_close<'a>(context: &mut SiteContext<'a>, host: &str, draft: &mut SiteDraft<'a>) {
     let Some(&(ingress, _)) = draft.members.last() else { return };
-    let placed = locations::place(work, host, draft).and_then(|()| {
-        let bytes = routes::snippet_bytes(work, draft);
-        work.budget.take(&ingress.namespace, &[(host, bytes)], 0)
+    let placed = locations::order_routes(context, host, draft).and_then(|()| {
+        let bytes = routes::snippet_bytes(context, draft);
+        context.budget.take(&ingress.namespace, &[(host, bytes)], 0)
     });
     if let Err(limit) = placed {
         let message = format!("the gateway answers 503 for {}, because {limit}", describe_host(host));
-        work.note(ingress, Note::fatal(Stage::Route, "LimitReached", message).at_host(host));
+        context.note(ingress, Note::fatal(Stage::Route, "LimitReached", message).at_host(host));
         draft.closed_by = Some(ingress);
     }
 }
 
 /// The row of a site, with its certificate and HSTS.
-fn with_tls<'a>(work: &mut Work<'a>, draft: &Draft<'a>, mut site: Site) -> EncodedRow {
+fn with_tls<'a>(context: &mut SiteContext<'a>, draft: &SiteDraft<'a>, mut site: Site) -> EncodedRow {
     if site.passthrough.is_none() {
-        site.certificate = certificates::choose(work, &site.host, draft);
+        site.certificate = certificates::choose(context, &site.host, draft);
         let wants_https = draft.members.iter().any(|(it, rules)| rules.has_tls || it.options.redirects_all_hosts);
-        let settings = work.inputs.settings;
+        let settings = context.inputs.settings;
         site.hsts = match &settings.hsts {
             _ if !wants_https => None,
             Hsts::Always(value) => Some(value.clone()),
-            Hsts::Unset if settings.has_hsts_default && work.trusted_hosts.contains(&site.host) => Some(HSTS.into()),
+            Hsts::Unset if settings.has_hsts_default && context.trusted_hosts.contains(&site.host) => Some(HSTS.into()),
             Hsts::Unset | Hsts::Off => None,
         };
     }
@@ -246,47 +247,55 @@ fn with_tls<'a>(work: &mut Work<'a>, draft: &Draft<'a>, mut site: Site) -> Encod
 }
 
 /// The rows of a host and of its aliases. A host with rules of its own is no alias.
-fn rows_of<'a>(work: &mut Work<'a>, host: &str, drafts: &Drafts<'a>, aliases: &mut Drafts<'a>) -> Vec<EncodedRow> {
+fn rows_of<'a>(
+    context: &mut SiteContext<'a>,
+    host: &str,
+    drafts: &SiteDrafts<'a>,
+    aliases: &mut SiteDrafts<'a>,
+) -> Vec<EncodedRow> {
     let draft = &drafts[host];
-    let routes = routes::of_site(work, host, drafts);
+    let routes = routes::of_site(context, host, drafts);
     if !draft.has_ingress() {
-        return shared::site(work, host, draft).map(|site| encode(&Row::Site(site))).into_iter().collect();
+        return shared::site(context, host, draft).map(|site| encode(&Row::Site(site))).into_iter().collect();
     }
 
-    let passthrough = routes::passthrough(work, host, draft, &routes);
+    let passthrough = routes::passthrough(context, host, draft, &routes);
     let site = Site { host: host.to_owned(), routes, passthrough, ..Site::default() };
     let mut rows = Vec::new();
     let mut main = None;
     for &(ingress, _) in &draft.members {
         for (name, alias) in ingress.aliases.iter().filter(|(_, alias)| alias.host == host) {
-            if work.inputs.records.owner(name) != Some(&ingress.namespace) {
-                work.note(ingress, lacking_host(work.inputs.plan, ingress, name, &alias.tls));
-            } else if !drafts.get(name.as_str()).is_some_and(Draft::has_site) && !aliases.contains_key(name.as_str()) {
-                let draft = aliases.entry(name).or_insert(aliases::draft(work, ingress, name, alias));
-                let main = main.get_or_insert_with(|| aliases::Main::of(&site));
-                let site = aliases::site(work, ingress, name, alias, main);
-                rows.push(with_tls(work, draft, site));
+            if context.inputs.records.owner(name) != Some(&ingress.namespace) {
+                context.note(ingress, lacking_host(context.inputs.plan, ingress, name, &alias.tls));
+            } else if !drafts.get(name.as_str()).is_some_and(SiteDraft::has_site)
+                && !aliases.contains_key(name.as_str())
+            {
+                let draft = aliases.entry(name).or_insert(aliases::draft(context, ingress, name, alias));
+                let main = main.get_or_insert_with(|| aliases::PrimarySite::of(&site));
+                let site = aliases::site(context, ingress, name, alias, main);
+                rows.push(with_tls(context, draft, site));
             }
         }
     }
 
-    rows.push(with_tls(work, draft, site));
+    rows.push(with_tls(context, draft, site));
     rows
 }
 
 /// Notes the hosts that an Ingress does not get, unless it is their login server.
-fn add_to_foreign_hosts<'a>(work: &mut Work<'a>, ingress: &'a Ingress, drafts: &mut Drafts<'a>) {
-    let records = work.inputs.records;
+fn add_to_foreign_hosts<'a>(context: &mut SiteContext<'a>, ingress: &'a Ingress, drafts: &mut SiteDrafts<'a>) {
+    let records = context.inputs.records;
     for (host, rules) in ingress.hosts.iter().filter(|(host, _)| records.owner(host) != Some(&ingress.namespace)) {
-        if let Some(draft) = drafts.get_mut(host.as_str()).filter(|draft| login::is_guest(work, ingress, rules, draft))
+        if let Some(draft) =
+            drafts.get_mut(host.as_str()).filter(|draft| auth_server::is_guest(context, ingress, rules, draft))
             && let [rule] = &rules.rules[..]
-            && let bytes = budget::route_bytes(ingress, rule) + guards::object_bytes(work, ingress)
-            && work.budget.take(&ingress.namespace, &[(host, bytes)], 1).is_ok()
+            && let bytes = budget::route_bytes(ingress, rule) + access_rules::object_bytes(context, ingress)
+            && context.budget.take(&ingress.namespace, &[(host, bytes)], 1).is_ok()
         {
             draft.candidates.push(Candidate { ingress, rule });
-            work.decision.served.insert(ingress.key.clone());
+            context.decision.served.insert(ingress.key.clone());
         } else {
-            work.note(ingress, lacking_host(work.inputs.plan, ingress, host, rules));
+            context.note(ingress, lacking_host(context.inputs.plan, ingress, host, rules));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::{
     budget,
-    work::{Candidate, Drafts, Work},
+    context::{Candidate, SiteContext, SiteDrafts},
 };
 use crate::{
     ingress::Rule,
@@ -19,9 +19,9 @@ fn path_of(rule: &Rule) -> (&str, bool) {
 
 /// An orphan counts only at the served hosts of its own namespace. It leaves alone the paths that a served Ingress has
 /// too, such as its copy for another class.
-pub(super) fn add<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
+pub(super) fn add<'a>(context: &mut SiteContext<'a>, drafts: &mut SiteDrafts<'a>) {
     let mut paths: HashMap<&str, HashSet<(&str, bool)>> = HashMap::new();
-    for &ingress in work.inputs.orphans.iter().filter(|orphan| orphan.options.canary.is_none()) {
+    for &ingress in context.inputs.orphans.iter().filter(|orphan| orphan.options.canary.is_none()) {
         for (host, rules) in &ingress.hosts {
             let Some(draft) = drafts.get_mut(host.as_str()) else { continue };
             let Some(&(owner, _)) = draft.members.first().filter(|it| it.0.namespace == ingress.namespace) else {
@@ -38,10 +38,10 @@ pub(super) fn add<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
                      create the class, or delete that Ingress",
                     ingress.key
                 );
-                work.note(owner, Note::warning(Stage::Route, "ClassMissing", message).at_host(host));
+                context.note(owner, Note::warning(Stage::Route, "ClassMissing", message).at_host(host));
 
                 let size = (host.as_str(), budget::route_bytes(ingress, rule));
-                if work.budget.take(&ingress.namespace, &[size], rule.path.is_pattern().into()).is_err() {
+                if context.budget.take(&ingress.namespace, &[size], rule.path.is_pattern().into()).is_err() {
                     draft.closed_by = Some(ingress);
                     break;
                 }

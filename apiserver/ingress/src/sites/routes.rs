@@ -8,11 +8,11 @@ use minipod_routing::{
 };
 
 use super::{
-    guards, login,
-    work::{Candidate, Draft, Drafts, Placed, Work},
+    access_rules, auth_server,
+    context::{Candidate, PlannedRoute, SiteContext, SiteDraft, SiteDrafts},
 };
 use crate::{
-    annotations::{Redirect, Reply, header_bytes, headers},
+    annotations::{Redirect, SnippetAction, header_bytes, headers},
     endpoints::BackendRef,
     ingress::{Ingress, Target},
     note::{Note, Stage},
@@ -35,34 +35,39 @@ fn refusal(ingress: &Ingress, path: PathMatch) -> Route {
 }
 
 /// The changes of headers for all routes of a host. As in ingress-nginx, only one Ingress can make them.
-fn host_headers<'a>(draft: &Draft<'a>) -> Option<&'a Headers> {
+fn host_headers<'a>(draft: &SiteDraft<'a>) -> Option<&'a Headers> {
     let options = draft.members.iter().map(|&(ingress, _)| &ingress.options).filter(|options| !options.is_refused);
     options.map(|options| &options.host_headers).find(|headers| **headers != Headers::default())
 }
 
 /// About the bytes that the snippets of a host add to its routes.
-pub(super) fn snippet_bytes(work: &mut Work<'_>, draft: &Draft<'_>) -> usize {
+pub(super) fn snippet_bytes(context: &mut SiteContext<'_>, draft: &SiteDraft<'_>) -> usize {
     let mut bytes = host_headers(draft).map_or(0, header_bytes) * draft.placed.len();
     for (target, placed) in draft.placed.iter().filter_map(|placed| after_rewrite(draft, placed)) {
         for ingress in placed.iter().flat_map(|it| it.guarded_by.into_iter().chain([it.candidate.ingress])) {
-            bytes += target.len() + ingress.route_bytes + guards::object_bytes(work, ingress);
+            bytes += target.len() + ingress.route_bytes + access_rules::object_bytes(context, ingress);
         }
     }
     bytes
 }
 
 /// For the rewrite of a snippet: its target, and the plan of the route that has this path.
-fn after_rewrite<'a, 'b>(draft: &'b Draft<'a>, placed: &Placed<'a>) -> Option<(&'a String, Option<&'b Placed<'a>>)> {
-    let Target::Snippet(Reply::Rewrite(target)) = &placed.candidate.rule.target else { return None };
+fn after_rewrite<'a, 'b>(
+    draft: &'b SiteDraft<'a>,
+    placed: &PlannedRoute<'a>,
+) -> Option<(&'a String, Option<&'b PlannedRoute<'a>>)> {
+    let Target::Snippet(SnippetAction::Rewrite(target)) = &placed.candidate.rule.target else { return None };
     let path = normalise(target.split('?').next()?).ok()?;
-    let mut others =
-        draft.placed.iter().filter(|it| !matches!(it.candidate.rule.target, Target::Snippet(Reply::Rewrite(_))));
+    let mut others = draft
+        .placed
+        .iter()
+        .filter(|it| !matches!(it.candidate.rule.target, Target::Snippet(SnippetAction::Rewrite(_))));
     let found = others.find(|it| it.path.fits(&path));
     Some((target, found.filter(|it| it.candidate.ingress.rewrite_of(it.candidate.rule).is_none())))
 }
 
 /// The routes for the ordered rules of a host.
-pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> Vec<Route> {
+pub(super) fn of_site(context: &mut SiteContext<'_>, host: &str, drafts: &SiteDrafts<'_>) -> Vec<Route> {
     let Some(draft) = drafts.get(host) else { return Vec::new() };
     if let Some(closer) = draft.closed_by {
         for (ingress, _) in draft.members.iter().filter(|(ingress, _)| ingress.key != closer.key) {
@@ -70,7 +75,7 @@ pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> V
             let other = &closer.key;
             let message =
                 format!("the gateway answers 503 for {place}, because it cannot hold a guard of Ingress {other}");
-            work.note(ingress, Note::fatal(Stage::Guard, "HostClosed", message).at_host(host));
+            context.note(ingress, Note::fatal(Stage::Guard, "HostClosed", message).at_host(host));
         }
         return vec![refusal(closer, PathMatch::default())];
     }
@@ -78,7 +83,7 @@ pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> V
     let mut canaries = Canaries::new();
     for &canary in &draft.canaries {
         if *canaries.entry(canary.rule.path.identity()).or_insert(canary).ingress.key != canary.ingress.key {
-            note_unused(work, host, canary, "an older canary has this path");
+            note_unused(context, host, canary, "an older canary has this path");
         }
     }
 
@@ -93,10 +98,13 @@ pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> V
         let options = &ingress.options;
         let mut route = refusal(ingress, own.path.test.clone());
         let guards = placed.guarded_by.and_then(|guard| {
-            known_guards.entry(&guard.key).or_insert_with(|| guards::resolve(work, guard, host, drafts)).clone()
+            known_guards
+                .entry(&guard.key)
+                .or_insert_with(|| access_rules::resolve(context, guard, host, drafts))
+                .clone()
         });
 
-        if let Some((guards, headers)) = guards.zip(headers_of(work, candidate, host_headers)) {
+        if let Some((guards, headers)) = guards.zip(headers_of(context, candidate, host_headers)) {
             let wants_https = options.redirects_all_hosts || (has_tls && options.redirects_tls_hosts);
             route.needs_https = wants_https && !rule.path.start.starts_with(ACME_PATH);
             route.guards = guards;
@@ -105,24 +113,24 @@ pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> V
             route.action = match (&rule.target, &options.redirect) {
                 (Target::AppRoot(path), _) => Action::Redirect { status: 302, location: path.clone() },
                 (Target::Nothing, _) => Action::Refuse,
-                (Target::Snippet(Reply::Rewrite(target)), _) => {
+                (Target::Snippet(SnippetAction::Rewrite(target)), _) => {
                     let message = format!("a snippet rewrites to {}: add a rule without a rewrite", quoted(target));
-                    work.note(ingress, Note::fatal(Stage::Route, "InvalidRule", message).at_host(host));
+                    context.note(ingress, Note::fatal(Stage::Route, "InvalidRule", message).at_host(host));
                     Action::Refuse
                 }
-                (Target::Snippet(Reply::Deny(status)), _) => {
+                (Target::Snippet(SnippetAction::Deny(status)), _) => {
                     Action::Fail { status: *status, cause: "a snippet denies this path".to_owned() }
                 }
-                (Target::Snippet(Reply::Redirect(Redirect { status, location })), _)
+                (Target::Snippet(SnippetAction::Redirect(Redirect { status, location })), _)
                 | (_, Some(Redirect { status, location })) => {
                     Action::Redirect { status: *status, location: location.clone() }
                 }
                 (Target::Service(backend), None) => {
-                    let mut forward = forward(work, candidate, backend);
+                    let mut forward = forward(context, candidate, backend);
                     if let Some((target, _)) = rewrite {
                         forward.rewrite = Some(target.clone());
                     } else if let Some(canary) = canaries.remove(&rule.path.identity()) {
-                        forward.canary = join_canary(work, host, candidate, canary);
+                        forward.canary = join_canary(context, host, candidate, canary);
                     }
                     Action::Forward(Box::new(forward))
                 }
@@ -132,13 +140,18 @@ pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> V
     }
 
     for canary in canaries.into_values() {
-        note_unused(work, host, canary, "no other Ingress leads this path, with the same pathType, to a Service");
+        note_unused(context, host, canary, "no other Ingress leads this path, with the same pathType, to a Service");
     }
     routes
 }
 
 /// The route for the TLS connections of a host with `ssl-passthrough`: that of the path `/`.
-pub(super) fn passthrough(work: &mut Work<'_>, host: &str, draft: &Draft<'_>, routes: &[Route]) -> Option<Box<Route>> {
+pub(super) fn passthrough(
+    context: &mut SiteContext<'_>,
+    host: &str,
+    draft: &SiteDraft<'_>,
+    routes: &[Route],
+) -> Option<Box<Route>> {
     let &(ingress, _) = draft.members.iter().find(|(it, _)| it.options.passes_tls && draft.closed_by.is_none())?;
     let root = routes.iter().find(|it| it.path == PathMatch::default() && matches!(it.action, Action::Forward(_)));
     let is_held = |route: &Route, root: &Route| {
@@ -154,17 +167,22 @@ pub(super) fn passthrough(work: &mut Work<'_>, host: &str, draft: &Draft<'_>, ro
         None => "no rule leads the prefix / to a Service: for other paths, write backend-protocol: HTTPS instead",
     };
     let message = format!("the gateway closes the connections of ssl-passthrough, because {problem}");
-    work.note(ingress, Note::fatal(Stage::Guard, "InvalidGuard", message).at_host(host));
+    context.note(ingress, Note::fatal(Stage::Guard, "InvalidGuard", message).at_host(host));
     Some(Box::new(refusal(ingress, PathMatch::default())))
 }
 
 /// `None` if a ConfigMap is missing or invalid.
-fn headers_of(work: &mut Work<'_>, candidate: Candidate<'_>, of_host: Option<&Headers>) -> Option<Headers> {
+fn headers_of(context: &mut SiteContext<'_>, candidate: Candidate<'_>, of_host: Option<&Headers>) -> Option<Headers> {
     let Candidate { ingress, rule } = candidate;
     let mut all = of_host.cloned().unwrap_or_default();
     all.request.extend_from_slice(&ingress.options.headers.request);
     all.answer.extend_from_slice(&ingress.options.headers.answer);
-    all.answer.extend(guards::headers_in(work, ingress, ingress.options.header_map.as_deref(), headers::set_text)?);
+    all.answer.extend(access_rules::headers_in(
+        context,
+        ingress,
+        ingress.options.header_map.as_deref(),
+        headers::set_text,
+    )?);
 
     let names =
         if let Target::Service(backend) = &rule.target { backend.names() } else { [&*ingress.namespace, "", ""] };
@@ -177,17 +195,17 @@ fn headers_of(work: &mut Work<'_>, candidate: Candidate<'_>, of_host: Option<&He
     Some(all)
 }
 
-fn forward(work: &mut Work<'_>, candidate: Candidate<'_>, backend: &BackendRef) -> Forward {
+fn forward(context: &mut SiteContext<'_>, candidate: Candidate<'_>, backend: &BackendRef) -> Forward {
     let Candidate { ingress, rule } = candidate;
     let options = &ingress.options;
     let mut forward = options.forward.clone();
     forward.rewrite = ingress.rewrite_of(rule).cloned();
     forward.host = forward.host.map(|host| text::with_names(&host, backend.names()));
 
-    let backend = login::behind_name(work, backend);
-    forward.backend = work.use_backend(ingress, &backend);
+    let backend = auth_server::behind_name(context, backend);
+    forward.backend = context.use_backend(ingress, &backend);
     let protocol = options.protocol.or(options.passes_tls.then_some(Protocol::Https));
-    forward.protocol = guards::protocol(work, protocol, &backend);
+    forward.protocol = access_rules::protocol(context, protocol, &backend);
     if let Some(sticky) = forward.sticky.as_mut().filter(|sticky| sticky.path.is_empty()) {
         rule.path.cookie_path().clone_into(&mut sticky.path);
     }
@@ -196,7 +214,12 @@ fn forward(work: &mut Work<'_>, candidate: Candidate<'_>, backend: &BackendRef) 
 }
 
 /// A canary's requests pass the guards of the main route. So a canary with other guards gets no requests.
-fn join_canary(work: &mut Work<'_>, host: &str, main: Candidate<'_>, canary: Candidate<'_>) -> Option<Canary> {
+fn join_canary(
+    context: &mut SiteContext<'_>,
+    host: &str,
+    main: Candidate<'_>,
+    canary: Candidate<'_>,
+) -> Option<Canary> {
     let options = &canary.ingress.options;
     let (Target::Service(backend), Some(choice), false) = (&canary.rule.target, &options.canary, options.is_refused)
     else {
@@ -204,21 +227,21 @@ fn join_canary(work: &mut Work<'_>, host: &str, main: Candidate<'_>, canary: Can
     };
 
     if options.is_guarded() && options.guards != main.ingress.options.guards {
-        note_unused(work, host, canary, "its guards differ from those of the main Ingress");
+        note_unused(context, host, canary, "its guards differ from those of the main Ingress");
         return None;
     }
 
-    work.decision.served.insert(canary.ingress.key.clone());
-    let backend = work.use_backend(canary.ingress, backend);
+    context.decision.served.insert(canary.ingress.key.clone());
+    let backend = context.use_backend(canary.ingress, backend);
     Some(Canary { source: canary.ingress.key.clone(), backend, ..choice.clone() })
 }
 
-fn note_unused(work: &mut Work<'_>, host: &str, canary: Candidate<'_>, cause: &str) {
+fn note_unused(context: &mut SiteContext<'_>, host: &str, canary: Candidate<'_>, cause: &str) {
     let path = &canary.rule.path;
     if path.rank != Rank::DefaultBackend || !canary.ingress.has_rules {
         let path = quoted(path.identity().1);
         let place = describe_host(host);
         let message = format!("the canary gets no requests for the path {path} of {place}, because {cause}");
-        work.note(canary.ingress, Note::fatal(Stage::Route, CANARY_UNUSED, message).at_host(host));
+        context.note(canary.ingress, Note::fatal(Stage::Route, CANARY_UNUSED, message).at_host(host));
     }
 }

@@ -7,7 +7,7 @@ use minipod_routing::{gateway_api::Source, table::Site};
 
 use super::{
     HOST_PENDING, certificates,
-    work::{Draft, Drafts, Work},
+    context::{SiteContext, SiteDraft, SiteDrafts},
 };
 use crate::{
     note::{Note, Stage},
@@ -26,25 +26,26 @@ pub struct SharedHost {
 }
 
 /// Gives the Gateways their hosts. Call it after all Ingresses have theirs.
-pub(super) fn add<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
-    let inputs = work.inputs;
-    let served = inputs.ingresses.iter().filter(|it| work.decision.served.contains(&it.key));
+pub(super) fn add<'a>(context: &mut SiteContext<'a>, drafts: &mut SiteDrafts<'a>) {
+    let inputs = context.inputs;
+    let served = inputs.ingresses.iter().filter(|it| context.decision.served.contains(&it.key));
     let aliases: HashSet<(&str, &str)> =
         served.flat_map(|it| it.aliases.keys().map(|name| (it.namespace.as_str(), name.as_str()))).collect();
-    for wish in inputs.shared_hosts {
-        let namespace = wish.gateway.namespace.as_str();
-        let host = wish.host.as_str();
+    for requested in inputs.shared_hosts {
+        let namespace = requested.gateway.namespace.as_str();
+        let host = requested.host.as_str();
         let (reason, cause) = if inputs.records.owner(host) == Some(namespace) {
             // The wildcard of an Ingress keeps its names from the routes of other teams.
-            let is_foreign = wish.route.split('/').next() != Some(namespace);
+            let is_foreign = requested.route.split('/').next() != Some(namespace);
             let wildcard = wildcard_of(host).filter(|it| is_foreign && inputs.records.owner(it) == Some(namespace));
-            let has_ingress =
-                |name: &str| aliases.contains(&(namespace, name)) || drafts.get(name).is_some_and(Draft::has_ingress);
+            let has_ingress = |name: &str| {
+                aliases.contains(&(namespace, name)) || drafts.get(name).is_some_and(SiteDraft::has_ingress)
+            };
             let is_reserved = has_ingress(host) || wildcard.as_deref().is_some_and(has_ingress);
             let draft = drafts.entry(host).or_default();
-            if !is_reserved && draft.shared.first().is_none_or(|first| first.gateway == wish.gateway) {
-                draft.shared.push(wish);
-                work.decision.served.insert(wish.route.clone());
+            if !is_reserved && draft.shared.first().is_none_or(|first| first.gateway == requested.gateway) {
+                draft.shared.push(requested);
+                context.decision.served.insert(requested.route.clone());
                 continue;
             }
             ("HostTaken", format!("an Ingress or another Gateway of its namespace has {}", describe_host(host)))
@@ -52,17 +53,17 @@ pub(super) fn add<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
             let pending = || (HOST_PENDING, format!("the record for {} is not stored yet", describe_host(host)));
             inputs.plan.refusal(namespace, host).unwrap_or_else(pending)
         };
-        let message = format!("the nodes' ports do not lead to the Gateway {}: {cause}", wish.gateway.key());
+        let message = format!("the nodes' ports do not lead to the Gateway {}: {cause}", requested.gateway.key());
         let note = Note::fatal(Stage::Listener, reason, message).at_host(host);
-        work.decision.notes.entry(wish.route.clone()).or_default().push(note);
+        context.decision.notes.entry(requested.route.clone()).or_default().push(note);
     }
 }
 
 /// The site for a host that a Gateway has got.
-pub(super) fn site(work: &mut Work<'_>, host: &str, draft: &Draft<'_>) -> Option<Site> {
+pub(super) fn site(context: &mut SiteContext<'_>, host: &str, draft: &SiteDraft<'_>) -> Option<Site> {
     let gateway = draft.shared.first()?.gateway.key();
     let mut uncertified = draft.shared.iter().filter(|it| it.needs_certificate).map(|it| it.route.clone()).peekable();
     let is_needed = uncertified.peek().is_some();
-    let certificate = if is_needed { certificates::of_cluster(work, host, uncertified) } else { None };
+    let certificate = if is_needed { certificates::of_cluster(context, host, uncertified) } else { None };
     Some(Site { host: host.to_owned(), certificate, gateway: Some(gateway), ..Site::default() })
 }

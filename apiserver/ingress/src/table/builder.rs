@@ -11,9 +11,9 @@ use minipod_clock::Timers;
 use minipod_proto::Kind;
 
 use super::{
-    answers::{ObjectAnswers, ObjectKey},
-    groups::{COMMON, GATEWAY_API, Group, GroupId, SHARED_HOSTS, Tie},
+    groups::{COMMON, GATEWAY_API, Group, GroupId, MemberLink, SHARED_HOSTS},
     index::Index,
+    object_cache::{CachedObject, ObjectKey},
 };
 use crate::{
     hosts::{HostPlan, HostRecords},
@@ -21,7 +21,7 @@ use crate::{
     note::Note,
     ports::GatewayPorts,
     settings::Settings,
-    sites::{NamespaceSpending, SharedHost},
+    sites::{NamespaceUsage, SharedHost},
 };
 
 /// Something that several groups can have a part in.
@@ -44,7 +44,7 @@ pub(super) enum Topic {
 
 /// The nodes and the ports at which the gateways listen.
 #[derive(Default, PartialEq)]
-pub struct GatewayPlaces {
+pub struct GatewayPlacement {
     /// The ports that the gateway should have.
     pub ports: GatewayPorts,
     /// The ports that the store records as the gateway's. A gateway takes no other port.
@@ -79,17 +79,17 @@ pub struct TableBuilder {
     pub(super) records: HostRecords,
     pub(super) plan: HostPlan,
     pub(super) settings: Settings,
-    pub(super) places: GatewayPlaces,
-    pub(super) answers: HashMap<ObjectKey, ObjectAnswers>,
+    pub(super) placement: GatewayPlacement,
+    pub(super) object_cache: HashMap<ObjectKey, CachedObject>,
     /// The keys of the members that have each tie.
-    pub(super) ties: Index<Tie, String>,
+    pub(super) links: Index<MemberLink, String>,
 
     pub(super) groups: BTreeMap<GroupId, Group>,
     /// The number of all groups with members so far. It gives each one a new id.
     pub(super) formed_groups: GroupId,
     pub(super) topics: Index<Topic, GroupId>,
     /// The sum over all groups.
-    pub(super) spent: HashMap<String, NamespaceSpending>,
+    pub(super) spent: HashMap<String, NamespaceUsage>,
     /// The namespaces that have reached a limit.
     pub(super) full_namespaces: HashSet<String>,
     /// By name.
@@ -99,7 +99,7 @@ pub struct TableBuilder {
     pub(super) stale_members: BTreeSet<String>,
     pub(super) has_stale_gateways: bool,
     pub(super) has_stale_common: bool,
-    pub(super) has_new_claims: bool,
+    pub(super) has_new_host_claims: bool,
     pub(super) stale_backends: BTreeSet<String>,
     /// The topics whose entries in the table may be outdated.
     pub(super) unpublished: BTreeSet<Topic>,
@@ -111,7 +111,7 @@ impl TableBuilder {
         if new.is_none() && !self.ingresses.contains_key(key) {
             return;
         }
-        self.has_new_claims |= self.ingresses.get(key).map(aged_claims) != new.as_ref().map(aged_claims);
+        self.has_new_host_claims |= self.ingresses.get(key).map(aged_claims) != new.as_ref().map(aged_claims);
         self.change_member(key, |builder| match new {
             Some(new) => drop(builder.ingresses.insert(key.to_owned(), new)),
             None => drop(builder.ingresses.remove(key)),
@@ -138,15 +138,15 @@ impl TableBuilder {
         let old = self.plan.verdicts(&self.records);
         let new = plan.verdicts(&stored);
         for (host, ..) in old.symmetric_difference(&new) {
-            self.stale_members.extend(self.ties.get(Tie::Host((*host).to_owned())).cloned());
+            self.stale_members.extend(self.links.get(MemberLink::Host((*host).to_owned())).cloned());
             self.has_stale_common = true;
         }
-        (self.records, self.plan, self.has_new_claims) = (stored, plan, false);
+        (self.records, self.plan, self.has_new_host_claims) = (stored, plan, false);
     }
 
     /// Follows the nodes and the ports. Each Ingress has notes about them.
-    pub fn set_places(&mut self, places: GatewayPlaces) {
-        if std::mem::replace(&mut self.places, places) != self.places {
+    pub fn set_placement(&mut self, placement: GatewayPlacement) {
+        if std::mem::replace(&mut self.placement, placement) != self.placement {
             let all = self.topics.keys_from(Topic::Source(String::new()));
             self.unpublished.extend(all.take_while(|topic| matches!(topic, Topic::Source(_))).cloned());
         }
@@ -159,7 +159,7 @@ impl TableBuilder {
         }
 
         let key = (kind, key.to_owned());
-        self.answers.remove(&key);
+        self.object_cache.remove(&key);
         for id in self.topics.get(Topic::Object(key)) {
             match *id {
                 GATEWAY_API => self.has_stale_gateways = true,
@@ -186,7 +186,7 @@ impl TableBuilder {
 
     /// Notes that any Service, Secret or ConfigMap may have changed.
     pub fn note_all_objects(&mut self) {
-        self.answers.clear();
+        self.object_cache.clear();
         self.mark_all_stale();
     }
 
@@ -218,8 +218,8 @@ impl TableBuilder {
 
     /// Whether the Ingresses and Gateways ask for other hosts than at the last [`TableBuilder::set_hosts`].
     #[must_use]
-    pub fn has_new_claims(&self) -> bool {
-        self.has_new_claims
+    pub fn has_new_host_claims(&self) -> bool {
+        self.has_new_host_claims
     }
 
     /// Whether an Ingress has one of the gateway's classes.

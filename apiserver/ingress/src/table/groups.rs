@@ -8,13 +8,13 @@ use std::{
 use minipod_routing::table::SITE_PREFIX;
 
 use super::{
-    answers::{KeptObjects, ObjectKey},
     builder::{TableBuilder, Topic},
+    object_cache::{CachingReader, ObjectKey},
 };
 use crate::{
     gateway_api::{self, ApiObject, GatewayApiInputs, GatewayApiOutcome, inner_ports::InnerPorts},
     ingress::Ingress,
-    sites::{self, NamespaceSpending, ReferencedObjects, SiteDecision, SiteInputs},
+    sites::{self, NamespaceUsage, ReferencedObjects, SiteDecision, SiteInputs},
     text::wildcard_of,
 };
 
@@ -28,7 +28,7 @@ pub(super) const SHARED_HOSTS: &str = "";
 
 /// A reason for which two members can affect each other. Members with the same tie are in one group.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Tie {
+pub(super) enum MemberLink {
     /// Both name this host.
     Host(String),
     /// Both are in this namespace. This tie counts only while the namespace has the next tie, or has reached a limit:
@@ -80,7 +80,7 @@ impl TableBuilder {
         now_s: i64,
     ) -> GatewayApiOutcome {
         let inputs = GatewayApiInputs { objects, labels_of, settings: &self.settings, now_s };
-        let mut kept = KeptObjects { source, kept: &mut self.answers, asked: BTreeSet::new() };
+        let mut kept = CachingReader { source, kept: &mut self.object_cache, asked: BTreeSet::new() };
         let (mut outcome, mut decision) = gateway_api::decide(&inputs, &mut kept);
         outcome.add_ports(inner_ports, &mut decision);
         let group = Group { members: Vec::new(), decision, objects: kept.asked };
@@ -88,7 +88,7 @@ impl TableBuilder {
         self.add_group(GATEWAY_API, group);
         (self.has_stale_gateways, self.has_stale_common) = (false, true);
         if outcome.shared_hosts != self.shared_hosts {
-            self.has_new_claims = true;
+            self.has_new_host_claims = true;
             let shared_hosts = std::mem::take(&mut outcome.shared_hosts);
             self.change_member(SHARED_HOSTS, |builder| builder.shared_hosts = shared_hosts);
         }
@@ -108,7 +108,7 @@ impl TableBuilder {
                 let group = self.decide_group(members, source, now_s);
                 for (namespace, spent) in &group.decision.spent {
                     if spent.refusals > 0 && self.full_namespaces.insert(namespace.clone()) {
-                        self.stale_members.extend(self.ties.get(Tie::Namespace(namespace.clone())).cloned());
+                        self.stale_members.extend(self.links.get(MemberLink::Namespace(namespace.clone())).cloned());
                         self.has_stale_common = true;
                     }
                 }
@@ -134,38 +134,41 @@ impl TableBuilder {
 
     /// Performs a change of one member, and keeps its ties in the index.
     pub(super) fn change_member(&mut self, key: &str, change: impl FnOnce(&mut TableBuilder)) {
-        self.ties_of(key).into_iter().for_each(|tie| self.ties.set(tie, key.to_owned(), false));
+        self.links_of(key).into_iter().for_each(|link| self.links.set(link, key.to_owned(), false));
         change(self);
-        self.ties_of(key).into_iter().for_each(|tie| self.ties.set(tie, key.to_owned(), true));
+        self.links_of(key).into_iter().for_each(|link| self.links.set(link, key.to_owned(), true));
         self.stale_members.insert(key.to_owned());
     }
 
     /// Empty for a member that is gone.
-    fn ties_of(&self, key: &str) -> Vec<Tie> {
+    fn links_of(&self, key: &str) -> Vec<MemberLink> {
         if key == SHARED_HOSTS {
             // The wildcard of an Ingress keeps its names from the routes of other teams.
-            let hosts = self.shared_hosts.iter().flat_map(|wish| [Some(wish.host.clone()), wildcard_of(&wish.host)]);
-            return hosts.flatten().map(Tie::Host).collect();
+            let hosts = self
+                .shared_hosts
+                .iter()
+                .flat_map(|requested| [Some(requested.host.clone()), wildcard_of(&requested.host)]);
+            return hosts.flatten().map(MemberLink::Host).collect();
         }
 
         let Some(ingress) = self.ingresses.get(key) else { return Vec::new() };
-        let mut ties: Vec<Tie> = ingress.named_hosts().map(|host| Tie::Host(host.to_owned())).collect();
-        ties.push(Tie::Namespace(ingress.namespace.clone()));
+        let mut links: Vec<MemberLink> = ingress.named_hosts().map(|host| MemberLink::Host(host.to_owned())).collect();
+        links.push(MemberLink::Namespace(ingress.namespace.clone()));
         let is_default_backend = !ingress.has_rules && ingress.hosts.contains_key("");
-        ties.extend(is_default_backend.then(|| Tie::DefaultBackend(ingress.namespace.clone())));
-        ties
+        links.extend(is_default_backend.then(|| MemberLink::DefaultBackend(ingress.namespace.clone())));
+        links
     }
 
-    fn counts(&self, tie: &Tie) -> bool {
-        let Tie::Namespace(namespace) = tie else { return true };
-        self.full_namespaces.contains(namespace) || self.ties.has(Tie::DefaultBackend(namespace.clone()))
+    fn counts(&self, link: &MemberLink) -> bool {
+        let MemberLink::Namespace(namespace) = link else { return true };
+        self.full_namespaces.contains(namespace) || self.links.has(MemberLink::DefaultBackend(namespace.clone()))
     }
 
     /// Removes the groups of the stale members, and of all members that are tied to them now. Returns the members of
     /// each new group. `old_sites` gets the sites of the removed groups.
     fn regroup(&mut self, old_sites: &mut BTreeSet<Arc<str>>) -> Vec<Vec<String>> {
         let mut seen_members = BTreeSet::new();
-        let mut seen_ties = BTreeSet::new();
+        let mut seen_links = BTreeSet::new();
         let mut groups = Vec::new();
         while let Some(first) = self.stale_members.pop_first() {
             let mut members = Vec::new();
@@ -181,10 +184,10 @@ impl TableBuilder {
                     self.stale_members.extend(old.members);
                 }
 
-                let ties = self.ties_of(&key);
-                members.extend((!ties.is_empty()).then_some(key));
-                for tie in ties.into_iter().filter(|tie| self.counts(tie) && seen_ties.insert(tie.clone())) {
-                    waiting.extend(self.ties.get(tie).cloned());
+                let links = self.links_of(&key);
+                members.extend((!links.is_empty()).then_some(key));
+                for link in links.into_iter().filter(|link| self.counts(link) && seen_links.insert(link.clone())) {
+                    waiting.extend(self.links.get(link).cloned());
                 }
             }
 
@@ -211,7 +214,7 @@ impl TableBuilder {
             now_s,
         };
 
-        let mut kept = KeptObjects { source, kept: &mut self.answers, asked: BTreeSet::new() };
+        let mut kept = CachingReader { source, kept: &mut self.object_cache, asked: BTreeSet::new() };
         let mut decision = SiteDecision::default();
         let decision = if members.is_empty() {
             let has_site = |host: &str| self.topics.has(Topic::Row(format!("{SITE_PREFIX}{host}").into()));
@@ -246,12 +249,12 @@ impl TableBuilder {
         let count = |sum: usize, part: usize| if is_present { sum + part } else { sum - part };
         for (namespace, part) in &group.decision.spent {
             let sum = self.spent.remove(namespace).unwrap_or_default();
-            let sum = NamespaceSpending {
+            let sum = NamespaceUsage {
                 bytes: count(sum.bytes, part.bytes),
                 patterns: count(sum.patterns, part.patterns),
                 refusals: count(sum.refusals, part.refusals),
             };
-            self.spent.extend((sum != NamespaceSpending::default()).then(|| (namespace.clone(), sum)));
+            self.spent.extend((sum != NamespaceUsage::default()).then(|| (namespace.clone(), sum)));
         }
     }
 }

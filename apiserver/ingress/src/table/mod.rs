@@ -12,10 +12,10 @@
 //! | `publish.rs` | brings the changed topics into the table |
 //! | `index.rs` | a map with several values for a key |
 
-mod answers;
 mod builder;
 mod groups;
 mod index;
+mod object_cache;
 mod publish;
 
 use std::{
@@ -23,7 +23,7 @@ use std::{
     sync::Arc,
 };
 
-pub use builder::{GatewayPlaces, ResolvedBackend, TableBuilder};
+pub use builder::{GatewayPlacement, ResolvedBackend, TableBuilder};
 use bytes::Bytes;
 pub use publish::TableUpdate;
 

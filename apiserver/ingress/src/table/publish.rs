@@ -6,7 +6,7 @@ use minipod_routing::{HTTP_PORT, HTTPS_PORT, NAMESPACE, SETTINGS, gateway_api::S
 
 use super::{
     GatewayTable,
-    builder::{GatewayPlaces, ResolvedBackend, TableBuilder, Topic},
+    builder::{GatewayPlacement, ResolvedBackend, TableBuilder, Topic},
 };
 use crate::{
     endpoints::BackendRef,
@@ -19,7 +19,7 @@ use crate::{
 #[derive(Default)]
 pub struct TableUpdate {
     /// Whether more than notes has changed.
-    pub has_news: bool,
+    pub has_changes: bool,
     /// Each Ingress and each object of the Gateway API whose result may have changed, with its new notes.
     pub sources: Vec<(String, Vec<Note>)>,
 }
@@ -70,8 +70,8 @@ impl TableBuilder {
             let is_used = self.topics.has(topic.clone());
             match topic {
                 Topic::Source(source) => {
-                    let news = self.publish_notes(&source, table);
-                    update.sources.push((source, news));
+                    let new_notes = self.publish_notes(&source, table);
+                    update.sources.push((source, new_notes));
                 }
                 Topic::Row(key) => {
                     let json =
@@ -85,23 +85,23 @@ impl TableBuilder {
                     let json = self.backends.get(&name).map(|resolved| &resolved.row);
                     table.set_row(format!("{BACKEND_PREFIX}{name}").into(), json);
                 }
-                Topic::Object(key) if !is_used => drop(self.answers.remove(&key)),
-                Topic::Uncertified(host) => update.has_news |= set_uncertified(table, host, None, is_used),
+                Topic::Object(key) if !is_used => drop(self.object_cache.remove(&key)),
+                Topic::Uncertified(host) => update.has_changes |= set_uncertified(table, host, None, is_used),
                 Topic::UncertifiedFor(host, source) => {
-                    update.has_news |= set_uncertified(table, host, Some(source), is_used);
+                    update.has_changes |= set_uncertified(table, host, Some(source), is_used);
                 }
                 Topic::Object(_) | Topic::BackendOf(..) => {}
             }
         }
 
-        let GatewayPlaces { recorded_ports, nodes, .. } = &self.places;
+        let GatewayPlacement { recorded_ports, nodes, .. } = &self.placement;
         let [has_http, has_https] = [HTTP_PORT, HTTPS_PORT].map(|port| recorded_ports.contains(&port));
         if (table.has_http, table.has_https, &table.nodes) != (has_http, has_https, nodes) {
-            (table.has_http, table.has_https, table.nodes, update.has_news) =
+            (table.has_http, table.has_https, table.nodes, update.has_changes) =
                 (has_http, has_https, nodes.clone(), true);
         }
 
-        update.has_news |= table.history.version != version;
+        update.has_changes |= table.history.version != version;
         update
     }
 
@@ -124,17 +124,17 @@ impl TableBuilder {
         }
 
         if Source::parse(source).is_none() || self.serves(source) {
-            notes.extend(self.places.ports.notes(source.split('/').next().unwrap_or_default()));
+            notes.extend(self.placement.ports.notes(source.split('/').next().unwrap_or_default()));
         }
-        if self.places.nodes.as_ref().is_some_and(|nodes| nodes.is_empty()) {
+        if self.placement.nodes.as_ref().is_some_and(|nodes| nodes.is_empty()) {
             let message = format!("no node has a valid label that node-label in {NAMESPACE}/{SETTINGS} names");
             notes.push(Note::fatal(Stage::Listener, "NoGatewayNode", message));
         }
 
         keep_most_important(&mut notes);
-        let news = notes.iter().filter(|note| old.binary_search(note).is_err()).cloned().collect();
+        let new_notes = notes.iter().filter(|note| old.binary_search(note).is_err()).cloned().collect();
         table.notes.insert(source.to_owned(), notes);
-        news
+        new_notes
     }
 }
 

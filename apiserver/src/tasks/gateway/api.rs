@@ -8,7 +8,7 @@ use minipod_apiserver_ingress::{
     gateway_api::{
         ApiObject, GatewayApiOutcome,
         inner_ports::InnerPorts,
-        service::{self, Balancer, Cluster, key_for},
+        service::{self, Cluster, LoadBalancerProvider, key_for},
         status::GatewayApiStatus,
     },
     objects::data_of,
@@ -211,13 +211,13 @@ fn own_service_write(cache: &Cache, nodes: &Nodes) -> Option<GatewayWrite> {
     Some(GatewayWrite::Own(next.kind_of()?, Box::new(next.into())))
 }
 
-fn balancer(cache: &Cache) -> Balancer {
+fn balancer(cache: &Cache) -> LoadBalancerProvider {
     let pool = exposure::pool(cache);
     if !exposure::is_balancer_on(cache) {
-        Balancer::Foreign
+        LoadBalancerProvider::ThirdParty
     } else if pool.since_s.is_some() && !pool.addresses.is_empty() {
-        Balancer::Pool
+        LoadBalancerProvider::Pool
     } else {
-        Balancer::Absent
+        LoadBalancerProvider::Absent
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::HashMap, net::Ipv4Addr};
 use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, States};
 use minipod_apiserver_ingress::{
-    endpoints::{BackendRef, Holder, Network, ServiceEndpoints},
+    endpoints::{AddressOwner, BackendRef, Network, ServiceEndpoints},
     key_pair::encode,
     objects::{BackendService, BackendSlice},
     table::{ResolvedBackend, TableBuilder},
@@ -52,9 +52,9 @@ fn resolve(builder: &mut TableBuilder, cache: &Cache, network: &Network, backend
 }
 
 /// The address of a pod that has not ended.
-fn held_by(object: &Object) -> Option<(Ipv4Addr, Holder)> {
+fn held_by(object: &Object) -> Option<(Ipv4Addr, AddressOwner)> {
     let pod = object.as_pod().filter(|pod| !pod.is_terminal())?;
-    let holder = if pod.spec().host_network { Holder::HostNetworkPod } else { Holder::Pod };
+    let holder = if pod.spec().host_network { AddressOwner::HostNetworkPod } else { AddressOwner::Pod };
     Some((pod.status().pod_ip.parse().ok()?, holder))
 }
 
@@ -62,14 +62,14 @@ fn held_by(object: &Object) -> Option<(Ipv4Addr, Holder)> {
 struct Holders<'a> {
     cache: &'a Cache,
     namespace: &'a str,
-    checked: HashMap<Ipv4Addr, Holder>,
+    checked: HashMap<Ipv4Addr, AddressOwner>,
     /// Whether `checked` has all pods of the namespace.
     has_all: bool,
 }
 
 impl Holders<'_> {
     /// Only an endpoint that names no pod makes this read all pods of the namespace.
-    fn find(&mut self, address: Ipv4Addr, pod: Option<&str>) -> Holder {
+    fn find(&mut self, address: Ipv4Addr, pod: Option<&str>) -> AddressOwner {
         match pod {
             _ if self.has_all || self.checked.contains_key(&address) => {}
             Some(name) => {
@@ -83,6 +83,6 @@ impl Holders<'_> {
             }
         }
 
-        self.checked.get(&address).copied().unwrap_or(Holder::Nobody)
+        self.checked.get(&address).copied().unwrap_or(AddressOwner::Nobody)
     }
 }

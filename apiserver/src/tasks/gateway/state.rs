@@ -20,7 +20,7 @@ use minipod_apiserver_ingress::{
     ports::GatewayPorts,
     settings::Settings,
     sites::ReferencedObjects,
-    table::{GatewayPlaces, GatewayTable, TableBuilder, TableUpdate},
+    table::{GatewayPlacement, GatewayTable, TableBuilder, TableUpdate},
 };
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_clock::Timers;
@@ -272,7 +272,7 @@ impl GatewayState {
             self.stale.api_writes = true;
         }
 
-        if self.stale.hosts || self.builder.has_new_claims() || self.hosts_due.is_some_and(|due| due <= start) {
+        if self.stale.hosts || self.builder.has_new_host_claims() || self.hosts_due.is_some_and(|due| due <= start) {
             let Some(waited) = self.store_hosts(chain, timers).await else { return Duration::ZERO };
             start += waited;
             (self.stale.hosts, self.stale.places) = (false, true);
@@ -345,7 +345,7 @@ impl GatewayState {
         if stale.places {
             let ports = self.ports.clone();
             let recorded_ports = self.stored.ports.clone();
-            self.builder.set_places(GatewayPlaces { ports, recorded_ports, nodes: self.nodes.chosen() });
+            self.builder.set_placement(GatewayPlacement { ports, recorded_ports, nodes: self.nodes.chosen() });
             let moving = exposure::pool(&*registry.cache).gateway;
             self.addresses = moving.map_or_else(|| self.nodes.listed(), |moving| vec![moving.to_string()]);
             self.ingresses.set_addresses(&self.addresses, &self.ports);
@@ -356,7 +356,7 @@ impl GatewayState {
             let is_first = table.is_none();
             // The table is copied only while an explanation holds it.
             update = self.builder.publish(Arc::make_mut(table.get_or_insert_default()));
-            is_first || update.has_news
+            is_first || update.has_changes
         });
 
         let mut needs_api_writes = stale.places || stale.api_writes;

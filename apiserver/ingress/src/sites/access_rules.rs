@@ -6,8 +6,8 @@ use minipod_routing::{
 };
 
 use super::{
-    login,
-    work::{Candidate, Drafts, Work},
+    auth_server,
+    context::{Candidate, SiteContext, SiteDrafts},
 };
 use crate::{
     annotations::{AuthServer, REFUSED, awaits_write, headers},
@@ -19,7 +19,12 @@ use crate::{
 };
 
 /// The guards of an Ingress at a host; `None` if its routes are not safe to serve.
-pub(super) fn resolve(work: &mut Work<'_>, ingress: &Ingress, host: &str, drafts: &Drafts<'_>) -> Option<AccessRules> {
+pub(super) fn resolve(
+    context: &mut SiteContext<'_>,
+    ingress: &Ingress,
+    host: &str,
+    drafts: &SiteDrafts<'_>,
+) -> Option<AccessRules> {
     let wanted = &ingress.options.guards;
     if ingress.options.is_refused {
         return None;
@@ -28,9 +33,9 @@ pub(super) fn resolve(work: &mut Work<'_>, ingress: &Ingress, host: &str, drafts
     let mut guards = wanted.plain.clone();
     if let Some(basic) = &wanted.basic {
         let secret = &basic.secret;
-        let Some(passwords) = work.objects.passwords(secret, basic.secret_type) else {
+        let Some(passwords) = context.objects.passwords(secret, basic.secret_type) else {
             let message = format!("the Secret {secret} with the passwords does not exist: create it. {REFUSED}");
-            work.note(ingress, Note::fatal(Stage::Guard, "AuthSecretMissing", message));
+            context.note(ingress, Note::fatal(Stage::Guard, "AuthSecretMissing", message));
             return None;
         };
 
@@ -38,7 +43,7 @@ pub(super) fn resolve(work: &mut Work<'_>, ingress: &Ingress, host: &str, drafts
         if let Some(problem) = &passwords.problem {
             let effect = if is_fatal { REFUSED } else { "The other users can log in" };
             let message = format!("the Secret {secret} has a mistake: {problem}. {effect}");
-            work.note(ingress, Note { is_fatal, ..Note::warning(Stage::Guard, "InvalidAuthSecret", message) });
+            context.note(ingress, Note { is_fatal, ..Note::warning(Stage::Guard, "InvalidAuthSecret", message) });
         }
 
         if is_fatal {
@@ -48,69 +53,71 @@ pub(super) fn resolve(work: &mut Work<'_>, ingress: &Ingress, host: &str, drafts
     }
 
     if let Some(external) = &wanted.external {
-        let question = &external.question;
+        let auth_request = &external.auth_request;
         let found = match &external.server {
-            AuthServer::Service(backend) if !may_ask(work, ingress, backend) => Err(format!(
+            AuthServer::Service(backend) if !may_ask(context, ingress, backend) => Err(format!(
                 "it is in another namespace: {}",
-                login::how_to_grant(&backend.service, &ingress.namespace)
+                auth_server::how_to_grant(&backend.service, &ingress.namespace)
             )),
-            AuthServer::Service(backend) => Ok((backend, Some(question.protocol).filter(|it| *it != Protocol::Http))),
-            AuthServer::Host(other) => server_behind(work, ingress, other, &question.path, drafts),
-            AuthServer::SameHost => server_behind(work, ingress, host, &question.path, drafts),
+            AuthServer::Service(backend) => {
+                Ok((backend, Some(auth_request.protocol).filter(|it| *it != Protocol::Http)))
+            }
+            AuthServer::Host(other) => server_behind(context, ingress, other, &auth_request.path, drafts),
+            AuthServer::SameHost => server_behind(context, ingress, host, &auth_request.path, drafts),
         };
         let (backend, stated) = found
             .map_err(|cause| {
                 let message = format!("the gateway cannot ask the server of auth-url, because {cause}. {REFUSED}");
-                work.note(ingress, Note::fatal(Stage::Guard, "InvalidGuard", message).at_host(host));
+                context.note(ingress, Note::fatal(Stage::Guard, "InvalidGuard", message).at_host(host));
             })
             .ok()?;
 
-        let backend = login::behind_name(work, backend);
+        let backend = auth_server::behind_name(context, backend);
         if ingress.options.is_stored && backend.names()[0] != ingress.namespace {
-            work.note(ingress, awaits_write("the auth-url of another namespace", true));
+            context.note(ingress, awaits_write("the auth-url of another namespace", true));
             return None;
         }
 
-        let mut request_headers = headers_in(work, ingress, external.header_map.as_deref(), headers::set)?;
-        request_headers.extend_from_slice(&question.request_headers);
-        let protocol = protocol(work, stated, &backend);
-        let backend = work.use_backend(ingress, &backend);
-        guards.external = Some(ExternalAuth { backend, protocol, request_headers, ..question.clone() });
+        let mut request_headers = headers_in(context, ingress, external.header_map.as_deref(), headers::set)?;
+        request_headers.extend_from_slice(&auth_request.request_headers);
+        let protocol = protocol(context, stated, &backend);
+        let backend = context.use_backend(ingress, &backend);
+        guards.external = Some(ExternalAuth { backend, protocol, request_headers, ..auth_request.clone() });
     }
 
     Some(guards)
 }
 
-fn may_ask(work: &mut Work<'_>, asker: &Ingress, server: &BackendRef) -> bool {
-    server.names()[0] == asker.namespace || login::is_granted(work, server, &asker.namespace)
+fn may_ask(context: &mut SiteContext<'_>, asker: &Ingress, server: &BackendRef) -> bool {
+    server.names()[0] == asker.namespace || auth_server::is_granted(context, server, &asker.namespace)
 }
 
 /// The headers in a ConfigMap; `None` if it is missing or invalid. ingress-nginx refuses such a route too.
 pub(super) fn headers_in(
-    work: &mut Work<'_>,
+    context: &mut SiteContext<'_>,
     ingress: &Ingress,
     key: Option<&str>,
     edit: fn(&str, &str) -> Result<HeaderEdit, String>,
 ) -> Option<Vec<HeaderEdit>> {
     let Some(key) = key else { return Some(Vec::new()) };
-    let edits = work.objects.config_map(key).map(|data| headers::of_map(&data, edit));
+    let edits = context.objects.config_map(key).map(|data| headers::of_map(&data, edit));
     let (reason, problem) = match edits {
         Some(Ok(edits)) => return Some(edits),
         Some(Err(wanted)) => ("InvalidHeaders", format!("has a mistake: write {wanted}")),
         None => ("HeadersMissing", "does not exist: create it".to_owned()),
     };
     let message = format!("the ConfigMap {key} with headers {problem}. {REFUSED}");
-    work.note(ingress, Note::fatal(Stage::Route, reason, message));
+    context.note(ingress, Note::fatal(Stage::Route, reason, message));
     None
 }
 
 /// The backend of the route for a host and a path, and the protocol that its Ingress states.
 fn server_behind<'a>(
-    work: &mut Work<'_>,
+    context: &mut SiteContext<'_>,
     asker: &Ingress,
     host: &str,
     path_and_query: &str,
-    drafts: &Drafts<'a>,
+    drafts: &SiteDrafts<'a>,
 ) -> Result<(&'a BackendRef, Option<Protocol>), String> {
     let path = path_and_query.split('?').next().unwrap_or_default();
     let path = normalise(path).ok().filter(|path| !path.contains('$'));
@@ -122,7 +129,7 @@ fn server_behind<'a>(
     let found = found.filter(|it| match &it.rule.target {
         _ if it.rule.path.rank == Rank::DefaultBackend => false,
         // Any namespace can take a free host name, and must not become the login server by that alone.
-        Target::Service(server) if work.inputs.settings.login_servers.contains(&server.service) => true,
+        Target::Service(server) if context.inputs.settings.login_servers.contains(&server.service) => true,
         _ => it.ingress.namespace == asker.namespace,
     });
 
@@ -150,23 +157,23 @@ fn server_behind<'a>(
 }
 
 /// The protocol of a backend: the stated one, else that of the `appProtocol` of the Service's port.
-pub(super) fn protocol(work: &mut Work<'_>, stated: Option<Protocol>, backend: &BackendRef) -> Protocol {
+pub(super) fn protocol(context: &mut SiteContext<'_>, stated: Option<Protocol>, backend: &BackendRef) -> Protocol {
     stated.unwrap_or_else(|| {
-        let service = work.objects.service(&backend.service);
+        let service = context.objects.service(&backend.service);
         let port = service.as_ref().and_then(|service| service.port(&backend.port));
         if port.is_some_and(|port| port.app_protocol() == "kubernetes.io/h2c") { Protocol::H2c } else { Protocol::Http }
     })
 }
 
 /// About the bytes that the users' passwords and the headers of ConfigMaps take in each route of an Ingress.
-pub(super) fn object_bytes(work: &mut Work<'_>, ingress: &Ingress) -> usize {
+pub(super) fn object_bytes(context: &mut SiteContext<'_>, ingress: &Ingress) -> usize {
     let options = &ingress.options;
     let maps = options.header_map.iter().chain(options.guards.external.iter().flat_map(|it| &it.header_map));
-    let maps = maps.filter_map(|key| work.objects.config_map(key));
+    let maps = maps.filter_map(|key| context.objects.config_map(key));
     let of_maps: usize = maps.map(|data| text::json_bytes(&headers::of_map(&data, headers::set_text))).sum();
     let basic = options.guards.basic.as_ref();
     of_maps
         + basic
-            .and_then(|basic| work.objects.passwords(&basic.secret, basic.secret_type))
+            .and_then(|basic| context.objects.passwords(&basic.secret, basic.secret_type))
             .map_or(0, |found| found.bytes())
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::{
     SiteInputs,
-    budget::{Budget, NamespaceSpending},
+    budget::{Budget, NamespaceUsage},
     shared::SharedHost,
 };
 use crate::{
@@ -54,7 +54,7 @@ pub struct SiteDecision {
     /// The time at which a certificate begins or ends next, in seconds since 1970.
     pub changes_at_s: Option<i64>,
     /// The part of its limits that each namespace has taken for these Ingresses.
-    pub spent: HashMap<String, NamespaceSpending>,
+    pub spent: HashMap<String, NamespaceUsage>,
 }
 
 impl SiteDecision {
@@ -84,7 +84,7 @@ pub(super) struct Candidate<'a> {
 }
 
 /// The plan for one route.
-pub(super) struct Placed<'a> {
+pub(super) struct PlannedRoute<'a> {
     pub candidate: Candidate<'a>,
     pub path: Cow<'a, Path>,
     /// The Ingress whose guards the route has. `None`: it refuses all requests.
@@ -93,9 +93,9 @@ pub(super) struct Placed<'a> {
     pub is_added: bool,
 }
 
-impl<'a> Placed<'a> {
-    pub fn of(candidate: Candidate<'a>) -> Placed<'a> {
-        Placed {
+impl<'a> PlannedRoute<'a> {
+    pub fn of(candidate: Candidate<'a>) -> PlannedRoute<'a> {
+        PlannedRoute {
             candidate,
             path: Cow::Borrowed(&candidate.rule.path),
             guarded_by: Some(candidate.ingress),
@@ -106,13 +106,13 @@ impl<'a> Placed<'a> {
 
 /// The rules of one host. All are of one namespace, or of its login server.
 #[derive(Default)]
-pub(super) struct Draft<'a> {
+pub(super) struct SiteDraft<'a> {
     /// The Ingresses other than canaries, the oldest first.
     pub members: Vec<(&'a Ingress, &'a HostRules)>,
     /// Their rules.
     pub candidates: Vec<Candidate<'a>>,
     /// The routes for these rules, in their order.
-    pub placed: Vec<Placed<'a>>,
+    pub placed: Vec<PlannedRoute<'a>>,
     /// The rules of canaries.
     pub canaries: Vec<Candidate<'a>>,
     /// An Ingress above a limit, or with an unknown guard for the whole host. The site then serves nothing.
@@ -121,7 +121,7 @@ pub(super) struct Draft<'a> {
     pub shared: Vec<&'a SharedHost>,
 }
 
-impl Draft<'_> {
+impl SiteDraft<'_> {
     pub fn has_ingress(&self) -> bool {
         !self.members.is_empty() || self.closed_by.is_some()
     }
@@ -133,9 +133,9 @@ impl Draft<'_> {
 }
 
 /// The drafts by host.
-pub(super) type Drafts<'a> = BTreeMap<&'a str, Draft<'a>>;
+pub(super) type SiteDrafts<'a> = BTreeMap<&'a str, SiteDraft<'a>>;
 
-pub(super) struct Work<'a> {
+pub(super) struct SiteContext<'a> {
     pub objects: &'a mut dyn ReferencedObjects,
     pub inputs: SiteInputs<'a>,
     pub budget: Budget<'a>,
@@ -146,11 +146,15 @@ pub(super) struct Work<'a> {
     pub decision: SiteDecision,
 }
 
-impl<'a> Work<'a> {
-    pub fn new(inputs: &SiteInputs<'a>, objects: &'a mut dyn ReferencedObjects, decision: SiteDecision) -> Work<'a> {
+impl<'a> SiteContext<'a> {
+    pub fn new(
+        inputs: &SiteInputs<'a>,
+        objects: &'a mut dyn ReferencedObjects,
+        decision: SiteDecision,
+    ) -> SiteContext<'a> {
         let budget = Budget { elsewhere: Some(inputs.spent_elsewhere), ..Budget::default() };
         let (counted_secrets, trusted_hosts) = Default::default();
-        Work { objects, inputs: *inputs, budget, counted_secrets, trusted_hosts, decision }
+        SiteContext { objects, inputs: *inputs, budget, counted_secrets, trusted_hosts, decision }
     }
 
     pub fn note(&mut self, ingress: &Ingress, note: Note) {

@@ -8,9 +8,9 @@ use minipod_routing::{
 
 use super::{
     actions::location,
-    headers, later,
+    headers, legacy,
     reader::{Parsed, Reader, checked, number},
-    snippets::{self, Place},
+    snippets::{self, SnippetContext},
 };
 use crate::{endpoints::BackendRef, passwords::SecretType, text};
 
@@ -20,7 +20,7 @@ const REALM: &str = "Authentication required";
 
 /// The guards as the annotations state them.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct GuardOptions {
+pub(crate) struct AccessRuleOptions {
     /// The guards that need no other object.
     pub plain: AccessRules,
     pub basic: Option<BasicOptions>,
@@ -39,7 +39,7 @@ pub(crate) struct BasicOptions {
 pub(crate) struct ExternalOptions {
     pub server: AuthServer,
     /// It lacks the backend. Its protocol is that of the URL.
-    pub question: ExternalAuth,
+    pub auth_request: ExternalAuth,
     /// `NAMESPACE/NAME` of a ConfigMap with more headers for the question.
     pub header_map: Option<String>,
 }
@@ -55,7 +55,7 @@ pub(crate) enum AuthServer {
     SameHost,
 }
 
-pub(super) fn read(reader: &mut Reader, namespace: &str) -> GuardOptions {
+pub(super) fn read(reader: &mut Reader, namespace: &str) -> AccessRuleOptions {
     let old_spelling = reader.guard("limit-whitelist", text::ranges);
     let exempt = reader.guard("limit-allowlist", text::ranges).or(old_spelling).unwrap_or_default();
     let connections = reader.guard("limit-connections", number).filter(|limit| *limit > 0);
@@ -71,7 +71,7 @@ pub(super) fn read(reader: &mut Reader, namespace: &str) -> GuardOptions {
         is_any_enough: satisfy.as_deref() == Some("any") && (basic.is_some() || external.is_some()),
         ..AccessRules::default()
     };
-    GuardOptions { plain, basic, external }
+    AccessRuleOptions { plain, basic, external }
 }
 
 /// In a route, an empty list would let all clients in.
@@ -142,15 +142,16 @@ fn external(reader: &mut Reader, namespace: &str) -> Option<ExternalOptions> {
     };
     let sign_in_parameter = reader.essential("auth-signin-redirect-param", parameter);
     let redirect = reader.essential("auth-request-redirect", |url| headers::set("x-auth-request-redirect", url));
-    let snippet = reader.snippet("auth-snippet", |text| snippets::read(text, Place::Question));
+    let snippet = reader.snippet("auth-snippet", |text| snippets::read(text, SnippetContext::AuthRequest));
     let request_headers = redirect.into_iter().chain(snippet.headers.request).collect();
     let header_map = reader.essential("auth-proxy-set-headers", |name| headers::config_map(name, namespace));
-    let (server, question) = reader.guard("auth-url", auth_url)?;
+    let (server, auth_request) = reader.guard("auth-url", auth_url)?;
 
     // A gateway that lacks a variable also lacks this field, so it refuses the route.
-    let method = method.or_else(|| later::has_variable(&question.path).then(|| "GET".to_owned()));
-    let question = ExternalAuth { sign_in, response_headers, sign_in_parameter, method, request_headers, ..question };
-    Some(ExternalOptions { server, question, header_map })
+    let method = method.or_else(|| legacy::has_variable(&auth_request.path).then(|| "GET".to_owned()));
+    let auth_request =
+        ExternalAuth { sign_in, response_headers, sign_in_parameter, method, request_headers, ..auth_request };
+    Some(ExternalOptions { server, auth_request, header_map })
 }
 
 fn auth_url(url: &str) -> Parsed<(AuthServer, ExternalAuth)> {
@@ -170,8 +171,8 @@ fn auth_url(url: &str) -> Parsed<(AuthServer, ExternalAuth)> {
     };
 
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-    let question = ExternalAuth { protocol, host: authority.to_owned(), path, ..ExternalAuth::default() };
-    Ok((server.ok_or_else(wanted)?, question))
+    let auth_request = ExternalAuth { protocol, host: authority.to_owned(), path, ..ExternalAuth::default() };
+    Ok((server.ok_or_else(wanted)?, auth_request))
 }
 
 fn named_server(authority: &str, default_port: u16) -> Option<AuthServer> {

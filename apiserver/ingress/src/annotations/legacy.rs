@@ -44,7 +44,7 @@ pub(super) fn note(annotation: &str, value: &str) -> Option<Note> {
         Some(name) if NAMES.iter().any(|start| name.starts_with(start)) => was_refused,
         None if annotation == RESPONSE_HEADERS => false,
         None if unknown::is_of_controller(annotation) => match unknown::effect(annotation, value) {
-            Effect::Guard | Effect::HostGuard if was_refused => return None,
+            Effect::AccessRule | Effect::HostAccessRule if was_refused => return None,
             Effect::Usual | Effect::Needless | Effect::Other if !was_refused => return None,
             _ => was_refused,
         },

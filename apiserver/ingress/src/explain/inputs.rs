@@ -22,7 +22,7 @@ const TEXT_CHARS: usize = 800;
 const MAX_NAMES: usize = 5;
 
 /// All that an explanation may use.
-pub struct ExplanationFacts<'a> {
+pub struct ExplanationInputs<'a> {
     /// The objects of the cluster.
     pub view: &'a dyn ClusterView,
     /// The table that the gateways have.
@@ -34,7 +34,7 @@ pub struct ExplanationFacts<'a> {
     pub may_read: &'a dyn Fn(Kind, &str) -> bool,
 }
 
-impl<'a> ExplanationFacts<'a> {
+impl<'a> ExplanationInputs<'a> {
     pub(super) fn row(&self, key: &str) -> Option<Row> {
         Row::from_json(self.table.rows.get(key)?).ok()
     }
@@ -55,10 +55,10 @@ impl<'a> ExplanationFacts<'a> {
 
 /// The result of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum StepResult {
     Passes,
     Warning,
-    Wrong,
+    Fails,
 }
 
 /// The steps so far.
@@ -66,36 +66,36 @@ pub(super) enum Verdict {
 pub(super) struct Steps {
     pub list: Vec<Step>,
     /// The messages of the notes in the list. A note about a whole Ingress must appear only once.
-    told: HashSet<String>,
+    reported: HashSet<String>,
 }
 
 impl Steps {
-    pub fn add(&mut self, name: &str, verdict: Verdict, text: impl Into<String>) {
+    pub fn add(&mut self, name: &str, verdict: StepResult, text: impl Into<String>) {
         let mut text: String = text.into();
         if let Some((end, _)) = text.char_indices().nth(TEXT_CHARS) {
             text.replace_range(end.., "…");
         }
         if self.list.len() < MAX_STEPS {
-            let is_wrong = verdict == Verdict::Wrong;
-            let is_warning = verdict == Verdict::Warning;
+            let is_wrong = verdict == StepResult::Fails;
+            let is_warning = verdict == StepResult::Warning;
             self.list.push(Step { name: name.to_owned(), text, is_wrong, is_warning });
         }
     }
 
     pub fn passes(&mut self, name: &str, text: impl Into<String>) {
-        self.add(name, Verdict::Passes, text);
+        self.add(name, StepResult::Passes, text);
     }
 
     pub fn warning(&mut self, name: &str, text: impl Into<String>) {
-        self.add(name, Verdict::Warning, text);
+        self.add(name, StepResult::Warning, text);
     }
 
     pub fn wrong(&mut self, name: &str, text: impl Into<String>) {
-        self.add(name, Verdict::Wrong, text);
+        self.add(name, StepResult::Fails, text);
     }
 
     /// Adds the notes of one stage. A fatal note gets the verdict `worst`, and any other is a warning.
-    pub fn notes(&mut self, notes: &[&Note], stage: Stage, worst: Verdict) {
+    pub fn notes(&mut self, notes: &[&Note], stage: Stage, worst: StepResult) {
         let name = match stage {
             Stage::Listener => "listener",
             Stage::Certificate => "certificate",
@@ -105,8 +105,8 @@ impl Steps {
             Stage::Endpoints => "endpoints",
         };
         for note in notes.iter().filter(|note| note.stage == stage) {
-            if self.told.insert(note.message.clone()) {
-                self.add(name, if note.is_fatal { worst } else { Verdict::Warning }, note.message.as_str());
+            if self.reported.insert(note.message.clone()) {
+                self.add(name, if note.is_fatal { worst } else { StepResult::Warning }, note.message.as_str());
             }
         }
     }

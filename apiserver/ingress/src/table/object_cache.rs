@@ -18,31 +18,31 @@ use crate::{
 /// The kind and the `NAMESPACE/NAME` of an object.
 pub(super) type ObjectKey = (Kind, String);
 /// It holds `None` for a missing object.
-type Answer<T> = OnceLock<Option<Arc<T>>>;
+type Cached<T> = OnceLock<Option<Arc<T>>>;
 
 /// The forms in which decisions have read one object.
 #[derive(Default)]
-pub(super) struct ObjectAnswers {
-    service: Answer<BackendService>,
-    config_map: Answer<BTreeMap<String, String>>,
-    key_pair: Answer<Result<KeyPair, String>>,
-    password_file: Answer<Passwords>,
-    password_map: Answer<Passwords>,
-    cluster_certificate: Answer<ClusterCertificate>,
+pub(super) struct CachedObject {
+    service: Cached<BackendService>,
+    config_map: Cached<BTreeMap<String, String>>,
+    key_pair: Cached<Result<KeyPair, String>>,
+    password_file: Cached<Passwords>,
+    password_map: Cached<Passwords>,
+    cluster_certificate: Cached<ClusterCertificate>,
 }
 
 /// Answers the questions of one decision, and notes the objects that the decision depends on.
-pub(super) struct KeptObjects<'a> {
+pub(super) struct CachingReader<'a> {
     pub source: &'a mut dyn ReferencedObjects,
-    pub kept: &'a mut HashMap<ObjectKey, ObjectAnswers>,
+    pub kept: &'a mut HashMap<ObjectKey, CachedObject>,
     pub asked: BTreeSet<ObjectKey>,
 }
 
-impl KeptObjects<'_> {
-    fn answer<T>(
+impl CachingReader<'_> {
+    fn get_or_read<T>(
         &mut self,
         key: ObjectKey,
-        form: fn(&ObjectAnswers) -> &Answer<T>,
+        form: fn(&CachedObject) -> &Cached<T>,
         read: impl FnOnce(&mut dyn ReferencedObjects) -> Option<Arc<T>>,
     ) -> Option<Arc<T>> {
         self.asked.insert(key.clone());
@@ -50,29 +50,45 @@ impl KeptObjects<'_> {
     }
 }
 
-impl ReferencedObjects for KeptObjects<'_> {
+impl ReferencedObjects for CachingReader<'_> {
     fn service(&mut self, key: &str) -> Option<Arc<BackendService>> {
-        self.answer((Kind::Service, key.into()), |answers| &answers.service, |source| source.service(key))
+        self.get_or_read(
+            (Kind::Service, key.into()),
+            |object_cache| &object_cache.service,
+            |source| source.service(key),
+        )
     }
 
     fn config_map(&mut self, key: &str) -> Option<Arc<BTreeMap<String, String>>> {
-        self.answer((Kind::ConfigMap, key.into()), |answers| &answers.config_map, |source| source.config_map(key))
+        self.get_or_read(
+            (Kind::ConfigMap, key.into()),
+            |object_cache| &object_cache.config_map,
+            |source| source.config_map(key),
+        )
     }
 
     fn key_pair(&mut self, key: &str) -> Option<Arc<Result<KeyPair, String>>> {
-        self.answer((Kind::Secret, key.into()), |answers| &answers.key_pair, |source| source.key_pair(key))
+        self.get_or_read(
+            (Kind::Secret, key.into()),
+            |object_cache| &object_cache.key_pair,
+            |source| source.key_pair(key),
+        )
     }
 
     fn passwords(&mut self, key: &str, secret_type: SecretType) -> Option<Arc<Passwords>> {
-        let form: fn(&ObjectAnswers) -> &Answer<Passwords> = match secret_type {
-            SecretType::File => |answers| &answers.password_file,
-            SecretType::Map => |answers| &answers.password_map,
+        let form: fn(&CachedObject) -> &Cached<Passwords> = match secret_type {
+            SecretType::File => |object_cache| &object_cache.password_file,
+            SecretType::Map => |object_cache| &object_cache.password_map,
         };
-        self.answer((Kind::Secret, key.into()), form, |source| source.passwords(key, secret_type))
+        self.get_or_read((Kind::Secret, key.into()), form, |source| source.passwords(key, secret_type))
     }
 
     fn cluster_certificate(&mut self, host: &str) -> Option<Arc<ClusterCertificate>> {
         let key = (Kind::Secret, cluster_secret(host));
-        self.answer(key, |answers| &answers.cluster_certificate, |source| source.cluster_certificate(host))
+        self.get_or_read(
+            key,
+            |object_cache| &object_cache.cluster_certificate,
+            |source| source.cluster_certificate(host),
+        )
     }
 }

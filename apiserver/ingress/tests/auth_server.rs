@@ -51,13 +51,13 @@ fn the_options_of_a_login_reach_its_question() {
     assert_eq!(table.reasons("login/app"), NO_NOTES);
 
     let guards = &table.route("h/").guards;
-    let question = guards.external.as_ref().expect("a login");
+    let auth_request = guards.external.as_ref().expect("a login");
     let headers =
         [("x-team", "a"), ("x-forwarded-host", "$http_host")].map(|(a, b)| HeaderEdit::Set(a.into(), b.into()));
-    assert_eq!(question.request_headers, headers);
-    assert_eq!(question.response_headers, ["set-cookie", "remote-user", "x-mail=x-auth-mail"]);
+    assert_eq!(auth_request.request_headers, headers);
+    assert_eq!(auth_request.response_headers, ["set-cookie", "remote-user", "x-mail=x-auth-mail"]);
     assert_eq!(
-        (&question.method, question.sign_in_parameter.as_deref(), guards.is_any_enough),
+        (&auth_request.method, auth_request.sign_in_parameter.as_deref(), guards.is_any_enough),
         (&None, Some("next"), true)
     );
 }

@@ -11,7 +11,7 @@ use minipod_routing::{
 use super::{
     GatewayApiInputs,
     objects::{BackendSpec, GrantSpec, Reference, Spec},
-    status::Problem,
+    status::ConditionFailure,
 };
 use crate::{
     endpoints::{self, BackendRef},
@@ -24,7 +24,7 @@ const NOT_PERMITTED: &str = "RefNotPermitted";
 const NO_BACKEND: &str = "BackendNotFound";
 pub(super) const INVALID_CERTIFICATE: &str = "InvalidCertificateRef";
 
-pub(super) struct Work<'a> {
+pub(super) struct GatewayApiContext<'a> {
     pub objects: &'a mut dyn ReferencedObjects,
     inputs: GatewayApiInputs<'a>,
     known_labels: HashMap<&'a str, BTreeMap<String, String>>,
@@ -38,8 +38,8 @@ pub(super) struct Work<'a> {
     pub decision: SiteDecision,
 }
 
-impl<'a> Work<'a> {
-    pub fn new(inputs: &GatewayApiInputs<'a>, objects: &'a mut dyn ReferencedObjects) -> Work<'a> {
+impl<'a> GatewayApiContext<'a> {
+    pub fn new(inputs: &GatewayApiInputs<'a>, objects: &'a mut dyn ReferencedObjects) -> GatewayApiContext<'a> {
         let mut grants: HashMap<&str, Vec<&GrantSpec>> = HashMap::new();
         let mut tls_policies = HashMap::new();
         for object in inputs.objects {
@@ -54,7 +54,7 @@ impl<'a> Work<'a> {
             }
         }
 
-        Work {
+        GatewayApiContext {
             objects,
             inputs: *inputs,
             known_labels: HashMap::new(),
@@ -76,7 +76,7 @@ impl<'a> Work<'a> {
     }
 
     /// The namespace of the object that `from` refers to. Without a grant, the error does not say whether it exists.
-    fn namespace_of<'r>(&self, from: &'r Source, to: &'r Reference, kind: &str) -> Result<&'r str, Problem> {
+    fn namespace_of<'r>(&self, from: &'r Source, to: &'r Reference, kind: &str) -> Result<&'r str, ConditionFailure> {
         if to.namespace.is_empty() || to.namespace == from.namespace {
             return Ok(&from.namespace);
         }
@@ -96,20 +96,20 @@ impl<'a> Work<'a> {
             from.kind.name(),
             from.namespace
         );
-        Err(Problem::new(NOT_PERMITTED, message))
+        Err(ConditionFailure::new(NOT_PERMITTED, message))
     }
 
     /// The backend that a route names, and the protocol that its port states.
-    pub fn backend(&mut self, route: &Source, spec: &BackendSpec) -> Result<(BackendRef, Protocol), Problem> {
+    pub fn backend(&mut self, route: &Source, spec: &BackendSpec) -> Result<(BackendRef, Protocol), ConditionFailure> {
         let to = &spec.reference;
-        check_kind(to, "Service").map_err(|message| Problem::new("InvalidKind", message))?;
+        check_kind(to, "Service").map_err(|message| ConditionFailure::new("InvalidKind", message))?;
         let namespace = self.namespace_of(route, to, "Service")?;
-        let invalid = || Problem::new(NO_BACKEND, format!("{} is no name of a Service", quoted(&to.name)));
+        let invalid = || ConditionFailure::new(NO_BACKEND, format!("{} is no name of a Service", quoted(&to.name)));
         let port = ServiceBackendPort { number: spec.port.into(), ..Default::default() };
         let backend = BackendRef::new(namespace, &to.name, port).ok_or_else(invalid)?;
         let service = self.objects.service(&backend.service);
-        let port =
-            endpoints::port_of(service.as_deref(), &backend).map_err(|note| Problem::new(NO_BACKEND, note.message))?;
+        let port = endpoints::port_of(service.as_deref(), &backend)
+            .map_err(|note| ConditionFailure::new(NO_BACKEND, note.message))?;
 
         if let Some(policy) = self.tls_policies.get(&backend.service) {
             let message = format!(
@@ -117,7 +117,7 @@ impl<'a> Work<'a> {
                  cannot do that",
                 backend.service
             );
-            return Err(Problem::new("UnsupportedProtocol", message));
+            return Err(ConditionFailure::new("UnsupportedProtocol", message));
         }
 
         let protocol = match port.app_protocol() {
@@ -129,8 +129,8 @@ impl<'a> Work<'a> {
     }
 
     /// Adds the certificate of a Secret to the table, and returns its name.
-    pub fn certificate(&mut self, gateway: &'a Source, to: &Reference) -> Result<String, Problem> {
-        let invalid = |message| Problem::new(INVALID_CERTIFICATE, message);
+    pub fn certificate(&mut self, gateway: &'a Source, to: &Reference) -> Result<String, ConditionFailure> {
+        let invalid = |message| ConditionFailure::new(INVALID_CERTIFICATE, message);
         check_kind(to, "Secret").map_err(invalid)?;
         let key = format!("{}/{}", self.namespace_of(gateway, to, "Secret")?, to.name);
         let shown = quoted(&key);

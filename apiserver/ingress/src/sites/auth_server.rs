@@ -3,19 +3,19 @@
 
 use std::borrow::Cow;
 
-use super::work::{Draft, Work};
+use super::context::{SiteContext, SiteDraft};
 use crate::{
     annotations::AuthServer,
     endpoints::BackendRef,
     ingress::{HostRules, Ingress, Rule, Target},
     objects::LOGIN_SERVER_FOR,
-    paths::PATTERN_SIGNS,
+    paths::REGEX_METACHARACTERS,
     text,
 };
 
-pub(super) fn is_granted(work: &mut Work<'_>, server: &BackendRef, namespace: &str) -> bool {
-    work.inputs.settings.login_servers.contains(&server.service)
-        || work
+pub(super) fn is_granted(context: &mut SiteContext<'_>, server: &BackendRef, namespace: &str) -> bool {
+    context.inputs.settings.login_servers.contains(&server.service)
+        || context
             .objects
             .service(&server.service)
             .is_some_and(|it| text::lists_namespace(&it.login_server_for, namespace))
@@ -30,8 +30,8 @@ pub(super) fn how_to_grant(service: &str, namespace: &str) -> String {
 }
 
 /// The login server for which a Service of the type `ExternalName` stands. Any other backend stays.
-pub(super) fn behind_name<'a>(work: &mut Work<'_>, backend: &'a BackendRef) -> Cow<'a, BackendRef> {
-    let service = work.objects.service(&backend.service).filter(|service| service.is_external_name());
+pub(super) fn behind_name<'a>(context: &mut SiteContext<'_>, backend: &'a BackendRef) -> Cow<'a, BackendRef> {
+    let service = context.objects.service(&backend.service).filter(|service| service.is_external_name());
     let server = service.and_then(|service| {
         let mut port = backend.port.clone();
         if let Some(named) = service.spec.ports.iter().find(|it| !it.name.is_empty() && it.name == port.name) {
@@ -39,16 +39,21 @@ pub(super) fn behind_name<'a>(work: &mut Work<'_>, backend: &'a BackendRef) -> C
         }
         BackendRef::of_dns_name(&service.spec.external_name, port)
     });
-    server.filter(|it| is_granted(work, it, backend.names()[0])).map_or(Cow::Borrowed(backend), Cow::Owned)
+    server.filter(|it| is_granted(context, it, backend.names()[0])).map_or(Cow::Borrowed(backend), Cow::Owned)
 }
 
 /// Whether the Ingress of a login server gets its path at the host of another namespace, such as `/oauth2`. The host's
 /// owner agrees by an `auth-url` below that path.
-pub(super) fn is_guest(work: &mut Work<'_>, guest: &Ingress, rules: &HostRules, draft: &Draft<'_>) -> bool {
+pub(super) fn is_guest(
+    context: &mut SiteContext<'_>,
+    guest: &Ingress,
+    rules: &HostRules,
+    draft: &SiteDraft<'_>,
+) -> bool {
     let [rule @ Rule { target: Target::Service(server), text, .. }] = &rules.rules[..] else { return false };
     let options = &guest.options;
     if rule.path.start.len() < 2
-        || text.contains(PATTERN_SIGNS)
+        || text.contains(REGEX_METACHARACTERS)
         || options.makes_pattern(text)
         || options.canary.is_some()
     {
@@ -57,11 +62,13 @@ pub(super) fn is_guest(work: &mut Work<'_>, guest: &Ingress, rules: &HostRules, 
 
     let below = format!("{}/", rule.path.start);
     draft.members.iter().any(|(owner, _)| {
-        let external = owner.options.guards.external.as_ref().filter(|it| it.question.path.starts_with(&below));
+        let external = owner.options.guards.external.as_ref().filter(|it| it.auth_request.path.starts_with(&below));
         match external.filter(|_| !owner.options.is_stored).map(|external| &external.server) {
-            Some(AuthServer::Service(it)) => it.service == server.service && is_granted(work, server, &owner.namespace),
+            Some(AuthServer::Service(it)) => {
+                it.service == server.service && is_granted(context, server, &owner.namespace)
+            }
             // The owner has named no Service, so any namespace could offer its own.
-            Some(AuthServer::SameHost) => work.inputs.settings.login_servers.contains(&server.service),
+            Some(AuthServer::SameHost) => context.inputs.settings.login_servers.contains(&server.service),
             Some(AuthServer::Host(_)) | None => false,
         }
     })
