@@ -158,19 +158,19 @@ impl Tuple {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::nfnetlink::encode as made;
+    use crate::nfnetlink::encode;
 
     #[test]
     fn connections_without_an_end_are_known_by_who_opened_them_and_to_which_port() {
         // The kernel marks these attributes as nested (NLA_F_NESTED).
-        let nested = |kind: u16, parts: &[Vec<u8>]| made(kind | 1 << 15, &parts.concat());
+        let nested = |kind: u16, parts: &[Vec<u8>]| encode(kind | 1 << 15, &parts.concat());
         for (protocol, is_one) in [(UDP, true), (SCTP, true), (6, false)] {
             let direction = |kind: u16, from: SocketAddrV4, to: SocketAddrV4| {
-                let addresses = [made(CTA_IP_V4_SRC, &from.ip().octets()), made(CTA_IP_V4_DST, &to.ip().octets())];
+                let addresses = [encode(CTA_IP_V4_SRC, &from.ip().octets()), encode(CTA_IP_V4_DST, &to.ip().octets())];
                 let transport = [
-                    made(CTA_PROTO_NUM, &[protocol]),
-                    made(CTA_PROTO_SRC_PORT, &from.port().to_be_bytes()),
-                    made(CTA_PROTO_DST_PORT, &to.port().to_be_bytes()),
+                    encode(CTA_PROTO_NUM, &[protocol]),
+                    encode(CTA_PROTO_SRC_PORT, &from.port().to_be_bytes()),
+                    encode(CTA_PROTO_DST_PORT, &to.port().to_be_bytes()),
                 ];
                 nested(kind, &[nested(CTA_TUPLE_IP, &addresses), nested(CTA_TUPLE_PROTO, &transport)])
             };

@@ -16,7 +16,9 @@ use super::{BodyError, source::Source};
 
 /// The bytes and the frames of a body that the gateway keeps for a second attempt. Only HTTP/2 can say that a request
 /// that was sent has not been processed, so only its bodies are kept.
-const KEPT: (u64, usize) = (64 << 10, 16);
+const MAX_REPLAY_BYTES: u64 = 64 << 10;
+/// The maximum number of body frames that are buffered for a retry.
+const MAX_REPLAY_FRAMES: usize = 16;
 
 /// The side that an upload waits for, or its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,7 +118,9 @@ impl State {
                 self.read_bytes += data.len() as u64;
                 self.has_ended = self.incoming.has_ended();
                 match &mut self.kept {
-                    Some(kept) if self.read_bytes <= KEPT.0 && kept.len() < KEPT.1 => kept.push(data.clone()),
+                    Some(kept) if self.read_bytes <= MAX_REPLAY_BYTES && kept.len() < MAX_REPLAY_FRAMES => {
+                        kept.push(data.clone())
+                    }
                     kept => *kept = None,
                 }
                 (Phase::Backend, Poll::Ready(Some(Ok(data))))

@@ -108,7 +108,8 @@ pub fn bound() -> TcpSocket {
     static NUMBER: AtomicUsize = AtomicUsize::new(1);
     let [.., high, low] = NUMBER.fetch_add(1, Ordering::Relaxed).to_be_bytes();
     let socket = TcpSocket::new_v4().expect("a socket");
-    socket.bind(([127, BLOCK.0, high, low], 0).into()).expect("a port");
+    let (block, _reservation) = &*BLOCK;
+    socket.bind(([127, *block, high, low], 0).into()).expect("a port");
     socket
 }
 
