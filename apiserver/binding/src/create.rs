@@ -8,7 +8,7 @@
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
-use minipod_apiserver_write::registry::{Stored, encode};
+use minipod_apiserver_write::registry::{CreatedObject, encode};
 use minipod_proto::{
     Kind, Resource, claims, scheduling,
     v1::{BindResult, Node, Object, Pod, bind_result::Code},
@@ -21,7 +21,7 @@ use super::{
 
 impl Binder {
     /// See [`minipod_apiserver_write::chain::PodBinder::create_on_node`].
-    pub(crate) async fn insert(&self, key: String, object: &Object, dry_run: bool) -> Result<Stored, ApiError> {
+    pub(crate) async fn insert(&self, key: String, object: &Object, dry_run: bool) -> Result<CreatedObject, ApiError> {
         let kind = Kind::Pod;
         let Some((pod, node)) = object.as_pod().and_then(|pod| Some((pod, pod.node_name()?))) else {
             return Err(ApiError::Invalid("spec.nodeName: missing".into()));
@@ -37,7 +37,7 @@ impl Binder {
         self.wait_for_revision(self.registry.storage.revision().await?).await?;
         let namespace = self.registry.namespace_guard(kind, &key).await?;
         if dry_run {
-            return Stored::new(kind, key, object, 0);
+            return CreatedObject::new(kind, key, object, 0);
         }
 
         // A pod whose name is taken gets that error instead.
@@ -65,7 +65,7 @@ impl Binder {
         }
 
         outcome(&result, &key, node)?;
-        Stored::new(kind, key, object, result.revision)
+        CreatedObject::new(kind, key, object, result.revision)
     }
 
     /// The binding leaves out the claims of a new pod's ephemeral volumes. If a directory has such a name already, it

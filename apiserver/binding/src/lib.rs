@@ -45,7 +45,7 @@ use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::PodBinder,
     events::Recorder,
-    registry::{Registry, Stored},
+    registry::{CreatedObject, Registry},
 };
 use minipod_component_base::metrics::{Counter, Registry as Metrics};
 use minipod_proto::v1::{
@@ -83,10 +83,13 @@ impl Binder {
     pub fn new(registry: Arc<Registry>, recorder: Recorder, metrics: Arc<Metrics>) -> Binder {
         let help = "Binding transactions decided again because something had changed.";
         let retries = metrics.counter("minipod_bind_retries_total", &[], help);
+
         let help = "Announcements of rules between pods that were written.";
         let registrations = metrics.counter("minipod_bind_announcements_total", &[], help);
+
         let help = "Times that conflict keys were held because a batch had lost them again and again.";
         let reservations = metrics.counter("minipod_bind_holds_total", &[], help);
+
         Binder {
             id: uuid::Uuid::new_v4().to_string(),
             registry,
@@ -101,6 +104,17 @@ impl Binder {
             reservations,
         }
     }
+
+    /// Adds the results of one request to `minipod_binds_total`.
+    fn count_results(&self, results: &[BindResult]) {
+        for code in results.iter().map(|result| result.code).collect::<BTreeSet<i32>>() {
+            let count = results.iter().filter(|result| result.code == code).count();
+            let name = Code::try_from(code).map_or("UNKNOWN", |code| code.as_str_name());
+            self.metrics
+                .counter("minipod_binds_total", &[("code", name)], "Items of BindBatch by result.")
+                .add(count as u64);
+        }
+    }
 }
 
 impl PodBinder for Binder {
@@ -109,7 +123,8 @@ impl PodBinder for Binder {
             let keys = check(&request)?;
             let all = request.mode == Mode::All as i32;
             let items: Vec<Arc<Item>> = request.items.into_iter().map(Arc::new).collect();
-            let results = self.execute(&items, keys, all).await?;
+
+            let results = self.execute(&items, keys, all_or_none).await?;
             for (item, result) in items.iter().zip(&results) {
                 if result.code == Code::Bound as i32 {
                     self.recorder.scheduled(item, &request.scheduler);
@@ -132,7 +147,7 @@ impl PodBinder for Binder {
         key: String,
         pod: &'a Object,
         dry_run: bool,
-    ) -> BoxFuture<'a, Result<Stored, ApiError>> {
+    ) -> BoxFuture<'a, Result<CreatedObject, ApiError>> {
         Box::pin(self.insert(key, pod, dry_run))
     }
 }

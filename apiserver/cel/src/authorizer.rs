@@ -2,7 +2,7 @@
 
 use kube_cel::cel::Value;
 
-use crate::value::Extra;
+use crate::value::ExtensionValue;
 
 /// A question to the authorizer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,12 +58,12 @@ impl Authorizer<'_> {
             ("fieldSelector" | "labelSelector", [Value::String(_)]) => {}
             ("check", [Value::String(verb)]) => {
                 request.verb = verb.to_string();
-                return Some(Extra::Decision((self.authorize)(&request)).into());
+                return Some(ExtensionValue::Decision((self.authorize)(&request)).into());
             }
             _ => return None,
         }
 
-        Some(Extra::Access(request).into())
+        Some(ExtensionValue::Access(request).into())
     }
 }
 

@@ -22,7 +22,7 @@ pub(crate) struct Budget {
     /// The thread's CPU time at which the budget is used up.
     cpu_deadline: Duration,
     /// The earliest moment at which that can be. Reading the CPU time takes a system call, so it waits until then.
-    next_look: Cell<Instant>,
+    next_check: Cell<Instant>,
     spent_bytes: Cell<usize>,
 }
 
@@ -33,7 +33,7 @@ impl Budget {
 
     fn with_time(limit: Duration) -> Budget {
         let cpu_deadline = cpu_time().unwrap_or_default() + limit;
-        Budget { cpu_deadline, next_look: Cell::new(Instant::now() + limit), spent_bytes: Cell::new(0) }
+        Budget { cpu_deadline, next_check: Cell::new(Instant::now() + limit), spent_bytes: Cell::new(0) }
     }
 
     /// Fails if the budget is used up. All later calls then fail too.
@@ -43,11 +43,11 @@ impl Budget {
         }
 
         let now = Instant::now();
-        if now > self.next_look.get() {
+        if now > self.next_check.get() {
             let Some(left) = cpu_time().and_then(|used| self.cpu_deadline.checked_sub(used)) else {
                 return Err(format!("{EXCEEDED}: the rules take more than {TIME_LIMIT:?}"));
             };
-            self.next_look.set(now + left);
+            self.next_check.set(now + left);
         }
 
         Ok(())

@@ -14,7 +14,8 @@ use crate::{
     functions,
     json::{reserved_word, to_cel},
     value::{
-        Extra, Outcome, as_bool, as_extra, as_key, as_list, as_optional, content, list, map, optional, wrong_type,
+        EvalResult, ExtensionValue, as_bool, as_extra, as_key, as_list, as_optional, content, list, map, optional,
+        wrong_type,
     },
 };
 
@@ -35,7 +36,7 @@ pub(crate) struct Evaluator<'a> {
     /// The variables that the expression has read so far.
     converted: HashMap<&'a str, Value>,
     /// The variables of the enclosing loops, the innermost last.
-    pub(crate) locals: Vec<(&'a str, Outcome)>,
+    pub(crate) locals: Vec<(&'a str, EvalResult)>,
     /// How many of the named expressions the present expression may read.
     visible: usize,
     depth: usize,
@@ -46,7 +47,7 @@ impl<'a> Evaluator<'a> {
         Evaluator { run, variables, converted: HashMap::new(), locals: Vec::new(), visible: run.named.len(), depth: 0 }
     }
 
-    pub(crate) fn evaluate(&mut self, node: &'a IdedExpr) -> Outcome {
+    pub(crate) fn evaluate(&mut self, node: &'a IdedExpr) -> EvalResult {
         self.run.budget.check()?;
         if self.depth > MAX_DEPTH {
             return Err(format!("the variables are nested more than {MAX_DEPTH} deep"));
@@ -68,7 +69,7 @@ impl<'a> Evaluator<'a> {
         outcome
     }
 
-    fn identifier(&mut self, name: &'a str) -> Outcome {
+    fn identifier(&mut self, name: &'a str) -> EvalResult {
         if let Some((_, outcome)) = self.locals.iter_mut().rfind(|(local, _)| *local == name) {
             return match outcome {
                 // A step reads a list's accumulator once. Without a second owner, the list grows in place.
@@ -86,8 +87,10 @@ impl<'a> Evaluator<'a> {
         }
 
         match name {
-            "authorizer" if self.run.authorizer.is_some() => Ok(Extra::Access(AccessRequest::default()).into()),
-            _ if TYPES.contains(&name) => Ok(Extra::Type(name.into()).into()),
+            "authorizer" if self.run.authorizer.is_some() => {
+                Ok(ExtensionValue::Access(AccessRequest::default()).into())
+            }
+            _ if TYPES.contains(&name) => Ok(ExtensionValue::Type(name.into()).into()),
             _ => Err(format!("undeclared reference to '{name}'")),
         }
     }
@@ -117,19 +120,19 @@ impl<'a> Evaluator<'a> {
         outcome.clone().map(Some)
     }
 
-    fn select(&mut self, select: &'a SelectExpr) -> Outcome {
+    fn select(&mut self, select: &'a SelectExpr) -> EvalResult {
         let field = select.field.as_str();
         if let Expr::Select(package) = &select.operand.expr
             && self.global_name(&package.operand) == Some("google")
         {
-            return Ok(Extra::Type(format!("google.{}.{field}", package.field)).into());
+            return Ok(ExtensionValue::Type(format!("google.{}.{field}", package.field)).into());
         }
         let access = if select.test { Access::Presence } else { Access::Required };
         self.access(&select.operand, &reserved_word(field).unwrap_or(field).to_owned().into(), access)
     }
 
     /// Reads a field or an element. After an optional value, each further step is optional too.
-    fn access(&mut self, operand: &'a IdedExpr, key: &Value, mut access: Access) -> Outcome {
+    fn access(&mut self, operand: &'a IdedExpr, key: &Value, mut access: Access) -> EvalResult {
         let found = match (self.global_name(operand), key) {
             (Some("variables"), Value::String(name)) => self.named(name)?,
             _ => {
@@ -167,15 +170,17 @@ impl<'a> Evaluator<'a> {
 
         match (container, as_extra(container), key) {
             (Value::Map(entries), ..) => Ok(entries.get(&as_key(key)?).cloned()),
-            (_, Some(Extra::Message { fields, .. }), _) => self.member(fields, key),
-            (_, Some(Extra::Access(_)), Value::String(field)) if **field == "requestResource" => {
-                Ok(self.run.authorizer.as_ref().map(|authorizer| Extra::Access(authorizer.request.clone()).into()))
-            }
+            (_, Some(ExtensionValue::Message { fields, .. }), _) => self.member(fields, key),
+            (_, Some(ExtensionValue::Access(_)), Value::String(field)) if **field == "requestResource" => Ok(self
+                .run
+                .authorizer
+                .as_ref()
+                .map(|authorizer| ExtensionValue::Access(authorizer.request.clone()).into())),
             _ => Ok(None),
         }
     }
 
-    fn call(&mut self, call: &'a CallExpr) -> Outcome {
+    fn call(&mut self, call: &'a CallExpr) -> EvalResult {
         let name = call.func_name.as_str();
         let target = call.target.as_deref();
         match (name, target, &call.args[..]) {
@@ -205,7 +210,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates `&&` or `||`. An operand that decides the result hides an error of the other operand.
-    fn logic(&mut self, left: &'a IdedExpr, right: &'a IdedExpr, deciding: bool) -> Outcome {
+    fn logic(&mut self, left: &'a IdedExpr, right: &'a IdedExpr, deciding: bool) -> EvalResult {
         let left = self.evaluate(left).and_then(|left| as_bool(&left));
         if left == Ok(deciding) {
             return Ok(Value::Bool(deciding));
@@ -214,7 +219,7 @@ impl<'a> Evaluator<'a> {
         if right == Ok(deciding) { right } else { left.and(right) }.map(Value::Bool)
     }
 
-    fn function(&mut self, call: &'a CallExpr) -> Outcome {
+    fn function(&mut self, call: &'a CallExpr) -> EvalResult {
         let target = call.target.as_deref();
         let namespace = match target.and_then(identifier) {
             // This is the function even within a loop whose variable is named `ip`.
@@ -232,7 +237,7 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    fn list(&mut self, literal: &'a ListExpr) -> Outcome {
+    fn list(&mut self, literal: &'a ListExpr) -> EvalResult {
         self.run.budget.spend(literal.elements.len() * ELEMENT_BYTES)?;
         let mut items = Vec::new();
         for (index, element) in literal.elements.iter().enumerate() {
@@ -242,7 +247,7 @@ impl<'a> Evaluator<'a> {
         Ok(list(items))
     }
 
-    fn map(&mut self, literal: &'a MapExpr) -> Outcome {
+    fn map(&mut self, literal: &'a MapExpr) -> EvalResult {
         self.run.budget.spend(literal.entries.len() * 2 * ELEMENT_BYTES)?;
         let mut entries = HashMap::new();
         for entry in &literal.entries {
@@ -257,7 +262,7 @@ impl<'a> Evaluator<'a> {
         Ok(map(entries))
     }
 
-    fn message(&mut self, literal: &'a StructExpr) -> Outcome {
+    fn message(&mut self, literal: &'a StructExpr) -> EvalResult {
         self.run.budget.spend((literal.entries.len() + 1) * 2 * ELEMENT_BYTES)?;
         let mut fields = HashMap::new();
         for entry in &literal.entries {
@@ -269,7 +274,7 @@ impl<'a> Evaluator<'a> {
             }
         }
 
-        Ok(Extra::Message { name: literal.type_name.clone(), fields: map(fields) }.into())
+        Ok(ExtensionValue::Message { name: literal.type_name.clone(), fields: map(fields) }.into())
     }
 }
 

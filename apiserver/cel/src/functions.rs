@@ -15,8 +15,8 @@ use crate::{
     pattern, quantity,
     url::{Url, is_url},
     value::{
-        Extra, Outcome, as_extra, as_key, as_list, as_optional, concatenate, contains, content, equal, for_library,
-        list, optional, type_name,
+        EvalResult, ExtensionValue, as_extra, as_key, as_list, as_optional, concatenate, contains, content, equal,
+        for_library, list, optional, type_name,
     },
 };
 
@@ -26,7 +26,7 @@ const PATTERN_BYTES: usize = 256 << 10;
 const MAX_PRECISION: u64 = 100;
 
 /// Calls a function. The target of a method is the first of the arguments.
-pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Value>) -> Outcome {
+pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Value>) -> EvalResult {
     if let (operators::ADD, [left, right]) = (name, &mut arguments[..])
         && let Some(added) = as_list(right)
     {
@@ -54,7 +54,7 @@ pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Va
         (operators::IN, [wanted, range], _) if as_list(range).is_some() => {
             Value::Bool(contains(&run.budget, as_list(range).unwrap_or_default(), wanted)?)
         }
-        ("type", [value], _) => Extra::Type(type_name(value).into()).into(),
+        ("type", [value], _) => ExtensionValue::Type(type_name(value).into()).into(),
         ("dyn", [value], _) | ("bool", [value @ Value::Bool(_)], _) => value.clone(),
         ("bool", [Value::String(text)], _) => match text.as_str() {
             "1" | "t" | "T" | "true" | "True" | "TRUE" => Value::Bool(true),
@@ -95,7 +95,8 @@ pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Va
         ("isURL", [Value::String(text)], _) => Value::Bool(is_url(text)),
         ("url", [Value::String(text)], _) => {
             run.budget.spend(3 * text.len())?;
-            Extra::Url(Url::parse(text).ok_or("URL parse error: want an absolute URL or an absolute path")?).into()
+            ExtensionValue::Url(Url::parse(text).ok_or("URL parse error: want an absolute URL or an absolute path")?)
+                .into()
         }
         (_, [Value::Duration(duration)], _) if name.starts_with("get") => duration_in_unit(name, *duration)?,
         (_, [Value::Timestamp(time)], _) if name.starts_with("get") => {
@@ -112,9 +113,9 @@ pub(crate) fn call(run: &Run, name: &str, is_method: bool, mut arguments: Vec<Va
 fn method_of_extra(run: &Run, name: &str, arguments: &[Value]) -> Option<Value> {
     let (target, rest) = arguments.split_first()?;
     match as_extra(target)? {
-        Extra::Access(request) => run.authorizer.as_ref()?.call(request, name, rest),
-        Extra::Decision(decision) => decision.call(name),
-        Extra::Url(url) => url.call(name),
+        ExtensionValue::Access(request) => run.authorizer.as_ref()?.call(request, name, rest),
+        ExtensionValue::Decision(decision) => decision.call(name),
+        ExtensionValue::Url(url) => url.call(name),
         _ => None,
     }
 }
@@ -133,7 +134,7 @@ fn comparison(name: &str, arguments: &[Value]) -> Option<bool> {
 }
 
 /// One step of `sum`. The library does not check for overflow.
-fn add(left: &Value, right: &Value) -> Outcome {
+fn add(left: &Value, right: &Value) -> EvalResult {
     let sum = match (left, right) {
         (Value::Int(left), Value::Int(right)) => left.checked_add(*right).map(Value::Int),
         (Value::UInt(left), Value::UInt(right)) => left.checked_add(*right).map(Value::UInt),
@@ -166,7 +167,7 @@ fn is_match(run: &Run, source: &str, text: &str) -> Result<bool, String> {
     Ok(patterns[source].is_match(text))
 }
 
-fn duration_in_unit(getter: &str, duration: TimeDelta) -> Outcome {
+fn duration_in_unit(getter: &str, duration: TimeDelta) -> EvalResult {
     Ok(Value::Int(match getter {
         "getHours" => duration.num_hours(),
         "getMinutes" => duration.num_minutes(),
@@ -200,7 +201,7 @@ fn growth_bytes(name: &str, arguments: &[Value]) -> usize {
 }
 
 /// Calls a function of the library. The library takes only trees, so each argument becomes a variable.
-fn library(run: &Run, name: &str, is_method: bool, arguments: &[Value]) -> Outcome {
+fn library(run: &Run, name: &str, is_method: bool, arguments: &[Value]) -> EvalResult {
     run.budget.spend(growth_bytes(name, arguments))?;
     let mut scope = run.library.new_inner_scope();
     let mut args = Vec::new();

@@ -11,7 +11,7 @@ use minipod_proto::base64;
 use regex::Regex;
 use serde_json::Value as Json;
 
-use crate::value::{Extra, as_optional, list, map, wrong_type};
+use crate::value::{ExtensionValue, as_optional, list, map, wrong_type};
 
 /// The reserved words of CEL. To read a field with such a name, a rule may add underscores, as in `__namespace__`.
 const RESERVED: &str = "as break const continue else false for function if import in let loop namespace null package \
@@ -45,7 +45,7 @@ pub(crate) fn to_cel(schema: &Json, value: &Json) -> Value {
                 return list(items);
             }
             let keys = schema["x-kubernetes-list-map-keys"].as_array().into_iter().flatten();
-            Extra::Unordered { items, keys: keys.filter_map(Json::as_str).map(escape).collect() }.into()
+            ExtensionValue::Unordered { items, keys: keys.filter_map(Json::as_str).map(escape).collect() }.into()
         }
         Json::Object(members) => {
             let mut entries = HashMap::new();

@@ -13,7 +13,7 @@ use crate::{
     evaluate::Evaluator,
     expression::identifier,
     functions::has_total_order,
-    value::{Outcome, as_bool, as_key, as_list, content, list, map, optional, wrong_type},
+    value::{EvalResult, as_bool, as_key, as_list, content, list, map, optional, wrong_type},
 };
 
 /// An index with its element, or a key with its value.
@@ -32,7 +32,7 @@ struct Loop<'a> {
 }
 
 impl<'a> Evaluator<'a> {
-    pub(crate) fn comprehension(&mut self, all: &'a ComprehensionExpr) -> Outcome {
+    pub(crate) fn comprehension(&mut self, all: &'a ComprehensionExpr) -> EvalResult {
         let range = self.evaluate(&all.iter_range)?;
         let mut accumulator = self.evaluate(&all.accu_init);
         for Entry { key, value } in self.entries(&range)? {
@@ -52,7 +52,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates a call if it is a macro.
-    pub(crate) fn expand(&mut self, call: &'a CallExpr) -> Option<Outcome> {
+    pub(crate) fn expand(&mut self, call: &'a CallExpr) -> Option<EvalResult> {
         let target = call.target.as_deref()?;
         let name = call.func_name.as_str();
         let first = identifier(call.args.first()?)?;
@@ -81,14 +81,14 @@ impl<'a> Evaluator<'a> {
         })
     }
 
-    fn with(&mut self, name: &'a str, value: Outcome, body: &'a IdedExpr) -> Outcome {
+    fn with(&mut self, name: &'a str, value: EvalResult, body: &'a IdedExpr) -> EvalResult {
         self.locals.push((name, value));
         let outcome = self.evaluate(body);
         self.locals.pop();
         outcome
     }
 
-    fn sort_by(&mut self, range: &'a IdedExpr, name: &'a str, body: &'a IdedExpr) -> Outcome {
+    fn sort_by(&mut self, range: &'a IdedExpr, name: &'a str, body: &'a IdedExpr) -> EvalResult {
         let range = self.evaluate(range)?;
         let items = as_list(&range).ok_or_else(|| wrong_type(&range, "a list"))?;
         self.run.budget.spend(items.len() * 2 * ELEMENT_BYTES)?;
@@ -102,7 +102,7 @@ impl<'a> Evaluator<'a> {
         Ok(list(pairs.into_iter().map(|(_, item)| item.clone()).collect()))
     }
 
-    fn with_entry(&mut self, each: &Loop<'a>, entry: &Entry, body: &'a IdedExpr) -> Outcome {
+    fn with_entry(&mut self, each: &Loop<'a>, entry: &Entry, body: &'a IdedExpr) -> EvalResult {
         self.locals.push((each.key, Ok(entry.key.clone())));
         let outcome = self.with(each.value, Ok(entry.value.clone()), body);
         self.locals.pop();
@@ -124,7 +124,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates `all` or `exists`. An element that decides the result hides the errors of the others.
-    fn quantify(&mut self, each: &Loop<'a>, deciding: bool) -> Outcome {
+    fn quantify(&mut self, each: &Loop<'a>, deciding: bool) -> EvalResult {
         let range = self.evaluate(each.range)?;
         let mut outcome = Ok(Value::Bool(!deciding));
         for entry in self.entries(&range)? {
@@ -140,7 +140,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates the loops that need the result of each element.
-    fn transform(&mut self, name: &str, each: &Loop<'a>) -> Outcome {
+    fn transform(&mut self, name: &str, each: &Loop<'a>) -> EvalResult {
         let range = self.evaluate(each.range)?;
         let mut results = Vec::new();
         for entry in self.entries(&range)? {

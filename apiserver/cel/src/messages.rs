@@ -10,7 +10,7 @@ use serde_json::{Map, Value as Json};
 
 use crate::{
     json::to_json,
-    value::{Extra, as_extra, as_list, as_optional, type_name, wrong_type},
+    value::{ExtensionValue, as_extra, as_list, as_optional, type_name, wrong_type},
 };
 
 pub(crate) const OBJECT: &str = "Object";
@@ -27,19 +27,19 @@ pub(crate) fn exists(name: &str) -> bool {
 
 /// The JSON of an `Object`.
 pub(crate) fn object(value: &Value) -> Result<Json, String> {
-    Conversion::default().of(fields_of(value, OBJECT)?, Place::Fields(OBJECT), 0)
+    Conversion::default().of(fields_of(value, OBJECT)?, Position::Fields(OBJECT), 0)
 }
 
 /// The JSON of each element of a list of `JSONPatch`.
 pub(crate) fn json_patches(value: &Value) -> Result<Vec<Json>, String> {
     let patches = as_list(value).ok_or_else(|| mismatch(value, "list(JSONPatch)"))?;
     let mut conversion = Conversion::default();
-    patches.iter().map(|patch| conversion.of(fields_of(patch, JSON_PATCH)?, Place::Free, 0)).collect()
+    patches.iter().map(|patch| conversion.of(fields_of(patch, JSON_PATCH)?, Position::Free, 0)).collect()
 }
 
 fn fields_of<'a>(value: &'a Value, wanted: &str) -> Result<&'a Value, String> {
     match as_extra(value) {
-        Some(Extra::Message { name, fields }) if name == wanted => Ok(fields),
+        Some(ExtensionValue::Message { name, fields }) if name == wanted => Ok(fields),
         _ => Err(mismatch(value, wanted)),
     }
 }
@@ -50,7 +50,7 @@ fn mismatch(value: &Value, wanted: &str) -> String {
 
 /// The position of a value, which decides the name of a message there.
 #[derive(Clone, Copy)]
-enum Place<'a> {
+enum Position<'a> {
     /// Outside of all parts of an `Object`.
     Free,
     /// The value is the map of the fields of the message with this name.
@@ -66,7 +66,7 @@ struct Conversion {
 }
 
 impl Conversion {
-    fn of(&mut self, value: &Value, place: Place, depth: usize) -> Result<Json, String> {
+    fn of(&mut self, value: &Value, place: Position, depth: usize) -> Result<Json, String> {
         self.bytes += match value {
             Value::String(text) => 2 + text.len(),
             Value::Bytes(bytes) => 2 + bytes.len(),
@@ -82,13 +82,13 @@ impl Conversion {
             return wrapped.value().map_or(Ok(Json::Null), |inner| self.of(inner, place, depth + 1));
         }
 
-        if let Some(Extra::Message { name: found, fields }) = as_extra(value) {
-            if let Place::Field { parent, name } = place
+        if let Some(ExtensionValue::Message { name: found, fields }) = as_extra(value) {
+            if let Position::Field { parent, name } = place
                 && *found != format!("{parent}.{name}")
             {
                 return Err(format!("type mismatch: unexpected type name {found:?}, expected \"{parent}.{name}\""));
             }
-            return self.of(fields, Place::Fields(found), depth);
+            return self.of(fields, Position::Fields(found), depth);
         }
 
         match value {
@@ -97,7 +97,8 @@ impl Conversion {
                 for (key, value) in entries.map.iter() {
                     let Key::String(name) = key else { return Err(wrong_type(&key.into(), "a string as the key")) };
                     self.bytes += name.len();
-                    let inner = if let Place::Fields(parent) = place { Place::Field { parent, name } } else { place };
+                    let inner =
+                        if let Position::Fields(parent) = place { Position::Field { parent, name } } else { place };
                     members.insert(name.to_string(), self.of(value, inner, depth + 1)?);
                 }
 

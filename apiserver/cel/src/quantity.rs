@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 
 use kube_cel::cel::Value;
 
-use crate::value::{Extra, Outcome, as_extra, wrong_type};
+use crate::value::{EvalResult, ExtensionValue, as_extra, wrong_type};
 
 /// As in Kubernetes, a quantity is rounded away from zero to a multiple of 10^-9.
 const MIN_EXPONENT: i64 = -9;
@@ -92,24 +92,24 @@ fn power_of_ten(exponent: i64) -> Option<i128> {
 }
 
 fn as_quantity(value: &Value) -> Result<Quantity, String> {
-    let Some(Extra::Quantity(quantity)) = as_extra(value) else { return Err(wrong_type(value, "a quantity")) };
+    let Some(ExtensionValue::Quantity(quantity)) = as_extra(value) else { return Err(wrong_type(value, "a quantity")) };
     Ok(*quantity)
 }
 
 /// Calls `quantity` or `isQuantity`.
-pub(crate) fn from_text(name: &str, arguments: &[Value]) -> Outcome {
+pub(crate) fn from_text(name: &str, arguments: &[Value]) -> EvalResult {
     let [Value::String(text)] = arguments else { return Err(format!("no such overload: {name} takes one string")) };
     match Quantity::parse(text) {
         parsed if name == "isQuantity" => Ok(Value::Bool(parsed.is_some())),
-        Some(quantity) => Ok(Extra::Quantity(quantity).into()),
+        Some(quantity) => Ok(ExtensionValue::Quantity(quantity).into()),
         None => Err(format!("\"{text:.60}\" is no quantity: want at most 38 digits and a suffix such as m or Gi")),
     }
 }
 
 /// Calls a method of a quantity; `None` if the call is not of such a method.
-pub(crate) fn method(name: &str, arguments: &[Value]) -> Option<Outcome> {
+pub(crate) fn method(name: &str, arguments: &[Value]) -> Option<EvalResult> {
     let (target, rest) = arguments.split_first()?;
-    let &Extra::Quantity(own) = as_extra(target)? else { return None };
+    let &ExtensionValue::Quantity(own) = as_extra(target)? else { return None };
     let compare = |other| as_quantity(other).map(|other| own.compare(other));
     Some(match (name, rest) {
         ("sign", []) => Ok(Value::Int(own.digits.cmp(&0) as i64)),
@@ -125,14 +125,14 @@ pub(crate) fn method(name: &str, arguments: &[Value]) -> Option<Outcome> {
     })
 }
 
-fn arithmetic(left: Quantity, right: &Value, operation: fn(i128, i128) -> Option<i128>) -> Outcome {
+fn arithmetic(left: Quantity, right: &Value, operation: fn(i128, i128) -> Option<i128>) -> EvalResult {
     let right = match right {
         Value::Int(number) => Quantity::new((*number).into(), 0),
         Value::UInt(number) => Quantity::new((*number).into(), 0),
         other => as_quantity(other)?,
     };
     let result = left.combine(right, operation).ok_or("quantity overflow: the result needs more than 38 digits")?;
-    Ok(Extra::Quantity(result).into())
+    Ok(ExtensionValue::Quantity(result).into())
 }
 
 #[cfg(test)]

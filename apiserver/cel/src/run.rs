@@ -19,7 +19,7 @@ use crate::{
     evaluate::Evaluator,
     json::to_json,
     messages,
-    value::{Outcome, for_library},
+    value::{EvalResult, for_library},
 };
 
 /// A variable of an expression.
@@ -46,7 +46,7 @@ impl<'a> Variable<'a> {
 pub(crate) struct Named<'a> {
     pub(crate) name: String,
     pub(crate) expression: &'a Expression,
-    pub(crate) outcome: OnceCell<Outcome>,
+    pub(crate) outcome: OnceCell<EvalResult>,
 }
 
 /// Runs expressions, which share one [`TIME_LIMIT`](crate::TIME_LIMIT) and one limit of memory. Use it within
@@ -142,7 +142,7 @@ impl<'a> Run<'a> {
         messages::json_patches(&self.evaluate(expression, variables)?)
     }
 
-    fn evaluate(&self, expression: &Expression, variables: &[Variable]) -> Outcome {
+    fn evaluate(&self, expression: &Expression, variables: &[Variable]) -> EvalResult {
         Evaluator::new(self, variables).evaluate(&expression.tree).map_err(|why| format!("{why:.200}"))
     }
 }

@@ -4,16 +4,16 @@ use kube_cel::cel::common::ast::operators;
 
 use crate::types::{BOOL, INT, STRING, Scalar, Type};
 
-const GIVE_BOOL: &str = "allowed bool contains containsCIDR containsIP endsWith errored hasValue ip.isCanonical isCIDR \
+const RETURN_BOOL: &str = "allowed bool contains containsCIDR containsIP endsWith errored hasValue ip.isCanonical isCIDR \
     isCIDRv4 isCIDRv6 isGlobalUnicast isGreaterThan isIP isIPv4 isIPv6 isInteger isLessThan isLinkLocalMulticast \
     isLinkLocalUnicast isLoopback isQuantity isSemver isSorted isURL isUnspecified matches sets.contains \
     sets.equivalent sets.intersects startsWith";
-const GIVE_INT: &str = "asInteger compareTo family getDate getDayOfMonth getDayOfWeek getDayOfYear getFullYear \
+const RETURN_INT: &str = "asInteger compareTo family getDate getDayOfMonth getDayOfWeek getDayOfYear getFullYear \
     getHours getMilliseconds getMinutes getMonth getSeconds indexOf int lastIndexOf major minor patch prefixLength \
     sign size";
-const GIVE_STRING: &str = "charAt error find format getEscapedPath getHost getHostname getPort getScheme join \
+const RETURN_STRING: &str = "charAt error find format getEscapedPath getHost getHostname getPort getScheme join \
     jsonpatch.escapeKey lowerAscii reason replace string strings.quote substring trim upperAscii";
-const GIVE_OTHERS: &str = "add asApproximateFloat bytes check cidr distinct double duration dyn fieldSelector findAll \
+const RETURN_OTHERS: &str = "add asApproximateFloat bytes check cidr distinct double duration dyn fieldSelector findAll \
     first flatten getQuery group ip labelSelector last lists.range masked max min name namespace optional.none \
     optional.of optional.ofNonZeroValue optional.unwrap or orValue path quantity resource reverse semver \
     serviceAccount slice sort split sub subresource sum timestamp type uint unwrapOpt url validate value";
@@ -48,10 +48,10 @@ pub(crate) fn result<'a>(name: &str, arguments: &[Type<'a>]) -> Result<Type<'a>,
         ("duration", _) => Type::Scalar(Scalar::Duration),
         ("timestamp", _) => Type::Scalar(Scalar::Timestamp),
         ("split" | "findAll", _) => Type::List(STRING.into()),
-        _ if is_in(GIVE_BOOL, name) => BOOL,
-        _ if is_in(GIVE_INT, name) => INT,
-        _ if is_in(GIVE_STRING, name) => STRING,
-        _ if is_in(GIVE_OTHERS, name) || FAMILIES.iter().any(|prefix| name.starts_with(prefix)) => Type::Dyn,
+        _ if is_in(RETURN_BOOL, name) => BOOL,
+        _ if is_in(RETURN_INT, name) => INT,
+        _ if is_in(RETURN_STRING, name) => STRING,
+        _ if is_in(RETURN_OTHERS, name) || FAMILIES.iter().any(|prefix| name.starts_with(prefix)) => Type::Dyn,
         _ => return Err(format!("undeclared reference to '{name}'")),
     })
 }

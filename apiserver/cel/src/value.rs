@@ -15,10 +15,10 @@ use crate::{
 };
 
 /// A value, or the error that takes its place.
-pub(crate) type Outcome = Result<Value, String>;
+pub(crate) type EvalResult = Result<Value, String>;
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum Extra {
+pub(crate) enum ExtensionValue {
     /// The result of `type()`.
     Type(String),
     /// A list of the type `set` or `map`. A set has no `keys`.
@@ -37,29 +37,29 @@ pub(crate) enum Extra {
     Decision(Decision),
 }
 
-impl Eq for Extra {}
+impl Eq for ExtensionValue {}
 
-impl Opaque for Extra {
+impl Opaque for ExtensionValue {
     fn runtime_type_name(&self) -> &str {
         match self {
-            Extra::Type(_) => "type",
-            Extra::Unordered { .. } => "list",
-            Extra::Message { name, .. } => name,
-            Extra::Url(_) => "kubernetes.URL",
-            Extra::Quantity(_) => "kubernetes.Quantity",
-            Extra::Access(_) => "kubernetes.authorization.Authorizer",
-            Extra::Decision(_) => "kubernetes.authorization.Decision",
+            ExtensionValue::Type(_) => "type",
+            ExtensionValue::Unordered { .. } => "list",
+            ExtensionValue::Message { name, .. } => name,
+            ExtensionValue::Url(_) => "kubernetes.URL",
+            ExtensionValue::Quantity(_) => "kubernetes.Quantity",
+            ExtensionValue::Access(_) => "kubernetes.authorization.Authorizer",
+            ExtensionValue::Decision(_) => "kubernetes.authorization.Decision",
         }
     }
 }
 
-impl From<Extra> for Value {
-    fn from(extra: Extra) -> Value {
+impl From<ExtensionValue> for Value {
+    fn from(extra: ExtensionValue) -> Value {
         Value::Opaque(Arc::new(extra))
     }
 }
 
-pub(crate) fn as_extra(value: &Value) -> Option<&Extra> {
+pub(crate) fn as_extra(value: &Value) -> Option<&ExtensionValue> {
     let Value::Opaque(opaque) = value else { return None };
     opaque.downcast_ref()
 }
@@ -77,7 +77,7 @@ pub(crate) fn content(value: &Value) -> Result<Option<Value>, String> {
 pub(crate) fn as_list(value: &Value) -> Option<&[Value]> {
     match (value, as_extra(value)) {
         (Value::List(items), _) => Some(items),
-        (_, Some(Extra::Unordered { items, .. })) => Some(items),
+        (_, Some(ExtensionValue::Unordered { items, .. })) => Some(items),
         _ => None,
     }
 }
@@ -155,8 +155,8 @@ pub(crate) fn equal(budget: &Budget, left: &Value, right: &Value) -> Result<bool
         };
     }
 
-    if let Some(Extra::Message { name, fields }) = as_extra(left)
-        && let Some(Extra::Message { name: other_name, fields: other_fields }) = as_extra(right)
+    if let Some(ExtensionValue::Message { name, fields }) = as_extra(left)
+        && let Some(ExtensionValue::Message { name: other_name, fields: other_fields }) = as_extra(right)
     {
         return Ok(name == other_name && equal(budget, fields, other_fields)?);
     }
@@ -182,7 +182,7 @@ pub(crate) fn contains(budget: &Budget, items: &[Value], wanted: &Value) -> Resu
 }
 
 /// Adds two lists. A set gets only the new elements. In a map list, an element replaces the one with the same keys.
-pub(crate) fn concatenate(budget: &Budget, left: Value, added: &[Value]) -> Outcome {
+pub(crate) fn concatenate(budget: &Budget, left: Value, added: &[Value]) -> EvalResult {
     budget.spend(added.len() * ELEMENT_BYTES)?;
     if let Value::List(mut items) = left {
         if Arc::strong_count(&items) > 1 {
@@ -192,7 +192,9 @@ pub(crate) fn concatenate(budget: &Budget, left: Value, added: &[Value]) -> Outc
         return Ok(Value::List(items));
     }
 
-    let Some(Extra::Unordered { items, keys }) = as_extra(&left) else { return Err(wrong_type(&left, "a list")) };
+    let Some(ExtensionValue::Unordered { items, keys }) = as_extra(&left) else {
+        return Err(wrong_type(&left, "a list"));
+    };
     budget.spend(items.len() * ELEMENT_BYTES)?;
     let identity = |item: &Value| match item {
         Value::Map(item) if !keys.is_empty() => {
@@ -211,11 +213,11 @@ pub(crate) fn concatenate(budget: &Budget, left: Value, added: &[Value]) -> Outc
         }
         items.push(new.clone());
     }
-    Ok(Extra::Unordered { items, keys: keys.clone() }.into())
+    Ok(ExtensionValue::Unordered { items, keys: keys.clone() }.into())
 }
 
 /// Copies a value into the form that the library knows. The budget pays for the library's copies too.
-pub(crate) fn for_library(budget: &Budget, value: &Value) -> Outcome {
+pub(crate) fn for_library(budget: &Budget, value: &Value) -> EvalResult {
     budget.spend(match value {
         Value::String(text) => ELEMENT_BYTES + text.len(),
         Value::Bytes(bytes) => ELEMENT_BYTES + bytes.len(),
@@ -227,8 +229,8 @@ pub(crate) fn for_library(budget: &Budget, value: &Value) -> Outcome {
     if let Some(wrapped) = as_optional(value) {
         return Ok(optional(wrapped.value().map(|inner| for_library(budget, inner)).transpose()?));
     }
-    if let Some(Extra::Message { name, fields }) = as_extra(value) {
-        return Ok(Extra::Message { name: name.clone(), fields: for_library(budget, fields)? }.into());
+    if let Some(ExtensionValue::Message { name, fields }) = as_extra(value) {
+        return Ok(ExtensionValue::Message { name: name.clone(), fields: for_library(budget, fields)? }.into());
     }
 
     let Value::Map(entries) = value else { return Ok(value.clone()) };

@@ -13,7 +13,7 @@ use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError,
 use minipod_apiserver_tunnels::{Tunnels, sessions::Sessions};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{ATTEMPTS, Registry, UpdateDecision, encode},
+    registry::{MAX_WRITE_ATTEMPTS, Registry, UpdateDecision, encode},
 };
 use minipod_identity::User;
 use minipod_proto::{
@@ -186,7 +186,7 @@ impl Cluster {
         change: impl Fn(usize, &mut Claim) -> Attempt<()>,
     ) -> Attempt<()> {
         let kind = Kind::PersistentVolumeClaim;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
             let mut all_guards = guards.to_vec();
             let mut writes = Vec::new();
             for (position, seen) in claims.iter().enumerate() {

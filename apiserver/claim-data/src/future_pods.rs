@@ -45,7 +45,7 @@ async fn admit(cluster: &Cluster, mut template: Pod) -> Pod {
     let node = std::mem::take(&mut template.spec_mut().node_name);
     let mut object = Object::from(template);
     minipod_proto::defaults::apply(&mut object);
-    let admitted = cluster.chain.rehearse(object.clone()).await;
+    let admitted = cluster.chain.dry_run_without_quotas(object.clone()).await;
     let refusal = admitted.as_ref().err().map(ApiError::to_string);
     let mut pod = Pod::try_from(admitted.unwrap_or(object)).unwrap_or_default();
     if let Some(refusal) = refusal {

@@ -19,7 +19,7 @@ pub fn is_undecodable(problem: &Problem) -> bool {
 }
 
 /// Whether a name is a DNS label that begins with a letter (RFC 1035).
-pub fn is_word(name: &str) -> bool {
+pub fn is_rfc1035_label(name: &str) -> bool {
     names::dns_label(name).is_ok() && name.starts_with(|it: char| it.is_ascii_lowercase())
 }
 
@@ -28,7 +28,7 @@ pub fn problems(at: Path, object: &Json) -> Vec<Problem> {
     let mut problems = Vec::new();
     for name in ["apiVersion", "kind"] {
         let (is_right, wanted) = match object[name].as_str().unwrap_or_default() {
-            kind if name == "kind" => (is_word(&kind.to_ascii_lowercase()), "want a kind such as Deployment"),
+            kind if name == "kind" => (is_rfc1035_label(&kind.to_ascii_lowercase()), "want a kind such as Deployment"),
             version => (!version.is_empty() && version.matches('/').count() < 2, "want a version such as apps/v1"),
         };
         match object.get(name) {

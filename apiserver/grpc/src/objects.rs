@@ -12,7 +12,7 @@ use minipod_apiserver_kinds::{Subresource, with_stored_metadata};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    registry::{Registry, Stored, delete::DeleteOptions},
+    registry::{CreatedObject, Registry, delete::DeleteOptions},
     request::Operation,
 };
 use minipod_component_base::grpc_service;
@@ -83,7 +83,7 @@ impl ObjectsApi {
         Ok(Response::new(Box::pin(self.chain.create_missing(&request, sent)).await?.object()?))
     }
 
-    async fn create_one(&self, object: Object, dry_run: bool, params: &WriteParams) -> Result<Stored, ApiError> {
+    async fn create_one(&self, object: Object, dry_run: bool, params: &WriteParams) -> Result<CreatedObject, ApiError> {
         let request = params.request(Operation::Create, decode::built_in_kind(&object)?);
         self.chain.create(&request.with_dry_run(dry_run), object).await
     }
@@ -124,7 +124,7 @@ impl ObjectsApi {
 }
 
 /// The result for one object of a CreateMany.
-fn created(stored: Result<Stored, ApiError>) -> CreateResult {
+fn created(stored: Result<CreatedObject, ApiError>) -> CreateResult {
     match stored {
         Ok(stored) => {
             let (namespace, name) = stored.key.rsplit_once('/').unwrap_or(("", &stored.key));

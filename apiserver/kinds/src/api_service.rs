@@ -1,5 +1,6 @@
 //! The strategy of APIServices.
 
-use crate::KindFacts;
+use crate::KindProperties;
 
-pub const FACTS: KindFacts = KindFacts { status_metadata: &[], put_needs_version: true, ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties =
+    KindProperties { status_metadata: &[], put_needs_version: true, ..KindProperties::DEFAULT };

@@ -6,15 +6,16 @@ use serde_json::{Value as Json, json};
 use x509_parser::{certification_request::X509CertificationRequest, pem::Pem, prelude::FromDer};
 
 use crate::{
-    KindFacts, ObjectDraft, Subresource, WriteContext,
-    strategy::{PartWrite, Strategy},
+    KindProperties, ObjectDraft, Subresource, WriteContext,
+    strategy::{Strategy, SubresourceWrite},
 };
 
 pub struct CertificateRequestStrategy;
 
 impl Strategy for CertificateRequestStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { subresources: &[Subresource::Approval], ..KindFacts::DEFAULT };
+    const PROPERTIES: KindProperties =
+        KindProperties { subresources: &[Subresource::Approval], ..KindProperties::DEFAULT };
 
     fn prepare_create(&self, request: &mut ObjectDraft, context: &WriteContext) {
         let user = context.client.cloned().unwrap_or_default();
@@ -35,7 +36,11 @@ impl Strategy for CertificateRequestStrategy {
 
     /// Keeps the rights to approve and to sign apart: `approval` writes only the conditions, and `status` decides
     /// nothing. Also gives new conditions their times.
-    fn prepare_subresource(&self, write: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
+    fn prepare_subresource(
+        &self,
+        write: SubresourceWrite<ObjectDraft>,
+        new: &mut ObjectDraft,
+    ) -> Result<(), RuleError> {
         let stored = &write.old.content()["status"];
         let mut status = new.content()["status"].clone();
         let Some(fields) = status.as_object_mut() else { return Ok(()) };
@@ -96,7 +101,7 @@ mod tests {
                 request(json!({"certificate": "YQ==", "conditions": [{"type": "Approved", "status": "True"}]}));
             let old = request(json!({}));
             let sent = new.clone();
-            let write = PartWrite { subresource, old: &old, sent: &sent, now: Default::default() };
+            let write = SubresourceWrite { subresource, old: &old, sent: &sent, now: Default::default() };
             CertificateRequestStrategy.prepare_subresource(write, &mut new).expect("prepared");
 
             let status = &new.content()["status"];

@@ -4,13 +4,13 @@
 use minipod_cluster_images::{ClusterImage, ImageVersion, is_digest, object_name};
 use minipod_proto::{names::dns_subdomain, problem::Problem};
 
-use crate::{KindFacts, ObjectDraft, storage::name, strategy::Strategy};
+use crate::{KindProperties, ObjectDraft, storage::name, strategy::Strategy};
 
 pub struct ClusterImageStrategy;
 
 impl Strategy for ClusterImageStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { immutable: &["spec.image"], ..KindFacts::DEFAULT };
+    const PROPERTIES: KindProperties = KindProperties { immutable: &["spec.image"], ..KindProperties::DEFAULT };
 
     fn validate(&self, _: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         let image = match new.read::<ClusterImage>() {

@@ -1,5 +1,5 @@
 //! The strategy of ComponentStatuses. The server computes them, and stores none.
 
-use crate::KindFacts;
+use crate::KindProperties;
 
-pub const FACTS: KindFacts = KindFacts { verbs: "get list", ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties = KindProperties { verbs: "get list", ..KindProperties::DEFAULT };

@@ -1,5 +1,5 @@
 //! The strategy of ControllerRevisions.
 
-use crate::KindFacts;
+use crate::KindProperties;
 
-pub const FACTS: KindFacts = KindFacts { immutable: &["data"], ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties = KindProperties { immutable: &["data"], ..KindProperties::DEFAULT };

@@ -3,16 +3,16 @@
 use minipod_decisions::timetable;
 use minipod_proto::problem::Problem;
 
-use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
+use crate::{Generation, KindProperties, ObjectDraft, strategy::Strategy};
 
 pub struct CronJobStrategy;
 
 impl Strategy for CronJobStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
-        record_annotations: &[timetable::FORMER_TIME],
-        ..KindFacts::DEFAULT
+        server_annotations: &[timetable::FORMER_TIME],
+        ..KindProperties::DEFAULT
     };
 
     /// Checks the schedule and the time zone. A problem that the stored CronJob has too does not count.

@@ -4,20 +4,20 @@ use minipod_kube_schema::RuleError;
 use serde_json::Value as Json;
 
 use crate::{
-    Generation, KindFacts, ObjectDraft, Subresource, WriteContext,
-    strategy::{PartWrite, Strategy},
+    Generation, KindProperties, ObjectDraft, Subresource, WriteContext,
+    strategy::{Strategy, SubresourceWrite},
 };
 
 pub struct CustomResourceStrategy;
 
 impl Strategy for CustomResourceStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
         subresources: &[Subresource::Status, Subresource::Scale],
         status_metadata: &[],
         put_needs_version: true,
-        ..KindFacts::DEFAULT
+        ..KindProperties::DEFAULT
     };
 
     fn set_defaults(&self, new: &mut ObjectDraft, context: &WriteContext) {
@@ -40,7 +40,11 @@ impl Strategy for CustomResourceStrategy {
         }
     }
 
-    fn prepare_subresource(&self, write: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
+    fn prepare_subresource(
+        &self,
+        write: SubresourceWrite<ObjectDraft>,
+        new: &mut ObjectDraft,
+    ) -> Result<(), RuleError> {
         new.set_status(write.sent.content()["status"].clone());
         Ok(())
     }

@@ -5,27 +5,27 @@ use minipod_kube_schema::RuleError;
 use minipod_proto::problem::Problem;
 
 use crate::{
-    Generation, KindFacts, ObjectDraft, WriteContext,
-    strategy::{PartWrite, Strategy},
+    Generation, KindProperties, ObjectDraft, WriteContext,
+    strategy::{Strategy, SubresourceWrite},
 };
 
 pub struct DefinitionStrategy;
 
 impl Strategy for DefinitionStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
         immutable: &["spec.group", "spec.scope", "spec.names.plural", "spec.names.kind"],
         status_metadata: &[],
         put_needs_version: true,
-        ..KindFacts::DEFAULT
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, _: &WriteContext) {
         derive_status(new);
     }
 
-    fn prepare_subresource(&self, _: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
+    fn prepare_subresource(&self, _: SubresourceWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
         derive_status(new);
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The strategy of DaemonSets.
 
-use crate::{Generation, KindFacts};
+use crate::{Generation, KindProperties};
 
-pub const FACTS: KindFacts =
-    KindFacts { generation: Generation::CountsSpec, immutable: &["spec.selector"], ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties =
+    KindProperties { generation: Generation::CountsSpec, immutable: &["spec.selector"], ..KindProperties::DEFAULT };

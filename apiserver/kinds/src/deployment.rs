@@ -7,20 +7,20 @@ use minipod_proto::{
     releases::{self, IGNORES, READY_LIMIT, RECORD, RELEASE, ReleaseSettings, SETTINGS},
 };
 
-use crate::{Generation, KindFacts, MetadataField, ObjectDraft, WriteContext, shared::sleep, strategy::Strategy};
+use crate::{Generation, KindProperties, MetadataField, ObjectDraft, WriteContext, shared::sleep, strategy::Strategy};
 
 pub struct DeploymentStrategy;
 
 impl Strategy for DeploymentStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         // A Deployment passes its annotations on to its newest ReplicaSet.
         generation: Generation::CountsSpecAndAnnotations,
         immutable: &["spec.selector"],
         status_metadata: &[MetadataField::Annotations, MetadataField::Finalizers],
         // `kubectl rollout undo` sends the records of a ReplicaSet too.
-        record_annotations: &[RECORD, READY_LIMIT, COPIES, PINNED_IMAGES],
-        ..KindFacts::DEFAULT
+        server_annotations: &[RECORD, READY_LIMIT, COPIES, PINNED_IMAGES],
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
@@ -37,16 +37,16 @@ impl Strategy for DeploymentStrategy {
 }
 
 /// The wrong annotations for releases. One that is stored already is no problem, so that the object can still change.
-pub(crate) fn release_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-    let mut problems = all_release_problems(new);
+pub(crate) fn rollout_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
+    let mut problems = all_rollout_problems(new);
     if !problems.is_empty() {
-        let stored = old.map(all_release_problems).unwrap_or_default();
+        let stored = old.map(all_rollout_problems).unwrap_or_default();
         problems.retain(|problem| !stored.contains(problem));
     }
     problems
 }
 
-fn all_release_problems(object: &ObjectDraft) -> Vec<Problem> {
+fn all_rollout_problems(object: &ObjectDraft) -> Vec<Problem> {
     let meta = object.meta();
     match object.kind_of() {
         Some(Kind::Deployment) => {}
@@ -75,7 +75,7 @@ fn all_release_problems(object: &ObjectDraft) -> Vec<Problem> {
 
 /// A warning for each annotation of a Deployment whose name is nearly one of those for releases.
 #[must_use]
-pub fn misspelled_release_annotations(object: &ObjectDraft) -> Vec<String> {
+pub fn misspelled_rollout_annotations(object: &ObjectDraft) -> Vec<String> {
     let is_deployment = object.kind_of() == Some(Kind::Deployment);
     let names = object.meta().annotations.keys().filter(|name| is_deployment && !SETTINGS.contains(&name.as_str()));
     let warning = |name: &String| {

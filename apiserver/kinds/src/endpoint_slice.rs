@@ -3,17 +3,22 @@
 use minipod_api_types::service_traffic::{HEADLESS, TRAFFIC_MARKER, has_traffic_marker};
 use minipod_proto::{sleep::WAKE_TIMEOUT, sleep_ignore::OF_SLICE};
 
-use crate::{Generation, KindFacts, ObjectDraft, WriteContext, shared::records, strategy::Strategy};
+use crate::{Generation, KindProperties, ObjectDraft, WriteContext, shared::server_metadata, strategy::Strategy};
 
 pub struct EndpointSliceStrategy;
 
 impl Strategy for EndpointSliceStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
         immutable: &["addressType"],
-        record_annotations: &[WAKE_TIMEOUT, OF_SLICE, records::COPIED_LABELS, records::COPIED_ANNOTATIONS],
-        ..KindFacts::DEFAULT
+        server_annotations: &[
+            WAKE_TIMEOUT,
+            OF_SLICE,
+            server_metadata::COPIED_LABELS,
+            server_metadata::COPIED_ANNOTATIONS,
+        ],
+        ..KindProperties::DEFAULT
     };
 
     /// Gives the label [`HEADLESS`] its effect. Only a client's write does so, because the controller also copies the
@@ -35,7 +40,7 @@ mod tests {
     use minipod_proto::{Kind, v1::Object};
 
     use super::*;
-    use crate::{Subresource, on_objects};
+    use crate::{Subresource, test_support};
 
     fn slice(has_label: bool, has_mark: bool) -> Object {
         let mut slice = Object::empty(Kind::EndpointSlice);
@@ -56,7 +61,7 @@ mod tests {
         ] {
             let context = WriteContext { client, ..WriteContext::default() };
             let mut new = slice(has_label, !want);
-            on_objects::prepare_update(&slice(true, was_marked), &mut new, Subresource::None, &context)
+            test_support::prepare_update(&slice(true, was_marked), &mut new, Subresource::None, &context)
                 .expect("prepared");
             assert_eq!(has_traffic_marker(new.meta()), want, "{} {was_marked} {has_label}", client.is_some());
         }

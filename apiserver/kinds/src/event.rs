@@ -1,5 +1,6 @@
 //! The strategy of Events.
 
-use crate::KindFacts;
+use crate::KindProperties;
 
-pub const FACTS: KindFacts = KindFacts { is_created_by_update: true, has_field_owners: false, ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties =
+    KindProperties { is_created_by_update: true, has_field_owners: false, ..KindProperties::DEFAULT };

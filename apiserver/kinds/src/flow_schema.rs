@@ -1,6 +1,6 @@
 //! The strategy of FlowSchemas.
 
-use crate::{Generation, KindFacts};
+use crate::{Generation, KindProperties};
 
-pub const FACTS: KindFacts =
-    KindFacts { generation: Generation::CountsSpec, status_metadata: &[], ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties =
+    KindProperties { generation: Generation::CountsSpec, status_metadata: &[], ..KindProperties::DEFAULT };

@@ -1,6 +1,6 @@
 //! The strategy of IngressClasses.
 
-use crate::{Generation, KindFacts};
+use crate::{Generation, KindProperties};
 
-pub const FACTS: KindFacts =
-    KindFacts { generation: Generation::CountsSpec, immutable: &["spec.controller"], ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties =
+    KindProperties { generation: Generation::CountsSpec, immutable: &["spec.controller"], ..KindProperties::DEFAULT };

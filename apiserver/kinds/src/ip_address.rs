@@ -1,5 +1,5 @@
 //! The strategy of IPAddresses.
 
-use crate::KindFacts;
+use crate::KindProperties;
 
-pub const FACTS: KindFacts = KindFacts { immutable: &["spec.parentRef"], ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties = KindProperties { immutable: &["spec.parentRef"], ..KindProperties::DEFAULT };

@@ -6,7 +6,7 @@ use minipod_kube_schema::{elements, rules, semantic_equality::is_same_at};
 use minipod_proto::{Kind, problem::Problem};
 use serde_json::{Value as Json, json};
 
-use crate::{Generation, KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
+use crate::{Generation, KindProperties, ObjectDraft, WriteContext, strategy::Strategy};
 
 const TEMPLATE: &str = "spec.template";
 const UID: &str = "batch.kubernetes.io/controller-uid";
@@ -26,7 +26,7 @@ pub struct JobStrategy;
 
 impl Strategy for JobStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
         immutable: &[
             "spec.selector",
@@ -39,12 +39,12 @@ impl Strategy for JobStrategy {
             "spec.managedBy",
         ],
         orphans_by_default: true,
-        ..KindFacts::DEFAULT
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_create(&self, job: &mut ObjectDraft, context: &WriteContext) {
         // A client's own values stay, and validation refuses them. A stored CronJob may have them in its template.
-        if context.client.is_none() || foreign_selection(job).is_empty() {
+        if context.client.is_none() || conflicting_selection(job).is_empty() {
             select_own_pods(job);
         }
     }
@@ -54,7 +54,7 @@ impl Strategy for JobStrategy {
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-        if old.is_none() { foreign_selection(new) } else { Vec::new() }
+        if old.is_none() { conflicting_selection(new) } else { Vec::new() }
     }
 
     fn refuse_change(&self, path: &str, old: &Json, new: &Json) -> Option<Problem> {
@@ -80,7 +80,7 @@ fn template_rule(old: &Json, new: &Json) -> Option<String> {
         ));
     }
 
-    if is_at_rest(old) {
+    if is_fully_suspended(old) {
         return None;
     }
 
@@ -114,7 +114,7 @@ fn has(job: &Json, wanted: &str) -> bool {
 }
 
 /// Whether a Job is suspended, and its controller has no pod with the present template left to stop.
-fn is_at_rest(job: &Json) -> bool {
+fn is_fully_suspended(job: &Json) -> bool {
     let status = &job["status"];
     job["spec"]["suspend"] == true
         && (has(job, "Suspended") || status["startTime"].is_null())
@@ -152,7 +152,7 @@ fn own_labels(job: &ObjectDraft) -> [(String, String); 4] {
 
 /// Finds a selector or labels that [`select_own_pods`] would overwrite. Those of an exported Job do not count, so that
 /// a user can create it again.
-fn foreign_selection(job: &ObjectDraft) -> Vec<Problem> {
+fn conflicting_selection(job: &ObjectDraft) -> Vec<Problem> {
     let spec = &job.content()["spec"];
     let selector = &spec["selector"];
     let is_exported = [UID, OLD_UID].iter().any(|key| !selector["matchLabels"][key].is_null());
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_changes_only_while_the_job_is_at_rest() {
+    fn a_template_changes_only_while_the_job_is_fully_suspended() {
         let started = "startTime: '2030-01-01T00:00:00Z'";
         let condition = |status: &str| format!("{started}, conditions: [{{type: Suspended, status: '{status}'}}]");
         for (suspend, status, want) in [

@@ -1,11 +1,11 @@
 //! The strategy of Leases.
 
-use crate::KindFacts;
+use crate::KindProperties;
 
-pub const FACTS: KindFacts = KindFacts {
+pub const PROPERTIES: KindProperties = KindProperties {
     is_created_by_update: true,
     put_needs_version: true,
     has_field_owners: false,
     has_rules_in_schema: true,
-    ..KindFacts::DEFAULT
+    ..KindProperties::DEFAULT
 };

@@ -2,7 +2,7 @@
 //! look at no other object and do no I/O. The write chain in minipod-apiserver-write calls them.
 //!
 //! Each kind has a [`Strategy`] in a file with the kind's name, and `strategy_of` lists them all. For a kind without
-//! code of its own, its [`KindFacts`] are the strategy. Kinds with the same rules share a file, such as Sidecar and
+//! code of its own, its [`KindProperties`] are the strategy. Kinds with the same rules share a file, such as Sidecar and
 //! ClusterSidecar. The folders `storage` and `claim_data` have families of kinds. The folder `shared` has the rules for
 //! all kinds. The rules work on an [`ObjectDraft`].
 #![forbid(unsafe_code)]
@@ -23,7 +23,6 @@ mod draft;
 mod endpoint_slice;
 mod endpoints;
 mod event;
-mod facts;
 mod flow_schema;
 #[cfg(test)]
 mod hand_written_tests;
@@ -38,14 +37,13 @@ mod mutating_admission_policy;
 mod namespace;
 mod network_policy;
 mod node;
-#[cfg(test)]
-mod on_objects;
 mod persistent_volume_claim;
 pub mod pod;
 mod pod_disruption_budget;
 mod pod_template;
 mod priority_class;
 mod priority_level_configuration;
+mod properties;
 mod rbac;
 mod replica_set;
 mod replication_controller;
@@ -61,6 +59,8 @@ mod stateful_set;
 mod storage;
 mod strategy;
 #[cfg(test)]
+mod test_support;
+#[cfg(test)]
 mod tests;
 mod validating_admission_policy;
 mod webhook_configuration;
@@ -71,10 +71,10 @@ use minipod_kube_schema::RuleError;
 use minipod_proto::{Kind, defaults, problem::Problem, v1::Object};
 
 pub use self::{
-    deployment::misspelled_release_annotations,
+    deployment::misspelled_rollout_annotations,
     draft::ObjectDraft,
-    facts::{Generation, KindFacts},
     priority_class::BUILT_IN_CLASSES,
+    properties::{Generation, KindProperties},
     shared::{
         create::prepare_create,
         document::{check_content, set_status},
@@ -84,7 +84,7 @@ pub use self::{
         update::{prepare_update, with_stored_metadata},
         validation::{validate, validate_own},
     },
-    strategy::{ObjectVariant, PartWrite, Strategy, WriteContext},
+    strategy::{ObjectVariant, Strategy, SubresourceWrite, WriteContext},
 };
 use self::{shared::document, strategy::AnyStrategy};
 
@@ -94,42 +94,42 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::Pod => &pod::PodStrategy,
         Kind::Node => &node::NodeStrategy,
         Kind::Namespace => &namespace::NamespaceStrategy,
-        Kind::Event => &event::FACTS,
-        Kind::ConfigMap => &KindFacts::DEFAULT,
+        Kind::Event => &event::PROPERTIES,
+        Kind::ConfigMap => &KindProperties::DEFAULT,
         Kind::Secret => &secret::SecretStrategy,
         Kind::PriorityClass => &priority_class::PriorityClassStrategy,
         Kind::PodDisruptionBudget => &pod_disruption_budget::BudgetStrategy,
         Kind::PersistentVolumeClaim => &persistent_volume_claim::ClaimStrategy,
-        Kind::ServiceAccount => &service_account::FACTS,
+        Kind::ServiceAccount => &service_account::PROPERTIES,
         Kind::Role => &rbac::ROLE,
         Kind::ClusterRole => &rbac::CLUSTER_ROLE,
         Kind::RoleBinding => &rbac::ROLE_BINDING,
         Kind::ClusterRoleBinding => &rbac::CLUSTER_ROLE_BINDING,
-        Kind::Lease => &lease::FACTS,
+        Kind::Lease => &lease::PROPERTIES,
         Kind::CustomResourceDefinition => &custom_resource_definition::DefinitionStrategy,
         Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => {
             &webhook_configuration::WebhookConfigurationStrategy
         }
         Kind::Service => &service::ServiceStrategy,
-        Kind::DaemonSet => &daemon_set::FACTS,
+        Kind::DaemonSet => &daemon_set::PROPERTIES,
         Kind::Deployment => &deployment::DeploymentStrategy,
-        Kind::ReplicaSet => &replica_set::FACTS,
+        Kind::ReplicaSet => &replica_set::PROPERTIES,
         Kind::StatefulSet => &stateful_set::StatefulSetStrategy,
-        Kind::ControllerRevision => &controller_revision::FACTS,
-        Kind::ReplicationController => &replication_controller::FACTS,
+        Kind::ControllerRevision => &controller_revision::PROPERTIES,
+        Kind::ReplicationController => &replication_controller::PROPERTIES,
         Kind::HorizontalPodAutoscaler => &horizontal_pod_autoscaler::HorizontalPodAutoscalerStrategy,
         Kind::CronJob => &cron_job::CronJobStrategy,
         Kind::Job => &job::JobStrategy,
-        Kind::PodTemplate => &pod_template::FACTS,
-        Kind::ComponentStatus => &component_status::FACTS,
-        Kind::Endpoints => &endpoints::FACTS,
+        Kind::PodTemplate => &pod_template::PROPERTIES,
+        Kind::ComponentStatus => &component_status::PROPERTIES,
+        Kind::Endpoints => &endpoints::PROPERTIES,
         Kind::EndpointSlice => &endpoint_slice::EndpointSliceStrategy,
-        Kind::Ingress => &ingress::FACTS,
-        Kind::IngressClass => &ingress_class::FACTS,
-        Kind::IPAddress => &ip_address::FACTS,
-        Kind::NetworkPolicy => &network_policy::FACTS,
+        Kind::Ingress => &ingress::PROPERTIES,
+        Kind::IngressClass => &ingress_class::PROPERTIES,
+        Kind::IPAddress => &ip_address::PROPERTIES,
+        Kind::NetworkPolicy => &network_policy::PROPERTIES,
         Kind::ServiceCIDR => &service_cidr::ServiceCidrStrategy,
-        Kind::LimitRange => &limit_range::FACTS,
+        Kind::LimitRange => &limit_range::PROPERTIES,
         Kind::ResourceQuota => &resource_quota::ResourceQuotaStrategy,
         Kind::PersistentVolume => &storage::persistent_volume::VolumeStrategy,
         Kind::CSIDriver => &storage::csi_driver::STRATEGY,
@@ -137,11 +137,11 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::CSIStorageCapacity => &storage::csi_storage_capacity::STRATEGY,
         Kind::StorageClass => &storage::storage_class::StorageClassStrategy,
         Kind::VolumeAttachment => &storage::volume_attachment::STRATEGY,
-        Kind::RuntimeClass => &runtime_class::FACTS,
-        Kind::APIService => &api_service::FACTS,
+        Kind::RuntimeClass => &runtime_class::PROPERTIES,
+        Kind::APIService => &api_service::PROPERTIES,
         Kind::CertificateSigningRequest => &certificate_signing_request::CertificateRequestStrategy,
-        Kind::FlowSchema => &flow_schema::FACTS,
-        Kind::PriorityLevelConfiguration => &priority_level_configuration::FACTS,
+        Kind::FlowSchema => &flow_schema::PROPERTIES,
+        Kind::PriorityLevelConfiguration => &priority_level_configuration::PROPERTIES,
         Kind::ValidatingAdmissionPolicy | Kind::ValidatingAdmissionPolicyBinding => {
             &validating_admission_policy::ValidatingAdmissionPolicyStrategy
         }
@@ -165,7 +165,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
 }
 
 /// The facts of a kind, from its strategy.
-pub fn facts_of(kind: Kind) -> &'static KindFacts {
+pub fn properties_of(kind: Kind) -> &'static KindProperties {
     strategy_of(kind).facts()
 }
 

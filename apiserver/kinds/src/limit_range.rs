@@ -1,5 +1,5 @@
 //! The strategy of LimitRanges.
 
-use crate::KindFacts;
+use crate::KindProperties;
 
-pub const FACTS: KindFacts = KindFacts { is_created_by_update: true, ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties = KindProperties { is_created_by_update: true, ..KindProperties::DEFAULT };

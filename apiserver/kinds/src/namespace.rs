@@ -11,9 +11,9 @@ use minipod_proto::{
 };
 
 use crate::{
-    KindFacts, Subresource, WriteContext,
+    KindProperties, Subresource, WriteContext,
     shared::finalizers::{NEEDS_DOMAIN, lacks_domain},
-    strategy::{PartWrite, Strategy},
+    strategy::{Strategy, SubresourceWrite},
 };
 
 /// The namespaces that nobody can delete, as in Kubernetes.
@@ -23,12 +23,12 @@ pub struct NamespaceStrategy;
 
 impl Strategy for NamespaceStrategy {
     type Resource = Namespace;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         subresources: &[Subresource::Finalize, Subresource::Status],
         // As in Kubernetes, no single request deletes all namespaces.
         verbs: "create delete get list patch update watch",
-        is_shown_when_gone: true,
-        ..KindFacts::DEFAULT
+        returns_deleted_object: true,
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_create(&self, namespace: &mut Namespace, _: &WriteContext) {
@@ -54,7 +54,7 @@ impl Strategy for NamespaceStrategy {
         }
     }
 
-    fn prepare_subresource(&self, write: PartWrite<Namespace>, new: &mut Namespace) -> Result<(), RuleError> {
+    fn prepare_subresource(&self, write: SubresourceWrite<Namespace>, new: &mut Namespace) -> Result<(), RuleError> {
         if write.subresource == Subresource::Status {
             new.status.clone_from(&write.sent.status);
         } else {
@@ -125,7 +125,7 @@ mod tests {
 
     use crate::{
         Subresource, WriteContext,
-        on_objects::{prepare_create, prepare_update, set_defaults, validate},
+        test_support::{prepare_create, prepare_update, set_defaults, validate},
     };
 
     fn namespace(fields: &str) -> Object {

@@ -10,19 +10,19 @@ use minipod_proto::{
 };
 
 use crate::{
-    KindFacts, Subresource, WriteContext,
-    strategy::{PartWrite, Strategy},
+    KindProperties, Subresource, WriteContext,
+    strategy::{Strategy, SubresourceWrite},
 };
 
 pub struct NodeStrategy;
 
 impl Strategy for NodeStrategy {
     type Resource = Node;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         subresources: &[Subresource::Action("proxy"), Subresource::Status],
-        record_annotations: &["minipod.dev/agent", "minipod.dev/agent-resources", OUTSIDE_OF_RANGE],
+        server_annotations: &["minipod.dev/agent", "minipod.dev/agent-resources", OUTSIDE_OF_RANGE],
         has_field_owners: false,
-        ..KindFacts::DEFAULT
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_create(&self, node: &mut Node, context: &WriteContext) {
@@ -39,7 +39,7 @@ impl Strategy for NodeStrategy {
         }
     }
 
-    fn prepare_subresource(&self, write: PartWrite<Node>, new: &mut Node) -> Result<(), RuleError> {
+    fn prepare_subresource(&self, write: SubresourceWrite<Node>, new: &mut Node) -> Result<(), RuleError> {
         // JSON lacks these fields, and the agent reports them only when they change.
         let refused_ports = new.status().refused_ports.clone();
         let gateway = new.status().gateway.clone();

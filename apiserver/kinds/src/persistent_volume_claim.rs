@@ -5,22 +5,22 @@ use minipod_proto::{Resource, claim_data, claims, problem::Problem, v1::Persiste
 use minipod_volume_binding::{SELECTED_FOR, removal::UNPROTECTED};
 
 use crate::{
-    KindFacts, MetadataField, Subresource, WriteContext,
-    shared::records,
+    KindProperties, MetadataField, Subresource, WriteContext,
+    shared::server_metadata,
     storage::protect,
-    strategy::{PartWrite, Strategy},
+    strategy::{Strategy, SubresourceWrite},
 };
 
 pub struct ClaimStrategy;
 
 impl Strategy for ClaimStrategy {
     type Resource = Claim;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         subresources: &[Subresource::Status],
         // The annotations say where a claim's data is.
         status_metadata: &[MetadataField::Labels, MetadataField::Finalizers],
-        is_shown_when_gone: true,
-        ..KindFacts::DEFAULT
+        returns_deleted_object: true,
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_create(&self, claim: &mut Claim, _: &WriteContext) {
@@ -57,7 +57,7 @@ impl Strategy for ClaimStrategy {
         }
 
         new.status.clone_from(&old.status);
-        keep_place(old, new);
+        keep_data_location(old, new);
         let is_protected = |claim: &Claim| claim.meta().finalizers.iter().any(|name| name == claims::PROTECTION);
         if is_protected(old) {
             protect(new.meta_mut(), claims::PROTECTION);
@@ -69,14 +69,14 @@ impl Strategy for ClaimStrategy {
     }
 
     /// The phase and the size of a directory follow from its node, whatever a client writes.
-    fn prepare_subresource(&self, write: PartWrite<Claim>, new: &mut Claim) -> Result<(), RuleError> {
+    fn prepare_subresource(&self, write: SubresourceWrite<Claim>, new: &mut Claim) -> Result<(), RuleError> {
         new.status.clone_from(&write.sent.status);
         if !write.old.is_directory() {
             // A resizer writes annotations together with the status.
             new.meta_mut().annotations.clone_from(&write.sent.meta().annotations);
         }
 
-        keep_place(write.old, new);
+        keep_data_location(write.old, new);
         let status = new.status.get_or_insert_default();
         if status.phase.is_empty() {
             claims::PENDING.clone_into(&mut status.phase);
@@ -101,11 +101,11 @@ impl Strategy for ClaimStrategy {
 
 /// No client moves a directory. In any other claim, a client may set or remove the selected node, but that must not
 /// turn the claim into a directory, nor give a pod a reservation on that node.
-fn keep_place(old: &Claim, new: &mut Claim) {
+fn keep_data_location(old: &Claim, new: &mut Claim) {
     let stored = &old.meta().annotations;
     let sent = &mut new.meta_mut().annotations;
     if stored.get(claims::SELECTED_NODE) == sent.get(claims::SELECTED_NODE) {
-        records::copy(SELECTED_FOR, stored, sent);
+        server_metadata::copy(SELECTED_FOR, stored, sent);
     } else {
         sent.remove(SELECTED_FOR);
     }

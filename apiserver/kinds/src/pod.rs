@@ -11,8 +11,8 @@ use minipod_proto::{
 };
 
 use crate::{
-    Generation, KindFacts, Subresource, WriteContext,
-    strategy::{PartWrite, Strategy},
+    Generation, KindProperties, Subresource, WriteContext,
+    strategy::{Strategy, SubresourceWrite},
 };
 
 /// The reason of the condition PodScheduled while a pod has scheduling gates, as in Kubernetes.
@@ -23,7 +23,7 @@ pub(crate) struct PodStrategy;
 
 impl Strategy for PodStrategy {
     type Resource = Pod;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
         subresources: &[
             Subresource::Action("attach"),
@@ -37,10 +37,10 @@ impl Strategy for PodStrategy {
             Subresource::Resize,
             Subresource::Status,
         ],
-        record_annotations: &[OF_POD, "minipod.dev/successor-waits"],
+        server_annotations: &[OF_POD, "minipod.dev/successor-waits"],
         has_field_owners: false,
-        is_shown_when_gone: true,
-        ..KindFacts::DEFAULT
+        returns_deleted_object: true,
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_create(&self, pod: &mut Pod, context: &WriteContext) {
@@ -73,7 +73,7 @@ impl Strategy for PodStrategy {
         }
     }
 
-    fn prepare_subresource(&self, write: PartWrite<Pod>, new: &mut Pod) -> Result<(), RuleError> {
+    fn prepare_subresource(&self, write: SubresourceWrite<Pod>, new: &mut Pod) -> Result<(), RuleError> {
         match write.subresource {
             Subresource::EphemeralContainers if new.is_terminating() || new.is_terminal() => {
                 let key = new.key();

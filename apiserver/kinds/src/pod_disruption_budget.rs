@@ -4,19 +4,19 @@ use minipod_kube_schema::RuleError;
 use minipod_proto::v1::{PodDisruptionBudget, PodDisruptionBudgetStatus};
 
 use crate::{
-    Generation, KindFacts, Subresource, WriteContext,
-    strategy::{PartWrite, Strategy},
+    Generation, KindProperties, Subresource, WriteContext,
+    strategy::{Strategy, SubresourceWrite},
 };
 
 pub struct BudgetStrategy;
 
 impl Strategy for BudgetStrategy {
     type Resource = PodDisruptionBudget;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
         subresources: &[Subresource::Status],
         put_needs_version: true,
-        ..KindFacts::DEFAULT
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_create(&self, budget: &mut PodDisruptionBudget, _: &WriteContext) {
@@ -29,7 +29,7 @@ impl Strategy for BudgetStrategy {
 
     fn prepare_subresource(
         &self,
-        write: PartWrite<PodDisruptionBudget>,
+        write: SubresourceWrite<PodDisruptionBudget>,
         new: &mut PodDisruptionBudget,
     ) -> Result<(), RuleError> {
         new.status = Some(write.sent.status.clone().unwrap_or_default());

@@ -1,6 +1,6 @@
 //! The strategy of PodTemplates.
 
-use crate::{Generation, KindFacts};
+use crate::{Generation, KindProperties};
 
-pub const FACTS: KindFacts =
-    KindFacts { generation: Generation::CountsSpec, is_shown_when_gone: true, ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties =
+    KindProperties { generation: Generation::CountsSpec, returns_deleted_object: true, ..KindProperties::DEFAULT };

@@ -3,7 +3,7 @@
 use minipod_kube_schema::RuleError;
 use minipod_proto::{Resource, problem::Problem, v1::PriorityClass};
 
-use crate::{Generation, KindFacts, strategy::Strategy};
+use crate::{Generation, KindProperties, strategy::Strategy};
 
 /// Kubernetes' priority classes and their values. No other name may begin with `system-`.
 pub const BUILT_IN_CLASSES: [(&str, i32); 2] =
@@ -13,7 +13,7 @@ pub struct PriorityClassStrategy;
 
 impl Strategy for PriorityClassStrategy {
     type Resource = PriorityClass;
-    const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };
+    const PROPERTIES: KindProperties = KindProperties { generation: Generation::CountsSpec, ..KindProperties::DEFAULT };
 
     fn validate(&self, old: Option<&PriorityClass>, new: &PriorityClass) -> Vec<Problem> {
         let is_built_in = BUILT_IN_CLASSES.contains(&(new.name(), new.value)) && !new.global_default;

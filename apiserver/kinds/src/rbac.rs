@@ -4,7 +4,7 @@ use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding,
 use minipod_proto::problem::Problem;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
+use crate::{KindProperties, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub const ROLE: RbacStrategy<Role> = RbacStrategy {
     set_defaults: |_| {},
@@ -35,7 +35,7 @@ pub struct RbacStrategy<T> {
 
 impl<T: Serialize + DeserializeOwned> Strategy for RbacStrategy<T> {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { is_created_by_update: true, ..KindFacts::DEFAULT };
+    const PROPERTIES: KindProperties = KindProperties { is_created_by_update: true, ..KindProperties::DEFAULT };
 
     fn set_defaults(&self, document: &mut ObjectDraft, _: &WriteContext) {
         let Ok(mut typed) = document.read::<T>() else { return };

@@ -1,6 +1,6 @@
 //! The strategy of ReplicationControllers.
 
-use crate::{Generation, KindFacts};
+use crate::{Generation, KindProperties};
 
-pub const FACTS: KindFacts =
-    KindFacts { generation: Generation::CountsSpec, orphans_by_default: true, ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties =
+    KindProperties { generation: Generation::CountsSpec, orphans_by_default: true, ..KindProperties::DEFAULT };

@@ -5,13 +5,13 @@
 
 use minipod_api_types::{ResourceQuota, inactive};
 
-use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
+use crate::{KindProperties, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct ResourceQuotaStrategy;
 
 impl Strategy for ResourceQuotaStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { is_shown_when_gone: true, ..KindFacts::DEFAULT };
+    const PROPERTIES: KindProperties = KindProperties { returns_deleted_object: true, ..KindProperties::DEFAULT };
 
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if old.is_none() || context.client.is_some() {

@@ -1,6 +1,10 @@
 //! The strategy of RuntimeClasses.
 
-use crate::KindFacts;
+use crate::KindProperties;
 
-pub const FACTS: KindFacts =
-    KindFacts { immutable: &["handler"], is_created_by_update: true, put_needs_version: true, ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties = KindProperties {
+    immutable: &["handler"],
+    is_created_by_update: true,
+    put_needs_version: true,
+    ..KindProperties::DEFAULT
+};

@@ -11,23 +11,23 @@ use minipod_kube_schema::{elements, text};
 use minipod_proto::{Kind, problem::Problem};
 use serde_json::{Map, Value as Json};
 
-use crate::{KindFacts, ObjectDraft, Subresource, WriteContext, shared::records, strategy::Strategy};
+use crate::{KindProperties, ObjectDraft, Subresource, WriteContext, shared::server_metadata, strategy::Strategy};
 
 pub struct ServiceStrategy;
 
 impl Strategy for ServiceStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         subresources: &[Subresource::Action("proxy")],
-        record_annotations: &[
+        server_annotations: &[
             ADDED_AT,
             "minipod.dev/listed-nodes",
-            records::COPIED_LABELS,
-            records::COPIED_ANNOTATIONS,
+            server_metadata::COPIED_LABELS,
+            server_metadata::COPIED_ANNOTATIONS,
         ],
         is_created_by_update: true,
-        is_shown_when_gone: true,
-        ..KindFacts::DEFAULT
+        returns_deleted_object: true,
+        ..KindProperties::DEFAULT
     };
 
     /// Sets the `ipMode` of the addresses that a client writes. A stored address without one stays so, because the
@@ -120,19 +120,19 @@ fn mark_sharing(new: &mut ObjectDraft, context: &WriteContext) {
 /// user has changed the Gateway. The health port is an exception: it comes and goes with the cluster's pool.
 fn mark_traffic(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
     let content = new.typed_with_faults::<Service>();
-    let wishes = service_traffic::rules_needing_marker(new.meta(), &content);
-    let is_of_user = |wish: &&&str| **wish != HEALTH_PORT;
-    let changes_wishes = |old: &ObjectDraft| {
+    let settings = service_traffic::rules_needing_marker(new.meta(), &content);
+    let is_of_user = |setting: &&&str| **setting != HEALTH_PORT;
+    let changes_settings = |old: &ObjectDraft| {
         let stored = old.typed_with_faults::<Service>();
-        let old_wishes = service_traffic::rules_needing_marker(old.meta(), &stored);
-        !old_wishes.iter().filter(is_of_user).eq(wishes.iter().filter(is_of_user))
+        let old_settings = service_traffic::rules_needing_marker(old.meta(), &stored);
+        !old_settings.iter().filter(is_of_user).eq(settings.iter().filter(is_of_user))
             || service_traffic::source_ranges(old.meta(), &stored)
                 != service_traffic::source_ranges(new.meta(), &content)
     };
     let counts = context.client.is_some()
-        || old.is_none_or(|old| service_traffic::has_traffic_marker(old.meta()) || changes_wishes(old));
+        || old.is_none_or(|old| service_traffic::has_traffic_marker(old.meta()) || changes_settings(old));
     let annotations = &mut new.meta_mut().annotations;
-    if counts && !wishes.is_empty() {
+    if counts && !settings.is_empty() {
         annotations.insert(service_traffic::TRAFFIC_MARKER.to_owned(), "true".to_owned());
     } else {
         annotations.remove(service_traffic::TRAFFIC_MARKER);
@@ -201,7 +201,7 @@ mod tests {
     use minipod_proto::{manifest, v1::Object};
 
     use super::*;
-    use crate::on_objects;
+    use crate::test_support;
 
     const LOCAL: &str = "type: LoadBalancer, externalTrafficPolicy: Local";
     const MARKED: &str = "annotations: {minipod.dev/enforced-traffic: 'true'}";
@@ -212,7 +212,7 @@ mod tests {
         let yaml = format!("{{apiVersion: v1, kind: Service, {fields}}}");
         let json = manifest::parse_value(&yaml).expect(&yaml);
         let mut service = Object::from_json(Kind::Service, json).expect("a Service");
-        on_objects::set_defaults(&mut service, &WriteContext::default());
+        test_support::set_defaults(&mut service, &WriteContext::default());
         service
     }
 
@@ -225,15 +225,15 @@ mod tests {
     }
 
     fn update(old: &Object, mut new: Object, part: Subresource, client: Option<&User>) -> Object {
-        on_objects::prepare_update(old, &mut new, part, &WriteContext { client, ..WriteContext::default() })
+        test_support::prepare_update(old, &mut new, part, &WriteContext { client, ..WriteContext::default() })
             .expect("prepared");
         new
     }
 
     #[test]
-    fn a_stored_wish_gets_its_effect_only_with_a_write_of_the_whole_service_by_a_client() {
+    fn a_stored_setting_takes_effect_only_when_a_client_writes_the_whole_service() {
         let user = User::default();
-        for (meta, spec, has_wish) in [
+        for (meta, spec, has_setting) in [
             ("", "type: LoadBalancer, loadBalancerSourceRanges: [192.0.2.0/24]", true),
             (&annotated("wrong"), "type: LoadBalancer", true),
             ("", LOCAL, true),
@@ -256,7 +256,7 @@ mod tests {
                 .insert(service_traffic::TRAFFIC_MARKER.into(), "true".into());
 
             let mut created = forged.clone();
-            on_objects::prepare_create(&mut created, &WriteContext::default()).expect("prepared");
+            test_support::prepare_create(&mut created, &WriteContext::default()).expect("prepared");
             let written = [
                 update(&stored, forged.clone(), Subresource::None, None),
                 update(&stored, forged, Subresource::Status, Some(&user)),
@@ -265,7 +265,7 @@ mod tests {
                 created,
             ];
             let marks = written.map(|service| service_traffic::has_traffic_marker(service.meta()));
-            assert_eq!(marks, [false, false, has_wish, has_wish, has_wish], "{meta} {spec}");
+            assert_eq!(marks, [false, false, has_setting, has_setting, has_setting], "{meta} {spec}");
         }
 
         let [old, new] = ["192.0.2.0/24", "192.0.2.0/25"].map(|ranges| service(&annotated(ranges), LOCAL));
@@ -288,7 +288,7 @@ mod tests {
         ] {
             let old = service(meta, &with_port(31_000));
             let new = update(&old, service("", sent), Subresource::None, Some(&User::default()));
-            let checked = on_objects::validate(Some(&old), &new, Subresource::None);
+            let checked = test_support::validate(Some(&old), &new, Subresource::None);
             let port = new.to_json()["spec"][HEALTH_PORT].as_u64();
             let found = checked.map(|()| port).map_err(|error| error.to_string().contains("field is immutable"));
             assert_eq!(found, want, "{meta} {sent}");
@@ -305,7 +305,7 @@ mod tests {
         ] {
             let new = service(&annotated(ranges), spec);
             assert_eq!(problems_after(&service("", spec), &new).len(), want, "{ranges}");
-            assert_eq!(on_objects::validate(None, &new, Subresource::None).is_ok(), want == 0, "{ranges}");
+            assert_eq!(test_support::validate(None, &new, Subresource::None).is_ok(), want == 0, "{ranges}");
             assert_eq!(problems_after(&new, &new), []);
             let of_other_type = service(&annotated(ranges), "type: ClusterIP");
             assert_eq!(problems_after(&of_other_type, &new).len(), want, "{ranges}");

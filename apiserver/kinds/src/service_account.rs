@@ -1,6 +1,9 @@
 //! The strategy of ServiceAccounts.
 
-use crate::{KindFacts, Subresource};
+use crate::{KindProperties, Subresource};
 
-pub const FACTS: KindFacts =
-    KindFacts { subresources: &[Subresource::Action("token")], is_shown_when_gone: true, ..KindFacts::DEFAULT };
+pub const PROPERTIES: KindProperties = KindProperties {
+    subresources: &[Subresource::Action("token")],
+    returns_deleted_object: true,
+    ..KindProperties::DEFAULT
+};

@@ -2,13 +2,13 @@
 
 use minipod_api_types::inactive;
 
-use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
+use crate::{KindProperties, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct ServiceCidrStrategy;
 
 impl Strategy for ServiceCidrStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { status_metadata: &[], ..KindFacts::DEFAULT };
+    const PROPERTIES: KindProperties = KindProperties { status_metadata: &[], ..KindProperties::DEFAULT };
 
     /// Earlier releases stored ServiceCIDRs without effect, and the machines' network may use such a range.
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {

@@ -17,7 +17,7 @@ use minipod_proto::{
 use serde_json::json;
 
 use crate::{
-    Generation, KindFacts, ObjectDraft, WriteContext, shared::validation::check_by_schema, strategy::Strategy,
+    Generation, KindProperties, ObjectDraft, WriteContext, shared::validation::check_by_schema, strategy::Strategy,
 };
 
 /// Each pod has a copy of the template, and two during a release.
@@ -31,7 +31,7 @@ pub struct SidecarStrategy;
 
 impl Strategy for SidecarStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };
+    const PROPERTIES: KindProperties = KindProperties { generation: Generation::CountsSpec, ..KindProperties::DEFAULT };
 
     /// Notes a new revision in the status. An invalid spec gets none, so that its problems are not reported twice.
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
@@ -63,7 +63,7 @@ impl Strategy for SidecarStrategy {
 
         let mut problems = problems_in_a_pod(template);
         check_scope(&sidecar, &mut problems);
-        check_helper(template, &mut problems);
+        check_container(template, &mut problems);
         check_files(template, &mut problems);
         check_rollout(&sidecar.spec.rollout, &mut problems);
         problems
@@ -98,9 +98,9 @@ fn problems_in_a_pod(template: &Template) -> Vec<Problem> {
 
     let mut pod = Object::from(pod);
     defaults::apply(&mut pod);
-    let is_of_helper =
+    let is_of_sidecar =
         |problem: &Problem| problem.path.starts_with("spec.initContainers") || problem.path.starts_with("spec.volumes");
-    validate::create(&pod).into_iter().filter(is_of_helper).map(at_sidecar).collect()
+    validate::create(&pod).into_iter().filter(is_of_sidecar).map(at_sidecar).collect()
 }
 
 /// Checks the fields that say which pods and namespaces the object reaches.
@@ -137,7 +137,7 @@ fn check_scope(sidecar: &Sidecar, problems: &mut Vec<Problem>) {
 }
 
 /// Refuses the settings by which a helper would affect the app.
-fn check_helper(template: &Template, problems: &mut Vec<Problem>) {
+fn check_container(template: &Template, problems: &mut Vec<Problem>) {
     let Container { restart_policy, restart_policy_rules, .. } = &template.container;
     let always = "want none: a helper always starts again, and alone";
     if !matches!(restart_policy.as_str(), "" | "Always") {

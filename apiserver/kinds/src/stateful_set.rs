@@ -5,9 +5,9 @@ use minipod_proto::{claim_class, problem::Problem};
 use serde_json::Value as Json;
 
 use crate::{
-    Generation, KindFacts, ObjectDraft, WriteContext,
+    Generation, KindProperties, ObjectDraft, WriteContext,
     shared::sleep,
-    strategy::{PartWrite, Strategy},
+    strategy::{Strategy, SubresourceWrite},
 };
 
 /// The fields of a StatefulSet's spec that may change.
@@ -18,10 +18,10 @@ pub struct StatefulSetStrategy;
 
 impl Strategy for StatefulSetStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
         immutable: &["spec.selector", "spec.serviceName", "spec.podManagementPolicy", "spec.volumeClaimTemplates"],
-        ..KindFacts::DEFAULT
+        ..KindProperties::DEFAULT
     };
 
     /// These are no defaults of the schema, because a write of the status would then change a stored spec.
@@ -55,7 +55,11 @@ impl Strategy for StatefulSetStrategy {
         sleep::enforce(new, context);
     }
 
-    fn prepare_subresource(&self, write: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
+    fn prepare_subresource(
+        &self,
+        write: SubresourceWrite<ObjectDraft>,
+        new: &mut ObjectDraft,
+    ) -> Result<(), RuleError> {
         claim_class::mark_set(Some(write.old.maybe_without_text()), new.maybe_without_text_mut());
         Ok(())
     }

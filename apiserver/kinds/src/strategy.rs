@@ -13,7 +13,7 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use crate::{KindFacts, ObjectDraft, Subresource};
+use crate::{KindProperties, ObjectDraft, Subresource};
 
 /// The facts of a write that a strategy needs besides the object.
 #[derive(Clone, Copy, Default)]
@@ -27,7 +27,7 @@ pub struct WriteContext<'a> {
 }
 
 /// The write of a subresource, such as the status.
-pub struct PartWrite<'a, Resource> {
+pub struct SubresourceWrite<'a, Resource> {
     /// The part that the write changes.
     pub subresource: Subresource,
     /// The stored object.
@@ -45,11 +45,11 @@ pub trait Strategy: Sync {
     /// The Rust type of the kind's objects.
     type Resource: ObjectVariant;
     /// The plain facts of the kind.
-    const FACTS: KindFacts = KindFacts::DEFAULT;
+    const PROPERTIES: KindProperties = KindProperties::DEFAULT;
 
-    /// [`Strategy::FACTS`], for the table of all strategies.
-    fn facts(&self) -> &KindFacts {
-        &Self::FACTS
+    /// [`Strategy::PROPERTIES`], for the table of all strategies.
+    fn facts(&self) -> &KindProperties {
+        &Self::PROPERTIES
     }
 
     /// Sets the defaults that the schema lacks.
@@ -68,13 +68,13 @@ pub trait Strategy: Sync {
     /// `Status` has its new status already.
     fn prepare_subresource(
         &self,
-        _write: PartWrite<Self::Resource>,
+        _write: SubresourceWrite<Self::Resource>,
         _new: &mut Self::Resource,
     ) -> Result<(), RuleError> {
         Ok(())
     }
 
-    /// The problem of an update that changes the field at `path`, which is one of [`KindFacts::immutable`]. `None`
+    /// The problem of an update that changes the field at `path`, which is one of [`KindProperties::immutable`]. `None`
     /// allows the change. Both objects have their defaults.
     fn refuse_change(&self, path: &str, _old: &Json, new: &Json) -> Option<Problem> {
         Some(Problem::immutable(path, at(new, path)))
@@ -97,10 +97,10 @@ pub trait Strategy: Sync {
 }
 
 /// The strategy of a kind that has no code of its own.
-impl Strategy for KindFacts {
+impl Strategy for KindProperties {
     type Resource = ObjectDraft;
 
-    fn facts(&self) -> &KindFacts {
+    fn facts(&self) -> &KindProperties {
         self
     }
 }
@@ -153,11 +153,12 @@ object_variants! { Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBud
 
 /// A [`Strategy`] that takes an [`ObjectDraft`] of any kind, so that one table can hold the strategies of all kinds.
 pub trait AnyStrategy: Sync {
-    fn facts(&self) -> &KindFacts;
+    fn facts(&self) -> &KindProperties;
     fn set_defaults(&self, new: &mut ObjectDraft, context: &WriteContext);
     fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext);
     fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext);
-    fn prepare_subresource(&self, write: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError>;
+    fn prepare_subresource(&self, write: SubresourceWrite<ObjectDraft>, new: &mut ObjectDraft)
+    -> Result<(), RuleError>;
     fn refuse_change(&self, path: &str, old: &Json, new: &Json) -> Option<Problem>;
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem>;
     fn needs_cleanup(&self, stored: &Object) -> bool;
@@ -165,7 +166,7 @@ pub trait AnyStrategy: Sync {
 }
 
 impl<S: Strategy> AnyStrategy for S {
-    fn facts(&self) -> &KindFacts {
+    fn facts(&self) -> &KindProperties {
         Strategy::facts(self)
     }
 
@@ -189,11 +190,15 @@ impl<S: Strategy> AnyStrategy for S {
         }
     }
 
-    fn prepare_subresource(&self, write: PartWrite<ObjectDraft>, new: &mut ObjectDraft) -> Result<(), RuleError> {
-        let PartWrite { subresource, old, sent, now } = write;
+    fn prepare_subresource(
+        &self,
+        write: SubresourceWrite<ObjectDraft>,
+        new: &mut ObjectDraft,
+    ) -> Result<(), RuleError> {
+        let SubresourceWrite { subresource, old, sent, now } = write;
         match (S::Resource::of(old), S::Resource::of(sent), S::Resource::of_mut(new)) {
             (Some(old), Some(sent), Some(new)) => {
-                Strategy::prepare_subresource(self, PartWrite { subresource, old, sent, now }, new)
+                Strategy::prepare_subresource(self, SubresourceWrite { subresource, old, sent, now }, new)
             }
             _ => Ok(()),
         }

@@ -3,7 +3,7 @@ use minipod_identity::User;
 use minipod_proto::{manifest, v1::Document};
 
 use super::{
-    on_objects::{prepare_create, prepare_update, set_defaults, validate},
+    test_support::{prepare_create, prepare_update, set_defaults, validate},
     *,
 };
 

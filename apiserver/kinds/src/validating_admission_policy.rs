@@ -7,17 +7,17 @@ use minipod_api_types::inactive::{enforce, is_enforced};
 use minipod_apiserver_policies as policies;
 use minipod_proto::problem::Problem;
 
-use crate::{Generation, KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
+use crate::{Generation, KindProperties, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct ValidatingAdmissionPolicyStrategy;
 
 impl Strategy for ValidatingAdmissionPolicyStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
         status_metadata: &[],
         put_needs_version: true,
-        ..KindFacts::DEFAULT
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {

@@ -96,7 +96,7 @@ fn an_annotation_raises_the_generation_of_a_deployment() {
         let old = create(kind, &spec).expect("valid");
         let mut new = old.clone();
         new.meta_mut().expect("metadata").annotations.insert("a".into(), "b".into());
-        on_objects::prepare_update(&old, &mut new, Subresource::None, &WriteContext::default()).expect("prepared");
+        test_support::prepare_update(&old, &mut new, Subresource::None, &WriteContext::default()).expect("prepared");
         assert_eq!(new.meta().generation, generation, "{kind}");
     }
 }

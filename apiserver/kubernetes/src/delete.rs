@@ -1,7 +1,7 @@
 //! Deletes objects, and evicts pods.
 
 use minipod_apiserver_http::{HttpError, HttpResponse, Query, ResourceRequest, body, notes, response};
-use minipod_apiserver_kinds::facts_of;
+use minipod_apiserver_kinds::properties_of;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{registry::delete::DeleteOptions, request::Operation};
 use minipod_decisions::Propagation;
@@ -69,7 +69,7 @@ fn read(kind: Kind, options: &Json, query: &Query) -> Result<(DeleteOptions, boo
         return Err(invalid(Problem::invalid("propagationPolicy", policy, why)));
     }
 
-    let orphans = orphan_dependents.unwrap_or(facts_of(kind).orphans_by_default);
+    let orphans = orphan_dependents.unwrap_or(properties_of(kind).orphans_by_default);
     let propagation = match policy {
         "" if orphans => Propagation::Orphan,
         "Orphan" => Propagation::Orphan,
@@ -110,7 +110,7 @@ impl KubernetesApi {
         if !call.name.is_empty() {
             let DeleteResponse { object, gone } = self.chain.delete(&request, &scope.key(&call)?, &deletion).await?;
             let object = object.unwrap_or_default();
-            if gone && !facts_of(scope.resource.kind()).is_shown_when_gone {
+            if gone && !properties_of(scope.resource.kind()).returns_deleted_object {
                 let mut status = response::success();
                 status["details"] = response::details(call.group(), &call.resource, &call.name);
                 status["details"]["uid"] = object.meta().uid.as_str().into();

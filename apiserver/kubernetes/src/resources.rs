@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use minipod_apiserver_auth::{permissions::METRICS, reviews::Review};
 use minipod_apiserver_http::{HttpError, ResourceRequest};
-use minipod_apiserver_kinds::{Subresource, facts_of};
+use minipod_apiserver_kinds::{Subresource, properties_of};
 use minipod_apiserver_write::resource::{ApiResource, CustomVersion};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::{Kind, base64};
@@ -47,7 +47,7 @@ impl Resource {
             categories: kind.is_in_all().then(|| "all".to_owned()).into_iter().collect(),
             is_namespaced: kind.namespaced(),
             storage_version_hash: storage_version_hash(kind.api_version(), kind.name()),
-            ..Resource::new(kind.api_version(), kind.plural(), kind.name(), facts_of(kind).verbs)
+            ..Resource::new(kind.api_version(), kind.plural(), kind.name(), properties_of(kind).verbs)
         }
     }
 
@@ -87,7 +87,7 @@ fn built_in() -> Vec<Resource> {
     let stored = Kind::ALL.map(|kind| Resource::of_kind(kind).with_parts(kind.has_status(), kind.has_scale()));
     let parts = Kind::ALL
         .into_iter()
-        .flat_map(|kind| facts_of(kind).subresources.iter().map(move |part| Resource::of_kind(kind).part(*part)));
+        .flat_map(|kind| properties_of(kind).subresources.iter().map(move |part| Resource::of_kind(kind).part(*part)));
 
     let reviews = Review::ALL.map(|review| {
         let (group, plural, kind) = review.names();
@@ -127,7 +127,7 @@ pub fn custom(served: &CustomVersion) -> Vec<Resource> {
         categories: list("categories"),
         is_namespaced: definition.is_namespaced,
         storage_version_hash: storage_version_hash(&served.storage_version().version().api_version, definition.kind()),
-        ..Resource::new(&version.api_version, definition.plural(), definition.kind(), facts_of(Kind::Custom).verbs)
+        ..Resource::new(&version.api_version, definition.plural(), definition.kind(), properties_of(Kind::Custom).verbs)
     };
     resource.with_parts(version.has_status, version.scale.is_some())
 }

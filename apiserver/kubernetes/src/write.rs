@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use minipod_apiserver_http::{HttpError, HttpResponse, ResourceRequest, body, notes};
-use minipod_apiserver_kinds::{Subresource, facts_of};
+use minipod_apiserver_kinds::{Subresource, properties_of};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
 use minipod_component_base::trace;
@@ -158,7 +158,7 @@ impl KubernetesApi {
         edit: &Edit,
         decoding: &Decoding,
     ) -> Result<(u16, Object), ApiError> {
-        let needs_version = facts_of(scope.resource.kind()).put_needs_version
+        let needs_version = properties_of(scope.resource.kind()).put_needs_version
             && (call.subresource.is_empty() || scope.resource.custom().is_some());
         let replaced = |old: &Object| {
             let new = edit.update(scope, call, decoding, old)?;

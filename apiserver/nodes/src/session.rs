@@ -33,7 +33,7 @@ use minipod_apiserver_tunnels::{
 };
 use minipod_apiserver_write::{
     events::Recorder,
-    registry::{Registry, UpdateDecision, UsualReport, delete, returns_after_eviction, successor},
+    registry::{Registry, RoutineReport, UpdateDecision, delete, returns_after_eviction, successor},
 };
 use minipod_component_base::{backoff::Backoff, lock};
 use minipod_proto::{
@@ -675,7 +675,7 @@ impl Session<'_> {
 
     async fn write_report(&self, key: &str, report: &Report) -> Result<(), ApiError> {
         if let Some(usual) = self.as_usual(key, report)
-            && let Some(revision) = self.shared.registry.write_usual_report(usual, self.guard).await?
+            && let Some(revision) = self.shared.registry.write_routine_report(usual, self.guard).await?
         {
             self.until_sent(revision).await;
             return Ok(());
@@ -685,13 +685,13 @@ impl Session<'_> {
     }
 
     /// `None` if the report needs [`Session::write_any_report`], which also finds the reason to refuse it.
-    fn as_usual(&self, key: &str, report: &Report) -> Option<UsualReport> {
+    fn as_usual(&self, key: &str, report: &Report) -> Option<RoutineReport> {
         let pod = self.shared.registry.cache.get(Kind::Pod, key)?;
         if report.finished || *pod.summary.uid != report.uid || pod.node() != self.node {
             return None;
         }
         let status = decode_status(report.status.as_ref()?).ok().filter(|status| !is_stopped_by_shutdown(status))?;
-        UsualReport::new(&pod, status)
+        RoutineReport::new(&pod, status)
     }
 
     async fn write_any_report(&self, key: &str, report: &Report) -> Result<(), ApiError> {
@@ -727,7 +727,7 @@ impl Session<'_> {
             let pod = self.reported_pod(object, report)?;
             Ok(match pod.is_terminating() {
                 true if returns_after_eviction(pod) => UpdateDecision::put(successor(pod, registry.now())?.0),
-                true => delete::give_up(object, None, registry.now()),
+                true => delete::force_remove(object, None, registry.now()),
                 false => UpdateDecision::Keep,
             })
         });

@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 
 use crate::{
     types::{compile, compile_mutation},
-    typing::{Scope, Wanted},
+    typing::{ResultType, Scope},
 };
 
 /// Maximum number of `matchConditions`, as in Kubernetes.
@@ -30,9 +30,9 @@ pub(crate) fn new_problems(old: Option<&Json>, new: &Json, find: impl Fn(&Json) 
 
 /// The problems of one object, at most [`MAX_PROBLEMS`].
 #[derive(Default)]
-pub(crate) struct Found(pub Vec<Problem>);
+pub(crate) struct Validator(pub Vec<Problem>);
 
-impl Found {
+impl Validator {
     pub fn add(&mut self, problem: Problem) {
         if self.0.len() < MAX_PROBLEMS {
             self.0.push(problem);
@@ -131,13 +131,14 @@ impl Found {
         let path_of = |index: usize| format!("{path}[{index}].name");
         self.keys(conditions.iter().map(|condition| &condition.name), path_of, names::qualified_name);
         for (index, condition) in conditions.iter().enumerate() {
-            self.expression(format!("{path}[{index}].expression"), &condition.expression, scope, Wanted::Bool);
+            self.expression(format!("{path}[{index}].expression"), &condition.expression, scope, ResultType::Bool);
         }
     }
 
     /// Call it within `on_large_stack`.
-    pub fn expression(&mut self, path: String, source: &str, scope: Scope, wanted: Wanted) {
-        let compile = if matches!(wanted, Wanted::Object | Wanted::Patches) { compile_mutation } else { compile };
+    pub fn expression(&mut self, path: String, source: &str, scope: Scope, wanted: ResultType) {
+        let compile =
+            if matches!(wanted, ResultType::Object | ResultType::Patches) { compile_mutation } else { compile };
         if source.trim().is_empty() {
             self.add(Problem::required(path, "want an expression in CEL"));
         } else if let Err(why) = compile(source).and_then(|expression| scope.check(&expression, wanted)) {

@@ -22,7 +22,7 @@ pub(crate) struct Scope<'a> {
 
 /// The type that the result of an expression must have.
 #[derive(Clone, Copy)]
-pub(crate) enum Wanted {
+pub(crate) enum ResultType {
     Any,
     Bool,
     /// Or null, whose type the check does not tell.
@@ -42,7 +42,7 @@ impl<'a> Scope<'a> {
     }
 
     /// Returns the first mistake of an expression.
-    pub fn check(self, expression: &Expression, wanted: Wanted) -> Result<(), String> {
+    pub fn check(self, expression: &Expression, wanted: ResultType) -> Result<(), String> {
         let members: Map<_, _> = self.variables.iter().map(|variable| (variable.name.clone(), json!({}))).collect();
         let variables = json!({"type": "object", "properties": members});
         let request = request_schema();
@@ -61,11 +61,11 @@ impl<'a> Scope<'a> {
             .collect();
         let result = expression.check(&declared).map_err(|why| format!("compilation failed: {why}"))?;
         let wanted = match wanted {
-            Wanted::Any => return Ok(()),
-            Wanted::Bool => "bool",
-            Wanted::Text => "string",
-            Wanted::Object => "Object",
-            Wanted::Patches => "list",
+            ResultType::Any => return Ok(()),
+            ResultType::Bool => "bool",
+            ResultType::Text => "string",
+            ResultType::Object => "Object",
+            ResultType::Patches => "list",
         };
         match result {
             Some(found) if found != wanted => Err(format!("must evaluate to {wanted} but got {found}")),
@@ -116,7 +116,7 @@ pub fn type_warnings(policy: &Policy, kinds: &[CheckedKind], params: &Json) -> V
             let Ok(expression) = compile(source) else { continue };
             let mistake = |kind: &CheckedKind| {
                 let scope = Scope { object: &kind.schema, params: untyped.params.map(|_| params), ..untyped };
-                scope.check(&expression, Wanted::Any).err().map(|why| format!("{}: {why}", kind.name))
+                scope.check(&expression, ResultType::Any).err().map(|why| format!("{}: {why}", kind.name))
             };
             let mistakes: Vec<String> = kinds.iter().filter_map(mistake).collect();
             if !mistakes.is_empty() {

@@ -12,9 +12,9 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use crate::{
-    checks::{Found, label_with_letter, new_problems},
+    checks::{Validator, label_with_letter, new_problems},
     types::{Binding, MutatingPolicy, Policy},
-    typing::{Scope, Wanted},
+    typing::{ResultType, Scope},
 };
 
 /// Maximum number of a policy's `auditAnnotations`, as in Kubernetes.
@@ -31,7 +31,7 @@ pub fn validate(old: Option<&Json>, new: &Json) -> Vec<Problem> {
     let kind = new["kind"].as_str().and_then(Kind::from_name);
     let crashed = |why: String| Problem::with_reason("spec", Reason::Invalid, why);
     new_problems(old, new, |json| {
-        let mut found = Found::default();
+        let mut found = Validator::default();
         let read = match kind {
             Some(Kind::ValidatingAdmissionPolicy) => {
                 Policy::read(json).and_then(|policy| on_large_stack(|| found.policy(&policy)).map_err(crashed))
@@ -51,7 +51,7 @@ pub fn validate(old: Option<&Json>, new: &Json) -> Vec<Problem> {
     })
 }
 
-impl Found {
+impl Validator {
     /// Checks the fields that both sorts of policies have, and returns the scope of their other expressions.
     fn shared_fields<'a>(
         &mut self,
@@ -73,7 +73,12 @@ impl Found {
         self.keys(variables.iter().map(|variable| &variable.name), path_of, identifier);
         for (index, variable) in variables.iter().enumerate() {
             let earlier = Scope { variables: &variables[..index], ..scope };
-            self.expression(format!("spec.variables[{index}].expression"), &variable.expression, earlier, Wanted::Any);
+            self.expression(
+                format!("spec.variables[{index}].expression"),
+                &variable.expression,
+                earlier,
+                ResultType::Any,
+            );
         }
 
         scope
@@ -129,8 +134,8 @@ impl Found {
         let configuration = apply_configuration.as_ref().map(|it| &it.expression);
         let patches = json_patch.as_ref().map(|it| &it.expression);
         for (own_type, field, source, wanted) in [
-            (PatchType::ApplyConfiguration, "applyConfiguration", configuration, Wanted::Object),
-            (PatchType::JSONPatch, "jsonPatch", patches, Wanted::Patches),
+            (PatchType::ApplyConfiguration, "applyConfiguration", configuration, ResultType::Object),
+            (PatchType::JSONPatch, "jsonPatch", patches, ResultType::Patches),
         ] {
             let path = format!("{path}.{field}");
             match (own_type == *patch_type, source) {
@@ -171,10 +176,10 @@ impl Found {
 
     fn validation(&mut self, path: &str, validation: &PolicyValidation, scope: Scope) {
         let PolicyValidation { expression, message, message_expression, .. } = validation;
-        self.expression(format!("{path}.expression"), expression, scope, Wanted::Bool);
+        self.expression(format!("{path}.expression"), expression, scope, ResultType::Bool);
         if !message_expression.is_empty() {
             let scope = Scope { has_authorizer: false, ..scope };
-            self.expression(format!("{path}.messageExpression"), message_expression, scope, Wanted::Text);
+            self.expression(format!("{path}.messageExpression"), message_expression, scope, ResultType::Text);
         }
 
         if !message.is_empty() && message.trim().is_empty() {
@@ -198,7 +203,7 @@ impl Found {
             if annotation.value_expression.trim().len() > MAX_VALUE_EXPRESSION_BYTES {
                 self.add(Problem::required(path, format!("must not exceed {MAX_VALUE_EXPRESSION_BYTES} bytes")));
             } else {
-                self.expression(path, &annotation.value_expression, scope, Wanted::Text);
+                self.expression(path, &annotation.value_expression, scope, ResultType::Text);
             }
         }
     }

@@ -12,7 +12,7 @@ use minipod_proto::{
 use serde_json::{Value as Json, json};
 
 use crate::{
-    checks::{Found, label_with_letter, new_problems},
+    checks::{Validator, label_with_letter, new_problems},
     rules::parse_selector,
     typing::Scope,
 };
@@ -24,7 +24,7 @@ const SIDE_EFFECTS: [&str; 2] = ["None", "NoneOnDryRun"];
 /// problems of the stored object `old`.
 pub fn validate_webhooks(old: Option<&Json>, new: &Json) -> Vec<Problem> {
     new_problems(old, new, |json| {
-        let mut found = Found::default();
+        let mut found = Validator::default();
         // Both kinds have the same content, and the schema has checked its types.
         let configuration = ParsedContent::<MutatingWebhookConfiguration>::of_json(json.clone()).value;
         match on_large_stack(|| found.webhooks(&configuration.webhooks)) {
@@ -34,7 +34,7 @@ pub fn validate_webhooks(old: Option<&Json>, new: &Json) -> Vec<Problem> {
     })
 }
 
-impl Found {
+impl Validator {
     fn webhooks(&mut self, webhooks: &[AdmissionWebhook]) {
         self.keys(webhooks.iter().map(|webhook| &webhook.name), |index| format!("webhooks[{index}].name"), domain);
         for (index, webhook) in webhooks.iter().enumerate() {

@@ -125,7 +125,7 @@ impl Controllers {
         dry_run: bool,
     ) -> Vec<(String, FailedSidecarChange)> {
         let attempts = stream::iter(changes).map(|(target, change)| async move {
-            let setback = self.chain.change_helper(&target, change, dry_run).await.err()?;
+            let setback = self.chain.change_sidecar(&target, change, dry_run).await.err()?;
             Some((target.uid, setback))
         });
         attempts.buffer_unordered(WRITES_AT_ONCE).filter_map(std::future::ready).collect().await

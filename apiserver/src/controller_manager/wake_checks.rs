@@ -161,7 +161,7 @@ impl Controllers {
         let next = subject.next_pods(&self.context(None));
         let mut pods = Vec::new();
         for pod in next {
-            match self.chain.rehearse(pod.into()).await {
+            match self.chain.dry_run_without_quotas(pod.into()).await {
                 Ok(admitted) => pods.push(admitted.as_pod()?.encode_to_vec()),
                 Err(ApiError::Store(_) | ApiError::Unavailable(_) | ApiError::NamespaceTerminating { .. }) => {
                     return None;

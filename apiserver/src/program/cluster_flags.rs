@@ -2,7 +2,7 @@
 
 use minipod_apiserver_write::{
     pod_security::Level,
-    settings::{Chosen, ClusterCidr, NODE_BITS, ServiceRange, Setting, Settings},
+    settings::{ClusterCidr, ConfiguredSettings, NODE_BITS, ServiceRange, Setting, Settings},
 };
 
 /// These flags have no `default_value`, because a default must not replace the cluster's value.
@@ -36,7 +36,7 @@ impl ClusterFlags {
     ///
     /// # Errors
     /// When the ranges do not fit together.
-    pub fn chosen(&self) -> Result<Chosen, String> {
+    pub fn chosen(&self) -> Result<ConfiguredSettings, String> {
         let defaults = Settings::default();
         let pods = self.cluster_cidr.unwrap_or(defaults.pods);
         let pods = pods.with_node_bits(self.node_cidr_mask_size.unwrap_or(NODE_BITS))?;
@@ -48,7 +48,7 @@ impl ClusterFlags {
         let pod_security = self.pod_security.unwrap_or(defaults.pod_security);
         let has_controllers = self.controllers.as_deref() != Some("none");
         let named = Setting::ALL.into_iter().filter(|setting| self.names(*setting)).collect();
-        Ok(Chosen { values: Settings { pods, services, pod_security, has_controllers }, named })
+        Ok(ConfiguredSettings { values: Settings { pods, services, pod_security, has_controllers }, named })
     }
 
     fn names(&self, setting: Setting) -> bool {
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn only_a_range_of_services_that_somebody_gave_is_refused() {
         let flags = ClusterFlags { cluster_cidr: "10.0.0.0/8".parse().ok(), ..ClusterFlags::default() };
-        let Chosen { values, named } = flags.chosen().expect("ranges");
+        let ConfiguredSettings { values, named } = flags.chosen().expect("ranges");
         assert_eq!(values.services.to_string(), "172.30.0.0/16");
         assert_eq!(Vec::from_iter(named), [Setting::ClusterCidr]);
         let flags = ClusterFlags { service_cidr: Some(ServiceRange::default()), ..flags };

@@ -7,7 +7,7 @@ use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
 use minipod_apiserver_problems::Patience;
 use minipod_apiserver_storage::EtcdAccess;
-use minipod_apiserver_write::settings::{Chosen, SettingsSlot};
+use minipod_apiserver_write::settings::{ConfiguredSettings, SettingsSlot};
 use minipod_store::{members::Members, peer::tls::TlsFiles};
 
 use crate::tasks::snapshots::Schedule;
@@ -128,7 +128,7 @@ pub struct Config {
     /// The address on which to serve /healthz and /metrics, if at all.
     pub metrics_listen: Option<SocketAddr>,
     /// The settings that this server proposes to the cluster.
-    pub settings: Chosen,
+    pub settings: ConfiguredSettings,
     /// Maximum number of the controllers' tasks that run at the same time, at least 1.
     pub controller_tasks: usize,
     /// How long a node may be silent before it is not ready.
@@ -150,7 +150,7 @@ pub struct Config {
 impl Config {
     /// The flags that `minictl check` compares between the servers, `--NAME=VALUE` each.
     pub(super) fn compared_flags(&self) -> Vec<String> {
-        let Chosen { values, named } = &self.settings;
+        let ConfiguredSettings { values, named } = &self.settings;
         let mut flags: Vec<String> = named.iter().map(|setting| values.flag(*setting)).collect();
         flags.push(format!("--node-grace={:?}", self.node_grace));
         if self.store.dir().is_some() {

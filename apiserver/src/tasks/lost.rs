@@ -125,7 +125,7 @@ impl<'a> Remover<'a> {
         let node = pod.node();
         let written = match pod.object.as_pod().is_some_and(node_loss::is_movable) {
             true => self.task.registry.move_pod(pod, guards).await?,
-            false => self.task.registry.give_up_pod(pod, guards).await?,
+            false => self.task.registry.force_remove_pod(pod, guards).await?,
         };
 
         match written {

@@ -11,7 +11,7 @@ use minipod_apiserver_tunnels::sessions::{Ending, Sessions};
 use minipod_apiserver_write::{
     events::Recorder,
     registry::{Registry, addresses::API_SERVICE},
-    settings::{Chosen, InUse, NodePart, Setting, Settings, decide},
+    settings::{AddressesInUse, ConfiguredSettings, NodeSubnet, Setting, Settings, decide},
 };
 use minipod_proto::{Kind, v1::Object};
 
@@ -21,7 +21,7 @@ use super::retry::retry;
 const FULL_PAUSE: Duration = Duration::from_secs(30);
 
 /// Proposes the settings of this server's command line, `own`, and keeps `registry.settings` up to date.
-pub async fn run(registry: Arc<Registry>, sessions: Arc<Sessions>, recorder: Recorder, own: Chosen) {
+pub async fn run(registry: Arc<Registry>, sessions: Arc<Sessions>, recorder: Recorder, own: ConfiguredSettings) {
     let task = SettingsTask { registry, sessions, recorder, own };
     let waiting = "the cluster's settings and the secure port wait for the store";
     while retry(waiting, || task.propose()).await == Proposal::StoreIsFull {
@@ -45,7 +45,7 @@ struct SettingsTask {
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
     recorder: Recorder,
-    own: Chosen,
+    own: ConfiguredSettings,
 }
 
 impl SettingsTask {
@@ -57,7 +57,7 @@ impl SettingsTask {
             let agrees = stored.as_ref().is_some_and(|stored| self.ignored(&stored.values).next().is_none());
 
             // The usual start reads no nodes and Services.
-            let in_use = if agrees { InUse::default() } else { read_in_use(storage).await? };
+            let in_use = if agrees { AddressesInUse::default() } else { read_in_use(storage).await? };
             let chosen = decide(stored.as_ref(), &self.own, &in_use);
             if stored.as_ref() != Some(&chosen) {
                 let unchanged = Guard::new(keys::SETTINGS, item.map_or(0, |item| item.revision));
@@ -104,7 +104,7 @@ impl SettingsTask {
     }
 
     /// Logs and records all that an operator would not expect from this server's command line.
-    fn tell(&self, stored: Option<&Chosen>, now: &Settings, in_use: &InUse) {
+    fn tell(&self, stored: Option<&ConfiguredSettings>, now: &Settings, in_use: &AddressesInUse) {
         let server = &self.sessions.identity().address;
         let warn = |reason: &str, message: String| {
             tracing::warn!("{message}");
@@ -149,13 +149,13 @@ impl SettingsTask {
     }
 }
 
-fn decode(item: &Item) -> Option<Chosen> {
-    let decoded = Chosen::decode(&item.value);
+fn decode(item: &Item) -> Option<ConfiguredSettings> {
+    let decoded = ConfiguredSettings::decode(&item.value);
     decoded.inspect_err(|error| tracing::error!(%error, "the cluster's settings in the store are damaged")).ok()
 }
 
 /// Reads the addresses from the store and not from the cache, which may need much longer to load all pods.
-async fn read_in_use(storage: &Storage) -> Result<InUse, StoreError> {
+async fn read_in_use(storage: &Storage) -> Result<AddressesInUse, StoreError> {
     let (reserved, revision) = storage.all(&keys::pod_cidr_prefix(), 0).await?;
     let mut indices: HashMap<&[u8], u32> = HashMap::new();
     for item in &reserved {
@@ -166,13 +166,13 @@ async fn read_in_use(storage: &Storage) -> Result<InUse, StoreError> {
         }
     }
 
-    let mut in_use = InUse::default();
+    let mut in_use = AddressesInUse::default();
     for item in storage.all(&keys::kind_prefix(Kind::Node), revision).await?.0 {
         if let Ok(object) = Object::decode_inner(Kind::Node, &item.value)
             && let Some(node) = object.as_node()
             && let Some(&index) = indices.get(object.meta().name.as_bytes())
         {
-            in_use.parts.push(NodePart { range: node.spec().pod_cidr.clone(), index });
+            in_use.parts.push(NodeSubnet { range: node.spec().pod_cidr.clone(), index });
         }
     }
 

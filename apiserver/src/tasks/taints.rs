@@ -118,9 +118,9 @@ async fn evict_if_due(
     let same_node = Guard::new(keys::object(Kind::Node, &node_entry.key), node_entry.revision);
     // A finalizer may keep a pod that is given up already.
     let written = if is_stranded(pod, node)
-        && !matches!(delete::give_up(&pod_entry.object, None, registry.now()), UpdateDecision::Keep)
+        && !matches!(delete::force_remove(&pod_entry.object, None, registry.now()), UpdateDecision::Keep)
     {
-        registry.give_up_pod(pod_entry, &[same_node]).await?
+        registry.force_remove_pod(pod_entry, &[same_node]).await?
     } else {
         match first_eviction(pod, node, Timers::now()) {
             None => return Ok(TaskOutcome::DONE),
@@ -149,7 +149,7 @@ async fn evict(
     let deleted = async {
         let request = WriteRequest::by_controller(Operation::Delete, Kind::Pod);
         chain.admit_deletion(&request, &pod.key, &delete::DeleteOptions::default()).await?;
-        chain.registry.end_tainted(pod, &message, node).await
+        chain.registry.delete_tainted(pod, &message, node).await
     };
     let deleted = deleted.await;
 

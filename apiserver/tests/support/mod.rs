@@ -17,7 +17,7 @@ use minipod_apiserver_auth::listener::PlaintextAccess;
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::{RawEvent, Storage};
-use minipod_apiserver_write::settings::{Chosen, Setting};
+use minipod_apiserver_write::settings::{ConfiguredSettings, Setting};
 use minipod_component_base::shutdown::{Shutdown, Trigger};
 use minipod_proto::v1::{
     Container, Node, Object, Pod, RegisterRequest, ResourceRequirements, nodes_client::NodesClient,
@@ -160,7 +160,7 @@ pub fn config(etcd: &Etcd) -> Config {
         pki: minipod_apiserver_pki::PkiSettings::default(),
         advertise: String::new(),
         metrics_listen: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
-        settings: Chosen { named: Setting::ALL.into(), ..Chosen::default() },
+        settings: ConfiguredSettings { named: Setting::ALL.into(), ..ConfiguredSettings::default() },
         controller_tasks: minipod_apiserver::controller_manager::TASKS_AT_ONCE,
         node_grace: Duration::from_secs(600),
         problem_patience: minipod_apiserver_problems::Patience::USUAL,

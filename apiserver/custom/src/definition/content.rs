@@ -20,7 +20,7 @@ const COST_LIMIT: u64 = 10_000_000;
 
 /// The facts about a schema that follow from the schemas around it.
 #[derive(Clone, Copy)]
-struct Place {
+struct SchemaContext {
     is_root: bool,
     /// Whether the schema is within the metadata of a resource, which has more fields than a schema lists.
     is_in_metadata: bool,
@@ -35,7 +35,8 @@ struct Place {
 /// The problems of the schema of one version. Call it on CEL's large stack.
 pub fn problems(at: Path, root: &Json) -> Vec<Problem> {
     let mut walk = Walk { compiled: Compiled::default(), problems: Vec::new() };
-    let place = Place { is_root: true, is_in_metadata: false, has_old_value: true, is_in_map: false, count: Some(1) };
+    let place =
+        SchemaContext { is_root: true, is_in_metadata: false, has_old_value: true, is_in_map: false, count: Some(1) };
     walk.schema(at, root, place);
     walk.problems
 }
@@ -46,17 +47,17 @@ struct Walk {
 }
 
 impl Walk {
-    fn schema(&mut self, at: Path, schema: &Json, place: Place) {
+    fn schema(&mut self, at: Path, schema: &Json, place: SchemaContext) {
         let before = self.problems.len();
         for (index, rule) in elements(&schema[RULES]).iter().enumerate() {
             self.rule_texts(at.field(RULES).index(index), rule, schema);
             self.expressions(at.field(RULES).index(index), rule, schema, place);
         }
 
-        let inner = Place { is_root: false, ..place };
+        let inner = SchemaContext { is_root: false, ..place };
         for (name, field) in fields(schema) {
             let is_metadata = name == "metadata" && (place.is_root || schema[EMBEDDED] == true);
-            let place = Place { is_in_metadata: place.is_in_metadata || is_metadata, ..inner };
+            let place = SchemaContext { is_in_metadata: place.is_in_metadata || is_metadata, ..inner };
             self.schema(at.field("properties").key(name), field, place);
         }
 
@@ -65,7 +66,11 @@ impl Walk {
                 let count = place.count.zip(schema[limit].as_u64()).map(|(outer, own)| outer.saturating_mul(own));
                 let has_old_value = place.has_old_value && (keyword != "items" || schema[LIST_TYPE] == "map");
                 let is_in_map = place.is_in_map || keyword != "items";
-                self.schema(at.field(keyword), &schema[keyword], Place { has_old_value, is_in_map, count, ..inner });
+                self.schema(
+                    at.field(keyword),
+                    &schema[keyword],
+                    SchemaContext { has_old_value, is_in_map, count, ..inner },
+                );
             }
         }
 
@@ -75,7 +80,7 @@ impl Walk {
     }
 
     /// As in Kubernetes, a default must be valid before the defaults of its fields are set.
-    fn default(&mut self, at: Path, schema: &Json, place: Place) {
+    fn default(&mut self, at: Path, schema: &Json, place: SchemaContext) {
         let mut value = schema["default"].clone();
         let mut unknown = ProblemCollector::default();
         shape::remove_unknown(&mut unknown, schema, &mut value, place.is_root);
@@ -112,7 +117,7 @@ impl Walk {
         }
     }
 
-    fn expressions(&mut self, at: Path, rule: &Json, schema: &Json, place: Place) {
+    fn expressions(&mut self, at: Path, rule: &Json, schema: &Json, place: SchemaContext) {
         let known = if place.is_in_metadata { &Json::Null } else { schema };
         let new = Declaration { name: "self", schema: known, is_resource: place.is_root, is_optional: false };
         let declarations = [new, Declaration { name: "oldSelf", is_optional: rule["optionalOldSelf"] == true, ..new }];
@@ -155,7 +160,7 @@ impl Walk {
         }
     }
 
-    fn use_of_old_value(&mut self, at: Path, rule: &Json, expression: &Expression, place: Place) {
+    fn use_of_old_value(&mut self, at: Path, rule: &Json, expression: &Expression, place: SchemaContext) {
         if expression.uses("oldSelf") && !place.has_old_value {
             let why = "oldSelf cannot be used on the uncorrelatable portion of the schema: want it only in lists with \
                 x-kubernetes-list-type: map";

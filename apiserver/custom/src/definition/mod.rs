@@ -24,7 +24,7 @@ pub use self::{
     keywords::remove_unknown_keywords,
     status::{accept_names, set_status, waits_for_names},
 };
-use crate::{cel, embedded::is_word, path::Path};
+use crate::{cel, embedded::is_rfc1035_label, path::Path};
 
 /// The annotation with which a definition in a domain of Kubernetes names its review.
 const APPROVAL: &str = "api-approved.kubernetes.io";
@@ -95,7 +95,7 @@ fn name_problems(names: &Json) -> Vec<Problem> {
     for field in ["plural", "singular", "kind", "listKind"] {
         let name = text(&names[field]);
         let has_capitals = matches!(field, "kind" | "listKind");
-        if !is_word(&if has_capitals { name.to_ascii_lowercase() } else { name.to_owned() }) {
+        if !is_rfc1035_label(&if has_capitals { name.to_ascii_lowercase() } else { name.to_owned() }) {
             let rule =
                 if has_capitals { "want at most 63 letters, digits and '-', with a letter first" } else { WANT_WORD };
             problems.push(Problem::invalid(at.field(field), name, rule));
@@ -103,7 +103,9 @@ fn name_problems(names: &Json) -> Vec<Problem> {
     }
 
     for field in ["shortNames", "categories"] {
-        for (index, name) in elements(&names[field]).iter().enumerate().filter(|(_, name)| !is_word(text(name))) {
+        for (index, name) in
+            elements(&names[field]).iter().enumerate().filter(|(_, name)| !is_rfc1035_label(text(name)))
+        {
             problems.push(Problem::invalid(at.field(field).index(index), name, WANT_WORD));
         }
     }
@@ -132,7 +134,7 @@ fn version_list_problems(versions: &[Json], stored_versions: &Json) -> Vec<Probl
         let path = format!("spec.versions[{index}].name");
         if !names.insert(name) {
             problems.push(Problem::invalid(path, name, "must contain unique version names"));
-        } else if !is_word(name) {
+        } else if !is_rfc1035_label(name) {
             problems.push(Problem::invalid(path, name, WANT_WORD));
         }
     }

@@ -10,7 +10,7 @@ use minipod_proto::{
 };
 
 use super::{read, spec_problems};
-use crate::{KindFacts, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
+use crate::{KindProperties, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
 
 /// A longer name would not fit into that of the Secret with the password.
 const MAX_DESTINATION_CHARS: usize = 63;
@@ -21,7 +21,7 @@ pub struct BackupDestinationStrategy;
 
 impl Strategy for BackupDestinationStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { record_annotations: &[CARE], ..KindFacts::DEFAULT };
+    const PROPERTIES: KindProperties = KindProperties { server_annotations: &[CARE], ..KindProperties::DEFAULT };
 
     fn prepare_create(&self, new: &mut ObjectDraft, _: &WriteContext) {
         new.meta_mut().annotations.remove(CARE);

@@ -9,7 +9,7 @@ use minipod_proto::{
 };
 
 use super::{optional_name, optional_namespace, read, set_author, spec_problems};
-use crate::{Generation, KindFacts, MetadataField, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
+use crate::{Generation, KindProperties, MetadataField, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
 
 const MAX_EXCLUSIONS: usize = 1_000;
 const MAX_PATTERN_BYTES: usize = 1_024;
@@ -19,11 +19,11 @@ pub struct BackupPlanStrategy;
 
 impl Strategy for BackupPlanStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         generation: Generation::CountsSpec,
         // An annotation says whose rights a backup has.
         status_metadata: &[MetadataField::Labels, MetadataField::Finalizers],
-        ..KindFacts::DEFAULT
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {

@@ -8,7 +8,7 @@ use minipod_proto::{
 
 use crate::{
     Subresource, WriteContext,
-    on_objects::{prepare_create, prepare_update, set_defaults, validate},
+    test_support::{prepare_create, prepare_update, set_defaults, validate},
 };
 
 /// An object with the required fields. `more` has further fields of its spec, as YAML in flow style.

@@ -7,13 +7,13 @@ use minipod_proto::{
 };
 
 use super::{fixed_spec_problems, optional_name};
-use crate::{KindFacts, ObjectDraft, storage::name, strategy::Strategy};
+use crate::{KindProperties, ObjectDraft, storage::name, strategy::Strategy};
 
 pub struct VolumeMoveStrategy;
 
 impl Strategy for VolumeMoveStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { record_labels: &[CAUSE], ..KindFacts::DEFAULT };
+    const PROPERTIES: KindProperties = KindProperties { server_labels: &[CAUSE], ..KindProperties::DEFAULT };
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
         fixed_spec_problems(old, new, problems)

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use minipod_proto::{data_kinds::RestoreSpec, names::dns_subdomain, problem::Problem};
 
 use super::{fixed_spec_problems, optional_name, optional_namespace, set_author};
-use crate::{KindFacts, MetadataField, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
+use crate::{KindProperties, MetadataField, ObjectDraft, WriteContext, storage::name, strategy::Strategy};
 
 /// All claims of a restore change in one transaction of the store, which has at most 128 operations.
 const MAX_CLAIMS: usize = 100;
@@ -14,10 +14,10 @@ pub struct VolumeRestoreStrategy;
 
 impl Strategy for VolumeRestoreStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         // An annotation says whose rights a restore has.
         status_metadata: &[MetadataField::Labels, MetadataField::Finalizers],
-        ..KindFacts::DEFAULT
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {

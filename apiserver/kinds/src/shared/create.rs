@@ -4,8 +4,8 @@ use minipod_kube_schema::RuleError;
 use minipod_proto::{problem::Problem, v1::ObjectMeta};
 use serde_json::Value as Json;
 
-use super::{managed_fields, records};
-use crate::{Generation, ObjectDraft, Subresource, WriteContext, facts_of, kind_of, strategy_of};
+use super::{managed_fields, server_metadata};
+use crate::{Generation, ObjectDraft, Subresource, WriteContext, kind_of, properties_of, strategy_of};
 
 /// Characters of generated names. There are no vowels, so that no words appear, and no characters that are easily
 /// confused.
@@ -37,10 +37,10 @@ pub fn prepare_create(new: &mut ObjectDraft, context: &WriteContext) -> Result<(
     meta.creation_timestamp = Some(context.now);
     meta.deletion_timestamp = None;
     meta.deletion_grace_period_seconds = None;
-    meta.generation = if facts_of(kind).generation == Generation::Absent { 0 } else { 1 };
+    meta.generation = if properties_of(kind).generation == Generation::Absent { 0 } else { 1 };
 
     managed_fields::remove_if_empty(meta);
-    records::keep(kind, &ObjectMeta::default(), meta, Subresource::None, context);
+    server_metadata::keep(kind, &ObjectMeta::default(), meta, Subresource::None, context);
     if kind.has_status() {
         new.set_status(Json::Null);
     }

@@ -42,13 +42,13 @@ fn of_pod(pod: &Pod, prefix: &str) -> Vec<Problem> {
         Err(why) => vec![Problem::found(path, text, why)],
         Ok(wanted) => wanted
             .iter()
-            .filter_map(|(name, source)| Some(Problem::found(&path, name, lack(pod, name, *source)?)))
+            .filter_map(|(name, source)| Some(Problem::found(&path, name, why_unfillable(pod, name, *source)?)))
             .collect(),
     }
 }
 
 /// Why this volume cannot be filled.
-fn lack(pod: &Pod, name: &str, source: FillSource) -> Option<&'static str> {
+fn why_unfillable(pod: &Pod, name: &str, source: FillSource) -> Option<&'static str> {
     let Some(volume) = pod.spec().volumes.iter().find(|volume| volume.name == name) else {
         return Some("want the name of one of the pod's volumes");
     };

@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{ObjectDraft, Subresource, facts_of};
+use crate::{ObjectDraft, Subresource, properties_of};
 
 /// The schema by which objects of a kind are merged. `custom` is the version of a custom kind.
 pub fn schema(kind: Kind, custom: Option<&Version>) -> Schema<'_> {
@@ -55,7 +55,7 @@ pub fn record_update(
     let Some(kind) = new.kind_of() else { return };
     let owners = match old {
         Some(old) => ManagedFields::parse(sent_or_stored(old.meta(), new.meta())),
-        None => facts_of(kind).has_field_owners.then(ManagedFields::default),
+        None => properties_of(kind).has_field_owners.then(ManagedFields::default),
     };
 
     let mut record = String::new();

@@ -5,7 +5,7 @@ pub(crate) mod document;
 pub(crate) mod fill;
 pub(crate) mod finalizers;
 pub mod managed_fields;
-pub(crate) mod records;
+pub(crate) mod server_metadata;
 pub(crate) mod sleep;
 pub(crate) mod subresource;
 pub(crate) mod update;

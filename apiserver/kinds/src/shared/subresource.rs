@@ -3,7 +3,7 @@
 use minipod_kube_schema::RuleError;
 use minipod_proto::{Kind, problem::Problem, v1::ObjectMeta};
 
-use crate::facts_of;
+use crate::properties_of;
 
 /// The part of an object that a request is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +76,7 @@ impl Subresource {
             Self::Action(_) => false,
             Self::Scale if kind.has_scale() => true,
             Self::Status if kind.has_status() => true,
-            _ => facts_of(kind).subresources.contains(&self),
+            _ => properties_of(kind).subresources.contains(&self),
         };
         if is_writable {
             return Ok(());
@@ -88,7 +88,7 @@ impl Subresource {
 
     /// The metadata that a write of a part changes too.
     pub(crate) fn writable_metadata(self, kind: Kind) -> &'static [MetadataField] {
-        if self.writes_status() { facts_of(kind).status_metadata } else { &[] }
+        if self.writes_status() { properties_of(kind).status_metadata } else { &[] }
     }
 }
 

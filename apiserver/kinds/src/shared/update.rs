@@ -6,8 +6,10 @@ use minipod_proto::{
     validate,
 };
 
-use super::{document, managed_fields, records};
-use crate::{Generation, ObjectDraft, Subresource, WriteContext, facts_of, kind_of, strategy::PartWrite, strategy_of};
+use super::{document, managed_fields, server_metadata};
+use crate::{
+    Generation, ObjectDraft, Subresource, WriteContext, kind_of, properties_of, strategy::SubresourceWrite, strategy_of,
+};
 
 /// Turns `new`, the object as it was sent, into the object that replaces `old`. The fields that a write of this
 /// subresource cannot change get their stored values. `new` must have its defaults.
@@ -29,7 +31,7 @@ pub fn prepare_update(
     }
 
     if subresource.writes_whole_object() {
-        records::keep(kind, old.meta(), new.meta_mut(), subresource, context);
+        server_metadata::keep(kind, old.meta(), new.meta_mut(), subresource, context);
         document::copy_status(old, new);
         strategy_of(kind).prepare_update(old, new, context);
     } else {
@@ -37,15 +39,16 @@ pub fn prepare_update(
         for field in subresource.writable_metadata(kind) {
             field.copy(sent.meta(), new.meta_mut());
         }
-        records::keep(kind, old.meta(), new.meta_mut(), subresource, context);
+        server_metadata::keep(kind, old.meta(), new.meta_mut(), subresource, context);
         document::copy_status(&sent, new);
-        strategy_of(kind).prepare_subresource(PartWrite { subresource, old, sent: &sent, now: context.now }, new)?;
+        strategy_of(kind)
+            .prepare_subresource(SubresourceWrite { subresource, old, sent: &sent, now: context.now }, new)?;
     }
 
     let mut generation = old.meta().generation;
     if !subresource.writes_status() {
         new.keep_spelling(old);
-        generation = next_generation(facts_of(kind).generation, old, new);
+        generation = next_generation(properties_of(kind).generation, old, new);
     }
 
     let meta = new.meta_mut();

@@ -10,7 +10,7 @@ use minipod_kube_schema::{
 use minipod_proto::{Kind, problem::Problem, v1::Object, validate};
 
 use super::{fill, finalizers, sleep};
-use crate::{ObjectDraft, Subresource, deployment, facts_of, kind_of, service, strategy_of};
+use crate::{ObjectDraft, Subresource, deployment, kind_of, properties_of, service, strategy_of};
 
 /// Validates a prepared object. `old` is the stored object, if the write is an update. The caller checks a custom
 /// resource against its definition too, on a thread that may block.
@@ -22,7 +22,7 @@ pub fn validate(old: Option<&ObjectDraft>, new: &ObjectDraft, subresource: Subre
     validate_with(Rules::All, old, new, subresource)?;
     RuleError::unless_valid(sleep::problems(old, new))?;
     RuleError::unless_valid(fill::problems(old, new))?;
-    RuleError::unless_valid(deployment::release_problems(old, new))?;
+    RuleError::unless_valid(deployment::rollout_problems(old, new))?;
     RuleError::unless_valid(service::annotation_problems(old, new))?;
     RuleError::unless_valid(finalizers::problems(old.map(ObjectDraft::maybe_without_text), new.maybe_without_text()))
 }
@@ -59,7 +59,7 @@ fn validate_with(
 
     if kind.is_open() && kind != Kind::Custom {
         check_by_schema(rules, old, new)?;
-    } else if facts_of(kind).has_rules_in_schema {
+    } else if properties_of(kind).has_rules_in_schema {
         // Such a document is stored with its unset fields, and the rules expect a document without them.
         check_by_schema(rules, old, &new.with_schema_defaults())?;
     }
@@ -75,7 +75,7 @@ pub(crate) fn check_by_schema(rules: Rules, old: Option<&ObjectDraft>, new: &Obj
     RuleError::unless_valid(rules::schema_problems(kind, old.as_ref(), &new))?;
     let mut problems = Vec::new();
     if let Some(old) = &old {
-        let changed = facts_of(kind).immutable.iter().filter(|path| !is_same_at(kind, path, old, &new));
+        let changed = properties_of(kind).immutable.iter().filter(|path| !is_same_at(kind, path, old, &new));
         problems.extend(changed.filter_map(|path| strategy_of(kind).refuse_change(path, old, &new)));
     }
 

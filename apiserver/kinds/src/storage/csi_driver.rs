@@ -1,14 +1,14 @@
 //! The strategy of CSIDrivers.
 
 use super::{CheckedStrategy, drivers};
-use crate::{Generation, KindFacts};
+use crate::{Generation, KindProperties};
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindFacts {
+    facts: KindProperties {
         generation: Generation::CountsSpec,
         put_needs_version: true,
-        is_shown_when_gone: true,
-        ..KindFacts::DEFAULT
+        returns_deleted_object: true,
+        ..KindProperties::DEFAULT
     },
     find: drivers::driver,
     immutable: &["spec.attachRequired", "spec.volumeLifecycleModes"],

@@ -1,10 +1,10 @@
 //! The strategy of CSINodes.
 
 use super::{CheckedStrategy, drivers};
-use crate::KindFacts;
+use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindFacts { put_needs_version: true, is_shown_when_gone: true, ..KindFacts::DEFAULT },
+    facts: KindProperties { put_needs_version: true, returns_deleted_object: true, ..KindProperties::DEFAULT },
     find: drivers::node,
     immutable: &[],
 };

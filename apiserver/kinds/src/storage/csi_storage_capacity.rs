@@ -1,10 +1,10 @@
 //! The strategy of CSIStorageCapacities.
 
 use super::{CheckedStrategy, drivers};
-use crate::KindFacts;
+use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindFacts { put_needs_version: true, ..KindFacts::DEFAULT },
+    facts: KindProperties { put_needs_version: true, ..KindProperties::DEFAULT },
     find: drivers::capacity,
     immutable: &["nodeTopology", "storageClassName"],
 };

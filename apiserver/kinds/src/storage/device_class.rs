@@ -1,10 +1,10 @@
 //! The strategy of DeviceClasses.
 
 use super::{CheckedStrategy, devices};
-use crate::{Generation, KindFacts};
+use crate::{Generation, KindProperties};
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT },
+    facts: KindProperties { generation: Generation::CountsSpec, ..KindProperties::DEFAULT },
     find: devices::class,
     immutable: &[],
 };

@@ -19,14 +19,14 @@ pub(crate) mod volume_attributes_class;
 use minipod_kube_schema::rules::at;
 use minipod_proto::{names::Check, problem::Problem, v1::ObjectMeta, validate::ratchet};
 
-use crate::{KindFacts, ObjectDraft, strategy::Strategy};
+use crate::{KindProperties, ObjectDraft, strategy::Strategy};
 
 /// Finds the problems of one document.
 type Finder = fn(&ObjectDraft) -> Vec<Problem>;
 
 /// The strategy of a kind whose only code is its validation by [`problems`].
 pub struct CheckedStrategy {
-    facts: KindFacts,
+    facts: KindProperties,
     find: Finder,
     immutable: &'static [&'static str],
 }
@@ -34,7 +34,7 @@ pub struct CheckedStrategy {
 impl Strategy for CheckedStrategy {
     type Resource = ObjectDraft;
 
-    fn facts(&self) -> &KindFacts {
+    fn facts(&self) -> &KindProperties {
         &self.facts
     }
 

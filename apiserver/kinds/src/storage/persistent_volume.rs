@@ -6,17 +6,17 @@ use minipod_volume_binding::volume::PROTECTION;
 use serde_json::json;
 
 use super::{drivers::driver_name, name, problems, protect};
-use crate::{KindFacts, MetadataField, ObjectDraft, WriteContext, strategy::Strategy};
+use crate::{KindProperties, MetadataField, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct VolumeStrategy;
 
 impl Strategy for VolumeStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         // An annotation says whether a volume has an effect, and a finalizer protects it while it is bound.
         status_metadata: &[MetadataField::Labels],
-        is_shown_when_gone: true,
-        ..KindFacts::DEFAULT
+        returns_deleted_object: true,
+        ..KindProperties::DEFAULT
     };
 
     fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {

@@ -1,7 +1,7 @@
 //! The strategy of ResourceClaims.
 
 use super::{CheckedStrategy, devices};
-use crate::KindFacts;
+use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy =
-    CheckedStrategy { facts: KindFacts::DEFAULT, find: devices::claim, immutable: &["spec"] };
+    CheckedStrategy { facts: KindProperties::DEFAULT, find: devices::claim, immutable: &["spec"] };

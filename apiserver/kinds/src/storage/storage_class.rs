@@ -5,16 +5,16 @@ use minipod_proto::{claims, problem::Problem};
 use serde_json::Value as Json;
 
 use super::{drivers, problems};
-use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
+use crate::{KindProperties, ObjectDraft, WriteContext, strategy::Strategy};
 
 pub struct StorageClassStrategy;
 
 impl Strategy for StorageClassStrategy {
     type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+    const PROPERTIES: KindProperties = KindProperties {
         immutable: &["provisioner", "parameters", "reclaimPolicy", "volumeBindingMode"],
-        is_shown_when_gone: true,
-        ..KindFacts::DEFAULT
+        returns_deleted_object: true,
+        ..KindProperties::DEFAULT
     };
 
     /// Earlier releases gave claims a directory whatever the classes said. So a class takes such claims only after a

@@ -2,7 +2,7 @@ use minipod_proto::{Kind, manifest, v1::Object};
 
 use crate::{
     Subresource, WriteContext,
-    on_objects::{prepare_create, prepare_update, set_defaults, validate},
+    test_support::{prepare_create, prepare_update, set_defaults, validate},
 };
 
 const CLAIM: &str = "spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}";

@@ -1,15 +1,15 @@
 //! The strategy of VolumeAttachments.
 
 use super::{CheckedStrategy, drivers};
-use crate::KindFacts;
+use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindFacts {
+    facts: KindProperties {
         status_metadata: &[],
-        record_annotations: &["minipod.dev/volume-handle"],
+        server_annotations: &["minipod.dev/volume-handle"],
         put_needs_version: true,
-        is_shown_when_gone: true,
-        ..KindFacts::DEFAULT
+        returns_deleted_object: true,
+        ..KindProperties::DEFAULT
     },
     find: drivers::attachment,
     immutable: &["spec"],

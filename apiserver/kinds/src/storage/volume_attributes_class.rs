@@ -1,10 +1,10 @@
 //! The strategy of VolumeAttributesClasses.
 
 use super::{CheckedStrategy, drivers};
-use crate::KindFacts;
+use crate::KindProperties;
 
 pub const STRATEGY: CheckedStrategy = CheckedStrategy {
-    facts: KindFacts::DEFAULT,
+    facts: KindProperties::DEFAULT,
     find: drivers::attributes_class,
     immutable: &["driverName", "parameters"],
 };

@@ -153,22 +153,22 @@ impl<'a> AddressSpace<'a> {
 }
 
 /// The addresses that ServiceCIDRs add to those of `--service-cidr`.
-struct FurtherAddresses {
+struct AdditionalAddresses {
     ranges: Vec<Range<u32>>,
     /// No Service gets these, also within the ranges.
     withheld: BTreeSet<Ipv4Addr>,
 }
 
-impl FurtherAddresses {
+impl AdditionalAddresses {
     /// Waits for the cache, because one `apply` may create a ServiceCIDR and its Services.
-    async fn read(registry: &Registry, settings: Settings) -> Result<FurtherAddresses, ApiError> {
+    async fn read(registry: &Registry, settings: Settings) -> Result<AdditionalAddresses, ApiError> {
         registry.catch_up().await?;
         let all = additional_ranges(&*registry.cache, settings.pods.addresses());
         let networks = all.into_iter().filter(|range| !range.is_terminating).map(|range| range.network);
         let ranges = networks.map(|it| it.network().to_bits() + 1..it.broadcast().to_bits()).collect();
-        let mut withheld = exposure::outer_addresses(registry);
+        let mut withheld = exposure::external_addresses(registry);
         withheld.insert(settings.services.api_address());
-        Ok(FurtherAddresses { ranges, withheld })
+        Ok(AdditionalAddresses { ranges, withheld })
     }
 }
 
@@ -179,7 +179,7 @@ async fn choose_cluster_ip(registry: &Registry, settings: Settings) -> Result<u3
         return Ok(free);
     }
 
-    let FurtherAddresses { ranges, withheld } = FurtherAddresses::read(registry, settings).await?;
+    let AdditionalAddresses { ranges, withheld } = AdditionalAddresses::read(registry, settings).await?;
     let is_withheld = |number: u32| withheld.contains(&Ipv4Addr::from_bits(number));
     if let Some(free) = choose_free(registry, AddressSpace::ClusterIps(&ranges), is_withheld).await? {
         return Ok(free);
@@ -192,9 +192,9 @@ async fn check_cluster_ip(registry: &Registry, settings: Settings, requested: &s
     let address = requested.parse::<Ipv4Addr>().ok();
     let mut ranges = Vec::from([settings.services.others()]);
     if let Some(ip) = address.filter(|ip| !settings.services.contains(*ip)) {
-        let further = FurtherAddresses::read(registry, settings).await?;
-        ranges.extend(further.ranges);
-        if further.withheld.contains(&ip) && ranges.iter().any(|range| range.contains(&ip.to_bits())) {
+        let additional = AdditionalAddresses::read(registry, settings).await?;
+        ranges.extend(additional.ranges);
+        if additional.withheld.contains(&ip) && ranges.iter().any(|range| range.contains(&ip.to_bits())) {
             let why = "provided IP is in use outside of the Services: a node, an API server, the pool or an external \
                        IP has it: want another one, or none";
             return Err(ApiError::invalid([Problem::invalid(field, requested, why)]));

@@ -32,7 +32,7 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
 
     let settings = registry.settings.get();
     let servers = server_ports(registry);
-    let further = additional_ranges(&*registry.cache, settings.pods.addresses());
+    let additional = additional_ranges(&*registry.cache, settings.pods.addresses());
     for ip in new.external_ips() {
         let place = ExposedAt::Address(ip);
         let range = match ip {
@@ -41,7 +41,7 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
             IpAddr::V4(ip) if settings.services.contains(ip) => {
                 Some(format!("{}, the range of Services", settings.services))
             }
-            IpAddr::V4(ip) => further
+            IpAddr::V4(ip) => additional
                 .iter()
                 .find(|range| range.network.contains(&ip))
                 .map(|range| format!("{}, the range of the ServiceCIDR {}", range.network, range.name)),
@@ -65,7 +65,7 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
 
 /// The addresses of the nodes, the API servers, the pool and other balancers, and the external IPs. A further range of
 /// Services may contain them. As a cluster IP, such an address would no longer lead to its holder.
-pub(super) fn outer_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
+pub(super) fn external_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
     let cache = &*registry.cache;
     let mut all: Vec<IpAddr> = server_ports(registry).iter().map(SocketAddr::ip).collect();
     for entry in cache.all(Kind::Node) {
@@ -75,7 +75,7 @@ pub(super) fn outer_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
     }
 
     for service in cache.exposed_services() {
-        all.extend(outer_addresses_of(&service));
+        all.extend(external_addresses_of(&service));
     }
 
     let pool = exposure::pool(cache);
@@ -84,7 +84,7 @@ pub(super) fn outer_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
 }
 
 /// The external IPs of a Service, and the addresses that a balancer has given it.
-fn outer_addresses_of(object: &Object) -> Vec<IpAddr> {
+fn external_addresses_of(object: &Object) -> Vec<IpAddr> {
     let service = Service::of(object);
     let exposure = Exposure::with_spec(object, &service.spec);
     let given = service.status.load_balancer.ingress.iter().filter_map(|entry| entry.ip.parse::<IpAddr>().ok());
@@ -172,6 +172,6 @@ mod tests {
             "status": {"loadBalancer": {"ingress": [{"hostname": "example.com"}, {"ip": "10.44.0.2"}]}},
         });
         let service = Object::from_json(Kind::Service, json).expect("a Service");
-        assert_eq!(outer_addresses_of(&service), [IpAddr::from([10, 44, 0, 1]), IpAddr::from([10, 44, 0, 2])]);
+        assert_eq!(external_addresses_of(&service), [IpAddr::from([10, 44, 0, 1]), IpAddr::from([10, 44, 0, 2])]);
     }
 }

@@ -4,7 +4,6 @@
 pub mod addresses;
 pub mod escalation;
 pub mod exposure;
-pub mod helpers;
 pub mod ingress;
 pub mod ingress_class;
 pub mod limit_range;
@@ -16,5 +15,6 @@ pub(crate) mod resize;
 pub mod runtime_class;
 pub mod service_account;
 pub mod service_links;
+pub mod sidecars;
 pub(crate) mod signers;
 pub mod storage_class;

@@ -16,12 +16,12 @@ use super::{runtime_class, service_account, service_links};
 use crate::registry::Registry;
 
 /// An API server whose last summary is older than this does not run any more.
-const LONGEST_SILENCE: Duration = Duration::from_secs(20);
+const MAX_SUMMARY_AGE: Duration = Duration::from_secs(20);
 
 /// Whether an API server of an earlier release runs. It would drop the record at its next write of the pod, and then
 /// the tolerations would have an effect. So pods get no defaults until the last such server is upgraded.
 fn has_older_server(cache: &Cache) -> bool {
-    cache.has_replica(|seen| !seen.knows_additions && seen.at.elapsed() < LONGEST_SILENCE)
+    cache.has_replica(|seen| !seen.knows_additions && seen.at.elapsed() < MAX_SUMMARY_AGE)
 }
 
 /// Discards the record that the pod was sent with, because only the server may write it. If webhooks follow, it makes

@@ -14,7 +14,7 @@ use minipod_proto::{
 };
 
 use crate::pod_security::{
-    HostCall, Level, Outcome, Policy, decide_with_stored, host_calls, is_significant, refuse_host_calls,
+    HostCall, Level, PodSecurityDecision, Policy, decide_with_stored, host_calls, is_significant, refuse_host_calls,
     warn_of_existing,
 };
 use crate::registry::Registry;
@@ -128,7 +128,7 @@ fn check_template(
         return Err(ApiError::Forbidden(format!("the pod template of {:?} {why}", workload.meta().name)));
     }
 
-    let Outcome { refuse, warnings, audit } = decide_with_stored(&policy, example, &stored);
+    let PodSecurityDecision { refuse, warnings, audit } = decide_with_stored(&policy, example, &stored);
     if let Some(kind) = workload.kind_of() {
         note_violations(kind, workload.meta(), audit);
     }

@@ -11,8 +11,8 @@ use minipod_proto::{
 
 use super::{WriteChain, run_steps::Admission};
 use crate::{
-    admission::helpers::name_sources,
-    registry::{ATTEMPTS, Stored, addresses::AddressChange},
+    admission::sidecars::add_sources_to_error,
+    registry::{CreatedObject, MAX_WRITE_ATTEMPTS, addresses::AddressChange},
     request::{Operation, Origin, WriteRequest},
 };
 
@@ -26,7 +26,7 @@ impl WriteChain {
         &'a self,
         request: &'a WriteRequest<'_>,
         object: Object,
-    ) -> BoxFuture<'a, Result<Stored, ApiError>> {
+    ) -> BoxFuture<'a, Result<CreatedObject, ApiError>> {
         Box::pin(async move {
             let is_traced = !request.dry_run && request.resource.kind() == Kind::Pod;
             let span = if is_traced { Span::first("create pod", request.traceparent) } else { Span::default() };
@@ -87,7 +87,7 @@ impl WriteChain {
     ///
     /// # Errors
     /// When a step refuses the object.
-    pub fn rehearse(&self, mut object: Object) -> BoxFuture<'_, Result<Object, ApiError>> {
+    pub fn dry_run_without_quotas(&self, mut object: Object) -> BoxFuture<'_, Result<Object, ApiError>> {
         Box::pin(async move {
             let request = WriteRequest::by_controller(Operation::Create, kind_of(&object)?).with_dry_run(true);
             let mut admission = Admission::begin(self, &request).await?;
@@ -104,14 +104,14 @@ impl WriteChain {
         request: &WriteRequest<'_>,
         mut sent: Object,
         traceparent: &str,
-    ) -> Result<Stored, ApiError> {
+    ) -> Result<CreatedObject, ApiError> {
         let kind = request.resource.kind();
         let is_name_generated = sent.meta().name.is_empty();
         let may_retry = is_name_generated || kind == Kind::Service;
         let mut admission = Admission::begin(self, request).await?;
         let mut taken_key = None;
 
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
             let new = if may_retry { sent.clone() } else { std::mem::take(&mut sent) };
             match self.try_create(request, &mut admission, new, traceparent).await {
                 Ok(Some(stored)) => return Ok(stored),
@@ -125,7 +125,7 @@ impl WriteChain {
         }
 
         Err(ApiError::Unavailable(format!(
-            "{ATTEMPTS} generated names or addresses for the {kind} were taken; try again"
+            "{MAX_WRITE_ATTEMPTS} generated names or addresses for the {kind} were taken; try again"
         )))
     }
 
@@ -136,8 +136,8 @@ impl WriteChain {
         admission: &mut Admission<'_>,
         mut new: Object,
         traceparent: &str,
-    ) -> Result<Option<Stored>, ApiError> {
-        admission.run_steps(None, &mut new).await.map_err(|error| name_sources(error, &new))?;
+    ) -> Result<Option<CreatedObject>, ApiError> {
+        admission.run_steps(None, &mut new).await.map_err(|error| add_sources_to_error(error, &new))?;
 
         // The field is always overwritten, because a client may send a copy of another pod.
         if let Some(meta) = new.meta_mut() {
@@ -153,7 +153,7 @@ impl WriteChain {
         request: &WriteRequest<'_>,
         new: Object,
         addresses: &AddressChange,
-    ) -> Result<Option<Stored>, ApiError> {
+    ) -> Result<Option<CreatedObject>, ApiError> {
         let kind = request.resource.kind();
         let key = new.key();
         let dry_run = request.dry_run;
@@ -162,12 +162,12 @@ impl WriteChain {
             self.binder.create_on_node(key, &new, dry_run).await?
         } else if dry_run {
             self.registry.namespace_guard(kind, &key).await?;
-            Stored::new(kind, key, &new, 0)?
+            CreatedObject::new(kind, key, &new, 0)?
         } else if kind == Kind::Service {
             let Some(revision) = Box::pin(self.registry.write_service(None, &new, addresses)).await? else {
                 return Ok(None);
             };
-            Stored::new(kind, key, &new, revision)?
+            CreatedObject::new(kind, key, &new, revision)?
         } else {
             let span = Span::child("commit", &new.meta().traceparent);
             self.registry.insert(kind, &key, new, None).await.inspect_err(|error| span.fail(error))?

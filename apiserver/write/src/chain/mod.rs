@@ -13,14 +13,14 @@
 //! | `own_objects.rs` | writes the objects that the server itself provides |
 //! | `tokens.rs` | issues the tokens of service accounts |
 
+mod built_in_objects;
 mod create;
+mod create_on_update;
 mod delete;
 mod events;
-mod helpers;
-mod missing;
-mod own_objects;
 mod pod_preview;
 mod run_steps;
+mod sidecars;
 mod steps;
 mod tokens;
 mod update;
@@ -37,10 +37,10 @@ use minipod_proto::{
 
 use self::steps::Step;
 use crate::{
-    admission::helpers::Injectors,
+    admission::sidecars::Injectors,
     events::Recorder,
     extensions::{self, Extensions},
-    registry::{Registry, Stored},
+    registry::{CreatedObject, Registry},
     request::{Origin, WriteRequest},
 };
 
@@ -65,7 +65,7 @@ pub trait PodBinder: Send + Sync {
         key: String,
         pod: &'a Object,
         dry_run: bool,
-    ) -> BoxFuture<'a, Result<Stored, ApiError>>;
+    ) -> BoxFuture<'a, Result<CreatedObject, ApiError>>;
 }
 
 /// The parts of the server that carry out writes.

@@ -21,8 +21,8 @@ use super::{
 };
 use crate::{
     admission::{
-        addresses, escalation, exposure, helpers, ingress, ingress_class, limit_range, pod_additions, pod_security,
-        priority, quota, resize, service_account, service_links, signers, storage_class,
+        addresses, escalation, exposure, ingress, ingress_class, limit_range, pod_additions, pod_security, priority,
+        quota, resize, service_account, service_links, sidecars, signers, storage_class,
     },
     extensions::{Payload, validate_custom},
     registry::{OBJECT_LIMIT_BYTES, addresses::AddressChange},
@@ -109,7 +109,7 @@ impl<'a> Admission<'a> {
                     managed_fields::record_update(old, new, subresource, context.custom_version, owner);
                 }
                 Step::IngressClass if kind == Kind::Ingress => ingress_class::set_default(&registry.cache, new),
-                Step::InjectHelpers if let Some(pod) = new.as_pod_mut() => {
+                Step::InjectSidecars if let Some(pod) = new.as_pod_mut() => {
                     chain.injectors.inject(registry, pod, context.now).await?;
                     injected.clone_from(&pod.spec().helpers);
                 }
@@ -124,8 +124,8 @@ impl<'a> Admission<'a> {
                 Step::LimitDefaults if let Some(object) = new.as_protobuf_mut() => {
                     limit_range::apply_to_new(&registry.cache, object)?;
                 }
-                Step::KeepHelpers if let Some(pod) = new.as_pod_mut() => {
-                    self.keep_helpers(old.and_then(ObjectDraft::as_pod), pod, std::mem::take(&mut injected))?;
+                Step::KeepSidecars if let Some(pod) = new.as_pod_mut() => {
+                    self.keep_sidecars(old.and_then(ObjectDraft::as_pod), pod, std::mem::take(&mut injected))?;
                 }
                 Step::Priority if let Some(pod) = new.as_pod_mut() => priority::resolve(registry, pod).await?,
                 Step::ServiceAccount if let Some(pod) = new.as_pod_mut() => {
@@ -161,7 +161,7 @@ impl<'a> Admission<'a> {
         match step {
             Step::Validate => self.validate(old, new).await?,
             Step::Escalation => escalation::check(&chain.access, request.user, old, new)?,
-            Step::ParamRights => extensions.check_param_rights(request.user, old, new)?,
+            Step::ParamPermissions => extensions.check_param_permissions(request.user, old, new)?,
             Step::Signers if kind == Kind::CertificateSigningRequest => {
                 signers::admit(&chain.access, request, old, new)?
             }
@@ -199,13 +199,13 @@ impl<'a> Admission<'a> {
             Step::IngressAnnotations if kind == Kind::IngressClass => ingress_class::check(&registry.cache, old, new)?,
             Step::WorkloadAnnotations => {
                 notes::add(|notes| notes.warnings.extend(kinds::misspelled_sleep_annotations(new)));
-                notes::add(|notes| notes.warnings.extend(kinds::misspelled_release_annotations(new)));
+                notes::add(|notes| notes.warnings.extend(kinds::misspelled_rollout_annotations(new)));
             }
             Step::Policies if self.has_admission_rules => {
                 Box::pin(extensions.check_policies(request, Payload::Object { old, new })).await?;
             }
             Step::ValidatingWebhooks if self.has_admission_rules => {
-                Box::pin(extensions.ask_validating_webhooks(request, Payload::Object { old, new })).await?;
+                Box::pin(extensions.call_validating_webhooks(request, Payload::Object { old, new })).await?;
             }
             Step::StorageVersion if let Some(custom) = request.resource.custom() => {
                 Box::pin(extensions.convert_draft(&custom.storage_version(), new)).await?;
@@ -223,7 +223,7 @@ impl<'a> Admission<'a> {
         let validate = if is_from_client { kinds::validate } else { kinds::validate_own };
         let checked = validate(old, new, self.request.subresource).map_err(ApiError::from);
         match self.request.resource.custom() {
-            Some(custom) => both(checked, Box::pin(validate_custom(custom, old, new)).await)?,
+            Some(custom) => merge_results(checked, Box::pin(validate_custom(custom, old, new)).await)?,
             None => checked?,
         }
 
@@ -257,31 +257,31 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    fn keep_helpers(&self, old: Option<&Pod>, pod: &mut Pod, mut injected: Vec<PodHelper>) -> Result<(), ApiError> {
+    fn keep_sidecars(&self, old: Option<&Pod>, pod: &mut Pod, mut injected: Vec<PodHelper>) -> Result<(), ApiError> {
         if let Some(old) = old {
-            return helpers::keep(old, pod, self.request.subresource);
+            return sidecars::keep(old, pod, self.request.subresource);
         }
 
         let Some((running, source)) = self.trial else {
             for version in &mut injected {
-                helpers::take_changes(version, pod);
+                sidecars::take_changes(version, pod);
             }
-            return helpers::set(pod, injected);
+            return sidecars::set(pod, injected);
         };
 
         let mut versions = running.spec().helpers.clone();
         for version in versions.iter_mut().filter(|version| version.source == source) {
-            helpers::take_changes(version, pod);
+            sidecars::take_changes(version, pod);
         }
 
         pod.clone_from(running);
-        helpers::set(pod, versions)
+        sidecars::set(pod, versions)
     }
 
     /// The commit checks the namespace again, within its transaction, and reports a missing one.
     async fn check_lifecycle(&self, namespace: &str) -> Result<(), ApiError> {
         if let Some(custom) = self.request.resource.custom() {
-            self.chain.extensions.check_open(custom)?;
+            self.chain.extensions.check_not_terminating(custom)?;
         }
 
         match self.chain.registry.cache.get(Kind::Namespace, namespace) {
@@ -344,9 +344,11 @@ impl WriteChain {
     ) -> Result<(), ApiError> {
         for step in steps::of(request) {
             match step {
-                Step::Mutation => Box::pin(self.extensions.ask_mutating_webhooks(request, payload)).await?,
+                Step::Mutation => Box::pin(self.extensions.call_mutating_webhooks(request, payload)).await?,
                 Step::Policies => Box::pin(self.extensions.check_policies(request, payload)).await?,
-                Step::ValidatingWebhooks => Box::pin(self.extensions.ask_validating_webhooks(request, payload)).await?,
+                Step::ValidatingWebhooks => {
+                    Box::pin(self.extensions.call_validating_webhooks(request, payload)).await?
+                }
                 _ => {}
             }
         }
@@ -355,7 +357,7 @@ impl WriteChain {
 }
 
 /// Joins the results of two checks, so that a client gets all problems at once.
-fn both(first: Result<(), ApiError>, second: Result<(), ApiError>) -> Result<(), ApiError> {
+fn merge_results(first: Result<(), ApiError>, second: Result<(), ApiError>) -> Result<(), ApiError> {
     match (first, second) {
         (Err(ApiError::Invalid(first)), Err(ApiError::Invalid(second))) => {
             Err(ApiError::Invalid(format!("{first}\n{second}")))

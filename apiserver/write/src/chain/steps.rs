@@ -22,7 +22,7 @@ pub enum Step {
     /// Gives a new Ingress the default class.
     IngressClass,
     /// Gives a new pod the helpers of the Sidecars that select it.
-    InjectHelpers,
+    InjectSidecars,
     /// Gives a new pod the default tolerations and the token's volume, for the webhooks.
     EarlyAdditions,
     /// Lets the users' mutating policies and webhooks change the object.
@@ -32,7 +32,7 @@ pub enum Step {
     /// Gives a new pod or claim the defaults of the LimitRanges, and checks their bounds.
     LimitDefaults,
     /// Records what the steps have made of new helpers, and undoes every change of stored ones.
-    KeepHelpers,
+    KeepSidecars,
     /// Gives a new pod the priority of its class.
     Priority,
     /// Gives a new pod its service account.
@@ -46,7 +46,7 @@ pub enum Step {
     /// Refuses a role or a binding that grants rights which the sender lacks, and external IPs without the right.
     Escalation,
     /// Refuses an admission policy or binding whose sender may not read its parameters.
-    ParamRights,
+    ParamPermissions,
     /// Refuses the approval or the certificate of a request without the right on its signer.
     Signers,
     /// Checks the addresses and ports of a Service, and chooses the missing ones.
@@ -100,14 +100,14 @@ const STEPS: &[Row] = &[
     Row { step: Step::FieldOwners, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::IngressClass, operations: &[Create], skipped_by: NOBODY },
     // Before the webhooks, so that a helper gets the same changes in a new pod as in a running one.
-    Row { step: Step::InjectHelpers, operations: &[Create], skipped_by: &[Trial] },
+    Row { step: Step::InjectSidecars, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::EarlyAdditions, operations: &[Create], skipped_by: &[Trial] },
     // A webhook that puts an owner or a finalizer back would make its controller write without end.
     Row { step: Step::Mutation, operations: ALL, skipped_by: &[Bookkeeping, Node, Server] },
     // After the webhooks, which may add containers, or choose the class and the account.
     Row { step: Step::StorageClass, operations: &[Create], skipped_by: NOBODY },
     Row { step: Step::LimitDefaults, operations: &[Create], skipped_by: NOBODY },
-    Row { step: Step::KeepHelpers, operations: &[Create, Update], skipped_by: NOBODY },
+    Row { step: Step::KeepSidecars, operations: &[Create, Update], skipped_by: NOBODY },
     // A running pod has its priority and its account, even if these objects have changed.
     Row { step: Step::Priority, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::ServiceAccount, operations: &[Create], skipped_by: &[Trial] },
@@ -116,7 +116,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::Validate, operations: &[Create, Update], skipped_by: NOBODY },
     // Only clients have roles that they could exceed.
     Row { step: Step::Escalation, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
-    Row { step: Step::ParamRights, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
+    Row { step: Step::ParamPermissions, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Signers, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Addresses, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },

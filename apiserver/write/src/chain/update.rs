@@ -154,7 +154,7 @@ impl Update<'_> {
         };
 
         let Some(revision) = revision else { return Ok(None) };
-        registry::stamp(&mut new, revision);
+        registry::set_resource_version(&mut new, revision);
         Ok(Some(new))
     }
 }

@@ -67,7 +67,7 @@ impl Extensions {
     }
 
     /// The other definitions in the group of the definition `name`.
-    fn rivals(&self, name: &str) -> Vec<Arc<CachedObject>> {
+    fn siblings(&self, name: &str) -> Vec<Arc<CachedObject>> {
         let group = |name: &str| name.split_once('.').map(|(_, group)| group.to_owned());
         let own_group = group(name);
         let all = self.registry.cache.all(Kind::CustomResourceDefinition);
@@ -76,9 +76,11 @@ impl Extensions {
 
     /// Records in the status of a definition which of its names no other definition has.
     pub(crate) fn accept_names(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
-        let rivals = self.rivals(&new.meta().name);
-        let rivals: Vec<_> = rivals.iter().filter_map(|entry| self.definitions.of(entry, Definition::read)).collect();
-        let taken: Vec<&Json> = rivals.iter().filter(|rival| rival.is_established).map(|rival| &rival.names).collect();
+        let siblings = self.siblings(&new.meta().name);
+        let siblings: Vec<_> =
+            siblings.iter().filter_map(|entry| self.definitions.of(entry, Definition::read)).collect();
+        let taken: Vec<&Json> =
+            siblings.iter().filter(|sibling| sibling.is_established).map(|sibling| &sibling.names).collect();
         new.edit_json(|json| {
             definition::accept_names(&old.map(ObjectDraft::to_json).unwrap_or_default(), json, &taken)
         });
@@ -87,7 +89,7 @@ impl Extensions {
     /// The names of the definitions in the group of the definition `name` that lack one of their names.
     pub fn waiting_definitions(&self, name: &str) -> Vec<String> {
         let waits = |entry: &Arc<CachedObject>| definition::waits_for_names(&entry.object.to_json());
-        self.rivals(name).into_iter().filter(waits).map(|entry| entry.key.clone()).collect()
+        self.siblings(name).into_iter().filter(waits).map(|entry| entry.key.clone()).collect()
     }
 
     /// The custom kind with this plural name in this group and version, if there is one.
@@ -129,7 +131,7 @@ impl Extensions {
     ///
     /// # Errors
     /// When the kind's definition is being deleted, or is gone.
-    pub fn check_open(&self, served: &CustomVersion) -> Result<(), ApiError> {
+    pub fn check_not_terminating(&self, served: &CustomVersion) -> Result<(), ApiError> {
         let name = served.name();
         let definition = self.registry.cache.get(Kind::CustomResourceDefinition, &name);
         if definition.is_some_and(|entry| entry.object.meta().deletion_timestamp.is_none()) {
@@ -190,7 +192,7 @@ impl Extensions {
                 };
 
                 let sent = others.iter().map(|(_, json)| json).collect();
-                let converted = self.ask_converter(converter, wanted, sent).await.map_err(failed)?;
+                let converted = self.call_conversion_webhook(converter, wanted, sent).await.map_err(failed)?;
                 for ((document, json), new) in others.iter_mut().zip(converted) {
                     // Of the metadata, a webhook may change only these two fields.
                     let [labels, annotations] =
@@ -215,7 +217,7 @@ impl Extensions {
         })
     }
 
-    async fn ask_converter(
+    async fn call_conversion_webhook(
         &self,
         converter: &Converter,
         wanted: &str,
@@ -227,7 +229,8 @@ impl Extensions {
 
         // A wrong value lets the call fail.
         config.read(converter.client_config.clone(), &mut Vec::new());
-        let response = self.ask(&config, (&api_version, "ConversionReview"), request, CONVERSION_TIMEOUT).await?;
+        let response =
+            self.send_review(&config, (&api_version, "ConversionReview"), request, CONVERSION_TIMEOUT).await?;
         if response["result"]["status"] != "Success" {
             return Err(format!("{:.1000}", text(&response["result"]["message"])));
         }

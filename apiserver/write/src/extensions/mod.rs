@@ -20,7 +20,7 @@
 mod custom;
 mod mutating_policies;
 mod mutation;
-mod param_rights;
+mod param_permissions;
 mod policies;
 mod policy_budget;
 mod review;

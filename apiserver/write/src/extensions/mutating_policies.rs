@@ -16,7 +16,7 @@ use serde_json::Value as Json;
 
 use super::{
     Extensions, Payload,
-    mutation::{Outcome, changed_object},
+    mutation::{MutationOutcome, changed_object},
     policies::BoundPolicy,
     policy_budget::{PolicyBudget, check_size, timed},
     review::{Review, forbidden},
@@ -94,10 +94,10 @@ impl Extensions {
         old: Option<&ObjectDraft>,
         new: &mut ObjectDraft,
         budget: &mut PolicyBudget,
-    ) -> Result<Outcome, ApiError> {
+    ) -> Result<MutationOutcome, ApiError> {
         let bound = &*invocation.bound;
         if !may_run(bound, request, new, budget)? {
-            return Ok(Outcome::Skipped);
+            return Ok(MutationOutcome::Skipped);
         }
 
         let spec = &bound.policy.spec;
@@ -106,12 +106,12 @@ impl Extensions {
         if !spec.match_conditions.is_empty() {
             match self.evaluate(invocation, request.user, &review, budget, MutatingPolicy::conditions_hold).await? {
                 Ok(true) => {}
-                Ok(false) => return Ok(Outcome::Skipped),
-                Err(why) => return fail(bound, request, new, "Invalid", &why).map(|()| Outcome::Skipped),
+                Ok(false) => return Ok(MutationOutcome::Skipped),
+                Err(why) => return fail(bound, request, new, "Invalid", &why).map(|()| MutationOutcome::Skipped),
             }
         }
 
-        let mut outcome = Outcome::Unchanged;
+        let mut outcome = MutationOutcome::Unchanged;
         for index in 0..spec.mutations.len() {
             if !may_run(bound, request, new, budget)? {
                 break;
@@ -130,8 +130,8 @@ impl Extensions {
                     continue;
                 }
             };
-            self.take_over(request, new, changed).await?;
-            outcome = Outcome::Changed;
+            self.adopt_changes(request, new, changed).await?;
+            outcome = MutationOutcome::Changed;
             if index + 1 < spec.mutations.len() {
                 review = Arc::new(self.admission_request(request, resource, Payload::Object { old, new }).await?);
             }
@@ -225,10 +225,10 @@ fn patched(
     let failed = |why: String| format!("error applying patch: {why}");
     if !is_scale && json != *shown {
         check_size(&json).map_err(failed)?;
-        let mut problems = misfits(resource, &json, refuses_unknown);
+        let mut problems = schema_violations(resource, &json, refuses_unknown);
         if !problems.is_empty() {
             // The client's own mistakes are no failure of the policy.
-            let before = misfits(resource, shown, refuses_unknown);
+            let before = schema_violations(resource, shown, refuses_unknown);
             problems.retain(|problem| !before.contains(problem));
         }
 
@@ -241,7 +241,7 @@ fn patched(
 }
 
 /// The values of a wrong type in an object, and its unknown fields if `with_unknown` is set.
-fn misfits(resource: &ApiResource, json: &Json, with_unknown: bool) -> Vec<Problem> {
+fn schema_violations(resource: &ApiResource, json: &Json, with_unknown: bool) -> Vec<Problem> {
     let mut problems = match resource.built_in_schema() {
         Some(schema) => decodable::problems(schema, json),
         None => decodable::metadata_problems(json),

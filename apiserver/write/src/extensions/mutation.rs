@@ -33,7 +33,7 @@ impl Mutator {
 
 /// The result of one policy or webhook.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum MutationOutcome {
     /// It does not want the object, or it has failed before any change and is ignored.
     Skipped,
     Unchanged,
@@ -87,10 +87,10 @@ impl Extensions {
                     }
                     Mutator::Webhook(webhook) => self.run_mutating_webhook(webhook, request, old, new).await?,
                 };
-                if outcome == Outcome::Changed {
+                if outcome == MutationOutcome::Changed {
                     outdated.append(&mut up_to_date);
                 }
-                if outcome != Outcome::Skipped && mutator.wants_reinvocation() {
+                if outcome != MutationOutcome::Skipped && mutator.wants_reinvocation() {
                     up_to_date.insert(index);
                 }
             }
@@ -100,7 +100,7 @@ impl Extensions {
     }
 
     /// Replaces `new` with a changed object, which may have another version than the request.
-    pub(super) async fn take_over(
+    pub(super) async fn adopt_changes(
         &self,
         request: &WriteRequest<'_>,
         new: &mut ObjectDraft,

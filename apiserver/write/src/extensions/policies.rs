@@ -194,7 +194,7 @@ impl Extensions {
             run_blocking(move || on_large_stack(|| evaluate(&evaluations, &namespace, &authorize, before))).await?;
         let (verdict, after) = answer.map_err(|message| ApiError::Refused { code: 500, message })?;
         *budget = after;
-        carry_out(verdict, request, &meta.name)
+        apply_decision(verdict, request, &meta.name)
     }
 
     /// The value of `namespaceObject`.
@@ -341,7 +341,7 @@ fn evaluate(
 }
 
 /// Passes the warnings to the client and the annotations to the audit log, and turns a denial into the error.
-fn carry_out(verdict: AdmissionDecision, request: &WriteRequest, name: &str) -> Result<(), ApiError> {
+fn apply_decision(verdict: AdmissionDecision, request: &WriteRequest, name: &str) -> Result<(), ApiError> {
     let AdmissionDecision { denial, warnings, audited, mut annotations } = verdict;
     if !audited.is_empty() {
         annotations.push((AUDIT_KEY.to_owned(), Json::Array(audited).to_string()));

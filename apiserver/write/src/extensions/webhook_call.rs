@@ -27,7 +27,7 @@ pub trait WebhookSender: Send + Sync {
 
 impl Extensions {
     /// Returns the field `response` of the webhook's answer.
-    pub(super) async fn ask(
+    pub(super) async fn send_review(
         &self,
         config: &WebhookClientConfig,
         (api_version, kind): (&str, &str),

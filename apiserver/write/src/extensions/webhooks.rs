@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 
 use super::{
     Extensions, Payload,
-    mutation::{Outcome, changed_object},
+    mutation::{MutationOutcome, changed_object},
     review::{Review, forbidden},
     run_blocking,
     webhook_metrics::timed,
@@ -45,17 +45,17 @@ impl Extensions {
         request: &WriteRequest<'_>,
         old: Option<&ObjectDraft>,
         new: &mut ObjectDraft,
-    ) -> Result<Outcome, ApiError> {
+    ) -> Result<MutationOutcome, ApiError> {
         let call = Box::pin(self.call(webhook, request, Payload::Object { old, new }));
-        let Some(allowed) = timed(call).await? else { return Ok(Outcome::Skipped) };
+        let Some(allowed) = timed(call).await? else { return Ok(MutationOutcome::Skipped) };
         let patched = patched(request, new, allowed).map_err(|why| failed(webhook, &format!("its patch: {why}")))?;
-        let Some(changed) = patched else { return Ok(Outcome::Unchanged) };
-        self.take_over(request, new, changed).await?;
-        Ok(Outcome::Changed)
+        let Some(changed) = patched else { return Ok(MutationOutcome::Unchanged) };
+        self.adopt_changes(request, new, changed).await?;
+        Ok(MutationOutcome::Changed)
     }
 
     /// Asks the mutating webhooks about a request that has no object to change, such as a deletion.
-    pub(crate) async fn ask_mutating_webhooks(
+    pub(crate) async fn call_mutating_webhooks(
         &self,
         request: &WriteRequest<'_>,
         payload: Payload<'_>,
@@ -64,7 +64,7 @@ impl Extensions {
     }
 
     /// Asks all validating webhooks at the same time.
-    pub(crate) async fn ask_validating_webhooks(
+    pub(crate) async fn call_validating_webhooks(
         &self,
         request: &WriteRequest<'_>,
         payload: Payload<'_>,
@@ -158,8 +158,9 @@ impl Extensions {
     /// Sends a review to a webhook. Returns the response and the operations of its patch.
     async fn send(&self, webhook: &Webhook, review: Json) -> Result<(AdmissionResponse, Vec<Json>), String> {
         let api_version = format!("admission.k8s.io/{}", webhook.review_version);
-        let response =
-            self.ask(&webhook.spec.client_config, (&api_version, "AdmissionReview"), review, webhook.timeout()).await?;
+        let response = self
+            .send_review(&webhook.spec.client_config, (&api_version, "AdmissionReview"), review, webhook.timeout())
+            .await?;
         let invalid = |why: String| format!("received invalid webhook response: {why}");
         let response: AdmissionResponse =
             serde_json::from_value(response).map_err(|error| invalid(error.to_string()))?;

@@ -66,7 +66,7 @@ pub fn evaluate(level: Level, version: Version, metadata: &ObjectMeta, spec: &Po
 
 /// The decision about a pod.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Outcome {
+pub struct PodSecurityDecision {
     /// The reason to refuse the pod. Kubernetes puts `pods "NAME" is forbidden: ` before it.
     pub refuse: Option<String>,
     /// Warnings for the user. A pod that is refused has none.
@@ -78,12 +78,12 @@ pub struct Outcome {
 /// Compares a pod with the policy of its namespace. For the pod template of a workload, the caller should turn `refuse`
 /// into a warning: Kubernetes only warns about templates, and refuses their pods.
 #[must_use]
-pub fn decide(policy: &Policy, pod: &Pod) -> Outcome {
+pub fn decide(policy: &Policy, pod: &Pod) -> PodSecurityDecision {
     decide_without(policy, pod, None)
 }
 
 /// `spared` is the reason of a rule that only warns.
-fn decide_without(policy: &Policy, pod: &Pod, spared: Option<&str>) -> Outcome {
+fn decide_without(policy: &Policy, pod: &Pod, spared: Option<&str>) -> PodSecurityDecision {
     let violated = |standard: Standard, spared: Option<&str>| {
         let violations = evaluate(standard.level, standard.version, pod.meta(), pod.spec());
         let counted = violations.iter().filter(|violation| Some(violation.reason) != spared);
@@ -93,13 +93,13 @@ fn decide_without(policy: &Policy, pod: &Pod, spared: Option<&str>) -> Outcome {
     let refuse = violated(policy.enforce, spared).map(|what| format!("violates {what}"));
     let would = |standard| violated(standard, None).map(|what| format!("would violate {what}")).into_iter().collect();
     let warnings = if refuse.is_some() { Vec::new() } else { would(policy.warn) };
-    Outcome { refuse, warnings, audit: would(policy.audit) }
+    PodSecurityDecision { refuse, warnings, audit: would(policy.audit) }
 }
 
 /// As [`decide`], but it does not refuse the pod for calls to other hosts that are all in `stored`. The rule against
 /// such calls is newer than some stored pods and workloads, and must not stop their updates or their next pods.
 #[must_use]
-pub fn decide_with_stored(policy: &Policy, pod: &Pod, stored: &BTreeSet<HostCall>) -> Outcome {
+pub fn decide_with_stored(policy: &Policy, pod: &Pod, stored: &BTreeSet<HostCall>) -> PodSecurityDecision {
     decide_without(policy, pod, host_calls(pod.spec()).is_subset(stored).then_some(hosts::REASON))
 }
 

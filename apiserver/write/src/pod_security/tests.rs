@@ -19,7 +19,7 @@ fn pod(spec: &Value) -> Pod {
 }
 
 /// The message of one rule about a pod.
-fn told(rule: &str, minor: u32, pod: &Pod) -> Option<String> {
+fn violation_message(rule: &str, minor: u32, pod: &Pod) -> Option<String> {
     let rule = baseline::RULES.iter().chain(restricted::RULES).find(|known| known.id == rule).expect("a rule");
     let metadata = pod.metadata.as_ref().expect("metadata");
     (rule.check)(&Subject { metadata, spec: pod.spec(), minor }).map(|violation| violation.to_string())
@@ -30,7 +30,7 @@ fn check(rule: &str, allowed: &[Value], forbidden: &[(Value, &str)]) {
     let allowed = allowed.iter().map(|spec| (spec, None));
     let forbidden = forbidden.iter().map(|(spec, message)| (spec, Some(message.replace('\'', "\""))));
     for (spec, wanted) in allowed.chain(forbidden) {
-        assert_eq!(told(rule, 33, &pod(spec)), wanted, "{rule}: {spec}");
+        assert_eq!(violation_message(rule, 33, &pod(spec)), wanted, "{rule}: {spec}");
     }
 }
 
@@ -61,7 +61,7 @@ fn app_armor_profiles() {
         let mut pod = pod(&json!({"containers": [{"name": "a"}]}));
         let annotations = [(apparmor_annotation(), value.to_owned()), ("other".to_owned(), "unconfined".to_owned())];
         pod.metadata.as_mut().expect("metadata").annotations = annotations.into();
-        told("appArmorProfile", 33, &pod)
+        violation_message("appArmorProfile", 33, &pod)
     };
     for value in ["", "runtime/default", "localhost/x"] {
         assert_eq!(annotated(value), None, "{value}");
@@ -504,7 +504,7 @@ fn rules_see_containers_of_all_kinds() {
         container["livenessProbe"] = json!({"tcpSocket": {"host": "h", "port": 1}});
         let pod = pod(&json!({list: [container]}));
         let rules = baseline::RULES.iter().chain(restricted::RULES).map(|rule| rule.id);
-        let without: Vec<&str> = rules.filter(|rule| told(rule, 33, &pod).is_none()).collect();
+        let without: Vec<&str> = rules.filter(|rule| violation_message(rule, 33, &pod).is_none()).collect();
         assert_eq!(without, ["hostNamespaces", "hostPathVolumes", "sysctls", "restrictedVolumes"], "{list}");
     }
 }
@@ -638,17 +638,17 @@ fn wrong_labels_are_named_and_enforce_the_most() {
 fn a_pod_is_refused_or_has_warnings() {
     let (good, plain) = good_and_plain();
     let outcome = |text: &str, spec: &Value| decide(&Policy::of(&labels(text), Level::Privileged).0, &pod(spec));
-    assert_eq!(outcome("enforce=restricted audit=restricted", &good), Outcome::default());
-    assert_eq!(outcome("enforce=baseline", &plain), Outcome::default());
+    assert_eq!(outcome("enforce=restricted audit=restricted", &good), PodSecurityDecision::default());
+    assert_eq!(outcome("enforce=baseline", &plain), PodSecurityDecision::default());
 
     let would = vec![format!("would violate PodSecurity \"restricted:latest\": {PLAIN_IN_RESTRICTED}")];
-    let refused = Outcome {
+    let refused = PodSecurityDecision {
         refuse: Some(format!("violates PodSecurity \"restricted:latest\": {PLAIN_IN_RESTRICTED}")),
         warnings: Vec::new(),
         audit: would.clone(),
     };
     assert_eq!(outcome("enforce=restricted audit=restricted warn=restricted", &plain), refused);
-    let warned = Outcome { refuse: None, warnings: would, audit: Vec::new() };
+    let warned = PodSecurityDecision { refuse: None, warnings: would, audit: Vec::new() };
     assert_eq!(outcome("enforce=baseline warn=restricted", &plain), warned);
 }
 

@@ -18,7 +18,7 @@ use minipod_proto::{Kind, Resource as _, resize, v1::Object};
 use prost::Message;
 use tokio::sync::OwnedMutexGuard;
 
-use super::{ATTEMPTS, Registry, Stored, UpdateDecision, Written, addresses::AddressChange};
+use super::{CreatedObject, MAX_WRITE_ATTEMPTS, Registry, UpdateDecision, WriteResult, addresses::AddressChange};
 
 /// Largest encoded object, in bytes. Together with a ledger it stays below etcd's default limit for a request, 1.5 MiB.
 pub(crate) const OBJECT_LIMIT_BYTES: usize = 1_400_000;
@@ -75,7 +75,7 @@ impl Registry {
     ///
     /// # Errors
     /// The error of `decide` for the state in the store, and errors of the store.
-    pub async fn modify_without_admission<F>(&self, kind: Kind, key: &str, decide: F) -> Result<Written, ApiError>
+    pub async fn modify_without_admission<F>(&self, kind: Kind, key: &str, decide: F) -> Result<WriteResult, ApiError>
     where
         F: FnMut(&Object) -> Result<UpdateDecision, ApiError>,
     {
@@ -93,7 +93,7 @@ impl Registry {
         key: &str,
         guard: Option<&Guard>,
         mut decide: F,
-    ) -> Result<Written, ApiError>
+    ) -> Result<WriteResult, ApiError>
     where
         F: FnMut(&Object) -> Result<UpdateDecision, ApiError>,
     {
@@ -101,7 +101,7 @@ impl Registry {
         let mut known = self.cache.get(kind, key);
         let mut ledger_hint = None;
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..MAX_WRITE_ATTEMPTS {
             // The cache may be behind the store.
             let is_cached = attempt == 0 && known.is_some();
             let entry = match known.take() {
@@ -116,7 +116,7 @@ impl Registry {
             };
             let mut new = match verdict {
                 UpdateDecision::Keep => {
-                    return Ok(Written { object: entry.object.clone(), revision: entry.revision, gone: false });
+                    return Ok(WriteResult { object: entry.object.clone(), revision: entry.revision, gone: false });
                 }
                 UpdateDecision::Put(object) => Some(object),
                 UpdateDecision::Delete => None,
@@ -128,8 +128,8 @@ impl Registry {
                 CommitOutcome::Done { revision } => {
                     let gone = new.is_none();
                     let mut object = new.map_or_else(|| entry.object.clone(), |new| *new);
-                    stamp(&mut object, revision);
-                    return Ok(Written { object, revision, gone });
+                    set_resource_version(&mut object, revision);
+                    return Ok(WriteResult { object, revision, gone });
                 }
                 CommitOutcome::Conflict { present } => {
                     self.conflicts.increment();
@@ -156,7 +156,7 @@ impl Registry {
             }
         }
 
-        let detail = format!("others changed it {ATTEMPTS} times meanwhile");
+        let detail = format!("others changed it {MAX_WRITE_ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
@@ -165,7 +165,7 @@ impl Registry {
     pub(crate) async fn replace(&self, old: &CachedObject, new: Option<&Object>) -> Result<Option<i64>, ApiError> {
         let kind = old.object.stored_kind();
         let mut ledger_hint = None;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
             let mut present = match self.write(kind, &old.key, Some(old), new, None, ledger_hint.take()).await? {
                 CommitOutcome::Done { revision } => return Ok(Some(revision)),
                 CommitOutcome::Conflict { present } => present.into_iter(),
@@ -194,7 +194,7 @@ impl Registry {
         key: &str,
         object: Object,
         guard: Option<Guard>,
-    ) -> Result<Stored, ApiError> {
+    ) -> Result<CreatedObject, ApiError> {
         let object_key = keys::object(kind, key);
         let value = encode(kind, key, &object)?;
         let uid = object.meta().uid.clone();
@@ -210,7 +210,7 @@ impl Registry {
         };
 
         let mut ledger_hint = None;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
             let extra = match &guard {
                 Some(guard) => Some(guard.clone()),
                 None => self.namespace_guard(kind, key).await?,
@@ -231,7 +231,7 @@ impl Registry {
                     if let Some(note) = note {
                         note.written();
                     }
-                    return Ok(Stored { kind, key: key.to_owned(), uid, value, revision });
+                    return Ok(CreatedObject { kind, key: key.to_owned(), uid, value, revision });
                 }
                 CommitOutcome::Conflict { present } => {
                     self.conflicts.increment();
@@ -263,7 +263,7 @@ impl Registry {
             }
         }
 
-        let detail = format!("its namespace or node changed {ATTEMPTS} times meanwhile");
+        let detail = format!("its namespace or node changed {MAX_WRITE_ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
@@ -339,7 +339,7 @@ impl Registry {
     }
 
     /// Checks whether a change of a pod would fit its node now, and writes nothing.
-    pub(crate) async fn check_room(&self, old: &Object, new: &Object) -> Result<(), ApiError> {
+    pub(crate) async fn check_node_capacity(&self, old: &Object, new: &Object) -> Result<(), ApiError> {
         let Some((node, change)) = ledger_change(Some(old), Some(new))? else { return Ok(()) };
         apply_ledger_change(&node, self.ledger(&node, None).await?.0.as_deref(), change).map(drop)
     }
@@ -373,7 +373,7 @@ pub fn decode_ledger(node: &str, item: &Item) -> Result<Ledger, ApiError> {
 }
 
 /// Sets the resourceVersion of an object that was written at this revision.
-pub(crate) fn stamp(object: &mut Object, revision: i64) {
+pub(crate) fn set_resource_version(object: &mut Object, revision: i64) {
     if let Some(meta) = object.meta_mut() {
         meta.resource_version = revision.to_string();
     }

@@ -17,7 +17,7 @@ use minipod_proto::{
     v1::{DeleteResponse, Object, Time},
 };
 
-use super::{ATTEMPTS, Registry, UpdateDecision, Written, check_preconditions};
+use super::{MAX_WRITE_ATTEMPTS, Registry, UpdateDecision, WriteResult, check_preconditions};
 
 /// A pod is removed this long after its Node object was deleted. Kubernetes' pod garbage collector waits as long.
 pub const ORPHAN_GRACE: std::time::Duration = std::time::Duration::from_secs(40);
@@ -76,7 +76,7 @@ impl Registry {
         let result = self
             .modify_for_deletion(Kind::Pod, &pod.key, |object, lacks_node| {
                 if lacks_node && object.meta().uid == pod.object.meta().uid {
-                    Ok(give_up(object, Some("its node was deleted"), now))
+                    Ok(force_remove(object, Some("its node was deleted"), now))
                 } else {
                     Ok(UpdateDecision::Keep)
                 }
@@ -93,12 +93,17 @@ impl Registry {
     ///
     /// # Errors
     /// As [`Registry::modify_without_admission`].
-    pub(super) async fn modify_for_deletion<F>(&self, kind: Kind, key: &str, mut decide: F) -> Result<Written, ApiError>
+    pub(super) async fn modify_for_deletion<F>(
+        &self,
+        kind: Kind,
+        key: &str,
+        mut decide: F,
+    ) -> Result<WriteResult, ApiError>
     where
         F: FnMut(&Object, bool) -> Result<UpdateDecision, ApiError>,
     {
         let mut absent_node: Option<String> = None;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_WRITE_ATTEMPTS {
             let mut node_to_check = None;
             let absence_guard = absent_node.as_ref().map(|node| Guard::new(keys::object(Kind::Node, node), 0));
             let written = self
@@ -125,7 +130,7 @@ impl Registry {
             }
         }
 
-        let detail = format!("its node came and went {ATTEMPTS} times meanwhile");
+        let detail = format!("its node came and went {MAX_WRITE_ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
@@ -207,7 +212,7 @@ pub(super) fn decide(object: &Object, grace: Option<i64>, now: Time) -> Result<U
 /// Decides to remove a pod without waiting for its node. If a finalizer keeps the pod, a pod that has not ended gets
 /// the phase `Failed`, so that its owner can count it. `disruption` is the message of the `DisruptionTarget` condition,
 /// if something outside the pod has caused its end.
-pub fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> UpdateDecision {
+pub fn force_remove(object: &Object, disruption: Option<&str>, now: Time) -> UpdateDecision {
     if object.meta().finalizers.is_empty() {
         return UpdateDecision::Delete;
     }

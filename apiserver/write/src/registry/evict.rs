@@ -18,7 +18,7 @@ use minipod_proto::{
     v1::{DeleteResponse, EvictRequest, Object, Pod, Time, preempt_request::Nominee},
 };
 
-use super::{ATTEMPTS, Registry, UpdateDecision, check_preconditions, commit::stamp, delete};
+use super::{MAX_WRITE_ATTEMPTS, Registry, UpdateDecision, check_preconditions, commit::set_resource_version, delete};
 
 /// The reason of an evicted pod's `DisruptionTarget` condition.
 pub(crate) const EVICTION_REASON: &str = "EvictionByEvictionAPI";
@@ -90,7 +90,7 @@ impl Registry {
     ) -> Result<DeleteResponse, ApiError> {
         let budget_key = |key: &str| keys::object(Kind::PodDisruptionBudget, key);
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
-        for attempt in 0..ATTEMPTS {
+        for attempt in 0..MAX_WRITE_ATTEMPTS {
             self.catch_up().await?;
             let (budgets, old) = self.cache.budgets_and_pod(namespace, key);
             let old = old.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.to_owned() })?;
@@ -111,7 +111,7 @@ impl Registry {
                 transaction.part.writes.push(KeyWrite::Put(budget_key(key), object.encode_inner()));
             }
             if let CommitOutcome::Done { revision } = transaction.run(self).await? {
-                stamp(&mut pod, revision);
+                set_resource_version(&mut pod, revision);
                 return Ok(DeleteResponse { object: Some(pod), gone });
             }
 
@@ -121,7 +121,7 @@ impl Registry {
             }
         }
 
-        let detail = format!("it or its disruption budgets changed {ATTEMPTS} times meanwhile");
+        let detail = format!("it or its disruption budgets changed {MAX_WRITE_ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind: Kind::Pod, key: key.to_owned(), detail })
     }
 

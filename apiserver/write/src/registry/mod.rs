@@ -14,18 +14,18 @@ mod commit;
 pub mod delete;
 mod evict;
 mod list;
-mod lost;
+mod lost_nodes;
 mod namespace;
 mod report;
 mod resize;
 mod storage_index;
 mod write_batcher;
 
-pub(crate) use commit::{OBJECT_LIMIT_BYTES, stamp};
+pub(crate) use commit::{OBJECT_LIMIT_BYTES, set_resource_version};
 pub use commit::{decode_ledger, encode};
 pub(crate) use evict::{EVICTION_MESSAGE, EVICTION_REASON};
-pub use lost::{returns_after_eviction, successor};
-pub use report::UsualReport;
+pub use lost_nodes::{returns_after_eviction, successor};
+pub use report::RoutineReport;
 pub use storage_index::concerns_storage;
 
 use std::sync::Arc;
@@ -47,7 +47,7 @@ use minipod_proto::{
 use crate::settings::SettingsSlot;
 
 /// Maximum number of attempts for a write while others change the same object.
-pub const ATTEMPTS: u32 = 32;
+pub const MAX_WRITE_ATTEMPTS: u32 = 32;
 
 /// The decision on an object.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl UpdateDecision {
 
 /// The result of a write.
 #[derive(Debug)]
-pub struct Written {
+pub struct WriteResult {
     /// The object in its current state, or in its last state if it was removed.
     pub object: Object,
     /// The revision of that state.
@@ -80,7 +80,7 @@ pub struct Written {
 
 /// An object in the form in which it was written.
 #[derive(Debug)]
-pub struct Stored {
+pub struct CreatedObject {
     /// The kind of the object.
     pub kind: Kind,
     /// `namespace/name` or `name`.
@@ -93,11 +93,11 @@ pub struct Stored {
     revision: i64,
 }
 
-impl Stored {
+impl CreatedObject {
     /// An object that was written at this revision; 0 for a dry run.
-    pub fn new(kind: Kind, key: String, object: &Object, revision: i64) -> Result<Stored, ApiError> {
+    pub fn new(kind: Kind, key: String, object: &Object, revision: i64) -> Result<CreatedObject, ApiError> {
         let value = encode(kind, &key, object)?;
-        Ok(Stored { kind, key, uid: object.meta().uid.clone(), value, revision })
+        Ok(CreatedObject { kind, key, uid: object.meta().uid.clone(), value, revision })
     }
 
     /// The encoded inner message as clients see it, with its resourceVersion.
@@ -112,7 +112,7 @@ impl Stored {
 
     /// Decodes the object.
     pub fn object(&self) -> Result<Object, ApiError> {
-        let Stored { kind, key, value, revision, .. } = self;
+        let CreatedObject { kind, key, value, revision, .. } = self;
         let mut object = Object::decode_inner(*kind, value).map_err(|source| ApiError::Corrupt {
             kind: kind.name(),
             key: key.clone(),
@@ -120,7 +120,7 @@ impl Stored {
         })?;
 
         if *revision != 0 {
-            commit::stamp(&mut object, *revision);
+            commit::set_resource_version(&mut object, *revision);
         }
         Ok(object)
     }

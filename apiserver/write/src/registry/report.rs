@@ -18,16 +18,16 @@ use minipod_proto::{
 use super::{Registry, commit::OBJECT_LIMIT_BYTES};
 
 /// The write of a usual report.
-pub struct UsualReport {
+pub struct RoutineReport {
     /// The pod's key in the store, and the revision of the state that the write replaces.
     pod: Guard,
     value: Vec<u8>,
     summary: ObjectSummary,
 }
 
-impl UsualReport {
+impl RoutineReport {
     /// Merges a reported status into a pod. `None` if the report is not usual, or changes nothing.
-    pub fn new(entry: &CachedObject, reported: PodStatus) -> Option<UsualReport> {
+    pub fn new(entry: &CachedObject, reported: PodStatus) -> Option<RoutineReport> {
         entry.summary.scheduling_status?;
         let expected = cfg!(debug_assertions).then(|| merged_completely(entry, reported.clone()));
         let mut pod = pod_bytes::decode(&entry.inner, pod_bytes::for_report).ok()?;
@@ -48,11 +48,11 @@ impl UsualReport {
         }
 
         let pod = Guard::new(keys::object(Kind::Pod, &entry.key), entry.revision);
-        (value.len() <= OBJECT_LIMIT_BYTES).then_some(UsualReport { pod, value, summary })
+        (value.len() <= OBJECT_LIMIT_BYTES).then_some(RoutineReport { pod, value, summary })
     }
 }
 
-/// The pod after a report, with all fields decoded. Debug builds compare each [`UsualReport`] with it.
+/// The pod after a report, with all fields decoded. Debug builds compare each [`RoutineReport`] with it.
 fn merged_completely(entry: &CachedObject, reported: PodStatus) -> Object {
     let object = Object::decode_inner(Kind::Pod, &entry.inner).ok();
     let mut pod = object.as_ref().and_then(Object::as_pod).cloned().unwrap_or_default();
@@ -67,8 +67,8 @@ impl Registry {
     ///
     /// # Errors
     /// The errors of the store.
-    pub async fn write_usual_report(&self, report: UsualReport, session: &Guard) -> Result<Option<i64>, ApiError> {
-        let UsualReport { pod, value, summary } = report;
+    pub async fn write_routine_report(&self, report: RoutineReport, session: &Guard) -> Result<Option<i64>, ApiError> {
+        let RoutineReport { pod, value, summary } = report;
         let note = self.cache.register_write(pod.key.clone(), &value, DecodedValue::Summary(summary));
         let writes = vec![KeyWrite::Put(pod.key.clone(), value)];
         match self.write_batcher.txn(Part { guards: vec![pod, session.clone()], writes }).await? {
@@ -104,14 +104,17 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_usual_only_if_it_leaves_the_ledger_alone() {
+    fn a_report_is_routine_only_if_it_leaves_the_ledger_alone() {
         let mut pod = Pod::default();
         pod.metadata.get_or_insert_default().name = "web".into();
         pod.spec_mut().node_name = "n".into();
         pod.spec_mut().containers = vec![Container { name: "app".into(), resources: cpu("1"), ..Default::default() }];
         pod.status_mut().set_condition("PodScheduled", "True", "", "", Time::default());
         let report = |pod: &Pod, status| {
-            UsualReport::new(&CachedObject::decode(Kind::Pod, "d/web", &pod.encode_to_vec(), 5).expect("a pod"), status)
+            RoutineReport::new(
+                &CachedObject::decode(Kind::Pod, "d/web", &pod.encode_to_vec(), 5).expect("a pod"),
+                status,
+            )
         };
 
         let usual = report(&pod, status("Running", "1")).expect("a usual report");

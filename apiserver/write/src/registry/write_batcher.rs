@@ -27,7 +27,7 @@ const LIMIT_BYTES: usize = 768 * 1024;
 
 /// How many waiting writes are considered for one transaction, as a multiple of [`Storage::max_ops`]. This is enough to
 /// skip many writes of the same key, and it limits the search.
-const LOOK_AT: usize = 4;
+const LOOKAHEAD_FACTOR: usize = 4;
 
 /// When a transaction ends, the writes that have waited for longer than this fail. Nothing of them was written.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,16 +43,16 @@ pub struct WriteBatcher {
 /// The waiting writes. Their number is limited by the number of open calls, because each call has one write at a time.
 #[derive(Default)]
 struct Queue {
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<QueuedWrite>,
     /// Whether a task sends transactions. There is only one, so all writes that arrive while the store syncs go into
     /// the next transaction, and share its fixed cost.
     is_running: bool,
 }
 
-struct Waiting {
+struct QueuedWrite {
     part: Part,
     since: Instant,
-    answer: oneshot::Sender<Result<CommitOutcome, StoreError>>,
+    reply: oneshot::Sender<Result<CommitOutcome, StoreError>>,
 }
 
 impl WriteBatcher {
@@ -77,10 +77,10 @@ impl WriteBatcher {
             Box::pin(self.storage.encrypt(&mut part)).await?;
         }
 
-        let (answer, outcome) = oneshot::channel();
+        let (reply, outcome) = oneshot::channel();
         let was_idle = {
             let mut queue = lock(&self.queue);
-            queue.waiting.push_back(Waiting { part, since: Instant::now(), answer });
+            queue.waiting.push_back(QueuedWrite { part, since: Instant::now(), reply });
             !std::mem::replace(&mut queue.is_running, true)
         };
         if was_idle {
@@ -105,14 +105,14 @@ impl WriteBatcher {
 
     /// Takes the writes of the next transaction out of the queue. Returns `None` if no write waits, and then counts
     /// this task as ended.
-    fn next(&self) -> Option<Vec<Waiting>> {
+    fn next(&self) -> Option<Vec<QueuedWrite>> {
         let mut queue = lock(&self.queue);
         let now = Instant::now();
 
-        queue.waiting.retain(|waiting| !waiting.answer.is_closed());
+        queue.waiting.retain(|waiting| !waiting.reply.is_closed());
         while let Some(late) = queue.waiting.pop_front_if(|oldest| now.duration_since(oldest.since) > QUEUE_TIMEOUT) {
             let detail = format!("the writes before it took longer than {} s", QUEUE_TIMEOUT.as_secs());
-            drop(late.answer.send(Err(StoreError::Unavailable { operation: "write", detail })));
+            drop(late.reply.send(Err(StoreError::Unavailable { operation: "write", detail })));
         }
 
         let chosen = plan(queue.waiting.iter().map(|waiting| &waiting.part), self.storage.max_ops());
@@ -124,25 +124,25 @@ impl WriteBatcher {
         let scanned = chosen.last().map_or(0, |last| last + 1);
         let mut chosen = chosen.into_iter().peekable();
         let mut batch = Vec::with_capacity(chosen.len());
-        let mut left = Vec::new();
+        let mut skipped = Vec::new();
         for (position, waiting) in queue.waiting.drain(..scanned).enumerate() {
-            if chosen.next_if_eq(&position).is_some() { batch.push(waiting) } else { left.push(waiting) }
+            if chosen.next_if_eq(&position).is_some() { batch.push(waiting) } else { skipped.push(waiting) }
         }
 
-        for waiting in left.into_iter().rev() {
+        for waiting in skipped.into_iter().rev() {
             queue.waiting.push_front(waiting);
         }
         Some(batch)
     }
 
-    async fn send_batch(&self, batch: Vec<Waiting>) {
-        let (parts, answers): (Vec<Part>, Vec<_>) =
-            batch.into_iter().map(|waiting| (waiting.part, waiting.answer)).unzip();
+    async fn send_batch(&self, batch: Vec<QueuedWrite>) {
+        let (parts, replies): (Vec<Part>, Vec<_>) =
+            batch.into_iter().map(|waiting| (waiting.part, waiting.reply)).unzip();
 
         let result = match <[Part; 1]>::try_from(parts) {
             Ok([part]) => self.storage.txn(part.guards, part.writes).await.map(|outcome| vec![outcome]),
             Err(parts) => match self.storage.txn_each(&parts).await {
-                Err(error) if error.may_be_of_one() => return self.one_by_one(parts, answers).await,
+                Err(error) if error.may_be_of_one() => return self.send_individually(parts, replies).await,
                 result => result,
             },
         };
@@ -150,13 +150,13 @@ impl WriteBatcher {
         match result {
             // `send` fails only if the caller no longer waits.
             Ok(outcomes) => {
-                for (answer, outcome) in answers.into_iter().zip(outcomes) {
-                    drop(answer.send(Ok(outcome)));
+                for (reply, outcome) in replies.into_iter().zip(outcomes) {
+                    drop(reply.send(Ok(outcome)));
                 }
             }
             Err(error) => {
-                for answer in answers {
-                    drop(answer.send(Err(error.clone())));
+                for reply in replies {
+                    drop(reply.send(Err(error.clone())));
                 }
             }
         }
@@ -164,10 +164,14 @@ impl WriteBatcher {
 
     /// Sends the parts one by one after the store has refused them together and written nothing. Now only the part that
     /// caused the refusal fails.
-    async fn one_by_one(&self, parts: Vec<Part>, answers: Vec<oneshot::Sender<Result<CommitOutcome, StoreError>>>) {
-        for (part, answer) in parts.into_iter().zip(answers) {
+    async fn send_individually(
+        &self,
+        parts: Vec<Part>,
+        replies: Vec<oneshot::Sender<Result<CommitOutcome, StoreError>>>,
+    ) {
+        for (part, reply) in parts.into_iter().zip(replies) {
             self.transactions.increment();
-            drop(answer.send(self.storage.txn(part.guards, part.writes).await));
+            drop(reply.send(self.storage.txn(part.guards, part.writes).await));
         }
     }
 }
@@ -184,7 +188,7 @@ fn plan<'a>(parts: impl Iterator<Item = &'a Part>, max_ops: usize) -> Vec<usize>
     let mut compared = HashSet::new();
     let mut written = HashSet::new();
 
-    for (position, part) in parts.take(max_ops * LOOK_AT).enumerate() {
+    for (position, part) in parts.take(max_ops * LOOKAHEAD_FACTOR).enumerate() {
         let ops = part.guards.len().max(part.writes.len()).max(largest);
         let bytes_with = bytes + size(part);
 

@@ -7,16 +7,16 @@ use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use minipod_proto::cidr;
 
-use super::{Chosen, ClusterCidr, ServiceRange, Setting, Settings};
+use super::{ClusterCidr, ConfiguredSettings, ServiceRange, Setting, Settings};
 
 /// The prefix length that is assumed for a range of which only the lowest address is known.
 const USUAL_BITS: u32 = 16;
 
 /// The addresses that the cluster has given out.
 #[derive(Debug, Default)]
-pub struct InUse {
+pub struct AddressesInUse {
     /// The part of each node.
-    pub parts: Vec<NodePart>,
+    pub parts: Vec<NodeSubnet>,
     /// The cluster IP of the Service `kubernetes`.
     pub api_address: Option<Ipv4Addr>,
     /// The cluster IPs of all other Services.
@@ -25,14 +25,14 @@ pub struct InUse {
 
 /// A node's part of the pod addresses.
 #[derive(Debug)]
-pub struct NodePart {
+pub struct NodeSubnet {
     /// The node's `spec.podCIDR`.
     pub range: String,
     /// The number under which the store has reserved the part.
     pub index: u32,
 }
 
-impl NodePart {
+impl NodeSubnet {
     /// Whether the part has its number in `pods`. With another number, a second node could get the same addresses.
     fn fits(&self, pods: ClusterCidr) -> bool {
         pods.index(&self.range) == Some(self.index)
@@ -49,7 +49,11 @@ impl NodePart {
 /// The cluster's settings after the start of a server with the command line `own`. `stored` is `None` in a new cluster,
 /// and in one that has only had servers of version 0.1.1 or older.
 #[must_use]
-pub fn decide(stored: Option<&Chosen>, own: &Chosen, in_use: &InUse) -> Chosen {
+pub fn decide(
+    stored: Option<&ConfiguredSettings>,
+    own: &ConfiguredSettings,
+    in_use: &AddressesInUse,
+) -> ConfiguredSettings {
     let before = stored.cloned().unwrap_or_else(|| inferred(in_use));
     let pods = proposed_pods(&before, own).filter(|pods| may_replace_pods(&before, *pods, in_use));
     let with_services = |pods| Some((pods, services_beside(pods, &before, own, in_use)?));
@@ -63,16 +67,16 @@ pub fn decide(stored: Option<&Chosen>, own: &Chosen, in_use: &InUse) -> Chosen {
         has_controllers: source(Setting::Controllers).has_controllers,
     };
     let accepted = own.named.iter().filter(|setting| values.flag(**setting) == own.values.flag(**setting));
-    Chosen { values, named: before.named.iter().chain(accepted).copied().collect() }
+    ConfiguredSettings { values, named: before.named.iter().chain(accepted).copied().collect() }
 }
 
 /// The pod range with the flags that the operator has named. `None` if they give no valid range.
-fn proposed_pods(before: &Chosen, own: &Chosen) -> Option<ClusterCidr> {
+fn proposed_pods(before: &ConfiguredSettings, own: &ConfiguredSettings) -> Option<ClusterCidr> {
     let source = |setting| if own.names(setting) { own.values.pods } else { before.values.pods };
     source(Setting::ClusterCidr).with_node_bits(source(Setting::NodeCidrMaskSize).node_bits()).ok()
 }
 
-fn may_replace_pods(before: &Chosen, new: ClusterCidr, in_use: &InUse) -> bool {
+fn may_replace_pods(before: &ConfiguredSettings, new: ClusterCidr, in_use: &AddressesInUse) -> bool {
     let old = before.values.pods;
     let fitting = |pods| in_use.parts.iter().filter(|part| part.fits(pods)).count();
     let keeps_all = in_use.parts.iter().all(|part| part.fits(new) || !part.fits(old));
@@ -86,7 +90,12 @@ fn may_replace_pods(before: &Chosen, new: ClusterCidr, in_use: &InUse) -> bool {
 
 /// The range of Services for a cluster with the range `pods`. `None` if the present range overlaps `pods`, and must
 /// stay.
-fn services_beside(pods: ClusterCidr, before: &Chosen, own: &Chosen, in_use: &InUse) -> Option<ServiceRange> {
+fn services_beside(
+    pods: ClusterCidr,
+    before: &ConfiguredSettings,
+    own: &ConfiguredSettings,
+    in_use: &AddressesInUse,
+) -> Option<ServiceRange> {
     let old = before.values.services;
     let new = own.values.services;
     let is_old_named = before.names(Setting::ServiceCidr);
@@ -104,19 +113,19 @@ fn services_beside(pods: ClusterCidr, before: &Chosen, own: &Chosen, in_use: &In
 }
 
 /// The settings of a cluster that has stored none: the ranges of its nodes and Services, and otherwise the defaults.
-fn inferred(in_use: &InUse) -> Chosen {
+fn inferred(in_use: &AddressesInUse) -> ConfiguredSettings {
     let pods = inferred_pods(&in_use.parts).unwrap_or_default();
     let services = in_use.api_address.and_then(|address| {
         let base = address.to_bits().checked_sub(1)?;
         format!("{}/{}", Ipv4Addr::from_bits(base), aligned(base, USUAL_BITS)).parse::<ServiceRange>().ok()
     });
     let services = services.filter(|range| !range.overlaps(pods)).unwrap_or(ServiceRange::default_beside(pods));
-    Chosen { values: Settings { pods, services, ..Settings::default() }, ..Chosen::default() }
+    ConfiguredSettings { values: Settings { pods, services, ..Settings::default() }, ..ConfiguredSettings::default() }
 }
 
 /// The range from which most nodes have their parts. In a tie the default range loses, because somebody has chosen the
 /// other one.
-fn inferred_pods(parts: &[NodePart]) -> Option<ClusterCidr> {
+fn inferred_pods(parts: &[NodeSubnet]) -> Option<ClusterCidr> {
     let mut indices: BTreeMap<(u32, u32), Vec<u32>> = BTreeMap::new();
     for part in parts {
         if let Some(origin) = part.origin() {
@@ -142,8 +151,8 @@ mod tests {
     use super::*;
 
     /// Reads a command line such as `cluster-cidr=10.99.0.0/16 controllers=none`.
-    fn command_line(text: &str) -> Chosen {
-        let mut own = Chosen::default();
+    fn command_line(text: &str) -> ConfiguredSettings {
+        let mut own = ConfiguredSettings::default();
         for (name, value) in text.split_whitespace().filter_map(|word| word.split_once('=')) {
             let setting = Setting::ALL.into_iter().find(|setting| setting.name() == name).expect(name);
             let values = &mut own.values;
@@ -163,14 +172,14 @@ mod tests {
     }
 
     /// Reads words such as `3:10.99.3.0/24` (a node's part with its number), `api:10.43.0.1` and `svc:10.43.7.7`.
-    fn in_use(text: &str) -> InUse {
-        let mut in_use = InUse::default();
+    fn in_use(text: &str) -> AddressesInUse {
+        let mut in_use = AddressesInUse::default();
         for word in text.split_whitespace() {
             match word.split_once(':').expect(word) {
                 ("api", address) => in_use.api_address = Some(address.parse().expect(word)),
                 ("svc", address) => in_use.services.push(address.parse().expect(word)),
                 (index, range) => {
-                    in_use.parts.push(NodePart { range: range.into(), index: index.parse().expect(word) })
+                    in_use.parts.push(NodeSubnet { range: range.into(), index: index.parse().expect(word) })
                 }
             }
         }
@@ -241,7 +250,7 @@ mod tests {
             for own in starts.split('|').map(command_line) {
                 let chosen = decide(stored.as_ref(), &own, &in_use(used));
                 assert_eq!(decide(Some(&chosen), &own, &in_use(used)), chosen, "a restart changes nothing: {starts}");
-                assert_eq!(Chosen::decode(&chosen.encode()).expect("a record"), chosen);
+                assert_eq!(ConfiguredSettings::decode(&chosen.encode()).expect("a record"), chosen);
                 stored = Some(chosen);
             }
             assert_eq!(stored.expect("settings").values, command_line(expected).values, "{used}: {starts}");

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::pod_security::Level;
-pub use decide::{InUse, NodePart, decide};
+pub use decide::{AddressesInUse, NodeSubnet, decide};
 pub use ranges::{CidrError, ClusterCidr, NODE_BITS, ServiceRange};
 
 /// How long a request waits for the settings while the server starts.
@@ -94,14 +94,14 @@ impl Settings {
 
 /// The settings of a server's command line, or those of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Chosen {
+pub struct ConfiguredSettings {
     /// The values.
     pub values: Settings,
     /// The settings whose value an operator has named. The others have a default, or follow from the addresses in use.
     pub named: BTreeSet<Setting>,
 }
 
-/// The JSON form of [`Chosen`] in the store.
+/// The JSON form of [`ConfiguredSettings`] in the store.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Record {
@@ -113,7 +113,7 @@ struct Record {
     named: Vec<String>,
 }
 
-impl Chosen {
+impl ConfiguredSettings {
     /// Whether an operator has named the value of a setting.
     #[must_use]
     pub fn names(&self, setting: Setting) -> bool {
@@ -140,7 +140,7 @@ impl Chosen {
     ///
     /// # Errors
     /// When the value is damaged.
-    pub fn decode(value: &[u8]) -> Result<Chosen, Box<dyn Error + Send + Sync>> {
+    pub fn decode(value: &[u8]) -> Result<ConfiguredSettings, Box<dyn Error + Send + Sync>> {
         let record: Record = serde_json::from_slice(value)?;
         let values = Settings {
             pods: record.cluster_cidr.parse::<ClusterCidr>()?.with_node_bits(record.node_cidr_mask_size)?,
@@ -149,7 +149,7 @@ impl Chosen {
             has_controllers: record.has_controllers,
         };
         let is_named = |setting: &Setting| record.named.iter().any(|name| name == setting.name());
-        Ok(Chosen { values, named: Setting::ALL.into_iter().filter(is_named).collect() })
+        Ok(ConfiguredSettings { values, named: Setting::ALL.into_iter().filter(is_named).collect() })
     }
 }
 

@@ -6,12 +6,12 @@ use std::collections::BTreeMap;
 use minipod_api_types::{inactive, service_traffic};
 use minipod_proto::{Kind, releases, sleep_ignore, v1::ObjectMeta};
 
-use crate::{Subresource, WriteContext, facts_of};
+use crate::{Subresource, WriteContext, properties_of};
 
 pub(crate) const COPIED_LABELS: &str = "minipod.dev/copied-labels";
 pub(crate) const COPIED_ANNOTATIONS: &str = "minipod.dev/copied-annotations";
 /// These marks give an object its effect. They follow from a write of the whole object, and never of its status.
-const MARKS: [&str; 6] = [
+const ACTIVATION_MARKERS: [&str; 6] = [
     inactive::ENFORCED,
     service_traffic::TRAFFIC_MARKER,
     sleep_ignore::ENFORCED,
@@ -26,10 +26,12 @@ pub(crate) fn keep(kind: Kind, stored: &ObjectMeta, meta: &mut ObjectMeta, part:
     if context.client.is_none() {
         return;
     }
-    for key in facts_of(kind).record_annotations.iter().chain(MARKS.iter().filter(|_| part.writes_status())) {
+    for key in
+        properties_of(kind).server_annotations.iter().chain(ACTIVATION_MARKERS.iter().filter(|_| part.writes_status()))
+    {
         copy(key, &stored.annotations, &mut meta.annotations);
     }
-    for key in facts_of(kind).record_labels {
+    for key in properties_of(kind).server_labels {
         copy(key, &stored.labels, &mut meta.labels);
     }
 }

@@ -16,7 +16,7 @@ use super::Extensions;
 impl Extensions {
     /// Checks a valid policy or binding, and accepts all other kinds. `old` is the stored object of an update. An
     /// update that keeps the parameters needs no right.
-    pub(crate) fn check_param_rights(
+    pub(crate) fn check_param_permissions(
         &self,
         user: &User,
         old: Option<&ObjectDraft>,
@@ -24,10 +24,10 @@ impl Extensions {
     ) -> Result<(), ApiError> {
         let (field, permission) = match new.kind_of() {
             Some(Kind::MutatingAdmissionPolicy | Kind::ValidatingAdmissionPolicy) => {
-                ("spec.paramKind", self.right_for_policy(old, new))
+                ("spec.paramKind", self.permission_for_policy(old, new))
             }
             Some(Kind::MutatingAdmissionPolicyBinding | Kind::ValidatingAdmissionPolicyBinding) => {
-                ("spec.paramRef", self.right_for_binding(old, new))
+                ("spec.paramRef", self.permission_for_binding(old, new))
             }
             _ => return Ok(()),
         };
@@ -36,12 +36,12 @@ impl Extensions {
         checked.map_err(|denied| ApiError::Forbidden(format!("{field}: {}", denied.message())))
     }
 
-    fn right_for_policy(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Option<Permission> {
+    fn permission_for_policy(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Option<Permission> {
         let wanted = param_kind_of(new)?;
-        (old.and_then(param_kind_of).as_ref() != Some(&wanted)).then(|| self.right_on("get", Some(&wanted)))
+        (old.and_then(param_kind_of).as_ref() != Some(&wanted)).then(|| self.permission_on("get", Some(&wanted)))
     }
 
-    fn right_for_binding(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Option<Permission> {
+    fn permission_for_binding(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Option<Permission> {
         let bound = policy_and_params_of(new)?;
         if old.and_then(policy_and_params_of).as_ref() == Some(&bound) {
             return None;
@@ -55,12 +55,12 @@ impl Extensions {
             let policy = self.registry.cache.get(Kind::ValidatingAdmissionPolicy, &policy_name);
             policy.and_then(|entry| ValidatingAdmissionPolicy::of(&entry.object).spec.param_kind)
         };
-        let permission = self.right_on(if reference.name.is_empty() { "list" } else { "get" }, wanted.as_ref());
+        let permission = self.permission_on(if reference.name.is_empty() { "list" } else { "get" }, wanted.as_ref());
         Some(Permission { namespace: reference.namespace, name: reference.name, ..permission })
     }
 
     /// The right on all objects of a kind. If the kind is not known yet, the right on all kinds that it may become.
-    fn right_on(&self, verb: &'static str, wanted: Option<&ParamKind>) -> Permission {
+    fn permission_on(&self, verb: &'static str, wanted: Option<&ParamKind>) -> Permission {
         let Some(wanted) = wanted else { return Permission::new(verb, "*", "*") };
         let group = wanted.api_version.split_once('/').unwrap_or_default().0;
         let resource = self.resource_of_params(wanted);

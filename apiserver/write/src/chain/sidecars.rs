@@ -31,7 +31,7 @@ impl WriteChain {
     ///
     /// # Errors
     /// When admission refuses a new version, the node or a disruption budget has no room, or the store fails.
-    pub fn change_helper<'a>(
+    pub fn change_sidecar<'a>(
         &'a self,
         target: &'a ObjectRef,
         mut change: SidecarChange,
@@ -80,7 +80,7 @@ impl WriteChain {
 
             ignore_not_found(written).map_err(|error| FailedSidecarChange {
                 revision,
-                obstacle: obstacle_of(&error),
+                obstacle: blocker_of(&error),
                 blames_revision: false,
                 at: registry.now(),
             })
@@ -109,8 +109,8 @@ impl WriteChain {
     /// The refusal of a workload's new pod, if the revision of its helper is to blame.
     pub fn try_template<'a>(&'a self, trial: &'a TemplateTrial) -> BoxFuture<'a, Option<String>> {
         Box::pin(async move {
-            let refusal = obstacle_of(&self.try_new_pod(&trial.with).await.err()?);
-            let otherwise = self.try_new_pod(&trial.without).await.err().map(|error| obstacle_of(&error).reason);
+            let refusal = blocker_of(&self.try_new_pod(&trial.with).await.err()?);
+            let otherwise = self.try_new_pod(&trial.without).await.err().map(|error| blocker_of(&error).reason);
 
             let is_to_blame = match refusal.reason {
                 BlockerReason::Refused | BlockerReason::Invalid => {
@@ -137,7 +137,7 @@ impl WriteChain {
     /// The version as admission leaves it.
     async fn admit_version(&self, pod: &Pod, version: &PodHelper) -> Result<PodHelper, InjectionBlocker> {
         let candidate = versions::new_pod_with(&as_new(pod), version.clone())?;
-        let admitted = self.trial(candidate, &version.source).await.map_err(|error| obstacle_of(&error))?;
+        let admitted = self.trial(candidate, &version.source).await.map_err(|error| blocker_of(&error))?;
 
         admitted
             .as_pod()
@@ -167,11 +167,11 @@ impl WriteChain {
         let new = Object::from(change.apply(pod, self.registry.now())?);
 
         // Each attempt on a full node would take quota from the apps until the next count.
-        self.registry.check_room(&old, &new).await.map_err(|error| obstacle_of(&error))?;
+        self.registry.check_node_capacity(&old, &new).await.map_err(|error| blocker_of(&error))?;
 
         let old = old.into();
         let new = new.into();
-        quota::charge(&self.registry, quotas, Some(&old), &new, dry_run).await.map_err(|error| obstacle_of(&error))
+        quota::charge(&self.registry, quotas, Some(&old), &new, dry_run).await.map_err(|error| blocker_of(&error))
     }
 }
 
@@ -185,7 +185,7 @@ fn trial_request() -> WriteRequest<'static> {
     WriteRequest { origin: Origin::Trial, ..request }
 }
 
-fn obstacle_of(error: &ApiError) -> InjectionBlocker {
+fn blocker_of(error: &ApiError) -> InjectionBlocker {
     let reason = match error {
         ApiError::Budget { detail, .. } => return BlockerReason::DisruptionBudget.because(detail),
         ApiError::NoRoom { .. } => BlockerReason::NoRoom,

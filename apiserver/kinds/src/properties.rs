@@ -3,7 +3,7 @@
 use crate::{MetadataField, Subresource};
 
 /// The facts of one kind. The shared rules and both transports ask [`crate::facts_of`] for them.
-pub struct KindFacts {
+pub struct KindProperties {
     /// The changes that `metadata.generation` counts.
     pub generation: Generation,
     /// The fields of a document that no update can change, as paths such as `spec.selector`.
@@ -14,9 +14,9 @@ pub struct KindFacts {
     /// The metadata that a write of the status changes too.
     pub status_metadata: &'static [MetadataField],
     /// The annotations in which minipod keeps records of its own. No client can write them.
-    pub record_annotations: &'static [&'static str],
-    /// As `record_annotations`, for labels.
-    pub record_labels: &'static [&'static str],
+    pub server_annotations: &'static [&'static str],
+    /// As `server_annotations`, for labels.
+    pub server_labels: &'static [&'static str],
     /// Whether a new object gets `managedFields`. These are often larger than their object. So a kind with thousands of
     /// objects, or with a change every few seconds, gets them only at the first server-side apply.
     pub has_field_owners: bool,
@@ -30,26 +30,26 @@ pub struct KindFacts {
     /// versions replace these objects without one.
     pub put_needs_version: bool,
     /// Whether the HTTP API answers a finished deletion with the object, and not with a `Status`. gRPC always does.
-    pub is_shown_when_gone: bool,
+    pub returns_deleted_object: bool,
     /// Whether a deletion by HTTP leaves the dependents alive, unless it names a policy. gRPC always deletes them.
     pub orphans_by_default: bool,
 }
 
-impl KindFacts {
+impl KindProperties {
     /// The facts of most kinds.
-    pub const DEFAULT: KindFacts = KindFacts {
+    pub const DEFAULT: KindProperties = KindProperties {
         generation: Generation::Absent,
         immutable: &[],
         subresources: &[],
         status_metadata: &[MetadataField::Labels, MetadataField::Annotations, MetadataField::Finalizers],
-        record_annotations: &[],
-        record_labels: &[],
+        server_annotations: &[],
+        server_labels: &[],
         has_field_owners: true,
         has_rules_in_schema: false,
         is_created_by_update: false,
         verbs: "create delete deletecollection get list patch update watch",
         put_needs_version: false,
-        is_shown_when_gone: false,
+        returns_deleted_object: false,
         orphans_by_default: false,
     };
 }

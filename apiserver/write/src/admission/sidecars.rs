@@ -107,8 +107,8 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
                 return Err(ApiError::Invalid(format!("spec: container {name:?}: want another name, {source} has it")));
             }
 
-            let is_of_helper = |name: &&String| helper.volumes.iter().any(|volume| volume.name == **name);
-            if let Some(volume) = used_volumes(container).find(is_of_helper) {
+            let is_of_sidecar = |name: &&String| helper.volumes.iter().any(|volume| volume.name == **name);
+            if let Some(volume) = used_volumes(container).find(is_of_sidecar) {
                 return Err(ApiError::Invalid(format!(
                     "spec: container {name:?} uses the volume {volume:?} of {source}: want a volume of the pod itself"
                 )));
@@ -145,7 +145,7 @@ pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result
 }
 
 /// Adds to the refusal of a new pod where its helpers come from. The pod's author may not know of them.
-pub(crate) fn name_sources(mut error: ApiError, refused: &Object) -> ApiError {
+pub(crate) fn add_sources_to_error(mut error: ApiError, refused: &Object) -> ApiError {
     let message = match &mut error {
         ApiError::Forbidden(message) | ApiError::Refused { message, .. } => message,
         ApiError::Denied(denial) => &mut denial.message,

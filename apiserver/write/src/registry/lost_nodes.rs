@@ -36,12 +36,16 @@ impl Registry {
     }
 
     /// Removes a pod of a lost node, so that its controller makes another one. Returns what was written.
-    pub async fn give_up_pod(&self, entry: &Arc<CachedObject>, guards: &[Guard]) -> Result<UpdateDecision, ApiError> {
-        self.attempt(entry, delete::give_up(&entry.object, Some("its node is lost"), self.now()), guards).await
+    pub async fn force_remove_pod(
+        &self,
+        entry: &Arc<CachedObject>,
+        guards: &[Guard],
+    ) -> Result<UpdateDecision, ApiError> {
+        self.attempt(entry, delete::force_remove(&entry.object, Some("its node is lost"), self.now()), guards).await
     }
 
     /// Deletes a pod with its grace period, because of a taint. Returns what was written.
-    pub async fn end_tainted(
+    pub async fn delete_tainted(
         &self,
         entry: &Arc<CachedObject>,
         message: &str,

@@ -1,13 +1,13 @@
 //! Creates the object that a client's update has not found. gRPC and Kubernetes' HTTP API share these rules.
 
 use minipod_apiserver_auth::permissions::Permission;
-use minipod_apiserver_kinds::{Subresource, facts_of};
+use minipod_apiserver_kinds::{Subresource, properties_of};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{manifest, v1::Object};
 
 use super::WriteChain;
 use crate::{
-    registry::Stored,
+    registry::CreatedObject,
     request::{Operation, WriteRequest},
 };
 
@@ -18,7 +18,7 @@ impl WriteRequest<'_> {
         let kind = self.resource.kind();
         matches!(error, ApiError::NotFound { kind: missing, .. } if *missing == kind)
             && self.subresource == Subresource::None
-            && (self.is_apply || facts_of(kind).is_created_by_update)
+            && (self.is_apply || properties_of(kind).is_created_by_update)
     }
 }
 
@@ -28,7 +28,7 @@ impl WriteChain {
     /// # Errors
     /// When a replacement names a uid, or the user lacks the right to create the object. Otherwise as
     /// [`WriteChain::create`].
-    pub async fn create_missing(&self, update: &WriteRequest<'_>, new: Object) -> Result<Stored, ApiError> {
+    pub async fn create_missing(&self, update: &WriteRequest<'_>, new: Object) -> Result<CreatedObject, ApiError> {
         let resource = &update.resource;
         let meta = new.meta();
 
