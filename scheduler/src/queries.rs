@@ -32,8 +32,9 @@ const MAX_QUEUED_QUERIES: usize = 16;
 const NODES_PER_SLICE: usize = 500;
 /// Maximum number of answers that wait to be sent, for each API server.
 const MAX_QUEUED_RESPONSES: usize = 16;
-/// First and longest pause before the task opens a lost stream again.
-const RECONNECT_PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+/// Initial back-off before a broken stream is reopened.
+const MIN_RECONNECT_DELAY: Duration = Duration::from_millis(250);
+const MAX_RECONNECT_DELAY: Duration = Duration::from_secs(10);
 /// Maximum number of copies of the given pods in one `fit` question. Placing this many takes tens of milliseconds.
 const MAX_COPIES: i32 = 10_000;
 
@@ -56,19 +57,19 @@ pub fn listen(client: &Client, name: &str, shutdown: &Shutdown) -> mpsc::Receive
 
 /// Keeps a stream to one API server open until the shutdown.
 async fn maintain_stream(server: Client, name: String, queries: mpsc::Sender<QueryRequest>, shutdown: Shutdown) {
-    let mut pause = RECONNECT_PAUSE.0;
+    let mut delay = MIN_RECONNECT_DELAY;
     loop {
         // Cancel safe: `serve_stream` is only cancelled at shutdown, when the process is about to end.
         let ended = tokio::select! {
-            ended = serve_stream(&server, &name, &queries, &mut pause) => ended,
+            ended = serve_stream(&server, &name, &queries, &mut delay) => ended,
             () = shutdown.requested() => return,
         };
         tracing::debug!(server = %server.servers(), %ended, "the stream of questions has ended");
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(delay) => {}
             () = shutdown.requested() => return,
         }
-        pause = (pause * 2).min(RECONNECT_PAUSE.1);
+        delay = (delay * 2).min(MAX_RECONNECT_DELAY);
     }
 }
 
@@ -78,7 +79,7 @@ async fn serve_stream(
     server: &Client,
     name: &str,
     queries: &mpsc::Sender<QueryRequest>,
-    pause: &mut Duration,
+    delay: &mut Duration,
 ) -> String {
     let (answers, outbound) = mpsc::channel(MAX_QUEUED_RESPONSES);
     let hello = SchedulerMessage { id: 0, message: Some(Message::Hello(Hello { name: name.to_owned() })) };
@@ -91,7 +92,7 @@ async fn serve_stream(
         Err(error) => return error.to_string(),
     };
 
-    *pause = RECONNECT_PAUSE.0;
+    *delay = MIN_RECONNECT_DELAY;
     loop {
         let SchedulerQuestion { id, question } = match inbound.message().await {
             Ok(Some(question)) => question,

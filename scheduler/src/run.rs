@@ -95,6 +95,7 @@ impl LoopHealth {
         if !self.synced.load(Ordering::Relaxed) {
             return Err("pods, nodes and namespaces have not been listed yet".to_owned());
         }
+
         let since_cycle_ms = self.now_ms() - self.last_cycle_ms.load(Ordering::Relaxed);
         if since_cycle_ms > STUCK_MS {
             Err(format!("the loop has not turned for {} s", since_cycle_ms / 1000))
@@ -108,7 +109,7 @@ struct Metrics {
     decided: Arc<Counter>,
     bound: Arc<Counter>,
     refused: Arc<Counter>,
-    overtaken_rules: Arc<Counter>,
+    rule_conflicts: Arc<Counter>,
     failed: Arc<Counter>,
     ready: Arc<Gauge>,
     waiting: Arc<Gauge>,
@@ -127,7 +128,7 @@ impl Metrics {
             decided: counter("minipod_scheduler_decided_total", "Bindings proposed."),
             bound: counter("minipod_scheduler_bound_total", "Bindings accepted."),
             refused: counter("minipod_scheduler_refused_total", "Bindings refused; the pod is tried again."),
-            overtaken_rules: counter(
+            rule_conflicts: counter(
                 "minipod_scheduler_rules_overtaken_total",
                 "Bindings refused by a rule between pods, because of pods that others had bound; the pod is decided on anew.",
             ),
@@ -148,7 +149,11 @@ impl Metrics {
 
 /// The result of one request to the API server.
 enum RequestResult {
-    Bound(Vec<Binding>, Result<BindBatchResponse, ClientError>, Duration),
+    Bound {
+        bindings: Vec<Binding>,
+        result: Result<BindBatchResponse, ClientError>,
+        took: Duration,
+    },
     Reported(Vec<Report>, Result<(), ClientError>),
     /// `failed` has the uids of the preempting pods for which the API server did not evict all pods in their way.
     Evicted {
@@ -191,20 +196,8 @@ pub async fn run(
     let mut services = Reflector::<Service>::new(&client, Query::all()).start_deltas_only();
     let mut storage = StorageWatch::start(&client);
     let mut queries = queries::listen(&client, &settings.name, &shutdown);
-    let mut scheduler = SchedulingLoop {
-        client,
-        name: settings.name.clone(),
-        planner: Planner::new(settings),
-        claims: Claims::default(),
-        spans: Spans::default(),
-        requests: JoinSet::new(),
-        failed_reports: JoinSet::new(),
-        metrics: Metrics::new(registry),
-        loop_health,
-        invalid_pods: HashMap::new(),
-        next_reports: Vec::new(),
-        arrivals: 0,
-    };
+
+    let mut scheduler = SchedulingLoop::new(client, settings, registry, loop_health);
 
     // Decisions on half a cluster would be wrong, so the loop reads all lists first. Nodes and claims come before the
     // pods that use them.
@@ -230,6 +223,7 @@ pub async fn run(
         () = lists => {}
         () = shutdown.requested() => return,
     }
+
     tracing::info!(
         nodes = scheduler.planner.core().node_count(),
         pods = scheduler.planner.core().pod_count(),
@@ -272,8 +266,8 @@ pub async fn run(
             Some(Ok(reports)) = scheduler.failed_reports.join_next(), if !scheduler.failed_reports.is_empty() => {
                 scheduler.repeat_reports(reports);
             }
-            Some(question) = queries.recv(), if running_queries.len() < MAX_RUNNING_QUERIES => {
-                running_queries.push_back(RunningQuery::begin(&scheduler.planner, &scheduler.claims, question));
+            Some(request) = queries.recv(), if running_queries.len() < MAX_RUNNING_QUERIES => {
+                running_queries.push_back(RunningQuery::begin(&scheduler.planner, &scheduler.claims, request));
             }
             () = tokio::time::sleep(due), if !has_queries => {}
             () = std::future::ready(()), if has_queries => {}
@@ -286,36 +280,69 @@ pub async fn run(
         if let Some(current) = running_queries.pop_front() {
             running_queries.extend(current.step(&mut scheduler.planner, &scheduler.name));
         }
+
+        scheduler.handle_buffered_events(&mut services, &mut nodes, &mut pods);
+    }
+
+    scheduler.drain_requests().await;
+}
+
+impl SchedulingLoop {
+    fn new(client: Client, settings: Settings, registry: &Registry, loop_health: Arc<LoopHealth>) -> SchedulingLoop {
+        SchedulingLoop {
+            client,
+            name: settings.name.clone(),
+            planner: Planner::new(settings),
+            claims: Claims::default(),
+            spans: Spans::default(),
+            requests: JoinSet::new(),
+            failed_reports: JoinSet::new(),
+            metrics: Metrics::new(registry),
+            loop_health,
+            invalid_pods: HashMap::new(),
+            next_reports: Vec::new(),
+            arrivals: 0,
+        }
+    }
+
+    /// Handles the watch events and request results that have already arrived, without waiting for more.
+    fn handle_buffered_events(
+        &mut self,
+        services: &mut Deltas<Service>,
+        nodes: &mut Deltas<Node>,
+        pods: &mut Deltas<Pod>,
+    ) {
         for delta in std::iter::from_fn(|| services.try_next()).take(MAX_EVENTS) {
-            scheduler.handle_service(delta);
+            self.handle_service(delta);
         }
 
         for _ in 0..MAX_EVENTS {
             if let Some(delta) = nodes.try_next() {
-                scheduler.handle_node(delta);
+                self.handle_node(delta);
             } else if let Some(delta) = pods.try_next() {
-                scheduler.handle_pod(delta);
+                self.handle_pod(delta);
             } else {
                 break;
             }
         }
 
-        while let Some(Ok(done)) = scheduler.requests.try_join_next() {
-            scheduler.handle_result(done);
+        while let Some(Ok(done)) = self.requests.try_join_next() {
+            self.handle_result(done);
         }
     }
 
-    let drained =
-        tokio::time::timeout(SHUTDOWN_TIMEOUT, async { while scheduler.requests.join_next().await.is_some() {} }).await;
-    if drained.is_err() {
-        tracing::warn!(
-            requests = scheduler.requests.len(),
-            "ended with requests under way; what they did shows in the watch"
-        );
+    /// Waits up to `SHUTDOWN_TIMEOUT` for the in-flight requests.
+    async fn drain_requests(&mut self) {
+        let drained =
+            tokio::time::timeout(SHUTDOWN_TIMEOUT, async { while self.requests.join_next().await.is_some() {} }).await;
+        if drained.is_err() {
+            tracing::warn!(
+                requests = self.requests.len(),
+                "ended with requests under way; what they did shows in the watch"
+            );
+        }
     }
-}
 
-impl SchedulingLoop {
     /// Handles the events of a first list, until the list is complete.
     async fn initial_list<K>(&mut self, deltas: &mut Deltas<K>, handle: fn(&mut SchedulingLoop, Delta<K>)) {
         while let Some(delta) = deltas.next().await {
@@ -378,12 +405,14 @@ impl SchedulingLoop {
 
     /// Handles a pod that is new to the scheduler, or whose claims may have changed.
     fn observe_pod(&mut self, pod: &Arc<Pod>) {
-        let PlannerPod { pod: modified, claim_problem, undecided: open, ends_reservation } =
-            self.claims.for_planner(pod);
+        let PlannerPod { pod: modified, claim_problem, undecided, ends_reservation } = self.claims.for_planner(pod);
         if ends_reservation {
             self.planner.observe(Event::PodGone(pod.uid().into()));
         }
-        self.pass_to_planner(&modified, PodInfo::new(&modified).map(|info| PodInfo { unplaced_claims: open, ..info }));
+
+        let info = PodInfo::new(&modified).map(|info| PodInfo { unplaced_claims: undecided, ..info });
+        self.pass_to_planner(&modified, info);
+
         if let Some(message) = claim_problem {
             self.report_later(pod, "Unschedulable", message);
         }
@@ -408,6 +437,7 @@ impl SchedulingLoop {
         if known.as_ref() == Some(&message) {
             return;
         }
+
         tracing::warn!(pod = %pod.key(), %error, "this pod cannot be scheduled");
         self.planner.observe(Event::PodGone(pod.uid().into()));
         self.report_later(pod, "SchedulerError", message);
@@ -462,12 +492,13 @@ impl SchedulingLoop {
     /// Hands all disruption budgets to the planner.
     fn handle_budgets(&mut self, all: &[Arc<PodDisruptionBudget>]) {
         let mut budgets = Vec::new();
-        for one in all {
-            match Budget::new(one) {
+        for object in all {
+            match Budget::new(object) {
                 Ok(budget) => budgets.extend(budget),
-                Err(error) => tracing::warn!(budget = %one.key(), %error, "this disruption budget is left out"),
+                Err(error) => tracing::warn!(budget = %object.key(), %error, "this disruption budget is left out"),
             }
         }
+
         self.planner.observe(Event::Budgets(budgets));
     }
 
@@ -521,6 +552,7 @@ impl SchedulingLoop {
         if self.requests.len() >= MAX_IN_FLIGHT {
             return MAX_IDLE;
         }
+
         let now = self.loop_health.now_ms();
         let due = self.planner.due_ms(now).map(|due| due.saturating_sub(now).max(0));
         due.map_or(MAX_IDLE, |ms| Duration::from_millis(ms.unsigned_abs()).min(MAX_IDLE))
@@ -529,6 +561,7 @@ impl SchedulingLoop {
     fn bind(&mut self, bindings: Vec<Binding>, mode: Mode) {
         self.metrics.decided.add(bindings.len() as u64);
         self.spans.add_events("proposed", bindings.iter().map(|binding| (&*binding.uid, binding.node.as_str())));
+
         let items = bindings.iter().map(|binding| Item {
             namespace: binding.namespace.clone(),
             pod: binding.pod.to_string(),
@@ -537,11 +570,12 @@ impl SchedulingLoop {
             node: binding.node.clone(),
         });
         let request = BindBatchRequest { items: items.collect(), mode: mode.into(), scheduler: self.name.clone() };
+
         let client = self.client.clone();
         self.requests.spawn(async move {
             let started = Instant::now();
-            let answer = client.bind_batch(request).await;
-            RequestResult::Bound(bindings, answer, started.elapsed())
+            let result = client.bind_batch(request).await;
+            RequestResult::Bound { bindings, result, took: started.elapsed() }
         });
     }
 
@@ -554,8 +588,9 @@ impl SchedulingLoop {
                 let preemptor = eviction.preemptor.clone();
                 let uids: Vec<String> = eviction.nominees.iter().map(|nominee| nominee.uid.clone()).collect();
                 tracing::info!(%preemptor, places = uids.len(), victims = eviction.victims.len(), "preempting");
+
                 let problem = match client.preempt(eviction).await {
-                    Ok(answer) => answer.failures.into_iter().next().map(|failure| failure.message),
+                    Ok(response) => response.failures.into_iter().next().map(|failure| failure.message),
                     Err(error) => Some(error.to_string()),
                 };
                 if let Some(problem) = problem {
@@ -569,20 +604,25 @@ impl SchedulingLoop {
 
     fn report(&mut self, reports: Vec<Report>) {
         self.spans.add_events("unschedulable", reports.iter().map(|report| (&*report.uid, report.message.as_str())));
-        let with_claims = |report: &Report| {
-            let claim_reason = self.claims.waiting_reason(&report.uid);
-            // `claim_reason` is empty for a pod without claims, and every message contains the empty string.
-            if report.message.contains(claim_reason) {
-                report.message.clone()
-            } else {
-                format!("{}; {claim_reason}", report.message)
-            }
-        };
-        let items = reports.iter().map(|report| Report { message: with_claims(report), ..report.clone() });
+
+        let items =
+            reports.iter().map(|report| Report { message: self.message_with_claim_reason(report), ..report.clone() });
         let request = ReportUnschedulableRequest { items: items.collect(), scheduler: self.name.clone() };
+
         let client = self.client.clone();
         self.requests
             .spawn(async move { RequestResult::Reported(reports, client.report_unschedulable(request).await) });
+    }
+
+    /// The message of a report, plus the reason why PVCs keep the pod pending, if there is one.
+    fn message_with_claim_reason(&self, report: &Report) -> String {
+        let claim_reason = self.claims.waiting_reason(&report.uid);
+        // `claim_reason` is empty for a pod without claims, and every message contains the empty string.
+        if report.message.contains(claim_reason) {
+            report.message.clone()
+        } else {
+            format!("{}; {claim_reason}", report.message)
+        }
     }
 
     /// Repeats reports that did not arrive, for pods of which they are still true.
@@ -600,13 +640,13 @@ impl SchedulingLoop {
     /// Handles the result of a request.
     fn handle_result(&mut self, done: RequestResult) {
         match done {
-            RequestResult::Bound(bindings, Ok(answer), took) => {
+            RequestResult::Bound { bindings, result: Ok(response), took } => {
                 self.metrics.bind.observe(took);
-                for (binding, result) in bindings.iter().zip(&answer.results) {
+                for (binding, result) in bindings.iter().zip(&response.results) {
                     self.resolve(binding, result);
                 }
             }
-            RequestResult::Bound(bindings, Err(error), took) => {
+            RequestResult::Bound { bindings, result: Err(error), took } => {
                 self.metrics.bind.observe(took);
                 self.metrics.failed.increment();
                 tracing::warn!(pods = bindings.len(), %error, "a batch of bindings failed");
@@ -664,7 +704,7 @@ impl SchedulingLoop {
 
         self.planner.resolve(&binding.uid, outcome, self.loop_health.now_ms());
         if result.code() == Code::RuleBroken {
-            self.metrics.overtaken_rules.increment();
+            self.metrics.rule_conflicts.increment();
             self.planner.report_broken_rule(&binding.uid, &result.message);
         } else if outcome == BindOutcome::Refused {
             self.planner.report_failures(&binding.uid, &result.message);

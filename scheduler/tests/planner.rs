@@ -511,8 +511,8 @@ fn members_that_share_a_claim_go_to_one_node() {
         planner.observe(node("b", "4", "40Gi"));
         for (name, claims) in ["g1", "g2"].into_iter().zip(claims) {
             let info = PodInfo::new(&member("g", name, "1", 2)).unwrap();
-            let open_claims = claims.split(' ').map(str::to_owned).collect();
-            planner.observe(Event::Pod(PodInfo { open_claims, ..info }));
+            let unplaced_claims = claims.split(' ').map(str::to_owned).collect();
+            planner.observe(Event::Pod(PodInfo { unplaced_claims, ..info }));
         }
         assert_eq!(describe(planner.plan(0, 100)), [expected]);
     }
@@ -528,7 +528,7 @@ fn a_claim_that_members_share_goes_where_all_have_room() {
     planner.observe(bound(&pod("old", "8", "1Gi"), "b"));
     for name in ["g1", "g2", "g3"] {
         let info = PodInfo::new(&member("g", name, "2", 3)).unwrap();
-        planner.observe(Event::Pod(PodInfo { open_claims: vec!["data".into()], ..info }));
+        planner.observe(Event::Pod(PodInfo { unplaced_claims: vec!["data".into()], ..info }));
     }
     assert_eq!(describe(planner.plan(0, 100)), ["together g1->b g2->b g3->b"]);
 }

@@ -49,7 +49,11 @@ pub struct Score {
 }
 
 /// The part of a score that depends only on a node's domains: [`Score::affinity_weight`] and [`Score::spread_penalty`].
-type DomainScore = (i64, Reverse<i64>);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct DomainScore {
+    affinity_weight: i64,
+    spread_penalty: Reverse<i64>,
+}
 
 /// A check of the class with its limits for this search: the number of matching pods in the node's domain must be
 /// within `bounds`.
@@ -83,9 +87,15 @@ struct Preference<'a> {
     soft_spread: bool,
 }
 
-impl Preference<'_> {
+impl<'a> Preference<'a> {
+    fn new(core: &'a Core, counter_index: usize, weight: i64) -> Preference<'a> {
+        let counter = &core.topology.counters[counter_index];
+        let domains = &core.topology.keys[counter.key].of_node;
+        Preference { key: counter.key, domains, counts: &counter.counts, weight, soft_spread: false }
+    }
+
     fn add(&self, domain: u32, domain_score: &mut DomainScore) {
-        let (affinity_weight, Reverse(spread_penalty)) = domain_score;
+        let DomainScore { affinity_weight, spread_penalty: Reverse(spread_penalty) } = domain_score;
         match (self.soft_spread, domain) {
             (false, NO_DOMAIN) => {}
             (true, NO_DOMAIN) => *spread_penalty += NO_LABEL_PENALTY,
@@ -99,6 +109,49 @@ impl Preference<'_> {
     fn add_node(&self, node: NodeId, domain_score: &mut DomainScore) {
         self.add(self.domains.get(node as usize).copied().unwrap_or(NO_DOMAIN), domain_score);
     }
+}
+
+/// Resolves the required inter-pod rules of a class against the current pod counts.
+fn domain_checks<'a>(core: &'a Core, class: &EquivalenceClass) -> Vec<DomainCheck<'a>> {
+    let topology = &core.topology;
+    let no_pod_matches = Core::affinity_counters(class).all(|counter| topology.counters[counter].total == 0);
+    let first_of_its_kind = class.matches_own_affinity && no_pod_matches;
+
+    class
+        .checks
+        .iter()
+        .map(|check| {
+            let counter = &topology.counters[check.counter];
+            let bounds = match &check.rule {
+                Rule::Affinity => Bounds::near(first_of_its_kind),
+                Rule::AntiAffinity => Bounds::APART,
+                Rule::Spread(spread) => Bounds::skew(spread, counter.domains, counter.least()),
+            };
+            let key = &topology.keys[counter.key];
+            DomainCheck { key: counter.key, domains: &key.of_node, counts: &counter.counts, bounds }
+        })
+        .collect()
+}
+
+/// Resolves the preferred affinity terms and soft spread constraints of a class against the current pod counts.
+fn domain_preferences<'a>(core: &'a Core, class: &EquivalenceClass) -> Vec<Preference<'a>> {
+    let counters = &core.topology.counters;
+    let mut preferences = Vec::new();
+
+    // An affinity term without matching pods changes no score, so it is skipped.
+    for &(counter, weight) in &class.preferred_affinity {
+        if counters[counter].nonzero != 0 {
+            preferences.push(Preference::new(core, counter, weight));
+        }
+    }
+
+    // A soft spread constraint is never skipped, because nodes without its label get a penalty.
+    for &counter in &class.soft_spreads {
+        let weight = soft_weight(counters[counter].domains);
+        preferences.push(Preference { soft_spread: true, ..Preference::new(core, counter, weight) });
+    }
+
+    preferences
 }
 
 /// A search for one class at one moment.
@@ -119,50 +172,22 @@ pub(super) struct Search<'a> {
 }
 
 /// The score of the best candidate so far: domain score, rank and node id, compared in this order as in [`Score`].
-type Best = (DomainScore, i64, Reverse<NodeId>);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    domain_score: DomainScore,
+    rank: i64,
+    node: Reverse<NodeId>,
+}
 
 impl<'a> Search<'a> {
     pub(super) fn new(core: &'a Core, class: &'a EquivalenceClass, reserved_nodes: Option<&'a BitSet>) -> Search<'a> {
-        let topology = &core.topology;
-        let no_pod_matches = Core::affinity_counters(class).all(|counter| topology.counters[counter].total == 0);
-        let first_of_its_kind = class.matches_own_affinity && no_pod_matches;
-        let checks = class.checks.iter().map(|check| {
-            let counter = &topology.counters[check.counter];
-            let bounds = match &check.rule {
-                Rule::Affinity => Bounds::near(first_of_its_kind),
-                Rule::AntiAffinity => Bounds::APART,
-                Rule::Spread(spread) => Bounds::skew(spread, counter.domains, counter.least()),
-            };
-            let key = &topology.keys[counter.key];
-            DomainCheck { key: counter.key, domains: &key.of_node, counts: &counter.counts, bounds }
-        });
-
-        let affinities = class.preferred_affinity.iter().map(|(counter, weight)| (*counter, *weight, false));
-        let soft =
-            class.soft_spreads.iter().map(|counter| (*counter, soft_weight(topology.counters[*counter].domains), true));
-        let preferences = affinities.chain(soft).filter_map(|(counter, weight, soft_spread)| {
-            let counter = &topology.counters[counter];
-            let key = &topology.keys[counter.key];
-
-            // An affinity preference without matching pods changes no score, so it is skipped. A soft spread constraint
-            // is never skipped, because nodes without its label get a penalty.
-            let idle = !soft_spread && counter.nonzero == 0;
-            (!idle).then(|| Preference {
-                key: counter.key,
-                domains: &key.of_node,
-                counts: &counter.counts,
-                weight,
-                soft_spread,
-            })
-        });
-
         let partition = &core.partitions[class.partition_choice.partition];
         Search {
             core,
             class,
             partition,
-            checks: checks.collect(),
-            preferences: preferences.collect(),
+            checks: domain_checks(core, class),
+            preferences: domain_preferences(core, class),
             reserved_nodes,
             spread_scorer: None,
             has_spread_index: false,
@@ -182,11 +207,12 @@ impl<'a> Search<'a> {
     }
 
     /// The candidate with the crowding by siblings that `score_group` does not know. That never makes it better.
-    fn with_siblings(&self, mut candidate: Best, node: NodeId) -> Best {
+    fn with_siblings(&self, mut candidate: Candidate, node: NodeId) -> Candidate {
         let Some(spread_scorer) = &self.spread_scorer else { return candidate };
         let on_node = if self.has_spread_index { 0 } else { spread_scorer.on_node(node) };
         let in_zone = if self.partition.keys.contains(&ZONE_KEY) { 0 } else { spread_scorer.in_zone_of(node) };
-        let ((_, Reverse(spread_penalty)), ..) = &mut candidate;
+
+        let Reverse(spread_penalty) = &mut candidate.domain_score.spread_penalty;
         *spread_penalty += on_node + in_zone;
         candidate
     }
@@ -209,10 +235,13 @@ impl<'a> Search<'a> {
             return None;
         }
 
-        let by_siblings = |spread_scorer: &SpreadScorer<'_>| {
-            spread_scorer.node_weight * group.siblings + domain(ZONE_KEY).map_or(0, |zone| spread_scorer.in_zone(zone))
+        let by_siblings = match &self.spread_scorer {
+            Some(scorer) => {
+                scorer.node_weight * group.siblings + domain(ZONE_KEY).map_or(0, |zone| scorer.in_zone(zone))
+            }
+            None => 0,
         };
-        let mut domain_score = (0, Reverse(self.spread_scorer.as_ref().map_or(0, by_siblings)));
+        let mut domain_score = DomainScore { affinity_weight: 0, spread_penalty: Reverse(by_siblings) };
         for preference in &self.preferences {
             if let Some(domain) = domain(preference.key) {
                 preference.add(domain, &mut domain_score);
@@ -240,14 +269,14 @@ impl<'a> Search<'a> {
     fn walk(&self, tier: &BitSet) -> Option<NodeId> {
         let nodes = &self.core.nodes;
         let class = self.class;
-        let mut best: Option<Best> = None;
+        let mut best: Option<Candidate> = None;
         for group in &self.partition.groups {
             let Some((top, top_complement)) = group.nodes.last() else { continue };
             let Some(domain_score) = self.score_group(group) else { continue };
             let change = nodes.rank_change(group.shape, class.needs.weight);
 
             // The id counts too: in a cluster of equal nodes, the best nodes of all zones have the same rank.
-            let ceiling = (domain_score, top.saturating_add(change), Reverse(!top_complement));
+            let ceiling = Candidate { domain_score, rank: top.saturating_add(change), node: Reverse(!top_complement) };
             if best.is_some_and(|best| ceiling < best) {
                 continue;
             }
@@ -257,7 +286,7 @@ impl<'a> Search<'a> {
             for (rank, complement) in group.nodes.range(..=(bound, u32::MAX)).rev() {
                 // The group stores `!id`, so that this reverse iteration meets the lowest id first among equal ranks.
                 let node = !complement;
-                let candidate = (domain_score, rank.saturating_add(change), Reverse(node));
+                let candidate = Candidate { domain_score, rank: rank.saturating_add(change), node: Reverse(node) };
                 if best.is_some_and(|best| candidate < best) {
                     break;
                 }
@@ -278,7 +307,7 @@ impl<'a> Search<'a> {
             }
         }
 
-        best.map(|(_, _, Reverse(node))| node)
+        best.map(|Candidate { node: Reverse(node), .. }| node)
     }
 
     /// Finds the best node of a tier by scoring every node that has enough free resources.
@@ -292,30 +321,37 @@ impl<'a> Search<'a> {
             .map(|group| Some((self.score_group(group)?, nodes.rank_change(group.shape, class.needs.weight))))
             .collect();
 
-        let levels = class.requests.iter().filter_map(|(resource, amount)| {
-            nodes.columns.get(*resource).and_then(|column| column.levels.at_least(*amount))
-        });
-        let rows: Vec<&BitSet> = levels.collect();
+        let rows: Vec<&BitSet> = class
+            .requests
+            .iter()
+            .filter_map(|(resource, amount)| {
+                nodes.columns.get(*resource).and_then(|column| column.levels.at_least(*amount))
+            })
+            .collect();
         let node_preferences: Vec<&Preference> =
             self.preferences.iter().filter(|preference| !self.partition.keys.contains(&preference.key)).collect();
-        let mut best: Option<Best> = None;
+        let mut best: Option<Candidate> = None;
 
         for (index, word) in tier.words().iter().enumerate() {
-            let open = rows.iter().fold(*word, |word, row| word & row.word(index));
-            for node in (Members { word: open, base: index as u32 * 64 }) {
+            let may_fit = rows.iter().fold(*word, |word, row| word & row.word(index));
+            for node in (Members { word: may_fit, base: index as u32 * 64 }) {
                 let group = self.partition.group(node).and_then(|group| group_scores.get(group as usize)).copied();
                 let Some((mut domain_score, change)) = group.flatten() else { continue };
                 for preference in &node_preferences {
                     preference.add_node(node, &mut domain_score);
                 }
-                let candidate = (domain_score, nodes.rank[node as usize].saturating_add(change), Reverse(node));
+                let candidate = Candidate {
+                    domain_score,
+                    rank: nodes.rank[node as usize].saturating_add(change),
+                    node: Reverse(node),
+                };
                 if best.is_none_or(|best| candidate > best) && self.passes_node_checks(node) {
                     best = best.max(Some(self.with_siblings(candidate, node)));
                 }
             }
         }
 
-        best.map(|(_, _, Reverse(node))| node)
+        best.map(|Candidate { node: Reverse(node), .. }| node)
     }
 
     /// The score of a node; `None` if the pod may not go there.
@@ -330,7 +366,7 @@ impl<'a> Search<'a> {
             .spread_scorer
             .as_ref()
             .map_or(0, |spread_scorer| spread_scorer.on_node(node) + spread_scorer.in_zone_of(node));
-        let mut domain_score = (0, Reverse(by_siblings));
+        let mut domain_score = DomainScore { affinity_weight: 0, spread_penalty: Reverse(by_siblings) };
         for preference in &self.preferences {
             preference.add_node(node, &mut domain_score);
         }
@@ -339,8 +375,8 @@ impl<'a> Search<'a> {
         let change = nodes.rank_change(nodes.shape[node as usize], self.class.needs.weight);
         Some(Score {
             fixed,
-            affinity_weight: domain_score.0,
-            spread_penalty: domain_score.1,
+            affinity_weight: domain_score.affinity_weight,
+            spread_penalty: domain_score.spread_penalty,
             rank: nodes.rank[node as usize].saturating_add(change),
             first: Reverse(node),
         })
@@ -360,6 +396,7 @@ impl Core {
         let class_id = entry.class;
         let spread_group = self.spread_group_of(pod);
         self.refresh_partition_choice(class_id);
+
         let class = &self.classes.all[class_id as usize];
         let keys = &self.partitions[class.partition_choice.partition].keys;
         let spread_index =
@@ -368,20 +405,22 @@ impl Core {
 
         // A held node may be allowed for one pod of a class and forbidden for another. So during a hold, the class's
         // cached `no_fit` is neither used nor set.
-        let no_fit = class.no_fit.filter(|_| self.reservation.is_none());
-        let search = Search::new(self, class, reserved_nodes).with_spread_group(spread_group.as_ref(), spread_index);
+        let uses_marker = self.reservation.is_none();
         let versions = self.versions(class);
-        let no_fit = no_fit.filter(|no_fit| no_fit.versions == versions);
-        let node = match no_fit.and_then(|no_fit| self.log.since(no_fit.at)) {
+        let marker = class.no_fit.filter(|marker| uses_marker && marker.versions == versions);
+
+        let search = Search::new(self, class, reserved_nodes).with_spread_group(spread_group.as_ref(), spread_index);
+        let node = match marker.and_then(|marker| self.log.since(marker.at)) {
             // The class fitted nowhere before, and only these nodes have improved since.
             Some(improved) => search.best_of(improved),
             None => search.best(),
         };
-        let no_fit = (node.is_none() && self.reservation.is_none())
-            .then(|| UnschedulableMarker { at: self.log.end(), versions });
+
+        let no_fit = (node.is_none() && uses_marker).then(|| UnschedulableMarker { at: self.log.end(), versions });
         let wants_spread_index = search.walk_abandoned.get() && spread_index.is_none() && node.is_some();
         self.classes.all[class_id as usize].no_fit = no_fit;
-        if let Some(spread_group) = spread_group.filter(|_| wants_spread_index) {
+
+        if wants_spread_index && let Some(spread_group) = spread_group {
             self.note_scan(spread_group, class_id);
         }
 

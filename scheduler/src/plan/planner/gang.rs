@@ -20,7 +20,11 @@ use crate::plan::{NodeId, PodId};
 const RETRY_MS: i64 = 100;
 
 /// Namespace and name of a group.
-pub(super) type GangKey = (String, String);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct GangKey {
+    pub(super) namespace: String,
+    pub(super) name: String,
+}
 
 /// The pods of one group.
 #[derive(Debug, Default)]
@@ -82,7 +86,7 @@ impl Gang {
 
 /// Namespace and name of the pod's group.
 pub(super) fn key(info: &PodInfo) -> Option<GangKey> {
-    info.group.as_ref().map(|group| (info.namespace().to_owned(), group.name.clone()))
+    info.group.as_ref().map(|group| GangKey { namespace: info.namespace().to_owned(), name: group.name.clone() })
 }
 
 impl Planner {
@@ -91,14 +95,15 @@ impl Planner {
         let (Some(key), Some(group)) = (key(info), &info.group) else { return };
         let gang = self.gangs.entry(key).or_default();
         gang.needs_retry = true;
+
         let position = queue_position(info);
         if placed {
-            gang.placed.insert(Arc::clone(&position.2));
+            gang.placed.insert(Arc::clone(&position.uid));
             gang.pending.remove(&position);
-            gang.min_counts.remove(&position.2);
+            gang.min_counts.remove(&position.uid);
         } else {
-            gang.placed.remove(&position.2);
-            gang.min_counts.insert(Arc::clone(&position.2), group.min_count as usize);
+            gang.placed.remove(&position.uid);
+            gang.min_counts.insert(Arc::clone(&position.uid), group.min_count as usize);
             gang.pending.insert(position);
         }
     }
@@ -128,6 +133,7 @@ impl Planner {
     pub(super) fn remove_from_gang(&mut self, info: &PodInfo) {
         let Some(key) = key(info) else { return };
         let Some(gang) = self.gangs.get_mut(&key) else { return };
+
         gang.placed.remove(&info.uid);
         gang.pending.remove(&queue_position(info));
         gang.min_counts.remove(&info.uid);
@@ -157,7 +163,9 @@ impl Planner {
     /// are appended to `singles`.
     pub(super) fn place_gang(&mut self, key: &GangKey, now_ms: i64, singles: &mut Vec<Binding>) -> Option<Step> {
         let gang = self.gangs.get_mut(key)?;
-        (gang.needs_retry, gang.try_at_ms, gang.tried_ms) = (false, now_ms + RETRY_MS, now_ms);
+        gang.needs_retry = false;
+        gang.try_at_ms = now_ms + RETRY_MS;
+        gang.tried_ms = now_ms;
         for position in &gang.pending {
             self.ready.remove(position);
         }
@@ -179,29 +187,23 @@ impl Planner {
         let mut pending: Vec<QueuePosition> = gang.pending.iter().cloned().collect();
 
         // A gang waits until all its victims have ended. Members beyond the minimum wait only for their own victims.
-        let waits = |uid: &str| self.pending_preemptions.get(uid).is_some_and(|claim| !claim.victims.is_empty());
-        if missing > 0 && pending.iter().any(|(_, _, uid)| waits(uid)) {
+        let waits =
+            |uid: &str| self.pending_preemptions.get(uid).is_some_and(|preemption| !preemption.victims.is_empty());
+        if missing > 0 && pending.iter().any(|QueuePosition { uid, .. }| waits(uid)) {
             return None;
         }
 
-        pending.retain(|(_, _, uid)| !waits(uid));
-        for (_, _, uid) in &pending {
+        pending.retain(|QueuePosition { uid, .. }| !waits(uid));
+        for QueuePosition { uid, .. } in &pending {
             self.clear_preemption(uid);
         }
 
-        let pods: Vec<PodId> = pending.iter().filter_map(|(_, _, uid)| self.core.pod_id(uid)).collect();
+        let pods: Vec<PodId> = pending.iter().filter_map(|QueuePosition { uid, .. }| self.core.pod_id(uid)).collect();
         let (mut placed, refused) =
             if complete { self.try_gang(&pods, missing, is_report_due) } else { (Vec::new(), None) };
         if !complete || placed.len() < missing {
             // Compute the explanation before the placed members are taken back, because they also use resources.
-            let why = refused.filter(|_| is_report_due).map(|pod| {
-                match (self.node_of_shared_claim(pod, &pods), self.core.explain(pod).condition_message()) {
-                    (Some(node), why) => {
-                        format!("all pods of a volume claim go to one node, here {}; {why}", self.core.node_name(node))
-                    }
-                    (None, why) => why,
-                }
-            });
+            let why = if is_report_due { refused.map(|pod| self.explain_member(pod, &pods)) } else { None };
 
             for (pod, _) in &placed {
                 self.core.forget(*pod);
@@ -219,9 +221,9 @@ impl Planner {
 
             let message = is_report_due.then(|| match why {
                 Some(why) => {
-                    format!("{} of the {missing} pods that group {} needs can be placed; {why}", placed.len(), key.1)
+                    format!("{} of the {missing} pods that group {} needs can be placed; {why}", placed.len(), key.name)
                 }
-                None => format!("group {} needs {missing} more pods, {} exist", key.1, pending.len()),
+                None => format!("group {} needs {missing} more pods, {} exist", key.name, pending.len()),
             });
             self.keep_waiting(key, message, now_ms);
             return None;
@@ -254,9 +256,20 @@ impl Planner {
 
         if missing == 0 {
             singles.append(&mut bindings);
-            return refused.and_then(|_| self.preempt_for_member(key, &pods, now_ms));
+            return if refused.is_some() { self.preempt_for_member(key, &pods, now_ms) } else { None };
         }
         Some(Step::BindAll(bindings))
+    }
+
+    /// Explains why a gang member fits on no node.
+    fn explain_member(&self, pod: PodId, members: &[PodId]) -> String {
+        let why = self.core.explain(pod).condition_message();
+        match self.node_of_shared_claim(pod, members) {
+            Some(node) => {
+                format!("all pods of a volume claim go to one node, here {}; {why}", self.core.node_name(node))
+            }
+            None => why,
+        }
     }
 
     /// Preempts for the first of these members for which preemption helps. The gang has already reached its minimum
@@ -276,7 +289,9 @@ impl Planner {
             match self.try_preempt(*pod, now_ms) {
                 PreemptionResult::Evict(step) => return Some(step),
                 PreemptionResult::WaitingForVictims => {}
-                PreemptionResult::NotPossible => drop(unhelpful.insert(class)),
+                PreemptionResult::NotPossible => {
+                    unhelpful.insert(class);
+                }
             }
         }
 
@@ -289,7 +304,8 @@ impl Planner {
         let Some(gang) = self.gangs.get_mut(key) else { return false };
         if gang.preempt_at_ms > now_ms {
             // The planner tries the gang again at that time, even if no event comes until then.
-            (gang.needs_retry, gang.try_at_ms) = (true, gang.preempt_at_ms);
+            gang.needs_retry = true;
+            gang.try_at_ms = gang.preempt_at_ms;
             return false;
         }
         gang.preempt_at_ms = now_ms + PREEMPT_INTERVAL_MS;
@@ -312,7 +328,7 @@ impl Planner {
             return;
         }
 
-        let message = gang.is_report_due(now_ms).then(|| format!("group {} cannot be bound: {why}", key.1));
+        let message = gang.is_report_due(now_ms).then(|| format!("group {} cannot be bound: {why}", key.name));
         self.report_on_gang(&key, message, now_ms);
     }
 
@@ -329,8 +345,13 @@ impl Planner {
     ) -> (Vec<(PodId, NodeId)>, Option<PodId>) {
         let min_placed = if is_report_due { 0 } else { missing };
         let (mut placed, refused) = self.assume_all(pods, pods, min_placed);
-        let lowest = refused.and(pods.iter().filter_map(|pod| Some(self.core.pod(*pod)?.needs.priority)).min());
-        let Some(lowest) = lowest.filter(|_| placed.len() < missing) else { return (placed, refused) };
+        if refused.is_none() || placed.len() >= missing {
+            return (placed, refused);
+        }
+
+        let Some(lowest) = pods.iter().filter_map(|pod| Some(self.core.pod(*pod)?.needs.priority)).min() else {
+            return (placed, refused);
+        };
         let suspended = self.core.suspend_nominations(lowest);
         if suspended.is_empty() {
             return (placed, refused);
@@ -340,6 +361,7 @@ impl Planner {
         let (more, refused) = self.assume_all(&rest, pods, min_placed.saturating_sub(placed.len()));
         let used_nodes: Vec<NodeId> = more.iter().map(|(_, node)| *node).collect();
         placed.extend(more);
+
         let enough = placed.len() >= missing;
         self.restore_nominations(suspended, |node| enough && used_nodes.contains(&node));
         (placed, refused)
@@ -352,11 +374,13 @@ impl Planner {
         if own.is_empty() {
             return None;
         }
-        let shares = |other: PodId| {
-            let others = self.core.pod(other).map_or(&[][..], |info| &info.unplaced_claims);
-            other != pod && others.iter().any(|claim| own.contains(claim))
-        };
-        members.iter().copied().filter(|other| shares(*other)).find_map(|other| self.core.node_of(other))
+
+        let shares_claim = |info: &PodInfo| info.unplaced_claims.iter().any(|claim| own.contains(claim));
+        members
+            .iter()
+            .copied()
+            .filter(|other| *other != pod && self.core.pod(*other).is_some_and(shares_claim))
+            .find_map(|other| self.core.node_of(other))
     }
 
     /// Finds a node for a member.
@@ -373,23 +397,24 @@ impl Planner {
     fn node_for_claim_users(&mut self, pod: PodId, members: &[PodId]) -> Option<NodeId> {
         let info = self.core.pod(pod).filter(|info| !info.unplaced_claims.is_empty())?;
         let shares = |other: &&PodInfo| other.unplaced_claims.iter().any(|claim| info.unplaced_claims.contains(claim));
-        let all: Vec<&PodInfo> = members.iter().filter_map(|other| self.core.pod(*other)).filter(shares).collect();
-        if all.len() < 2 {
+        let users: Vec<&PodInfo> = members.iter().filter_map(|other| self.core.pod(*other)).filter(shares).collect();
+        if users.len() < 2 {
             return None;
         }
 
         let mut requests: BTreeMap<&str, i64> = BTreeMap::new();
-        for (resource, amount) in all.iter().flat_map(|one| &one.needs.requests) {
+        for (resource, amount) in users.iter().flat_map(|member| &member.needs.requests) {
             let sum = requests.entry(resource).or_default();
             *sum = sum.saturating_add(*amount).min(AMOUNT_LIMIT);
         }
 
         let requests = requests.into_iter().map(|(resource, amount)| (resource.to_owned(), amount)).collect();
+
         // Search a node for a temporary pod that requests as much as all these members together.
         let needs = Arc::new(Requirements { requests, ..Requirements::clone(&info.needs) });
         let uid: Arc<str> = format!("{} and others", info.uid).into();
-        let stand_in = PodInfo { uid: Arc::clone(&uid), needs, ..info.clone() };
-        let node = self.core.upsert_pod(stand_in).and_then(|stand_in| self.core.decide(stand_in));
+        let placeholder = PodInfo { uid: Arc::clone(&uid), needs, ..info.clone() };
+        let node = self.core.upsert_pod(placeholder).and_then(|placeholder| self.core.decide(placeholder));
         self.core.remove_pod(&uid);
 
         // The temporary pod may have added a class, and then the core may have rebuilt its indexes.
@@ -406,12 +431,12 @@ impl Planner {
         min_placed: usize,
     ) -> (Vec<(PodId, NodeId)>, Option<PodId>) {
         let mut placed = Vec::new();
-        let mut left = pods.to_vec();
+        let mut remaining = pods.to_vec();
         let mut unplaceable = 0;
         loop {
             let before = placed.len();
             let mut second_pass = Vec::new();
-            for pod in left {
+            for pod in remaining {
                 match self.place_member(pod, members) {
                     Some(node) => {
                         self.core.assume(pod, node);
@@ -430,7 +455,7 @@ impl Planner {
             if second_pass.is_empty() || placed.len() == before || pods.len() - unplaceable < min_placed {
                 break;
             }
-            left = second_pass;
+            remaining = second_pass;
         }
 
         let refused = pods.iter().copied().find(|pod| self.core.node_of(*pod).is_none());
@@ -445,12 +470,12 @@ impl Planner {
             return None;
         }
 
-        let (mut places, _) = self.assume_all(pods, pods, 0);
+        let (mut placements, _) = self.assume_all(pods, pods, 0);
         let rest: Vec<PodId> = pods.iter().copied().filter(|pod| self.core.node_of(*pod).is_none()).collect();
         let second_pass: Vec<PodId> = rest.iter().copied().filter(|pod| self.core.has_pod_rules(*pod)).collect();
         let mut removed = Vec::new();
         for pod in rest.into_iter().chain(second_pass) {
-            if places.len() >= missing {
+            if placements.len() >= missing {
                 break;
             }
             if self.core.node_of(pod).is_some() {
@@ -472,24 +497,25 @@ impl Planner {
                 }
             };
             self.core.assume_nominated(pod, node);
-            places.push((pod, node));
+            placements.push((pod, node));
         }
 
-        for one in &removed {
-            self.core.undo_removal(one);
+        for victim in &removed {
+            self.core.undo_removal(victim);
         }
-        for (pod, _) in &places {
+        for (pod, _) in &placements {
             self.core.forget(*pod);
         }
-        if places.len() < missing || removed.is_empty() {
+        if placements.len() < missing || removed.is_empty() {
             return None;
         }
 
         let victims = self.uids_of(removed.iter().map(|victim| victim.pod));
-        let message = format!("{} pods of lower priority are ended to make room for group {}", victims.len(), key.1);
+        let message = format!("{} pods of lower priority are ended to make room for group {}", victims.len(), key.name);
         let message: Arc<str> = message.into();
+
         let mut nominees = Vec::new();
-        for (pod, node) in places {
+        for (pod, node) in placements {
             nominees.extend(self.nominate(pod, node, &victims, &message, now_ms));
         }
         if let Some(gang) = self.gangs.get_mut(key) {
@@ -500,7 +526,10 @@ impl Planner {
         // All schedulers nominate in this order. So if two race, the one that nominates the first pod nominates all
         // pods.
         nominees.sort_by(|a, b| a.uid.cmp(&b.uid));
-        Some(self.eviction(format!("{}/{}", key.0, key.1), nominees, removed.iter().map(|victim| victim.pod).collect()))
+
+        let preemptor = format!("{}/{}", key.namespace, key.name);
+        let victim_ids = removed.iter().map(|victim| victim.pod).collect();
+        Some(self.eviction(preemptor, nominees, victim_ids))
     }
 
     /// Marks a gang as waiting, and reports `message` on its members. With `None`, reports the gang's last message.
@@ -521,9 +550,14 @@ impl Planner {
         }
 
         // Members with a claim keep the message about their victims.
-        let others = gang.pending.iter().filter(|(_, _, uid)| !self.pending_preemptions.contains_key(uid));
-        let (message, uids): (Arc<str>, Vec<Arc<str>>) =
-            (Arc::clone(&gang.message), others.map(|(_, _, uid)| Arc::clone(uid)).collect());
+        let uids: Vec<Arc<str>> = gang
+            .pending
+            .iter()
+            .filter(|QueuePosition { uid, .. }| !self.pending_preemptions.contains_key(uid))
+            .map(|position| Arc::clone(&position.uid))
+            .collect();
+
+        let message = Arc::clone(&gang.message);
         for uid in uids {
             self.queue_message(uid, &message);
         }

@@ -42,8 +42,9 @@ pub use diagnosis::{Diagnosis, DiagnosisProgress, DiagnosisTask, PodState};
 pub const MAX_BATCH_SIZE: usize = 256;
 /// Maximum number of pods that one call of `plan` reports on.
 const MAX_REPORTS: usize = 256;
-/// First and longest delay after a refused binding, milliseconds.
-const RETRY_DELAY_MS: (i64, i64) = (10, 5_000);
+/// Initial back-off after a rejected binding. It doubles with each failure.
+const MIN_RETRY_DELAY_MS: i64 = 10;
+const MAX_RETRY_DELAY_MS: i64 = 5_000;
 /// After this many refusals (a few seconds) the planner reports the reason on the pod. Fewer can be plain races with
 /// other schedulers.
 const REPORTED_FAILURES: u32 = 8;
@@ -126,7 +127,13 @@ pub enum BindOutcome {
 ///
 /// Several schedulers decide on the same new pods, and the first binding of each pod wins. With the arrival, they all
 /// take the pods in one order, however the watch divides them. Otherwise each might give another replica the best node.
-type QueuePosition = (Reverse<i32>, (i64, u64), Arc<str>);
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct QueuePosition {
+    priority: Reverse<i32>,
+    created_ms: i64,
+    arrival: u64,
+    uid: Arc<str>,
+}
 
 /// The waiting pods of one class.
 #[derive(Debug, Default)]
@@ -239,7 +246,7 @@ impl Planner {
 
         self.generation = self.core.generation();
         for (_, old) in std::mem::take(&mut self.waiting) {
-            let first = old.queue.first().and_then(|(_, _, uid)| self.core.pod_id(uid));
+            let first = old.queue.first().and_then(|QueuePosition { uid, .. }| self.core.pod_id(uid));
             if let Some(class) = first.and_then(|pod| self.core.class_of(pod)) {
                 self.waiting.insert(class, old);
             }
@@ -247,40 +254,55 @@ impl Planner {
     }
 
     fn observe_pod(&mut self, mut info: PodInfo) {
-        let uid = Arc::clone(&info.uid);
-        let known = self.core.pod_id(&uid);
+        let known = self.core.pod_id(&info.uid);
         if let Some(before) = known.and_then(|pod| self.core.pod(pod)) {
             info.arrival = before.arrival;
         }
 
-        let mine = self.is_mine(&info) && info.node.is_none() && !info.terminal && !info.terminating;
-        if !mine {
-            // If a proposed pod was deleted before its binding, free its resources now: the API server will refuse the
-            // binding, and finalizers may keep the pod for a long time.
-            let proposed = self.in_flight.contains_key(&uid).then(|| self.core.pod_id(&uid)).flatten();
-            if let Some(pod) = proposed.filter(|_| info.node.is_none()) {
-                self.core.forget(pod);
-            }
+        let needs_scheduling = self.is_mine(&info) && info.node.is_none() && !info.terminal && !info.terminating;
+        if needs_scheduling {
+            self.observe_pending_pod(info, known);
+        } else {
+            self.observe_other_pod(info);
+        }
+    }
 
-            self.drop_pod(&uid);
-            match (info.terminal, info.node.is_some()) {
-                (false, true) => self.add_to_gang(&info, true),
-                _ => self.remove_from_gang(&info),
-            }
+    /// Handles a pod that this planner need not place: it is bound, finished, terminating, or another scheduler's.
+    fn observe_other_pod(&mut self, info: PodInfo) {
+        let uid = Arc::clone(&info.uid);
 
-            let terminal = info.terminal;
-            self.core.apply(Event::Pod(info));
-            if terminal {
-                self.victim_gone(&uid);
-            }
-
-            self.apply_nomination(&uid);
-            return;
+        // If a proposed pod was deleted before its binding, free its resources now: the API server will refuse the
+        // binding, and finalizers may keep the pod for a long time.
+        if info.node.is_none()
+            && self.in_flight.contains_key(&uid)
+            && let Some(pod) = self.core.pod_id(&uid)
+        {
+            self.core.forget(pod);
         }
 
+        self.drop_pod(&uid);
+        if info.node.is_some() && !info.terminal {
+            self.add_to_gang(&info, true);
+        } else {
+            self.remove_from_gang(&info);
+        }
+
+        let terminal = info.terminal;
+        self.core.apply(Event::Pod(info));
+        if terminal {
+            self.victim_gone(&uid);
+        }
+
+        self.apply_nomination(&uid);
+    }
+
+    /// Handles a pod that this planner must place. `known` is its id if the core already has the pod.
+    fn observe_pending_pod(&mut self, info: PodInfo, known: Option<PodId>) {
+        let uid = Arc::clone(&info.uid);
+
         let before = known.and_then(|pod| self.core.pod(pod));
-        let same = before.is_some_and(|before| {
-            (&before.needs, &before.gates, &before.group) == (&info.needs, &info.gates, &info.group)
+        let unchanged = before.is_some_and(|before| {
+            before.needs == info.needs && before.gates == info.gates && before.group == info.group
         });
 
         if before.is_some_and(|before| before.needs_generation != info.needs_generation) {
@@ -288,13 +310,13 @@ impl Planner {
             self.reported.remove(&uid);
         }
 
-        let before = before.filter(|_| !same).cloned();
+        let outdated = if unchanged { None } else { before.cloned() };
         let placed = known.is_some_and(|pod| self.core.node_of(pod).is_some());
-        if !same {
+        if !unchanged {
             self.unqueue(&uid);
         }
-        if let Some(before) = before {
-            self.remove_from_gang(&before);
+        if let Some(outdated) = outdated {
+            self.remove_from_gang(&outdated);
         }
 
         let gated = !info.gates.is_empty();
@@ -311,7 +333,7 @@ impl Planner {
         self.core.apply(Event::Pod(info));
 
         // The planner's own reports come back as events with unchanged needs. They are no reason to try the pod again.
-        if same || gated {
+        if unchanged || gated {
             return;
         }
 
@@ -332,12 +354,15 @@ impl Planner {
     fn apply_nomination(&mut self, uid: &str) {
         let Some(pod) = self.core.pod_id(uid) else { return };
         let Some(info) = self.core.pod(pod) else { return };
+
         let waits = info.node.is_none() && !info.terminating;
-        let nominated_node = info.nominated.as_ref().filter(|_| waits).and_then(|name| self.core.node_id(name));
-        let assumed_node = self.core.node_of(pod).filter(|_| self.core.is_nominated(pod));
+        let nominated_node =
+            if waits { info.nominated.as_ref().and_then(|name| self.core.node_id(name)) } else { None };
+        let assumed_node = if self.core.is_nominated(pod) { self.core.node_of(pod) } else { None };
         if assumed_node == nominated_node {
             return;
         }
+
         if assumed_node.is_some() {
             self.core.forget(pod);
         }
@@ -392,7 +417,7 @@ impl Planner {
         // Pods that fit nowhere count too, because each decision takes time, and the caller must read new events in
         // between.
         for _ in 0..max_decisions {
-            let Some((_, _, uid)) = self.ready.pop_first() else { break };
+            let Some(QueuePosition { uid, .. }) = self.ready.pop_first() else { break };
             let Some(pod) = self.core.pod_id(&uid) else { continue };
             if let Some(gang) = self.core.pod(pod).and_then(gang::key) {
                 steps.extend(self.place_gang(&gang, now_ms, &mut bindings));
@@ -417,6 +442,7 @@ impl Planner {
 
         self.waiting.retain(|_, waiting| !waiting.queue.is_empty());
         steps.extend(bindings.chunks(MAX_BATCH_SIZE).map(|chunk| Step::Bind(chunk.to_vec())));
+
         let reports = self.reports(now_ms);
         if !reports.is_empty() {
             steps.push(Step::Report(reports));
@@ -430,11 +456,13 @@ impl Planner {
         if !self.ready.is_empty() {
             return Some(now_ms);
         }
+
         let delays = self.delayed.values().map(|delayed| delayed.until_ms);
         let deadlines = (!self.in_flight.is_empty()).then_some(self.next_expiry_ms);
         let reports = self.waiting.values().map(|waiting| waiting.explain_at_ms);
         let pending_preemptions = self.pending_preemptions.values().map(|pending| pending.until_ms);
         let gangs = self.gangs.values().filter_map(Gang::due_ms);
+
         delays.chain(deadlines).chain(reports).chain(pending_preemptions).chain(gangs).min()
     }
 
@@ -484,14 +512,14 @@ impl Planner {
             .waiting
             .entry(class)
             .or_insert_with(|| WaitingClass { explain_at_ms: now_ms, ..WaitingClass::default() });
-        waiting.has_unreported_pods |= self.reported.get(&position.2) != Some(&waiting.message);
+        waiting.has_unreported_pods |= self.reported.get(&position.uid) != Some(&waiting.message);
 
         // A pod that joins the class does not delay the class's next preemption.
         if waiting.preempt_at_ms <= now_ms {
             waiting.preempt_at_ms = now_ms + PREEMPT_INTERVAL_MS;
         }
 
-        self.waits_since.entry(Arc::clone(&position.2)).or_insert(now_ms);
+        self.waits_since.entry(Arc::clone(&position.uid)).or_insert(now_ms);
         waiting.queue.insert(position);
     }
 
@@ -503,6 +531,7 @@ impl Planner {
         if !changed {
             return;
         }
+
         let classes: Vec<u32> = self.waiting.keys().copied().collect();
         for class in classes {
             self.wake_one(class, now_ms);
@@ -512,12 +541,14 @@ impl Planner {
     /// Makes the first pod of a waiting class ready, if it fits somewhere now or may preempt.
     fn wake_one(&mut self, class: u32, now_ms: i64) {
         let Some(waiting) = self.waiting.get_mut(&class) else { return };
-        let Some((_, _, uid)) = waiting.queue.first() else { return };
+        let Some(QueuePosition { uid, .. }) = waiting.queue.first() else { return };
         let Some(pod) = self.core.pod_id(uid) else { return };
+
         let may_preempt = waiting.preempt_at_ms <= now_ms && self.core.may_preempt(pod);
         if !may_preempt && self.core.decide(pod).is_none() {
             return;
         }
+
         if let Some(position) = waiting.queue.pop_first() {
             self.ready.insert(position);
         }
@@ -541,7 +572,7 @@ impl Planner {
                 self.delayed.remove(uid);
             }
             BindOutcome::Unknown => {
-                self.track_proposal(uid.into(), now_ms + RETRY_DELAY_MS.1);
+                self.track_proposal(uid.into(), now_ms + MAX_RETRY_DELAY_MS);
             }
             BindOutcome::Superseded | BindOutcome::Refused => self.retry_later(uid, now_ms),
         }
@@ -585,14 +616,15 @@ impl Planner {
         }
 
         let failures = self.delayed.get(uid).map_or(0, |delayed| delayed.failures);
-        let delay = RETRY_DELAY_MS.0.checked_shl(failures.min(20)).unwrap_or(RETRY_DELAY_MS.1).min(RETRY_DELAY_MS.1);
+        let delay =
+            MIN_RETRY_DELAY_MS.checked_shl(failures.min(20)).unwrap_or(MAX_RETRY_DELAY_MS).min(MAX_RETRY_DELAY_MS);
         self.delayed.insert(uid.into(), Backoff { until_ms: now_ms + delay, failures: failures + 1 });
     }
 
     fn expire(&mut self, now_ms: i64) {
         if self.next_expiry_ms <= now_ms {
-            let unconfirmed = self.in_flight.iter().filter(|(_, until)| **until <= now_ms);
-            let unconfirmed: Vec<Arc<str>> = unconfirmed.map(|(uid, _)| Arc::clone(uid)).collect();
+            let unconfirmed: Vec<Arc<str>> =
+                self.in_flight.iter().filter(|(_, until)| **until <= now_ms).map(|(uid, _)| Arc::clone(uid)).collect();
             for uid in unconfirmed {
                 self.retry_later(&uid, now_ms);
             }
@@ -632,6 +664,7 @@ impl Planner {
         let outdated_nomination = self.check_stale_nomination(uid);
         let info = self.core.pod_by_uid(uid)?;
         self.reported.insert(Arc::clone(uid), Arc::clone(message));
+
         Some(Report {
             namespace: info.namespace().to_owned(),
             pod: info.name.to_string(),
@@ -666,15 +699,20 @@ impl Planner {
 
     /// Time between two explanations, milliseconds.
     fn explain_interval_ms(&self) -> i64 {
-        let pause_for_writes = self.reported.len() as i64 * EXPLAIN_POD_MS;
-        let pause_for_cpu = self.waiting.len() * self.core.node_count() / EXPLAIN_CHECKS_PER_MS;
-        EXPLAIN_MS.max(pause_for_writes).max(pause_for_cpu as i64)
+        let write_limit_ms = self.reported.len() as i64 * EXPLAIN_POD_MS;
+        let cpu_limit_ms = self.waiting.len() * self.core.node_count() / EXPLAIN_CHECKS_PER_MS;
+        EXPLAIN_MS.max(write_limit_ms).max(cpu_limit_ms as i64)
     }
 
     /// The classes to explain in this call of `plan`: those whose explanation has been due for the longest time.
     fn to_explain(&self, now_ms: i64) -> BTreeSet<u32> {
-        let due = self.waiting.iter().filter(|(_, waiting)| waiting.explain_at_ms <= now_ms);
-        let mut due: Vec<(i64, u32)> = due.map(|(class, waiting)| (waiting.explain_at_ms, *class)).collect();
+        let mut due: Vec<(i64, u32)> = self
+            .waiting
+            .iter()
+            .filter(|(_, waiting)| waiting.explain_at_ms <= now_ms)
+            .map(|(class, waiting)| (waiting.explain_at_ms, *class))
+            .collect();
+
         due.sort_unstable();
         due.truncate((EXPLAIN_NODES / self.core.node_count().max(1)).max(1));
         due.into_iter().map(|(_, class)| class).collect()
@@ -692,11 +730,12 @@ impl Planner {
         let explain_at_ms = now_ms + self.explain_interval_ms();
         for (class, waiting) in &mut self.waiting {
             let due = explained.contains(class);
-            if messages.len() >= MAX_REPORTS || !(due || (waiting.has_unreported_pods && !waiting.message.is_empty())) {
+            let has_reports = due || (waiting.has_unreported_pods && !waiting.message.is_empty());
+            if messages.len() >= MAX_REPORTS || !has_reports {
                 continue;
             }
 
-            let first = waiting.queue.first().and_then(|(_, _, uid)| self.core.pod_id(uid));
+            let first = waiting.queue.first().and_then(|QueuePosition { uid, .. }| self.core.pod_id(uid));
             let Some(first) = first else { continue };
             if due {
                 waiting.message = self.core.explain(first).condition_message().into();
@@ -705,12 +744,11 @@ impl Planner {
 
             waiting.has_unreported_pods = false;
             let nominated = |uid: &str| self.core.pod_by_uid(uid).is_some_and(|info| info.nominated.is_some());
-            let unreported = waiting
-                .queue
-                .iter()
-                .filter(|(_, _, uid)| self.reported.get(uid) != Some(&waiting.message) || (due && nominated(uid)));
+            let unreported = waiting.queue.iter().filter(|QueuePosition { uid, .. }| {
+                self.reported.get(uid) != Some(&waiting.message) || (due && nominated(uid))
+            });
 
-            for (_, _, uid) in unreported {
+            for QueuePosition { uid, .. } in unreported {
                 if messages.len() >= MAX_REPORTS {
                     waiting.has_unreported_pods = true;
                     break;
@@ -729,13 +767,18 @@ impl Planner {
 }
 
 fn queue_position(info: &PodInfo) -> QueuePosition {
-    (Reverse(info.needs.priority), (info.created_ms, info.arrival), Arc::clone(&info.uid))
+    QueuePosition {
+        priority: Reverse(info.needs.priority),
+        created_ms: info.created_ms,
+        arrival: info.arrival,
+        uid: Arc::clone(&info.uid),
+    }
 }
 
 /// The shard of a pod. All pods of a group are in one shard, because one scheduler must see the whole gang.
 fn shard_of(info: &PodInfo, shards: u32) -> u32 {
     match gang::key(info) {
-        Some((namespace, name)) => shard(&format!("{namespace}/{name}"), shards),
+        Some(GangKey { namespace, name }) => shard(&format!("{namespace}/{name}"), shards),
         None => shard(&info.uid, shards),
     }
 }

@@ -112,6 +112,7 @@ impl Planner {
         let Some(preemption) = self.core.preempt(pod) else { return PreemptionResult::NotPossible };
         let victims = self.uids_of(preemption.victims.iter().copied());
         let Some(info) = self.core.pod(pod) else { return PreemptionResult::NotPossible };
+
         let preemptor = info.key();
         let node = self.core.node_name(preemption.node);
         let message = format!("{} pods of lower priority are ended on {node} to make room", victims.len());
@@ -231,8 +232,12 @@ impl Planner {
         // A claim also ends when its node is gone or no longer admits the pod.
         let has_usable_node = |pod| self.core.node_of(pod).is_some_and(|node| self.core.is_allowed(pod, node));
         let lost = |uid: &str| !self.core.pod_id(uid).is_some_and(has_usable_node);
-        let expired = self.pending_preemptions.iter().filter(|(uid, pending)| pending.until_ms <= now_ms || lost(uid));
-        let mut expired: Vec<Arc<str>> = expired.map(|(uid, _)| Arc::clone(uid)).collect();
+        let mut expired: Vec<Arc<str>> = self
+            .pending_preemptions
+            .iter()
+            .filter(|(uid, pending)| pending.until_ms <= now_ms || lost(uid))
+            .map(|(uid, _)| Arc::clone(uid))
+            .collect();
 
         // The members of a gang are placed together, so all their claims end together.
         let gangs: BTreeSet<GangKey> = expired.iter().filter_map(|uid| self.gang_of(uid)).collect();
@@ -241,6 +246,7 @@ impl Planner {
                 self.pending_preemptions.keys().filter(|uid| self.gang_of(uid).is_some_and(|key| gangs.contains(&key)));
             expired.extend(members.cloned());
         }
+
         for uid in expired {
             self.cancel_preemption(&uid);
         }
@@ -249,30 +255,29 @@ impl Planner {
     /// Ends the claims of pods that now fit on another node, because the grace periods of their victims may be long.
     /// Gang members keep their claims: a gang waits for all its victims.
     pub(super) fn search_other_nodes(&mut self, now_ms: i64) {
-        let due = self
-            .pending_preemptions
-            .iter_mut()
-            .filter(|(_, pending)| !pending.victims.is_empty() && pending.search_at_ms <= now_ms);
-        let due: Vec<Arc<str>> = due
-            .map(|(uid, pending)| {
+        let mut due = Vec::new();
+        for (uid, pending) in &mut self.pending_preemptions {
+            if !pending.victims.is_empty() && pending.search_at_ms <= now_ms {
                 pending.search_at_ms = now_ms + SEARCH_INTERVAL_MS;
-                Arc::clone(uid)
-            })
-            .collect();
+                due.push(Arc::clone(uid));
+            }
+        }
 
         for uid in due {
             let Some(pod) = self.core.pod_id(&uid) else { continue };
+
             // Only a pod whose nomination is stored in the API may give up its claim. If the other node is full again
             // by the pod's turn, `restore_preemption` needs the nomination to restore the claim.
             let may_move = |info: &PodInfo| info.group.is_none() && info.nominated.is_some();
-            let Some(node) = self.core.node_of(pod).filter(|_| self.core.pod(pod).is_some_and(may_move)) else {
+            if !self.core.pod(pod).is_some_and(may_move) {
                 continue;
-            };
+            }
+            let Some(node) = self.core.node_of(pod) else { continue };
 
             self.core.forget(pod);
-            let has_room = self.core.decide(pod).is_some();
+            let fits_now = self.core.decide(pod).is_some();
             self.core.assume_nominated(pod, node);
-            if has_room {
+            if fits_now {
                 self.cancel_preemption(&uid);
             }
         }

@@ -48,6 +48,11 @@ impl Planner {
             self.changed = true;
         }
 
+        self.start_reservation(now_ms);
+    }
+
+    /// Reserves nodes for the first long-waiting pod or gang that a reservation can help.
+    fn start_reservation(&mut self, now_ms: i64) {
         let waiters = self.long_waiters(now_ms);
         // The next search begins after these candidates, so that candidates that no hold can help do not block the
         // rest.
@@ -63,7 +68,8 @@ impl Planner {
 
             if self.core.reserve_nodes_for(&pods) {
                 self.reservation_until_ms = now_ms + MAX_RESERVATION_MS;
-                (self.reservation_progress, self.reservation_progress_ms) = (self.core.reservation_progress(), now_ms);
+                self.reservation_progress = self.core.reservation_progress();
+                self.reservation_progress_ms = now_ms;
                 self.reservation_free_ms = None;
                 self.reservation_search_cursor = None;
                 self.changed = true;
@@ -86,28 +92,33 @@ impl Planner {
 
         let Some(since_ms) = self.reservation_free_ms else {
             // The planner tries the holders again before it ends the hold.
-            (self.reservation_free_ms, self.changed) = (Some(now_ms), true);
+            self.reservation_free_ms = Some(now_ms);
+            self.changed = true;
             return false;
         };
 
-        let awaits_trial = |uid: &Arc<str>| {
-            let delayed = self.delayed.get(uid).is_some_and(|delayed| delayed.until_ms != i64::MAX);
-            let info = self.core.pod_by_uid(uid);
-            let gang = info.and_then(gang::key).and_then(|key| self.gangs.get(&key));
-            let is_ready = info.is_some_and(|info| self.ready.contains(&queue_position(info)));
-            delayed || is_ready || gang.is_some_and(|gang| !gang.was_tried_since(since_ms))
-        };
-        !self.core.reservation_owners().iter().any(awaits_trial)
+        !self.core.reservation_owners().iter().any(|uid| self.awaits_attempt(uid, since_ms))
+    }
+
+    /// Whether the pod is queued or backing off, or its gang has not been tried since `since_ms`.
+    fn awaits_attempt(&self, uid: &str, since_ms: i64) -> bool {
+        let delayed = self.delayed.get(uid).is_some_and(|delayed| delayed.until_ms != i64::MAX);
+        let info = self.core.pod_by_uid(uid);
+        let gang = info.and_then(gang::key).and_then(|key| self.gangs.get(&key));
+        let is_ready = info.is_some_and(|info| self.ready.contains(&queue_position(info)));
+        delayed || is_ready || gang.is_some_and(|gang| !gang.was_tried_since(since_ms))
     }
 
     /// Holds other nodes if the held ones have not become emptier for `reserve_after_ms`.
     fn move_reservation(&mut self, now_ms: i64) {
         let progress = self.core.reservation_progress();
         if progress > self.reservation_progress {
-            (self.reservation_progress, self.reservation_progress_ms) = (progress, now_ms);
+            self.reservation_progress = progress;
+            self.reservation_progress_ms = now_ms;
         } else if now_ms - self.reservation_progress_ms >= self.settings.reserve_after_ms {
             self.core.reserve_other_nodes();
-            (self.reservation_progress, self.reservation_progress_ms) = (self.core.reservation_progress(), now_ms);
+            self.reservation_progress = self.core.reservation_progress();
+            self.reservation_progress_ms = now_ms;
             self.changed = true;
         }
     }
@@ -116,22 +127,27 @@ impl Planner {
     /// begins after the candidates of the last search. Each entry has one pod, or the pending members of one gang.
     fn long_waiters(&self, now_ms: i64) -> Vec<Vec<PodId>> {
         let has_waited_long = |since: i64| since.saturating_add(self.settings.reserve_after_ms) <= now_ms;
-        let gangs =
-            self.gangs.values().filter(|gang| gang.is_complete() && gang.waits_since_ms.is_some_and(has_waited_long));
-        let gangs = gangs.filter_map(|gang| Some((gang.pending.first()?, gang.pending.iter().collect::<Vec<_>>())));
+        let gangs = self
+            .gangs
+            .values()
+            .filter(|gang| gang.is_complete() && gang.waits_since_ms.is_some_and(has_waited_long))
+            .filter_map(|gang| Some((gang.pending.first()?, gang.pending.iter().collect::<Vec<_>>())));
         let singles = self.waiting.values().filter_map(|waiting| {
             let first = waiting.queue.first()?;
-            has_waited_long(*self.waits_since.get(&first.2)?).then(|| (first, vec![first]))
+            has_waited_long(*self.waits_since.get(&first.uid)?).then(|| (first, vec![first]))
         });
 
         let is_next =
             |position: &QueuePosition| self.reservation_search_cursor.as_ref().is_none_or(|cursor| position > cursor);
-        let mut all: Vec<_> = gangs.chain(singles).filter(|(position, _)| is_next(position)).collect();
-        all.sort_by_key(|(position, _)| *position);
-        let pods = all
+        let mut waiters: Vec<_> = gangs.chain(singles).filter(|(position, _)| is_next(position)).collect();
+        waiters.sort_by_key(|(position, _)| *position);
+
+        waiters
             .into_iter()
             .take(CANDIDATES)
-            .map(|(_, positions)| positions.into_iter().filter_map(|(_, _, uid)| self.core.pod_id(uid)).collect());
-        pods.collect()
+            .map(|(_, positions)| {
+                positions.into_iter().filter_map(|QueuePosition { uid, .. }| self.core.pod_id(uid)).collect()
+            })
+            .collect()
     }
 }

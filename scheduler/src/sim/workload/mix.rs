@@ -9,16 +9,23 @@ use crate::sim::rng::Rng;
 
 /// One job in this many is a service. So more than nine tenths of the jobs are batch jobs.
 const SERVICE_EVERY: f64 = 16.0;
-/// Run time of batch jobs: the median in seconds, and the standard deviation of the logarithm.
-const BATCH_RUN: (f64, f64) = (120.0, 1.3);
-/// Run time of services, in the same form as `BATCH_RUN`.
-const SERVICE_RUN: (f64, f64) = (7_200.0, 1.0);
-/// Longest run time of a batch job and of a service, seconds.
-const LONGEST: (f64, f64) = (4.0 * 3600.0, 24.0 * 3600.0);
-/// Number of units of a batch job: the exponent of its Pareto distribution, and the maximum.
-const BATCH_UNITS: (f64, f64) = (1.1, 300.0);
-/// Number of units of a service, in the same form as `BATCH_UNITS`.
-const SERVICE_UNITS: (f64, f64) = (1.2, 100.0);
+
+/// The distributions of run time and size for one type of job.
+struct JobProfile {
+    median_run_s: f64,
+    /// Standard deviation of the logarithm of the run time.
+    run_sigma: f64,
+    max_run_s: f64,
+    /// Exponent of the Pareto distribution of the number of units.
+    units_alpha: f64,
+    max_units: f64,
+}
+
+const BATCH: JobProfile =
+    JobProfile { median_run_s: 120.0, run_sigma: 1.3, max_run_s: 4.0 * 3600.0, units_alpha: 1.1, max_units: 300.0 };
+const SERVICE: JobProfile =
+    JobProfile { median_run_s: 7_200.0, run_sigma: 1.0, max_run_s: 24.0 * 3600.0, units_alpha: 1.2, max_units: 100.0 };
+
 /// A node has 32 CPUs and 128 GiB.
 const NODE: Amounts = Amounts([32_000, 128 << 10, 0]);
 
@@ -31,10 +38,8 @@ pub fn mix(nodes: u32, jobs: usize, seed: u64) -> Workload {
     for _ in 0..jobs {
         at_s += rng.exponential(1.0);
         let service = rng.unit() < 1.0 / SERVICE_EVERY;
-        let ((median, sigma), longest, (alpha, most)) = match service {
-            true => (SERVICE_RUN, LONGEST.1, SERVICE_UNITS),
-            false => (BATCH_RUN, LONGEST.0, BATCH_UNITS),
-        };
+        let JobProfile { median_run_s, run_sigma, max_run_s, units_alpha, max_units } =
+            if service { SERVICE } else { BATCH };
 
         let cpu = rng.lognormal(if service { 1500.0 } else { 700.0 }, 0.7).clamp(100.0, 8_000.0);
         // A unit has 1 to 8 GiB for each CPU.
@@ -42,9 +47,9 @@ pub fn mix(nodes: u32, jobs: usize, seed: u64) -> Workload {
         all.push(Job {
             service,
             submit_us: (at_s * SECOND_US as f64) as u64,
-            duration_us: (rng.lognormal(median, sigma).clamp(5.0, longest) * SECOND_US as f64) as u64,
+            duration_us: (rng.lognormal(median_run_s, run_sigma).clamp(5.0, max_run_s) * SECOND_US as f64) as u64,
             parts: vec![Amounts([cpu as i64, memory as i64, 0])],
-            count: rng.pareto(alpha, 1.0, most) as u32,
+            count: rng.pareto(units_alpha, 1.0, max_units) as u32,
             min_count: 1,
         });
     }
