@@ -23,9 +23,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
-use crate::answers::AnswerStream;
 use crate::client::{Client, MAX_MESSAGE_BYTES};
 use crate::error::{ClientError, Operation};
+use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 use crate::transport::Transport;
 
@@ -40,12 +40,12 @@ pub(crate) const IMAGES_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// A log that is being read. Dropping it ends the stream.
 #[derive(Debug)]
 pub struct Logs {
-    stream: AnswerStream<LogChunk>,
+    stream: ResponseStream<LogChunk>,
     missed_lines: u64,
 }
 
 impl Logs {
-    pub(crate) fn new(stream: AnswerStream<LogChunk>) -> Logs {
+    pub(crate) fn new(stream: ResponseStream<LogChunk>) -> Logs {
         Logs { stream, missed_lines: 0 }
     }
 
@@ -69,7 +69,7 @@ impl Logs {
 /// The archive of an image that is being read. Dropping it ends the stream.
 #[derive(Debug)]
 pub struct ImageArchive {
-    stream: AnswerStream<ImageChunk>,
+    stream: ResponseStream<ImageChunk>,
 }
 
 impl ImageArchive {
@@ -86,7 +86,7 @@ impl ImageArchive {
 /// A pull of an image by several nodes. Dropping it cancels the pull.
 #[derive(Debug)]
 pub struct ImagePull {
-    stream: AnswerStream<ImagePullNews>,
+    stream: ResponseStream<ImagePullNews>,
 }
 
 impl ImagePull {
@@ -114,7 +114,7 @@ pub enum ExecOutput {
 /// A process in a container. Dropping it closes the process's standard streams.
 #[derive(Debug)]
 pub struct Exec {
-    frames: AnswerStream<ExecFrame>,
+    frames: ResponseStream<ExecFrame>,
     stdin: Option<mpsc::Sender<ExecFrame>>,
     terminal: Option<mpsc::Sender<ExecFrame>>,
     /// Keeps the request stream open for a client that attaches without input. See [`Client::attach`].
@@ -205,7 +205,7 @@ pub enum PortEvent {
 /// Reads from a program in a pod. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct PortReader {
-    frames: AnswerStream<PortFrame>,
+    frames: ResponseStream<PortFrame>,
 }
 
 impl PortReader {
@@ -248,7 +248,7 @@ impl PortWriter {
 /// A copy of files out of a container or into it. Dropping it cancels the copy.
 #[derive(Debug)]
 pub struct Copy {
-    frames: AnswerStream<CopyFrame>,
+    frames: ResponseStream<CopyFrame>,
     sender: Option<mpsc::Sender<CopyFrame>>,
 }
 
@@ -301,7 +301,7 @@ impl Client {
         operation: Operation,
         first: F,
         begin: impl Fn(PodAccessClient<Transport>, ReceiverStream<F>) -> Fut,
-    ) -> Result<(AnswerStream<A>, mpsc::Sender<F>), ClientError>
+    ) -> Result<(ResponseStream<A>, mpsc::Sender<F>), ClientError>
     where
         F: Clone,
         Fut: Future<Output = Result<Response<Streaming<A>>, Status>>,
@@ -314,7 +314,7 @@ impl Client {
             async move { Ok(begun.await?.map(|frames| (frames, sender))) }
         };
         let (stream, sender) = self.call(operation.clone(), Retry::NeverSent, call).await?;
-        Ok((AnswerStream { stream, operation }, sender))
+        Ok((ResponseStream { stream, operation }, sender))
     }
 
     /// Copies files out of a running container or into it.
@@ -353,7 +353,7 @@ impl Client {
         let operation = Operation::new("read the logs of", format!("Pod {}/{}", request.namespace, request.pod));
         let call = |channel| async { PodAccessClient::new(channel).logs(request.clone()).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
-        Ok(Logs::new(AnswerStream { stream, operation }))
+        Ok(Logs::new(ResponseStream { stream, operation }))
     }
 
     /// Starts a process in a container. With `start.stdin` its input comes from [`Exec::take_stdin`].
@@ -407,7 +407,7 @@ impl Client {
         let mut failed = Some(failed);
         let message = |message| ImageLoadRequest { message: Some(message) };
         let first = message(image_load_request::Message::Start(start));
-        let pieces = data.flat_map(move |piece| match piece {
+        let chunks = data.flat_map(move |chunk| match chunk {
             Ok(data) => stream::once(ready(message(image_load_request::Message::Data(data)))).left_stream(),
             Err(error) => {
                 if let Some(failed) = failed.take() {
@@ -422,15 +422,15 @@ impl Client {
         // A tonic server cannot distinguish a cancelled request from a complete one. Only this message says that the
         // file is complete.
         let last = message(image_load_request::Message::Complete(true));
-        let pieces = stream::once(ready(first)).chain(pieces).chain(stream::once(ready(last)));
+        let chunks = stream::once(ready(first)).chain(chunks).chain(stream::once(ready(last)));
         let mut api = images_client(self.channel());
-        let call = api.load(pieces);
+        let call = api.load(chunks);
         tokio::select! {
             // Cancel safe: a oneshot keeps its value. If the file was read to its end, the channel closes without a
             // value, and only the other arm remains.
             Ok(source) = failure => Err(ClientError::Input { operation, source: Arc::new(source) }),
             // If the other arm wins, dropping this call resets the stream, and the server discards the data.
-            answer = call => answer.map(Response::into_inner).map_err(|status| self.failure(operation, status)),
+            response = call => response.map(Response::into_inner).map_err(|status| self.failure(operation, status)),
         }
     }
 
@@ -494,7 +494,7 @@ impl Client {
         let request = ImageSaveRequest { nodes, image, images };
         let call = |channel| async { images_client(channel).save(request.clone()).await };
         let stream = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::Always, call).await?;
-        Ok(ImageArchive { stream: AnswerStream { stream, operation } })
+        Ok(ImageArchive { stream: ResponseStream { stream, operation } })
     }
 
     /// Makes nodes pull an image from its registry. If `request.nodes` is empty, every ready node pulls it.
@@ -505,7 +505,7 @@ impl Client {
         let operation = Operation::new("pull", format!("image {}", request.image));
         let call = |channel| async { images_client(channel).pull(request.clone()).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
-        Ok(ImagePull { stream: AnswerStream { stream, operation } })
+        Ok(ImagePull { stream: ResponseStream { stream, operation } })
     }
 }
 

@@ -185,7 +185,7 @@ impl<K> Cache<K> {
     /// All objects, in no order.
     #[must_use]
     pub fn list(&self) -> Vec<Arc<K>> {
-        self.read(|table| table.objects.values().filter_map(Kept::copy).collect())
+        self.read(|table| table.objects.values().filter_map(CacheEntry::copy).collect())
     }
 
     /// Number of objects.
@@ -246,9 +246,9 @@ impl<K> Deltas<K> {
 /// The objects by key.
 #[derive(Debug)]
 struct Table<K> {
-    objects: HashMap<String, Kept<K>>,
+    objects: HashMap<String, CacheEntry<K>>,
     revision: i64,
-    /// Whether the objects are [`Kept::Copy`]. Otherwise they are [`Kept::Version`].
+    /// Whether the objects are [`CacheEntry::Full`]. Otherwise they are [`CacheEntry::Version`].
     keeps_copies: bool,
 }
 
@@ -260,8 +260,8 @@ impl<K> Default for Table<K> {
 
 /// The part of an object that the table keeps.
 #[derive(Debug)]
-enum Kept<K> {
-    Copy(Arc<K>),
+enum CacheEntry<K> {
+    Full(Arc<K>),
     /// Enough to find out, after a new list, whether the object has changed.
     Version {
         uid: Box<str>,
@@ -269,20 +269,20 @@ enum Kept<K> {
     },
 }
 
-impl<K> Kept<K> {
+impl<K> CacheEntry<K> {
     fn copy(&self) -> Option<Arc<K>> {
         match self {
-            Kept::Copy(object) => Some(Arc::clone(object)),
-            Kept::Version { .. } => None,
+            CacheEntry::Full(object) => Some(Arc::clone(object)),
+            CacheEntry::Version { .. } => None,
         }
     }
 }
 
-impl<K: Resource> Kept<K> {
+impl<K: Resource> CacheEntry<K> {
     fn is_state_of(&self, object: &K) -> bool {
         let (uid, revision) = match self {
-            Kept::Copy(kept) => (kept.uid(), kept.revision()),
-            Kept::Version { uid, revision } => (&**uid, *revision),
+            CacheEntry::Full(entry) => (entry.uid(), entry.revision()),
+            CacheEntry::Version { uid, revision } => (&**uid, *revision),
         };
         uid == object.uid() && revision == object.revision() && revision != 0
     }
@@ -290,8 +290,8 @@ impl<K: Resource> Kept<K> {
     /// The object with all fields that are known of it.
     fn into_object(self, key: &str) -> Arc<K> {
         match self {
-            Kept::Copy(object) => object,
-            Kept::Version { uid, revision } => {
+            CacheEntry::Full(object) => object,
+            CacheEntry::Version { uid, revision } => {
                 let (namespace, name) = key.split_once('/').unwrap_or(("", key));
 
                 let mut object = K::default();
@@ -334,22 +334,22 @@ impl<K: Resource> Table<K> {
     fn upsert(&mut self, object: K) -> Vec<Delta<K>> {
         let new = Arc::new(object);
         let key = new.key();
-        let kept = self.part_to_keep(&new);
+        let entry = self.entry_for(&new);
         let old = match self.objects.get_mut(&key) {
-            Some(old) => Some(std::mem::replace(old, kept).into_object(&key)),
+            Some(old) => Some(std::mem::replace(old, entry).into_object(&key)),
             None => {
-                self.objects.insert(key, kept);
+                self.objects.insert(key, entry);
                 None
             }
         };
         compare(old, new)
     }
 
-    fn part_to_keep(&self, object: &Arc<K>) -> Kept<K> {
+    fn entry_for(&self, object: &Arc<K>) -> CacheEntry<K> {
         if self.keeps_copies {
-            Kept::Copy(Arc::clone(object))
+            CacheEntry::Full(Arc::clone(object))
         } else {
-            Kept::Version { uid: object.uid().into(), revision: object.revision() }
+            CacheEntry::Version { uid: object.uid().into(), revision: object.revision() }
         }
     }
 
@@ -357,7 +357,7 @@ impl<K: Resource> Table<K> {
     /// have reported as changes.
     fn reset(&mut self, items: Vec<K>, revision: i64) -> Vec<Delta<K>> {
         let mut objects = HashMap::with_capacity(items.len());
-        let mut gone = Vec::new();
+        let mut deleted = Vec::new();
         let mut changes = Vec::new();
         for item in items {
             let key = item.key();
@@ -367,10 +367,10 @@ impl<K: Resource> Table<K> {
                 }
                 old => {
                     let new = Arc::new(item);
-                    objects.insert(key.clone(), self.part_to_keep(&new));
+                    objects.insert(key.clone(), self.entry_for(&new));
                     for change in compare(old.map(|old| old.into_object(&key)), new) {
                         match change {
-                            Delta::Deleted(old) => gone.push((key.clone(), old)),
+                            Delta::Deleted(old) => deleted.push((key.clone(), old)),
                             change => changes.push(change),
                         }
                     }
@@ -379,13 +379,13 @@ impl<K: Resource> Table<K> {
         }
 
         let missing = std::mem::replace(&mut self.objects, objects);
-        gone.extend(missing.into_iter().map(|(key, kept)| (key.clone(), kept.into_object(&key))));
+        deleted.extend(missing.into_iter().map(|(key, entry)| (key.clone(), entry.into_object(&key))));
         self.revision = revision;
-        gone.sort_unstable_by(|(left_key, _), (right_key, _)| left_key.cmp(right_key));
+        deleted.sort_unstable_by(|(left_key, _), (right_key, _)| left_key.cmp(right_key));
 
         // Deletions come first. A subscriber that adds up the resources of pods must release those of deleted pods
         // before it counts new pods.
-        let deletions = gone.into_iter().map(|(_, object)| Delta::Deleted(object));
+        let deletions = deleted.into_iter().map(|(_, object)| Delta::Deleted(object));
         deletions.chain(changes).chain([Delta::Synced { revision }]).collect()
     }
 }

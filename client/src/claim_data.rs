@@ -11,10 +11,10 @@ use minipod_proto::v1::{
     VerifiedBackups, VerifyBackupsRequest, destination_usage, measured_claims,
 };
 
-use crate::answers::AnswerStream;
 use crate::calls::subject;
 use crate::client::{Client, MAX_MESSAGE_BYTES};
 use crate::error::{ClientError, Operation};
+use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 use crate::transport::Transport;
 
@@ -25,13 +25,13 @@ const READ_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time limit for a deletion. It may rewrite files in the repositories of all namespaces.
 const DELETE_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Time limit for a check or a prune. Either may read terabytes at a limited rate.
-const CARE_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
+const MAINTENANCE_TIMEOUT: Duration = Duration::from_secs(7 * 86_400);
 
 fn api(channel: Transport) -> ClaimDataClient<Transport> {
     ClaimDataClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-fn care_api(channel: Transport) -> BackupCareClient<Transport> {
+fn maintenance_api(channel: Transport) -> BackupCareClient<Transport> {
     BackupCareClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
@@ -88,7 +88,7 @@ impl Client {
         let operation = Operation::new("read", backup_subject(backup));
         let stream = self.call_for(READ_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         let mut objects = Vec::new();
-        AnswerStream { stream, operation }.read_all(READ_TIMEOUT, |object| objects.push(object)).await?;
+        ResponseStream { stream, operation }.read_all(READ_TIMEOUT, |object| objects.push(object)).await?;
         Ok(objects)
     }
 
@@ -118,7 +118,7 @@ impl Client {
     /// The errors that every call has.
     pub async fn backup_destinations(&self, namespace: &str) -> Result<Vec<String>, ClientError> {
         let request = &BackupName { namespace: namespace.to_owned(), ..BackupName::default() };
-        let call = |channel| async move { care_api(channel).destinations(request.clone()).await };
+        let call = |channel| async move { maintenance_api(channel).destinations(request.clone()).await };
         Ok(self.call(Operation::new("list", "the destinations of backups"), Retry::Always, call).await?.names)
     }
 
@@ -130,7 +130,7 @@ impl Client {
         &self,
         repository: &BackupName,
     ) -> Result<Vec<destination_usage::Repository>, ClientError> {
-        let call = |channel| async move { care_api(channel).usage(repository.clone()).await };
+        let call = |channel| async move { maintenance_api(channel).usage(repository.clone()).await };
         let operation = Operation::new("measure", backup_subject(repository));
         Ok(self.call_for(READ_TIMEOUT, operation, Retry::Always, call).await?.repositories)
     }
@@ -141,8 +141,9 @@ impl Client {
     /// As [`Client::list_backups`]. Damage is no error: the result has it.
     pub async fn verify_backups(&self, repository: &BackupName, percent: u32) -> Result<VerifiedBackups, ClientError> {
         let request = &VerifyBackupsRequest { repository: Some(repository.clone()), percent };
-        let call = |channel| async move { care_api(channel).verify(request.clone()).await };
-        self.call_for(CARE_TIMEOUT, Operation::new("verify", backup_subject(repository)), Retry::NeverSent, call).await
+        let call = |channel| async move { maintenance_api(channel).verify(request.clone()).await };
+        self.call_for(MAINTENANCE_TIMEOUT, Operation::new("verify", backup_subject(repository)), Retry::NeverSent, call)
+            .await
     }
 
     /// Frees the space in one repository that no backup needs.
@@ -150,7 +151,8 @@ impl Client {
     /// # Errors
     /// As [`Client::list_backups`].
     pub async fn prune_backups(&self, repository: &BackupName) -> Result<PrunedRepository, ClientError> {
-        let call = |channel| async move { care_api(channel).prune(repository.clone()).await };
-        self.call_for(CARE_TIMEOUT, Operation::new("prune", backup_subject(repository)), Retry::NeverSent, call).await
+        let call = |channel| async move { maintenance_api(channel).prune(repository.clone()).await };
+        self.call_for(MAINTENANCE_TIMEOUT, Operation::new("prune", backup_subject(repository)), Retry::NeverSent, call)
+            .await
     }
 }

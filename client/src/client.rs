@@ -13,16 +13,16 @@ use minipod_proto::v1::objects_client::ObjectsClient;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Response, Status};
 
-use crate::error::{ClientError, Operation, connection_broke, never_sent, reason, speaks_otherwise};
+use crate::error::{ClientError, Operation, connection_broke, is_protocol_mismatch, never_sent, reason};
 use crate::options::Options;
-use crate::servers::{Next, Retry, Servers, Tries};
+use crate::servers::{Retry, RetryState, RetryStep, Servers};
 use crate::transport::{Transport, transport};
 
 /// Maximum size of a message that the client accepts, in bytes. In practice even a page of very large objects is much
 /// smaller.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// A server that has answered within this time counts as working, so the client does not test it before a request.
-const RECENT_ANSWER: Duration = Duration::from_secs(4);
+const RECENT_RESPONSE: Duration = Duration::from_secs(4);
 /// Time limit for the answer to a probe: a small request that shows whether the server works.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Initial delay before the client tries all servers again.
@@ -52,7 +52,7 @@ struct Server {
     /// Replaces `channel` when a server with an `http://` address has asked for TLS.
     secure: OnceLock<Transport>,
     /// Time of the server's last answer; `None` before the first one.
-    last_answer: Mutex<Option<Instant>>,
+    last_response: Mutex<Option<Instant>>,
 }
 
 impl Server {
@@ -60,7 +60,7 @@ impl Server {
         self.secure.get().unwrap_or(&self.channel).clone()
     }
 
-    fn is_plain(&self) -> bool {
+    fn is_plaintext(&self) -> bool {
         self.secure.get().is_none() && self.address.starts_with("http://")
     }
 
@@ -70,13 +70,13 @@ impl Server {
         Ok(())
     }
 
-    fn record_answer(&self) {
-        *self.last_answer.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    fn record_response(&self) {
+        *self.last_response.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
     }
 
-    fn answered_lately(&self) -> bool {
-        let last_answer = *self.last_answer.lock().unwrap_or_else(PoisonError::into_inner);
-        last_answer.is_some_and(|time| time.elapsed() < RECENT_ANSWER)
+    fn responded_recently(&self) -> bool {
+        let last_response = *self.last_response.lock().unwrap_or_else(PoisonError::into_inner);
+        last_response.is_some_and(|time| time.elapsed() < RECENT_RESPONSE)
     }
 }
 
@@ -117,7 +117,7 @@ impl Client {
             let address = server.address.clone();
             let channel = server.channel.clone();
             let secure = server.secure.clone();
-            Client::of(vec![Server { address, channel, secure, last_answer: Mutex::default() }], &self.shared.options)
+            Client::of(vec![Server { address, channel, secure, last_response: Mutex::default() }], &self.shared.options)
         })
     }
 
@@ -176,24 +176,24 @@ impl Client {
         Fut: Future<Output = Result<Response<A>, Status>>,
     {
         let shared = &self.shared;
-        let mut tries = Tries::new(shared.servers.len(), retry);
+        let mut tries = RetryState::new(shared.servers.len(), retry);
         let begun = Instant::now();
-        let mut pauses = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         self.choose().await;
 
         loop {
             let index = shared.current.load(Ordering::Relaxed) % shared.servers.len();
-            let was_plain = shared.servers[index].is_plain();
-            let answer = tokio::time::timeout(timeout, call(shared.servers[index].channel())).await;
-            let status = match answer {
-                Ok(Ok(answer)) => {
-                    shared.servers[index].record_answer();
-                    self.handle_warnings(answer.metadata());
-                    return Ok(answer.into_inner());
+            let was_plaintext = shared.servers[index].is_plaintext();
+            let response = tokio::time::timeout(timeout, call(shared.servers[index].channel())).await;
+            let status = match response {
+                Ok(Ok(response)) => {
+                    shared.servers[index].record_response();
+                    self.handle_warnings(response.metadata());
+                    return Ok(response.into_inner());
                 }
                 // The server demands TLS and has not carried out the request. So the client may repeat even a write,
                 // with TLS.
-                Ok(Err(status)) if was_plain && status.metadata().contains_key(USE_TLS) => {
+                Ok(Err(status)) if was_plaintext && status.metadata().contains_key(USE_TLS) => {
                     shared.servers[index].change_to_tls(&shared.options)?;
                     continue;
                 }
@@ -204,15 +204,15 @@ impl Client {
                 }
             };
             if !is_unavailable(&status) {
-                shared.servers[index].record_answer();
+                shared.servers[index].record_response();
                 return Err(self.failure(operation, status));
             }
 
             self.fail_over(index);
             match tries.failed(!never_sent(&status), begun.elapsed()) {
-                Next::Elsewhere => {}
-                Next::Pause => tokio::time::sleep(pauses.next_wait()).await,
-                Next::GiveUp => return Err(self.failure(operation, status)),
+                RetryStep::NextServer => {}
+                RetryStep::BackOff => tokio::time::sleep(backoff.next_wait()).await,
+                RetryStep::GiveUp => return Err(self.failure(operation, status)),
             }
         }
     }
@@ -224,7 +224,7 @@ impl Client {
         let servers = &self.shared.servers;
         for _ in 1..servers.len() {
             let index = self.shared.current.load(Ordering::Relaxed) % servers.len();
-            if servers[index].answered_lately() {
+            if servers[index].responded_recently() {
                 return;
             }
 
@@ -239,7 +239,7 @@ impl Client {
                 Ok(Err(status)) if is_unavailable(&status) => self.fail_over(index),
                 Err(_) => self.fail_over(index),
                 // Any answer shows that the server works, even an error.
-                Ok(_) => return servers[index].record_answer(),
+                Ok(_) => return servers[index].record_response(),
             }
         }
     }
@@ -250,7 +250,7 @@ impl Client {
         self.choose().await;
         let servers = &self.shared.servers;
         let server = &servers[self.shared.current.load(Ordering::Relaxed) % servers.len()];
-        if server.is_plain() && (servers.len() > 1 || !server.answered_lately()) {
+        if server.is_plaintext() && (servers.len() > 1 || !server.responded_recently()) {
             // Any ordinary call switches to TLS if the server demands it. An error is ignored here, because the
             // caller's own request will report it.
             let _ = tokio::time::timeout(PROBE_TIMEOUT, self.who_am_i()).await;
@@ -273,7 +273,7 @@ impl Client {
         if never_sent(&status) {
             return ClientError::Unreachable { operation, servers: self.servers(), reason: reason(&status) };
         }
-        if speaks_otherwise(&status) {
+        if is_protocol_mismatch(&status) {
             let reason = "something else listens there, which speaks no HTTP/2".to_owned();
             return ClientError::Unreachable { operation, servers: self.servers(), reason };
         }
@@ -302,6 +302,6 @@ fn server(address: &str, options: &Options) -> Result<Server, ClientError> {
         address: address.to_owned(),
         channel: transport(address, options)?,
         secure: OnceLock::new(),
-        last_answer: Mutex::default(),
+        last_response: Mutex::default(),
     })
 }

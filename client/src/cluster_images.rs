@@ -19,9 +19,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::access::{IMAGES_TIMEOUT, SEND_QUEUE_FRAMES};
-use crate::answers::AnswerStream;
 use crate::client::{Client, MAX_MESSAGE_BYTES};
 use crate::error::{ClientError, Operation};
+use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 
 /// Time limit for the restore of one image, which may have gigabytes at the end of a slow line.
@@ -32,7 +32,7 @@ const RESTORE_TIMEOUT: Duration = Duration::from_secs(86_400);
 pub struct ClusterImageLoad {
     /// The digests of the blobs that the cluster lacks.
     pub wanted: Vec<String>,
-    news: AnswerStream<ClusterImageLoadNews>,
+    news: ResponseStream<ClusterImageLoadNews>,
     requests: mpsc::Sender<ClusterImageLoadRequest>,
 }
 
@@ -53,7 +53,7 @@ impl Client {
         };
         let begun = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::NeverSent, call).await;
         let (stream, requests) = begun.map_err(ClientError::or_unknown_call)?;
-        let mut news = AnswerStream { stream, operation };
+        let mut news = ResponseStream { stream, operation };
         match news.next().await?.and_then(|message| message.news) {
             Some(News::Wanted(wanted)) => Ok(ClusterImageLoad { wanted: wanted.digests, news, requests }),
             _ => Err(ended_early(news.operation)),
@@ -70,7 +70,7 @@ impl Client {
         let call = |channel| async move { ImageRecoveryClient::new(channel).restore_images(request.clone()).await };
         let operation = Operation::new("restore", format!("the loaded images from destination {destination}"));
         let stream = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::Always, call).await?;
-        AnswerStream { stream, operation }.read_all(RESTORE_TIMEOUT, take).await
+        ResponseStream { stream, operation }.read_all(RESTORE_TIMEOUT, take).await
     }
 }
 
@@ -86,8 +86,8 @@ impl ClusterImageLoad {
     ) -> Result<ClusterImageLoadSummary, ClientError> {
         let ClusterImageLoad { mut news, requests, .. } = self;
         let send = async {
-            while let Some(piece) = data.next().await {
-                let message = Some(Message::Data(piece?));
+            while let Some(chunk) = data.next().await {
+                let message = Some(Message::Data(chunk?));
                 if requests.send(ClusterImageLoadRequest { message }).await.is_err() {
                     // The server has ended the call, and its answer has the reason.
                     break;
@@ -95,14 +95,14 @@ impl ClusterImageLoad {
             }
             io::Result::Ok(())
         };
-        let answer = tokio::select! {
+        let response = tokio::select! {
             // The arm that loses is not continued. After a complete `send`, only the answer remains.
             Err(source) = send => {
                 return Err(ClientError::Input { operation: news.operation, source: Arc::new(source) });
             }
-            answer = news.next() => answer?,
+            response = news.next() => response?,
         };
-        match answer.and_then(|message| message.news) {
+        match response.and_then(|message| message.news) {
             Some(News::Summary(summary)) => Ok(summary),
             _ => Err(ended_early(news.operation)),
         }

@@ -31,9 +31,9 @@ const INITIAL_JOIN_BACKOFF: Duration = Duration::from_millis(500);
 /// Upper limit of that delay.
 const MAX_JOIN_BACKOFF: Duration = Duration::from_secs(30);
 /// Pause after a failed renewal of a valid certificate. Renewal begins ten days or more before the certificate expires.
-const RENEW_RETRY_PAUSE: Duration = Duration::from_secs(600);
+const RENEW_RETRY_DELAY: Duration = Duration::from_secs(600);
 /// Pause after a renewal whose certificate is due at once, because this clock and the API server's differ widely.
-const RENEW_AGAIN_PAUSE: Duration = Duration::from_secs(60);
+const RENEW_AGAIN_DELAY: Duration = Duration::from_secs(60);
 /// How often a daemon compares the time of its renewal with the wall clock. One long sleep would miss a step of that
 /// clock, and the time in which the machine is suspended.
 const CHECK_CLOCK_EVERY: Duration = Duration::from_secs(5);
@@ -118,9 +118,9 @@ impl DaemonLogin {
     /// # Errors
     /// As [`DaemonLogin::open`].
     pub async fn join_as(path: &Path, token: &JoinToken, name: &str, joining: JoiningMachine) -> Result<(), JoinError> {
-        let (key, answer) = request_certificate(path, token, name, false, joining).await?;
-        let JoinResponse { certificate, authority, .. } = answer.response;
-        let servers = urls_like(&token.servers, &answer.server);
+        let (key, reply) = request_certificate(path, token, name, false, joining).await?;
+        let JoinResponse { certificate, authority, .. } = reply.response;
+        let servers = urls_like(&token.servers, &reply.server);
         write(
             path,
             &Kubeconfig::new(&servers, &authority, "daemon", &KeyAndCertificate { certificate, key }).to_yaml(),
@@ -142,13 +142,15 @@ impl DaemonLogin {
             return;
         };
 
-        let mut last: Option<Attempt> = None;
+        let mut last: Option<RenewalAttempt> = None;
         loop {
             let now = minipod_clock::now();
             if !certificate.is_due(now) {
                 last = None;
                 wait_until_due(&certificate, minipod_clock::now, CHECK_CLOCK_EVERY).await;
-            } else if last.as_ref().is_some_and(|last| last.ended.elapsed() < last.pause(certificate.is_valid_at(now)))
+            } else if last
+                .as_ref()
+                .is_some_and(|last| last.ended.elapsed() < last.retry_delay(certificate.is_valid_at(now)))
             {
                 tokio::time::sleep(CHECK_CLOCK_EVERY).await;
             } else {
@@ -158,7 +160,7 @@ impl DaemonLogin {
                     Some(_) if last.as_ref().is_some_and(|last| last.error == error) => {}
                     Some(error) => tracing::warn!(%error, "the daemon's certificate is not renewed yet"),
                 }
-                last = Some(Attempt { ended: Instant::now(), error });
+                last = Some(RenewalAttempt { ended: Instant::now(), error });
             }
             certificate = self.load().unwrap_or(certificate);
         }
@@ -182,8 +184,8 @@ impl DaemonLogin {
             for server in self.servers.iter().chain(more_servers) {
                 let mut api = IdentitiesClient::new(self.credentials.channel(server, with_timeouts)?);
                 match api.renew(RenewRequest { signing_request: signing_request.clone() }).await {
-                    Ok(answer) => {
-                        let JoinResponse { certificate, authority, .. } = answer.into_inner();
+                    Ok(reply) => {
+                        let JoinResponse { certificate, authority, .. } = reply.into_inner();
                         let own = KeyAndCertificate { certificate, key };
                         write(&self.path, &Kubeconfig::new(&self.servers, &authority, "daemon", &own).to_yaml())?;
                         return Ok(self.credentials.own.as_ref().map_or(Ok(()), |live| live.replace(&own))?);
@@ -197,17 +199,17 @@ impl DaemonLogin {
 }
 
 /// An attempt to renew a certificate.
-struct Attempt {
+struct RenewalAttempt {
     ended: Instant,
     error: Option<String>,
 }
 
-impl Attempt {
+impl RenewalAttempt {
     /// The time until the next attempt, if the certificate is still due.
-    fn pause(&self, is_valid: bool) -> Duration {
+    fn retry_delay(&self, is_valid: bool) -> Duration {
         match self.error {
-            None => RENEW_AGAIN_PAUSE,
-            Some(_) if is_valid => RENEW_RETRY_PAUSE,
+            None => RENEW_AGAIN_DELAY,
+            Some(_) if is_valid => RENEW_RETRY_DELAY,
             Some(_) => CHECK_CLOCK_EVERY,
         }
     }
@@ -255,9 +257,9 @@ pub async fn cluster_keys_as(
     wants_member: bool,
     joining: JoiningMachine,
 ) -> Result<(SharedFilesResponse, Vec<String>), JoinError> {
-    let answer = request_certificate(&dir.join("join"), token, "", wants_member, joining).await?.1.response;
+    let reply = request_certificate(&dir.join("join"), token, "", wants_member, joining).await?.1.response;
     let other = "the token is not for an API server; make one: minictl token create --for=apiserver";
-    Ok((answer.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))?, answer.store_peers))
+    Ok((reply.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))?, reply.store_peers))
 }
 
 /// Asks the cluster what a token is for, without using the token up. The answer has `daemon`, `no_member_reason` and
@@ -300,8 +302,9 @@ pub fn saved_machine_id(login: &Path) -> Option<String> {
 async fn dry_run(token: &JoinToken, request: JoinRequest) -> Result<JoinResponse, JoinError> {
     let request =
         JoinRequest { token: token.bootstrap.to_string(), dry_run: true, knows_machine_tokens: true, ..request };
-    let answer = ask_each(token, &request).await?.map_err(|problems| JoinError::Unreachable(problems.join("; ")))?;
-    Ok(answer.response)
+    let reply =
+        try_each_server(token, &request).await?.map_err(|problems| JoinError::Unreachable(problems.join("; ")))?;
+    Ok(reply.response)
 }
 
 /// The URLs of a token's `servers`, without the IP addresses of another family than `answering`. A token names a server
@@ -313,7 +316,7 @@ fn urls_like(servers: &[String], answering: &str) -> Vec<String> {
 }
 
 /// The answer of one API server of a token.
-struct JoinAnswer {
+struct JoinReply {
     /// The server, `HOST:PORT`.
     server: String,
     response: JoinResponse,
@@ -327,7 +330,7 @@ async fn request_certificate(
     name: &str,
     wants_member: bool,
     joining: JoiningMachine,
-) -> Result<(String, JoinAnswer), JoinError> {
+) -> Result<(String, JoinReply), JoinError> {
     let name = name.to_owned();
     let machine = machine_id(path)?;
     let (key, signing_request) = signing_request()?;
@@ -341,22 +344,22 @@ async fn request_certificate(
         ..JoinRequest::default()
     };
 
-    let mut pauses = Backoff::new(INITIAL_JOIN_BACKOFF, MAX_JOIN_BACKOFF);
+    let mut backoff = Backoff::new(INITIAL_JOIN_BACKOFF, MAX_JOIN_BACKOFF);
     loop {
-        match ask_each(token, &request).await? {
-            Ok(answer) => return Ok((key, answer)),
+        match try_each_server(token, &request).await? {
+            Ok(reply) => return Ok((key, reply)),
             Err(problems) => tracing::warn!(why = problems.join("; "), "the cluster cannot be joined yet"),
         }
-        tokio::time::sleep(pauses.next_wait()).await;
+        tokio::time::sleep(backoff.next_wait()).await;
     }
 }
 
 /// Sends a request to one API server of the token after the other, until one answers. The outer error is permanent. The
 /// inner error means that a later attempt may succeed; it has the problem of each server.
-fn ask_each<'a>(
+fn try_each_server<'a>(
     token: &'a JoinToken,
     request: &'a JoinRequest,
-) -> BoxFuture<'a, Result<Result<JoinAnswer, Vec<String>>, JoinError>> {
+) -> BoxFuture<'a, Result<Result<JoinReply, Vec<String>>, JoinError>> {
     Box::pin(async move {
         let credentials = Credentials::none(Trust::Fingerprint(token.authority));
         let mut problems = Vec::new();
@@ -364,7 +367,7 @@ fn ask_each<'a>(
             let url = format!("https://{server}");
             let channel: Channel = credentials.channel(&url, with_timeouts)?;
             match IdentitiesClient::new(channel).join(request.clone()).await {
-                Ok(answer) => return Ok(Ok(JoinAnswer { server: server.clone(), response: answer.into_inner() })),
+                Ok(reply) => return Ok(Ok(JoinReply { server: server.clone(), response: reply.into_inner() })),
                 Err(status) if is_transient(&status) => {
                     problems.push(format!("{url}: {}", crate::error::reason(&status)))
                 }

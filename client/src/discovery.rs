@@ -8,8 +8,8 @@ impl Client {
     /// # Errors
     /// When no server can be reached, or the server does not tell its version.
     pub async fn kubernetes_version(&self) -> Result<String, ClientError> {
-        let answer = self.http(Operation::new("ask for", "the version"), &HttpRequest::get("/version")).await?;
-        Ok(answer["gitVersion"].as_str().unwrap_or_default().to_owned())
+        let response = self.http(Operation::new("ask for", "the version"), &HttpRequest::get("/version")).await?;
+        Ok(response["gitVersion"].as_str().unwrap_or_default().to_owned())
     }
 
     /// The `https://` addresses of all API servers of the cluster. A server of version 0.1.1 names none.
@@ -17,8 +17,8 @@ impl Client {
     /// # Errors
     /// The errors that every call has.
     pub async fn cluster_servers(&self) -> Result<Vec<String>, ClientError> {
-        let answer = self.http(Operation::new("list", "the API servers"), &HttpRequest::get("/api")).await?;
-        let entries = answer["serverAddressByClientCIDRs"].as_array().into_iter().flatten();
+        let response = self.http(Operation::new("list", "the API servers"), &HttpRequest::get("/api")).await?;
+        let entries = response["serverAddressByClientCIDRs"].as_array().into_iter().flatten();
         Ok(entries.filter_map(|entry| Some(format!("https://{}", entry["serverAddress"].as_str()?))).collect())
     }
 }

@@ -306,7 +306,7 @@ pub(crate) fn never_sent(status: &Status) -> bool {
 
 /// Whether the other side does not speak HTTP/2, but HTTP/1, ssh or the like. Its first bytes, read as the head of an
 /// HTTP/2 frame, announce a frame that is far too long.
-pub(crate) fn speaks_otherwise(status: &Status) -> bool {
+pub(crate) fn is_protocol_mismatch(status: &Status) -> bool {
     sources(status).any(|error| error.to_string().contains("frame with invalid size"))
 }
 
@@ -346,8 +346,8 @@ mod tests {
     #[test]
     fn who_speaks_something_else_is_no_api_server() {
         let of = |cause: &str| Status::from_error(std::io::Error::other(cause.to_owned()).into());
-        assert!(speaks_otherwise(&of("connection error detected: frame with invalid size")));
-        assert!(!speaks_otherwise(&of("connection reset by peer")));
-        assert!(!speaks_otherwise(&Status::internal("frame with invalid size")));
+        assert!(is_protocol_mismatch(&of("connection error detected: frame with invalid size")));
+        assert!(!is_protocol_mismatch(&of("connection reset by peer")));
+        assert!(!is_protocol_mismatch(&Status::internal("frame with invalid size")));
     }
 }

@@ -61,17 +61,17 @@ async fn send(mut channel: Transport, request: &HttpRequest) -> Result<Response<
         return Err(status(head.status.as_u16(), &json));
     }
 
-    let mut answer = Response::new(json);
+    let mut reply = Response::new(json);
     for warning in head.headers.get_all(http::header::WARNING) {
         let quoted = warning.to_str().ok().and_then(|text| text.strip_prefix("299 - "));
         if let Some(Ok(text)) =
             quoted.and_then(|quoted| serde_json::from_str::<String>(quoted).ok()).map(|text| text.parse())
         {
-            answer.metadata_mut().append(WARNING, text);
+            reply.metadata_mut().append(WARNING, text);
         }
     }
 
-    Ok(answer)
+    Ok(reply)
 }
 
 /// Converts an HTTP status code and Kubernetes' `Status` object to a gRPC error.

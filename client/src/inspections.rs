@@ -9,9 +9,9 @@ use minipod_proto::v1::{
     InspectMembersRequest, InspectNodeRequest, InspectStoreRequest, MembersInspection, NodeInspection, StorePiece,
 };
 
-use crate::answers::AnswerStream;
 use crate::client::{Client, MAX_MESSAGE_BYTES};
 use crate::error::{ClientError, Operation};
+use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 use crate::transport::Transport;
 
@@ -32,7 +32,7 @@ impl Client {
         let operation = Operation::new("inspect", "the store");
         let call = |channel| async move { api(channel).store(InspectStoreRequest {}).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
-        AnswerStream { stream, operation }.read_all(TIMEOUT, take).await
+        ResponseStream { stream, operation }.read_all(TIMEOUT, take).await
     }
 
     /// Reads the status of the store's members, and the hash of each member's content up to `revision`.

@@ -20,14 +20,14 @@
 #![forbid(unsafe_code)]
 
 mod access;
-mod alarms;
-mod answers;
+mod alerts;
 pub mod cache;
 mod calls;
 mod claim_data;
 mod client;
 mod cluster_images;
 mod cluster_keys;
+mod credentials;
 pub mod daemon;
 mod discovery;
 mod encryption;
@@ -38,12 +38,12 @@ mod gateway;
 mod http;
 mod identities;
 mod inspections;
-mod kept_logs;
-mod login;
 mod options;
 mod problems;
 pub mod queue;
 pub mod reflector;
+mod response_stream;
+mod retained_logs;
 mod servers;
 mod store;
 #[cfg(test)]
@@ -59,11 +59,11 @@ pub use access::{
 pub use calls::{Created, DeleteOptions, EvictOptions, List, Objects, Query};
 pub use client::Client;
 pub use cluster_images::ClusterImageLoad;
-pub use error::{ClientError, Operation};
-pub use http::HttpRequest;
-pub use login::{
+pub use credentials::{
     KUBECONFIG_VARIABLE, LOCAL_ADMIN, config_path, find as find_login, find_context, local_server, local_servers,
 };
+pub use error::{ClientError, Operation};
+pub use http::HttpRequest;
 pub use minipod_identity::credentials::Credentials;
 pub use minipod_identity::kubeconfig::{Impersonation, Kubeconfig, KubeconfigError, Login, ResolvedContext};
 pub use minipod_identity::proxy::Proxy;

@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_once_in_the_queue_and_in_one_pair_of_hands() {
+    fn a_key_is_queued_once_and_held_by_one_worker() {
         let mut core = core();
         let now = Instant::now();
         for name in ["a", "b", "a", "a"] {

@@ -110,46 +110,50 @@ pub(crate) enum Retry {
 
 /// The next step after a server could not be reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum RetryStep {
     /// Try the next server at once.
-    Elsewhere,
+    NextServer,
     /// No server could be reached. Try all of them again after a pause.
-    Pause,
+    BackOff,
     /// Return the error.
     GiveUp,
 }
 
 /// Counts the tries of one call, and decides on the next step.
 #[derive(Debug)]
-pub(crate) struct Tries {
+pub(crate) struct RetryState {
     servers: usize,
     retry: Retry,
     failed: usize,
 }
 
-impl Tries {
-    pub(crate) fn new(servers: usize, retry: Retry) -> Tries {
-        Tries { servers, retry, failed: 0 }
+impl RetryState {
+    pub(crate) fn new(servers: usize, retry: Retry) -> RetryState {
+        RetryState { servers, retry, failed: 0 }
     }
 
     /// Counts a failed try and returns the next step. `elapsed`: time since the first try began. `sent`: whether the
     /// server may have carried out the request.
-    pub(crate) fn failed(&mut self, sent: bool, elapsed: Duration) -> Next {
+    pub(crate) fn failed(&mut self, sent: bool, elapsed: Duration) -> RetryStep {
         self.failed += 1;
         if sent && self.retry == Retry::NeverSent {
-            return Next::GiveUp;
+            return RetryStep::GiveUp;
         }
 
         // The connection to a single server may just have gone stale, so a read tries once more. A caller that wants to
         // wait longer for a single server has to repeat the call itself.
         if self.servers == 1 {
-            return if self.retry == Retry::Always && self.failed == 1 { Next::Elsewhere } else { Next::GiveUp };
+            return if self.retry == Retry::Always && self.failed == 1 {
+                RetryStep::NextServer
+            } else {
+                RetryStep::GiveUp
+            };
         }
 
         match self.failed % self.servers {
-            0 if elapsed >= RETRY_WINDOW => Next::GiveUp,
-            0 => Next::Pause,
-            _ => Next::Elsewhere,
+            0 if elapsed >= RETRY_WINDOW => RetryStep::GiveUp,
+            0 => RetryStep::BackOff,
+            _ => RetryStep::NextServer,
         }
     }
 }
@@ -202,32 +206,37 @@ mod tests {
 
     #[test]
     fn the_table_of_tries() {
-        use Next::{Elsewhere, GiveUp, Pause};
         use Retry::{Always, NeverSent};
+        use RetryStep::{BackOff, GiveUp, NextServer};
         let early = Duration::ZERO;
         let late = RETRY_WINDOW;
 
         // Number of servers, kind of call, and the failed tries. For each try: whether the request was sent, the
         // elapsed time, and the next step.
-        type Steps<'a> = &'a [(bool, Duration, Next)];
+        type Steps<'a> = &'a [(bool, Duration, RetryStep)];
         let table: &[(usize, Retry, Steps<'_>)] = &[
-            (1, Always, &[(true, early, Elsewhere), (true, early, GiveUp)]),
-            (1, Always, &[(false, late, Elsewhere), (false, late, GiveUp)]),
+            (1, Always, &[(true, early, NextServer), (true, early, GiveUp)]),
+            (1, Always, &[(false, late, NextServer), (false, late, GiveUp)]),
             (1, NeverSent, &[(false, early, GiveUp)]),
             (1, NeverSent, &[(true, early, GiveUp)]),
             (
                 3,
                 Always,
-                &[(true, early, Elsewhere), (false, early, Elsewhere), (true, early, Pause), (true, early, Elsewhere)],
+                &[
+                    (true, early, NextServer),
+                    (false, early, NextServer),
+                    (true, early, BackOff),
+                    (true, early, NextServer),
+                ],
             ),
-            (3, Always, &[(true, early, Elsewhere), (true, late, Elsewhere), (true, late, GiveUp)]),
-            (3, NeverSent, &[(false, early, Elsewhere), (false, early, Elsewhere), (false, early, Pause)]),
-            (3, NeverSent, &[(false, early, Elsewhere), (true, early, GiveUp)]),
-            (2, NeverSent, &[(false, early, Elsewhere), (false, late, GiveUp)]),
+            (3, Always, &[(true, early, NextServer), (true, late, NextServer), (true, late, GiveUp)]),
+            (3, NeverSent, &[(false, early, NextServer), (false, early, NextServer), (false, early, BackOff)]),
+            (3, NeverSent, &[(false, early, NextServer), (true, early, GiveUp)]),
+            (2, NeverSent, &[(false, early, NextServer), (false, late, GiveUp)]),
         ];
 
         for (servers, retry, steps) in table {
-            let mut tries = Tries::new(*servers, *retry);
+            let mut tries = RetryState::new(*servers, *retry);
             for (step, (sent, elapsed, next)) in steps.iter().enumerate() {
                 assert_eq!(tries.failed(*sent, *elapsed), *next, "{servers} {retry:?} step {step}");
             }

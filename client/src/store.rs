@@ -11,9 +11,9 @@ use minipod_proto::v1::{
     StoreStatus, StoreStatusRequest,
 };
 
-use crate::answers::AnswerStream;
 use crate::client::Client;
 use crate::error::{ClientError, Operation};
+use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 
 /// Time limit for the start of a snapshot. A store of some gigabytes needs a while for the first piece.
@@ -25,7 +25,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// A snapshot of the store that is being received. Dropping it ends the transfer.
 #[derive(Debug)]
 pub struct StoreSnapshot {
-    stream: AnswerStream<StoreSnapshotPiece>,
+    stream: ResponseStream<StoreSnapshotPiece>,
 }
 
 impl StoreSnapshot {
@@ -58,7 +58,7 @@ impl Client {
         let operation = Operation::new("save a snapshot of", "the store");
         let call = |channel| async { StoreAdminClient::new(channel).snapshot(StoreSnapshotRequest {}).await };
         let stream = self.call_for(SNAPSHOT_TIMEOUT, operation.clone(), Retry::Always, call).await?;
-        Ok(StoreSnapshot { stream: AnswerStream { stream, operation } })
+        Ok(StoreSnapshot { stream: ResponseStream { stream, operation } })
     }
 
     /// Adds a member to the store and returns all members. For an embedded store, `member` is the member's name in

@@ -16,7 +16,7 @@ use crate::fake::Fake;
 use crate::{ChangeKind, Client, ClientError, DeleteOptions, ExecOutput, Options, PortEvent, Query};
 
 /// A test that waits longer hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn pod(name: &str) -> Pod {
     let mut pod = Pod::default();
@@ -36,11 +36,11 @@ async fn fake() -> (Fake, Client) {
     (fake, client)
 }
 
-/// Waits until `look` returns `None`. After [`PATIENCE`], fails with the problem that `look` has returned last.
-async fn eventually(mut look: impl FnMut() -> Option<String>) {
-    let late = Instant::now() + PATIENCE;
-    while let Some(complaint) = look() {
-        assert!(Instant::now() < late, "still after {PATIENCE:?}: {complaint}");
+/// Waits until `look` returns `None`. After [`TIMEOUT`], fails with the problem that `look` has returned last.
+async fn eventually(mut check: impl FnMut() -> Option<String>) {
+    let late = Instant::now() + TIMEOUT;
+    while let Some(complaint) = check() {
+        assert!(Instant::now() < late, "still after {TIMEOUT:?}: {complaint}");
         sleep(Duration::from_millis(2)).await;
     }
 }
@@ -158,7 +158,7 @@ async fn a_watch_tells_changes_in_order() {
 
     let mut seen = Vec::new();
     while seen.len() < 5 {
-        let change = timeout(PATIENCE, watch.next()).await.expect("five events").unwrap().unwrap();
+        let change = timeout(TIMEOUT, watch.next()).await.expect("five events").unwrap().unwrap();
         seen.push(match change.kind {
             ChangeKind::Added(pod) => format!("+{}", pod.name()),
             ChangeKind::Modified(pod) => format!("~{}", pod.name()),
@@ -225,8 +225,8 @@ async fn a_lost_server_is_left_for_the_next_one() {
     node.meta_mut().name = "node-a".into();
     fake.put(node);
     let client = Client::new(&Options::servers(&format!("127.0.0.1:1,{address}"))).unwrap();
-    let pieces: Vec<io::Result<Bytes>> = vec![Ok(Bytes::from_static(b"whole"))];
-    let summary = client.load_image(ImageLoadStart::default(), stream::iter(pieces)).await.unwrap();
+    let chunks: Vec<io::Result<Bytes>> = vec![Ok(Bytes::from_static(b"whole"))];
+    let summary = client.load_image(ImageLoadStart::default(), stream::iter(chunks)).await.unwrap();
     assert_eq!(summary.nodes.len(), 1, "an upload that cannot be begun twice goes to a server that is there");
 }
 
@@ -294,7 +294,7 @@ fn content(cache: &Cache<Pod>) -> BTreeMap<String, (String, i64)> {
     cache.list().iter().map(|pod| (pod.key(), (pod.uid().to_owned(), pod.revision()))).collect()
 }
 
-fn truth(fake: &Fake) -> BTreeMap<String, (String, i64)> {
+fn server_state(fake: &Fake) -> BTreeMap<String, (String, i64)> {
     let pods = (0..40).filter_map(|index| fake.stored(Kind::Pod, &format!("default/p{index}")));
     let pods = pods.filter_map(|object| object.as_pod().cloned());
     pods.map(|pod| (pod.key(), (pod.uid().to_owned(), pod.revision()))).collect()
@@ -314,10 +314,10 @@ impl TestRng {
 
 #[tokio::test]
 async fn the_cache_and_its_deltas_agree_with_the_server_whatever_breaks() {
-    futures_util::future::join_all((1..=4).map(disorder)).await;
+    futures_util::future::join_all((1..=4).map(run_random_failures)).await;
 }
 
-async fn disorder(seed: u64) {
+async fn run_random_failures(seed: u64) {
     let (fake, client) = fake().await;
     fake.page(7);
     let (cache, deltas) = Reflector::<Pod>::new(&client, Query::all()).start_with_deltas();
@@ -341,7 +341,7 @@ async fn disorder(seed: u64) {
     fake.heal();
     eventually(|| {
         follower.drain();
-        let truth = truth(&fake);
+        let truth = server_state(&fake);
         let content = content(&cache);
         (truth != content || truth != follower.state).then(|| {
             let cached = content.len();
@@ -351,7 +351,7 @@ async fn disorder(seed: u64) {
     })
     .await;
     assert!(cache.is_synced() && cache.trouble().is_none());
-    assert_eq!(cache.get("default/p0").is_some(), truth(&fake).contains_key("default/p0"));
+    assert_eq!(cache.get("default/p0").is_some(), server_state(&fake).contains_key("default/p0"));
 }
 
 #[tokio::test]
@@ -360,7 +360,7 @@ async fn the_cache_survives_a_restart_of_its_server() {
     fake.put(pod("a"));
     fake.put(pod("b"));
     let cache = Reflector::<Pod>::new(&client, Query::all()).start();
-    timeout(PATIENCE, cache.synced()).await.expect("the first list");
+    timeout(TIMEOUT, cache.synced()).await.expect("the first list");
     assert_eq!(cache.len(), 2);
 
     let address = fake.address();
@@ -370,7 +370,7 @@ async fn the_cache_survives_a_restart_of_its_server() {
 
     // A server with another history: its revision is older than the one that the cache asks for.
     let mut started = Fake::start_on(address).await;
-    let late = Instant::now() + PATIENCE;
+    let late = Instant::now() + TIMEOUT;
     while started.is_err() && Instant::now() < late {
         sleep(Duration::from_millis(10)).await;
         started = Fake::start_on(address).await;
@@ -404,7 +404,8 @@ async fn a_slow_subscriber_loses_nothing() {
     sleep(Duration::from_millis(100)).await;
     eventually(|| {
         follower.drain();
-        (follower.state != truth(&fake)).then(|| format!("{} of {} followed", follower.state.len(), truth(&fake).len()))
+        (follower.state != server_state(&fake))
+            .then(|| format!("{} of {} followed", follower.state.len(), server_state(&fake).len()))
     })
     .await;
 }
@@ -432,8 +433,8 @@ async fn logs_come_in_pieces() {
     fake.log("default/a/main", "one line\nand another\n");
     let mut logs = client.logs(log_of("main")).await.unwrap();
     let mut text = Vec::new();
-    while let Some(piece) = logs.next().await.unwrap() {
-        text.extend_from_slice(&piece);
+    while let Some(chunk) = logs.next().await.unwrap() {
+        text.extend_from_slice(&chunk);
     }
     assert_eq!(text, b"one line\nand another\n");
     assert!(client.logs(log_of("other")).await.unwrap_err().is_not_found());
@@ -454,7 +455,7 @@ async fn readers_who_pause_keep_no_other_from_reading() {
     }
 
     let mut logs = client.logs(log_of("short")).await.unwrap();
-    let first = timeout(PATIENCE, logs.next()).await.expect("it is not held up").unwrap();
+    let first = timeout(TIMEOUT, logs.next()).await.expect("it is not held up").unwrap();
     assert_eq!(first.as_deref(), Some(&b"heard\n"[..]));
 }
 
@@ -524,7 +525,7 @@ async fn exec_goes_both_ways() {
 async fn loop_until_exit(exec: &mut crate::Exec) -> (usize, i32) {
     let mut bytes = 0;
     loop {
-        match timeout(PATIENCE, exec.next()).await.expect("it goes on").unwrap() {
+        match timeout(TIMEOUT, exec.next()).await.expect("it goes on").unwrap() {
             ExecOutput::Stdout(data) | ExecOutput::Stderr(data) => bytes += data.len(),
             ExecOutput::Exit(code) => return (bytes, code),
         }
@@ -537,8 +538,8 @@ async fn an_image_is_loaded_whole_or_not_at_all() {
     let mut node = Node::default();
     node.meta_mut().name = "node-a".into();
     fake.put(node);
-    let pieces: Vec<io::Result<Bytes>> = (0..50).map(|_| Ok(Bytes::from(vec![7; 60_000]))).collect();
-    let summary = client.load_image(ImageLoadStart::default(), stream::iter(pieces)).await.unwrap();
+    let chunks: Vec<io::Result<Bytes>> = (0..50).map(|_| Ok(Bytes::from(vec![7; 60_000]))).collect();
+    let summary = client.load_image(ImageLoadStart::default(), stream::iter(chunks)).await.unwrap();
     assert_eq!(summary.nodes[0].images[0].size_bytes, 3_000_000);
     assert_eq!(client.list_images(Vec::new()).await.unwrap().nodes[0].images.len(), 1);
 

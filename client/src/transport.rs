@@ -14,7 +14,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use crate::{error::ClientError, login::find_context, options::Options};
+use crate::{credentials::find_context, error::ClientError, options::Options};
 
 /// The header with a bearer token.
 const AUTHORIZATION: &str = "authorization";

@@ -6,10 +6,10 @@ use futures_util::future::BoxFuture;
 use minipod_proto::v1::{Object, WatchEvent, WatchRequest, watch_event};
 use minipod_proto::{Kind, Resource};
 
-use crate::answers::AnswerStream;
 use crate::calls::{Query, typed};
 use crate::client::{Client, objects_client};
 use crate::error::{ClientError, Operation};
+use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 
 /// The kind of a change.
@@ -40,7 +40,7 @@ pub type ObjectChange = Change<Object>;
 /// A running watch. Dropping it ends the stream.
 #[derive(Debug)]
 pub struct Watch<T> {
-    events: AnswerStream<WatchEvent>,
+    events: ResponseStream<WatchEvent>,
     convert: fn(Object, &Operation) -> Result<T, ClientError>,
 }
 
@@ -115,12 +115,12 @@ impl Client {
         &self,
         kind: Kind,
         request: WatchRequest,
-    ) -> BoxFuture<'_, Result<AnswerStream<WatchEvent>, ClientError>> {
+    ) -> BoxFuture<'_, Result<ResponseStream<WatchEvent>, ClientError>> {
         Box::pin(async move {
             let operation = Operation::new("watch", kind.plural());
             let call = |channel| async { objects_client(channel).watch(request.clone()).await };
             let stream = self.call(operation.clone(), Retry::Always, call).await?;
-            Ok(AnswerStream { stream, operation })
+            Ok(ResponseStream { stream, operation })
         })
     }
 }

@@ -148,7 +148,7 @@ pub(crate) fn set_defaults(claim: &mut PersistentVolumeClaim) {
 }
 
 /// The first field of the claim's spec that a new, empty directory would not satisfy.
-fn foreign_field(claim: &PersistentVolumeClaim) -> Option<&'static str> {
+fn unsatisfiable_field(claim: &PersistentVolumeClaim) -> Option<&'static str> {
     let spec = claim.spec.as_ref()?;
     let has_other_class = !claim.has_own_provisioner();
     let fields = [
@@ -196,7 +196,7 @@ impl PersistentVolumeClaim {
 
     /// Whether the claim has a directory on a node, or gets one with its first pod.
     pub fn is_directory(&self) -> bool {
-        self.node().is_some() || (!self.is_barred_from_directory() && foreign_field(self).is_none())
+        self.node().is_some() || (!self.is_barred_from_directory() && unsatisfiable_field(self).is_none())
     }
 
     /// Whether the claim's class is the built-in one, or another class with its provisioner.
@@ -230,7 +230,8 @@ impl PersistentVolumeClaim {
     pub fn why_no_directory(&self) -> Option<String> {
         let class = self.class();
         let is_own = !class.is_empty() && self.has_own_provisioner();
-        let field = foreign_field(self).filter(|_| is_own && self.node().is_none() && self.volume_name().is_empty())?;
+        let field =
+            unsatisfiable_field(self).filter(|_| is_own && self.node().is_none() && self.volume_name().is_empty())?;
         let subject = if class == CLASS { "the built-in class" } else { "the class" };
         Some(format!(
             "{subject} {class} makes only empty directories on one node, which do not satisfy the \

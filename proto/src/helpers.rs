@@ -121,7 +121,7 @@ impl PodStatus {
 /// An entry of [`ANNOTATION`].
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Listed {
+struct AnnotationEntry {
     container: String,
     from: String,
     revision: i64,
@@ -129,9 +129,9 @@ struct Listed {
     volumes: Vec<String>,
 }
 
-impl Listed {
-    fn of(helper: &PodHelper) -> Listed {
-        Listed {
+impl AnnotationEntry {
+    fn of(helper: &PodHelper) -> AnnotationEntry {
+        AnnotationEntry {
             container: helper.name().to_owned(),
             from: helper.source.clone(),
             revision: helper.revision,
@@ -139,15 +139,15 @@ impl Listed {
         }
     }
 
-    fn take_all(meta: &mut ObjectMeta) -> Vec<Listed> {
+    fn take_all(meta: &mut ObjectMeta) -> Vec<AnnotationEntry> {
         meta.annotations.remove(ANNOTATION).and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_default()
     }
 }
 
 /// Removes everything that [`show`] has added. This works for an exported pod too, which lacks `spec.helpers`.
 pub fn hide(pod: &mut Pod) {
-    let mut listed = pod.metadata.as_mut().map(Listed::take_all).unwrap_or_default();
-    listed.extend(pod.spec().current_helpers().map(Listed::of));
+    let mut listed = pod.metadata.as_mut().map(AnnotationEntry::take_all).unwrap_or_default();
+    listed.extend(pod.spec().current_helpers().map(AnnotationEntry::of));
     let Some(spec) = pod.spec.as_mut().filter(|_| !listed.is_empty()) else { return };
     let containers: BTreeSet<&String> = listed.iter().map(|entry| &entry.container).collect();
     let volumes: BTreeSet<&String> = listed.iter().flat_map(|entry| &entry.volumes).collect();
@@ -164,7 +164,7 @@ pub fn show(pod: &mut Pod) {
         return;
     }
     add_to_spec(spec, &current);
-    let listed: Vec<Listed> = current.iter().map(Listed::of).collect();
+    let listed: Vec<AnnotationEntry> = current.iter().map(AnnotationEntry::of).collect();
     pod.meta_mut().annotations.insert(ANNOTATION.to_owned(), serde_json::to_string(&listed).unwrap_or_default());
 }
 

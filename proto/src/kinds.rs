@@ -13,7 +13,7 @@ struct Row {
     api_version: &'static str,
     scope: Scope,
     storage: Storage,
-    marks: &'static [Mark],
+    flags: &'static [KindFlag],
 }
 
 /// Whether the objects of a kind belong to a namespace or to the whole cluster.
@@ -36,7 +36,7 @@ enum Storage {
 
 /// A property that some kinds have.
 #[derive(PartialEq, Eq)]
-enum Mark {
+enum KindFlag {
     /// The documents have a `status` subresource: only requests to that subresource change their status.
     Status,
     /// `kubectl scale` sets the number of replicas.
@@ -75,7 +75,7 @@ macro_rules! kinds {
             api_version: $version,
             scope: Scope::$scope,
             storage: Storage::$storage,
-            marks: &[$(Mark::$mark),*],
+            flags: &[$(KindFlag::$mark),*],
         },)* CUSTOM];
     };
 }
@@ -88,7 +88,7 @@ const CUSTOM: Row = Row {
     api_version: "",
     scope: Scope::Namespaced,
     storage: Storage::Json,
-    marks: &[],
+    flags: &[],
 };
 
 kinds! {
@@ -211,22 +211,22 @@ impl Kind {
     /// Whether the objects are documents with a `status` subresource. Only requests to that subresource change their
     /// status.
     pub fn has_status(self) -> bool {
-        self.row().marks.contains(&Mark::Status)
+        self.row().flags.contains(&KindFlag::Status)
     }
 
     /// Whether `kubectl scale` can set the number of replicas.
     pub fn has_scale(self) -> bool {
-        self.row().marks.contains(&Mark::Scale)
+        self.row().flags.contains(&KindFlag::Scale)
     }
 
     /// Whether `kubectl get all` shows objects of this kind.
     pub fn is_in_all(self) -> bool {
-        self.row().marks.contains(&Mark::All)
+        self.row().flags.contains(&KindFlag::All)
     }
 
     /// The warning for a kind whose objects minipod only stores; `None` for all others.
     pub fn idle_warning(self) -> Option<String> {
-        let is_idle = self.row().marks.contains(&Mark::Idle);
+        let is_idle = self.row().flags.contains(&KindFlag::Idle);
         is_idle.then(|| format!("minipod stores {}, but does not act on them", self.plural()))
     }
 

@@ -22,11 +22,11 @@ fn require(ok: bool, description: &'static str) -> Check {
 }
 
 /// Whether a text has only letters, digits and these `signs`, and begins and ends with a letter or digit.
-fn is_word(text: &str, signs: &[u8]) -> bool {
+fn is_word(text: &str, punctuation: &[u8]) -> bool {
     let bytes = text.as_bytes();
     bytes.first().is_some_and(u8::is_ascii_alphanumeric)
         && bytes.last().is_some_and(u8::is_ascii_alphanumeric)
-        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || signs.contains(byte))
+        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || punctuation.contains(byte))
 }
 
 fn is_dns_part(text: &str) -> bool {

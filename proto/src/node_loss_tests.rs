@@ -49,7 +49,7 @@ fn tolerating(key: &str, seconds: i64) -> String {
 }
 
 #[test]
-fn only_a_pod_with_a_deadline_leaves_a_silent_node() {
+fn only_a_pod_with_a_deadline_leaves_an_unreachable_node() {
     let claim = "volumes: [{name: v, persistentVolumeClaim: {claimName: c}}]";
     let mut ended = new_pod(MOVE, "");
     ended.status_mut().phase = "Succeeded".into();

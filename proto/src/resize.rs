@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_that_requested_nothing_keeps_nothing_while_its_wish_waits() {
+    fn a_container_without_requests_is_allocated_nothing_while_its_resize_is_pending() {
         let previous = pod("", "", "", "");
         let mut resized = pod("3", "", "", "");
         hold_allocated(resized.status_mut(), &previous);

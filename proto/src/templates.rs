@@ -32,7 +32,7 @@ pub const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 pub const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
 
 /// The most stand-ins of one StatefulSet. No quota limits the replicas of a set that has no pods.
-const MAX_STAND_INS: u32 = 500;
+const MAX_PLACEHOLDERS: u32 = 500;
 
 #[derive(Deserialize)]
 struct Workload {
@@ -94,7 +94,7 @@ pub fn pod_with_claim(workload: &Object, claim: &str) -> Option<Pod> {
 /// The stand-ins of a workload in any state, without helpers: one for each ordinal of a StatefulSet, and else one. A
 /// workload without replicas has one too.
 pub fn pods_of(workload: &Object) -> Vec<Pod> {
-    first_pods(workload, MAX_STAND_INS)
+    first_pods(workload, MAX_PLACEHOLDERS)
 }
 
 /// The first of [`pods_of`].
@@ -140,14 +140,14 @@ pub fn stand_ins<'a>(workloads: impl IntoIterator<Item = &'a Object>, pods: &[&P
     if !all.is_empty() {
         let active = pods.iter().copied().filter(|pod| !pod.is_terminal() && !pod.is_terminating());
         let taken: HashSet<String> = active.filter_map(place_of).collect();
-        all.retain(|pod| place_of(pod).is_none_or(|place| !taken.contains(&place)));
+        all.retain(|pod| replica_key(pod).is_none_or(|place| !taken.contains(&place)));
     }
 
     all
 }
 
 /// A text that is equal for a stand-in and the real pods that replace it.
-fn place_of(pod: &Pod) -> Option<String> {
+fn replica_key(pod: &Pod) -> Option<String> {
     let owner = pod.meta().controller()?;
     let (kind, name) = match Kind::from_name(&owner.kind)? {
         Kind::ReplicaSet => (Kind::Deployment, owner.name.rsplit_once('-')?.0),

@@ -62,7 +62,7 @@ fn is_usual_mount(mount: &VolumeMount, name: &str) -> bool {
 }
 
 /// Whether the container's other mounts leave a place for the volume of this name.
-fn has_place(container: &Container, volumes: &[Volume], name: &str) -> bool {
+fn can_mount(container: &Container, volumes: &[Volume], name: &str) -> bool {
     let is_read_only = |volume: &Volume| {
         let is_generated = volume.config_map.is_some()
             || volume.secret.is_some()
@@ -106,7 +106,7 @@ pub fn add(spec: &mut PodSpec) {
             continue;
         }
 
-        if !has_place(container, volumes, &name) {
+        if !can_mount(container, volumes, &name) {
             container.volume_mounts.retain(|mount| !is_usual_mount(mount, &name));
         } else if !container.volume_mounts.iter().any(|mount| is_usual_mount(mount, &name)) {
             let mount_path = TOKEN_PATH.to_owned();

@@ -113,7 +113,7 @@ const SERVER_SIDE: &str = "only the API server writes it; delete it from the man
 const STATUS_ONLY: &str = "this part of the status is not kept; delete the status from the manifest";
 
 /// Fields of Kubernetes that core.proto lacks: message, fields and reason.
-const FOREIGN: &[(&str, &[&str], &str)] = &[
+const NOT_IN_SCHEMA: &[(&str, &[&str], &str)] = &[
     ("Volume", &["awsElasticBlockStore"], "use the CSI driver ebs.csi.aws.com"),
     ("Volume", &["azureDisk"], "use the CSI driver disk.csi.azure.com"),
     ("Volume", &["azureFile"], "use the CSI driver file.csi.azure.com"),
@@ -151,26 +151,26 @@ const FOREIGN: &[(&str, &[&str], &str)] = &[
 ];
 
 /// The reason why core.proto lacks a field of Kubernetes; `None` if `FOREIGN` does not list the field.
-pub(crate) fn foreign(message: &str, field: &str) -> Option<&'static str> {
-    let rows = FOREIGN.iter();
+pub(crate) fn why_not_in_schema(message: &str, field: &str) -> Option<&'static str> {
+    let rows = NOT_IN_SCHEMA.iter();
     rows.filter(|(of, ..)| *of == message).find(|(_, fields, _)| fields.contains(&field)).map(|(.., why)| *why)
 }
 
 /// The alternative to a type of volume that nodes do not mount, such as `rbd`; `None` for any other name.
 pub fn volume_alternative(source: &str) -> Option<&'static str> {
-    foreign("Volume", source)
+    why_not_in_schema("Volume", source)
 }
 
 /// Whether core.proto lacks this field of Kubernetes and only a server writes the field.
 pub(crate) fn is_of_server(message: &str, field: &str) -> bool {
-    foreign(message, field).is_some_and(|why| [SERVER_SIDE, STATUS_ONLY].contains(&why))
+    why_not_in_schema(message, field).is_some_and(|why| [SERVER_SIDE, STATUS_ONLY].contains(&why))
 }
 
 /// Whether core.proto lacks this field of Kubernetes and the value is empty. Such a field can be left out. In a volume
 /// an empty map does not count as empty, because it selects the type of the volume (`rbd: {}`).
-pub(crate) fn says_nothing(message: &str, field: &str, value: &Node) -> bool {
+pub(crate) fn is_empty_unsupported_field(message: &str, field: &str, value: &Node) -> bool {
     let is_choice = matches!(message, "Volume" | "VolumeProjection");
-    foreign(message, field).is_some() && if is_choice { is_nothing(value) } else { is_unset(value) }
+    why_not_in_schema(message, field).is_some() && if is_choice { is_nothing(value) } else { is_unset(value) }
 }
 
 #[cfg(test)]
@@ -185,7 +185,7 @@ mod tests {
             assert!(message.field(row.field).is_some(), "{}.{} is not in core.proto", row.message, row.field);
         }
 
-        for (message, fields, _) in FOREIGN {
+        for (message, fields, _) in NOT_IN_SCHEMA {
             let known = schema::message(message).unwrap_or_else(|| panic!("no message {message}"));
             for field in *fields {
                 assert!(known.field(field).is_none(), "{message}.{field} is in core.proto");

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Answer, Shared, State};
+use super::{RpcResult, Shared, State};
 
 /// Maximum number of frames that wait to be sent to the client.
 const EXEC_QUEUE: usize = 4;
@@ -44,7 +44,7 @@ grpc_service! {
 
 impl Shared {
     /// Sends the log that the test has set, in pieces of seven bytes.
-    async fn logs(&self, request: Request<LogsRequest>) -> Answer<LogsStream> {
+    async fn logs(&self, request: Request<LogsRequest>) -> RpcResult<LogsStream> {
         let request = request.into_inner();
         let mut state = self.call("logs")?;
         let key = format!("{}/{}/{}", request.namespace, request.pod, request.container);
@@ -54,15 +54,15 @@ impl Shared {
         state.log_requests.push(request);
 
         let log = log.ok_or_else(|| Status::not_found(format!("no log of {key}")))?;
-        let chunk = |piece| Ok(LogChunk { data: log.slice_ref(piece), missed_lines: 0 });
-        let mut pieces: Vec<_> = log.chunks(7).map(chunk).collect();
-        pieces.extend((missed_lines > 0).then_some(Ok(LogChunk { data: Bytes::new(), missed_lines })));
-        let pieces = stream::iter(pieces);
-        Ok(Response::new(if follow { Box::pin(pieces.chain(stream::pending())) } else { Box::pin(pieces) }))
+        let chunk = |bytes| Ok(LogChunk { data: log.slice_ref(bytes), missed_lines: 0 });
+        let mut chunks: Vec<_> = log.chunks(7).map(chunk).collect();
+        chunks.extend((missed_lines > 0).then_some(Ok(LogChunk { data: Bytes::new(), missed_lines })));
+        let chunks = stream::iter(chunks);
+        Ok(Response::new(if follow { Box::pin(chunks.chain(stream::pending())) } else { Box::pin(chunks) }))
     }
 
     /// Port 7 sends all bytes back. Nothing listens on any other port.
-    async fn port_forward(&self, request: Request<Streaming<PortFrame>>) -> Answer<PortForwardStream> {
+    async fn port_forward(&self, request: Request<Streaming<PortFrame>>) -> RpcResult<PortForwardStream> {
         let mut input = request.into_inner();
         drop(self.call("port_forward")?);
         let Some(PortFrame { frame: Some(port_frame::Frame::Start(start)) }) = input.message().await? else {
@@ -89,7 +89,7 @@ impl Shared {
 
     /// Records copies into containers, so that the test can inspect them. A copy out of a container returns the frames
     /// that the test has set, whatever the path.
-    async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Answer<CopyStream> {
+    async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> RpcResult<CopyStream> {
         let mut input = request.into_inner();
         let out = self.call("copy")?.copy_out.clone();
         let Some(CopyFrame { frame: Some(copy_frame::Frame::Start(start)) }) = input.message().await? else {
@@ -122,7 +122,7 @@ impl Shared {
 
     /// With input, every container acts as `cat`, and exits with code 5 at the end of its input. Without input, it
     /// prints `attached` and exits with code 4.
-    async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Answer<AttachStream> {
+    async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> RpcResult<AttachStream> {
         let mut input = request.into_inner();
         drop(self.call("attach")?);
         let Some(ExecFrame { frame: Some(Frame::Attach(start)) }) = input.message().await? else {
@@ -144,7 +144,7 @@ impl Shared {
 
     /// Knows the commands `cat`, `exit N`, `echo TEXT` and `err TEXT`. `err` prints to stderr and exits with code 1.
     /// Any other command fails to start.
-    async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Answer<ExecStream> {
+    async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> RpcResult<ExecStream> {
         let mut input = request.into_inner();
         drop(self.call("exec")?);
         let Some(ExecFrame { frame: Some(Frame::Start(start)) }) = input.message().await? else {
@@ -224,7 +224,7 @@ grpc_service! {
 }
 
 impl Shared {
-    async fn load(&self, request: Request<Streaming<ImageLoadRequest>>) -> Answer<ImageLoadSummary> {
+    async fn load(&self, request: Request<Streaming<ImageLoadRequest>>) -> RpcResult<ImageLoadSummary> {
         let mut input = request.into_inner();
         drop(self.call("load")?);
         let Some(ImageLoadRequest { message: Some(image_load_request::Message::Start(start)) }) =
@@ -256,28 +256,28 @@ impl Shared {
         Ok(Response::new(ImageLoadSummary { nodes: nodes.into_iter().map(per_node).collect() }))
     }
 
-    async fn remove(&self, _: Request<ImageRemoveRequest>) -> Answer<ImageListSummary> {
+    async fn remove(&self, _: Request<ImageRemoveRequest>) -> RpcResult<ImageListSummary> {
         drop(self.call("remove_images")?);
         Ok(Response::new(ImageListSummary::default()))
     }
 
-    async fn save(&self, _: Request<ImageSaveRequest>) -> Answer<SaveStream> {
+    async fn save(&self, _: Request<ImageSaveRequest>) -> RpcResult<SaveStream> {
         drop(self.call("save_image")?);
         Err(Status::not_found("the fake keeps no image"))
     }
 
-    async fn pull(&self, _: Request<ImagePullRequest>) -> Answer<PullStream> {
+    async fn pull(&self, _: Request<ImagePullRequest>) -> RpcResult<PullStream> {
         drop(self.call("pull_image")?);
         Err(Status::failed_precondition("the fake knows no registry"))
     }
 
-    async fn prune(&self, _: Request<ImagePruneRequest>) -> Answer<ImageListSummary> {
+    async fn prune(&self, _: Request<ImagePruneRequest>) -> RpcResult<ImageListSummary> {
         let lag = self.call("prune_images")?.lag;
         tokio::time::sleep(lag).await;
         Ok(Response::new(ImageListSummary::default()))
     }
 
-    async fn list_images(&self, request: Request<ImageListRequest>) -> Answer<ImageListSummary> {
+    async fn list_images(&self, request: Request<ImageListRequest>) -> RpcResult<ImageListSummary> {
         let state = self.call("list_images")?;
         let wanted = request.into_inner().nodes;
         let nodes = node_names(&state).filter(|node| wanted.is_empty() || wanted.contains(node));

@@ -14,7 +14,7 @@ use minipod_proto::v1::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Fake, Shared};
+use super::{Fake, RpcResult, Shared};
 
 #[derive(Debug, Default)]
 pub(super) struct Repositories {
@@ -80,15 +80,15 @@ grpc_service! {
 }
 
 impl Shared {
-    async fn measure(&self, _: Request<MeasureClaimsRequest>) -> Answer<MeasuredClaims> {
+    async fn measure(&self, _: Request<MeasureClaimsRequest>) -> RpcResult<MeasuredClaims> {
         Ok(Response::new(MeasuredClaims::default()))
     }
 
-    async fn list_backups(&self, request: Request<BackupName>) -> Answer<BackupList> {
+    async fn list_backups(&self, request: Request<BackupName>) -> RpcResult<BackupList> {
         Ok(Response::new(BackupList { backups: self.lock().backups.list(&request.get_ref().namespace)? }))
     }
 
-    async fn read_backup(&self, request: Request<BackupName>) -> Answer<ReadBackupStream> {
+    async fn read_backup(&self, request: Request<BackupName>) -> RpcResult<ReadBackupStream> {
         let BackupName { namespace, name, .. } = request.into_inner();
         let state = self.lock();
         let found = state.backups.of(&namespace).find(|backup| backup.summary.name == name);
@@ -96,25 +96,25 @@ impl Shared {
         Ok(Response::new(tokio_stream::iter(objects.iter().cloned().map(Ok).collect::<Vec<_>>())))
     }
 
-    async fn delete_backup(&self, request: Request<BackupName>) -> Answer<BackupList> {
+    async fn delete_backup(&self, request: Request<BackupName>) -> RpcResult<BackupList> {
         self.lock().backups.all.retain(|backup| backup.summary.name != request.get_ref().name);
         Ok(Response::new(BackupList::default()))
     }
 
-    async fn password(&self, _: Request<BackupName>) -> Answer<BackupPassword> {
+    async fn password(&self, _: Request<BackupName>) -> RpcResult<BackupPassword> {
         Err(Status::permission_denied("the fake tells no passwords"))
     }
 
-    async fn discard(&self, _: Request<DiscardCopiesRequest>) -> Answer<DiscardedCopies> {
+    async fn discard(&self, _: Request<DiscardCopiesRequest>) -> RpcResult<DiscardedCopies> {
         Ok(Response::new(DiscardedCopies::default()))
     }
 }
 
 /// A type of its own, because the service `Images` has a call `prune` too.
-pub(super) struct FakeCare(pub(super) Shared);
+pub(super) struct FakeBackupMaintenance(pub(super) Shared);
 
 grpc_service! {
-    impl BackupCare for FakeCare {
+    impl BackupCare for FakeBackupMaintenance {
         fn destinations(BackupName) -> DestinationNames;
         fn usage(BackupName) -> DestinationUsage;
         fn verify(VerifyBackupsRequest) -> VerifiedBackups;
@@ -122,8 +122,8 @@ grpc_service! {
     }
 }
 
-impl FakeCare {
-    async fn destinations(&self, request: Request<BackupName>) -> Answer<DestinationNames> {
+impl FakeBackupMaintenance {
+    async fn destinations(&self, request: Request<BackupName>) -> RpcResult<DestinationNames> {
         let state = self.0.call("destinations")?;
         let stored = state.objects.values().filter(|object| object.kind_of() == Some(Kind::BackupDestination));
         let usable =
@@ -132,7 +132,7 @@ impl FakeCare {
         Ok(Response::new(DestinationNames { names }))
     }
 
-    async fn usage(&self, request: Request<BackupName>) -> Answer<DestinationUsage> {
+    async fn usage(&self, request: Request<BackupName>) -> RpcResult<DestinationUsage> {
         let state = self.0.call("usage")?;
         let mut namespaces = BTreeSet::from([request.into_inner().namespace]);
         if namespaces.contains("") {
@@ -147,7 +147,7 @@ impl FakeCare {
         Ok(Response::new(DestinationUsage { repositories: repositories.collect() }))
     }
 
-    async fn verify(&self, request: Request<VerifyBackupsRequest>) -> Answer<VerifiedBackups> {
+    async fn verify(&self, request: Request<VerifyBackupsRequest>) -> RpcResult<VerifiedBackups> {
         let VerifyBackupsRequest { repository, percent } = request.into_inner();
         let namespace = repository.unwrap_or_default().namespace;
         let state = self.0.call("verify")?;
@@ -157,7 +157,7 @@ impl FakeCare {
         Ok(Response::new(VerifiedBackups { read_bytes, stored_bytes, damaged_files: 0, backups }))
     }
 
-    async fn prune(&self, request: Request<BackupName>) -> Answer<PrunedRepository> {
+    async fn prune(&self, request: Request<BackupName>) -> RpcResult<PrunedRepository> {
         let namespace = request.into_inner().namespace;
         let state = self.0.call("prune_backups")?;
         state.backups.list(&namespace)?;

@@ -14,10 +14,10 @@ use minipod_proto::v1::{
 };
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{Answer, Fake, Shared};
+use super::{Fake, RpcResult, Shared};
 
 #[derive(Debug, Default)]
-pub(super) struct KeptImages {
+pub(super) struct ClusterImageState {
     /// The answer to each load.
     summary: Option<ClusterImageLoadSummary>,
     digests: BTreeSet<String>,
@@ -26,7 +26,7 @@ pub(super) struct KeptImages {
 }
 
 /// A type of its own, because the service `Images` has a call `load` too.
-pub(super) struct FakeKeepers(pub Shared);
+pub(super) struct FakeClusterImages(pub Shared);
 
 impl Fake {
     /// Lets loads for the cluster succeed with this summary. They want only the blobs that no earlier load has sent.
@@ -50,21 +50,21 @@ type LoadStream = BoxStream<'static, Result<ClusterImageLoadNews, Status>>;
 type RestoreImagesStream = BoxStream<'static, Result<RestoredImage, Status>>;
 
 grpc_service! {
-    impl ClusterImages for FakeKeepers {
+    impl ClusterImages for FakeClusterImages {
         type LoadStream;
         fn load(Streaming<ClusterImageLoadRequest>) -> LoadStream;
     }
 }
 
 grpc_service! {
-    impl ImageRecovery for FakeKeepers {
+    impl ImageRecovery for FakeClusterImages {
         type RestoreImagesStream;
         fn restore_images(BackupName) -> RestoreImagesStream;
     }
 }
 
-impl FakeKeepers {
-    async fn load(&self, request: Request<Streaming<ClusterImageLoadRequest>>) -> Answer<LoadStream> {
+impl FakeClusterImages {
+    async fn load(&self, request: Request<Streaming<ClusterImageLoadRequest>>) -> RpcResult<LoadStream> {
         let shared = self.0.clone();
         let unknown = || Status::permission_denied("user \"dev\" cannot call /minipod.v1.ClusterImages/Load");
         let summary = shared.lock().kept_images.summary.clone().ok_or_else(unknown)?;
@@ -94,7 +94,7 @@ impl FakeKeepers {
         Ok(Response::new(all.map(|news| Ok(ClusterImageLoadNews { news: Some(news?) })).boxed()))
     }
 
-    async fn restore_images(&self, _: Request<BackupName>) -> Answer<RestoreImagesStream> {
+    async fn restore_images(&self, _: Request<BackupName>) -> RpcResult<RestoreImagesStream> {
         let restored = self.0.lock().kept_images.restored.clone().ok_or_else(|| Status::unimplemented(""))?;
         Ok(Response::new(stream::iter(restored).map(Ok).boxed()))
     }

@@ -4,12 +4,12 @@
 //! It is meant for tests of connections, so it does almost no validation of objects.
 
 mod access;
-mod alarms;
+mod alerts;
 mod backups;
 mod cluster_images;
-mod kept_logs;
 mod objects;
 mod problems;
+mod retained_logs;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ use tonic::{Code, Response, Status};
 use crate::client::Client;
 use crate::options::Options;
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 /// A running fake API server. Dropping it breaks every connection.
 #[derive(Debug)]
@@ -93,10 +93,10 @@ struct State {
     log_requests: Vec<LogsRequest>,
     gone_pods: GonePodList,
     images: Vec<(ImageLoadStart, Vec<u8>)>,
-    kept_images: cluster_images::KeptImages,
+    kept_images: cluster_images::ClusterImageState,
     backups: backups::Repositories,
     problems: Option<ProblemList>,
-    alarm_tests: alarms::AlarmTests,
+    alarm_tests: alerts::AlarmTests,
     copy_out: Vec<copy_frame::Frame>,
     copied_in: Vec<Vec<copy_frame::Frame>>,
 }
@@ -130,11 +130,11 @@ impl Fake {
             .add_service(ObjectsServer::new(shared.clone()))
             .add_service(SchedulingServer::new(shared.clone()))
             .add_service(PodAccessServer::new(shared.clone()))
-            .add_service(KeptLogsServer::new(kept_logs::FakeKeptLogs(shared.clone())))
+            .add_service(KeptLogsServer::new(retained_logs::FakeKeptLogs(shared.clone())))
             .add_service(ClaimDataServer::new(shared.clone()))
-            .add_service(BackupCareServer::new(backups::FakeCare(shared.clone())))
-            .add_service(ClusterImagesServer::new(cluster_images::FakeKeepers(shared.clone())))
-            .add_service(ImageRecoveryServer::new(cluster_images::FakeKeepers(shared.clone())))
+            .add_service(BackupCareServer::new(backups::FakeBackupMaintenance(shared.clone())))
+            .add_service(ClusterImagesServer::new(cluster_images::FakeClusterImages(shared.clone())))
+            .add_service(ImageRecoveryServer::new(cluster_images::FakeClusterImages(shared.clone())))
             .add_service(AlarmsServer::new(shared.clone()))
             .add_service(ProblemsServer::new(problems::FakeProblems(shared.clone())))
             .add_service(ImagesServer::new(shared.clone()));

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Event, Shared, State};
+use super::{Event, RpcResult, Shared, State};
 
 /// Length of a watcher's queue. It is short, so that tests also cover a full queue.
 const WATCHER_QUEUE: usize = 4;
@@ -142,7 +142,7 @@ fn merge(target: &mut serde_json::Value, patch: serde_json::Value) {
 }
 
 impl Shared {
-    fn write(&self, mut state: std::sync::MutexGuard<'_, State>, object: Object) -> Answer<Object> {
+    fn write(&self, mut state: std::sync::MutexGuard<'_, State>, object: Object) -> RpcResult<Object> {
         let kind = object.kind_of();
         let key = object.key();
         state.put(object);
@@ -174,7 +174,7 @@ grpc_service! {
 }
 
 impl Shared {
-    async fn create(&self, request: Request<CreateRequest>) -> Answer<Object> {
+    async fn create(&self, request: Request<CreateRequest>) -> RpcResult<Object> {
         let request = request.into_inner();
         let state = self.call("create")?;
         let (object, kind, key) = prepare_write(request.object)?;
@@ -184,7 +184,7 @@ impl Shared {
         if request.dry_run { Ok(Response::new(object)) } else { self.write(state, object) }
     }
 
-    async fn create_many(&self, request: Request<CreateManyRequest>) -> Answer<CreateManyResponse> {
+    async fn create_many(&self, request: Request<CreateManyRequest>) -> RpcResult<CreateManyResponse> {
         let CreateManyRequest { objects, dry_run } = request.into_inner();
         drop(self.call("create_many")?);
         let mut results = Vec::new();
@@ -206,14 +206,14 @@ impl Shared {
         Ok(Response::new(CreateManyResponse { results }))
     }
 
-    async fn get(&self, request: Request<GetRequest>) -> Answer<Object> {
+    async fn get(&self, request: Request<GetRequest>) -> RpcResult<Object> {
         let request = request.into_inner();
         let state = self.call("get")?;
         state.check_reading(&request.namespace)?;
         find(&state, kind_of(&request.kind)?, &key_of(&request.namespace, &request.name)).map(Response::new)
     }
 
-    async fn list(&self, request: Request<ListRequest>) -> Answer<ListResponse> {
+    async fn list(&self, request: Request<ListRequest>) -> RpcResult<ListResponse> {
         let request = request.into_inner();
         let mut state = self.call("list")?;
         state.check_reading(&request.namespace)?;
@@ -245,7 +245,7 @@ impl Shared {
         Ok(Response::new(ListResponse { items, revision, r#continue: next }))
     }
 
-    async fn update(&self, request: Request<UpdateRequest>) -> Answer<Object> {
+    async fn update(&self, request: Request<UpdateRequest>) -> RpcResult<Object> {
         let request = request.into_inner();
         let state = self.call("update")?;
         let (mut object, kind, key) = prepare_write(request.object)?;
@@ -260,7 +260,7 @@ impl Shared {
         if request.dry_run { Ok(Response::new(object)) } else { self.write(state, object) }
     }
 
-    async fn update_status(&self, request: Request<UpdateRequest>) -> Answer<Object> {
+    async fn update_status(&self, request: Request<UpdateRequest>) -> RpcResult<Object> {
         let request = request.into_inner();
         let state = self.call("update_status")?;
         let (object, kind, key) = prepare_write(request.object)?;
@@ -270,7 +270,7 @@ impl Shared {
         self.write(state, old)
     }
 
-    async fn resize(&self, request: Request<ResizeRequest>) -> Answer<Object> {
+    async fn resize(&self, request: Request<ResizeRequest>) -> RpcResult<Object> {
         let request = request.into_inner();
         let state = self.call("resize")?;
         let mut object = find(&state, Kind::Pod, &key_of(&request.namespace, &request.name))?;
@@ -280,7 +280,7 @@ impl Shared {
         self.write(state, object)
     }
 
-    async fn update_ephemeral_containers(&self, request: Request<UpdateRequest>) -> Answer<Object> {
+    async fn update_ephemeral_containers(&self, request: Request<UpdateRequest>) -> RpcResult<Object> {
         let request = request.into_inner();
         let state = self.call("update_ephemeral_containers")?;
         let (object, kind, key) = prepare_write(request.object)?;
@@ -292,7 +292,7 @@ impl Shared {
         self.write(state, old)
     }
 
-    async fn patch(&self, request: Request<PatchRequest>) -> Answer<Object> {
+    async fn patch(&self, request: Request<PatchRequest>) -> RpcResult<Object> {
         let request = request.into_inner();
         let state = self.call("patch")?;
         let kind = kind_of(&request.kind)?;
@@ -309,7 +309,7 @@ impl Shared {
         self.write(state, object)
     }
 
-    async fn delete(&self, request: Request<DeleteRequest>) -> Answer<DeleteResponse> {
+    async fn delete(&self, request: Request<DeleteRequest>) -> RpcResult<DeleteResponse> {
         let request = request.into_inner();
         let mut state = self.call("delete")?;
         let kind = kind_of(&request.kind)?;
@@ -340,7 +340,7 @@ impl Shared {
         Ok(Response::new(DeleteResponse { object, gone }))
     }
 
-    async fn evict(&self, request: Request<EvictRequest>) -> Answer<DeleteResponse> {
+    async fn evict(&self, request: Request<EvictRequest>) -> RpcResult<DeleteResponse> {
         let request = request.into_inner();
         drop(self.call("evict")?);
         if request.dry_run {
@@ -358,7 +358,7 @@ impl Shared {
         self.delete(Request::new(delete)).await
     }
 
-    async fn watch(&self, request: Request<WatchRequest>) -> Answer<WatchStream> {
+    async fn watch(&self, request: Request<WatchRequest>) -> RpcResult<WatchStream> {
         let request = request.into_inner();
         let selection =
             Selection::new(&request.kind, &request.namespace, &request.label_selector, &request.field_selector)?;
@@ -392,12 +392,12 @@ impl Shared {
 
             loop {
                 changed.mark_unchanged();
-                let (news, lag) = {
+                let (pending_events, lag) = {
                     let state = shared.lock();
-                    (news(&state, &selection, epoch, &mut cursor), state.lag)
+                    (pending_events(&state, &selection, epoch, &mut cursor), state.lag)
                 };
 
-                for item in news {
+                for item in pending_events {
                     tokio::time::sleep(lag).await;
                     let last = item.is_err();
                     if sender.send(item).await.is_err() || last {
@@ -417,7 +417,12 @@ impl Shared {
 }
 
 /// The next events of a watch.
-fn news(state: &State, selection: &Selection, epoch: u64, cursor: &mut i64) -> Vec<Result<WatchEvent, Status>> {
+fn pending_events(
+    state: &State,
+    selection: &Selection,
+    epoch: u64,
+    cursor: &mut i64,
+) -> Vec<Result<WatchEvent, Status>> {
     if state.epoch != epoch {
         return vec![Err(Status::unavailable("the stream was broken on purpose"))];
     }
@@ -444,7 +449,7 @@ grpc_service! {
 }
 
 impl Shared {
-    async fn bind_batch(&self, request: Request<BindBatchRequest>) -> Answer<BindBatchResponse> {
+    async fn bind_batch(&self, request: Request<BindBatchRequest>) -> RpcResult<BindBatchResponse> {
         let request = request.into_inner();
         let mut state = self.call("bind_batch")?;
         let mut results = Vec::with_capacity(request.items.len());
@@ -478,7 +483,7 @@ impl Shared {
     async fn report_unschedulable(
         &self,
         request: Request<ReportUnschedulableRequest>,
-    ) -> Answer<ReportUnschedulableResponse> {
+    ) -> RpcResult<ReportUnschedulableResponse> {
         let mut state = self.call("report_unschedulable")?;
         for item in request.into_inner().items {
             let pod =
@@ -495,7 +500,7 @@ impl Shared {
         Ok(Response::new(ReportUnschedulableResponse {}))
     }
 
-    async fn preempt(&self, request: Request<PreemptRequest>) -> Answer<PreemptResponse> {
+    async fn preempt(&self, request: Request<PreemptRequest>) -> RpcResult<PreemptResponse> {
         let request = request.into_inner();
         drop(self.call("preempt")?);
         for victim in request.victims {

@@ -5,7 +5,7 @@ use minipod_proto::v1::problems_server::Problems;
 use minipod_proto::v1::{ListProblemsRequest, ProblemList};
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Fake, Shared};
+use super::{Fake, RpcResult, Shared};
 
 /// A type of its own, because other services have a call `list` too.
 pub(super) struct FakeProblems(pub Shared);
@@ -24,7 +24,7 @@ grpc_service! {
 }
 
 impl FakeProblems {
-    async fn list(&self, request: Request<ListProblemsRequest>) -> Answer<ProblemList> {
+    async fn list(&self, request: Request<ListProblemsRequest>) -> RpcResult<ProblemList> {
         let unknown = || Status::permission_denied("user \"dev\" cannot call /minipod.v1.Problems/List");
         let mut list = self.0.call("problems")?.problems.clone().ok_or_else(unknown)?;
         let namespace = request.into_inner().namespace;

@@ -45,7 +45,7 @@ pub fn parse_body(text: &str) -> Result<Body, Problems> {
         return Err(tree::at(index + 1, "control characters are not allowed: write them as escapes").into());
     }
 
-    let text = spaces::without_marks(text);
+    let text = spaces::without_byte_order_marks(text);
     let node = match json::read(&text) {
         Ok(node) => Some(node),
         Err(_) => yaml::read_request(&text)?.into_iter().next(),

@@ -74,7 +74,7 @@ impl Checker {
         let is_status = within.is_some_and(|path| path.trim_start_matches('.').starts_with("status"));
         is_status
             || (within.is_some() && unsupported::is_of_server(message.name, &key.name))
-            || unsupported::says_nothing(message.name, &key.name, value)
+            || unsupported::is_empty_unsupported_field(message.name, &key.name, value)
     }
 
     /// Calls `run` with `suffix` appended to the path.
@@ -183,7 +183,7 @@ impl Checker {
         }
 
         let mut others = ELSEWHERE.into_iter().filter_map(crate::schema::message);
-        let text = if let Some(why) = unsupported::foreign(message.name, &key.name) {
+        let text = if let Some(why) = unsupported::why_not_in_schema(message.name, &key.name) {
             format!("known to Kubernetes, not supported by minipod: {why}")
         } else if let Some(meant) = near(&key.name, message.fields.iter().map(|field| field.name)) {
             format!("unknown field, did you mean {meant}?")

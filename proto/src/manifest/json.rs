@@ -19,7 +19,7 @@ pub(super) fn read(text: &str) -> Result<Node, Problem> {
 
 /// Reads one or more JSON objects in a row, as `jq` prints them. `None` if the text is not such a sequence, but may be
 /// YAML.
-pub(super) fn several(text: &str) -> Option<Result<Vec<Node>, Problem>> {
+pub(super) fn read_sequence(text: &str) -> Option<Result<Vec<Node>, Problem>> {
     let mut reader = Reader { text, offset: 0, line: 1, nodes: 0 };
     let mut all = vec![reader.value(0).ok()?];
     while reader.peek() == Some(b'{') {

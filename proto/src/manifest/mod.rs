@@ -57,7 +57,7 @@ fn read(text: &str, mut checker: Checker) -> Result<Vec<Object>, Problems> {
     }
 
     let mut objects = Vec::new();
-    for document in parse_documents(&spaces::without_marks(text))? {
+    for document in parse_documents(&spaces::without_byte_order_marks(text))? {
         read_document(&mut checker, &document, None, &mut objects);
     }
 
@@ -100,7 +100,7 @@ pub fn parse_value(text: &str) -> Result<Json, Problems> {
         return Err(tree::too_large(MAX_BYTES).into());
     }
 
-    match parse_documents(&spaces::without_marks(text))?.as_slice() {
+    match parse_documents(&spaces::without_byte_order_marks(text))?.as_slice() {
         [] => Ok(Json::Null),
         [node] => Ok(node.to_value()),
         more => Err(Problem::new("", format!("found {} documents, want one", more.len())).into()),
@@ -111,7 +111,7 @@ fn parse_documents(text: &str) -> Result<Vec<Node>, Problem> {
     // A text that begins with `{` can be JSON or YAML in flow style. If its first value is neither, the YAML parser's
     // error is reported.
     if text.trim_start().starts_with('{')
-        && let Some(result) = json::several(text)
+        && let Some(result) = json::read_sequence(text)
     {
         return result;
     }

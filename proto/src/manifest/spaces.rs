@@ -15,7 +15,7 @@ const NAMES: [(char, &str); 6] = [
 
 /// An unusual space in a text.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct UnusualSpace {
     /// The line, from 1.
     pub line: usize,
     /// Error message that names the space and its position.
@@ -51,7 +51,7 @@ fn misplaced_offset(line: &str) -> Option<usize> {
 }
 
 /// The last unusual space that [`misplaced_offset`] finds in the first `last_line` lines.
-pub(super) fn find(text: &str, last_line: usize) -> Option<Found> {
+pub(super) fn find(text: &str, last_line: usize) -> Option<UnusualSpace> {
     let lines = text.lines().take(last_line).enumerate();
     let (index, line, position) =
         lines.filter_map(|(index, line)| Some((index, line, misplaced_offset(line)?))).last()?;
@@ -61,14 +61,14 @@ pub(super) fn find(text: &str, last_line: usize) -> Option<Found> {
         "" => "at the beginning of the line".to_owned(),
         before => format!("after {}", crate::problem::quoted(before)),
     };
-    Some(Found {
+    Some(UnusualSpace {
         line: index + 1,
         message: format!("found {name} {location}, which YAML takes for a letter: want a plain space"),
     })
 }
 
 /// Returns `text` with plain spaces instead of the unusual spaces in line number `line`, counted from 1.
-pub(super) fn mended(text: &str, line: usize) -> String {
+pub(super) fn with_ascii_spaces(text: &str, line: usize) -> String {
     let mend = |(index, one): (usize, &str)| -> String {
         if index + 1 == line {
             one.chars().map(|c| if is_unusual_space(c) { ' ' } else { c }).collect()
@@ -81,7 +81,7 @@ pub(super) fn mended(text: &str, line: usize) -> String {
 
 /// Removes byte order marks at the beginning of lines. A text that was joined from several files can have such a mark
 /// for each file.
-pub(super) fn without_marks(text: &str) -> Cow<'_, str> {
+pub(super) fn without_byte_order_marks(text: &str) -> Cow<'_, str> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if text.contains("\n\u{feff}") { text.replace("\n\u{feff}", "\n").into() } else { text.into() }
 }
@@ -105,7 +105,7 @@ mod tests {
             assert_eq!(found(plain), None, "{plain:?}");
         }
 
-        assert_eq!(mended("a:\u{a0}b\nc:\u{a0}d\n", 2), "a:\u{a0}b\nc: d\n");
-        assert_eq!(without_marks("\u{feff}a\n---\n\u{feff}b\u{feff}"), "a\n---\nb\u{feff}");
+        assert_eq!(with_ascii_spaces("a:\u{a0}b\nc:\u{a0}d\n", 2), "a:\u{a0}b\nc: d\n");
+        assert_eq!(without_byte_order_marks("\u{feff}a\n---\n\u{feff}b\u{feff}"), "a\n---\nb\u{feff}");
     }
 }

@@ -37,7 +37,7 @@ fn read_with(reader: Reader, text: &str) -> Result<Vec<Node>, Problem> {
                 return too_deep(marker.line());
             }
 
-            let because = foreign_line(text, marker.line()).or_else(|| odd_space(text, marker.line(), error.info()));
+            let because = non_yaml_line(text, marker.line()).or_else(|| odd_space(text, marker.line(), error.info()));
             because.unwrap_or_else(|| {
                 at(marker.line(), format!("not YAML: {} (column {})", error.info(), marker.col() + 1))
             })
@@ -50,7 +50,7 @@ fn read_with(reader: Reader, text: &str) -> Result<Vec<Node>, Problem> {
 
 /// Looks for two common mistakes near a syntax error: a comment that begins with `//`, and a code block that was copied
 /// from Markdown together with its fences of backticks.
-fn foreign_line(text: &str, line: usize) -> Option<Problem> {
+fn non_yaml_line(text: &str, line: usize) -> Option<Problem> {
     // YAML can join such a line and the next lines to one text. Then the parser reports the error at a later line.
     if let Some((index, _)) = text.lines().take(line).enumerate().find(|(_, line)| line.starts_with("//")) {
         return Some(at(index + 1, "found a line that begins with //, want # before a comment, and none in JSON"));
@@ -65,7 +65,7 @@ fn foreign_line(text: &str, line: usize) -> Option<Problem> {
 /// when a plain space replaces it.
 fn odd_space(text: &str, line: usize, info: &str) -> Option<Problem> {
     let found = spaces::find(text, line)?;
-    let mended = spaces::mended(text, found.line);
+    let mended = spaces::with_ascii_spaces(text, found.line);
     let mut parser = Parser::new_from_str(&mended);
     let error = std::iter::from_fn(|| parser.next_event()).find_map(Result::err);
     let is_same = error.is_some_and(|error| error.marker().line() == line && error.info() == info);
@@ -79,7 +79,7 @@ struct Reader {
     is_request: bool,
     documents: Vec<Node>,
     count: usize,
-    stack: Vec<Open>,
+    stack: Vec<OpenCollection>,
     anchors: HashMap<usize, Anchored>,
     nodes: usize,
     max_nodes: usize,
@@ -88,7 +88,7 @@ struct Reader {
 }
 
 /// A collection that is not complete yet.
-struct Open {
+struct OpenCollection {
     line: usize,
     anchor: usize,
     content: Content,
@@ -150,12 +150,12 @@ impl Reader {
         if self.key_is_next() {
             return Err(at(line, "a key must be text, found a collection"));
         }
-        self.stack.push(Open { line, anchor, content });
+        self.stack.push(OpenCollection { line, anchor, content });
         Ok(())
     }
 
     fn key_is_next(&self) -> bool {
-        matches!(self.stack.last(), Some(Open { content: Content::Map { key: None, .. }, .. }))
+        matches!(self.stack.last(), Some(OpenCollection { content: Content::Map { key: None, .. }, .. }))
     }
 
     fn close(&mut self) -> Result<(), Problem> {
@@ -233,7 +233,7 @@ impl Reader {
         }
 
         let number = u32::try_from(line).unwrap_or(u32::MAX);
-        if let Some(Open { content: Content::Map { key: key @ None, .. }, .. }) = self.stack.last_mut() {
+        if let Some(OpenCollection { content: Content::Map { key: key @ None, .. }, .. }) = self.stack.last_mut() {
             *key = Some(match tree {
                 Tree::Text(name) if name == "<<" && plain => MapKey::Merge,
                 Tree::Text(name) => MapKey::Name(Key { line: number, name }),

@@ -2,7 +2,7 @@
 
 use super::{
     meta::{label_selector, labels},
-    walk::Walk,
+    validator::Validator,
 };
 use crate::{
     claims::{self, ACCESS_MODES, FILESYSTEM, ONE_POD},
@@ -15,10 +15,10 @@ use crate::{
     },
 };
 
-pub(super) fn claim(walk: &mut Walk, claim: &PersistentVolumeClaim) {
+pub(super) fn claim(validator: &mut Validator, claim: &PersistentVolumeClaim) {
     let spec = claim.spec.clone().unwrap_or_default();
-    walk.within("spec", |walk| label_selector(walk, "selector", spec.selector.as_ref()));
-    let problems = &mut walk.problems;
+    validator.within("spec", |validator| label_selector(validator, "selector", spec.selector.as_ref()));
+    let problems = &mut validator.problems;
     problems.extend(access_modes(&spec.access_modes));
     let path = "spec.resources[storage]";
 
@@ -49,19 +49,19 @@ pub(super) fn claim(walk: &mut Walk, claim: &PersistentVolumeClaim) {
 }
 
 /// Checks the claim of an ephemeral volume.
-pub(super) fn template(walk: &mut Walk, template: &PersistentVolumeClaimTemplate) {
+pub(super) fn template(validator: &mut Validator, template: &PersistentVolumeClaimTemplate) {
     let mut meta = template.metadata.clone().unwrap_or_default();
-    labels(walk, "metadata.labels", &std::mem::take(&mut meta.labels));
+    labels(validator, "metadata.labels", &std::mem::take(&mut meta.labels));
     for key in std::mem::take(&mut meta.annotations).keys() {
-        walk.form("metadata.annotations", &key.to_ascii_lowercase(), qualified_name);
+        validator.check_format("metadata.annotations", &key.to_ascii_lowercase(), qualified_name);
     }
     if meta != ObjectMeta::default() {
-        walk.forbidden("metadata", "only labels and annotations can be set");
+        validator.forbidden("metadata", "only labels and annotations can be set");
     }
 
-    let mut inner = Walk::default();
+    let mut inner = Validator::default();
     claim(&mut inner, &PersistentVolumeClaim { spec: template.spec.clone(), ..Default::default() });
-    walk.include(inner);
+    validator.include(inner);
 }
 
 /// The problem of `spec.accessModes` of a claim or a PersistentVolume.
@@ -113,7 +113,7 @@ fn may_lower(claim: &PersistentVolumeClaim, size: Quantity) -> bool {
 }
 
 /// Checks an update. A claim may grow, get another class of attributes, and get the name of its volume once.
-pub(super) fn update(walk: &mut Walk, old: &PersistentVolumeClaim, new: &PersistentVolumeClaim) {
+pub(super) fn update(validator: &mut Validator, old: &PersistentVolumeClaim, new: &PersistentVolumeClaim) {
     let size = |claim: &PersistentVolumeClaim| claims::size(claim).and_then(|text| text.parse::<Quantity>().ok());
     if let (Some(before), Some(now)) = (size(old), size(new))
         && now < before
@@ -121,7 +121,7 @@ pub(super) fn update(walk: &mut Walk, old: &PersistentVolumeClaim, new: &Persist
     {
         let least = old.data().disk_bytes.map_or(before, Quantity::from_size);
         let rule = format!("field can not be less than previous value: want at least {least}, found {now}");
-        walk.problems.push(Problem::forbidden("spec.resources.requests.storage", rule));
+        validator.problems.push(Problem::forbidden("spec.resources.requests.storage", rule));
     }
 
     let before = old.spec.clone().unwrap_or_default();
@@ -137,6 +137,6 @@ pub(super) fn update(walk: &mut Walk, old: &PersistentVolumeClaim, new: &Persist
     }
     if rest != before {
         let rule = "spec is immutable after creation except resources.requests and volumeAttributesClassName";
-        walk.problems.push(Problem::forbidden("spec", rule));
+        validator.problems.push(Problem::forbidden("spec", rule));
     }
 }

@@ -1,7 +1,7 @@
 //! Rules that only the new pods of clients must follow. The template of a stored workload may break them, and its
 //! controller must still be able to replace its pods.
 
-use super::{Problem, walk::Walk};
+use super::{Problem, validator::Validator};
 use crate::{
     Resource,
     quantity::Quantity,
@@ -16,10 +16,10 @@ const BYTE_DIVISORS: [&str; 13] = ["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki
 
 /// The problems of a pod that a client creates, beyond those of [`super::create`].
 pub fn pod_of_client(pod: &Pod) -> Vec<Problem> {
-    let mut walk = Walk::default();
+    let mut validator = Validator::default();
     let spec = pod.spec();
     if let Some(value) = pod.meta().annotations.get(MIRROR_ANNOTATION).filter(|_| spec.node_name.is_empty()) {
-        walk.bad(&mirror_field(), value, "must set spec.nodeName if mirror pod annotation is set");
+        validator.invalid(&mirror_field(), value, "must set spec.nodeName if mirror pod annotation is set");
     }
 
     for (list, containers) in [("initContainers", &spec.init_containers), ("containers", &spec.containers)] {
@@ -27,21 +27,21 @@ pub fn pod_of_client(pod: &Pod) -> Vec<Problem> {
             for (number, variable) in container.env.iter().enumerate() {
                 if let Some(field) = variable.value_from.as_ref().and_then(|it| it.resource_field_ref.as_ref()) {
                     let path = format!("spec.{list}[{index}].env[{number}].valueFrom.resourceFieldRef.divisor");
-                    divisor(&mut walk, &path, field);
+                    divisor(&mut validator, &path, field);
                 }
             }
         }
     }
 
-    walk.problems
+    validator.problems
 }
 
-fn divisor(walk: &mut Walk, path: &str, field: &ResourceFieldSelector) {
+fn divisor(validator: &mut Validator, path: &str, field: &ResourceFieldSelector) {
     let Some(divisor) = field.divisor.parse::<Quantity>().ok().filter(|divisor| divisor.sign() > 0) else { return };
     let allowed: &[&str] = if field.resource.ends_with(".cpu") { &CPU_DIVISORS } else { &BYTE_DIVISORS };
     if !allowed.contains(&divisor.to_string().as_str()) {
         let rule = format!("only divisor's values {} are supported with {}", allowed.join(", "), field.resource);
-        walk.bad(path, &field.divisor, rule);
+        validator.invalid(path, &field.divisor, rule);
     }
 }
 
@@ -50,10 +50,10 @@ fn mirror_field() -> String {
 }
 
 /// `kubectl drain` leaves mirror pods alone, so no pod may become one.
-pub(super) fn update(walk: &mut Walk, old: &Pod, new: &Pod) {
+pub(super) fn update(validator: &mut Validator, old: &Pod, new: &Pod) {
     let mark = new.meta().annotations.get(MIRROR_ANNOTATION);
     if mark.is_some() && mark != old.meta().annotations.get(MIRROR_ANNOTATION) {
-        walk.forbidden(&mirror_field(), "may not add or change the mirror pod annotation");
+        validator.forbidden(&mirror_field(), "may not add or change the mirror pod annotation");
     }
 }
 

@@ -1,12 +1,12 @@
 //! Checks containers: names, images, ports, environment, mounts, policies and probes.
 //!
-//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
+//! Each check adds its problems to a [`Validator`], which knows the path of the current field.
 
 use std::collections::HashSet;
 
 use super::{
     resources, security,
-    walk::{Walk, absolute, ip, relative},
+    validator::{Validator, absolute, ip, relative},
 };
 use crate::{
     names::{config_key, dns_label, dns_subdomain, env_name, port_name, qualified_name},
@@ -33,37 +33,40 @@ enum ContainerKind {
     Debug,
 }
 
-pub(super) fn all(walk: &mut Walk, spec: &PodSpec) {
+pub(super) fn all(validator: &mut Validator, spec: &PodSpec) {
     if spec.containers.is_empty() {
-        walk.missing("containers", "want at least one container");
+        validator.missing("containers", "want at least one container");
     }
 
-    walk.each("initContainers", &spec.init_containers, |walk, one| container(walk, one, spec, ContainerKind::Init));
-    walk.each("containers", &spec.containers, |walk, one| container(walk, one, spec, ContainerKind::App));
+    validator.each("initContainers", &spec.init_containers, |validator, one| {
+        container(validator, one, spec, ContainerKind::Init)
+    });
+    validator
+        .each("containers", &spec.containers, |validator, one| container(validator, one, spec, ContainerKind::App));
 
     // No two containers of a pod may have the same name, because the name identifies a container in logs, in exec and
     // in the pod's directories.
-    walk.unique("initContainers", "name", spec.init_containers.iter().map(|one| one.name.as_str()));
+    validator.unique("initContainers", "name", spec.init_containers.iter().map(|one| one.name.as_str()));
     let mut seen: HashSet<&str> = spec.init_containers.iter().map(|one| one.name.as_str()).collect();
     for (index, one) in spec.containers.iter().enumerate() {
         if !one.name.is_empty() && !seen.insert(&one.name) {
-            walk.duplicate(&format!("containers[{index}].name"), &one.name);
+            validator.duplicate(&format!("containers[{index}].name"), &one.name);
         }
     }
 
-    host_ports(walk, spec);
+    host_ports(validator, spec);
     for (index, one) in spec.ephemeral_containers.iter().enumerate() {
-        walk.within(&format!("ephemeralContainers[{index}]"), |walk| {
-            ephemeral(walk, one, spec);
+        validator.within(&format!("ephemeralContainers[{index}]"), |validator| {
+            ephemeral(validator, one, spec);
             if !one.name.is_empty() && !seen.insert(&one.name) {
-                walk.duplicate("name", &one.name);
+                validator.duplicate("name", &one.name);
             }
         });
     }
 }
 
 /// Checks a debug container. Fields that would affect the pod's scheduling or its status are forbidden (KEP-277).
-fn ephemeral(walk: &mut Walk, debug: &EphemeralContainer, spec: &PodSpec) {
+fn ephemeral(validator: &mut Validator, debug: &EphemeralContainer, spec: &PodSpec) {
     let forbidden = [
         ("ports", !debug.ports.is_empty()),
         ("resources", debug.resources.is_some()),
@@ -76,19 +79,24 @@ fn ephemeral(walk: &mut Walk, debug: &EphemeralContainer, spec: &PodSpec) {
         ("lifecycle", debug.lifecycle.is_some()),
     ];
     for (field, _) in forbidden.iter().filter(|(_, set)| *set) {
-        walk.forbidden(field, "cannot be set for an Ephemeral Container");
+        validator.forbidden(field, "cannot be set for an Ephemeral Container");
     }
 
     for (index, mount) in debug.volume_mounts.iter().enumerate() {
         for (field, text) in [("subPath", &mount.sub_path), ("subPathExpr", &mount.sub_path_expr)] {
             if !text.is_empty() {
-                walk.forbidden(&format!("volumeMounts[{index}].{field}"), "cannot be set for an Ephemeral Container");
+                validator
+                    .forbidden(&format!("volumeMounts[{index}].{field}"), "cannot be set for an Ephemeral Container");
             }
         }
     }
 
     if !debug.target_container_name.is_empty() && spec.container(&debug.target_container_name).is_none() {
-        walk.not_found("targetContainerName", &debug.target_container_name, "want the name of a container of the pod");
+        validator.not_found(
+            "targetContainerName",
+            &debug.target_container_name,
+            "want the name of a container of the pod",
+        );
     }
 
     let mut plain = debug.as_container();
@@ -98,11 +106,11 @@ fn ephemeral(walk: &mut Walk, debug: &EphemeralContainer, spec: &PodSpec) {
     plain.restart_policy_rules.clear();
     (plain.resources, plain.lifecycle) = (None, None);
     (plain.liveness_probe, plain.readiness_probe, plain.startup_probe) = (None, None, None);
-    container(walk, &plain, spec, ContainerKind::Debug);
+    container(validator, &plain, spec, ContainerKind::Debug);
 }
 
 /// Reports host ports that two containers of the pod would both need.
-fn host_ports(walk: &mut Walk, spec: &PodSpec) {
+fn host_ports(validator: &mut Validator, spec: &PodSpec) {
     let mut seen = HashSet::new();
     for (list, containers) in [("initContainers", &spec.init_containers), ("containers", &spec.containers)] {
         for (index, container) in containers.iter().enumerate() {
@@ -115,38 +123,38 @@ fn host_ports(walk: &mut Walk, spec: &PodSpec) {
                 let protocol = if port.protocol.is_empty() { "TCP" } else { &port.protocol };
                 if !seen.insert((port.host_port, protocol, port.host_ip.as_str())) {
                     let path = format!("{list}[{index}].ports[{number}].hostPort");
-                    walk.duplicate(&path, &format!("{protocol}/{}/{}", port.host_ip, port.host_port));
+                    validator.duplicate(&path, &format!("{protocol}/{}/{}", port.host_ip, port.host_port));
                 }
             }
         }
     }
 }
 
-fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, container_kind: ContainerKind) {
-    walk.form("name", &container.name, dns_label);
+fn container(validator: &mut Validator, container: &Container, spec: &PodSpec, container_kind: ContainerKind) {
+    validator.check_format("name", &container.name, dns_label);
     if container.image.is_empty() {
-        walk.missing("image", "want an image such as busybox:1.36");
+        validator.missing("image", "want an image such as busybox:1.36");
     } else if container.image.contains(char::is_whitespace) {
-        walk.bad("image", &container.image, "want no white space");
+        validator.invalid("image", &container.image, "want no white space");
     }
 
     if container.working_dir.contains('\0') {
-        walk.bad("workingDir", &container.working_dir, "want no NUL byte");
+        validator.invalid("workingDir", &container.working_dir, "want no NUL byte");
     }
 
     for (field, texts) in [("command", &container.command), ("args", &container.args)] {
         for (index, text) in texts.iter().enumerate().filter(|(_, text)| text.contains('\0')) {
-            walk.bad(&format!("{field}[{index}]"), text, "want no NUL byte");
+            validator.invalid(&format!("{field}[{index}]"), text, "want no NUL byte");
         }
     }
 
-    walk.each("ports", &container.ports, |walk, one| port(walk, one, spec.host_network));
-    walk.unique("ports", "name", container.ports.iter().map(|port| port.name.as_str()));
-    walk.each("env", &container.env, |walk, one| variable(walk, one, spec));
-    walk.each("envFrom", &container.env_from, |walk, source| {
-        walk.form_if_set("prefix", &source.prefix, env_name);
+    validator.each("ports", &container.ports, |validator, one| port(validator, one, spec.host_network));
+    validator.unique("ports", "name", container.ports.iter().map(|port| port.name.as_str()));
+    validator.each("env", &container.env, |validator, one| variable(validator, one, spec));
+    validator.each("envFrom", &container.env_from, |validator, source| {
+        validator.check_format_if_set("prefix", &source.prefix, env_name);
         exactly_one(
-            walk,
+            validator,
             &[("configMapRef", source.config_map_ref.is_some()), ("secretRef", source.secret_ref.is_some())],
         );
 
@@ -156,64 +164,64 @@ fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, container_k
         ];
         for (field, name) in names.into_iter().filter_map(|(field, name)| Some((field, name?))) {
             // Kubernetes checks this name as the beginning of one, so it may end with a dash.
-            walk.form(field, name, |name| dns_subdomain(name.trim_end_matches('-')));
+            validator.check_format(field, name, |name| dns_subdomain(name.trim_end_matches('-')));
         }
     });
-    resources::container(walk, container);
-    resize_policies(walk, container, spec);
-    mounts(walk, container, spec);
-    walk.word("imagePullPolicy", &container.image_pull_policy, &["Always", "IfNotPresent", "Never"]);
-    walk.form_if_set("terminationMessagePath", &container.termination_message_path, absolute);
+    resources::container(validator, container);
+    resize_policies(validator, container, spec);
+    mounts(validator, container, spec);
+    validator.word("imagePullPolicy", &container.image_pull_policy, &["Always", "IfNotPresent", "Never"]);
+    validator.check_format_if_set("terminationMessagePath", &container.termination_message_path, absolute);
 
     let policies = ["File", "FallbackToLogsOnError"];
-    walk.word("terminationMessagePolicy", &container.termination_message_policy, &policies);
-    restarts(walk, container);
-    security::container(walk, container.security_context.as_deref(), spec);
-    probes(walk, container, (spec, container_kind));
+    validator.word("terminationMessagePolicy", &container.termination_message_policy, &policies);
+    restarts(validator, container);
+    security::container(validator, container.security_context.as_deref(), spec);
+    probes(validator, container, (spec, container_kind));
 }
 
-fn port(walk: &mut Walk, port: &ContainerPort, host_network: bool) {
-    walk.form_if_set("name", &port.name, port_name);
-    walk.between("containerPort", port.container_port.into(), 1, 65_535);
-    walk.between("hostPort", port.host_port.into(), 0, 65_535);
+fn port(validator: &mut Validator, port: &ContainerPort, host_network: bool) {
+    validator.check_format_if_set("name", &port.name, port_name);
+    validator.between("containerPort", port.container_port.into(), 1, 65_535);
+    validator.between("hostPort", port.host_port.into(), 0, 65_535);
     if host_network && port.host_port != 0 && port.host_port != port.container_port {
-        walk.bad(
+        validator.invalid(
             "hostPort",
             port.host_port,
             format!("want the containerPort {} with hostNetwork", port.container_port),
         );
     }
 
-    walk.word("protocol", &port.protocol, &["TCP", "UDP", "SCTP"]);
-    walk.form_if_set("hostIP", &port.host_ip, ip);
+    validator.word("protocol", &port.protocol, &["TCP", "UDP", "SCTP"]);
+    validator.check_format_if_set("hostIP", &port.host_ip, ip);
 }
 
 /// Reports a problem unless exactly one of the `fields` is set. Each entry has a field's name and whether it is set.
-pub(super) fn exactly_one(walk: &mut Walk, fields: &[(&str, bool)]) {
+pub(super) fn exactly_one(validator: &mut Validator, fields: &[(&str, bool)]) {
     let names = || fields.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
     let set: Vec<&str> = fields.iter().filter(|(_, set)| *set).map(|(name, _)| *name).collect();
     match set.as_slice() {
         [_] => {}
-        [] => walk.missing("", &format!("want exactly one of {}", names())),
-        several => walk.forbidden("", format!("has {}, want exactly one of them", several.join(" and "))),
+        [] => validator.missing("", &format!("want exactly one of {}", names())),
+        several => validator.forbidden("", format!("has {}, want exactly one of them", several.join(" and "))),
     }
 }
 
-fn variable(walk: &mut Walk, variable: &EnvVar, spec: &PodSpec) {
-    walk.form("name", &variable.name, env_name);
+fn variable(validator: &mut Validator, variable: &EnvVar, spec: &PodSpec) {
+    validator.check_format("name", &variable.name, env_name);
     if variable.value.contains('\0') {
-        walk.bad("value", &variable.value, "want no NUL byte");
+        validator.invalid("value", &variable.value, "want no NUL byte");
     }
     let Some(source) = &variable.value_from else { return };
     if !variable.value.is_empty() {
-        walk.bad("value", &variable.value, "want either value or valueFrom");
+        validator.invalid("value", &variable.value, "want either value or valueFrom");
     }
-    walk.within("valueFrom", |walk| value_source(walk, source, spec));
+    validator.within("valueFrom", |validator| value_source(validator, source, spec));
 }
 
-fn value_source(walk: &mut Walk, source: &EnvVarSource, spec: &PodSpec) {
+fn value_source(validator: &mut Validator, source: &EnvVarSource, spec: &PodSpec) {
     exactly_one(
-        walk,
+        validator,
         &[
             ("fieldRef", source.field_ref.is_some()),
             ("resourceFieldRef", source.resource_field_ref.is_some()),
@@ -228,13 +236,13 @@ fn value_source(walk: &mut Walk, source: &EnvVarSource, spec: &PodSpec) {
         ("secretKeyRef", source.secret_key_ref.as_ref().map(|secret| (&secret.name, &secret.key))),
     ];
     for (field, (name, key)) in keys.into_iter().filter_map(|(field, names)| Some((field, names?))) {
-        walk.within(field, |walk| {
-            walk.form("name", name, dns_subdomain);
-            walk.form("key", key, config_key);
+        validator.within(field, |validator| {
+            validator.check_format("name", name, dns_subdomain);
+            validator.check_format("key", key, config_key);
         });
     }
 
-    walk.given("fileKeyRef", source.file_key_ref.as_ref(), |walk, file| file_ref(walk, file, spec));
+    validator.if_set("fileKeyRef", source.file_key_ref.as_ref(), |validator, file| file_ref(validator, file, spec));
     if let Some(field) = &source.field_ref {
         const FIELDS: [&str; 9] = [
             "metadata.name",
@@ -247,34 +255,36 @@ fn value_source(walk: &mut Walk, source: &EnvVarSource, spec: &PodSpec) {
             "status.podIP",
             "status.podIPs",
         ];
-        walk.within("fieldRef", |walk| field_ref(walk, field, &FIELDS));
+        validator.within("fieldRef", |validator| field_ref(validator, field, &FIELDS));
     }
 
-    walk.given("resourceFieldRef", source.resource_field_ref.as_ref(), |walk, field| resource_ref(walk, field, spec));
+    validator.if_set("resourceFieldRef", source.resource_field_ref.as_ref(), |validator, field| {
+        resource_ref(validator, field, spec)
+    });
 }
 
 /// Checks a reference to a variable in a file. Another container of the pod has to write the file to an emptyDir volume
 /// first.
-fn file_ref(walk: &mut Walk, file: &FileKeySelector, spec: &PodSpec) {
+fn file_ref(validator: &mut Validator, file: &FileKeySelector, spec: &PodSpec) {
     match spec.volumes.iter().find(|volume| volume.name == file.volume_name) {
         Some(volume) if volume.empty_dir.is_some() => {}
-        Some(_) => walk.bad("volumeName", &file.volume_name, "want an emptyDir volume"),
-        None => walk.bad("volumeName", &file.volume_name, "want an emptyDir volume of the pod"),
+        Some(_) => validator.invalid("volumeName", &file.volume_name, "want an emptyDir volume"),
+        None => validator.invalid("volumeName", &file.volume_name, "want an emptyDir volume of the pod"),
     }
-    walk.form("path", &file.path, relative);
-    walk.form("key", &file.key, env_name);
+    validator.check_format("path", &file.path, relative);
+    validator.check_format("key", &file.key, env_name);
 }
 
 /// Checks a reference to a field of the pod. The path must be one of `allowed`, or name a single label or annotation,
 /// as in `metadata.labels['KEY']`.
-pub(super) fn field_ref(walk: &mut Walk, field: &ObjectFieldSelector, allowed: &[&str]) {
-    walk.word("apiVersion", &field.api_version, &["v1"]);
+pub(super) fn field_ref(validator: &mut Validator, field: &ObjectFieldSelector, allowed: &[&str]) {
+    validator.word("apiVersion", &field.api_version, &["v1"]);
     let path = field.field_path.as_str();
     let keyed = ["metadata.labels['", "metadata.annotations['"].iter().find_map(|start| path.strip_prefix(start));
     match keyed.and_then(|rest| rest.strip_suffix("']")) {
-        Some(key) => walk.form("fieldPath", &key.to_ascii_lowercase(), qualified_name),
+        Some(key) => validator.check_format("fieldPath", &key.to_ascii_lowercase(), qualified_name),
         None if allowed.contains(&path) => {}
-        None => walk.bad(
+        None => validator.invalid(
             "fieldPath",
             path,
             format!("want metadata.labels['KEY'], metadata.annotations['KEY'] or one of {}", allowed.join(", ")),
@@ -282,9 +292,9 @@ pub(super) fn field_ref(walk: &mut Walk, field: &ObjectFieldSelector, allowed: &
     }
 }
 
-pub(super) fn resource_ref(walk: &mut Walk, field: &ResourceFieldSelector, spec: &PodSpec) {
+pub(super) fn resource_ref(validator: &mut Validator, field: &ResourceFieldSelector, spec: &PodSpec) {
     if !field.container_name.is_empty() && spec.container(&field.container_name).is_none() {
-        walk.bad("containerName", &field.container_name, "want the name of a container of the pod");
+        validator.invalid("containerName", &field.container_name, "want the name of a container of the pod");
     }
 
     let known = field.resource.split_once('.').is_some_and(|(side, name)| {
@@ -292,7 +302,7 @@ pub(super) fn resource_ref(walk: &mut Walk, field: &ResourceFieldSelector, spec:
         matches!(side, "limits" | "requests") && standard
     });
     if !known {
-        walk.bad(
+        validator.invalid(
             "resource",
             &field.resource,
             "want limits.NAME or requests.NAME with cpu, memory, ephemeral-storage or hugepages-SIZE",
@@ -300,21 +310,23 @@ pub(super) fn resource_ref(walk: &mut Walk, field: &ResourceFieldSelector, spec:
     }
 
     match field.divisor.parse::<crate::quantity::Quantity>() {
-        Ok(divisor) if divisor.sign() < 0 => walk.bad("divisor", &field.divisor, "want 0 (stands for 1) or more"),
-        Err(error) if !field.divisor.is_empty() => walk.wrong("divisor", error.to_string()),
+        Ok(divisor) if divisor.sign() < 0 => {
+            validator.invalid("divisor", &field.divisor, "want 0 (stands for 1) or more")
+        }
+        Err(error) if !field.divisor.is_empty() => validator.report("divisor", error.to_string()),
         _ => {}
     }
 }
 
-fn mounts(walk: &mut Walk, container: &Container, spec: &PodSpec) {
+fn mounts(validator: &mut Validator, container: &Container, spec: &PodSpec) {
     let privileged = container.security_context.as_ref().and_then(|context| context.privileged) == Some(true);
-    walk.each("volumeMounts", &container.volume_mounts, |walk, mount| {
+    validator.each("volumeMounts", &container.volume_mounts, |validator, mount| {
         if mount.mount_propagation == "Bidirectional" && !privileged {
-            walk.bad("mountPropagation", "Bidirectional", "want securityContext.privileged: true beside it");
+            validator.invalid("mountPropagation", "Bidirectional", "want securityContext.privileged: true beside it");
         }
         if mount.mount_propagation == "Bidirectional" && spec.has_own_users() {
             let wanted = "want None or HostToContainer with hostUsers: false, such mounts do not reach the node";
-            walk.bad("mountPropagation", "Bidirectional", wanted);
+            validator.invalid("mountPropagation", "Bidirectional", wanted);
         }
 
         if !spec.volumes.iter().any(|volume| volume.name == mount.name) {
@@ -323,62 +335,62 @@ fn mounts(walk: &mut Walk, container: &Container, spec: &PodSpec) {
                 [] => "the pod has no volumes".to_owned(),
                 names => format!("want a volume of the pod: {}", names.join(", ")),
             };
-            walk.not_found("name", &mount.name, wanted);
+            validator.not_found("name", &mount.name, wanted);
         }
-        volume_mount(walk, mount);
+        volume_mount(validator, mount);
     });
-    walk.unique(
+    validator.unique(
         "volumeMounts",
         "mountPath",
         container.volume_mounts.iter().map(|mount| mount.mount_path.trim_end_matches('/')),
     );
-    super::volume::devices(walk, container, spec);
+    super::volume::devices(validator, container, spec);
 }
 
-fn volume_mount(walk: &mut Walk, mount: &VolumeMount) {
+fn volume_mount(validator: &mut Validator, mount: &VolumeMount) {
     if mount.mount_path.is_empty() {
-        walk.missing("mountPath", "want an absolute path in the container");
+        validator.missing("mountPath", "want an absolute path in the container");
     } else if mount.mount_path.split('/').all(|part| matches!(part, "" | ".")) {
-        walk.bad("mountPath", &mount.mount_path, "want a place below the root, the root is the image's");
+        validator.invalid("mountPath", &mount.mount_path, "want a place below the root, the root is the image's");
     } else if mount.mount_path.starts_with('/') {
-        walk.form("mountPath", &mount.mount_path, absolute);
+        validator.check_format("mountPath", &mount.mount_path, absolute);
     } else {
         // A relative path begins at the container's root.
-        walk.form("mountPath", &mount.mount_path, relative);
+        validator.check_format("mountPath", &mount.mount_path, relative);
     }
 
     if mount.mount_path.contains(':') {
-        walk.bad("mountPath", &mount.mount_path, "want no ':'");
+        validator.invalid("mountPath", &mount.mount_path, "want no ':'");
     }
 
-    walk.form_if_set("subPath", &mount.sub_path, relative);
-    walk.form_if_set("subPathExpr", &mount.sub_path_expr, relative);
+    validator.check_format_if_set("subPath", &mount.sub_path, relative);
+    validator.check_format_if_set("subPathExpr", &mount.sub_path_expr, relative);
     if !mount.sub_path.is_empty() && !mount.sub_path_expr.is_empty() {
-        walk.bad("subPathExpr", &mount.sub_path_expr, "want either subPath or subPathExpr");
+        validator.invalid("subPathExpr", &mount.sub_path_expr, "want either subPath or subPathExpr");
     }
 
-    walk.word("mountPropagation", &mount.mount_propagation, &["None", "HostToContainer", "Bidirectional"]);
-    walk.word("recursiveReadOnly", &mount.recursive_read_only, &["Disabled", "IfPossible", "Enabled"]);
+    validator.word("mountPropagation", &mount.mount_propagation, &["None", "HostToContainer", "Bidirectional"]);
+    validator.word("recursiveReadOnly", &mount.recursive_read_only, &["Disabled", "IfPossible", "Enabled"]);
     if matches!(mount.recursive_read_only.as_str(), "IfPossible" | "Enabled") && !mount.read_only {
-        walk.bad("recursiveReadOnly", &mount.recursive_read_only, "want readOnly: true beside it");
+        validator.invalid("recursiveReadOnly", &mount.recursive_read_only, "want readOnly: true beside it");
     }
 
     let propagates = !matches!(mount.mount_propagation.as_str(), "" | "None");
     if mount.recursive_read_only == "Enabled" && propagates {
-        walk.bad("mountPropagation", &mount.mount_propagation, "want None beside recursiveReadOnly: Enabled");
+        validator.invalid("mountPropagation", &mount.mount_propagation, "want None beside recursiveReadOnly: Enabled");
     }
 }
 
 /// Refuses the resize policy `RestartContainer` in a container whose restart policy is `Never`.
-fn resize_policies(walk: &mut Walk, container: &Container, spec: &PodSpec) {
+fn resize_policies(validator: &mut Validator, container: &Container, spec: &PodSpec) {
     let own = if container.restart_policy.is_empty() { &spec.restart_policy } else { &container.restart_policy };
     if own != "Never" {
         return;
     }
 
-    walk.each("resizePolicy", &container.resize_policy, |walk, policy| {
+    validator.each("resizePolicy", &container.resize_policy, |validator, policy| {
         if policy.restart_policy == "RestartContainer" {
-            walk.bad(
+            validator.invalid(
                 "restartPolicy",
                 &policy.restart_policy,
                 "want NotRequired where the container's restartPolicy is Never",
@@ -387,30 +399,33 @@ fn resize_policies(walk: &mut Walk, container: &Container, spec: &PodSpec) {
     });
 }
 
-fn restarts(walk: &mut Walk, container: &Container) {
-    walk.word("restartPolicy", &container.restart_policy, &["Always", "OnFailure", "Never"]);
+fn restarts(validator: &mut Validator, container: &Container) {
+    validator.word("restartPolicy", &container.restart_policy, &["Always", "OnFailure", "Never"]);
     let rules = &container.restart_policy_rules;
     if !rules.is_empty() && container.restart_policy.is_empty() {
-        walk.missing("restartPolicy", "restartPolicyRules want the container's own restartPolicy beside them");
+        validator.missing("restartPolicy", "restartPolicyRules want the container's own restartPolicy beside them");
     }
     if rules.len() > MAX_RESTART_RULES {
-        walk.wrong("restartPolicyRules", format!("has {} rules, want at most {MAX_RESTART_RULES}", rules.len()));
+        validator.report("restartPolicyRules", format!("has {} rules, want at most {MAX_RESTART_RULES}", rules.len()));
     }
 
-    walk.each("restartPolicyRules", rules, |walk, rule| {
-        walk.must_be("action", &rule.action, &["Restart", "RestartAllContainers"]);
-        let Some(codes) = &rule.exit_codes else { return walk.missing("exitCodes", "a rule wants its exit codes") };
-        walk.within("exitCodes", |walk| {
-            walk.must_be("operator", &codes.operator, &["In", "NotIn"]);
+    validator.each("restartPolicyRules", rules, |validator, rule| {
+        validator.must_be("action", &rule.action, &["Restart", "RestartAllContainers"]);
+        let Some(codes) = &rule.exit_codes else {
+            return validator.missing("exitCodes", "a rule wants its exit codes");
+        };
+        validator.within("exitCodes", |validator| {
+            validator.must_be("operator", &codes.operator, &["In", "NotIn"]);
             if codes.values.is_empty() || codes.values.len() > MAX_EXIT_CODES {
-                walk.wrong("values", format!("has {} exit codes, want 1 to {MAX_EXIT_CODES}", codes.values.len()));
+                validator
+                    .report("values", format!("has {} exit codes, want 1 to {MAX_EXIT_CODES}", codes.values.len()));
             }
-            walk.each("values", &codes.values, |walk, code| walk.between("", (*code).into(), 0, 255));
+            validator.each("values", &codes.values, |validator, code| validator.between("", (*code).into(), 0, 255));
         });
     });
 }
 
-fn probes(walk: &mut Walk, container: &Container, (spec, container_kind): (&PodSpec, ContainerKind)) {
+fn probes(validator: &mut Validator, container: &Container, (spec, container_kind): (&PodSpec, ContainerKind)) {
     let probes = [
         ("livenessProbe", &container.liveness_probe),
         ("readinessProbe", &container.readiness_probe),
@@ -421,22 +436,22 @@ fn probes(walk: &mut Walk, container: &Container, (spec, container_kind): (&PodS
     for (field, found) in probes {
         let Some(found) = found else { continue };
         if is_plain_init {
-            walk.forbidden(field, NOT_FOR_INIT);
+            validator.forbidden(field, NOT_FOR_INIT);
         }
-        walk.within(field, |walk| probe(walk, found, field));
+        validator.within(field, |validator| probe(validator, found, field));
     }
 
     if let Some(found) = &container.lifecycle {
         if is_plain_init {
-            walk.forbidden("lifecycle", NOT_FOR_INIT);
+            validator.forbidden("lifecycle", NOT_FOR_INIT);
         }
-        walk.within("lifecycle", |walk| lifecycle(walk, found, spec));
+        validator.within("lifecycle", |validator| lifecycle(validator, found, spec));
     }
 }
 
-fn probe(walk: &mut Walk, probe: &Probe, kind: &str) {
+fn probe(validator: &mut Validator, probe: &Probe, kind: &str) {
     exactly_one(
-        walk,
+        validator,
         &[
             ("exec", probe.exec.is_some()),
             ("httpGet", probe.http_get.is_some()),
@@ -453,72 +468,77 @@ fn probe(walk: &mut Walk, probe: &Probe, kind: &str) {
         ("failureThreshold", probe.failure_threshold),
     ];
     for (field, number) in numbers {
-        walk.between(field, number.into(), 0, i32::MAX.into());
+        validator.between(field, number.into(), 0, i32::MAX.into());
     }
     if kind != "readinessProbe" && probe.success_threshold > 1 {
-        walk.bad("successThreshold", probe.success_threshold, "want 1 for liveness and startup");
+        validator.invalid("successThreshold", probe.success_threshold, "want 1 for liveness and startup");
     }
 
     match probe.termination_grace_period_seconds {
         Some(seconds) if kind == "readinessProbe" => {
-            walk.bad("terminationGracePeriodSeconds", seconds, "want none, readiness ends nothing");
+            validator.invalid("terminationGracePeriodSeconds", seconds, "want none, readiness ends nothing");
         }
-        Some(seconds) => walk.between("terminationGracePeriodSeconds", seconds, 1, i64::MAX),
+        Some(seconds) => validator.between("terminationGracePeriodSeconds", seconds, 1, i64::MAX),
         None => {}
     }
 
-    actions(walk, probe.exec.as_ref(), probe.http_get.as_ref(), probe.tcp_socket.as_ref());
+    actions(validator, probe.exec.as_ref(), probe.http_get.as_ref(), probe.tcp_socket.as_ref());
     if let Some(action) = &probe.grpc {
-        walk.between("grpc.port", action.port.into(), 1, 65_535);
+        validator.between("grpc.port", action.port.into(), 1, 65_535);
     }
 }
 
 /// Checks the actions that probes and hooks have in common.
-fn actions(walk: &mut Walk, exec: Option<&ExecAction>, http: Option<&HttpGetAction>, tcp: Option<&TcpSocketAction>) {
+fn actions(
+    validator: &mut Validator,
+    exec: Option<&ExecAction>,
+    http: Option<&HttpGetAction>,
+    tcp: Option<&TcpSocketAction>,
+) {
     if exec.is_some_and(|exec| exec.command.is_empty()) {
-        walk.missing("exec.command", "want a command");
+        validator.missing("exec.command", "want a command");
     }
-    walk.given("httpGet", http, http_get);
-    walk.given("tcpSocket", tcp, |walk, action| target_port(walk, action.port.as_ref()));
+    validator.if_set("httpGet", http, http_get);
+    validator.if_set("tcpSocket", tcp, |validator, action| target_port(validator, action.port.as_ref()));
 }
 
-fn http_get(walk: &mut Walk, action: &HttpGetAction) {
-    target_port(walk, action.port.as_ref());
-    walk.word("scheme", &action.scheme, &["HTTP", "HTTPS"]);
-    walk.each("httpHeaders", &action.http_headers, |walk, header| {
+fn http_get(validator: &mut Validator, action: &HttpGetAction) {
+    target_port(validator, action.port.as_ref());
+    validator.word("scheme", &action.scheme, &["HTTP", "HTTPS"]);
+    validator.each("httpHeaders", &action.http_headers, |validator, header| {
         let token = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
         if header.name.is_empty() || !header.name.bytes().all(token) {
-            walk.bad("name", &header.name, "want the name of an HTTP header");
+            validator.invalid("name", &header.name, "want the name of an HTTP header");
         }
         if header.value.contains(['\r', '\n', '\0']) {
-            walk.bad("value", &header.value, "want one line");
+            validator.invalid("value", &header.value, "want one line");
         }
     });
 }
 
 /// Checks the port of a probe or hook: a number, or the name of a port. The node reports a name that the container
 /// lacks.
-fn target_port(walk: &mut Walk, port: Option<&IntOrString>) {
+fn target_port(validator: &mut Validator, port: Option<&IntOrString>) {
     match port.and_then(|port| port.value.as_ref()) {
-        Some(int_or_string::Value::Int(number)) => walk.between("port", (*number).into(), 1, 65_535),
-        Some(int_or_string::Value::Str(name)) => walk.form("port", name, port_name),
-        None => walk.missing("port", "want a number or the name of a port of this container"),
+        Some(int_or_string::Value::Int(number)) => validator.between("port", (*number).into(), 1, 65_535),
+        Some(int_or_string::Value::Str(name)) => validator.check_format("port", name, port_name),
+        None => validator.missing("port", "want a number or the name of a port of this container"),
     }
 }
 
-fn lifecycle(walk: &mut Walk, lifecycle: &Lifecycle, spec: &PodSpec) {
+fn lifecycle(validator: &mut Validator, lifecycle: &Lifecycle, spec: &PodSpec) {
     for (field, handler) in [("postStart", &lifecycle.post_start), ("preStop", &lifecycle.pre_stop)] {
-        walk.given(field, handler.as_ref(), |walk, handler| hook(walk, handler, spec));
+        validator.if_set(field, handler.as_ref(), |validator, handler| hook(validator, handler, spec));
     }
     let signal = lifecycle.stop_signal.as_str();
     if !signal.is_empty() && !is_signal(signal) {
-        walk.bad("stopSignal", signal, "want a signal such as SIGTERM, SIGUSR1 or SIGRTMIN+3");
+        validator.invalid("stopSignal", signal, "want a signal such as SIGTERM, SIGUSR1 or SIGRTMIN+3");
     }
 }
 
-fn hook(walk: &mut Walk, handler: &LifecycleHandler, spec: &PodSpec) {
+fn hook(validator: &mut Validator, handler: &LifecycleHandler, spec: &PodSpec) {
     exactly_one(
-        walk,
+        validator,
         &[
             ("exec", handler.exec.is_some()),
             ("httpGet", handler.http_get.is_some()),
@@ -526,10 +546,10 @@ fn hook(walk: &mut Walk, handler: &LifecycleHandler, spec: &PodSpec) {
             ("sleep", handler.sleep.is_some()),
         ],
     );
-    actions(walk, handler.exec.as_ref(), handler.http_get.as_ref(), handler.tcp_socket.as_ref());
+    actions(validator, handler.exec.as_ref(), handler.http_get.as_ref(), handler.tcp_socket.as_ref());
     if let Some(sleep) = &handler.sleep {
         // A hook cannot sleep longer than the pod's grace period.
-        walk.between("sleep.seconds", sleep.seconds, 0, spec.grace_seconds());
+        validator.between("sleep.seconds", sleep.seconds, 0, spec.grace_seconds());
     }
 }
 

@@ -14,14 +14,14 @@ mod resize;
 mod resources;
 mod scheduling;
 mod security;
-mod small;
+mod simple_kinds;
 mod update;
+mod validator;
 mod volume;
-mod walk;
 mod warnings;
 mod windows;
 
-use self::walk::Walk;
+use self::validator::Validator;
 pub use self::{
     claim::access_modes,
     clients::{MIRROR_ANNOTATION, pod_of_client},
@@ -39,13 +39,13 @@ use crate::{
 
 /// The problems of a new object. If there are none, the object may be stored.
 pub fn create(object: &Object) -> Vec<Problem> {
-    let mut walk = checked(object);
+    let mut validator = checked(object);
     match &object.kind {
-        Some(object::Kind::Pod(pod)) => pod::create(&mut walk, pod),
-        Some(object::Kind::Secret(secret)) => small::secret_type(&mut walk, secret),
+        Some(object::Kind::Pod(pod)) => pod::create(&mut validator, pod),
+        Some(object::Kind::Secret(secret)) => simple_kinds::secret_type(&mut validator, secret),
         _ => {}
     }
-    walk.problems
+    validator.problems
 }
 
 /// The problems that [`create`] and [`update()`] find in the content of a document, for a caller that has parsed it.
@@ -54,39 +54,39 @@ pub fn content(kind: crate::Kind, content: &serde_json::Value) -> Vec<Problem> {
 }
 
 /// As [`checked`], without the problems that `old` has in fields that stay the same.
-fn checked_update(old: &Object, new: &Object) -> Walk {
-    let mut walk = checked(new);
-    if !walk.problems.is_empty() {
-        ratchet(&mut walk.problems, &checked(old).problems, &old.to_json(), &new.to_json());
+fn checked_update(old: &Object, new: &Object) -> Validator {
+    let mut validator = checked(new);
+    if !validator.problems.is_empty() {
+        ratchet(&mut validator.problems, &checked(old).problems, &old.to_json(), &new.to_json());
     }
-    walk
+    validator
 }
 
 /// Runs the checks that apply to both new and changed objects.
-fn checked(object: &Object) -> Walk {
-    let mut walk = Walk::default();
+fn checked(object: &Object) -> Validator {
+    let mut validator = Validator::default();
     let Some(kind) = object.kind_of() else {
-        walk.missing("kind", "want an object of a known kind");
-        return walk;
+        validator.missing("kind", "want an object of a known kind");
+        return validator;
     };
 
     // The manifest parser reports these problems too, but not all objects come from a manifest.
-    walk.problems = unsupported::check(object);
-    meta::object(&mut walk, object, kind);
+    validator.problems = unsupported::check(object);
+    meta::object(&mut validator, object, kind);
     match &object.kind {
-        Some(object::Kind::Pod(pod)) => pod::pod(&mut walk, pod),
-        Some(object::Kind::Node(node)) => small::node(&mut walk, node),
-        Some(object::Kind::ConfigMap(map)) => small::config_map(&mut walk, map),
-        Some(object::Kind::Secret(secret)) => small::secret(&mut walk, secret),
-        Some(object::Kind::PriorityClass(class)) => small::priority_class(&mut walk, class),
-        Some(object::Kind::PodDisruptionBudget(budget)) => small::budget(&mut walk, budget),
-        Some(object::Kind::PersistentVolumeClaim(claim)) => claim::claim(&mut walk, claim),
-        Some(object::Kind::Event(event)) => small::event(&mut walk, event),
-        Some(object::Kind::Document(document)) => small::document(&mut walk, document, kind),
+        Some(object::Kind::Pod(pod)) => pod::pod(&mut validator, pod),
+        Some(object::Kind::Node(node)) => simple_kinds::node(&mut validator, node),
+        Some(object::Kind::ConfigMap(map)) => simple_kinds::config_map(&mut validator, map),
+        Some(object::Kind::Secret(secret)) => simple_kinds::secret(&mut validator, secret),
+        Some(object::Kind::PriorityClass(class)) => simple_kinds::priority_class(&mut validator, class),
+        Some(object::Kind::PodDisruptionBudget(budget)) => simple_kinds::budget(&mut validator, budget),
+        Some(object::Kind::PersistentVolumeClaim(claim)) => claim::claim(&mut validator, claim),
+        Some(object::Kind::Event(event)) => simple_kinds::event(&mut validator, event),
+        Some(object::Kind::Document(document)) => simple_kinds::document(&mut validator, document, kind),
         Some(object::Kind::Namespace(_)) | None => {}
     }
 
-    walk
+    validator
 }
 
 #[cfg(test)]

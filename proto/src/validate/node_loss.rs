@@ -1,6 +1,6 @@
 //! Checks the annotation with which a pod asks to be moved from a lost node.
 
-use super::walk::Walk;
+use super::validator::Validator;
 use crate::{
     node_loss::{ANNOTATION, MOVE, is_movable, wish},
     v1::Pod,
@@ -12,20 +12,20 @@ fn field() -> String {
 
 /// Checks the annotation's value in a new pod. Existing pods are not checked in this way, because minipod 0.1.0 did not
 /// know the annotation and stored any value.
-pub(super) fn create(walk: &mut Walk, pod: &Pod) {
+pub(super) fn create(validator: &mut Validator, pod: &Pod) {
     if let Some(value) = wish(pod).filter(|value| *value != MOVE) {
-        walk.bad(&field(), value, "want Move, or no such annotation");
+        validator.invalid(&field(), value, "want Move, or no such annotation");
     }
 }
 
 /// Checks an update, which must not add or change the annotation. An update may remove the annotation only from a pod
 /// that is not movable, because the annotation has no effect on such a pod.
-pub(super) fn update(walk: &mut Walk, old: &Pod, new: &Pod) {
+pub(super) fn update(validator: &mut Validator, old: &Pod, new: &Pod) {
     match wish(new) {
         value if value == wish(old) => {}
-        Some(value) => walk.bad(&field(), value, "want it unchanged, only a new pod can get it"),
+        Some(value) => validator.invalid(&field(), value, "want it unchanged, only a new pod can get it"),
         None if is_movable(old) && wish(old) == Some(MOVE) => {
-            walk.missing(&field(), "want Move, it cannot be taken away")
+            validator.missing(&field(), "want Move, it cannot be taken away")
         }
         None => {}
     }

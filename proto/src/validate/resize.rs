@@ -1,8 +1,8 @@
 //! Checks whether the CPU and memory of a pod may change in place (KEP-1287).
 //!
-//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
+//! Each check adds its problems to a [`Validator`], which knows the path of the current field.
 
-use super::{MIRROR_ANNOTATION, Problem, checked_update, walk::Walk};
+use super::{MIRROR_ANNOTATION, Problem, checked_update, validator::Validator};
 use crate::{
     Resource,
     resize::is_resizable,
@@ -19,19 +19,19 @@ pub fn resize(old: &Pod, new: &Pod, request: &ResizeRequest) -> Vec<Problem> {
 
 /// The problems of a request for a resize, before its changes are applied to `pod`.
 pub fn resize_request(pod: &Pod, request: &ResizeRequest) -> Vec<Problem> {
-    let mut walk = Walk::default();
-    check_request(&mut walk, pod, request);
-    walk.problems
+    let mut validator = Validator::default();
+    check_request(&mut validator, pod, request);
+    validator.problems
 }
 
 /// The problems of a write to the subresource `resize`. Only the CPU and memory of the pod and of its containers can
 /// change.
 pub fn update_resize(old: &Pod, new: &Pod) -> Vec<Problem> {
-    let mut walk = Walk::default();
+    let mut validator = Validator::default();
     for check in [check_order, check_fixed_part] {
-        walk.within("spec", |walk| check(walk, old.spec(), new.spec()));
-        if !walk.problems.is_empty() {
-            return walk.problems;
+        validator.within("spec", |validator| check(validator, old.spec(), new.spec()));
+        if !validator.problems.is_empty() {
+            return validator.problems;
         }
     }
     changed_resources(old, new)
@@ -43,15 +43,15 @@ fn lists<'a>(old: &'a PodSpec, new: &'a PodSpec) -> [(&'static str, &'a [Contain
 }
 
 /// The later checks compare containers by their position.
-fn check_order(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
+fn check_order(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
     for (list, old, new) in lists(old, new) {
         if old.len() != new.len() {
-            walk.forbidden(list, format!("{list} may not be added or removed on resize"));
+            validator.forbidden(list, format!("{list} may not be added or removed on resize"));
             continue;
         }
 
         for (index, _) in old.iter().zip(new).enumerate().filter(|(_, (old, new))| old.name != new.name) {
-            walk.forbidden(
+            validator.forbidden(
                 &format!("{list}[{index}].name"),
                 format!("{list} may not be renamed or reordered on resize"),
             );
@@ -60,7 +60,7 @@ fn check_order(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
 }
 
 /// Refuses every change but that of CPU, memory and resize policies.
-fn check_fixed_part(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
+fn check_fixed_part(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
     let keep_fixed = |resources: &mut ResourceRequirements| {
         resources.limits.retain(|name, _| !is_resizable(name));
         resources.requests.retain(|name, _| !is_resizable(name));
@@ -75,13 +75,13 @@ fn check_fixed_part(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
         spec
     });
     if old.resources != new.resources {
-        walk.forbidden("", "only cpu and memory resources are mutable at pod-level");
+        validator.forbidden("", "only cpu and memory resources are mutable at pod-level");
     }
 
     let pairs = old.init_containers.iter().zip(&new.init_containers).enumerate();
     for (index, _) in pairs.filter(|(_, (old, new))| old != new) {
         let rule = "only cpu and memory resources for init or sidecar containers are mutable";
-        walk.forbidden(&format!("initContainers[{index}]"), rule);
+        validator.forbidden(&format!("initContainers[{index}]"), rule);
     }
 
     new.resources.clone_from(&old.resources);
@@ -89,25 +89,29 @@ fn check_fixed_part(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
     if old != new {
         let rule = "only cpu and memory resources are mutable: a resize changes only the resources of a pod and of its \
                     containers";
-        walk.forbidden("", rule);
+        validator.forbidden("", rule);
     }
 }
 
 fn changed_resources(old: &Pod, new: &Pod) -> Vec<Problem> {
     let mut problems = checked_update(&Object::from(old.clone()), &Object::from(new.clone())).problems;
-    let mut walk = Walk::default();
-    check_pod_state(&mut walk, old);
+    let mut validator = Validator::default();
+    check_pod_state(&mut validator, old);
     let old_spec = old.spec();
     let new_spec = new.spec();
-    walk.within("spec", |walk| {
+    validator.within("spec", |validator| {
         match (old_spec.resources.as_deref(), new_spec.resources.as_deref()) {
-            (Some(_), None) => walk.forbidden("resources", "pod-level resources cannot be removed, only changed"),
-            (old, new) => walk.within("resources", |walk| check_removal(walk, "pod-level resource", old, new)),
+            (Some(_), None) => validator.forbidden("resources", "pod-level resources cannot be removed, only changed"),
+            (old, new) => {
+                validator.within("resources", |validator| check_removal(validator, "pod-level resource", old, new))
+            }
         }
 
         for (list, old, new) in lists(old_spec, new_spec) {
             for (index, (old, new)) in old.iter().zip(new).enumerate().filter(|(_, (old, new))| old != new) {
-                walk.within(&format!("{list}[{index}]"), |walk| container(walk, old, new, list == "initContainers"));
+                validator.within(&format!("{list}[{index}]"), |validator| {
+                    container(validator, old, new, list == "initContainers")
+                });
             }
         }
 
@@ -116,67 +120,74 @@ fn changed_resources(old: &Pod, new: &Pod) -> Vec<Problem> {
         {
             let before = before.as_str();
             let after = after.as_str();
-            walk.bad("", after, format!("Pod QOS Class may not change as a result of resizing: want {before}"));
+            validator.invalid(
+                "",
+                after,
+                format!("Pod QOS Class may not change as a result of resizing: want {before}"),
+            );
         }
     });
-    problems.extend(walk.problems);
+    problems.extend(validator.problems);
     problems
 }
 
-fn check_pod_state(walk: &mut Walk, pod: &Pod) {
+fn check_pod_state(validator: &mut Validator, pod: &Pod) {
     if pod.meta().annotations.contains_key(MIRROR_ANNOTATION) {
-        walk.forbidden("spec", "static pods cannot be resized");
+        validator.forbidden("spec", "static pods cannot be resized");
     }
     if pod.spec().os.as_ref().is_some_and(|os| os.name == "windows") {
-        walk.forbidden("spec", "windows pods cannot be resized");
+        validator.forbidden("spec", "windows pods cannot be resized");
     }
     if pod.is_terminal() {
-        walk.bad("status.phase", &pod.status().phase, "a pod that has ended is not resized");
+        validator.invalid("status.phase", &pod.status().phase, "a pod that has ended is not resized");
     }
     if pod.is_terminating() {
-        walk.wrong("metadata.deletionTimestamp", "is set: a pod that ends is not resized");
+        validator.report("metadata.deletionTimestamp", "is set: a pod that ends is not resized");
     }
 }
 
 /// Checks the request itself: its containers must exist, and only CPU and memory can change.
-fn check_request(walk: &mut Walk, pod: &Pod, request: &ResizeRequest) {
+fn check_request(validator: &mut Validator, pod: &Pod, request: &ResizeRequest) {
     if request.containers.is_empty() && request.resources.is_none() {
-        walk.missing("containers", "want the new resources of at least one container, or of the pod");
+        validator.missing("containers", "want the new resources of at least one container, or of the pod");
     }
 
-    walk.given("resources", request.resources.as_ref(), check_change);
+    validator.if_set("resources", request.resources.as_ref(), check_change);
     let known = || pod.spec().all_containers().map(|one| one.name.as_str()).collect::<Vec<_>>().join(", ");
-    walk.unique("containers", "name", request.containers.iter().map(|one| one.name.as_str()));
-    walk.each("containers", &request.containers, |walk, one| {
+    validator.unique("containers", "name", request.containers.iter().map(|one| one.name.as_str()));
+    validator.each("containers", &request.containers, |validator, one| {
         if pod.spec().container(&one.name).is_none() {
-            walk.bad("name", &one.name, format!("want a container of the pod: {}", known()));
+            validator.invalid("name", &one.name, format!("want a container of the pod: {}", known()));
         }
-        walk.within("resources", |walk| check_change(walk, &one.resources.clone().unwrap_or_default()));
+        validator.within("resources", |validator| check_change(validator, &one.resources.clone().unwrap_or_default()));
     });
 }
 
-fn check_change(walk: &mut Walk, resources: &ResourceRequirements) {
+fn check_change(validator: &mut Validator, resources: &ResourceRequirements) {
     if resources.limits.is_empty() && resources.requests.is_empty() {
-        walk.missing("", "want requests or limits of cpu or memory");
+        validator.missing("", "want requests or limits of cpu or memory");
     }
     for (field, map) in [("limits", &resources.limits), ("requests", &resources.requests)] {
         for name in map.keys().filter(|name| !is_resizable(name)) {
-            walk.bad(field, name, "only cpu and memory resources are mutable: want cpu or memory");
+            validator.invalid(field, name, "only cpu and memory resources are mutable: want cpu or memory");
         }
     }
 }
 
-fn container(walk: &mut Walk, old: &Container, new: &Container, is_init: bool) {
+fn container(validator: &mut Validator, old: &Container, new: &Container, is_init: bool) {
     let restarts = new.resize_policy.iter().any(|policy| policy.restart_policy == "RestartContainer");
     if is_init && !old.is_sidecar() && restarts {
-        walk.forbidden("", "non-sidecar init containers with a resize policy of RestartContainer cannot be resized");
+        validator
+            .forbidden("", "non-sidecar init containers with a resize policy of RestartContainer cannot be resized");
     }
-    walk.within("resources", |walk| check_removal(walk, "resource", old.resources.as_ref(), new.resources.as_ref()));
+    validator.within("resources", |validator| {
+        check_removal(validator, "resource", old.resources.as_ref(), new.resources.as_ref())
+    });
 }
 
 /// Refuses the removal of a request or a limit. The message begins with `subject`.
 fn check_removal(
-    walk: &mut Walk,
+    validator: &mut Validator,
     subject: &str,
     old: Option<&ResourceRequirements>,
     new: Option<&ResourceRequirements>,
@@ -184,7 +195,8 @@ fn check_removal(
     let [old, new] = [old, new].map(|resources| resources.cloned().unwrap_or_default());
     for (field, old, new) in [("limits", old.limits, new.limits), ("requests", old.requests, new.requests)] {
         for name in old.keys().filter(|name| !new.contains_key(*name)) {
-            walk.forbidden(&format!("{field}.{name}"), format!("{subject} {field} cannot be removed, only changed"));
+            validator
+                .forbidden(&format!("{field}.{name}"), format!("{subject} {field} cannot be removed, only changed"));
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Checks quantities, requests and limits.
 //!
-//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
+//! Each check adds its problems to a [`Validator`], which knows the path of the current field.
 
 use std::collections::BTreeMap;
 
-use super::walk::Walk;
+use super::validator::Validator;
 use crate::{
     names::qualified_name,
     quantity::Quantity,
@@ -22,11 +22,11 @@ fn can_overcommit(name: &str) -> bool {
 }
 
 /// Checks the names and the quantities in a map of resources, such as `limits`.
-pub(super) fn quantities(walk: &mut Walk, field: &str, map: &BTreeMap<String, String>) {
+pub(super) fn quantities(validator: &mut Validator, field: &str, map: &BTreeMap<String, String>) {
     for (name, text) in map {
         let path = format!("{field}.{name}");
         if !can_overcommit(name) && !is_huge_pages(name) && (qualified_name(name).is_err() || !name.contains('/')) {
-            walk.bad(
+            validator.invalid(
                 field,
                 name,
                 "want cpu, memory, ephemeral-storage, hugepages-SIZE or a name such as example.com/gpu",
@@ -36,27 +36,27 @@ pub(super) fn quantities(walk: &mut Walk, field: &str, map: &BTreeMap<String, St
         let amount = match text.parse::<Quantity>() {
             Ok(amount) => amount,
             Err(error) => {
-                walk.wrong(&path, error.to_string());
+                validator.report(&path, error.to_string());
                 continue;
             }
         };
 
         if amount.sign() < 0 {
-            walk.bad(&path, text, "must be greater than or equal to 0");
+            validator.invalid(&path, text, "must be greater than or equal to 0");
         } else if name == CPU && !amount.is_whole_in(1000) {
-            walk.bad(&path, text, "want no finer than 1m");
+            validator.invalid(&path, text, "want no finer than 1m");
         } else if !can_overcommit(name) && !amount.is_whole_in(1) {
-            walk.bad(&path, text, "want a whole number");
+            validator.invalid(&path, text, "want a whole number");
         }
     }
 }
 
-fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
-    quantities(walk, "limits", &resources.limits);
+fn requirements(validator: &mut Validator, resources: &ResourceRequirements) {
+    quantities(validator, "limits", &resources.limits);
     // Defaulting copies a limit to a missing request. The limit was already checked, so an equal request is skipped.
     let same = |(name, text): &(&String, &String)| resources.limits.get(*name) == Some(*text);
     let own = resources.requests.iter().filter(|pair| !same(pair)).map(|(name, text)| (name.clone(), text.clone()));
-    quantities(walk, "requests", &own.collect());
+    quantities(validator, "requests", &own.collect());
 
     let parsed = |map: &BTreeMap<String, String>, name: &str| map.get(name)?.parse::<Quantity>().ok();
     for (name, text) in &resources.requests {
@@ -65,13 +65,18 @@ fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
         let path = format!("requests.{name}");
         match (request, limit) {
             (Some(request), Some(limit)) if request > limit => {
-                walk.bad(&path, text, format!("must be less than or equal to {name} limit of {limit}"));
+                validator.invalid(&path, text, format!("must be less than or equal to {name} limit of {limit}"));
             }
             (Some(request), Some(limit)) if request != limit && !can_overcommit(name) => {
-                walk.bad(&path, text, format!("want the limit of {limit}, there is no more of {name} than there is"));
+                validator.invalid(
+                    &path,
+                    text,
+                    format!("want the limit of {limit}, there is no more of {name} than there is"),
+                );
             }
             (Some(_), None) if !can_overcommit(name) => {
-                walk.missing(&format!("limits.{name}"), "a resource of this kind wants a limit equal to its request");
+                validator
+                    .missing(&format!("limits.{name}"), "a resource of this kind wants a limit equal to its request");
             }
             _ => {}
         }
@@ -79,19 +84,19 @@ fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
 }
 
 /// Checks the resources of a container.
-pub(super) fn container(walk: &mut Walk, container: &Container) {
-    walk.given("resources", container.resources.as_ref(), |walk, resources| {
-        requirements(walk, resources);
+pub(super) fn container(validator: &mut Validator, container: &Container) {
+    validator.if_set("resources", container.resources.as_ref(), |validator, resources| {
+        requirements(validator, resources);
         let all = || resources.requests.keys().chain(resources.limits.keys());
         if all().any(|name| is_huge_pages(name)) && !all().any(|name| name == CPU || name == MEMORY) {
-            walk.wrong("", "huge pages want cpu or memory beside them");
+            validator.report("", "huge pages want cpu or memory beside them");
         }
     });
-    walk.each("resizePolicy", &container.resize_policy, |walk, policy| {
-        walk.must_be("resourceName", &policy.resource_name, &[CPU, MEMORY]);
-        walk.must_be("restartPolicy", &policy.restart_policy, &["NotRequired", "RestartContainer"]);
+    validator.each("resizePolicy", &container.resize_policy, |validator, policy| {
+        validator.must_be("resourceName", &policy.resource_name, &[CPU, MEMORY]);
+        validator.must_be("restartPolicy", &policy.restart_policy, &["NotRequired", "RestartContainer"]);
     });
-    walk.unique(
+    validator.unique(
         "resizePolicy",
         "resourceName",
         container.resize_policy.iter().map(|policy| policy.resource_name.as_str()),
@@ -100,18 +105,18 @@ pub(super) fn container(walk: &mut Walk, container: &Container) {
 
 /// Checks the pod-level resources (`spec.resources`) and the overhead. Also checks that the sum of the pod's requests
 /// does not overflow.
-pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
-    quantities(walk, "overhead", &spec.overhead);
+pub(super) fn pod(validator: &mut Validator, spec: &PodSpec) {
+    quantities(validator, "overhead", &spec.overhead);
     if let Err(error @ crate::resources::ResourceError::Overflow { .. }) = pod_requests(spec) {
-        walk.wrong("", error.to_string());
+        validator.report("", error.to_string());
     }
 
     let Some(resources) = &spec.resources else { return };
-    walk.within("resources", |walk| {
-        requirements(walk, resources);
+    validator.within("resources", |validator| {
+        requirements(validator, resources);
         for (field, map) in [("limits", &resources.limits), ("requests", &resources.requests)] {
             for name in map.keys().filter(|name| *name != CPU && *name != MEMORY && !is_huge_pages(name)) {
-                walk.bad(field, name, "want cpu, memory or hugepages-SIZE for the pod as a whole");
+                validator.invalid(field, name, "want cpu, memory or hugepages-SIZE for the pod as a whole");
             }
         }
 
@@ -120,7 +125,11 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
         for (name, text) in &resources.requests {
             if sum.get(name) > own.get(name) {
                 let amount = crate::resources::amount_text(name, sum.get(name));
-                walk.bad(&format!("requests.{name}"), text, format!("want at least the {amount} of its containers"));
+                validator.invalid(
+                    &format!("requests.{name}"),
+                    text,
+                    format!("want at least the {amount} of its containers"),
+                );
             }
         }
 
@@ -134,7 +143,7 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
 
             for (name, text) in &resources.limits {
                 if limit.get(name) > limits.get(name) {
-                    walk.bad(
+                    validator.invalid(
                         &format!("limits.{name}"),
                         text,
                         format!("want at least that of container {:?}", container.name),

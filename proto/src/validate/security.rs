@@ -1,9 +1,9 @@
 //! Checks users, privileges, security profiles and kernel parameters.
 //!
-//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
+//! Each check adds its problems to a [`Validator`], which knows the path of the current field.
 
 use super::{
-    walk::{Walk, relative},
+    validator::{Validator, relative},
     windows,
 };
 use crate::apparmor;
@@ -20,24 +20,28 @@ const MAX_SYSCTL_BYTES: usize = 253;
 /// Largest id in a pod with a user namespace of its own. Such a pod has 65,536 ids.
 const MAX_OWN_ID: i64 = u16::MAX as i64;
 
-fn id(walk: &mut Walk, field: &str, id: Option<i64>, spec: &PodSpec) {
+fn id(validator: &mut Validator, field: &str, id: Option<i64>, spec: &PodSpec) {
     let Some(id) = id else { return };
     if spec.has_own_users() && (MAX_OWN_ID + 1..=MAX_ID).contains(&id) {
-        walk.bad(field, id, format!("want 0 to {MAX_OWN_ID} with hostUsers: false, the pod's users have no other ids"));
+        validator.invalid(
+            field,
+            id,
+            format!("want 0 to {MAX_OWN_ID} with hostUsers: false, the pod's users have no other ids"),
+        );
     } else {
-        walk.between(field, id, 0, MAX_ID);
+        validator.between(field, id, 0, MAX_ID);
     }
 }
 
-fn seccomp(walk: &mut Walk, profile: Option<&SeccompProfile>) {
-    walk.given("seccompProfile", profile, |walk, profile| {
-        profile_fields(walk, &profile.r#type, &profile.localhost_profile, relative)
+fn seccomp(validator: &mut Validator, profile: Option<&SeccompProfile>) {
+    validator.if_set("seccompProfile", profile, |validator, profile| {
+        profile_fields(validator, &profile.r#type, &profile.localhost_profile, relative)
     });
 }
 
-fn apparmor(walk: &mut Walk, profile: Option<&AppArmorProfile>) {
-    walk.given("appArmorProfile", profile, |walk, profile| {
-        profile_fields(walk, &profile.r#type, &profile.localhost_profile, profile_name)
+fn apparmor(validator: &mut Validator, profile: Option<&AppArmorProfile>) {
+    validator.if_set("appArmorProfile", profile, |validator, profile| {
+        profile_fields(validator, &profile.r#type, &profile.localhost_profile, profile_name)
     });
 }
 
@@ -47,18 +51,18 @@ fn profile_name(name: &str) -> Check {
     if ok { Ok(()) } else { Err("want the name of a profile that the node has loaded, without white space around it") }
 }
 
-fn profile_fields(walk: &mut Walk, kind: &str, localhost: &str, form: fn(&str) -> Check) {
-    walk.must_be("type", kind, &["RuntimeDefault", "Unconfined", "Localhost"]);
+fn profile_fields(validator: &mut Validator, kind: &str, localhost: &str, form: fn(&str) -> Check) {
+    validator.must_be("type", kind, &["RuntimeDefault", "Unconfined", "Localhost"]);
     match (kind == "Localhost", localhost.is_empty()) {
-        (true, _) => walk.form("localhostProfile", localhost, form),
+        (true, _) => validator.check_format("localhostProfile", localhost, form),
         (false, true) => {}
-        (false, false) => walk.bad("localhostProfile", localhost, "want it with type Localhost only"),
+        (false, false) => validator.invalid("localhostProfile", localhost, "want it with type Localhost only"),
     }
 }
 
 /// Checks annotations that name AppArmor profiles. Each must name a container of the pod, and must not contradict the
 /// container's field appArmorProfile.
-pub(super) fn apparmor_annotations(walk: &mut Walk, pod: &Pod) {
+pub(super) fn apparmor_annotations(validator: &mut Validator, pod: &Pod) {
     for (key, value) in pod.metadata.iter().flat_map(|meta| &meta.annotations) {
         let Some(name) = key.strip_prefix(apparmor::ANNOTATION) else { continue };
         let spec = pod.spec();
@@ -75,13 +79,13 @@ pub(super) fn apparmor_annotations(walk: &mut Walk, pod: &Pod) {
             }
             _ => continue,
         };
-        walk.bad(&format!("metadata.annotations[{key:?}]"), value, wrong);
+        validator.invalid(&format!("metadata.annotations[{key:?}]"), value, wrong);
     }
 }
 
-pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
+pub(super) fn pod(validator: &mut Validator, spec: &PodSpec) {
     if spec.host_pid && spec.shares_processes() {
-        walk.bad(
+        validator.invalid(
             "shareProcessNamespace",
             true,
             "want false with hostPID, the node's processes are not the pod's to share",
@@ -89,27 +93,27 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
     }
 
     if spec.has_own_users() {
-        own_users(walk, spec);
+        own_users(validator, spec);
     }
 
-    windows::host_processes(walk, spec);
+    windows::host_processes(validator, spec);
     let Some(context) = &spec.security_context else { return };
-    walk.within("securityContext", |walk| pod_context(walk, context, spec));
+    validator.within("securityContext", |validator| pod_context(validator, context, spec));
 }
 
 /// Checks a pod that has its own user namespace (`hostUsers: false`). The pod may not join the node's namespaces,
 /// because its users have no rights there. The pod may not have image volumes either, because the owners of their files
 /// cannot be mapped to the pod's user ids.
-fn own_users(walk: &mut Walk, spec: &PodSpec) {
+fn own_users(validator: &mut Validator, spec: &PodSpec) {
     for (field, node) in [("hostNetwork", spec.host_network), ("hostPID", spec.host_pid), ("hostIPC", spec.host_ipc)] {
         if node {
-            walk.bad(field, true, "want false with hostUsers: false, the pod's users have no rights there");
+            validator.invalid(field, true, "want false with hostUsers: false, the pod's users have no rights there");
         }
     }
 
-    walk.each("volumes", &spec.volumes, |walk, volume| {
+    validator.each("volumes", &spec.volumes, |validator, volume| {
         if volume.image.is_some() {
-            walk.wrong(
+            validator.report(
                 "image",
                 "want no image volume with hostUsers: false, its files cannot be shown with the pod's user ids",
             );
@@ -117,18 +121,20 @@ fn own_users(walk: &mut Walk, spec: &PodSpec) {
     });
 }
 
-fn pod_context(walk: &mut Walk, context: &PodSecurityContext, spec: &PodSpec) {
-    id(walk, "runAsUser", context.run_as_user, spec);
-    id(walk, "runAsGroup", context.run_as_group, spec);
-    id(walk, "fsGroup", context.fs_group, spec);
-    walk.each("supplementalGroups", &context.supplemental_groups, |walk, group| id(walk, "", Some(*group), spec));
-    walk.word("supplementalGroupsPolicy", &context.supplemental_groups_policy, &["Merge", "Strict"]);
-    walk.word("fsGroupChangePolicy", &context.fs_group_change_policy, &["OnRootMismatch", "Always"]);
-    walk.word("seLinuxChangePolicy", &context.se_linux_change_policy, &["Recursive", "MountOption"]);
-    seccomp(walk, context.seccomp_profile.as_ref());
-    apparmor(walk, context.app_armor_profile.as_ref());
-    windows::options(walk, context.windows_options.as_deref(), spec);
-    walk.each("sysctls", &context.sysctls, |walk, sysctl| {
+fn pod_context(validator: &mut Validator, context: &PodSecurityContext, spec: &PodSpec) {
+    id(validator, "runAsUser", context.run_as_user, spec);
+    id(validator, "runAsGroup", context.run_as_group, spec);
+    id(validator, "fsGroup", context.fs_group, spec);
+    validator.each("supplementalGroups", &context.supplemental_groups, |validator, group| {
+        id(validator, "", Some(*group), spec)
+    });
+    validator.word("supplementalGroupsPolicy", &context.supplemental_groups_policy, &["Merge", "Strict"]);
+    validator.word("fsGroupChangePolicy", &context.fs_group_change_policy, &["OnRootMismatch", "Always"]);
+    validator.word("seLinuxChangePolicy", &context.se_linux_change_policy, &["Recursive", "MountOption"]);
+    seccomp(validator, context.seccomp_profile.as_ref());
+    apparmor(validator, context.app_armor_profile.as_ref());
+    windows::options(validator, context.windows_options.as_deref(), spec);
+    validator.each("sysctls", &context.sysctls, |validator, sysctl| {
         let dotted = sysctl.name.replace('/', ".");
         let part = |part: &str| {
             let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
@@ -137,7 +143,11 @@ fn pod_context(walk: &mut Walk, context: &PodSecurityContext, spec: &PodSpec) {
                 && part.chars().all(|c| is_plain(c) || "-_".contains(c))
         };
         if sysctl.name.len() > MAX_SYSCTL_BYTES || !dotted.split('.').all(part) {
-            walk.bad("name", &sysctl.name, "want the name of a kernel parameter such as net.ipv4.tcp_syncookies");
+            validator.invalid(
+                "name",
+                &sysctl.name,
+                "want the name of a kernel parameter such as net.ipv4.tcp_syncookies",
+            );
         }
 
         // The node refuses a parameter that belongs to no namespace.
@@ -145,33 +155,41 @@ fn pod_context(walk: &mut Walk, context: &PodSecurityContext, spec: &PodSpec) {
         let own_net = dotted.starts_with("net.");
         let own_ipc = ipc.iter().any(|prefix| dotted.starts_with(prefix));
         if own_net && spec.host_network || own_ipc && spec.host_ipc {
-            walk.bad("name", &sysctl.name, "want it without hostNetwork and hostIPC, it would change the node's");
+            validator.invalid(
+                "name",
+                &sysctl.name,
+                "want it without hostNetwork and hostIPC, it would change the node's",
+            );
         }
         if sysctl.value.is_empty() {
-            walk.missing("value", "want what is written to the parameter");
+            validator.missing("value", "want what is written to the parameter");
         }
     });
-    walk.unique("sysctls", "name", context.sysctls.iter().map(|sysctl| sysctl.name.as_str()));
+    validator.unique("sysctls", "name", context.sysctls.iter().map(|sysctl| sysctl.name.as_str()));
 }
 
-pub(super) fn container(walk: &mut Walk, context: Option<&SecurityContext>, spec: &PodSpec) {
+pub(super) fn container(validator: &mut Validator, context: Option<&SecurityContext>, spec: &PodSpec) {
     let Some(context) = context else { return };
-    walk.within("securityContext", |walk| {
-        id(walk, "runAsUser", context.run_as_user, spec);
-        id(walk, "runAsGroup", context.run_as_group, spec);
-        seccomp(walk, context.seccomp_profile.as_ref());
-        apparmor(walk, context.app_armor_profile.as_ref());
-        windows::options(walk, context.windows_options.as_deref(), spec);
-        walk.word("procMount", &context.proc_mount, &["Default", "Unmasked"]);
+    validator.within("securityContext", |validator| {
+        id(validator, "runAsUser", context.run_as_user, spec);
+        id(validator, "runAsGroup", context.run_as_group, spec);
+        seccomp(validator, context.seccomp_profile.as_ref());
+        apparmor(validator, context.app_armor_profile.as_ref());
+        windows::options(validator, context.windows_options.as_deref(), spec);
+        validator.word("procMount", &context.proc_mount, &["Default", "Unmasked"]);
         if context.proc_mount == "Unmasked" && !spec.has_own_users() {
-            walk.bad("procMount", "Unmasked", "want spec.hostUsers: false beside it, or root could change the node");
+            validator.invalid(
+                "procMount",
+                "Unmasked",
+                "want spec.hostUsers: false beside it, or root could change the node",
+            );
         }
 
         // Kubernetes refuses only this spelling, and manifests such as MetalLB's rely on that. The pair does no harm:
         // the container gets the capability, and its programs can gain no further rights.
         let admin = context.capabilities.iter().flat_map(|all| &all.add).any(|name| name == "CAP_SYS_ADMIN");
         if context.allow_privilege_escalation == Some(false) && (context.privileged == Some(true) || admin) {
-            walk.bad(
+            validator.invalid(
                 "allowPrivilegeEscalation",
                 false,
                 "want true for a container that is privileged or has CAP_SYS_ADMIN",
@@ -183,9 +201,9 @@ pub(super) fn container(walk: &mut Walk, context: Option<&SecurityContext>, spec
             .iter()
             .flat_map(|all| [("capabilities.add", &all.add), ("capabilities.drop", &all.drop)])
         {
-            walk.each(field, names, |walk, name| {
+            validator.each(field, names, |validator, name| {
                 if name.is_empty() || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
-                    walk.bad("", name, "want the name of a capability such as NET_ADMIN");
+                    validator.invalid("", name, "want the name of a capability such as NET_ADMIN");
                 }
             });
         }

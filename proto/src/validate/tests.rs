@@ -180,9 +180,9 @@ fn probes_and_hooks() {
     let problems = |container: Container| {
         let mut pod = Pod::default();
         pod.spec_mut().containers.push(Container { name: "a".into(), image: "x".into(), ..container });
-        let mut walk = Walk::default();
-        pod::pod(&mut walk, &pod);
-        text(walk.problems)
+        let mut validator = Validator::default();
+        pod::pod(&mut validator, &pod);
+        text(validator.problems)
     };
 
     let port = |port: i32| Some(TcpSocketAction { port: Some(port.into()), ..TcpSocketAction::default() });

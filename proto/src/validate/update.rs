@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{Problem, checked_update, small, walk::Walk};
+use super::{Problem, checked_update, simple_kinds, validator::Validator};
 use crate::{
     default_tolerations, token_volume,
     v1::{ConfigMap, Object, Pod, PodSpec, PriorityClass, Secret, Toleration, object},
@@ -20,49 +20,59 @@ pub fn update(old: &Object, new: &Object) -> Vec<Problem> {
         return vec![Problem::found("kind", kind(new), format!("want {}, the kind does not change", kind(old)))];
     }
 
-    let mut walk = checked_update(old, new);
-    meta(&mut walk, old, new);
+    let mut validator = checked_update(old, new);
+    meta(&mut validator, old, new);
     match (&old.kind, &new.kind) {
-        (Some(object::Kind::Pod(old)), Some(object::Kind::Pod(new))) => pod(&mut walk, old, new),
-        (Some(object::Kind::ConfigMap(old)), Some(object::Kind::ConfigMap(new))) => config_map(&mut walk, old, new),
-        (Some(object::Kind::Secret(old)), Some(object::Kind::Secret(new))) => secret(&mut walk, old, new),
-        (Some(object::Kind::PriorityClass(old)), Some(object::Kind::PriorityClass(new))) => class(&mut walk, old, new),
+        (Some(object::Kind::Pod(old)), Some(object::Kind::Pod(new))) => pod(&mut validator, old, new),
+        (Some(object::Kind::ConfigMap(old)), Some(object::Kind::ConfigMap(new))) => {
+            config_map(&mut validator, old, new)
+        }
+        (Some(object::Kind::Secret(old)), Some(object::Kind::Secret(new))) => secret(&mut validator, old, new),
+        (Some(object::Kind::PriorityClass(old)), Some(object::Kind::PriorityClass(new))) => {
+            class(&mut validator, old, new)
+        }
         (Some(object::Kind::Node(old)), Some(object::Kind::Node(new))) => {
             let old = &old.spec().pod_cidr;
             let new = &new.spec().pod_cidr;
             if !old.is_empty() && old != new {
-                walk.bad("spec.podCIDR", new, format!("want {old}, a node's network does not change"));
+                validator.invalid("spec.podCIDR", new, format!("want {old}, a node's network does not change"));
             }
         }
         (Some(object::Kind::PersistentVolumeClaim(old)), Some(object::Kind::PersistentVolumeClaim(new))) => {
-            super::claim::update(&mut walk, old, new);
+            super::claim::update(&mut validator, old, new);
         }
         _ => {}
     }
 
-    walk.problems
+    validator.problems
 }
 
 /// The problems of an update that adds debug containers to a pod. Nothing else can change, and existing debug
 /// containers must stay as they are.
 pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
-    let mut walk = checked_update(old, new);
-    meta(&mut walk, old, new);
+    let mut validator = checked_update(old, new);
+    meta(&mut validator, old, new);
     let (Some(old), Some(new)) = (old.as_pod(), new.as_pod()) else {
-        walk.wrong("kind", "want Pod, others have no ephemeral containers");
-        return walk.problems;
+        validator.report("kind", "want Pod, others have no ephemeral containers");
+        return validator.problems;
     };
 
     let old = old.spec();
     let new = new.spec();
-    walk.within("spec", |walk| {
+    validator.within("spec", |validator| {
         for before in &old.ephemeral_containers {
             match new.ephemeral_container(&before.name) {
-                None => {
-                    walk.bad("ephemeralContainers", &before.name, "existing ephemeral containers may not be removed")
-                }
+                None => validator.invalid(
+                    "ephemeralContainers",
+                    &before.name,
+                    "existing ephemeral containers may not be removed",
+                ),
                 Some(now) if now != before => {
-                    walk.bad("ephemeralContainers", &before.name, "existing ephemeral containers may not be changed");
+                    validator.invalid(
+                        "ephemeralContainers",
+                        &before.name,
+                        "existing ephemeral containers may not be changed",
+                    );
                 }
                 Some(_) => {}
             }
@@ -70,10 +80,10 @@ pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
 
         let rest = PodSpec { ephemeral_containers: old.ephemeral_containers.clone(), ..new.clone() };
         if rest != *old {
-            differences(walk, old, &rest);
+            differences(validator, old, &rest);
         }
     });
-    walk.problems
+    validator.problems
 }
 
 /// Copies from `old` to `new` the fields that the system has set and that a manifest lacks: the uid, the timestamps and
@@ -128,31 +138,31 @@ pub fn carry_over(old: &Object, new: &mut Object) {
     }
 }
 
-fn meta(walk: &mut Walk, old: &Object, new: &Object) {
+fn meta(validator: &mut Validator, old: &Object, new: &Object) {
     let old = old.meta();
     let new = new.meta();
     let fixed =
         [("name", &old.name, &new.name), ("namespace", &old.namespace, &new.namespace), ("uid", &old.uid, &new.uid)];
     for (field, old, new) in fixed {
         if old != new && !(field == "uid" && new.is_empty()) {
-            walk.bad(&format!("metadata.{field}"), new, format!("field is immutable: want {old}"));
+            validator.invalid(&format!("metadata.{field}"), new, format!("field is immutable: want {old}"));
         }
     }
 
     if new.creation_timestamp.is_some() && new.creation_timestamp != old.creation_timestamp {
-        walk.wrong("metadata.creationTimestamp", "field is immutable");
+        validator.report("metadata.creationTimestamp", "field is immutable");
     }
 }
 
-fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
-    super::node_loss::update(walk, old, new);
-    super::clients::update(walk, old, new);
+fn pod(validator: &mut Validator, old: &Pod, new: &Pod) {
+    super::node_loss::update(validator, old, new);
+    super::clients::update(validator, old, new);
     let old = old.spec();
     let new = new.spec();
-    walk.within("spec", |walk| {
-        deadline(walk, old, new);
-        tolerations(walk, old, new);
-        gates(walk, old, new);
+    validator.within("spec", |validator| {
+        deadline(validator, old, new);
+        tolerations(validator, old, new);
+        gates(validator, old, new);
 
         // `rest` is the new spec with every permitted change undone. So it must equal the old spec.
         let mut rest = new.clone();
@@ -183,7 +193,7 @@ fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
         }
 
         if rest != *old {
-            differences(walk, old, &rest);
+            differences(validator, old, &rest);
         }
     });
 }
@@ -214,33 +224,34 @@ fn narrows(old: &PodSpec, new: &PodSpec) -> bool {
     }
 }
 
-fn deadline(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
+fn deadline(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
     let field = "activeDeadlineSeconds";
     match (old.active_deadline_seconds, new.active_deadline_seconds) {
         (Some(old), Some(new)) if new > old => {
-            walk.bad(field, new, format!("want at most {old}, it may only get shorter"))
+            validator.invalid(field, new, format!("want at most {old}, it may only get shorter"))
         }
-        (Some(old), None) => walk.missing(field, &format!("want at most {old}, it cannot be taken away")),
+        (Some(old), None) => validator.missing(field, &format!("want at most {old}, it cannot be taken away")),
         _ => {}
     }
 }
 
-fn tolerations(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
+fn tolerations(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
     let without_seconds = |one: &Toleration| Toleration { toleration_seconds: None, ..one.clone() };
     let kept: Vec<Toleration> = new.tolerations.iter().map(without_seconds).collect();
     if !old.tolerations.iter().all(|one| kept.contains(&without_seconds(one))) {
-        walk.forbidden("tolerations", "existing toleration can not be modified except its tolerationSeconds");
+        validator.forbidden("tolerations", "existing toleration can not be modified except its tolerationSeconds");
     }
 }
 
-fn gates(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
+fn gates(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
     for gate in new.scheduling_gates.iter().filter(|gate| !old.scheduling_gates.contains(gate)) {
-        walk.forbidden("schedulingGates", format!("only deletion is allowed, but found the new gate {:?}", gate.name));
+        validator
+            .forbidden("schedulingGates", format!("only deletion is allowed, but found the new gate {:?}", gate.name));
     }
 }
 
 /// Reports each field that differs between the two specs as a forbidden change.
-fn differences(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
+fn differences(validator: &mut Validator, old: &PodSpec, new: &PodSpec) {
     let json = |spec: &PodSpec| serde_json::to_value(spec).unwrap_or(Value::Null);
     let mut places = Vec::new();
     collect(&json(old), &json(new), "", &mut places);
@@ -252,7 +263,7 @@ fn differences(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
     for place in places {
         let changes = "pod updates may not change fields other than images, activeDeadlineSeconds, tolerations \
              (added), schedulingGates (removed), and cpu and memory by `minictl resize`";
-        walk.forbidden(&place, changes);
+        validator.forbidden(&place, changes);
     }
 }
 
@@ -278,44 +289,45 @@ fn collect(old: &Value, new: &Value, path: &str, places: &mut Vec<String>) {
     }
 }
 
-fn config_map(walk: &mut Walk, old: &ConfigMap, new: &ConfigMap) {
+fn config_map(validator: &mut Validator, old: &ConfigMap, new: &ConfigMap) {
     let same = old.data == new.data && old.binary_data == new.binary_data;
-    immutable(walk, old.immutable, new.immutable, same);
+    immutable(validator, old.immutable, new.immutable, same);
 }
 
-fn secret(walk: &mut Walk, old: &Secret, new: &Secret) {
+fn secret(validator: &mut Validator, old: &Secret, new: &Secret) {
     if old.r#type != new.r#type {
-        walk.bad("type", &new.r#type, format!("field is immutable: want {}", old.r#type));
+        validator.invalid("type", &new.r#type, format!("field is immutable: want {}", old.r#type));
     }
 
     let same = old.data == new.data && new.string_data.is_empty();
-    immutable(walk, old.immutable, new.immutable, same);
+    immutable(validator, old.immutable, new.immutable, same);
 
     // Version 0.1.0 stored Secrets that lack the keys of their type. Updates that do not change the data of such a
     // Secret, for example of its labels or finalizers, must still succeed.
     if !same {
-        small::secret_type(walk, new);
+        simple_kinds::secret_type(validator, new);
     }
 }
 
-fn immutable(walk: &mut Walk, old: Option<bool>, new: Option<bool>, same: bool) {
+fn immutable(validator: &mut Validator, old: Option<bool>, new: Option<bool>, same: bool) {
     if old == Some(true) {
         if new != Some(true) {
-            walk.forbidden("immutable", "field is immutable when `immutable` is set: make an object of another name");
+            validator
+                .forbidden("immutable", "field is immutable when `immutable` is set: make an object of another name");
         }
         if !same {
-            walk.forbidden("data", "field is immutable when `immutable` is set");
+            validator.forbidden("data", "field is immutable when `immutable` is set");
         }
     }
 }
 
-fn class(walk: &mut Walk, old: &PriorityClass, new: &PriorityClass) {
+fn class(validator: &mut Validator, old: &PriorityClass, new: &PriorityClass) {
     if old.value != new.value {
-        walk.bad("value", new.value, format!("field is immutable: want {}", old.value));
+        validator.invalid("value", new.value, format!("field is immutable: want {}", old.value));
     }
 
     if old.preemption_policy != new.preemption_policy {
-        walk.bad(
+        validator.invalid(
             "preemptionPolicy",
             &new.preemption_policy,
             format!("field is immutable: want {}", old.preemption_policy),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use super::walk::Walk;
+use super::validator::Validator;
 use crate::{
     Kind, claims,
     problem::Problem,
@@ -18,53 +18,55 @@ const MIN_MEMORY_BYTES: i64 = 1 << 20;
 /// The probable mistakes in an object. Call this before the defaults are applied. Defaulting copies limits to requests,
 /// so afterwards a mistake in a limit would be reported twice.
 pub fn warnings(object: &Object) -> Vec<Problem> {
-    let mut walk = Walk::default();
+    let mut validator = Validator::default();
     match &object.kind {
-        Some(object::Kind::Pod(pod)) => walk.within("spec", |walk| self::pod(walk, pod.spec())),
+        Some(object::Kind::Pod(pod)) => validator.within("spec", |validator| self::pod(validator, pod.spec())),
         Some(object::Kind::PersistentVolumeClaim(claim)) => {
             if let Some(size) = claims::size(claim) {
-                bytes(&mut walk, "spec.resources.requests.storage", size);
+                bytes(&mut validator, "spec.resources.requests.storage", size);
             }
-            walk.problems.extend(claim.why_no_directory().map(|why| Problem::new("", why)));
+            validator.problems.extend(claim.why_no_directory().map(|why| Problem::new("", why)));
         }
         _ => {}
     }
 
-    walk.problems.extend(object.kind_of().and_then(Kind::idle_warning).map(|warning| Problem::new("", warning)));
-    walk.problems
+    validator.problems.extend(object.kind_of().and_then(Kind::idle_warning).map(|warning| Problem::new("", warning)));
+    validator.problems
 }
 
-fn pod(walk: &mut Walk, spec: &PodSpec) {
+fn pod(validator: &mut Validator, spec: &PodSpec) {
     for (field, containers) in [("initContainers", &spec.init_containers), ("containers", &spec.containers)] {
-        walk.each(field, containers, |walk, container| {
-            variables(walk, &container.env);
-            container.resources.iter().for_each(|resources| requirements(walk, resources));
+        validator.each(field, containers, |validator, container| {
+            variables(validator, &container.env);
+            container.resources.iter().for_each(|resources| requirements(validator, resources));
         });
     }
 
-    walk.each("ephemeralContainers", &spec.ephemeral_containers, |walk, container| variables(walk, &container.env));
-    spec.resources.iter().for_each(|resources| requirements(walk, resources));
-    amounts(walk, "overhead", &spec.overhead);
-    walk.each("volumes", &spec.volumes, |walk, volume| {
+    validator.each("ephemeralContainers", &spec.ephemeral_containers, |validator, container| {
+        variables(validator, &container.env)
+    });
+    spec.resources.iter().for_each(|resources| requirements(validator, resources));
+    amounts(validator, "overhead", &spec.overhead);
+    validator.each("volumes", &spec.volumes, |validator, volume| {
         if let Some(source) = &volume.empty_dir {
-            bytes(walk, "emptyDir.sizeLimit", &source.size_limit);
+            bytes(validator, "emptyDir.sizeLimit", &source.size_limit);
         }
     });
 }
 
-fn variables(walk: &mut Walk, variables: &[EnvVar]) {
+fn variables(validator: &mut Validator, variables: &[EnvVar]) {
     let mut seen = HashSet::new();
-    walk.each("env", variables, |walk, variable| {
+    validator.each("env", variables, |validator, variable| {
         if !seen.insert(variable.name.as_str()) {
-            walk.doubtful("name", &variable.name, "is there already, the last one counts");
+            validator.doubtful("name", &variable.name, "is there already, the last one counts");
         }
     });
 }
 
-fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
-    walk.within("resources", |walk| {
-        amounts(walk, "requests", &resources.requests);
-        amounts(walk, "limits", &resources.limits);
+fn requirements(validator: &mut Validator, resources: &ResourceRequirements) {
+    validator.within("resources", |validator| {
+        amounts(validator, "requests", &resources.requests);
+        amounts(validator, "limits", &resources.limits);
         let limit = resources.limits.get(MEMORY).and_then(|text| Some((text, text.parse::<Quantity>().ok()?)));
         if let Some((text, amount)) = limit
             && amount.sign() > 0
@@ -73,34 +75,34 @@ fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
         {
             let wanted =
                 format!("is {} bytes, too little for any program: want a unit such as Mi", amount.value_ceil());
-            walk.doubtful(&format!("limits.{MEMORY}"), text, wanted);
+            validator.doubtful(&format!("limits.{MEMORY}"), text, wanted);
         }
     });
 }
 
-fn amounts(walk: &mut Walk, field: &str, amounts: &BTreeMap<String, String>) {
+fn amounts(validator: &mut Validator, field: &str, amounts: &BTreeMap<String, String>) {
     for name in [MEMORY, EPHEMERAL_STORAGE] {
         if let Some(text) = amounts.get(name) {
-            bytes(walk, &format!("{field}.{name}"), text);
+            bytes(validator, &format!("{field}.{name}"), text);
         }
     }
 }
 
 /// Warns if a quantity is not a whole number of bytes. Often the suffix `m` is the reason: it means thousandths here,
 /// but megabytes in Docker's tools.
-fn bytes(walk: &mut Walk, field: &str, text: &str) {
+fn bytes(validator: &mut Validator, field: &str, text: &str) {
     let Ok(amount) = text.parse::<Quantity>() else { return };
     if amount.is_whole_in(1) {
         return;
     }
 
     match text.strip_suffix('m') {
-        Some(number) => walk.doubtful(
+        Some(number) => validator.doubtful(
             field,
             text,
             format!("means {number} thousandths of a byte: did you mean {number}Mi or {number}M?"),
         ),
-        None => walk.doubtful(field, text, "is no whole number of bytes"),
+        None => validator.doubtful(field, text, "is no whole number of bytes"),
     }
 }
 

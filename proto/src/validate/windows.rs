@@ -1,6 +1,6 @@
 //! Checks `windowsOptions`. They have no effect on Linux, but a manifest that Kubernetes refuses must not pass here.
 
-use super::walk::Walk;
+use super::validator::Validator;
 use crate::{
     names::{Check, dns_label, dns_subdomain},
     v1::{Container, PodSpec, WindowsSecurityContextOptions},
@@ -13,28 +13,28 @@ const MAX_NETBIOS_CHARS: usize = 15;
 const MAX_USER_BYTES: usize = 104;
 
 /// Checks the options in the security context of a pod or of a container.
-pub(super) fn options(walk: &mut Walk, options: Option<&WindowsSecurityContextOptions>, spec: &PodSpec) {
-    walk.given("windowsOptions", options, |walk, options| {
+pub(super) fn options(validator: &mut Validator, options: Option<&WindowsSecurityContextOptions>, spec: &PodSpec) {
+    validator.if_set("windowsOptions", options, |validator, options| {
         if spec.os.as_ref().is_some_and(|os| os.name == "linux") {
-            walk.forbidden("", "cannot be set for a linux pod: remove it, or spec.os");
+            validator.forbidden("", "cannot be set for a linux pod: remove it, or spec.os");
         }
 
-        walk.form_if_set("gmsaCredentialSpecName", &options.gmsa_credential_spec_name, dns_subdomain);
+        validator.check_format_if_set("gmsaCredentialSpecName", &options.gmsa_credential_spec_name, dns_subdomain);
         if options.gmsa_credential_spec.len() > MAX_CREDENTIAL_KIB * 1024 {
-            walk.wrong("gmsaCredentialSpec", format!("want at most {MAX_CREDENTIAL_KIB} KiB"));
+            validator.report("gmsaCredentialSpec", format!("want at most {MAX_CREDENTIAL_KIB} KiB"));
         }
 
-        walk.form_if_set("runAsUserName", &options.run_as_user_name, user_name);
+        validator.check_format_if_set("runAsUserName", &options.run_as_user_name, user_name);
         if let Some((own, of_pod)) = options.host_process.zip(host_process_of_pod(spec))
             && own != of_pod
         {
-            walk.bad("hostProcess", own, format!("want {of_pod}, as in the pod's securityContext"));
+            validator.invalid("hostProcess", own, format!("want {of_pod}, as in the pod's securityContext"));
         }
     });
 }
 
 /// Checks that all containers or none are host processes, and that host processes use the node's network.
-pub(super) fn host_processes(walk: &mut Walk, spec: &PodSpec) {
+pub(super) fn host_processes(validator: &mut Validator, spec: &PodSpec) {
     let is_host_process = |container: &Container| {
         let own = container.security_context.as_ref().and_then(|own| own.windows_options.as_ref()?.host_process);
         own.or(host_process_of_pod(spec)) == Some(true)
@@ -44,10 +44,11 @@ pub(super) fn host_processes(walk: &mut Walk, spec: &PodSpec) {
         return;
     }
     if all.contains(&false) {
-        walk.wrong("containers", "want securityContext.windowsOptions.hostProcess: true for all containers or none");
+        validator
+            .report("containers", "want securityContext.windowsOptions.hostProcess: true for all containers or none");
     }
     if !spec.host_network {
-        walk.bad("hostNetwork", false, "want true with securityContext.windowsOptions.hostProcess: true");
+        validator.invalid("hostNetwork", false, "want true with securityContext.windowsOptions.hostProcess: true");
     }
 }
 

@@ -6,9 +6,9 @@ use minipod_proto::v1::kept_logs_client::KeptLogsClient;
 use minipod_proto::v1::{FindGonePodsRequest, GonePod, GonePodList, GonePodLogsRequest, LogsRequest};
 
 use crate::access::Logs;
-use crate::answers::AnswerStream;
 use crate::client::Client;
 use crate::error::{ClientError, Operation};
+use crate::response_stream::ResponseStream;
 use crate::servers::Retry;
 
 impl Client {
@@ -34,6 +34,6 @@ impl Client {
         let request = GonePodLogsRequest { logs: Some(logs), uid: pod.uid.clone(), node: pod.node.clone() };
         let call = |channel| async { KeptLogsClient::new(channel).logs(request.clone()).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
-        Ok(Logs::new(AnswerStream { stream, operation }))
+        Ok(Logs::new(ResponseStream { stream, operation }))
     }
 }

@@ -5,7 +5,7 @@ use minipod_proto::v1::alarms_server::Alarms;
 use minipod_proto::v1::{AlarmTestRequest, AlarmTestResult};
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Fake, Shared};
+use super::{Fake, RpcResult, Shared};
 
 #[derive(Debug, Default)]
 pub(super) struct AlarmTests {
@@ -33,7 +33,7 @@ grpc_service! {
 }
 
 impl Shared {
-    async fn test(&self, request: Request<AlarmTestRequest>) -> Answer<AlarmTestResult> {
+    async fn test(&self, request: Request<AlarmTestRequest>) -> RpcResult<AlarmTestResult> {
         let unknown = || Status::permission_denied("user \"dev\" cannot call /minipod.v1.Alarms/Test");
         let mut state = self.call("test_alarm_target")?;
         state.alarm_tests.requests.push(request.into_inner());

@@ -11,12 +11,12 @@ use crate::{
 /// The problems found so far, and the path of the field that is being checked. The functions below take names of fields
 /// relative to this path.
 #[derive(Default)]
-pub(super) struct Walk {
+pub(super) struct Validator {
     path: String,
     pub problems: Vec<Problem>,
 }
 
-impl Walk {
+impl Validator {
     fn join(&self, field: &str) -> String {
         match (self.path.is_empty(), field.is_empty()) {
             (_, true) => self.path.clone(),
@@ -34,21 +34,21 @@ impl Walk {
     }
 
     /// Reports the problems of another walk, whose paths begin at the current path.
-    pub fn include(&mut self, inner: Walk) {
+    pub fn include(&mut self, inner: Validator) {
         for problem in inner.problems {
             self.push(Problem { path: self.join(&problem.path), ..problem });
         }
     }
 
     /// Reports a wrong value. `wanted` describes what would be valid. An empty `field` stands for the current path.
-    pub fn bad(&mut self, field: &str, value: impl fmt::Display, wanted: impl fmt::Display) {
+    pub fn invalid(&mut self, field: &str, value: impl fmt::Display, wanted: impl fmt::Display) {
         self.push(Problem::invalid(self.join(field), value.to_string(), wanted));
     }
 
     /// Reports `value` as wrong if its check has failed.
-    pub fn bad_unless(&mut self, field: &str, value: impl fmt::Display, check: Check) {
+    pub fn invalid_unless(&mut self, field: &str, value: impl fmt::Display, check: Check) {
         if let Err(wanted) = check {
-            self.bad(field, value, wanted);
+            self.invalid(field, value, wanted);
         }
     }
 
@@ -58,7 +58,7 @@ impl Walk {
     }
 
     /// Reports a problem without quoting a value.
-    pub fn wrong(&mut self, field: &str, message: impl Into<String>) {
+    pub fn report(&mut self, field: &str, message: impl Into<String>) {
         self.push(Problem::new(self.join(field), message));
     }
 
@@ -83,7 +83,7 @@ impl Walk {
     }
 
     /// Appends `field` to the current path, calls `run`, and restores the path.
-    pub fn within<T>(&mut self, field: &str, run: impl FnOnce(&mut Walk) -> T) -> T {
+    pub fn within<T>(&mut self, field: &str, run: impl FnOnce(&mut Validator) -> T) -> T {
         let length = self.path.len();
         self.path = self.join(field);
         let result = run(self);
@@ -92,9 +92,9 @@ impl Walk {
     }
 
     /// Calls `run` with the value of a field and the field's path, if the field is set.
-    pub fn given<T>(&mut self, field: &str, value: Option<T>, run: impl FnOnce(&mut Walk, T)) {
+    pub fn if_set<T>(&mut self, field: &str, value: Option<T>, run: impl FnOnce(&mut Validator, T)) {
         if let Some(value) = value {
-            self.within(field, |walk| run(walk, value));
+            self.within(field, |validator| run(validator, value));
         }
     }
 
@@ -103,26 +103,26 @@ impl Walk {
         &mut self,
         field: &str,
         items: impl IntoIterator<Item = &'a T>,
-        mut run: impl FnMut(&mut Walk, &'a T),
+        mut run: impl FnMut(&mut Validator, &'a T),
     ) {
         for (index, item) in items.into_iter().enumerate() {
-            self.within(&format!("{field}[{index}]"), |walk| run(walk, item));
+            self.within(&format!("{field}[{index}]"), |validator| run(validator, item));
         }
     }
 
     /// Checks the format of a string with `check`.
-    pub fn form(&mut self, field: &str, value: &str, check: fn(&str) -> Check) {
+    pub fn check_format(&mut self, field: &str, value: &str, check: fn(&str) -> Check) {
         match check(value) {
             Ok(()) => {}
             Err(wanted) if value.is_empty() => self.missing(field, wanted),
-            Err(wanted) => self.bad(field, value, wanted),
+            Err(wanted) => self.invalid(field, value, wanted),
         }
     }
 
     /// Like `form`, but accepts an empty string.
-    pub fn form_if_set(&mut self, field: &str, value: &str, check: fn(&str) -> Check) {
+    pub fn check_format_if_set(&mut self, field: &str, value: &str, check: fn(&str) -> Check) {
         if !value.is_empty() {
-            self.form(field, value, check);
+            self.check_format(field, value, check);
         }
     }
 

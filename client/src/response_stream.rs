@@ -8,12 +8,12 @@ use crate::error::{ClientError, Operation};
 
 /// The messages that the server sends in one call. Dropping it ends the stream.
 #[derive(Debug)]
-pub(crate) struct AnswerStream<T> {
+pub(crate) struct ResponseStream<T> {
     pub(crate) stream: Streaming<T>,
     pub(crate) operation: Operation,
 }
 
-impl<T> AnswerStream<T> {
+impl<T> ResponseStream<T> {
     /// The next message; `None` at the end. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<T>, ClientError> {
         self.stream.message().await.map_err(|status| ClientError::of_stream(self.operation.clone(), &status))

@@ -6,7 +6,7 @@ use minipod_proto::v1::kept_logs_server::KeptLogs;
 use minipod_proto::v1::{FindGonePodsRequest, GonePodList, GonePodLogsRequest, LogChunk};
 use tonic::{Request, Response, Status};
 
-use super::{Answer, Fake, Shared};
+use super::{Fake, RpcResult, Shared};
 
 type LogsStream = BoxStream<'static, Result<LogChunk, Status>>;
 
@@ -23,7 +23,7 @@ grpc_service! {
 }
 
 impl FakeKeptLogs {
-    async fn find(&self, request: Request<FindGonePodsRequest>) -> Answer<GonePodList> {
+    async fn find(&self, request: Request<FindGonePodsRequest>) -> RpcResult<GonePodList> {
         let request = request.into_inner();
         let mut list = self.0.call("find_gone_pods")?.gone_pods.clone();
         list.pods.retain(|pod| pod.namespace == request.namespace && request.selects(pod));
@@ -31,7 +31,7 @@ impl FakeKeptLogs {
         Ok(Response::new(list))
     }
 
-    async fn logs(&self, request: Request<GonePodLogsRequest>) -> Answer<LogsStream> {
+    async fn logs(&self, request: Request<GonePodLogsRequest>) -> RpcResult<LogsStream> {
         let GonePodLogsRequest { logs, uid, .. } = request.into_inner();
         let request = logs.unwrap_or_default();
         let mut state = self.0.call("gone_pod_logs")?;

@@ -1,9 +1,9 @@
 //! Checks the kinds with few rules: ConfigMaps, Secrets, Nodes, PriorityClasses, PodDisruptionBudgets, Events and
 //! objects that are stored as JSON.
 //!
-//! Each check adds its problems to a [`Walk`], which knows the path of the current field.
+//! Each check adds its problems to a [`Validator`], which knows the path of the current field.
 
-use super::{meta::label_selector, resources::quantities, scheduling::taint, walk::Walk};
+use super::{meta::label_selector, resources::quantities, scheduling::taint, validator::Validator};
 use crate::{
     Kind, Resource, cidr,
     disruption::{ALWAYS_ALLOW, Amount, IF_HEALTHY_BUDGET},
@@ -22,34 +22,34 @@ const MAX_MESSAGE_CHARS: usize = 1024;
 /// The same for its reason, its action and the name of its reporter.
 const MAX_WORD_CHARS: usize = 128;
 
-fn data<'a>(walk: &mut Walk, entries: impl Iterator<Item = (&'a str, &'a String, usize)>) {
+fn data<'a>(validator: &mut Validator, entries: impl Iterator<Item = (&'a str, &'a String, usize)>) {
     let mut bytes = 0;
     for (field, key, length) in entries {
         bytes += length;
-        walk.bad_unless(field, key, config_key(key));
+        validator.invalid_unless(field, key, config_key(key));
     }
     if bytes > MAX_DATA_BYTES {
-        walk.wrong("data", format!("has {bytes} bytes, want at most {MAX_DATA_BYTES}"));
+        validator.report("data", format!("has {bytes} bytes, want at most {MAX_DATA_BYTES}"));
     }
 }
 
-pub(super) fn config_map(walk: &mut Walk, map: &ConfigMap) {
+pub(super) fn config_map(validator: &mut Validator, map: &ConfigMap) {
     let text = map.data.iter().map(|(key, value)| ("data", key, value.len()));
     let binary = map.binary_data.iter().map(|(key, value)| ("binaryData", key, value.len()));
-    data(walk, text.chain(binary));
+    data(validator, text.chain(binary));
     for key in map.binary_data.keys().filter(|key| map.data.contains_key(*key)) {
-        walk.bad("binaryData", key, "is in data too");
+        validator.invalid("binaryData", key, "is in data too");
     }
 }
 
-pub(super) fn secret(walk: &mut Walk, secret: &Secret) {
+pub(super) fn secret(validator: &mut Validator, secret: &Secret) {
     let stored = secret.data.iter().map(|(key, value)| ("data", key, value.len()));
-    data(walk, stored.chain(secret.string_data.iter().map(|(key, value)| ("stringData", key, value.len()))));
+    data(validator, stored.chain(secret.string_data.iter().map(|(key, value)| ("stringData", key, value.len()))));
 }
 
 /// Checks that a Secret has the keys that its type requires. Without this check, the mistake would show only much
 /// later, when a program uses the Secret.
-pub(super) fn secret_type(walk: &mut Walk, secret: &Secret) {
+pub(super) fn secret_type(validator: &mut Validator, secret: &Secret) {
     let value = |key: &str| {
         let text = secret.string_data.get(key).map(|text| text.as_bytes());
         text.or_else(|| secret.data.get(key).map(AsRef::as_ref))
@@ -58,7 +58,8 @@ pub(super) fn secret_type(walk: &mut Walk, secret: &Secret) {
     let mut missing = |key: &str| {
         let found: Vec<&str> = secret.data.keys().chain(secret.string_data.keys()).map(String::as_str).collect();
         let found = if found.is_empty() { "none".to_owned() } else { found.join(", ") };
-        walk.missing(&format!("data[{key:?}]"), &format!("the type {} needs this key, found {found}", secret.r#type));
+        validator
+            .missing(&format!("data[{key:?}]"), &format!("the type {} needs this key, found {found}", secret.r#type));
     };
 
     match secret.r#type.as_str() {
@@ -68,7 +69,7 @@ pub(super) fn secret_type(walk: &mut Walk, secret: &Secret) {
         "kubernetes.io/service-account-token" => {
             const ACCOUNT: &str = "kubernetes.io/service-account.name";
             if secret.meta().annotations.get(ACCOUNT).is_none_or(String::is_empty) {
-                walk.missing(&format!("metadata.annotations[{ACCOUNT}]"), "want the name of a service account");
+                validator.missing(&format!("metadata.annotations[{ACCOUNT}]"), "want the name of a service account");
             }
         }
         "kubernetes.io/ssh-auth" if value("ssh-privatekey").is_none_or(<[u8]>::is_empty) => missing("ssh-privatekey"),
@@ -84,7 +85,7 @@ pub(super) fn secret_type(walk: &mut Walk, secret: &Secret) {
                     let line = error.line();
                     let column = error.column();
                     let text = format!("is no JSON object (line {line}, column {column}), the type {kind} needs one");
-                    walk.wrong(&format!("data[{key:?}]"), text);
+                    validator.report(&format!("data[{key:?}]"), text);
                 }
                 Some(Ok(_)) => {}
             }
@@ -93,11 +94,11 @@ pub(super) fn secret_type(walk: &mut Walk, secret: &Secret) {
     }
 }
 
-pub(super) fn node(walk: &mut Walk, node: &Node) {
-    walk.given("spec", node.spec.as_ref(), |walk, spec| {
-        walk.each("taints", &spec.taints, taint);
+pub(super) fn node(validator: &mut Validator, node: &Node) {
+    validator.if_set("spec", node.spec.as_ref(), |validator, spec| {
+        validator.each("taints", &spec.taints, taint);
         let pairs: Vec<String> = spec.taints.iter().map(|one| format!("{}:{}", one.key, one.effect)).collect();
-        walk.unique("taints", "", pairs.iter().map(String::as_str));
+        validator.unique("taints", "", pairs.iter().map(String::as_str));
         for (field, text) in [
             ("podCIDR", Some(&spec.pod_cidr)),
             ("podCIDRs[0]", spec.pod_cidrs.first()),
@@ -106,63 +107,63 @@ pub(super) fn node(walk: &mut Walk, node: &Node) {
             if let Some(text) = text.filter(|text| !text.is_empty())
                 && cidr::parse(text).is_none()
             {
-                walk.bad(field, text, "want a network such as 10.1.2.0/24");
+                validator.invalid(field, text, "want a network such as 10.1.2.0/24");
             }
         }
     });
-    walk.given("status", node.status.as_ref(), |walk, status| {
+    validator.if_set("status", node.status.as_ref(), |validator, status| {
         for (field, map) in [("capacity", &status.capacity), ("allocatable", &status.allocatable)] {
             let others = map.iter().filter(|(name, _)| *name != PODS).map(|(k, v)| (k.clone(), v.clone())).collect();
-            quantities(walk, field, &others);
+            quantities(validator, field, &others);
             if let Some(text) = map.get(PODS)
                 && text.parse::<Quantity>().map_or(true, |pods| pods.sign() < 0 || !pods.is_whole_in(1))
             {
-                walk.bad(&format!("{field}.pods"), text, "want a whole number, 0 or more");
+                validator.invalid(&format!("{field}.pods"), text, "want a whole number, 0 or more");
             }
         }
     });
 }
 
-pub(super) fn priority_class(walk: &mut Walk, class: &PriorityClass) {
-    walk.word("preemptionPolicy", &class.preemption_policy, &["PreemptLowerPriority", "Never"]);
+pub(super) fn priority_class(validator: &mut Validator, class: &PriorityClass) {
+    validator.word("preemptionPolicy", &class.preemption_policy, &["PreemptLowerPriority", "Never"]);
     let name = class.metadata.as_ref().map_or("", |meta| meta.name.as_str());
     if class.value > MAX_USER_PRIORITY && !name.starts_with("system-") {
-        walk.bad("value", class.value, format!("want at most {MAX_USER_PRIORITY}, more is for the system"));
+        validator.invalid("value", class.value, format!("want at most {MAX_USER_PRIORITY}, more is for the system"));
     }
 }
 
-pub(super) fn budget(walk: &mut Walk, budget: &PodDisruptionBudget) {
-    walk.within("spec", |walk| {
+pub(super) fn budget(validator: &mut Validator, budget: &PodDisruptionBudget) {
+    validator.within("spec", |validator| {
         let spec = budget.spec();
         for (field, amount) in [("minAvailable", &spec.min_available), ("maxUnavailable", &spec.max_unavailable)] {
             if let Some(amount) = amount {
-                walk.bad_unless(field, amount, Amount::read(amount).map(drop));
+                validator.invalid_unless(field, amount, Amount::read(amount).map(drop));
             }
         }
 
         if let (Some(_), Some(most)) = (&spec.min_available, &spec.max_unavailable) {
-            walk.bad("maxUnavailable", most, "want it or minAvailable, not both");
+            validator.invalid("maxUnavailable", most, "want it or minAvailable, not both");
         }
 
-        label_selector(walk, "selector", spec.selector.as_ref());
+        label_selector(validator, "selector", spec.selector.as_ref());
         let policy = &spec.unhealthy_pod_eviction_policy;
-        walk.word("unhealthyPodEvictionPolicy", policy, &[IF_HEALTHY_BUDGET, ALWAYS_ALLOW]);
+        validator.word("unhealthyPodEvictionPolicy", policy, &[IF_HEALTHY_BUDGET, ALWAYS_ALLOW]);
     });
 }
 
 /// Checks the field names and value types of an object that is stored as JSON. The API server has additional rules for
 /// some kinds.
-pub(super) fn document(walk: &mut Walk, document: &Document, kind: Kind) {
+pub(super) fn document(validator: &mut Validator, document: &Document, kind: Kind) {
     match document.fields() {
-        Ok(fields) => walk.problems.extend(crate::manifest::problems(kind, fields.into())),
-        Err(error) => walk.wrong("content", format!("is no JSON object: {error}")),
+        Ok(fields) => validator.problems.extend(crate::manifest::problems(kind, fields.into())),
+        Err(error) => validator.report("content", format!("is no JSON object: {error}")),
     }
 }
 
 /// As in Kubernetes, an event with an `eventTime` follows the rules of `events.k8s.io`.
-pub(super) fn event(walk: &mut Walk, event: &Event) {
+pub(super) fn event(validator: &mut Validator, event: &Event) {
     let Some(involved) = &event.involved_object else {
-        return walk.missing("involvedObject", "want the object that the event is about");
+        return validator.missing("involvedObject", "want the object that the event is about");
     };
     let has_event_time = event.event_time.is_some();
     let namespace = event.metadata.as_ref().map_or("", |meta| meta.namespace.as_str());
@@ -172,7 +173,7 @@ pub(super) fn event(walk: &mut Walk, event: &Event) {
     };
     if !is_in_place {
         let wanted = format!("does not match event.namespace: want {namespace}");
-        walk.bad("involvedObject.namespace", &involved.namespace, wanted);
+        validator.invalid("involvedObject.namespace", &involved.namespace, wanted);
     }
     if !has_event_time {
         return;
@@ -189,9 +190,9 @@ pub(super) fn event(walk: &mut Walk, event: &Event) {
     for (field, text, max_chars) in texts {
         let length = text.chars().count();
         if length > max_chars {
-            walk.bad(field, text, format!("can have at most {max_chars} characters, but has {length}"));
+            validator.invalid(field, text, format!("can have at most {max_chars} characters, but has {length}"));
         } else if length == 0 && field != "message" {
-            walk.missing(field, "an event with an eventTime needs it");
+            validator.missing(field, "an event with an eventTime needs it");
         }
     }
 }
