@@ -75,6 +75,7 @@ pub fn check_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodRequire
     if let Some(gate) = pod.spec().scheduling_gates.first() {
         return refuse(Code::PodChanged, format!("pod {} waits for its scheduling gate {}", entry.key, gate.name));
     }
+
     needs_of(pod, &entry.key)
 }
 
@@ -89,16 +90,17 @@ pub fn is_final(result: &BindResult) -> bool {
 /// The refusal to send to the scheduler, if the pod's requests or rules are invalid. Validation normally keeps such a
 /// pod out of the store.
 pub fn needs_of(pod: &Pod, key: &str) -> Result<PodRequirements, Box<BindResult>> {
-    let cannot = |what: &str, error: &dyn std::fmt::Display| {
-        Box::new(result(Code::PodChanged, format!("the {what} of pod {key} cannot be {error}")))
-    };
-    let charge = ledger::charge(pod).map_err(|error| cannot("requests", &format!("summed: {error}")))?;
-    let pod_rules = PodRules::of(pod).map_err(|error| cannot("rules", &format!("understood: {error}")))?;
-    let mut names = claims::all_of_pod(pod);
+    let invalid = |message: String| Box::new(result(Code::PodChanged, message));
+    let charge =
+        ledger::charge(pod).map_err(|error| invalid(format!("the requests of pod {key} cannot be summed: {error}")))?;
+    let pod_rules =
+        PodRules::of(pod).map_err(|error| invalid(format!("the rules of pod {key} cannot be understood: {error}")))?;
 
     // A pod that names its node is bound at its creation, before it can own a claim.
+    let mut names = claims::all_of_pod(pod);
     names.retain(|name| pod.node_name().is_none() || !claims::is_ephemeral(pod, name));
     let claims = names.into_iter().map(|name| format!("{}/{name}", pod.namespace())).collect();
+
     Ok(PodRequirements { charge, pod_rules, claims, has_own_storage: minipod_volume_binding::has_own_storage(pod) })
 }
 
@@ -145,32 +147,47 @@ pub fn plan<'a, 'l>(
 ) -> BatchDecision {
     let mut plan = BatchDecision::default();
     for (position, (node, charge)) in proposals.into_iter().enumerate() {
-        let present = plan.ledgers.get(node).or_else(|| ledger_of(node));
-        let by_ledger = present.map_or(Err(NodeFitError::Gone), |ledger| ledger.admits(charge));
-        let by_rules = || batch_rules.as_ref().map_or(Ok(()), |batch_rules| batch_rules.admits(position, node));
-        let admitted = by_ledger
-            .map_err(|refusal| refused(node, refusal))
-            .and_then(|()| claims.admits(position, node).map_err(|why| result(Code::NoFit, format!("{node}: {why}"))))
-            .and_then(|()| by_rules().map_err(|why| result(Code::RuleBroken, format!("{node}: {why}"))));
-
-        match admitted {
-            Ok(()) => {
-                if let Some(batch_rules) = &mut batch_rules {
-                    batch_rules.place(position, node);
-                }
-
-                claims.place(position, node);
-                if let Some(ledger) = plan.ledgers.get_mut(node) {
-                    ledger.take(charge);
-                } else if let Some(ledger) = ledger_of(node) {
-                    let mut ledger = ledger.clone();
-                    ledger.take(charge);
-                    plan.ledgers.insert(node.to_owned(), ledger);
-                }
-                plan.granted.push(position);
-            }
-            Err(refusal) => plan.refused.push((position, refusal)),
+        let ledger = plan.ledgers.get(node).or_else(|| ledger_of(node));
+        if let Err(refusal) = check_proposal(position, node, charge, ledger, claims, batch_rules.as_ref()) {
+            plan.refused.push((position, *refusal));
+            continue;
         }
+
+        /// Checks one proposal against the node's ledger, the pod's PVCs and the inter-pod rules, in that order.
+        fn check_proposal(
+            position: usize,
+            node: &str,
+            charge: &Charge,
+            ledger: Option<&Ledger>,
+            claims: &Claims,
+            batch_rules: Option<&BatchRules>,
+        ) -> Result<(), Box<BindResult>> {
+            let ledger = ledger.ok_or_else(|| refused(node, NodeFitError::Gone))?;
+            ledger.admits(charge).map_err(|error| refused(node, error))?;
+
+            claims.admits(position, node).map_err(|why| result(Code::NoFit, format!("{node}: {why}")))?;
+
+            if let Some(batch_rules) = batch_rules {
+                batch_rules.admits(position, node).map_err(|why| result(Code::RuleBroken, format!("{node}: {why}")))?;
+            }
+
+            Ok(())
+        }
+
+        if let Some(batch_rules) = &mut batch_rules {
+            batch_rules.place(position, node);
+        }
+        claims.place(position, node);
+
+        if let Some(ledger) = plan.ledgers.get_mut(node) {
+            ledger.take(charge);
+        } else if let Some(ledger) = ledger_of(node) {
+            let mut ledger = ledger.clone();
+            ledger.take(charge);
+            plan.ledgers.insert(node.to_owned(), ledger);
+        }
+
+        plan.granted.push(position);
     }
 
     if all_or_none && !plan.refused.is_empty() {

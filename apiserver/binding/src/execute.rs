@@ -21,7 +21,8 @@ use minipod_apiserver_cache::{
     rules::registered_rules::{self, ConflictKeys},
 };
 use minipod_apiserver_storage::{
-    CommitOutcome, Guard, KeyWrite, Part, StoreError, error::ApiError, injected_bugs::Bug, keys, ledger::Ledger,
+    CommitOutcome, Guard, Item as StoreItem, KeyWrite, Part, StoreError, error::ApiError, injected_bugs::Bug, keys,
+    ledger::Ledger,
 };
 use minipod_apiserver_write::registry::decode_ledger;
 use minipod_component_base::{
@@ -37,6 +38,7 @@ use prost::Message;
 use super::{
     Binder,
     batches::{self, BindingLoad, TransactionLimits},
+    claims::Claims,
     decide::{self, BatchDecision, PodRequirements},
     reservation::{Contention, write_conflict_keys},
     rule_snapshot::MinRevision,
@@ -45,6 +47,9 @@ use super::{
 
 /// Maximum number of attempts for a transaction. After that, its items go back to their scheduler.
 pub(super) const MAX_ATTEMPTS: u32 = 16;
+
+/// Transient datastore errors are retried only during this many initial attempts.
+const MAX_STORE_ERROR_RETRIES: u32 = 3;
 
 /// Maximum number of transactions that one call runs concurrently. This is enough to keep the store's disk busy while
 /// other transactions wait for their answers.
@@ -80,6 +85,11 @@ impl Candidate {
         Candidate { index: 0, item: Arc::new(item), pod: Arc::new(pod), needs, namespace }
     }
 
+    /// A candidate for a stored pod. `index` is the item's position in the request.
+    fn existing(index: usize, item: &Arc<Item>, pod: Arc<CachedObject>, needs: PodRequirements) -> Candidate {
+        Candidate { index, item: Arc::clone(item), pod, needs, namespace: None }
+    }
+
     fn is_new(&self) -> bool {
         self.pod.revision == 0
     }
@@ -100,7 +110,14 @@ pub(super) struct BatchSequence {
 type Results = Vec<(usize, BindResult)>;
 
 /// The known ledgers of a transaction's nodes, with their revisions.
-type KnownLedgers = BTreeMap<String, (Option<Arc<Ledger>>, i64)>;
+type KnownLedgers = BTreeMap<String, KnownLedger>;
+
+struct KnownLedger {
+    /// `None` if the node has no ledger, or it cannot be decoded.
+    ledger: Option<Arc<Ledger>>,
+    /// Revision of the last write; 0 if the key does not exist.
+    revision: i64,
+}
 
 impl Binder {
     pub(super) async fn execute(
@@ -112,6 +129,7 @@ impl Binder {
         let (candidates, mut done) = self.candidates(items, &keys).await?;
         let sequences =
             if all_or_none { vec![self.single_transaction(items, candidates)?] } else { self.sequences(candidates) };
+
         if all_or_none && !done.is_empty() {
             let rest = sequences.iter().flat_map(|sequence| sequence.batches.iter().flatten());
             done.extend(rest.map(|candidate| (candidate.index, decide::gang_refusal())));
@@ -132,32 +150,25 @@ impl Binder {
     /// The cache may lag, so a refusal whose reason could change is first checked against the store.
     async fn candidates(&self, items: &[Arc<Item>], keys: &[String]) -> Result<(Vec<Candidate>, Results), ApiError> {
         let cached = self.registry.cache.get_many(Kind::Pod, keys.iter().map(String::as_str));
-        let candidate = |index, item: &Arc<Item>, pod, needs| Candidate {
-            index,
-            item: Arc::clone(item),
-            pod,
-            needs,
-            namespace: None,
-        };
 
         let mut candidates = Vec::with_capacity(items.len());
         let mut done = Results::new();
         let mut to_reread = Vec::new();
         for (index, ((item, key), cached)) in items.iter().zip(keys).zip(cached).enumerate() {
             match (decide::check_pod(item, cached.as_deref()), cached) {
-                (Ok(needs), Some(pod)) => candidates.push(candidate(index, item, pod, needs)),
+                (Ok(needs), Some(pod)) => candidates.push(Candidate::existing(index, item, pod, needs)),
                 (Err(result), _) if decide::is_final(&result) => done.push((index, *result)),
                 (_, cached) => to_reread.push((index, item, key, cached)),
             }
         }
 
-        let reads = to_reread.iter().map(|(_, _, key, _)| keys::object(Kind::Pod, key)).collect();
-        let reads = self.registry.storage.get_many(reads).await?;
+        let store_keys = to_reread.iter().map(|(_, _, key, _)| keys::object(Kind::Pod, key)).collect();
+        let reads = self.registry.storage.get_many(store_keys).await?;
         for ((index, item, key, cached), read) in to_reread.into_iter().zip(reads) {
             let read = read.map(|read| CachedObject::decode(Kind::Pod, key, &read.value, read.revision)).transpose()?;
             let fresh = read.map(|read| Arc::new(with_known_spec_revision(read, cached.as_deref())));
             match (decide::check_pod(item, fresh.as_deref()), fresh) {
-                (Ok(needs), Some(pod)) => candidates.push(candidate(index, item, pod, needs)),
+                (Ok(needs), Some(pod)) => candidates.push(Candidate::existing(index, item, pod, needs)),
                 (Err(result), _) => done.push((index, *result)),
                 (Ok(_), None) => {}
             }
@@ -172,22 +183,24 @@ impl Binder {
     fn sequences(&self, candidates: Vec<Candidate>) -> Vec<BatchSequence> {
         let rule_keys = self.registry.cache.rule_keys();
         let limit = self.registry.storage.max_ops();
+
         let mut without_rules = Vec::new();
         let mut with_rules = Vec::new();
         let mut conflict_keys = 0;
         for candidate in candidates {
-            let own = self.conflict_keys_for(&rule_keys, &candidate);
-            conflict_keys |= own;
-            if own == 0 { without_rules.push(candidate) } else { with_rules.push(candidate) }
+            let pod_keys = self.conflict_keys_for(&rule_keys, &candidate);
+            conflict_keys |= pod_keys;
+            if pod_keys == 0 { without_rules.push(candidate) } else { with_rules.push(candidate) }
         }
 
         // Some keys of each transaction are reserved for the rules between pods: one for the store's list of all rules,
         // and the conflict keys if a rule applies.
         let limits =
             |reserved_keys: usize| TransactionLimits { keys: limit.saturating_sub(reserved_keys), bytes: BATCH_BYTES };
-        let without_rules = batches::by_node(without_rules, load, limits(1)).into_iter();
-        let mut sequences: Vec<BatchSequence> =
-            without_rules.map(|batch| BatchSequence { batches: vec![batch], conflict_keys: 0 }).collect();
+        let mut sequences: Vec<BatchSequence> = batches::by_node(without_rules, load, limits(1))
+            .into_iter()
+            .map(|batch| BatchSequence { batches: vec![batch], conflict_keys: 0 })
+            .collect();
         if !with_rules.is_empty() {
             let batches = batches::in_order(with_rules, load, limits(1 + registered_rules::CONFLICT_KEYS));
             // This lane takes longest, so it starts first.
@@ -204,12 +217,12 @@ impl Binder {
         let limit = self.registry.storage.max_ops();
         let conflict_keys =
             candidates.iter().fold(0, |all, candidate| all | self.conflict_keys_for(&rule_keys, candidate));
-        let nodes: BTreeSet<&str> = items.iter().map(|item| item.node.as_str()).collect();
-        let claims: BTreeSet<&String> = candidates.iter().flat_map(|candidate| &candidate.needs.claims).collect();
+
         let pods = items.len();
-        let nodes = nodes.len();
+        let nodes = items.iter().map(|item| item.node.as_str()).collect::<BTreeSet<_>>().len();
+        let claims = candidates.iter().flat_map(|candidate| &candidate.needs.claims).collect::<BTreeSet<_>>().len();
         let rules = 1 + conflict_keys.count_ones() as usize;
-        let (claims, keys) = (claims.len(), pods + nodes + rules + claims.len());
+        let keys = pods + nodes + rules + claims;
 
         if keys > limit {
             return Err(ApiError::Invalid(format!(
@@ -223,6 +236,7 @@ impl Binder {
 
     pub(super) async fn bind_sequence(&self, sequence: BatchSequence, all_or_none: bool) -> Results {
         let mut done = Results::new();
+
         // A lane locks its conflict keys before its nodes, each in a fixed order, so that two lanes cannot deadlock.
         // Correctness needs neither kind of lock. The locks only keep the calls of one server from making each other's
         // transactions fail.
@@ -249,10 +263,11 @@ impl Binder {
     /// attempts.
     async fn bind_batch(&self, mut batch: Vec<Candidate>, contention: &mut Contention, all_or_none: bool) -> Results {
         let nodes: BTreeSet<String> = batch.iter().map(|candidate| candidate.item.node.clone()).collect();
+
         // Locked in the order of their names, so that two batches cannot deadlock.
-        let mut writers = Vec::with_capacity(nodes.len());
+        let mut ledger_locks = Vec::with_capacity(nodes.len());
         for node in &nodes {
-            writers.push(self.registry.write_locks.lock(node).await);
+            ledger_locks.push(self.registry.write_locks.lock(node).await);
         }
 
         let mut known = self.known_ledgers(&nodes);
@@ -266,14 +281,14 @@ impl Binder {
                 return done;
             }
 
-            match self.attempt(&mut batch, &mut known, (&mut min_revision, contention), &mut done, all_or_none).await {
+            match self.attempt(&mut batch, &mut known, &mut min_revision, contention, &mut done, all_or_none).await {
                 Ok(()) => {}
                 // The guards make a second attempt safe. If the first transaction was written after all, the guards
                 // fail, and the server then sees that the pods are bound.
-                Err(error @ StoreError::Uncertain { .. }) if attempt < 3 => {
+                Err(error @ StoreError::Uncertain { .. }) if attempt < MAX_STORE_ERROR_RETRIES => {
                     failure = decide::result(Code::UnknownOutcome, error.to_string());
                 }
-                Err(error @ StoreError::Unavailable { .. }) if attempt < 3 => {
+                Err(error @ StoreError::Unavailable { .. }) if attempt < MAX_STORE_ERROR_RETRIES => {
                     if failure.code() != Code::UnknownOutcome {
                         failure = decide::result(Code::Conflict, format!("nothing was done: {error}"));
                     }
@@ -300,11 +315,18 @@ impl Binder {
     /// The newest ledgers that this server knows.
     fn known_ledgers(&self, nodes: &BTreeSet<String>) -> KnownLedgers {
         let cached = self.registry.cache.ledgers(nodes.iter().map(String::as_str));
-        let newest = nodes.iter().zip(cached).map(|(node, cached)| {
-            let newest = self.registry.write_locks.newest(node, cached);
-            (node.clone(), newest.map_or((None, 0), |(ledger, revision)| (Some(ledger), revision)))
-        });
-        newest.collect()
+
+        nodes
+            .iter()
+            .zip(cached)
+            .map(|(node, cached)| {
+                let known = match self.registry.write_locks.newest(node, cached) {
+                    Some((ledger, revision)) => KnownLedger { ledger: Some(ledger), revision },
+                    None => KnownLedger { ledger: None, revision: 0 },
+                };
+                (node.clone(), known)
+            })
+            .collect()
     }
 
     /// Plans with the known state and writes the plan. Items that are bound or refused move to `done`. The others stay
@@ -313,7 +335,8 @@ impl Binder {
         &self,
         batch: &mut Vec<Candidate>,
         known: &mut KnownLedgers,
-        (min_revision, contention): (&mut MinRevision, &mut Contention),
+        min_revision: &mut MinRevision,
+        contention: &mut Contention,
         done: &mut Results,
         all_or_none: bool,
     ) -> Result<(), StoreError> {
@@ -328,18 +351,20 @@ impl Binder {
 
         // In Kubernetes only the scheduler checks rules between pods, and no scheduler handles a pod that names its
         // node. So such a pod is bound without the check. Its own rules do count for later pods.
-        let batch_rules = rule_snapshot.batch_rules.take().filter(|_| !batch.iter().any(Candidate::is_new));
+        let batch_rules = if batch.iter().any(Candidate::is_new) { None } else { rule_snapshot.batch_rules.take() };
+
         let mut claims = self.claims(batch).await?;
         let proposals = batch.iter().map(|candidate| (candidate.item.node.as_str(), &candidate.needs.charge));
-        let ledger_of = |node: &str| known.get(node).and_then(|(ledger, _)| ledger.as_deref());
+        let ledger_of = |node: &str| known.get(node).and_then(|entry| entry.ledger.as_deref());
         let mut plan = decide::plan(proposals, ledger_of, (batch_rules, &mut claims), all_or_none);
 
         // The cache may lag. It may still show a deleted pod that breaks a rule, or lack a new pod that a rule needs.
         // So a refusal by a rule is final only if the cache has reached the revision that the store had during this
         // call.
         if plan.rules_refuse() && min_revision.final_refusal.is_none_or(|needed| rule_snapshot.revision < needed) {
-            let present = *min_revision.final_refusal.insert(self.registry.storage.revision().await?);
-            min_revision.next_attempt = min_revision.next_attempt.max(present);
+            let store_revision = self.registry.storage.revision().await?;
+            min_revision.final_refusal = Some(store_revision);
+            min_revision.next_attempt = min_revision.next_attempt.max(store_revision);
             return Ok(());
         }
 
@@ -352,62 +377,22 @@ impl Binder {
             return Box::pin(self.select_nodes(selections, batch, done, all_or_none)).await;
         }
 
-        // The transaction also compares the ledgers of nodes that refuse a pod, so that no refusal is based on an
-        // outdated ledger.
-        let refused = plan.refused.iter().filter_map(|(position, _)| batch.get(*position));
-        let refusing: BTreeSet<&str> = refused.map(Candidate::node).collect();
         let granted: Vec<&Candidate> = plan.granted.iter().filter_map(|position| batch.get(*position)).collect();
-        let guarded: Vec<String> = known
-            .keys()
-            .filter(|node| plan.ledgers.contains_key(*node) || refusing.contains(node.as_str()))
-            .filter(|_| !Bug::LedgerNotCompared.is_injected())
-            .cloned()
-            .collect();
+        let guarded = guarded_nodes(batch, &plan, known);
+        let guards = binding_guards(&granted, &guarded, known, &rule_snapshot.guards, &claims);
 
-        let mut guards: Vec<Guard> =
-            granted.iter().map(|c| Guard::new(keys::object(Kind::Pod, &c.pod.key), c.pod.revision)).collect();
-        guards.extend(guarded.iter().filter_map(|node| Some(Guard::new(keys::ledger(node), known.get(node)?.1))));
-        guards.extend_from_slice(&rule_snapshot.guards);
-        guards.extend(claims.guards());
-        guards.extend(granted.iter().filter_map(|candidate| candidate.namespace.clone()));
-
-        let now = self.registry.now();
-        let mut writes = Vec::with_capacity(guards.len());
-        let mut notes = Vec::with_capacity(guards.len());
-        let mut write = |key: Vec<u8>, value: Vec<u8>, decoded| {
-            notes.push(self.registry.cache.register_write(key.clone(), &value, decoded));
-            writes.push(KeyWrite::Put(key, value));
-        };
-
-        for (candidate, position) in granted.iter().zip(&plan.granted) {
-            let Some(mut pod) = bound(&candidate.pod.object, &candidate.item.node, now) else { continue };
-            let are_shared = claims.are_shared(*position) && !candidate.pod.summary.has_ephemeral_volumes;
-            node_loss::record_claims(&mut pod, are_shared, now);
-            if claims.fail_over(*position) {
-                node_loss::require_lease(&mut pod, now);
-            }
-            let key = keys::object(Kind::Pod, &candidate.pod.key);
-            let value = pod.encode_to_vec();
-            write(key, value, DecodedValue::Object(Box::new(pod.into())));
-        }
-
-        for (key, claim) in claims.placed() {
-            let key = keys::object(Kind::PersistentVolumeClaim, key);
-            write(key, claim.encode_to_vec(), DecodedValue::Object(Box::new(claim.into())));
-        }
-
-        let ledgers = std::mem::take(&mut plan.ledgers).into_iter();
-        let ledgers: Vec<(String, Arc<Ledger>)> = ledgers.map(|(node, ledger)| (node, Arc::new(ledger))).collect();
-        for (node, ledger) in &ledgers {
-            write(keys::ledger(node), ledger.encode_to_vec(), DecodedValue::Ledger(Arc::clone(ledger)));
-        }
+        let ledgers: Vec<(String, Arc<Ledger>)> =
+            std::mem::take(&mut plan.ledgers).into_iter().map(|(node, ledger)| (node, Arc::new(ledger))).collect();
+        let (mut writes, pending_writes) =
+            self.binding_writes(&granted, &plan.granted, &claims, &ledgers, guards.len());
 
         let conflict_keys = rule_snapshot.conflict_keys_of(&plan.granted);
         writes.extend(write_conflict_keys(conflict_keys, b""));
+
         let pods = granted.len();
         match self.registry.write_batched(Part { guards, writes }).await? {
             CommitOutcome::Done { revision } => {
-                notes.into_iter().for_each(PendingWriteGuard::written);
+                pending_writes.into_iter().for_each(PendingWriteGuard::written);
                 self.note_written(conflict_keys, revision);
                 contention.note_written(conflict_keys);
                 for (node, ledger) in ledgers {
@@ -419,36 +404,79 @@ impl Binder {
                 let mut present = present.into_iter();
                 let fresh: Vec<_> = present.by_ref().take(pods).collect();
                 for (node, item) in guarded.into_iter().zip(present.by_ref()) {
-                    let ledger = item.as_ref().and_then(|item| decode_ledger(&node, item).ok().map(Arc::new));
-                    if item.is_none() {
-                        self.registry.write_locks.record_write(&node, None, 0);
-                    }
-                    known.insert(node, (ledger, item.map_or(0, |item| item.revision)));
+                    self.refresh_ledger(known, node, item);
                 }
 
                 // In `present`, the claims follow the keys of the rules. The claims are ignored here, because every
                 // attempt reads them again.
-                let present: Vec<_> = present.take(rule_snapshot.guards.len()).collect();
-                let conflict_revision = rule_snapshot.conflict_revision(&present);
+                let rule_items: Vec<_> = present.take(rule_snapshot.guards.len()).collect();
+                let conflict_revision = rule_snapshot.conflict_revision(&rule_items);
                 min_revision.next_attempt = min_revision.next_attempt.max(conflict_revision);
                 if conflict_revision > 0 {
-                    let reservation_revision = self.handle_conflict(contention, &rule_snapshot, &present).await?;
+                    let reservation_revision = self.handle_conflict(contention, &rule_snapshot, &rule_items).await?;
                     min_revision.next_attempt = min_revision.next_attempt.max(reservation_revision);
                 }
 
-                let newer = plan.granted.iter().zip(fresh).filter_map(|(position, item)| {
-                    let known = &batch.get(*position)?.pod;
-                    let changed = item.as_ref().map_or(0, |item| item.revision) != known.revision;
-                    let read = item
-                        .and_then(|item| CachedObject::decode(Kind::Pod, &known.key, &item.value, item.revision).ok());
-                    changed.then(|| (*position, read.map(|read| Arc::new(with_known_spec_revision(read, Some(known))))))
-                });
-                let newer = newer.collect();
+                let newer = changed_pods(batch, &plan.granted, fresh);
                 recheck_pods(batch, newer, done, all_or_none);
             }
         }
 
         Ok(())
+    }
+
+    /// Encodes the bound pods, their PVCs and the new ledgers. Each value is also registered with the watch cache, which
+    /// then need not decode it. `positions` holds the batch position of each granted pod.
+    fn binding_writes(
+        &self,
+        granted: &[&Candidate],
+        positions: &[usize],
+        claims: &Claims,
+        ledgers: &[(String, Arc<Ledger>)],
+        capacity: usize,
+    ) -> (Vec<KeyWrite>, Vec<PendingWriteGuard>) {
+        let now = self.registry.now();
+        let mut writes = Vec::with_capacity(capacity);
+        let mut pending_writes = Vec::with_capacity(capacity);
+        let mut write = |key: Vec<u8>, value: Vec<u8>, decoded| {
+            pending_writes.push(self.registry.cache.register_write(key.clone(), &value, decoded));
+            writes.push(KeyWrite::Put(key, value));
+        };
+
+        for (candidate, position) in granted.iter().zip(positions) {
+            let Some(mut pod) = bound_pod(&candidate.pod.object, &candidate.item.node, now) else { continue };
+            let are_shared = claims.are_shared(*position) && !candidate.pod.summary.has_ephemeral_volumes;
+            node_loss::record_claims(&mut pod, are_shared, now);
+            if claims.fail_over(*position) {
+                node_loss::require_lease(&mut pod, now);
+            }
+
+            let key = keys::object(Kind::Pod, &candidate.pod.key);
+            let value = pod.encode_to_vec();
+            write(key, value, DecodedValue::Object(Box::new(pod.into())));
+        }
+
+        for (key, claim) in claims.placed() {
+            let key = keys::object(Kind::PersistentVolumeClaim, key);
+            write(key, claim.encode_to_vec(), DecodedValue::Object(Box::new(claim.into())));
+        }
+
+        for (node, ledger) in ledgers {
+            write(keys::ledger(node), ledger.encode_to_vec(), DecodedValue::Ledger(Arc::clone(ledger)));
+        }
+
+        (writes, pending_writes)
+    }
+
+    /// Replaces a node's known ledger with the current value, which a failed transaction has returned.
+    fn refresh_ledger(&self, known: &mut KnownLedgers, node: String, item: Option<StoreItem>) {
+        let ledger = item.as_ref().and_then(|item| decode_ledger(&node, item).ok().map(Arc::new));
+        if item.is_none() {
+            self.registry.write_locks.record_write(&node, None, 0);
+        }
+
+        let revision = item.map_or(0, |item| item.revision);
+        known.insert(node, KnownLedger { ledger, revision });
     }
 
     /// Writes the selections. Their pods go back to the scheduler, with a result that names the node. The next attempt
@@ -501,7 +529,7 @@ impl Binder {
     ) -> Result<(), StoreError> {
         let mut changed = false;
         let items = self.registry.storage.get_many(known.keys().map(|node| keys::ledger(node)).collect()).await?;
-        for ((node, (ledger, revision)), item) in known.iter_mut().zip(items) {
+        for ((node, KnownLedger { ledger, revision }), item) in known.iter_mut().zip(items) {
             let now = item.as_ref().map_or(0, |item| item.revision);
             if now != *revision {
                 changed = true;
@@ -517,6 +545,64 @@ impl Binder {
     }
 }
 
+/// The nodes whose ledgers the transaction compares. This includes nodes that rejected a pod, so that no rejection is
+/// based on a stale ledger.
+fn guarded_nodes(batch: &[Candidate], plan: &BatchDecision, known: &KnownLedgers) -> Vec<String> {
+    if Bug::LedgerNotCompared.is_injected() {
+        return Vec::new();
+    }
+
+    let refusing: BTreeSet<&str> =
+        plan.refused.iter().filter_map(|(position, _)| batch.get(*position)).map(Candidate::node).collect();
+
+    known.keys().filter(|node| plan.ledgers.contains_key(*node) || refusing.contains(node.as_str())).cloned().collect()
+}
+
+/// The guards of a binding transaction: pods, ledgers, rule keys, PVCs and namespaces. A failed transaction returns the
+/// current values in the same order, and `Binder::attempt` relies on that.
+fn binding_guards(
+    granted: &[&Candidate],
+    nodes: &[String],
+    known: &KnownLedgers,
+    rule_guards: &[Guard],
+    claims: &Claims,
+) -> Vec<Guard> {
+    let mut guards: Vec<Guard> = granted
+        .iter()
+        .map(|candidate| Guard::new(keys::object(Kind::Pod, &candidate.pod.key), candidate.pod.revision))
+        .collect();
+
+    guards.extend(nodes.iter().filter_map(|node| Some(Guard::new(keys::ledger(node), known.get(node)?.revision))));
+    guards.extend_from_slice(rule_guards);
+    guards.extend(claims.guards());
+    guards.extend(granted.iter().filter_map(|candidate| candidate.namespace.clone()));
+    guards
+}
+
+/// The pods that changed since they were read, each with its batch position. `current` holds the stored value of the
+/// pod at each of the `positions`.
+fn changed_pods(
+    batch: &[Candidate],
+    positions: &[usize],
+    current: Vec<Option<StoreItem>>,
+) -> Vec<(usize, Option<Arc<CachedObject>>)> {
+    let mut changed = Vec::new();
+    for (position, item) in positions.iter().zip(current) {
+        let Some(candidate) = batch.get(*position) else { continue };
+        let known = &candidate.pod;
+        if item.as_ref().map_or(0, |item| item.revision) == known.revision {
+            continue;
+        }
+
+        let pod = item
+            .and_then(|item| CachedObject::decode(Kind::Pod, &known.key, &item.value, item.revision).ok())
+            .map(|read| Arc::new(with_known_spec_revision(read, Some(known))));
+        changed.push((*position, pod));
+    }
+
+    changed
+}
+
 /// Checks pods of the batch again, with their newer state. `newer` has the position and the state of each.
 fn recheck_pods(
     batch: &mut Vec<Candidate>,
@@ -528,8 +614,13 @@ fn recheck_pods(
     for (position, pod) in newer {
         let Some(candidate) = batch.get_mut(position) else { continue };
         match (decide::check_pod(&candidate.item, pod.as_deref()), pod) {
-            (Ok(needs), Some(pod)) => (candidate.needs, candidate.pod) = (needs, pod),
-            (Err(result), _) => _ = refusals.insert(candidate.index, *result),
+            (Ok(needs), Some(pod)) => {
+                candidate.needs = needs;
+                candidate.pod = pod;
+            }
+            (Err(result), _) => {
+                refusals.insert(candidate.index, *result);
+            }
             (Ok(_), None) => {}
         }
     }
@@ -557,6 +648,7 @@ fn record_results(batch: &mut Vec<Candidate>, plan: BatchDecision, revision: i64
         let node = candidate.node().to_owned();
         done.push((candidate.index, BindResult { node, revision, ..decide::result(Code::Bound, "") }));
     }
+
     done.extend(plan.refused.into_iter().filter_map(|(position, result)| Some((batch.get(position)?.index, result))));
     batch.clear();
 }
@@ -567,17 +659,21 @@ fn begin_spans(batch: &[Candidate]) -> BTreeMap<usize, Span> {
     if !trace::is_on() {
         return BTreeMap::new();
     }
-    let begin = |candidate: &Candidate| {
-        let span = Span::child("bind", &candidate.pod.object.meta().traceparent);
-        span.set(trace::NODE, candidate.node());
-        (candidate.index, span)
-    };
-    batch.iter().map(begin).collect()
+
+    batch.iter().map(|candidate| (candidate.index, begin_span(candidate))).collect()
+}
+
+fn begin_span(candidate: &Candidate) -> Span {
+    let span = Span::child("bind", &candidate.pod.object.meta().traceparent);
+    span.set(trace::NODE, candidate.node());
+    span
 }
 
 fn end_spans(spans: BTreeMap<usize, Span>, results: &Results) {
     for (index, result) in results {
-        if let Some(span) = spans.get(index).filter(|_| result.code() != Code::Bound) {
+        if let Some(span) = spans.get(index)
+            && result.code() != Code::Bound
+        {
             span.fail(&format_args!("{}: {}", result.code().as_str_name(), result.message));
         }
     }
@@ -603,10 +699,11 @@ fn with_known_spec_revision(mut read: CachedObject, known: Option<&CachedObject>
 }
 
 /// The bound pod, as the store keeps it.
-fn bound(object: &Object, node: &str, now: minipod_proto::v1::Time) -> Option<Pod> {
+fn bound_pod(object: &Object, node: &str, now: minipod_proto::v1::Time) -> Option<Pod> {
     let mut pod = object.as_pod()?.clone();
     pod.metadata.get_or_insert_default().resource_version.clear();
     pod.spec_mut().node_name = node.to_owned();
+
     // A nomination reserves resources for a pod that is not bound yet, so a bound pod needs none.
     pod.status_mut().nominated_node_name.clear();
     pod.set_condition("PodScheduled", "True", "", "", now);

@@ -121,7 +121,7 @@ impl PodBinder for Binder {
     fn bind(&self, request: BindBatchRequest) -> BoxFuture<'_, Result<Vec<BindResult>, ApiError>> {
         Box::pin(async move {
             let keys = check(&request)?;
-            let all = request.mode == Mode::All as i32;
+            let all_or_none = request.mode == Mode::All as i32;
             let items: Vec<Arc<Item>> = request.items.into_iter().map(Arc::new).collect();
 
             let results = self.execute(&items, keys, all_or_none).await?;
@@ -131,13 +131,7 @@ impl PodBinder for Binder {
                 }
             }
 
-            for code in results.iter().map(|result| result.code).collect::<BTreeSet<i32>>() {
-                let count = results.iter().filter(|result| result.code == code).count();
-                let name = Code::try_from(code).map_or("UNKNOWN", |code| code.as_str_name());
-                self.metrics
-                    .counter("minipod_binds_total", &[("code", name)], "Items of BindBatch by result.")
-                    .add(count as u64);
-            }
+            self.count_results(&results);
             Ok(results)
         })
     }

@@ -124,10 +124,10 @@ impl Binder {
             }
 
             let has_rules = all != 0 || batch.iter().any(|candidate| candidate.needs.pod_rules.is_some());
-            let registrations = Guard::new(keys::registered_rules(), rule_keys.registered_at);
+            let rules_guard = Guard::new(keys::registered_rules(), rule_keys.registered_at);
             return Ok(RuleSnapshot {
                 revision: rule_keys.revision,
-                guards: std::iter::once(registrations).chain(conflict_guards(&rule_keys, all)).collect(),
+                guards: std::iter::once(rules_guard).chain(conflict_guards(&rule_keys, all)).collect(),
                 conflict_keys: all,
                 keys_by_pod,
                 batch_rules: has_rules.then(|| self.batch_rules(batch)),
@@ -199,7 +199,7 @@ impl Binder {
             let write = KeyWrite::Put(keys::registered_rules(), next.encode());
             match self.registry.storage.txn(guards, vec![write]).await? {
                 CommitOutcome::Done { revision } => {
-                    tracing::debug!(registrations = next.len(), revision, "rules between pods are announced");
+                    tracing::debug!(announcements = next.len(), revision, "rules between pods are announced");
                     self.registrations.increment();
                     return Ok(revision);
                 }

@@ -210,7 +210,7 @@ pub struct Cache {
 struct Metrics {
     revision: Arc<Gauge>,
     watchers: Arc<Gauge>,
-    termination: Arc<Counter>,
+    terminated_watches: Arc<Counter>,
     relists: Arc<Counter>,
 }
 
@@ -220,13 +220,14 @@ impl Cache {
         let metrics = Metrics {
             revision: registry.gauge("minipod_cache_revision", &[], "The store's revision that the cache has reached."),
             watchers: registry.gauge("minipod_watchers", &[], "Open watches, those of node sessions included."),
-            termination: registry.counter(
+            terminated_watches: registry.counter(
                 "minipod_watchers_cut_total",
                 &[],
                 "Watches ended because they were too slow.",
             ),
             relists: registry.counter("minipod_cache_lists_total", &[], "Times that the cache was filled by a list."),
         };
+
         Arc::new(Cache {
             state: RwLock::new(CacheState::new(limits)),
             revision: watch::Sender::new(0),
@@ -273,6 +274,7 @@ impl Cache {
     pub fn disconnect_watchers(&self) {
         // A server that has restarted may still have the summary of its earlier process, with the same address.
         let relays: Vec<String> = self.replicas().into_values().map(|seen| seen.relay).collect();
+
         // The lock keeps the feed from coming back between the check and the change.
         let sync_error = self.sync_error.read().unwrap_or_else(PoisonError::into_inner);
         if sync_error.is_some() && relays.windows(2).any(|pair| pair[0] != pair[1]) {
@@ -361,9 +363,9 @@ impl Cache {
             drop(state);
 
             if decoded.len() > limit {
-                for some in decoded.chunks(CHUNK_SIZE) {
+                for chunk in decoded.chunks(CHUNK_SIZE) {
                     let mut state = self.write();
-                    some.iter().for_each(|entry| state.drop_decoded(kind, entry));
+                    chunk.iter().for_each(|entry| state.drop_decoded(kind, entry));
                 }
             }
         }
@@ -381,6 +383,7 @@ impl Cache {
         let state = self.read();
         let mut entries = state.candidates(kind, filter);
         let revision = state.revision;
+
         // The selectors may have to decode many objects, and the feed must not wait for that.
         drop(state);
         entries.retain(|entry| filter.selects_entry(entry));
@@ -419,6 +422,7 @@ impl Cache {
             let mut rest = state.kind(kind).objects.range::<Arc<str>, _>((start, Bound::Unbounded));
             let entries = rest.by_ref().take(CHUNK_SIZE).map(|(_, entry)| entry);
             wanted.extend(entries.filter(|entry| is_wanted(entry)).cloned());
+
             let Some((next, _)) = rest.next() else { return wanted };
             start = Bound::Included(Arc::clone(next));
         }
@@ -438,13 +442,22 @@ impl Cache {
     pub fn in_namespace(&self, namespace: &str) -> Vec<ObjectsOfKind> {
         let state = self.read();
         let prefix = key_prefix(namespace);
-        let of_kind = |kind: Kind| {
-            // The key of a custom resource does not begin with its namespace.
-            let entries = state.kind(kind).with_prefix(if kind == Kind::Custom { "" } else { &prefix });
-            let entries = entries.filter(|entry| namespace.is_empty() || entry.namespace() == namespace);
-            (kind, entries.cloned().collect())
-        };
-        [Kind::Custom].into_iter().chain(Kind::ALL).map(of_kind).collect()
+
+        [Kind::Custom]
+            .into_iter()
+            .chain(Kind::ALL)
+            .map(|kind| {
+                // The key of a custom resource does not begin with its namespace.
+                let kind_prefix = if kind == Kind::Custom { "" } else { prefix.as_str() };
+                let entries = state
+                    .kind(kind)
+                    .with_prefix(kind_prefix)
+                    .filter(|entry| namespace.is_empty() || entry.namespace() == namespace)
+                    .cloned()
+                    .collect();
+                (kind, entries)
+            })
+            .collect()
     }
 
     /// Whether a namespace still has objects.
@@ -483,14 +496,15 @@ impl Cache {
 
         // Each server sorts the nodes of its summary. The search must be fast, because this runs for every node, every
         // second.
-        let holding = others.filter(|(_, seen)| seen.nodes.binary_search_by(|known| known.as_str().cmp(node)).is_ok());
+        let connected =
+            others.filter(|(_, seen)| seen.nodes.binary_search_by(|known| known.as_str().cmp(node)).is_ok());
 
         // A session that has just begun is in no summary yet, but has a record.
-        let begun = state.sessions.get(node).filter(|seen| seen.record.replica != own).map(|seen| seen.at);
+        let session_started = state.sessions.get(node).filter(|seen| seen.record.replica != own).map(|seen| seen.at);
 
         // An agent registers before its session begins. The only trace of that is the end of the node's mark.
-        let returned = state.node_recoveries.get(node).copied();
-        holding.map(|(_, seen)| seen.at).chain(begun).chain(returned).max()
+        let recovered = state.node_recoveries.get(node).copied();
+        connected.map(|(_, seen)| seen.at).chain(session_started).chain(recovered).max()
     }
 
     /// The last summaries of all API servers, this one included, by id.
@@ -521,8 +535,12 @@ impl Cache {
     /// Names of nodes that have a session record but do not exist, each with the revision of the record.
     pub fn orphaned_sessions(&self) -> Vec<(String, i64)> {
         let state = self.read();
-        let orphaned = state.sessions.iter().filter(|(node, _)| state.kind(Kind::Node).get(node).is_none());
-        orphaned.map(|(node, seen)| (node.clone(), seen.revision)).collect()
+        state
+            .sessions
+            .iter()
+            .filter(|(node, _)| state.kind(Kind::Node).get(node).is_none())
+            .map(|(node, seen)| (node.clone(), seen.revision))
+            .collect()
     }
 
     /// Begins a watch: the changes after a revision that match a filter, past ones first. With revision 0, the watch
@@ -565,6 +583,7 @@ impl Cache {
         self.encryption.notify_one();
         self.settings.notify_one();
         self.network_stage.notify_one();
+
         self.metrics.relists.increment();
         self.metrics.revision.set(revision);
         if !self.is_replaying(revision) {
@@ -591,13 +610,13 @@ impl Cache {
         let decoded = records::decode_events(events, &self.pending_writes);
         let mut state = self.write();
         let stage = state.encryption_stage;
-        let termination = state.apply(decoded, revision);
+        let terminated_watches = state.apply(decoded, revision);
         if state.encryption_stage != stage {
             self.network_stage.notify_one();
         }
 
         drop(state);
-        self.metrics.termination.add(termination);
+        self.metrics.terminated_watches.add(terminated_watches);
         self.metrics.revision.set(revision);
         if self.is_replaying(revision) {
             return;

@@ -140,10 +140,11 @@ impl Storage {
 
     async fn read_key(&self, operation: &'static str, key: Vec<u8>) -> Result<(Option<Item>, i64), StoreError> {
         if let Some(embedded) = &self.embedded {
-            let read = tokio::time::timeout(REQUEST_TIMEOUT, embedded.txn(&embedded::get(&key))).await;
-            let read = read.map_err(|_| timeout_error(operation, Request::Read))?;
-            let (revision, answer) = read.map_err(|status| read_error(operation, &Error::GRpcStatus(status)))?;
-            return Ok((embedded::items(answer).next().flatten(), revision));
+            let read = tokio::time::timeout(REQUEST_TIMEOUT, embedded.txn(&embedded::get(&key)))
+                .await
+                .map_err(|_| timeout_error(operation, Request::Read))?;
+            let (revision, response) = read.map_err(|status| read_error(operation, &Error::GRpcStatus(status)))?;
+            return Ok((embedded::items(response).next().flatten(), revision));
         }
 
         let get = self.endpoints.keys(operation, Request::Read, |mut kv| {
@@ -152,9 +153,9 @@ impl Storage {
         });
 
         // Boxed, so that the etcd client's large future does not enlarge each read of the embedded store.
-        let mut answer = Box::pin(get).await?;
-        let revision = answer.header().map_or(0, |header| header.revision());
-        Ok((answer.take_kvs().into_iter().next().map(item), revision))
+        let mut response = Box::pin(get).await?;
+        let revision = response.header().map_or(0, |header| header.revision());
+        Ok((response.take_kvs().into_iter().next().map(item), revision))
     }
 
     /// Reads several keys, and returns their items in the same order. The reads are linearizable. One request reads up
@@ -166,8 +167,8 @@ impl Storage {
         let mut items = Vec::with_capacity(keys.len());
         for chunk in keys.chunks(self.max_ops) {
             let gets: Vec<TxnOp> = chunk.iter().map(|key| TxnOp::get(key.clone(), None)).collect();
-            let answer = self.send("get", Request::Read, Txn::new().and_then(gets)).await?;
-            items.extend(answer.op_responses().into_iter().map(|read| Some(self.decrypted(read_item(read)?))));
+            let response = self.send("get", Request::Read, Txn::new().and_then(gets)).await?;
+            items.extend(response.op_responses().into_iter().map(|read| Some(self.decrypted(read_item(read)?))));
         }
         Ok(items)
     }
@@ -178,7 +179,8 @@ impl Storage {
     /// When the store cannot be read.
     pub async fn revision(&self) -> Result<i64, StoreError> {
         // This key does not exist.
-        Ok(self.read_key("read the revision", PREFIX.into()).await?.1)
+        let (_, revision) = self.read_key("read the revision", PREFIX.into()).await?;
+        Ok(revision)
     }
 
     /// The revision of the last write of each key with this prefix.
@@ -210,11 +212,12 @@ impl Storage {
             let options = options.clone();
             async move { kv.get(from, Some(options)).await }
         });
-        let mut answer = get.await?;
-        let read_at = answer.header().map_or(0, |header| header.revision());
-        let more = answer.more();
-        let count = answer.count();
-        let items = answer.take_kvs().into_iter().map(|kv| self.decrypted(item(kv))).collect();
+        let mut response = get.await?;
+
+        let read_at = response.header().map_or(0, |header| header.revision());
+        let more = response.more();
+        let count = response.count();
+        let items = response.take_kvs().into_iter().map(|kv| self.decrypted(item(kv))).collect();
         Ok(Page { items, revision: read_at, more, count })
     }
 
@@ -236,13 +239,14 @@ impl Storage {
         &self,
         prefix: &str,
         revision: i64,
-        mut take: impl FnMut(Vec<Item>),
+        mut on_page: impl FnMut(Vec<Item>),
     ) -> Result<i64, StoreError> {
         // Items of one page: thousands of pods need few requests, and each answer stays within the store's limits.
         const PAGE: i64 = 2_000;
 
         // For each page the store counts all remaining keys. So a long range gets larger pages, and not more of them.
         const MAX_PAGES: i64 = 16;
+
         let end = prefix_end(prefix);
         let mut at = revision;
         let mut from = prefix.as_bytes().to_vec();
@@ -255,8 +259,8 @@ impl Storage {
                 at = page.revision;
             }
 
-            let next = page.items.last().filter(|_| page.more).map(|last| after(&last.key));
-            take(page.items);
+            let next = if page.more { page.items.last().map(|last| after(&last.key)) } else { None };
+            on_page(page.items);
             match next {
                 Some(next) => from = next,
                 None => return Ok(at),

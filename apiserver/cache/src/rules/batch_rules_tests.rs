@@ -93,18 +93,11 @@ fn batch_rules(
 }
 
 #[test]
-fn rules_hold_among_the_bound_and_within_a_batch() {
-    let nodes = [
-        node("a1", &[("zone", "a"), ("host", "a1")]),
-        node("a2", &[("zone", "a"), ("host", "a2")]),
-        node("b1", &[("zone", "b"), ("host", "b1")]),
-        node("bare", &[]),
-    ];
-
+fn anti_affinity_applies_to_bound_pods_and_within_a_batch() {
     let web = |name: &str| pod(name, "web");
     let db = |name: &str| pod(name, "db");
-    type Placed = Vec<(Pod, &'static str)>;
-    let cases: Vec<(&str, Placed, Placed, &[&str])> = vec![
+
+    check_cases(vec![
         (
             "its own anti-affinity",
             vec![(db("d"), "a1")],
@@ -153,6 +146,15 @@ fn rules_hold_among_the_bound_and_within_a_batch() {
             vec![(away(web("w"), "db", "zone"), "bare")],
             &[""],
         ),
+    ]);
+}
+
+#[test]
+fn affinity_and_spread_apply_to_bound_pods_and_within_a_batch() {
+    let web = |name: &str| pod(name, "web");
+    let db = |name: &str| pod(name, "db");
+
+    check_cases(vec![
         (
             "affinity",
             vec![(db("d"), "a1")],
@@ -194,7 +196,20 @@ fn rules_hold_among_the_bound_and_within_a_batch() {
             &["zone=a has 1 of the pods to be spread, and may have 0 before another one comes (maxSkew 1)", "", ""],
         ),
         ("no rules", vec![(db("d"), "a1")], vec![(web("w"), "a1")], &[""]),
+    ]);
+}
+
+type Placed = Vec<(Pod, &'static str)>;
+
+/// Each case has a name, the bound pods, the proposed pods, and the expected error for each proposal (empty: none).
+fn check_cases(cases: Vec<(&str, Placed, Placed, &[&str])>) {
+    let nodes = [
+        node("a1", &[("zone", "a"), ("host", "a1")]),
+        node("a2", &[("zone", "a"), ("host", "a2")]),
+        node("b1", &[("zone", "b"), ("host", "b1")]),
+        node("bare", &[]),
     ];
+
     for (name, bound, proposed, want) in cases {
         let found = outcome(&nodes, &bound, &proposed);
         let found: Vec<String> = found.into_iter().map(|one| one.err().unwrap_or_default()).collect();
