@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_clock::Timers;
-use minipod_podshim::cgroup::{Cgroups, Group};
+use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_proto::DEFAULT_GRACE_SECONDS;
 use minipod_proto::Resource;
 use minipod_proto::resources::{Resources, container_requests, pod_requests};
@@ -188,7 +188,7 @@ impl Housekeeper {
         let group = self.cgroups.as_ref().map(|cgroups| cgroups.pod(self.host.cgroup_root(), &uid.0));
         let disk = if with_disk { self.disk_use(uid, pod) } else { DiskUse::default() };
         let runs = self.host.states.get(uid).map(|state| state.runs).unwrap_or_default();
-        let used = Group::working_set_bytes;
+        let used = CgroupHandle::working_set_bytes;
         let container_use = |container: &Container| {
             let name = &container.name;
             let requests = container_requests(container).unwrap_or_default();
@@ -212,7 +212,7 @@ impl Housekeeper {
             memory: use_of(group.as_ref().map_or(0, used), requests.memory_bytes),
             disk: use_of(disk.total_bytes(), requests.ephemeral_bytes),
             inodes: disk.inodes,
-            tasks: group.as_ref().map_or(0, Group::tasks),
+            tasks: group.as_ref().map_or(0, CgroupHandle::tasks),
             containers: spec.all_containers().map(container_use).collect(),
         }
     }

@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whom_a_registry_gave_it_may_have_it() {
+    fn access_is_granted_to_credentials_that_the_registry_accepted() {
         let one = Digest::from_hash(&[1; 32]);
         let other = Digest::from_hash(&[2; 32]);
         let pod_credentials = |registry: &str, password: &str| PodCredentials {
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_layer_reaches_as_far_as_the_images_that_have_it() {
+    fn layer_access_follows_the_images_that_contain_the_layer() {
         let image = Digest::from_hash(&[1; 32]);
         let pod_credentials = |password: &str| PodCredentials {
             registry: "r".into(),

@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_a_registrys_or_nobodys() {
+    fn certificates_are_read_only_from_the_registrys_own_directory() {
         let dir = tempfile::tempdir().expect("a directory");
         for (host, files) in [
             ("empty.example", &[][..]),

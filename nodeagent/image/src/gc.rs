@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_unused_go_until_there_is_room() {
+    fn least_recently_used_images_are_removed_until_enough_space_is_free() {
         let policy = GcPolicy { high_percent: 85, low_percent: 80, min_age_ms: 100, max_age_ms: 0 };
         let images = [
             image(1, 10, 500, false),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_used_for_long_goes_without_need() {
+    fn images_past_the_max_age_are_removed_despite_free_space() {
         let policy = GcPolicy { high_percent: 85, low_percent: 80, min_age_ms: 100, max_age_ms: 500 };
         let images = [image(1, 10, 500, false), image(2, 10, 499, false), image(3, 10, 1, true)];
         let gone = |known_since_ms| plan(&policy, (1000, 900), &images, (known_since_ms, 1000), false);

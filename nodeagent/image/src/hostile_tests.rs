@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 
 use tar::{Builder, EntryType};
 
-use super::tests::{DIR, FILE, Item, LINK, SYMLINK, gzip, header, keep, load, names, oci, open, store, tarball, zstd};
+use super::tests::{
+    DIR, FILE, Item, LINK, SYMLINK, gzip, header, load, names, no_change, oci, open, store, tarball, zstd,
+};
 use super::unpack::{Budget, unpack};
 use super::*;
 
@@ -128,7 +130,7 @@ fn headers_without_an_entry_and_directories_without_an_end_take_bounded_memory()
 
         tar.append(&header(FILE, "file", ""), std::io::empty()).expect("append");
         let tar = tar.into_inner().expect("a tar");
-        for archive in [tar.clone(), oci(&[tar], keep)] {
+        for archive in [tar.clone(), oci(&[tar], no_change)] {
             match load(&store, dir.path(), &archive, "x") {
                 Err(ImageError::TooBig { unit: "header bytes", .. }) => {}
                 other => panic!("{kind:?}: {other:?}"),
@@ -225,7 +227,7 @@ fn whiteouts_reach_nothing_but_their_own_layer() {
         (FILE, ".wh..wh..opq", ""),
         (DIR, ".wh..wh.plnk", ""),
     ]);
-    let image = load(&store, dir.path(), &oci(&[below, above], keep), "").expect("load").remove(0);
+    let image = load(&store, dir.path(), &oci(&[below, above], no_change), "").expect("load").remove(0);
     let lowers = store.lower_dirs(&image);
     let is_whiteout = |path: &Path| {
         use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -253,7 +255,7 @@ fn whiteouts_reach_nothing_but_their_own_layer() {
 }
 
 #[test]
-fn marks_of_overlayfs_and_labels_of_the_host_are_not_taken_from_a_layer() {
+fn overlayfs_xattrs_and_host_labels_in_a_layer_are_ignored() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let mut tar = Builder::new(Vec::new());

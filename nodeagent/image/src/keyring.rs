@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_shown_what_and_in_which_order() {
+    fn credentials_match_by_scope_most_specific_first() {
         let mut keys = Keyring::default();
         let named = |scope: &str| (scope.to_owned(), Credentials { user: scope.to_owned(), password: "x".to_owned() });
         keys.add(

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use tar::{Builder, Header};
 
-use super::tests::{DIR, FILE, Item, SYMLINK, header, keep, load, names, oci, store, tarball};
+use super::tests::{DIR, FILE, Item, SYMLINK, header, load, names, no_change, oci, store, tarball};
 use super::*;
 
 /// A mounted image. Dropping it unmounts the image.
@@ -74,7 +74,7 @@ fn directories_that_a_layer_only_implies_are_as_the_layers_below_have_them() {
         ],
     );
     let layers = [base, middle, top];
-    let image = load(&store, dir.path(), &oci(&layers, keep), "x").expect("load").remove(0);
+    let image = load(&store, dir.path(), &oci(&layers, no_change), "x").expect("load").remove(0);
     assert_eq!(image.layers.len(), 4, "one of ours");
 
     let shown = MountedImage::new(&store, &image, &dir.path().join("shown"));
@@ -107,11 +107,11 @@ fn directories_that_a_layer_only_implies_are_as_the_layers_below_have_them() {
     drop(shown);
     // Loading the image again gives the same layers. An image without wrong attributes gets no generated layer.
     // Removing an image removes its generated layer too.
-    let again = load(&store, dir.path(), &oci(&layers, keep), "x").expect("load").remove(0);
+    let again = load(&store, dir.path(), &oci(&layers, no_change), "x").expect("load").remove(0);
     assert_eq!(again.layers, image.layers);
 
     let flat = [layers[0].clone(), tarball(&[(FILE, "new", "")])];
-    let plain = load(&store, dir.path(), &oci(&flat, keep), "y").expect("load").remove(0);
+    let plain = load(&store, dir.path(), &oci(&flat, no_change), "y").expect("load").remove(0);
     assert_eq!(plain.layers.len(), 2);
 
     for image in [image, plain] {
@@ -126,7 +126,8 @@ fn a_layer_that_an_image_has_twice_is_shown_as_the_upper_one() {
     let store = store(dir.path());
     let twice = tarball(&[(FILE, "a", "1"), (FILE, ".wh.b", "")]);
     let between = tarball(&[(FILE, "a", "2"), (FILE, "b", "2"), (FILE, "c", "2")]);
-    let image = load(&store, dir.path(), &oci(&[twice.clone(), between, twice], keep), "x").expect("load").remove(0);
+    let image =
+        load(&store, dir.path(), &oci(&[twice.clone(), between, twice], no_change), "x").expect("load").remove(0);
     assert_eq!(image.layers.len(), 3);
 
     // overlayfs refuses to mount a directory that is listed twice.
@@ -147,7 +148,7 @@ fn users_are_found_where_etc_is_a_link() {
     ]);
 
     let top = tarball(&[(FILE, "nix/etc/group", "log:x:50:web\n")]);
-    let image = load(&store, dir.path(), &oci(&[base, top], keep), "x").expect("load").remove(0);
+    let image = load(&store, dir.path(), &oci(&[base, top], no_change), "x").expect("load").remove(0);
     let user = store.resolve_user(&image, "web").expect("found");
     assert_eq!((user.uid, user.gid, user.groups), (33, 34, vec![50]));
 }

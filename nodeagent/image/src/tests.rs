@@ -139,7 +139,7 @@ pub(super) fn oci(layers: &[Vec<u8>], change: impl Fn(&str, &mut Vec<u8>)) -> Ve
     tar.into_inner().expect("a tar")
 }
 
-pub(super) fn keep(_: &str, _: &mut Vec<u8>) {}
+pub(super) fn no_change(_: &str, _: &mut Vec<u8>) {}
 
 /// The names in a directory, including temporary ones.
 pub(super) fn names(dir: &Path) -> Vec<String> {
@@ -173,7 +173,7 @@ fn an_image_of_two_layers_is_kept_and_found() {
         (FILE, "./dir/new", "new"),
         (FILE, "./etc/group", "log:x:50:web\n"),
     ]);
-    let archive = oci(&[base, gzip(&top)], keep);
+    let archive = oci(&[base, gzip(&top)], no_change);
     {
         let store = store(dir.path());
         let loaded = load(&store, dir.path(), &archive, "").expect("load");
@@ -227,9 +227,9 @@ fn a_name_goes_to_the_newer_image_and_removal_keeps_shared_layers() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let shared = tarball(&[(FILE, "a", "a")]);
-    let first = load(&store, dir.path(), &oci(std::slice::from_ref(&shared), keep), "").expect("load").remove(0);
+    let first = load(&store, dir.path(), &oci(std::slice::from_ref(&shared), no_change), "").expect("load").remove(0);
     let top = tarball(&[(FILE, "b", "b")]);
-    let second = load(&store, dir.path(), &oci(&[shared, top], keep), "").expect("load").remove(0);
+    let second = load(&store, dir.path(), &oci(&[shared, top], no_change), "").expect("load").remove(0);
     assert_eq!(store.get("minipod.local/x:1").map(|image| image.id), Some(second.id.clone()));
     assert_eq!(store.get(first.id.as_str()).expect("still here").names, [""; 0]);
 
@@ -404,7 +404,7 @@ fn devices_of_an_image_are_left_out() {
 }
 
 #[test]
-fn what_is_not_what_it_says_is_refused() {
+fn digest_mismatches_are_rejected() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let layer = tarball(&[(FILE, "a", "content")]);
@@ -449,9 +449,9 @@ fn bombs_are_stopped_by_what_they_unpack() {
         other => panic!("{other:?}"),
     };
     assert_eq!(unit(&gzip(&tarball(&[(FILE, "a", &big)]))), "bytes");
-    assert_eq!(unit(&oci(&[gzip(&tarball(&[(FILE, "a", &big)]))], keep)), "bytes");
+    assert_eq!(unit(&oci(&[gzip(&tarball(&[(FILE, "a", &big)]))], no_change)), "bytes");
     assert_eq!(unit(&zstd(&tarball(&[(FILE, "a", &big)]))), "bytes");
-    assert_eq!(unit(&oci(&[zstd(&tarball(&[(FILE, "a", &big)]))], keep)), "bytes");
+    assert_eq!(unit(&oci(&[zstd(&tarball(&[(FILE, "a", &big)]))], no_change)), "bytes");
     assert_eq!(unit(&tarball(&items)), "entries");
 
     drop(store);
@@ -459,22 +459,22 @@ fn bombs_are_stopped_by_what_they_unpack() {
     let store = open(dir.path(), limits).expect("a store");
     let zeros = |name: &str| tarball(&[(FILE, name, &"\0".repeat(20 << 20))]);
     let layers = [gzip(&zeros("var/log/lastlog")), zstd(&zeros("var/log/faillog"))];
-    for bomb in [gzip(&vec![0; 40 << 20]), zstd(&vec![0; 40 << 20]), oci(&layers, keep)] {
+    for bomb in [gzip(&vec![0; 40 << 20]), zstd(&vec![0; 40 << 20]), oci(&layers, no_change)] {
         let error = load(&store, dir.path(), &bomb, "x").expect_err("a bomb");
         assert!(error.to_string().contains("per compressed byte"), "{error}");
     }
 
     drop(store);
     // The login logs of an image that has a user with a large id.
-    load(&self::store(dir.path()), dir.path(), &oci(&layers, keep), "x").expect("two large files of zeros");
+    load(&self::store(dir.path()), dir.path(), &oci(&layers, no_change), "x").expect("two large files of zeros");
 }
 
 #[test]
-fn an_archive_brings_the_layers_that_are_not_everybodys() {
+fn an_archive_must_contain_private_layers_itself() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let layer = tarball(&[(FILE, "a", "secret")]);
-    let archive = oci(std::slice::from_ref(&layer), keep);
+    let archive = oci(std::slice::from_ref(&layer), no_change);
     let credentials = pull::Credentials { user: "user".into(), password: "word".into() };
     let options = LoadOptions {
         pulled: Some(Reference::parse("r.test/a:1").expect("a reference")),
@@ -523,15 +523,16 @@ fn layers_are_read_however_they_are_compressed() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let layer = tarball(&[(FILE, "a", &"content".repeat(40_000)), (FILE, "zeros", &"0".repeat(1 << 20))]);
-    let plain = load(&store, dir.path(), &oci(std::slice::from_ref(&layer), keep), "x").expect("load").remove(0);
+    let plain = load(&store, dir.path(), &oci(std::slice::from_ref(&layer), no_change), "x").expect("load").remove(0);
     let (first, second) = layer.split_at(1000);
 
     for packed in [gzip(&layer), zstd(&layer), [zstd(first), zstd(second)].concat()] {
         store.remove(plain.id.as_str(), &HashSet::new()).expect("removed");
-        let image = load(&store, dir.path(), &oci(std::slice::from_ref(&packed), keep), "x").expect("load").remove(0);
+        let image =
+            load(&store, dir.path(), &oci(std::slice::from_ref(&packed), no_change), "x").expect("load").remove(0);
         assert_eq!((&image.id, &image.layers[0]), (&plain.id, &sha(&layer)));
         // The whole archive may be compressed too.
-        load(&store, dir.path(), &zstd(&oci(&[packed], keep)), "x").expect("load");
+        load(&store, dir.path(), &zstd(&oci(&[packed], no_change)), "x").expect("load");
     }
 
     let cut = zstd(&layer);
@@ -540,12 +541,12 @@ fn layers_are_read_however_they_are_compressed() {
 }
 
 #[test]
-fn a_layer_whose_digest_is_right_needs_no_mark_at_its_end() {
+fn a_layer_with_a_matching_digest_needs_no_end_marker() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let mut layer = tarball(&[(FILE, "a", "a")]);
     layer.truncate(layer.len() - 1024);
-    let image = load(&store, dir.path(), &oci(&[layer.clone(), Vec::new()], keep), "x").expect("load").remove(0);
+    let image = load(&store, dir.path(), &oci(&[layer.clone(), Vec::new()], no_change), "x").expect("load").remove(0);
     let shown: Vec<Vec<String>> = store.lower_dirs(&image).iter().map(|lower| names(lower)).collect();
     assert_eq!(shown, [vec![], vec!["a".to_owned()]]);
     let error = load(&store, dir.path(), &layer, "y").expect_err("nobody says that this is all of it");
@@ -553,12 +554,12 @@ fn a_layer_whose_digest_is_right_needs_no_mark_at_its_end() {
 }
 
 #[test]
-fn an_image_on_its_way_holds_up_nothing_else() {
+fn a_slow_load_blocks_no_other_operation() {
     use std::sync::mpsc;
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
     let image = |content: &str, name: &str| {
-        let archive = oci(&[tarball(&[(FILE, "a", content)])], keep);
+        let archive = oci(&[tarball(&[(FILE, "a", content)])], no_change);
         load(&store, dir.path(), &archive, name).expect("load").remove(0)
     };
     let used = image("1", "minipod.local/used");
@@ -566,7 +567,7 @@ fn an_image_on_its_way_holds_up_nothing_else() {
     // The layer's file is a pipe, so that the test decides when its content arrives.
     let layer = tarball(&[(FILE, "slow", "x")]);
     let layout = dir.path().join("layout");
-    tar::Archive::new(oci(std::slice::from_ref(&layer), keep).as_slice()).unpack(&layout).expect("unpacked");
+    tar::Archive::new(oci(std::slice::from_ref(&layer), no_change).as_slice()).unpack(&layout).expect("unpacked");
     let pipe = layout.join("blobs/sha256").join(sha(&layer).hex());
     fs::remove_file(&pipe).expect("removed");
     nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
@@ -588,7 +589,7 @@ fn an_image_on_its_way_holds_up_nothing_else() {
         say("a pod may use what is here");
         assert!(here.remove_unused(&unused.id, u64::MAX).expect("removed").is_some());
         say("the disk gets room");
-        load(&here, &path, &oci(&[tarball(&[(FILE, "a", "3")])], keep), "minipod.local/third").expect("load");
+        load(&here, &path, &oci(&[tarball(&[(FILE, "a", "3")])], no_change), "minipod.local/third").expect("load");
         say("other images come");
     });
     for what in ["a pod may use what is here", "the disk gets room", "other images come"] {
@@ -603,7 +604,7 @@ fn an_image_on_its_way_holds_up_nothing_else() {
 #[test]
 fn a_clock_that_was_ahead_keeps_no_image() {
     let dir = tempfile::tempdir().expect("tempdir");
-    let archive = oci(&[tarball(&[(FILE, "a", "a")])], keep);
+    let archive = oci(&[tarball(&[(FILE, "a", "a")])], no_change);
     let mut record = load(&store(dir.path()), dir.path(), &archive, "").expect("load").remove(0);
 
     // Simulates a machine whose clock was decades ahead when the image was loaded.
@@ -626,17 +627,18 @@ fn nothing_stays_of_an_archive_with_one_bad_layer() {
     let store = store(dir.path());
     let good = tarball(&[(FILE, "a", "a")]);
     let bad = tarball(&[(FILE, "../a", "a")]);
-    load(&store, dir.path(), &oci(&[good.clone(), bad.clone()], keep), "x").expect_err("refused");
+    load(&store, dir.path(), &oci(&[good.clone(), bad.clone()], no_change), "x").expect_err("refused");
     assert_eq!(names(&dir.path().join("layers")), [""; 0]);
-    let image = load(&store, dir.path(), &oci(std::slice::from_ref(&good), keep), "x").expect("load").remove(0);
-    load(&store, dir.path(), &oci(&[good, bad], keep), "y").expect_err("refused");
+    let image = load(&store, dir.path(), &oci(std::slice::from_ref(&good), no_change), "x").expect("load").remove(0);
+    load(&store, dir.path(), &oci(&[good, bad], no_change), "y").expect_err("refused");
     assert_eq!(names(&dir.path().join("layers")), [image.layers[0].hex()], "another image has it");
 }
 
 #[test]
 fn a_record_of_an_older_agent_is_known_by_its_digest() {
     let dir = tempfile::tempdir().expect("tempdir");
-    let image = load(&store(dir.path()), dir.path(), &oci(&[tarball(&[(FILE, "a", "a")])], keep), "").expect("load");
+    let image =
+        load(&store(dir.path()), dir.path(), &oci(&[tarball(&[(FILE, "a", "a")])], no_change), "").expect("load");
     let file = dir.path().join(format!("images/{}.json", image[0].id.hex()));
     let mut record: serde_json::Value = serde_json::from_slice(&fs::read(&file).expect("read")).expect("JSON");
     record.as_object_mut().expect("an object").remove("digests").expect("there");
@@ -649,7 +651,7 @@ fn a_record_of_an_older_agent_is_known_by_its_digest() {
 fn what_a_crash_left_is_gone_at_the_next_start() {
     let dir = tempfile::tempdir().expect("tempdir");
     let layer = tarball(&[(FILE, "a", "a")]);
-    let image = load(&store(dir.path()), dir.path(), &oci(&[layer], keep), "").expect("load").remove(0);
+    let image = load(&store(dir.path()), dir.path(), &oci(&[layer], no_change), "").expect("load").remove(0);
     let layers = dir.path().join("layers");
     let half: [PathBuf; 3] =
         [layers.join(".work-0/layer-1/fs"), layers.join("0".repeat(64)).join("fs"), layers.join("junk")];
@@ -671,7 +673,7 @@ fn what_a_crash_left_is_gone_at_the_next_start() {
 async fn an_upload_is_kept_only_when_it_is_whole() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = open(dir.path(), Limits { archive_bytes: 1 << 20, ..Limits::default() }).expect("a store");
-    let archive = oci(&[tarball(&[(FILE, "a", "a")])], keep);
+    let archive = oci(&[tarball(&[(FILE, "a", "a")])], no_change);
     let chunks = |bytes: &[u8]| -> Vec<std::io::Result<Vec<u8>>> {
         bytes.chunks(1000).map(|chunk| Ok(chunk.to_vec())).collect()
     };

@@ -31,7 +31,7 @@ fn numbers(from: u32, to: u32) -> String {
 }
 
 #[tokio::test]
-async fn pieces_become_lines_again() {
+async fn partial_entries_are_joined_into_lines() {
     let dir = tempfile::tempdir().expect("tempdir");
     let log = dir.path().join("0.log");
     let fragments = [
@@ -81,7 +81,7 @@ async fn the_last_lines_are_found_from_the_end() {
 }
 
 #[tokio::test]
-async fn a_moment_and_a_limit_bound_it() {
+async fn since_and_limit_bytes_bound_the_output() {
     let dir = tempfile::tempdir().expect("tempdir");
     let log = dir.path().join("0.log");
     append(&log, &numbers(0, 60));
@@ -156,7 +156,7 @@ async fn following_goes_across_rotation_to_the_end() {
 
 /// For example, a program shows its progress by writing the same line again and again.
 #[tokio::test]
-async fn who_follows_a_line_without_an_end_sees_it_grow() {
+async fn a_follower_sees_an_unterminated_line_grow() {
     let dir = tempfile::tempdir().expect("tempdir");
     let log = dir.path().join("0.log");
     append(&log, &line(0, "stdout", "P", "1%"));
@@ -190,7 +190,7 @@ fn a_line_whose_end_comes_soon_stays_whole() {
 }
 
 #[tokio::test]
-async fn a_reader_that_goes_ends_the_following() {
+async fn dropping_the_stream_stops_following() {
     let dir = tempfile::tempdir().expect("tempdir");
     let (held, gone) = oneshot::channel::<()>();
     let over = async move {
@@ -342,7 +342,7 @@ async fn a_follower_that_rotation_overtakes_is_told_what_it_missed() {
 }
 
 #[tokio::test]
-async fn a_line_that_is_taken_back_was_never_there() {
+async fn a_truncated_partial_line_is_never_returned() {
     let dir = tempfile::tempdir().expect("tempdir");
     let log = dir.path().join("0.log");
     let mut chunks =

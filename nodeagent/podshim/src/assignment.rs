@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_come_back() {
+    fn command_lines_round_trip() {
         let words = ["--dir".to_owned(), "/run/p with blank".to_owned(), "--uid".to_owned(), String::new()];
         assert_eq!(decode(&encode(&words).expect("short")), words);
         assert_eq!(encode(&["x".repeat(MAX_BYTES + 1)]), None);

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn last_words_are_read_but_for_a_torn_end() {
+    fn saved_events_are_read_except_for_a_torn_tail() {
         let dir = tempfile::tempdir().expect("tempdir");
         assert!(saved_events(dir.path()).is_empty());
         let mut bytes = Vec::new();

@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
-use minipod_podshim::cgroup::Group;
+use minipod_podshim::cgroup::CgroupHandle;
 use minipod_podshim::protocol::{FrameError, Request, Response, ResponseKind, put_frame, take_frame};
 use nix::sys::epoll::EpollFlags;
 
@@ -65,7 +65,7 @@ pub struct ExecSession {
     /// The number of output bytes that were read.
     pub read_bytes: u64,
     /// The container's cgroup. `None` for attached users.
-    pub cgroup: Option<Group>,
+    pub cgroup: Option<CgroupHandle>,
     /// For an attached user: the container's name. `None` for exec.
     pub attached: Option<String>,
     /// Whether the streams are a terminal. `outputs[0]` reads from it, and `input` writes to it.

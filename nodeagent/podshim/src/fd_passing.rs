@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn descriptors_come_over() {
+    fn descriptors_reach_the_receiver() {
         let (here, there) = UnixStream::pair().expect("pair");
         let mut buffer = [0; 8];
         assert_eq!(receive(&there, &mut buffer, MsgFlags::MSG_DONTWAIT).err(), Some(Errno::EAGAIN));

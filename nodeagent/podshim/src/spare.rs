@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spare_is_asked_for_by_the_first_word() {
+    fn the_first_argument_selects_spare_mode() {
         let asks = |words: &[&str]| is_spare(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>());
         assert!(asks(&["--spare"]) && asks(&["--spare", "     "]));
         assert!(!asks(&[]) && !asks(&["--dir", "--spare"]) && !asks(&["--spare", "--dir"]));
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_line_fills_its_room() {
+    fn a_command_line_fills_its_buffer() {
         let words = ["--uid".to_owned(), "u1".to_owned()];
         assert_eq!(command_line("shim", &words, 20), b"shim\0--uid\0u1\0\0\0\0\0\0\0");
         assert_eq!(command_line("shim", &words, 9), b"shim\0--u\0");

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_read_loses_and_who_reads_again_gets_again() {
+    fn a_lagging_reader_loses_output_until_it_catches_up() {
         let ((mut slow, a), (mut quick, b), (gone, c)) = (pipe(), pipe(), pipe());
         let mut taps = [a, b, c, None];
         drop(gone);

@@ -195,7 +195,7 @@ fn a_terminals_last_output_comes_whole() {
 }
 
 #[test]
-fn who_is_attached_and_does_not_read_holds_nobody_up() {
+fn an_attached_client_that_does_not_read_blocks_nothing() {
     let mut pod = Pod::new();
     let mut spec = pod.spec("a", "read go; head -c 50000000 /dev/zero | tr '\\0' x; echo end");
     spec.stdin = true;
@@ -214,7 +214,7 @@ fn who_is_attached_and_does_not_read_holds_nobody_up() {
 }
 
 #[test]
-fn who_is_attached_and_reads_gets_everything() {
+fn an_attached_client_that_reads_gets_all_output() {
     let mut pod = Pod::new();
     let mut spec = pod.spec("a", "read go; seq 1 1000000");
     spec.stdin = true;
@@ -253,7 +253,7 @@ fn a_user_who_goes_while_input_waits_leaves_nothing_behind() {
 }
 
 #[test]
-fn who_was_attached_to_a_former_run_ends_no_input_of_the_next() {
+fn a_client_of_a_previous_run_does_not_close_stdin_of_the_next() {
     let mut pod = Pod::new();
     // This is more than all buffers can hold. So the user has not received the end of the first run when the next one
     // begins.

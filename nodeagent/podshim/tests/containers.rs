@@ -456,7 +456,7 @@ fn bind(source: &std::path::Path, target: &str) -> Mount {
 }
 
 #[test]
-fn a_part_of_a_volume_is_all_that_is_shown_of_it() {
+fn a_sub_path_exposes_only_that_part_of_the_volume() {
     use std::os::unix::fs::{PermissionsExt, symlink};
     let mut pod = Pod::new();
     let volume = pod.data.path().join("volume");
@@ -636,7 +636,7 @@ fn a_real_time_signal_ends_a_container() {
 }
 
 #[test]
-fn out_of_memory_is_told() {
+fn oom_kills_are_reported() {
     let mut pod = Pod::new();
     let mut spec = pod.spec("hungry", "dd if=/dev/zero of=/dev/null bs=100M count=1; echo survived $?");
     spec.limits = Some(Limits { memory_limit_bytes: Some(32 << 20), oom_group: true, ..Limits::default() });
@@ -721,7 +721,7 @@ fn output_that_flows_on_after_the_end_is_waited_for() {
 /// Users try `cat /proc/1/fd/1` to see a program's output. Each piece of output then goes to only one of the two
 /// readers.
 #[test]
-fn who_reads_a_containers_output_within_it_holds_up_no_other_log() {
+fn reading_stdout_inside_a_container_blocks_no_other_log() {
     let mut pod = Pod::new();
     let script = "cat </proc/1/fd/1 >/dev/null & for n in $(seq 3000); do echo $n; done; touch /done; sleep 1000";
     pod.start(pod.spec("watched", script));
@@ -733,7 +733,7 @@ fn who_reads_a_containers_output_within_it_holds_up_no_other_log() {
 }
 
 #[test]
-fn an_end_is_known_although_the_supervisor_dies_before_it_is_told() {
+fn an_exit_is_saved_even_if_the_supervisor_dies_before_reporting_it() {
     use minipod_podshim::cleanup::{saved_events, unreported_exits};
     let mut pod = Pod::with(SandboxSpec { share_pid: true, ..SandboxSpec::default() });
     pod.start(pod.spec("first", "echo $$; until [ -e /go ]; do sleep 0.02; done; exit 7"));

@@ -30,7 +30,7 @@ fn output_and_exit_code() {
 }
 
 #[test]
-fn it_is_inside_and_as_weak_as_the_container() {
+fn exec_runs_inside_the_container_with_its_privileges() {
     let mut pod = Pod::new();
     let mut spec = pod.spec("a", "for n in net ipc uts pid mnt cgroup; do readlink /proc/self/ns/$n; done; sleep 1000");
     spec.user = Some(User { uid: 1000, gid: 1000, groups: vec![5] });
@@ -254,7 +254,7 @@ fn a_slow_reader_gets_what_was_written_before_the_end() {
 }
 
 #[test]
-fn the_end_of_the_pod_waits_for_last_words_but_not_for_ever() {
+fn stopping_the_pod_waits_a_bounded_time_for_final_output() {
     let script = "head -c 400000 /dev/zero; exit 3";
     let mut pod = pod_with("sleep 1000");
     let mut slow = pod.exec("a", &["sh", "-c", script], false).expect("runs");
@@ -315,7 +315,7 @@ fn a_terminal_is_the_containers_own_and_has_the_size_that_it_is_told() {
 }
 
 #[test]
-fn keys_are_signals_on_a_terminal_and_its_end_is_theirs() {
+fn control_keys_send_signals_and_disconnecting_kills_the_session() {
     let pod = pod_with("sleep 1000");
     let window = Window { rows: 24, columns: 80 };
     let mut process = pod.exec_on("a", &["sh", "-c", "echo go; exec sleep 1001"], true, Some(window)).expect("runs");
@@ -344,7 +344,7 @@ fn keys_are_signals_on_a_terminal_and_its_end_is_theirs() {
 /// Several programs run at the same time, so that the kernel is sometimes late to move data between the two sides of a
 /// terminal.
 #[test]
-fn the_last_words_on_a_terminal_come_every_time() {
+fn final_terminal_output_always_arrives() {
     let mut pod = Pod::new();
     pod.start(pod.spec("a", "sleep 1000"));
 

@@ -232,7 +232,7 @@ fn stop_takes_everything() {
 }
 
 #[test]
-fn starts_during_the_sandboxs_birth_and_many_at_once() {
+fn concurrent_starts_during_sandbox_creation() {
     let mut pod = Pod::spawn();
     let spec = SandboxSpec {
         attempt: 1,
@@ -273,7 +273,7 @@ fn starts_during_the_sandboxs_birth_and_many_at_once() {
 }
 
 #[test]
-fn the_programs_say_what_they_are_and_end() {
+fn the_binaries_describe_themselves_and_exit() {
     for (program, name) in
         [(env!("CARGO_BIN_EXE_minipod-podshim").into(), "minipod-podshim"), (support::pause(), "minipod-pause")]
     {

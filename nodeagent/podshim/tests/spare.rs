@@ -13,7 +13,7 @@ fn run_dir() -> tempfile::TempDir {
 }
 
 #[test]
-fn a_spare_that_is_called_is_the_pods_supervisor() {
+fn an_assigned_spare_becomes_the_pods_supervisor() {
     let dir = run_dir();
     let mut spare = Spare::start();
     let command_line = || {
@@ -54,7 +54,7 @@ fn a_spare_ends_with_its_agent() {
 }
 
 #[test]
-fn a_call_that_makes_no_sense_leaves_no_supervisor() {
+fn an_invalid_assignment_leaves_no_supervisor() {
     let dir = run_dir();
     let mut spare = Spare::start();
     spare.assign(dir.path(), &["--dir", "relative", "--uid", ".."]);
@@ -69,7 +69,7 @@ fn a_call_that_makes_no_sense_leaves_no_supervisor() {
 }
 
 #[test]
-fn a_spare_that_died_takes_its_call_with_it() {
+fn a_spare_that_dies_releases_its_unread_assignment() {
     let dir = run_dir();
     let mut spare = Spare::start();
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(spare.process.id().cast_signed()), nix::sys::signal::SIGSTOP)
@@ -91,7 +91,7 @@ fn a_spare_that_died_takes_its_call_with_it() {
 
 /// The first sandbox must use the prepared network namespace, unless its spec asks for another one.
 #[test]
-fn the_first_sandbox_has_the_network_that_was_told_of() {
+fn the_first_sandbox_uses_the_prepared_network_namespace() {
     let same = |spec: SandboxSpec| {
         let mut pod = Pod::of_spare();
         let prepared_netns = pod.network.take().expect("a spare has one").metadata().expect("stat").ino();

@@ -97,7 +97,7 @@ fn a_user_and_its_terminal() {
 
 /// The pod's root may change everything that belongs to the pod's namespaces, and nothing else.
 #[test]
-fn rights_end_at_the_pods_namespaces() {
+fn privileges_are_confined_to_the_pods_namespaces() {
     let sysctl = |name: &str, value: &str| Sysctl { name: name.into(), value: value.into() };
     let sysctls = vec![sysctl("net.ipv4.ip_forward", "1"), sysctl("kernel.msgmax", "4242")];
     let mut pod = Pod::with(SandboxSpec { sysctls, ..own_users() });

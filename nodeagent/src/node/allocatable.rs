@@ -7,7 +7,7 @@ use std::io;
 use std::path::PathBuf;
 
 use minipod_fs::FileError;
-use minipod_podshim::cgroup::{Cgroups, Group};
+use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_podshim::protocol::Limits;
 use minipod_proto::quantity::Quantity;
 
@@ -43,7 +43,7 @@ pub fn set(root: &str, allocatable: Option<&BTreeMap<String, Quantity>>) -> Resu
 /// An error if the pods already use more memory than the new limit allows. In cgroups version 2 the kernel would kill
 /// processes until the pods are below the limit, but the start of an agent must not end a container. (In version 1 the
 /// kernel refuses such a limit.)
-fn limit_below_usage_error(group: &Group, limits: &Limits) -> Option<io::Error> {
+fn limit_below_usage_error(group: &CgroupHandle, limits: &Limits) -> Option<io::Error> {
     let limit = limits.memory_limit_bytes?;
     let used = group.working_set_bytes();
     let is_lower = group.memory_limit_bytes().is_none_or(|present| limit < present);

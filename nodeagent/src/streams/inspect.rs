@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use minipod_clock::Timers;
 use minipod_fs::{FileError, file_error};
-use minipod_podshim::cgroup::{Cgroups, Group};
+use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_podshim::process::start_ticks;
 use minipod_proto::v1::pod_remains::{Cgroup, Process};
 use minipod_proto::v1::tunnel_frame::Frame;
@@ -130,7 +130,7 @@ impl Found {
         Ok(())
     }
 
-    fn add_cgroups(&mut self, root: &Group) -> Result<(), FileError> {
+    fn add_cgroups(&mut self, root: &CgroupHandle) -> Result<(), FileError> {
         for uid in children(root)? {
             let group = root.child(&uid);
             let pod = self.pod(&uid);
@@ -173,7 +173,7 @@ fn process(pid: u32) -> Option<Process> {
 }
 
 /// The names of the cgroups directly below a cgroup, in any hierarchy.
-fn children(group: &Group) -> Result<BTreeSet<String>, FileError> {
+fn children(group: &CgroupHandle) -> Result<BTreeSet<String>, FileError> {
     let mut names = BTreeSet::new();
     for (_, dir) in group.directories() {
         names.extend(directories(&dir)?.into_iter().map(|(name, _)| name));

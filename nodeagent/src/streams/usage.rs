@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use minipod_podshim::cgroup::{Cgroups, Group};
+use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_proto::Resource;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{Amounts, ContainerUsage, CpuCounter, MeasureRequest, NodeUsage};
@@ -55,7 +55,7 @@ pub(super) async fn send(
     tunnel.send(Frame::Usage(blocking(move || measure(containers)).await?)).await
 }
 
-fn measure(containers: Vec<(ContainerUsage, Group)>) -> NodeUsage {
+fn measure(containers: Vec<(ContainerUsage, CgroupHandle)>) -> NodeUsage {
     let machine_before = CpuTimes::now();
     let before: Vec<_> = containers.iter().map(|(_, group)| (group.cpu_used_us(), Instant::now())).collect();
     std::thread::sleep(WINDOW);

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_data_goes_with_a_mount_point() {
+    fn removing_a_mount_point_deletes_no_data() {
         let dir = tempfile::tempdir().expect("tempdir");
         let [data, point] = ["data", "point"].map(|name| dir.path().join(name));
         make(&data).and_then(|()| make(&point)).expect("made");

@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_is_asked_for_what_every_machine_of_this_kind_understands() {
+    fn the_baseline_cpu_variant_of_an_index_is_preferred() {
         let ours = |one: &str| serde_json::json!({"os": "linux", "architecture": architecture(), "variant": one});
         let theirs = || serde_json::json!({"os": "linux", "architecture": "s390x"});
         let nobodys = || serde_json::Value::Null;

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_clusters_word_removes_a_blob_at_once() {
+    fn only_an_incremental_update_removes_a_blob_at_once() {
         // Each step takes a minute. `whole` and `change` bring a table in which the node keeps the listed versions.
         for (steps, minute) in [
             ("wait", None),

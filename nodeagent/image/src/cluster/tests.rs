@@ -20,7 +20,7 @@ use super::{BlobSource, ClusterImageStore, NamedVersion};
 use crate::access::PodCredentials;
 use crate::pull::{Credentials, Progress};
 use crate::record::architecture;
-use crate::tests::{FILE, SYMLINK, gzip, keep, names, oci, sha, store, tarball};
+use crate::tests::{FILE, SYMLINK, gzip, names, no_change, oci, sha, store, tarball};
 use crate::{Digest, ImageError, ImageRecord, LoadOptions, Reference, platform_tests};
 
 const NAME: &str = "minipod.local/x:1";
@@ -71,7 +71,7 @@ impl TestNode {
 
     /// Returns the version of a load with this number, which this node keeps.
     async fn keep_layers(&self, layers: &[Vec<u8>], load: u64) -> ImageVersion {
-        let version = self.describe(&files_of(&oci(layers, keep)), "").await.expect("describe").remove(0).version;
+        let version = self.describe(&files_of(&oci(layers, no_change)), "").await.expect("describe").remove(0).version;
         ImageVersion { load, current: true, nodes: vec!["keeper".into()], ..version }
     }
 
@@ -143,7 +143,7 @@ async fn each_kind_of_archive_gives_the_image_of_a_load_on_one_node() {
     let plain_text = std::str::from_utf8(&plain).expect("ASCII");
     let docker =
         tarball(&[(FILE, "c.json", &config), (FILE, "l/layer.tar", plain_text), (FILE, "manifest.json", manifest)]);
-    let layout = oci(&[layer("a"), layer("b"), layer("a")], keep);
+    let layout = oci(&[layer("a"), layer("b"), layer("a")], no_change);
 
     for (archive, files) in [
         (&layout, files_of(&layout)),
@@ -188,8 +188,8 @@ async fn a_bad_archive_fails_as_on_one_node() {
     let rootfs = tarball(&[(FILE, "a", "a")]);
     for (archive, name) in [
         (oci(std::slice::from_ref(&good), other_content), ""),
-        (oci(&[tarball(&[(FILE, "../out", "x")])], keep), ""),
-        (oci(std::slice::from_ref(&good), keep), "Bad Name"),
+        (oci(&[tarball(&[(FILE, "../out", "x")])], no_change), ""),
+        (oci(std::slice::from_ref(&good), no_change), "Bad Name"),
         (rootfs.clone(), ""),
         (rootfs[..1024].to_vec(), NAME),
     ] {
@@ -199,16 +199,16 @@ async fn a_bad_archive_fails_as_on_one_node() {
         assert_eq!(error.to_string(), expected.to_string());
     }
 
-    let mut files = files_of(&oci(std::slice::from_ref(&good), keep));
+    let mut files = files_of(&oci(std::slice::from_ref(&good), no_change));
     files.retain(|(_, content)| *content != good);
     assert!(matches!(TestNode::new().describe(&files, "").await, Err(ImageError::FileAbsent(_))));
 }
 
 #[tokio::test]
-async fn a_blob_must_unpack_to_its_layer_even_if_the_keeper_has_that_layer() {
+async fn a_blob_must_unpack_to_its_layer_even_if_the_holder_has_that_layer() {
     let holder = TestNode::new();
     let real = tarball(&[(FILE, "a", "a")]);
-    holder.load_locally(&oci(std::slice::from_ref(&real), keep), LoadOptions::default()).expect("load");
+    holder.load_locally(&oci(std::slice::from_ref(&real), no_change), LoadOptions::default()).expect("load");
     let files = [
         ("c.json", json!({"rootfs": {"diff_ids": [sha(&real)]}}).to_string().into_bytes()),
         ("l.tar", tarball(&[(SYMLINK, "a", "b")])),
@@ -233,7 +233,7 @@ async fn all_architectures_with_blobs_are_described_and_a_foreign_one_displaces_
     assert_eq!(node.fetch(NAME, &holder).await.expect("fetch").config.cmd, ["v1"]);
 
     let node = TestNode::new();
-    let native = node.load_locally(&oci(&[layer("a")], keep), LoadOptions::default()).expect("load");
+    let native = node.load_locally(&oci(&[layer("a")], no_change), LoadOptions::default()).expect("load");
     node.receive_table(&[&versions[1]], true);
     let foreign = NamedVersion { image: NAME.into(), version: versions[1].clone() };
     assert!(matches!(node.cluster.provide(&foreign, &holder).await, Err(ImageError::WouldNotRun { .. })));
@@ -262,7 +262,7 @@ async fn many_pods_and_a_second_version_fetch_each_blob_once() {
     assert!(!node.cluster.can_refetch(&images[0]) && !node.cluster.can_refetch(&images[1]));
     node.receive_table(&[&second], false);
     let other_name = LoadOptions { name: Some("other".into()), ..Default::default() };
-    let renamed = node.load_locally(&oci(&[layer("base"), layer("two")], keep), other_name).expect("load");
+    let renamed = node.load_locally(&oci(&[layer("base"), layer("two")], no_change), other_name).expect("load");
     assert!(!node.cluster.can_refetch(&renamed));
 }
 
@@ -293,7 +293,7 @@ async fn the_cluster_has_to_bring_a_private_layer_itself() {
     let holder = TestNode::new();
     let node = TestNode::new();
     let credentials = Credentials { user: "u".into(), password: "p".into() };
-    let archive = oci(&[layer("secret")], keep);
+    let archive = oci(&[layer("secret")], no_change);
     let pull = LoadOptions {
         pulled: Some(Reference::parse("r.example/private:1").expect("valid")),
         pod_credentials: Some(PodCredentials { registry: "r.example".into(), credentials }),
@@ -319,8 +319,9 @@ async fn a_load_into_one_node_wins_until_the_clusters_image_changes() {
     let node = TestNode::new();
     let first = holder.keep_layers(&[layer("1")], 1).await;
     let second = holder.keep_layers(&[layer("2")], 2).await;
-    let load =
-        |content| node.load_locally(&oci(&[layer(content)], keep), Default::default()).expect("load").id.to_string();
+    let load = |content| {
+        node.load_locally(&oci(&[layer(content)], no_change), Default::default()).expect("load").id.to_string()
+    };
     let early = load("early");
     node.receive_table(&[], true);
     assert_eq!(node.id_of(NAME), Some(early));
@@ -373,7 +374,7 @@ async fn the_table_survives_a_restart_and_names_follow_it() {
 }
 
 #[tokio::test]
-async fn a_keeper_notices_damage_and_keeps_blobs_until_the_cluster_says_otherwise() {
+async fn a_holder_detects_corruption_and_keeps_blobs_until_they_are_unassigned() {
     let holder = TestNode::new();
     let version = holder.keep_layers(&[layer("a")], 1).await;
     let blobs = version.blobs();

@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn logins_that_a_helper_keeps_are_known_by_its_name() {
+    fn credential_helpers_are_recorded_by_name() {
         let text = r#"{
             "auths": {"https://index.docker.io/v1/": {}, "here.example": {"auth": "dXNlcjp3b3Jk"}},
             "credsStore": "pass",

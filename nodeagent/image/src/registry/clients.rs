@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_name_that_stands_for_this_machine_is_nowhere() {
+    async fn names_of_local_addresses_do_not_resolve() {
         let addresses =
             RemoteOnlyResolver.resolve("localhost".parse().expect("a name")).await.map(|found| found.count());
         let why = addresses.expect_err("localhost is here").to_string();

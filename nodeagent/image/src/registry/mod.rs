@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registry_sends_nobody_to_the_node_itself() {
+    fn redirects_to_the_node_itself_are_rejected() {
         let plain_http = vec!["127.0.0.1:5000".to_owned(), "mirror.example".to_owned()];
         let registry = registry("registry.example", None, &Registries { plain_http, ..Registries::default() });
         for (to, may) in [
@@ -527,7 +527,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mirror_is_asked_below_its_path_and_hears_which_registry_is_meant() {
+    fn mirror_urls_have_the_path_prefix_and_the_upstream_registry() {
         let registries = Registries { plain_http: vec!["a.example:5000".to_owned()], ..Registries::default() };
         for (address, mirrored, url) in [
             ("a.example", None, "https://a.example/v2/a/b/manifests/1"),
@@ -543,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn only_this_machines_own_registries_may_lack_tls_unnamed() {
+    fn only_loopback_registries_fall_back_to_http_without_configuration() {
         let [default, strict] =
             [true, false].map(|plain_http_on_loopback| Registries { plain_http_on_loopback, ..Registries::default() });
         for (address, mirrored, registries, may) in [

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reason_of_a_refusal_is_shown_and_no_page() {
+    fn error_reasons_are_shown_but_html_pages_are_not() {
         let long = "x".repeat(300);
         for (text, want) in [
             ("", String::new()),
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_to_ask_again_is_seconds_or_a_date() {
+    fn retry_after_is_seconds_or_a_date() {
         let now = httpdate::parse_http_date("Sun, 06 Nov 1994 08:49:37 GMT").expect("a date");
         for (text, want) in [
             ("7", Some(7)),

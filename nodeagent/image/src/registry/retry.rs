@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_and_the_registry_may_ask_for_longer_ones() {
+    fn backoff_grows_and_honours_retry_after() {
         let status = |status, seconds: Option<u64>| RegistryError::Status {
             status,
             reason: String::new(),

@@ -111,7 +111,7 @@ impl TestNode {
 }
 
 #[tokio::test]
-async fn the_end_of_each_run_is_kept_across_a_rotation_and_a_collector_notices_nothing() {
+async fn the_tail_of_each_run_is_retained_across_a_rotation_unnoticed_by_collectors() {
     let node = TestNode::new(LIMITS);
     node.start("p", "ns");
     node.write("p", "init/0.log", "");
@@ -156,7 +156,7 @@ async fn the_end_of_each_run_is_kept_across_a_rotation_and_a_collector_notices_n
 }
 
 #[test]
-fn a_kept_end_begins_with_a_whole_line_at_each_size() {
+fn a_retained_tail_begins_with_a_whole_line_at_each_size() {
     let node = TestNode::new(LIMITS);
     node.write("p", "0.log.1", &lines(0..2));
     node.write("p", "0.log", &lines(2..4));
@@ -198,7 +198,7 @@ fn only_the_same_namespace_and_the_right_name_lead_to_a_log() {
 }
 
 #[test]
-fn logs_go_with_their_namespace_also_if_the_node_was_away() {
+fn logs_are_deleted_with_their_namespace_even_if_the_node_was_offline() {
     let mut node = TestNode::new(LIMITS);
     let all = |uids: &[&str]| PodOrigins {
         all_namespaces: uids.iter().map(|&uid| uid.into()).collect(),
@@ -244,7 +244,7 @@ fn a_wrong_clock_neither_deletes_logs_at_once_nor_keeps_them_for_ever() {
 }
 
 #[test]
-fn a_flood_stays_within_the_limits_and_spares_the_crash_of_the_night() {
+fn a_flood_of_pods_stays_within_the_limits_and_does_not_evict_an_earlier_crash() {
     // A pod takes three blocks.
     for limits in [RetentionLimits { pods: 3, ..LIMITS }, RetentionLimits { bytes: 9 << 12, ..LIMITS }] {
         let mut node = TestNode::new(limits);
@@ -287,7 +287,7 @@ fn lower_limits_hold_after_a_restart_and_a_full_disk_takes_all_logs() {
 }
 
 #[tokio::test]
-async fn a_pod_that_was_deleted_during_a_reboot_is_kept_by_its_note() {
+async fn a_pod_deleted_during_a_reboot_is_retained_from_its_checkpoint() {
     let mut node = TestNode::new(LIMITS);
     node.start("p", "ns");
     assert!(node.retained.needs_checkpoint(&node.logs_of("p"), "p"));

@@ -8,7 +8,7 @@ use minipod_fs::mountinfo::{self, MountLine};
 use minipod_fs::{FileError, file_error};
 use nix::mount::{MsFlags, mount};
 
-use super::Group;
+use super::CgroupHandle;
 
 /// The controllers of version 1 that minipod can use.
 pub(super) const V1_CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "memory", "pids", "freezer", "cpuset"];
@@ -99,17 +99,19 @@ impl Cgroups {
 
     /// The cgroup of a pod below the cgroup `root`.
     #[must_use]
-    pub fn pod(&self, root: &str, uid: &str) -> Group {
+    pub fn pod(&self, root: &str, uid: &str) -> CgroupHandle {
         self.root(root).child(uid)
     }
 
     /// The cgroup `root`, which contains all pods.
     #[must_use]
-    pub fn root(&self, root: &str) -> Group {
+    pub fn root(&self, root: &str) -> CgroupHandle {
         let dir_in = |point: &PathBuf| point.join(root);
         match self {
-            Self::V1(points) => Group { v2: false, dirs: points.iter().map(|(name, p)| (*name, dir_in(p))).collect() },
-            Self::V2(point) => Group { v2: true, dirs: vec![("", dir_in(point))] },
+            Self::V1(points) => {
+                CgroupHandle { v2: false, dirs: points.iter().map(|(name, p)| (*name, dir_in(p))).collect() }
+            }
+            Self::V2(point) => CgroupHandle { v2: true, dirs: vec![("", dir_in(point))] },
         }
     }
 }
@@ -199,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_from_outside_is_known_by_its_top() {
+    fn a_hierarchy_outside_the_namespace_is_detected_by_its_root() {
         let outside = "40 30 0:26 /../.. /sys/fs/cgroup rw,nosuid - cgroup2 cgroup rw,nsdelegate\n";
         let own = "41 40 0:26 / /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw,nsdelegate\n";
         assert_eq!(hierarchy_outside_namespace(outside.as_bytes()), Some(PathBuf::from("/sys/fs/cgroup")));

@@ -51,12 +51,12 @@ pub struct JoinFiles {
 
 /// A cgroup, with its directory in each hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Group {
+pub struct CgroupHandle {
     v2: bool,
     dirs: Vec<(&'static str, PathBuf)>,
 }
 
-impl Group {
+impl CgroupHandle {
     /// A cgroup below this one.
     #[must_use]
     pub fn child(&self, name: &str) -> Self {
@@ -249,7 +249,7 @@ impl Group {
         Ok(cgroup_files)
     }
 
-    /// As [`Group::join_files`], for a process that is to run in the same container as `pid`. A container with Docker
+    /// As [`CgroupHandle::join_files`], for a process that is to run in the same container as `pid`. A container with Docker
     /// or systemd moves its processes to child cgroups and enables controllers for them. In version 2 no process can
     /// join this cgroup then, so the new process joins the child cgroup of `pid`.
     ///
@@ -346,7 +346,7 @@ impl Group {
         self.dirs.iter().try_for_each(|(_, dir)| remove_dir(dir).map_err(file_error("remove cgroup", dir)))
     }
 
-    /// As [`Group::remove`], but waits for killed processes that have not left yet.
+    /// As [`CgroupHandle::remove`], but waits for killed processes that have not left yet.
     ///
     /// # Errors
     /// If a process does not leave in time.
@@ -374,7 +374,7 @@ mod tests {
 
     /// Uses the machine's real hierarchies, of either version.
     #[test]
-    fn limits_of_a_living_group_go_up_down_and_away() {
+    fn limits_of_a_live_cgroup_can_be_raised_lowered_and_removed() {
         let cgroups = Cgroups::detect().expect("cgroups are mounted");
         let root = format!("minipod-test-resize-{}", std::process::id());
         let group = cgroups.pod(&root, "pod");

@@ -149,7 +149,7 @@ mod tests {
     /// The test's root has the symbolic links `/etc/resolv.conf -> ../run/deep/resolv.conf` and `/var/run -> /run`, a
     /// link that points above the root, and a link to itself.
     #[test]
-    fn missing_places_are_made_where_links_lead() {
+    fn missing_paths_are_created_at_symlink_targets() {
         use std::os::unix::fs::symlink;
         let in_root = ResolveFlag::RESOLVE_IN_ROOT;
         for (path, ends_in_dir, within, made) in [

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_arrive_in_any_pieces() {
+    fn frames_are_decoded_from_any_chunking() {
         let mut stream = Vec::new();
         for _ in 0..3 {
             put_frame(&kill(), &mut stream).expect("short");
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_frame_is_named() {
+    fn invalid_frames_give_specific_errors() {
         let mut good = Vec::new();
         put_frame(&kill(), &mut good).expect("short");
         let broken = |at: usize, byte: u8| {

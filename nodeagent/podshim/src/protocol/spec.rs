@@ -392,7 +392,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_have_two_sides() {
+    fn ids_map_in_both_directions() {
         let range = IdRange { first: 1 << 20, count: 65_536 };
         for (inside, outside) in [(0, 1 << 20), (1000, (1 << 20) + 1000), (65_535, (1 << 20) + 65_535)] {
             assert_eq!((range.outside(inside), range.inside(outside)), (Some(outside), Some(inside)));

@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use minipod_podshim::cgroup::{Group, JoinFiles};
+use minipod_podshim::cgroup::{CgroupHandle, JoinFiles};
 use minipod_podshim::process::{Pidfd, start_ticks};
 use minipod_podshim::protocol::{
     ContainerSpec, Ended, EventKind, Fault, Kill, LogSpec, MountKind, Refused, ResponseKind, Rootfs, Run, SandboxPhase,
@@ -55,7 +55,7 @@ pub struct Container {
     pub spec: ContainerSpec,
     started: Started,
     start_ticks: u64,
-    cgroup: Group,
+    cgroup: CgroupHandle,
     phase: Phase,
     /// The end of the grace period after a kill request.
     kill_at_ms: Option<u64>,
@@ -84,7 +84,7 @@ pub struct Container {
 /// The cgroup of an ended container whose processes were killed but have not left yet.
 #[derive(Debug)]
 pub struct LeftoverCgroup {
-    cgroup: Group,
+    cgroup: CgroupHandle,
     since_ms: u64,
 }
 
@@ -157,7 +157,7 @@ impl Container {
     }
 
     /// The container's cgroup.
-    pub fn cgroup(&self) -> &Group {
+    pub fn cgroup(&self) -> &CgroupHandle {
         &self.cgroup
     }
 
@@ -382,7 +382,7 @@ impl Supervisor {
     fn fork_container(
         &mut self,
         spec: &ContainerSpec,
-        cgroup: &Group,
+        cgroup: &CgroupHandle,
         cgroup_files: JoinFiles,
     ) -> Result<NewContainer, SetupError> {
         let (report, reporter) = crate::pipe().node("make a pipe", "")?;

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_flows_is_waited_for() {
+    fn draining_continues_while_output_arrives() {
         for (what, checks, expected) in [
             ("nothing comes", &[(149, 7, false), (150, 7, false)][..], Some(150)),
             ("a byte now and then", &[(140, 8, false), (230, 9, false), (320, 10, false), (419, 10, false)], None),

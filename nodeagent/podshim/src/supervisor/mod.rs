@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::fd::OwnedFd;
 
-use minipod_podshim::cgroup::{Cgroups, Group};
+use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_podshim::process::{boot_id, start_ticks};
 use minipod_podshim::protocol::{self, Fault, Refused, Run, State};
 use nix::errno::Errno;
@@ -131,7 +131,7 @@ pub struct Supervisor {
     child_signal: SignalFd,
     pause_binary: OwnedFd,
     own_pid_namespace: File,
-    pod_cgroup: Group,
+    pod_cgroup: CgroupHandle,
     /// Resources, such as namespaces, that this process has created while it waited for a pod, to speed up the start.
     prepared: PreparedResources,
     journal: Journal,
@@ -438,7 +438,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_come_back() {
+    fn tokens_round_trip() {
         for token in [
             Token::Listener,
             Token::Child,
@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn processes_that_cannot_die_are_looked_at_ever_less_often() {
+    fn checks_for_unkillable_processes_back_off() {
         let mut check_times_ms = Vec::new();
         let mut age_ms = 0;
         while age_ms < 4_000 {

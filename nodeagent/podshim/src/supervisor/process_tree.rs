@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use minipod_podshim::cgroup::Group;
+use minipod_podshim::cgroup::CgroupHandle;
 use minipod_podshim::process::{Pidfd, ProcessInfo, same_process};
 
 /// The maximum number of searches for new processes. Normally the second search finds none, unless a process was just
@@ -15,7 +15,7 @@ const MAX_SEARCHES: usize = 16;
 ///
 /// All processes get SIGSTOP before any gets SIGKILL. Otherwise a shell could see one of its programs end and run the
 /// command after `||`.
-pub fn kill(leader: u32, cgroup: &Group) {
+pub fn kill(leader: u32, cgroup: &CgroupHandle) {
     let mut known = BTreeSet::new();
     let mut stopped: Vec<Pidfd> = Vec::new();
     for _ in 0..MAX_SEARCHES {

@@ -1,7 +1,7 @@
 //! Changes the limits of a running pod.
 
 use minipod_fs::FileError;
-use minipod_podshim::cgroup::Group;
+use minipod_podshim::cgroup::CgroupHandle;
 use minipod_podshim::protocol::{Fault, Limits, Refused, Resize, SandboxPhase};
 
 use super::sandbox::{Explain as _, cgroup_refused};
@@ -9,7 +9,7 @@ use super::{RequestId, Supervisor, refused};
 
 /// One change of a cgroup's limits.
 struct LimitChange<'a> {
-    cgroup: &'a Group,
+    cgroup: &'a CgroupHandle,
     old: Limits,
     new: Limits,
 }
@@ -90,7 +90,7 @@ fn apply_or_undo(changes: &[LimitChange]) -> Result<(), FileError> {
 
 /// Refuses a memory limit below the memory in use, because the kernel would then kill processes. A limit that is not
 /// lower than the current limit is always accepted.
-fn check_memory(subject: &str, cgroup: &Group, limits: &Limits) -> Result<(), Refused> {
+fn check_memory(subject: &str, cgroup: &CgroupHandle, limits: &Limits) -> Result<(), Refused> {
     let Some(limit) = limits.memory_limit_bytes else { return Ok(()) };
     let used = cgroup.working_set_bytes();
     if used <= limit || cgroup.memory_limit_bytes().is_some_and(|present| present <= limit) {
@@ -130,7 +130,7 @@ mod tests {
             LimitChange { cgroup, old: quota(20_000), new: quota(quota_us) }
         });
         let result = apply_or_undo(&changes);
-        let found = [&pod, &first, &second].map(Group::cpu_quota_us);
+        let found = [&pod, &first, &second].map(CgroupHandle::cpu_quota_us);
         cgroups.pod(&root, "").remove_when_empty().expect("remove");
         assert!(result.is_err());
         assert_eq!(found, [Some(20_000); 3]);

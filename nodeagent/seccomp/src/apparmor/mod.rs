@@ -227,7 +227,7 @@ mod tests {
     /// columns are the results on a node without AppArmor, on a node with it, and on a node that could not load the
     /// profile for RuntimeDefault.
     #[test]
-    fn the_nearest_word_and_the_node_decide() {
+    fn the_most_specific_profile_and_node_support_decide() {
         let enabled = Support::Enabled { default: Ok(()) };
         let bare = Support::Enabled { default: Err("no parser".to_owned()) };
         for (of_pod, own, privileged, without, with, unloaded) in [

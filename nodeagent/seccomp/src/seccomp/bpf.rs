@@ -470,7 +470,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_said() {
+    fn an_oversized_filter_is_an_error() {
         let condition = |value| Condition { argument: 0, comparison: Comparison::Greater, value };
         let rule = |value| Rule { conditions: vec![condition(value)], action: Action::Errno(1) };
         let calls = (0..2).map(|number| (number, (0..1000).map(rule).collect())).collect();

@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nearest_word_counts() {
+    fn the_most_specific_profile_wins() {
         let profile = |kind: &str, file: &str| {
             Some(SeccompProfile { r#type: kind.to_owned(), localhost_profile: file.to_owned() })
         };

@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_count_by_the_containers_facts() {
+    fn entries_apply_according_to_the_profile_context() {
         let text = r#"{
             "defaultAction": "SCMP_ACT_ERRNO", "defaultErrnoRet": 1, "defaultErrno": "EPERM", "flags": null,
             "archMap": [{"architecture": "SCMP_ARCH_X86_64", "subArchitectures": ["SCMP_ARCH_X86", "SCMP_ARCH_X32"]},

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use minipod_podshim::cgroup::{Cgroups, Group};
+use minipod_podshim::cgroup::{CgroupHandle, Cgroups};
 use minipod_podshim::protocol::Limits;
 use minipod_proto::v1::NodeGateway;
 
@@ -189,7 +189,7 @@ impl Launcher {
         Ok(())
     }
 
-    fn cgroup(&self) -> Outcome<Group> {
+    fn cgroup(&self) -> Outcome<CgroupHandle> {
         Ok(Cgroups::detect()?.pod(&self.cgroup_root, GATEWAY_UID))
     }
 }
