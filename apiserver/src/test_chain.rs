@@ -34,7 +34,7 @@ pub struct TestChain {
 impl TestChain {
     pub async fn start() -> TestChain {
         let dir = tempfile::tempdir().expect("a directory");
-        let store = Store::open(Config::alone(dir.path().join("store"))).await.expect("a new store");
+        let store = Store::open(Config::single_member(dir.path().join("store"))).await.expect("a new store");
         let client = store.client(None).await.expect("a client");
         let follower = store.client(Some(watch_client_options())).await.expect("a client");
         let storage = Storage::from_clients(&client, &follower, 128);

@@ -13,7 +13,7 @@ const ROUNDS: usize = 400;
 const KEYS: usize = 12;
 
 async fn open(dir: &Path) -> (Store, Storage) {
-    let store = Store::open(Config::alone(dir.to_owned())).await.expect("a new store");
+    let store = Store::open(Config::single_member(dir.to_owned())).await.expect("a new store");
     let client = store.client(None).await.expect("a client");
     let follower = store.client(Some(storage::watch_client_options())).await.expect("a client");
     let storage = Storage::from_clients(&client, &follower, 128);

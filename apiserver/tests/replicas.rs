@@ -39,7 +39,7 @@ impl Servers {
         let peers: Vec<String> =
             members.iter().map(|member| format!("{}=https://127.0.0.1:{}", member.name, free_port())).collect();
         let peers = peers.join(",");
-        certs::make(&root.path().join("certs"), &parse_members(&peers).expect("members"), 1).expect("certificates");
+        certs::generate(&root.path().join("certs"), &parse_members(&peers).expect("members"), 1).expect("certificates");
 
         let mut servers = Servers { root, peers, members };
         (0..3).for_each(|index| servers.run(index));

@@ -8,12 +8,12 @@
 //! A *learner* is a member that receives the log but cannot vote yet.
 
 use crate::disk::{Disk, DiskError, RealDisk};
-use crate::first_start::{self, Answer, Answers, Decision, Directories};
+use crate::first_start::{self, Directories, FirstStartDecision, PeerState, PeerStates};
 use crate::machine::Member;
-use crate::peer::{Introduction, Replaced, ask_to_join, ask_to_replace, introduce};
+use crate::peer::{ClusterInfo, ReplaceOutcome, introduce, request_join, request_replacement};
 use crate::records::DirectoryRecord;
 use crate::replica::run::{id_from, with_causes};
-use crate::replica::{Boot, ReplicaError, wal_dir};
+use crate::replica::{BootMode, ReplicaError, wal_dir};
 use crate::service::{Cluster, Config, StoreError, random};
 use crate::wal::{self, Identity, Wal};
 use minipod_component_base::backoff::Backoff;
@@ -25,25 +25,25 @@ use std::time::{Duration, Instant};
 /// The identity of this member, and how its replica starts.
 pub(crate) struct Bootstrap {
     pub(crate) identity: Identity,
-    pub(crate) boot: Boot,
+    pub(crate) boot: BootMode,
     /// The members to contact until the replica learns the membership from its log or a snapshot.
     pub(crate) known: Vec<Member>,
     /// The cluster id that is computed from the list of members; 0 without a list.
     pub(crate) listed_cluster_id: u64,
 }
 
-/// The result of [`find`].
-pub(crate) enum Found {
+/// The result of [`resolve_identity`].
+pub(crate) enum IdentityLookup {
     /// The member's identity is known.
-    Bootstrap(Bootstrap),
+    Resolved(Bootstrap),
     /// The data directory is empty, and only the other members of the list can say whether the cluster is new: see
-    /// [`wait_to_begin`].
-    Empty(Bootstrap, DirectoryRecord),
+    /// [`bootstrap_or_rejoin`].
+    EmptyDirectory(Bootstrap, DirectoryRecord),
 }
 
 /// The name of a marker file in the data directory of a member that has added itself to the cluster as a learner. The
 /// file exists until the member can vote.
-const WANTS_VOTE_FILE: &str = "wants-vote";
+const PROMOTION_PENDING_FILE: &str = "wants-vote";
 /// The name of a file that contains the listed identity. Only a member whose actual identity differs from its listed
 /// identity has the file. At the next startup, the file proves that the data directory belongs to this member of the
 /// list.
@@ -54,20 +54,20 @@ const LISTED_IDENTITY_FILE: &str = "stands-for";
 /// # Errors
 /// When the directory belongs to another member, the list lacks this member, the disk fails, or joining the cluster
 /// fails.
-pub(crate) async fn find(config: &Config, disk: &dyn Disk) -> Result<Found, StoreError> {
+pub(crate) async fn resolve_identity(config: &Config, disk: &dyn Disk) -> Result<IdentityLookup, StoreError> {
     let wal_dir = wal_dir(&config.data_dir);
-    let found = if Wal::begun(disk, &wal_dir)? { wal::identity(disk, &wal_dir)? } else { None };
+    let found = if Wal::is_initialized(disk, &wal_dir)? { wal::identity(disk, &wal_dir)? } else { None };
     let bootstrap = match (&config.cluster, found) {
         (Cluster::New { members, token }, found) => {
             let bootstrap = identity_in_new_cluster(&config.name, members, token)?;
             match found {
                 None if bootstrap.known.len() > 1 => {
-                    let record = first_start::load_or_make(disk, &wal_dir, random())?;
+                    let record = first_start::load_or_create(disk, &wal_dir, random())?;
                     // The record has this directory's random number, and the numbers of the directories with which the
                     // cluster began. If this directory is among them, an earlier process decided to begin the cluster
                     // and ended before it created the log. Otherwise the other members must be asked.
                     if record.directories().get(&bootstrap.identity.member_id) != Some(&record.number) {
-                        return Ok(Found::Empty(bootstrap, record));
+                        return Ok(IdentityLookup::EmptyDirectory(bootstrap, record));
                     }
                     bootstrap
                 }
@@ -82,32 +82,32 @@ pub(crate) async fn find(config: &Config, disk: &dyn Disk) -> Result<Found, Stor
                 }
             }
         }
-        (Cluster::Alone { .. }, Some(identity)) => existing_member(identity),
-        (Cluster::Alone { peer_urls }, None) => new_single_member(&config.name, peer_urls),
+        (Cluster::SingleMember { .. }, Some(identity)) => existing_member(identity),
+        (Cluster::SingleMember { peer_urls }, None) => new_single_member(&config.name, peer_urls),
         (Cluster::Join { at, own_urls }, found) => join(config, at, own_urls, found, None).await?,
     };
-    Ok(Found::Bootstrap(bootstrap))
+    Ok(IdentityLookup::Resolved(bootstrap))
 }
 
 /// The startup data for a member that learns the other members from its own data directory.
 fn existing_member(identity: Identity) -> Bootstrap {
-    Bootstrap { identity, boot: Boot::Join, known: Vec::new(), listed_cluster_id: 0 }
+    Bootstrap { identity, boot: BootMode::Join, known: Vec::new(), listed_cluster_id: 0 }
 }
 
 /// How long another member of the list may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause between two attempts to join.
-const RETRY_PAUSE: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a new member waits for the other members before it logs a warning about those that do not answer. In a new
 /// cluster, all members start at about the same time, but not exactly.
-const QUIET_START: Duration = Duration::from_secs(2);
+const WARN_AFTER: Duration = Duration::from_secs(2);
 
 /// Asks the other members of the list until it is known whether their cluster is new. If the cluster is not new, this
 /// member with its empty directory has lost its data, and joins under a new id. [`first_start`] has the rules.
 ///
 /// # Errors
 /// When the disk fails, or the cluster refuses the member.
-pub(crate) async fn wait_to_begin(
+pub(crate) async fn bootstrap_or_rejoin(
     config: &Config,
     disk: &dyn Disk,
     bootstrap: Bootstrap,
@@ -116,23 +116,23 @@ pub(crate) async fn wait_to_begin(
     let listed = bootstrap.identity;
     let ids: Vec<u64> = bootstrap.known.iter().map(|member| member.id).collect();
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(300));
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut logged = String::new();
-    let mut before = Answers::new();
+    let mut before = PeerStates::new();
 
     loop {
-        let (now, missing) = ask_all(config, &bootstrap).await;
+        let (now, missing) = query_peers(config, &bootstrap).await;
         match first_start::decide(listed.member_id, record.number, &ids, (&before, &now)) {
-            Decision::Begin(directories) => {
-                first_start::save(disk, &wal_dir(&config.data_dir), &record.begun_with(&directories))?;
+            FirstStartDecision::Bootstrap(directories) => {
+                first_start::save(disk, &wal_dir(&config.data_dir), &record.with_initial_directories(&directories))?;
                 return Ok(bootstrap);
             }
-            Decision::Replace => break,
-            Decision::Wait => {}
+            FirstStartDecision::Replace => break,
+            FirstStartDecision::Wait => {}
         }
 
         let missing = missing.join("; ");
-        if begun.elapsed() >= QUIET_START && !missing.is_empty() && missing != logged {
+        if started_at.elapsed() >= WARN_AFTER && !missing.is_empty() && missing != logged {
             tracing::warn!(
                 dir = %config.data_dir.display(), %missing,
                 "the data directory is empty: this member waits until all others of the list answer, because it cannot tell a new cluster from one \
@@ -157,30 +157,31 @@ pub(crate) async fn wait_to_begin(
 }
 
 /// Asks all other members of the list. Returns their answers, and a reason for each member without a usable answer.
-async fn ask_all(config: &Config, bootstrap: &Bootstrap) -> (Answers, Vec<String>) {
+async fn query_peers(config: &Config, bootstrap: &Bootstrap) -> (PeerStates, Vec<String>) {
     let others = bootstrap.known.iter().filter(|member| member.id != bootstrap.identity.member_id);
     let requests: Vec<_> =
-        others.map(|member| async move { (member, ask(config, bootstrap.identity, member).await) }).collect();
-    let mut answers = Answers::new();
+        others.map(|member| async move { (member, query_peer(config, bootstrap.identity, member).await) }).collect();
+    let mut responses = PeerStates::new();
     let mut missing = Vec::new();
 
-    for (member, answer) in futures_util::future::join_all(requests).await {
-        match answer {
-            Ok(answer) => drop(answers.insert(member.id, answer)),
+    for (member, response) in futures_util::future::join_all(requests).await {
+        match response {
+            Ok(response) => drop(responses.insert(member.id, response)),
             Err(reason) => missing.push(format!("{}: {reason}", member.name)),
         }
     }
 
-    (answers, missing)
+    (responses, missing)
 }
 
 /// Asks another member at each of its addresses in turn. Returns the first usable answer, or the last error.
-async fn ask(config: &Config, listed: Identity, member: &Member) -> Result<Answer, String> {
+async fn query_peer(config: &Config, listed: Identity, member: &Member) -> Result<PeerState, String> {
     let mut last_error = "it has no address".to_owned();
     for url in &member.peer_urls {
-        last_error = match tokio::time::timeout(ANSWER_TIMEOUT, introduce(url, config.peer_tls.as_ref(), true)).await {
-            Ok(Ok(introduction)) => match check_answer(&introduction, listed, member) {
-                Ok(answer) => return Ok(answer),
+        last_error = match tokio::time::timeout(RESPONSE_TIMEOUT, introduce(url, config.peer_tls.as_ref(), true)).await
+        {
+            Ok(Ok(cluster_info)) => match check_response(&cluster_info, listed, member) {
+                Ok(response) => return Ok(response),
                 Err(problem) => format!("{url} {problem}"),
             },
             Ok(Err(error)) => with_causes(&error),
@@ -192,27 +193,27 @@ async fn ask(config: &Config, listed: Identity, member: &Member) -> Result<Answe
 }
 
 /// Checks and reads the answer of `peer`. `listed` is this member's own listed identity.
-fn check_answer(introduction: &Introduction, listed: Identity, peer: &Member) -> Result<Answer, String> {
-    if ![introduction.cluster_id, introduction.listed_cluster_id].contains(&listed.cluster_id) {
+fn check_response(cluster_info: &ClusterInfo, listed: Identity, peer: &Member) -> Result<PeerState, String> {
+    if ![cluster_info.cluster_id, cluster_info.listed_cluster_id].contains(&listed.cluster_id) {
         return Err(format!(
             "belongs to cluster {:x}, and the list of members makes cluster {:x}: it must be the same on all of them",
-            introduction.cluster_id, listed.cluster_id
+            cluster_info.cluster_id, listed.cluster_id
         ));
     }
 
-    if introduction.waiting_directory != 0 {
-        let is_expected_member = introduction.member_id == peer.id;
-        return is_expected_member.then_some(Answer::Waits(introduction.waiting_directory)).ok_or_else(|| {
-            format!("is member {:x}, and by the list it is {:x}: check the addresses", introduction.member_id, peer.id)
+    if cluster_info.waiting_directory != 0 {
+        let is_expected_member = cluster_info.member_id == peer.id;
+        return is_expected_member.then_some(PeerState::Waiting(cluster_info.waiting_directory)).ok_or_else(|| {
+            format!("is member {:x}, and by the list it is {:x}: check the addresses", cluster_info.member_id, peer.id)
         });
     }
 
     // `initial` names the data directories with which the cluster began. It is ignored if the cluster was restored from
     // a snapshot (and so began with other directories), or if the cluster has removed this member. In both cases this
     // member then joins under a new id.
-    let initial_is_valid = introduction.cluster_id == listed.cluster_id
-        && introduction.members.iter().any(|member| member.id == listed.member_id);
-    Ok(Answer::Runs(if initial_is_valid { introduction.initial.clone() } else { Directories::new() }))
+    let initial_is_valid = cluster_info.cluster_id == listed.cluster_id
+        && cluster_info.members.iter().any(|member| member.id == listed.member_id);
+    Ok(PeerState::Running(if initial_is_valid { cluster_info.initial.clone() } else { Directories::new() }))
 }
 
 /// Prepares the startup of a member whose data directory has an identity (`found`) other than its listed identity.
@@ -227,7 +228,7 @@ async fn continue_listed_member(
 ) -> Result<Bootstrap, StoreError> {
     let listed = bootstrap.identity;
     let bootstrap = Bootstrap { identity: found, ..bootstrap };
-    if !wants_vote(&config.data_dir) {
+    if !is_promotion_pending(&config.data_dir) {
         return Ok(bootstrap);
     }
     let (own_urls, others) = split_peer_urls(&bootstrap.known, listed.member_id);
@@ -249,7 +250,7 @@ fn new_single_member(name: &str, peer_urls: &[String]) -> Bootstrap {
     let name = name.to_owned();
     let peer_urls = peer_urls.to_vec();
     let member = Member { id: identity.member_id, name, peer_urls, ..Member::default() };
-    Bootstrap { identity, boot: Boot::Members(vec![member]), known: Vec::new(), listed_cluster_id: 0 }
+    Bootstrap { identity, boot: BootMode::Members(vec![member]), known: Vec::new(), listed_cluster_id: 0 }
 }
 
 /// The identity of a member whose state comes from a saved snapshot, and how the member starts. `revision` and `hash`
@@ -267,9 +268,9 @@ pub(crate) fn restored(
     name: &str,
     cluster: &Cluster,
     (revision, hash): (i64, u32),
-) -> Result<(Identity, Boot), StoreError> {
+) -> Result<(Identity, BootMode), StoreError> {
     match cluster {
-        Cluster::Alone { peer_urls } => {
+        Cluster::SingleMember { peer_urls } => {
             let bootstrap = new_single_member(name, peer_urls);
             Ok((bootstrap.identity, bootstrap.boot))
         }
@@ -320,7 +321,7 @@ fn identity_in_new_cluster(
         known: members.keys().cloned().collect::<Vec<_>>().join(", "),
     })?;
     let identity = Identity { cluster_id, member_id: me.id };
-    Ok(Bootstrap { identity, boot: Boot::Members(known.clone()), known, listed_cluster_id: cluster_id })
+    Ok(Bootstrap { identity, boot: BootMode::Members(known.clone()), known, listed_cluster_id: cluster_id })
 }
 
 /// Asks the cluster which member this is. If this member was added before, the cluster recognizes it by its addresses.
@@ -342,9 +343,9 @@ async fn join(
     listed: Option<Identity>,
 ) -> Result<Bootstrap, StoreError> {
     // The leader removes a member only after two election timeouts of silence, and it may have to be elected first.
-    let election = config.pace.tick * u32::try_from(config.pace.election_ticks).unwrap_or(10);
+    let election = config.timing.tick * u32::try_from(config.timing.election_ticks).unwrap_or(10);
     let timeout = Duration::from_secs(5).max(election * 6);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut logged = String::new();
 
     // The time since which the cluster has refused to remove this member's old identity.
@@ -356,10 +357,10 @@ async fn join(
             Err(error) => error,
         };
 
-        if !matches!(error, StoreError::RunsElsewhere { .. } | StoreError::SecondLife { .. }) {
+        if !matches!(error, StoreError::RunsElsewhere { .. } | StoreError::MemberDataLost { .. }) {
             refused_at = None;
         } else if refused_at.get_or_insert_with(Instant::now).elapsed() < timeout {
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
             continue;
         }
 
@@ -367,7 +368,7 @@ async fn join(
             // A member with a log needs no answer: it knows the others from its own directory.
             (StoreError::Join { .. }, Some(identity)) => return Ok(existing_member(identity)),
             (StoreError::Join { last, .. }, None) if listed.is_some() => {
-                if begun.elapsed() >= timeout && *last != logged {
+                if started_at.elapsed() >= timeout && *last != logged {
                     tracing::warn!(
                         %last,
                         "this member has lost its data and waits for a leader among the others, which need a majority with their data; if more \
@@ -378,7 +379,7 @@ async fn join(
             }
             _ => return Err(error),
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -394,39 +395,39 @@ async fn try_to_join(
     let tls = config.peer_tls.as_ref();
     let mut last = "no address was given".to_owned();
     for url in peer_urls {
-        let introduction = match introduce(url, tls, false).await {
-            Ok(introduction) => introduction,
+        let cluster_info = match introduce(url, tls, false).await {
+            Ok(cluster_info) => cluster_info,
             Err(error) => {
                 last = with_causes(&error);
                 continue;
             }
         };
-        if introduction.waiting_directory != 0 {
+        if cluster_info.waiting_directory != 0 {
             last = format!("{url} has an empty data directory and waits for others itself");
             continue;
         }
 
         let is_ours =
-            |listed: Identity| [introduction.cluster_id, introduction.listed_cluster_id].contains(&listed.cluster_id);
+            |listed: Identity| [cluster_info.cluster_id, cluster_info.listed_cluster_id].contains(&listed.cluster_id);
         if !listed.is_none_or(is_ours) {
-            last = format!("{url} belongs to another cluster, {:x}", introduction.cluster_id);
+            last = format!("{url} belongs to another cluster, {:x}", cluster_info.cluster_id);
             continue;
         }
 
         let is_listed = |member: &Member| listed.is_some_and(|listed| listed.member_id == member.id);
         let is_mine = |member: &&Member| is_listed(member) || own_urls.iter().any(|url| member.peer_urls.contains(url));
-        let member_id = match (stored_identity, introduction.members.iter().find(is_mine)) {
+        let member_id = match (stored_identity, cluster_info.members.iter().find(is_mine)) {
             (Some(stored_identity), _) => stored_identity.member_id,
             // The cluster's entry for this member has client addresses, or is one of the cluster's first members. So
             // this member has run before, and has lost its data since.
             (None, Some(mine)) if !mine.client_urls.is_empty() || is_listed(mine) => {
                 let member_id = mine.id;
                 let url = url.clone();
-                match ask_to_replace(&introduction, tls, member_id).await {
-                    Replaced::Done => return Ok(None),
-                    Replaced::Runs => return Err(StoreError::RunsElsewhere { member_id, url }),
-                    Replaced::Unsupported => return Err(StoreError::SecondLife { member_id, url }),
-                    Replaced::No(reason) => last = reason,
+                match request_replacement(&cluster_info, tls, member_id).await {
+                    ReplaceOutcome::Removed => return Ok(None),
+                    ReplaceOutcome::StillRunning => return Err(StoreError::RunsElsewhere { member_id, url }),
+                    ReplaceOutcome::Unsupported => return Err(StoreError::MemberDataLost { member_id, url }),
+                    ReplaceOutcome::Failed(reason) => last = reason,
                 }
                 continue;
             }
@@ -434,8 +435,8 @@ async fn try_to_join(
             (None, None) => {
                 // Write the marker file first. If the answer is lost or the process ends, the cluster may already have
                 // the new learner, and after a restart the member must still ask to become a voter.
-                write_small_file(&config.data_dir, WANTS_VOTE_FILE, "")?;
-                match ask_to_join(url, tls, &introduction, own_urls).await {
+                write_small_file(&config.data_dir, PROMOTION_PENDING_FILE, "")?;
+                match request_join(url, tls, &cluster_info, own_urls).await {
                     Ok(id) => id,
                     Err(error) => {
                         last = with_causes(&error);
@@ -444,21 +445,21 @@ async fn try_to_join(
                 }
             }
         };
-        let identity = Identity { cluster_id: introduction.cluster_id, member_id };
-        return Ok(Some(Bootstrap { known: introduction.members, ..existing_member(identity) }));
+        let identity = Identity { cluster_id: cluster_info.cluster_id, member_id };
+        return Ok(Some(Bootstrap { known: cluster_info.members, ..existing_member(identity) }));
     }
 
     Err(StoreError::Join { tried: peer_urls.join(", "), last })
 }
 
 /// Whether the member has added itself as a learner, and still has to ask to become a voter.
-pub(crate) fn wants_vote(data_dir: &Path) -> bool {
-    data_dir.join(WANTS_VOTE_FILE).exists()
+pub(crate) fn is_promotion_pending(data_dir: &Path) -> bool {
+    data_dir.join(PROMOTION_PENDING_FILE).exists()
 }
 
 /// Records that the member has become a voter.
-pub(crate) fn clear_wants_vote(data_dir: &Path) {
-    if let Err(error) = std::fs::remove_file(data_dir.join(WANTS_VOTE_FILE)) {
+pub(crate) fn clear_promotion_pending(data_dir: &Path) {
+    if let Err(error) = std::fs::remove_file(data_dir.join(PROMOTION_PENDING_FILE)) {
         // If the file stays, the member asks again to become a voter after its next restart, which does no harm.
         tracing::debug!(%error, "forget that this member wants a vote");
     }

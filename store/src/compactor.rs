@@ -1,8 +1,8 @@
 //! Automatic compaction, which removes old revisions from the history. [`Compactor`] decides when to compact and to
-//! which revision, and [`keep_compacting`] does it.
+//! which revision, and [`run_compaction_loop`] does it.
 
 use crate::machine::Replicator;
-use crate::state::{Kind, Shared, request_command};
+use crate::state::{CommandKind, SharedState, request_command};
 use etcd_client::proto::PbCompactionRequest;
 use prost::Message as _;
 use std::collections::VecDeque;
@@ -79,7 +79,7 @@ impl Compactor {
 }
 
 /// Compacts according to `retention` whenever this member is the leader. Never returns.
-pub async fn keep_compacting<R: Replicator>(replicator: R, shared: Arc<Shared>, retention: Retention) {
+pub async fn run_compaction_loop<R: Replicator>(replicator: R, shared: Arc<SharedState>, retention: Retention) {
     let mut compactor = Compactor::new(retention);
     let mut tick = tokio::time::interval(compactor.interval());
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -95,7 +95,7 @@ pub async fn keep_compacting<R: Replicator>(replicator: R, shared: Arc<Shared>, 
         }
 
         let request = PbCompactionRequest { revision: target, physical: false };
-        match replicator.propose(request_command(Kind::Compact, &request.encode_to_vec())).await {
+        match replicator.propose(request_command(CommandKind::Compact, &request.encode_to_vec())).await {
             Ok(_) => tracing::info!(revision = target, "compacted the history"),
             Err(error) => tracing::warn!(%error, revision = target, "compact the history"),
         }
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_so_many_revisions() {
+    fn keeps_the_configured_number_of_revisions() {
         let mut compactor = Compactor::new(Retention::Revisions(100));
         let now = Instant::now();
         let mut compacted = -1;
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn keeps_what_was_the_present_within_the_time() {
+    fn keeps_revisions_within_the_retention_period() {
         let mut compactor = Compactor::new(Retention::Time(Duration::from_secs(10)));
         let start = Instant::now();
         let mut compacted = -1;

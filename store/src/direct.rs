@@ -14,7 +14,7 @@ use tonic::Status;
 
 use crate::etcdapi::EtcdApi;
 use crate::replica::run::Replica;
-use crate::wire::{self, Compare, DeleteRange, Fields, KeyValue, Malformed, Op, Put, Range, Target, Txn};
+use crate::wire::{self, Compare, DecodeError, DeleteRange, Fields, KeyValue, Op, Put, Range, Target, Txn};
 
 /// Executes transactions. Cheap to clone.
 #[derive(Clone)]
@@ -24,27 +24,27 @@ pub struct Transactor {
 
 /// The result of a transaction: `TxnResponse` without its header.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct TxnResult {
     /// Whether all comparisons were true.
     pub succeeded: bool,
     /// The results of the executed operations, in their order.
-    pub done: Vec<Done>,
+    pub op_results: Vec<OpResult>,
 }
 
 /// The result of one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Done {
+pub enum OpResult {
     /// A read, with the keys that it has found.
-    Found(Vec<Found>),
+    Range(Vec<RangeEntry>),
     /// A put or a delete.
     Changed,
     /// A nested transaction.
-    Txn(Answer),
+    Txn(TxnResult),
 }
 
 /// A key that a read has found.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct RangeEntry {
     /// The key.
     pub key: Vec<u8>,
     /// The key's value.
@@ -69,12 +69,12 @@ impl Transactor {
     ///
     /// # Errors
     /// The error that an etcd client would get.
-    pub async fn txn(&self, txn: &Txn<'_>) -> Result<(i64, Answer), Status> {
+    pub async fn txn(&self, txn: &Txn<'_>) -> Result<(i64, TxnResult), Status> {
         let mut request = Vec::new();
         encode_txn(txn, &mut request);
-        let (revision, answer) = self.api.transact(&Bytes::from(request)).await?;
-        let answer = decode_answer(&answer).map_err(|malformed| Status::internal(malformed.to_string()))?;
-        Ok((revision, answer))
+        let (revision, response) = self.api.transact(&Bytes::from(request)).await?;
+        let response = decode_txn_result(&response).map_err(|malformed| Status::internal(malformed.to_string()))?;
+        Ok((revision, response))
     }
 }
 
@@ -146,41 +146,41 @@ fn encode_range(range: &Range<'_>, out: &mut Vec<u8>) {
     }
 }
 
-fn decode_answer(bytes: &[u8]) -> Result<Answer, Malformed> {
+fn decode_txn_result(bytes: &[u8]) -> Result<TxnResult, DecodeError> {
     let mut fields = Fields::new("TxnResponse", bytes);
-    let mut answer = Answer::default();
+    let mut response = TxnResult::default();
     while let Some((number, value)) = fields.next()? {
         match number {
-            2 => answer.succeeded = value.flag()?,
-            3 => answer.done.push(decode_done(value.bytes()?)?),
+            2 => response.succeeded = value.flag()?,
+            3 => response.op_results.push(decode_op_result(value.bytes()?)?),
             _ => {}
         }
     }
 
-    Ok(answer)
+    Ok(response)
 }
 
-fn decode_done(bytes: &[u8]) -> Result<Done, Malformed> {
+fn decode_op_result(bytes: &[u8]) -> Result<OpResult, DecodeError> {
     let mut fields = Fields::new("ResponseOp", bytes);
-    let mut done = Done::Changed;
+    let mut op_results = OpResult::Changed;
     while let Some((number, value)) = fields.next()? {
         match number {
-            1 => done = Done::Found(decode_found(value.bytes()?)?),
-            4 => done = Done::Txn(decode_answer(value.bytes()?)?),
+            1 => op_results = OpResult::Range(decode_range_entries(value.bytes()?)?),
+            4 => op_results = OpResult::Txn(decode_txn_result(value.bytes()?)?),
             _ => {}
         }
     }
 
-    Ok(done)
+    Ok(op_results)
 }
 
-fn decode_found(bytes: &[u8]) -> Result<Vec<Found>, Malformed> {
+fn decode_range_entries(bytes: &[u8]) -> Result<Vec<RangeEntry>, DecodeError> {
     let mut fields = Fields::new("RangeResponse", bytes);
     let mut found = Vec::new();
     while let Some((number, value)) = fields.next()? {
         if number == 2 {
             let KeyValue { key, value, mod_revision, .. } = KeyValue::decode(value.bytes()?)?;
-            found.push(Found { key: key.to_vec(), value: value.to_vec(), mod_revision });
+            found.push(RangeEntry { key: key.to_vec(), value: value.to_vec(), mod_revision });
         }
     }
     Ok(found)
@@ -208,7 +208,7 @@ mod tests {
     };
 
     #[test]
-    fn what_is_encoded_is_read_as_it_was_meant() {
+    fn encoded_transactions_round_trip() {
         let value = vec![7; 300];
         let inner = Txn {
             compare: vec![mod_revision(b"a", 0), mod_revision(b"b", 300)],

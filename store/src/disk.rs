@@ -171,9 +171,9 @@ impl RealDisk {
         let zeros = vec![0; ZEROS];
         let mut offset = 0;
         while offset < len {
-            let piece = usize::try_from(len - offset).unwrap_or(ZEROS).min(ZEROS);
-            file.write_all_at(&zeros[..piece], offset)?;
-            offset += piece as u64;
+            let chunk = usize::try_from(len - offset).unwrap_or(ZEROS).min(ZEROS);
+            file.write_all_at(&zeros[..chunk], offset)?;
+            offset += chunk as u64;
             if offset.is_multiple_of(SYNC_EVERY_BYTES) && offset < len {
                 file.sync_data()?;
             }
@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_large_file_is_filled_to_its_length_and_its_name_goes_at_once() {
+    fn a_large_file_is_preallocated_and_unlinked_immediately() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("large");
         let len = SLOW_TO_FREE_BYTES + 5;

@@ -26,24 +26,24 @@ pub type Directories = BTreeMap<u64, u64>;
 
 /// The answer of another member in the configuration's list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Answer {
+pub enum PeerState {
     /// The member's data directory, which has this number, is empty, and the member waits too.
-    Waits(u64),
+    Waiting(u64),
     /// The member's cluster has begun with these directories. The map is empty if the member does not know them: the
     /// member joined later, or an earlier release of the store began the cluster.
-    Runs(Directories),
+    Running(Directories),
 }
 
 /// The answers of one round, by the members' ids. Members without an answer are missing.
-pub type Answers = BTreeMap<u64, Answer>;
+pub type PeerStates = BTreeMap<u64, PeerState>;
 
 /// The next step of a member with an empty data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Decision {
+pub enum FirstStartDecision {
     /// Ask the others again.
     Wait,
     /// Write these directory numbers to this member's disk, and then begin the cluster.
-    Begin(Directories),
+    Bootstrap(Directories),
     /// Join the cluster under a new id, because this directory replaces one that was lost.
     Replace,
 }
@@ -51,34 +51,39 @@ pub enum Decision {
 /// Decides for the member `me`, whose data directory is empty and has the number `directory`. `listed` has the ids of
 /// all members in the configuration. `before` and `now` are their answers in the last two rounds of questions.
 #[must_use]
-pub fn decide(me: u64, directory: u64, listed: &[u64], (before, now): (&Answers, &Answers)) -> Decision {
-    let running = now.values().filter_map(|answer| match answer {
-        Answer::Runs(directories) => Some(directories),
-        Answer::Waits(_) => None,
+pub fn decide(
+    me: u64,
+    directory: u64,
+    listed: &[u64],
+    (before, now): (&PeerStates, &PeerStates),
+) -> FirstStartDecision {
+    let running = now.values().filter_map(|response| match response {
+        PeerState::Running(directories) => Some(directories),
+        PeerState::Waiting(_) => None,
     });
 
     let mut is_running = false;
     for directories in running {
         if directories.get(&me) == Some(&directory) {
-            return Decision::Begin(directories.clone());
+            return FirstStartDecision::Bootstrap(directories.clone());
         }
         is_running = true;
     }
 
     if is_running {
-        return Decision::Replace;
+        return FirstStartDecision::Replace;
     }
 
-    let have_all_answered = listed.iter().all(|id| *id == me || now.contains_key(id));
-    if listed.iter().min() != Some(&me) || !have_all_answered || before != now {
-        return Decision::Wait;
+    let have_all_responded = listed.iter().all(|id| *id == me || now.contains_key(id));
+    if listed.iter().min() != Some(&me) || !have_all_responded || before != now {
+        return FirstStartDecision::Wait;
     }
 
-    let others = now.iter().filter_map(|(id, answer)| match answer {
-        Answer::Waits(number) => Some((*id, *number)),
-        Answer::Runs(_) => None,
+    let others = now.iter().filter_map(|(id, response)| match response {
+        PeerState::Waiting(number) => Some((*id, *number)),
+        PeerState::Running(_) => None,
     });
-    Decision::Begin(others.chain([(me, directory)]).collect())
+    FirstStartDecision::Bootstrap(others.chain([(me, directory)]).collect())
 }
 
 /// Name of the file with the `DirectoryRecord`. It is in the log's directory, so that it is lost together with the log.
@@ -116,7 +121,7 @@ pub fn save(disk: &dyn Disk, dir: &Path, record: &DirectoryRecord) -> Result<(),
 ///
 /// # Errors
 /// When the disk fails.
-pub fn load_or_make(disk: &dyn Disk, dir: &Path, new: u64) -> Result<DirectoryRecord, DiskError> {
+pub fn load_or_create(disk: &dyn Disk, dir: &Path, new: u64) -> Result<DirectoryRecord, DiskError> {
     if let Some(record) = load(disk, dir)? {
         return Ok(record);
     }
@@ -134,7 +139,7 @@ impl DirectoryRecord {
 
     /// A copy of this record that also lists the directories with which the cluster begins.
     #[must_use]
-    pub fn begun_with(&self, directories: &Directories) -> Self {
+    pub fn with_initial_directories(&self, directories: &Directories) -> Self {
         let initial = |(member_id, number): (&u64, &u64)| InitialDirectory { member_id: *member_id, number: *number };
         Self { number: self.number, initial: directories.iter().map(initial).collect() }
     }
@@ -142,44 +147,69 @@ impl DirectoryRecord {
 
 #[cfg(test)]
 mod tests {
-    use super::Answer::{Runs, Waits};
+    use super::PeerState::{Running, Waiting};
     use super::*;
 
     #[test]
     fn only_a_new_cluster_is_begun_and_only_with_the_directories_it_knows() {
         let listed = [1, 2, 3];
-        let answers = |all: &[(u64, Answer)]| -> Answers { all.iter().cloned().collect() };
+        let responses = |all: &[(u64, PeerState)]| -> PeerStates { all.iter().cloned().collect() };
         let directories = Directories::from([(1, 10), (2, 20), (3, 30)]);
-        let runs = || Runs(directories.clone());
-        let begin = || Decision::Begin(directories.clone());
-        let same = |all: &[(u64, Answer)]| (answers(all), answers(all));
-        let all_wait = [(2, Waits(20)), (3, Waits(30))];
+        let runs = || Running(directories.clone());
+        let begin = || FirstStartDecision::Bootstrap(directories.clone());
+        let same = |all: &[(u64, PeerState)]| (responses(all), responses(all));
+        let all_wait = [(2, Waiting(20)), (3, Waiting(30))];
         let table = [
-            ("nobody answers", (1, 10), same(&[]), Decision::Wait),
-            ("one is missing: it may have what this one has lost", (1, 10), same(&all_wait[..1]), Decision::Wait),
+            ("nobody answers", (1, 10), same(&[]), FirstStartDecision::Wait),
+            (
+                "one is missing: it may have what this one has lost",
+                (1, 10),
+                same(&all_wait[..1]),
+                FirstStartDecision::Wait,
+            ),
             ("all are new", (1, 10), same(&all_wait), begin()),
-            ("all are new, heard once", (1, 10), (answers(&[]), answers(&all_wait)), Decision::Wait),
+            ("all are new, heard once", (1, 10), (responses(&[]), responses(&all_wait)), FirstStartDecision::Wait),
             (
                 "a disk was lost between the rounds",
                 (1, 10),
-                (answers(&[(2, Waits(19)), (3, Waits(30))]), answers(&all_wait)),
-                Decision::Wait,
+                (responses(&[(2, Waiting(19)), (3, Waiting(30))]), responses(&all_wait)),
+                FirstStartDecision::Wait,
             ),
-            ("all are new, and another one decides", (2, 20), same(&[(1, Waits(10)), (3, Waits(30))]), Decision::Wait),
-            ("the decision is there", (2, 20), same(&[(1, runs()), (3, Waits(30))]), begin()),
+            (
+                "all are new, and another one decides",
+                (2, 20),
+                same(&[(1, Waiting(10)), (3, Waiting(30))]),
+                FirstStartDecision::Wait,
+            ),
+            ("the decision is there", (2, 20), same(&[(1, runs()), (3, Waiting(30))]), begin()),
             ("the decision is there, and its maker is away", (2, 20), same(&[(3, runs())]), begin()),
-            ("another directory was there before", (2, 21), same(&[(1, runs()), (3, runs())]), Decision::Replace),
-            ("the first one has lost its disk", (1, 11), same(&[(2, runs()), (3, Waits(30))]), Decision::Replace),
-            ("an earlier release began it", (3, 30), same(&[(1, Runs(Directories::new()))]), Decision::Replace),
+            (
+                "another directory was there before",
+                (2, 21),
+                same(&[(1, runs()), (3, runs())]),
+                FirstStartDecision::Replace,
+            ),
+            (
+                "the first one has lost its disk",
+                (1, 11),
+                same(&[(2, runs()), (3, Waiting(30))]),
+                FirstStartDecision::Replace,
+            ),
+            (
+                "an earlier release began it",
+                (3, 30),
+                same(&[(1, Running(Directories::new()))]),
+                FirstStartDecision::Replace,
+            ),
             (
                 "one that joined later does not know, another one does",
                 (3, 30),
-                same(&[(1, Runs(Directories::new())), (2, runs())]),
+                same(&[(1, Running(Directories::new())), (2, runs())]),
                 begin(),
             ),
         ];
-        for (what, (me, directory), (before, now), right) in table {
-            assert_eq!(decide(me, directory, &listed, (&before, &now)), right, "{what}");
+        for (what, (me, directory), (before, now), expected) in table {
+            assert_eq!(decide(me, directory, &listed, (&before, &now)), expected, "{what}");
         }
     }
 
@@ -188,10 +218,10 @@ mod tests {
         let root = tempfile::tempdir().expect("a directory");
         let disk = crate::disk::RealDisk;
         assert_eq!(load(&disk, root.path()).expect("read"), None);
-        let made = load_or_make(&disk, root.path(), 7).expect("made");
-        assert_eq!((made.number, load_or_make(&disk, root.path(), 8).expect("read")), (7, made.clone()));
+        let created = load_or_create(&disk, root.path(), 7).expect("made");
+        assert_eq!((created.number, load_or_create(&disk, root.path(), 8).expect("read")), (7, created.clone()));
         let directories = Directories::from([(1, 7), (2, 9)]);
-        save(&disk, root.path(), &made.begun_with(&directories)).expect("written");
+        save(&disk, root.path(), &created.with_initial_directories(&directories)).expect("written");
         let found = load(&disk, root.path()).expect("read").expect("it is there");
         assert_eq!((found.number, found.directories()), (7, directories));
     }

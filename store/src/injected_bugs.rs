@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[must_use]
 pub fn disk() -> Arc<dyn Disk> {
     match std::env::var("MINIPOD_STORE_DISK").as_deref() {
-        Ok("volatile") => Arc::new(Volatile::default()),
+        Ok("volatile") => Arc::new(VolatileDisk::default()),
         _ => Arc::new(RealDisk),
     }
 }
@@ -35,7 +35,7 @@ type Pending = Arc<Mutex<Vec<(u64, Vec<u8>)>>>;
 /// A disk that passes written bytes to the kernel only at a sync. It creates, renames and removes files at once, so it
 /// cannot lose changes to directories. `tests/simulation.rs` tests the loss of such changes.
 #[derive(Debug, Default)]
-struct Volatile(Mutex<BTreeMap<PathBuf, Pending>>);
+struct VolatileDisk(Mutex<BTreeMap<PathBuf, Pending>>);
 
 #[derive(Debug)]
 struct VolatileFile {
@@ -47,7 +47,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Disk for Volatile {
+impl Disk for VolatileDisk {
     fn create_dir(&self, dir: &Path) -> Result<()> {
         RealDisk.create_dir(dir)
     }

@@ -1,5 +1,5 @@
 //! Leases. A lease has a time to live, and the store removes the keys of a lease that no client renews in time.
-//! [`Leases`] is part of the replicated state and has no clock. [`Clock`] decides when leases expire, and every member
+//! [`Leases`] is part of the replicated state and has no clock. [`LeaseTimers`] decides when leases expire, and every member
 //! has its own.
 //!
 //! Grants, renewals and revocations are entries of the log, so every member knows them. A member starts its own
@@ -102,7 +102,7 @@ impl Leases {
         Some(lease.ttl)
     }
 
-    /// Applies the pairs of [`Due::checkpoint_numbers`]. It records the remaining seconds of each lease, so that the
+    /// Applies the pairs of [`DueLeases::checkpoint_numbers`]. It records the remaining seconds of each lease, so that the
     /// lease does not get its full time again after a restart or a change of the leader.
     pub fn checkpoint(&mut self, pairs: impl IntoIterator<Item = [i64; 2]>) {
         // Entries of versions before 0.1.2 name no epoch.
@@ -137,7 +137,7 @@ impl Leases {
 
 /// The countdowns of one member. The caller passes the time.
 #[derive(Debug, Default)]
-pub struct Clock {
+pub struct LeaseTimers {
     countdowns: HashMap<i64, Countdown>,
     /// The raft term in which this member leads; `None` if it does not lead. A new term restarts all countdowns.
     term: Option<u64>,
@@ -151,7 +151,7 @@ struct Countdown {
 
 /// The proposals that the leader should make.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Due {
+pub struct DueLeases {
     /// The ids of expired leases, each with the epoch that has expired.
     pub expired: Vec<(i64, u64)>,
     /// The ids of leases that need a checkpoint, each with its remaining time in seconds.
@@ -160,7 +160,7 @@ pub struct Due {
     last_epoch: u64,
 }
 
-impl Due {
+impl DueLeases {
     /// The numbers of the log entry for the checkpoints; none if no checkpoint is due. The first pair has the last
     /// epoch at the time of the decision, under an id that no lease has. So older members skip that pair.
     #[must_use]
@@ -181,7 +181,7 @@ const CHECKPOINT_EVERY: Duration = Duration::from_secs(300);
 /// revision removes.
 const MAX_LEASES_PER_PROPOSAL: usize = 1_000;
 
-impl Clock {
+impl LeaseTimers {
     /// Starts the countdowns of new and renewed leases, and removes those of leases that no longer exist.
     pub fn observe(&mut self, leases: &Leases, now: Instant) {
         if self.countdowns.len() > leases.leases.len() {
@@ -194,7 +194,7 @@ impl Clock {
 
     /// Starts the countdown of one lease if it is new or was renewed.
     pub fn observe_one(&mut self, id: i64, lease: &Lease, now: Instant) {
-        let fresh = Countdown { epoch: lease.epoch, end: end_of(lease, now) };
+        let fresh = Countdown { epoch: lease.epoch, end: expiry_of(lease, now) };
         let countdown = self.countdowns.entry(id).or_insert(fresh);
         if countdown.epoch != lease.epoch {
             *countdown = fresh;
@@ -203,14 +203,14 @@ impl Clock {
 
     /// Updates the countdowns and returns the proposals that are due. The caller must be the leader in `term`. A new
     /// leader restarts all countdowns, because clients could not renew their leases during the election.
-    pub fn due(&mut self, leases: &Leases, term: u64, now: Instant) -> Due {
+    pub fn due(&mut self, leases: &Leases, term: u64, now: Instant) -> DueLeases {
         if self.term != Some(term) {
             self.term = Some(term);
             self.countdowns.clear();
         }
 
         self.observe(leases, now);
-        let mut due = Due::default();
+        let mut due = DueLeases::default();
         for (id, lease) in leases.iter() {
             let Some(countdown) = self.countdowns.get(&id) else { continue };
             if countdown.end <= now {
@@ -245,7 +245,7 @@ impl Clock {
     }
 }
 
-fn end_of(lease: &Lease, now: Instant) -> Instant {
+fn expiry_of(lease: &Lease, now: Instant) -> Instant {
     let seconds = if lease.remaining > 0 { lease.remaining } else { lease.ttl };
     // 9,000,000,000 seconds (285 years) fit into every clock that counts nanoseconds in 64 bits.
     let left = Duration::from_secs(seconds.clamp(0, MAX_TTL_S).unsigned_abs());
@@ -263,11 +263,11 @@ mod tests {
     #[test]
     fn a_lease_runs_out_when_its_time_is_over_and_not_before() {
         let mut leases = Leases::default();
-        let mut clock = Clock::default();
+        let mut clock = LeaseTimers::default();
         let start = Instant::now();
         leases.insert(7, lease(10));
         leases.insert(8, lease(20));
-        assert_eq!(clock.due(&leases, 1, start), Due::default());
+        assert_eq!(clock.due(&leases, 1, start), DueLeases::default());
         assert_eq!(clock.due(&leases, 1, start + Duration::from_millis(9_999)).expired, []);
         assert_eq!(clock.due(&leases, 1, start + Duration::from_secs(10)).expired, [(7, 1)]);
 
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn a_new_leader_gives_every_lease_its_time_again() {
         let mut leases = Leases::default();
-        let mut clock = Clock::default();
+        let mut clock = LeaseTimers::default();
         let start = Instant::now();
         leases.insert(7, lease(10));
         clock.observe(&leases, start);
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn long_leases_are_checkpointed_and_restarts_go_on_from_there() {
         let mut leases = Leases::default();
-        let mut clock = Clock::default();
+        let mut clock = LeaseTimers::default();
         let start = Instant::now();
         leases.insert(7, lease(1_000));
         clock.due(&leases, 1, start);
@@ -300,7 +300,7 @@ mod tests {
         let due = clock.due(&leases, 1, start + Duration::from_secs(400));
         assert_eq!(due.checkpoints, [(7, 601)]);
         leases.checkpoint(due.checkpoint_numbers());
-        let mut restarted = Clock::default();
+        let mut restarted = LeaseTimers::default();
         restarted.observe(&leases, start);
         assert_eq!(restarted.remaining_s(7, leases.get(7).unwrap(), start), Some(601));
     }
@@ -309,7 +309,7 @@ mod tests {
     /// granted again.
     fn overtaken_checkpoints() -> (Leases, Vec<[i64; 2]>) {
         let mut leases = Leases::default();
-        let mut clock = Clock::default();
+        let mut clock = LeaseTimers::default();
         let start = Instant::now();
         for id in [7, 8, 9] {
             leases.insert(id, lease(1_000));
@@ -327,7 +327,7 @@ mod tests {
     fn a_checkpoint_shortens_no_renewed_lease_even_if_the_leader_dies_then() {
         let (mut leases, numbers) = overtaken_checkpoints();
         leases.checkpoint(numbers);
-        let mut next_leader = Clock::default();
+        let mut next_leader = LeaseTimers::default();
         let start = Instant::now();
         next_leader.due(&leases, 2, start);
         let left: Vec<_> = leases.iter().map(|(id, lease)| next_leader.remaining_s(id, lease, start)).collect();

@@ -1,7 +1,7 @@
 //! The interface between consensus and the state. A replica drives a [`Machine`], and the etcd API uses a
 //! [`Replicator`].
 
-use crate::refused::Refused;
+use crate::etcd_error::EtcdError;
 use bytes::Bytes;
 use std::future::Future;
 
@@ -17,8 +17,8 @@ pub trait Machine: Send + 'static {
     ///
     /// An empty command changes only `applied`. The replica passes one for each entry that has nothing for the state:
     /// the first entry of a new leader, a membership change, or a duplicate proposal. If this version cannot read a
-    /// command, the result is [`Refused::Corrupt`], the same on every member.
-    fn apply(&mut self, index: u64, command: &[u8]) -> Outcome;
+    /// command, the result is [`Rejected::Corrupt`], the same on every member.
+    fn apply(&mut self, index: u64, command: &[u8]) -> CommandOutcome;
 
     /// Called once after each series of `apply` calls, before their outcomes are handed out, so that watchers wake only
     /// once for a batch.
@@ -37,11 +37,11 @@ pub trait Machine: Send + 'static {
 
 /// The result of a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outcome {
+pub struct CommandOutcome {
     /// The store's revision after the command.
     pub revision: i64,
     /// The encoded response without its header, for a caller that waits on this member.
-    pub result: Result<Bytes, Refused>,
+    pub result: Result<Bytes, EtcdError>,
 }
 
 /// Why a snapshot cannot replace the state.
@@ -69,7 +69,7 @@ pub enum RestoreError {
 pub trait Replicator: Clone + Send + Sync + 'static {
     /// Proposes `command`. Returns its outcome when it is committed and applied on this member. A follower forwards the
     /// command to the leader.
-    fn propose(&self, command: Bytes) -> impl Future<Output = Result<Outcome, ProposeError>> + Send;
+    fn propose(&self, command: Bytes) -> impl Future<Output = Result<CommandOutcome, ProposeError>> + Send;
 
     /// Returns when this member has applied everything that was committed before the call. The result is the applied
     /// index.
@@ -78,7 +78,7 @@ pub trait Replicator: Clone + Send + Sync + 'static {
     /// Replaces this member's log and snapshot files, so that deleted and compacted values also leave the disk. Each
     /// new snapshot needs a new log entry. To get these entries, the replica proposes `_no_op`, a command that must
     /// have no effect.
-    fn renew_files(&self, _no_op: Bytes) -> impl Future<Output = Result<(), ProposeError>> + Send {
+    fn rewrite_files(&self, _no_op: Bytes) -> impl Future<Output = Result<(), ProposeError>> + Send {
         std::future::ready(Ok(()))
     }
 
@@ -188,15 +188,15 @@ pub enum ProposeError {
     Stopped,
 }
 
-impl From<ProposeError> for Refused {
-    fn from(error: ProposeError) -> Refused {
+impl From<ProposeError> for EtcdError {
+    fn from(error: ProposeError) -> EtcdError {
         match error {
-            ProposeError::NoLeader => Refused::NoLeader,
-            ProposeError::LeaderChanged => Refused::LeaderChanged,
-            ProposeError::Busy => Refused::TooManyRequests,
-            ProposeError::TooLarge => Refused::RequestTooLarge,
-            ProposeError::Timeout => Refused::Timeout,
-            ProposeError::Stopped => Refused::Stopped,
+            ProposeError::NoLeader => EtcdError::NoLeader,
+            ProposeError::LeaderChanged => EtcdError::LeaderChanged,
+            ProposeError::Busy => EtcdError::TooManyRequests,
+            ProposeError::TooLarge => EtcdError::RequestTooLarge,
+            ProposeError::Timeout => EtcdError::Timeout,
+            ProposeError::Stopped => EtcdError::Stopped,
         }
     }
 }
@@ -206,7 +206,7 @@ impl From<ProposeError> for Refused {
 pub enum MemberError {
     /// The request is not allowed with the current membership. The reason comes from etcd's error table.
     #[error(transparent)]
-    Refused(#[from] Refused),
+    Rejected(#[from] EtcdError),
     /// The request could not be proposed, or there was no answer.
     #[error("change the membership")]
     Propose(#[from] ProposeError),

@@ -2,17 +2,17 @@
 //! the work happens.
 
 use crate::machine::Replicator;
+use crate::quota_alarm::NO_SPACE;
 use crate::replica::run::Replica;
 use crate::service::Store;
-use crate::space::NO_SPACE;
-use crate::state::Shared;
+use crate::state::SharedState;
 use crate::watch::Watches;
 use minipod_component_base::metrics::{Counter, Gauge, Histogram, Registry};
 use std::sync::Arc;
 
 /// Metrics that are updated while the store works.
 #[derive(Debug, Clone, Default)]
-pub struct Timed {
+pub struct StoreMetrics {
     /// How long the log's syncs took.
     pub wal_sync: Arc<Histogram>,
     /// How long snapshots took, from their start until they were durable.
@@ -21,7 +21,7 @@ pub struct Timed {
     pub snapshot_failures: Arc<Counter>,
 }
 
-impl Timed {
+impl StoreMetrics {
     /// Creates the metrics in `registry`.
     #[must_use]
     pub fn of(registry: &Registry) -> Self {
@@ -116,7 +116,7 @@ const GAUGES: &[GaugeRow] = &[
     ("minipod_store_alarms_corrupt", "Members whose state is wrong.", |values| count(values.corrupt)),
 ];
 
-fn read_values(replica: &Replica, shared: &Shared, watches: &Watches, quota_bytes: u64) -> Values {
+fn read_values(replica: &Replica, shared: &SharedState, watches: &Watches, quota_bytes: u64) -> Values {
     // `watchers` locks the watches, so it must come before `shared.read()` locks the state. The thread of the watches
     // takes the two locks in this order, and the other order could deadlock.
     let (watchers, slow_watchers) = watches.watchers();
@@ -143,7 +143,7 @@ fn read_values(replica: &Replica, shared: &Shared, watches: &Watches, quota_byte
 }
 
 /// Adds the store's gauges to a registry. They are read whenever the registry is rendered.
-pub(crate) fn show(store: &Store, registry: &Registry, quota_bytes: u64) {
+pub(crate) fn register_gauges(store: &Store, registry: &Registry, quota_bytes: u64) {
     let gauges: Vec<(Arc<Gauge>, Read)> =
         GAUGES.iter().map(|(name, help, read)| (registry.gauge(name, &[], help), *read)).collect();
     let replica = store.replica().clone();

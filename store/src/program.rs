@@ -6,9 +6,9 @@ use crate::admin::certs;
 use crate::compactor::Retention;
 use crate::etcdapi::EtcdApiConfig;
 use crate::members::{Members, parse_members, parse_url};
-use crate::metrics::Timed;
+use crate::metrics::StoreMetrics;
 use crate::peer::tls::{PeerTls, TlsFiles, check_urls};
-use crate::replica::run::{Ended, Pace, with_causes};
+use crate::replica::run::{RaftTiming, ReplicaExit, with_causes};
 use crate::service::{Cluster, Config, Store};
 use crate::watch::WatchConfig;
 use clap::{Args, Parser, Subcommand};
@@ -218,7 +218,7 @@ impl MemberArgs {
 
         match &self.initial_cluster {
             Some(members) => Ok(Cluster::New { members: members.clone(), token: self.initial_cluster_token.clone() }),
-            None => Ok(Cluster::Alone { peer_urls: own_urls }),
+            None => Ok(Cluster::SingleMember { peer_urls: own_urls }),
         }
     }
 }
@@ -230,7 +230,7 @@ impl Serve {
         let cert = self.cert_file.clone();
         let key = self.key_file.clone();
         let trusted_ca = self.trusted_ca_file.clone();
-        let files = TlsFiles::from_three(flags, cert, key, trusted_ca).map_err(|error| with_causes(&error))?;
+        let files = TlsFiles::from_named_flags(flags, cert, key, trusted_ca).map_err(|error| with_causes(&error))?;
         files.as_ref().map(PeerTls::load).transpose().map_err(|error| with_causes(&error))
     }
 
@@ -245,7 +245,7 @@ impl Serve {
         let scheme = if peer_tls.is_some() { "https" } else { "http" };
         let cluster = self.member.cluster(&self.join, self.listen_peer, scheme)?;
         let peer_urls: Vec<&String> = match &cluster {
-            Cluster::Alone { peer_urls } => peer_urls.iter().collect(),
+            Cluster::SingleMember { peer_urls } => peer_urls.iter().collect(),
             Cluster::New { members, .. } => members.values().flatten().collect(),
             Cluster::Join { at, own_urls } => at.iter().chain(own_urls).collect(),
         };
@@ -276,14 +276,14 @@ impl Serve {
             cluster,
             peer_tls,
             client_urls,
-            pace: Pace {
+            timing: RaftTiming {
                 tick: Duration::from_millis(self.heartbeat_interval),
                 election_ticks: usize::try_from(election_ticks).unwrap_or(usize::MAX),
             },
             snapshot_entries: self.snapshot_count,
             retention: parse_retention(&self.auto_compaction_mode, &self.auto_compaction_retention)?,
-            timed: Timed::default(),
-            face: EtcdApiConfig {
+            metrics: StoreMetrics::default(),
+            etcd_api: EtcdApiConfig {
                 max_request_bytes: self.max_request_bytes,
                 max_txn_ops: self.max_txn_ops,
                 quota_bytes: self.quota_bytes,
@@ -304,12 +304,12 @@ pub fn command() -> clap::Command {
 
 /// Runs the program with this command line.
 #[must_use]
-pub fn main(words: Vec<OsString>) -> ExitCode {
-    let cli = Cli::parse_from(words);
+pub fn main(argv: Vec<OsString>) -> ExitCode {
+    let cli = Cli::parse_from(argv);
     let result = match cli.command {
         None => serve(&cli.serve),
         Some(Command::Verify { snapshot: Some(file), .. }) => {
-            admin::verify_saved(&file).map(|report| println!("{report}")).map_err(|error| with_causes(&error))
+            admin::verify_snapshot(&file).map(|report| println!("{report}")).map_err(|error| with_causes(&error))
         }
         Some(Command::Verify { data_dir, snapshot: None }) => {
             admin::verify(&data_dir).map(|report| println!("{report}")).map_err(|error| with_causes(&error))
@@ -318,7 +318,7 @@ pub fn main(words: Vec<OsString>) -> ExitCode {
             admin::dump(&data_dir, &mut |line| println!("{line}")).map_err(|error| with_causes(&error))
         }
         Some(Command::Certs { dir, members, days }) => {
-            certs::make(&dir, &members, days).map_err(|error| with_causes(&error))
+            certs::generate(&dir, &members, days).map_err(|error| with_causes(&error))
         }
         Some(Command::Restore { snapshot, data_dir, bump_revision, member }) => {
             member.cluster(&[], None, "http").and_then(|cluster| {
@@ -348,7 +348,7 @@ async fn serve(args: &Serve) -> Result<(), String> {
     minipod_component_base::telemetry::init().map_err(|error| with_causes(&error))?;
     minipod_component_base::open_file_limit::raise_open_files();
     let metrics = Arc::new(Registry::default());
-    let config = Config { timed: Timed::of(&metrics), ..args.config()? };
+    let config = Config { metrics: StoreMetrics::of(&metrics), ..args.config()? };
     let client_tls = args.client_tls()?;
     let shutdown = Shutdown::on_signals().map_err(|error| format!("signal handlers: {error}"))?;
 
@@ -360,13 +360,13 @@ async fn serve(args: &Serve) -> Result<(), String> {
         None => None,
     };
 
-    let begun = std::time::Instant::now();
+    let started_at = std::time::Instant::now();
     let mut store = Store::open(config).await.map_err(|error| with_causes(&error))?;
     if let Some(peers) = peers {
         store.serve_peers(peers);
     }
 
-    store.show_in(&metrics);
+    store.register_gauges(&metrics);
     let replica = store.replica().clone();
     if let Some(address) = args.listen_metrics {
         let replica = replica.clone();
@@ -385,7 +385,7 @@ async fn serve(args: &Serve) -> Result<(), String> {
         cluster = format!("{:x}", identity.cluster_id),
         member = format!("{:x}", identity.member_id),
         clients = %args.listen_client,
-        took_ms = begun.elapsed().as_millis(),
+        took_ms = started_at.elapsed().as_millis(),
         "serving"
     );
 
@@ -396,12 +396,12 @@ async fn serve(args: &Serve) -> Result<(), String> {
     };
 
     match ended {
-        Ended::Stopped => Ok(()),
-        Ended::Removed => {
+        ReplicaExit::Stopped => Ok(()),
+        ReplicaExit::Removed => {
             tracing::warn!("this member was removed from the cluster; its data directory is of no more use");
             Ok(())
         }
-        Ended::Failed(text) => Err(text.to_string()),
+        ReplicaExit::Failed(text) => Err(text.to_string()),
     }
 }
 
@@ -416,7 +416,7 @@ mod tests {
     #[test]
     fn retentions_are_read_as_etcd_does() {
         let hour = Duration::from_secs(3_600);
-        for (mode, text, right) in [
+        for (mode, text, expected) in [
             ("periodic", "0", Some(Retention::All)),
             ("periodic", "1", Some(Retention::Time(hour))),
             ("periodic", "60m", Some(Retention::Time(hour))),
@@ -427,7 +427,7 @@ mod tests {
             ("revision", "1000", Some(Retention::Revisions(1_000))),
             ("revision", "10m", None),
         ] {
-            assert_eq!(parse_retention(mode, text).ok(), right, "{mode} {text}");
+            assert_eq!(parse_retention(mode, text).ok(), expected, "{mode} {text}");
         }
     }
 

@@ -90,7 +90,7 @@ pub struct SessionRecord {
     pub epoch: u64,
     /// All proposals before this number are settled.
     #[prost(uint64, tag = "3")]
-    pub floor: u64,
+    pub low_watermark: u64,
     /// The numbers of the applied proposals from `floor` on.
     #[prost(uint64, repeated, tag = "4")]
     pub applied: Vec<u64>,
@@ -183,7 +183,7 @@ pub struct ProposalId {
     /// The number of the proposal since that start, from 1.
     pub number: u64,
     /// All proposals before this number are settled: answered or given up.
-    pub floor: u64,
+    pub low_watermark: u64,
 }
 
 /// The type of an entry's data.
@@ -207,7 +207,7 @@ impl ProposalId {
             Payload::Command => 1,
             Payload::Change => 2,
         });
-        for number in [self.member_id, self.epoch, self.number, self.floor] {
+        for number in [self.member_id, self.epoch, self.number, self.low_watermark] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
         bytes
@@ -223,7 +223,7 @@ impl ProposalId {
             _ => return None,
         };
         let number = |index: usize| Some(u64::from_le_bytes(numbers.get(index * 8..index * 8 + 8)?.try_into().ok()?));
-        let id = Self { member_id: number(0)?, epoch: number(1)?, number: number(2)?, floor: number(3)? };
+        let id = Self { member_id: number(0)?, epoch: number(1)?, number: number(2)?, low_watermark: number(3)? };
         (context.len() == CONTEXT_BYTES).then_some((payload, id))
     }
 }
@@ -238,7 +238,7 @@ pub struct Sessions {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Session {
     epoch: u64,
-    floor: u64,
+    low_watermark: u64,
     /// Applied proposals from `floor` on. There are few, because `floor` rises to the member's oldest unsettled
     /// proposal.
     applied: BTreeSet<u64>,
@@ -255,12 +255,12 @@ impl Sessions {
         if id.epoch > session.epoch {
             *session = Session { epoch: id.epoch, ..Session::default() };
         }
-        if id.number < session.floor || !session.applied.insert(id.number) {
+        if id.number < session.low_watermark || !session.applied.insert(id.number) {
             return false;
         }
-        if id.floor > session.floor {
-            session.floor = id.floor;
-            session.applied = session.applied.split_off(&id.floor);
+        if id.low_watermark > session.low_watermark {
+            session.low_watermark = id.low_watermark;
+            session.applied = session.applied.split_off(&id.low_watermark);
         }
 
         true
@@ -271,7 +271,7 @@ impl Sessions {
     #[must_use]
     pub fn was_admitted(&self, member_id: u64, epoch: u64, number: u64) -> bool {
         self.by_member.get(&member_id).is_some_and(|session| {
-            session.epoch == epoch && (number < session.floor || session.applied.contains(&number))
+            session.epoch == epoch && (number < session.low_watermark || session.applied.contains(&number))
         })
     }
 
@@ -286,7 +286,7 @@ impl Sessions {
         let record = |(member_id, session): (&u64, &Session)| SessionRecord {
             member_id: *member_id,
             epoch: session.epoch,
-            floor: session.floor,
+            low_watermark: session.low_watermark,
             applied: session.applied.iter().copied().collect(),
         };
         self.by_member.iter().map(record).collect()
@@ -297,7 +297,7 @@ impl Sessions {
     pub fn from_records(records: &[SessionRecord]) -> Self {
         let session = |record: &SessionRecord| {
             let applied = record.applied.iter().copied().collect();
-            (record.member_id, Session { epoch: record.epoch, floor: record.floor, applied })
+            (record.member_id, Session { epoch: record.epoch, low_watermark: record.low_watermark, applied })
         };
         Self { by_member: records.iter().map(session).collect() }
     }
@@ -315,8 +315,8 @@ impl ChangeRecord {
 mod tests {
     use super::*;
 
-    fn id(epoch: u64, number: u64, floor: u64) -> ProposalId {
-        ProposalId { member_id: 1, epoch, number, floor }
+    fn id(epoch: u64, number: u64, low_watermark: u64) -> ProposalId {
+        ProposalId { member_id: 1, epoch, number, low_watermark }
     }
 
     #[test]
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn contexts_come_back_and_foreign_ones_are_none() {
+    fn contexts_round_trip_and_unknown_ones_are_none() {
         let id = id(3, 4, 2);
         for payload in [Payload::Command, Payload::Change] {
             let bytes = id.encode(payload);

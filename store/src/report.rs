@@ -1,13 +1,13 @@
 //! Members and their status as messages of minipod's API. The API server sends these messages to `minictl store`, and
 //! minictl creates the same messages itself when it asks members directly.
 
-use crate::remote::{Known, MemberStatus};
+use crate::remote::{MemberInfo, MemberStatus};
 use minipod_proto::v1::{StoreAlarm, StoreMember, StoreMemberStatus};
 
-impl From<Known> for StoreMember {
+impl From<MemberInfo> for StoreMember {
     /// The member without its status. The API's message has no field for the client addresses.
-    fn from(member: Known) -> Self {
-        let Known { id, name, is_learner, peer_urls, client_urls: _ } = member;
+    fn from(member: MemberInfo) -> Self {
+        let MemberInfo { id, name, is_learner, peer_urls, client_urls: _ } = member;
         Self { id, name, is_learner, peer_urls, status: None, problem: String::new() }
     }
 }

@@ -6,23 +6,23 @@
 //!                        peer server ┘                    └▶ Links ─▶ other members
 //! ```
 
-use crate::bootstrap::{self, Bootstrap, Found};
-use crate::compactor::{Retention, keep_compacting};
+use crate::bootstrap::{self, Bootstrap, IdentityLookup};
+use crate::compactor::{Retention, run_compaction_loop};
 use crate::direct::Transactor;
 use crate::disk::{Disk, DiskError, RealDisk};
+use crate::etcd_error::EtcdError;
 use crate::etcdapi::{EtcdApi, EtcdApiConfig};
 use crate::first_start;
 use crate::machine::{MemberChange, MemberError, Replicator};
-use crate::metrics::{self, Timed};
+use crate::metrics::{self, StoreMetrics};
 use crate::peer::Links;
 use crate::peer::server::{MemberState, PeerService};
 use crate::peer::tls::PeerTls;
+use crate::quota_alarm::run_alarm_clearing_loop;
 use crate::records::DirectoryRecord;
-use crate::refused::Refused;
-use crate::replica::run::{Ended, Pace, Replica, Starter, Transport, with_causes};
+use crate::replica::run::{RaftTiming, Replica, ReplicaExit, ReplicaStarter, Transport, with_causes};
 use crate::replica::{Core, ReplicaError, Settings, snapshot_dir, wal_dir};
-use crate::space::keep_space;
-use crate::state::{Shared, StateMachine};
+use crate::state::{SharedState, StateMachine};
 use crate::wal::{self, Identity, WalError};
 use crate::watch::Watches;
 use futures_util::future::BoxFuture;
@@ -53,7 +53,7 @@ use tower::util::BoxCloneSyncService;
 #[derive(Debug, Clone)]
 pub enum Cluster {
     /// A cluster with only this member. Its peer addresses matter only when other members join.
-    Alone {
+    SingleMember {
         /// The addresses at which others can reach this member.
         peer_urls: Vec<String>,
     },
@@ -87,32 +87,32 @@ pub struct Config {
     /// The addresses for clients.
     pub client_urls: Vec<String>,
     /// Heartbeats and elections.
-    pub pace: Pace,
+    pub timing: RaftTiming,
     /// A snapshot is due after this many entries.
     pub snapshot_entries: u64,
     /// How much history is kept.
     pub retention: Retention,
     /// The limits of the etcd API.
-    pub face: EtcdApiConfig,
+    pub etcd_api: EtcdApiConfig,
     /// Measures syncs and snapshots.
-    pub timed: Timed,
+    pub metrics: StoreMetrics,
 }
 
 impl Config {
     /// A cluster of one, as an API server embeds it.
     #[must_use]
-    pub fn alone(data_dir: PathBuf) -> Self {
+    pub fn single_member(data_dir: PathBuf) -> Self {
         Self {
             data_dir,
             name: "default".to_owned(),
-            cluster: Cluster::Alone { peer_urls: Vec::new() },
+            cluster: Cluster::SingleMember { peer_urls: Vec::new() },
             peer_tls: None,
             client_urls: Vec::new(),
-            pace: Pace::default(),
+            timing: RaftTiming::default(),
             snapshot_entries: 100_000,
             retention: Retention::All,
-            face: EtcdApiConfig::default(),
-            timed: Timed::default(),
+            etcd_api: EtcdApiConfig::default(),
+            metrics: StoreMetrics::default(),
         }
     }
 }
@@ -151,7 +151,7 @@ pub enum StoreError {
          not vote again. Members of this release take it in again by themselves, and an earlier one runs there: remove the member (etcdctl member remove \
          {member_id:x}) and start it again"
     )]
-    SecondLife {
+    MemberDataLost {
         /// The member.
         member_id: u64,
         /// The address of the member that has reported this.
@@ -204,7 +204,7 @@ impl From<DiskError> for StoreError {
 #[derive(Debug)]
 pub struct Store {
     replica: Replica,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     api: Arc<EtcdApi<Replica>>,
     peer_tls: Option<PeerTls>,
     /// This member's phase (waiting or running). The peer server needs it to answer the other members.
@@ -233,7 +233,7 @@ pub(crate) fn lock(dir: &Path) -> Result<File, StoreError> {
 
 /// Lets only the owner read the log and the snapshots of a data directory, because they contain the cluster's Secrets
 /// as plain text.
-pub(crate) fn keep_private(dir: &Path) -> Result<(), StoreError> {
+pub(crate) fn restrict_permissions(dir: &Path) -> Result<(), StoreError> {
     for inner in [wal_dir(dir), snapshot_dir(dir)] {
         RealDisk.create_dir(&inner)?;
         // An older release may have created the directories readable for other users.
@@ -264,21 +264,21 @@ impl Store {
         #[cfg(feature = "injected-bugs")]
         let disk = crate::injected_bugs::disk();
         let lock = lock(&config.data_dir)?;
-        keep_private(&config.data_dir)?;
+        restrict_permissions(&config.data_dir)?;
 
-        let found = bootstrap::find(&config, &*disk).await?;
+        let found = bootstrap::resolve_identity(&config, &*disk).await?;
         let machine = StateMachine::new();
         let shared = machine.shared();
-        let (replica, starter) = Replica::new(config.pace);
+        let (replica, starter) = Replica::new(config.timing);
         let mut tasks = JoinSet::new();
         let member_state = match found {
-            Found::Bootstrap(bootstrap) => {
+            IdentityLookup::Resolved(bootstrap) => {
                 let running_state = start(&config, bootstrap, disk, machine, &starter).await?;
                 tasks.spawn(announce(replica.clone(), config.clone()));
                 watch::channel(running_state).1
             }
-            Found::Empty(bootstrap, record) => {
-                let waiting_state = MemberState::Waits { listed: bootstrap.identity, directory: record.number };
+            IdentityLookup::EmptyDirectory(bootstrap, record) => {
+                let waiting_state = MemberState::Waiting { listed: bootstrap.identity, directory: record.number };
                 let (sender, member_state) = watch::channel(waiting_state);
                 let replica = replica.clone();
                 let config = config.clone();
@@ -291,12 +291,12 @@ impl Store {
             }
         };
 
-        let api = EtcdApi::new(replica.clone(), Arc::clone(&shared), config.face).map_err(StoreError::Thread)?;
+        let api = EtcdApi::new(replica.clone(), Arc::clone(&shared), config.etcd_api).map_err(StoreError::Thread)?;
         let (trigger, shutdown) = Shutdown::manual();
-        tasks.spawn(Arc::clone(&api).keep_leases());
-        tasks.spawn(keep_space(replica.clone(), Arc::clone(&shared), config.face.quota_bytes));
+        tasks.spawn(Arc::clone(&api).run_lease_loop());
+        tasks.spawn(run_alarm_clearing_loop(replica.clone(), Arc::clone(&shared), config.etcd_api.quota_bytes));
         if config.retention != Retention::All {
-            tasks.spawn(keep_compacting(replica.clone(), Arc::clone(&shared), config.retention));
+            tasks.spawn(run_compaction_loop(replica.clone(), Arc::clone(&shared), config.retention));
         }
 
         Ok(Self {
@@ -305,7 +305,7 @@ impl Store {
             api,
             peer_tls: config.peer_tls,
             member_state,
-            quota_bytes: config.face.quota_bytes,
+            quota_bytes: config.etcd_api.quota_bytes,
             trigger,
             shutdown,
             tasks,
@@ -345,7 +345,7 @@ impl Store {
 
     /// The state.
     #[must_use]
-    pub const fn shared(&self) -> &Arc<Shared> {
+    pub const fn shared(&self) -> &Arc<SharedState> {
         &self.shared
     }
 
@@ -361,9 +361,9 @@ impl Store {
         Arc::clone(self.api.watches())
     }
 
-    /// Adds this store's gauges to a registry. [`Config::timed`] has the other metrics.
-    pub fn show_in(&self, registry: &Registry) {
-        metrics::show(self, registry, self.quota_bytes);
+    /// Adds this store's gauges to a registry. [`Config::metrics`] has the other metrics.
+    pub fn register_gauges(&self, registry: &Registry) {
+        metrics::register_gauges(self, registry, self.quota_bytes);
     }
 
     /// Starts a task that serves clients on a listener until the store ends. With `tls`, clients must present a
@@ -390,12 +390,12 @@ impl Store {
 
     /// Starts a task that serves the other members on a listener until the store ends.
     pub fn serve_peers(&mut self, listener: TcpListener) {
-        self.serve_peers_beside(listener, Routes::default());
+        self.serve_peers_with(listener, Routes::default());
     }
 
     /// Like [`Store::serve_peers`], with the additional services `others`. Their callers need the same certificates as
     /// members.
-    pub fn serve_peers_beside(&mut self, listener: TcpListener, others: Routes) {
+    pub fn serve_peers_with(&mut self, listener: TcpListener, others: Routes) {
         self.tasks.spawn(self.peer_server().serve(listener, others));
     }
 
@@ -408,17 +408,17 @@ impl Store {
     }
 
     /// Returns when the replica has ended, on request or by itself.
-    pub async fn ended(&self) -> Ended {
+    pub async fn ended(&self) -> ReplicaExit {
         self.replica.ended().await
     }
 
     /// Ends the store. A leader transfers its leadership, calls in progress get their answers, and then the servers
     /// close.
-    pub async fn shutdown(mut self) -> Ended {
+    pub async fn shutdown(mut self) -> ReplicaExit {
         self.replica.stop();
         let ended = self.replica.ended().await;
         // Watches are long calls that do not end by themselves.
-        self.api.end_streams();
+        self.api.close_streams();
         self.trigger.end();
         tokio::time::sleep(Duration::from_millis(100)).await;
         self.tasks.shutdown().await;
@@ -472,10 +472,10 @@ async fn start(
     bootstrap: Bootstrap,
     disk: Arc<dyn Disk>,
     machine: StateMachine,
-    starter: &Starter,
+    starter: &ReplicaStarter,
 ) -> Result<MemberState, StoreError> {
     let mut settings = Settings::new(bootstrap.identity);
-    settings.election_ticks = config.pace.election_ticks;
+    settings.election_ticks = config.timing.election_ticks;
     settings.snapshot_entries = config.snapshot_entries;
     #[cfg(feature = "injected-bugs")]
     {
@@ -484,10 +484,10 @@ async fn start(
     settings.wal = wal::Options {
         nonce_seed: random(),
         prepare_ahead: true,
-        sync_seconds: Some(Arc::clone(&config.timed.wal_sync)),
+        sync_seconds: Some(Arc::clone(&config.metrics.wal_sync)),
         ..wal::Options::default()
     };
-    settings.timed = config.timed.clone();
+    settings.metrics = config.metrics.clone();
 
     let dir = config.data_dir.clone();
     let boot = bootstrap.boot.clone();
@@ -503,7 +503,7 @@ async fn start(
     let runtime = tokio::runtime::Handle::current();
     let tls = config.peer_tls.clone();
     let member_state =
-        MemberState::Runs { snapshots: snapshots.clone(), listed_cluster_id: bootstrap.listed_cluster_id, initial };
+        MemberState::Running { snapshots: snapshots.clone(), listed_cluster_id: bootstrap.listed_cluster_id, initial };
     let links = |replica: &Replica| -> Arc<dyn Transport> {
         Links::new(bootstrap.identity, tls, Arc::clone(replica.inbox()), snapshots, runtime, bootstrap.known)
     };
@@ -518,13 +518,13 @@ async fn start_later(
     (bootstrap, record): (Bootstrap, DirectoryRecord),
     disk: Arc<dyn Disk>,
     machine: StateMachine,
-    (starter, member_state): (Starter, watch::Sender<MemberState>),
+    (starter, member_state): (ReplicaStarter, watch::Sender<MemberState>),
 ) -> bool {
     // Cancel safe: if the wait is cancelled, the next start continues from the files that it has written.
     let bootstrap = tokio::select! {
-        bootstrap = bootstrap::wait_to_begin(config, &*disk, bootstrap, &record) => bootstrap,
-        () = starter.stop_asked() => {
-            starter.give_up(Ended::Stopped);
+        bootstrap = bootstrap::bootstrap_or_rejoin(config, &*disk, bootstrap, &record) => bootstrap,
+        () = starter.stop_requested() => {
+            starter.give_up(ReplicaExit::Stopped);
             return false;
         }
     };
@@ -544,7 +544,7 @@ async fn start_later(
     match started {
         Ok(running_state) => drop(member_state.send_replace(running_state)),
         Err(error) => {
-            starter.give_up(Ended::Failed(with_causes(&error).into()));
+            starter.give_up(ReplicaExit::Failed(with_causes(&error).into()));
             return false;
         }
     }
@@ -556,8 +556,8 @@ async fn start_later(
 /// vote, this also makes it a voter.
 async fn announce(replica: Replica, config: Config) {
     replica.publish(&config.name, config.client_urls).await;
-    if bootstrap::wants_vote(&config.data_dir) && become_voter(&replica).await {
-        bootstrap::clear_wants_vote(&config.data_dir);
+    if bootstrap::is_promotion_pending(&config.data_dir) && become_voter(&replica).await {
+        bootstrap::clear_promotion_pending(&config.data_dir);
     }
 }
 
@@ -567,7 +567,7 @@ async fn become_voter(replica: &Replica) -> bool {
     let id = replica.identity().member_id;
     loop {
         match replica.change_members(MemberChange::Promote { id }).await {
-            Ok(_) | Err(MemberError::Refused(Refused::MemberNotLearner)) => {
+            Ok(_) | Err(MemberError::Rejected(EtcdError::MemberNotLearner)) => {
                 tracing::info!("this member has its vote");
                 return true;
             }

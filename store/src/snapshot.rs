@@ -12,7 +12,7 @@
 
 use crate::disk::{Disk, DiskError, DiskFile, SYNC_EVERY_BYTES};
 use crate::records::SnapshotMeta;
-use crate::wal::Marker;
+use crate::wal::SnapshotMarker;
 use bytes::Bytes;
 use prost::Message as _;
 use std::io;
@@ -203,11 +203,11 @@ impl Snapshots {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn receive(&self, tag: u64) -> Result<Incoming, SnapshotError> {
+    pub fn receive(&self, tag: u64) -> Result<IncomingSnapshot, SnapshotError> {
         let path = self.dir.join(format!("incoming-{tag:016x}.tmp"));
         let file = self.disk.create(&path, 0)?;
         let out = Appender { file, buffer: Vec::with_capacity(WRITE_BUFFER_BYTES), offset: 0 };
-        Ok(Incoming { snapshots: self.clone(), path, out })
+        Ok(IncomingSnapshot { snapshots: self.clone(), path, out })
     }
 
     /// Index and term of each snapshot, oldest first.
@@ -223,7 +223,7 @@ impl Snapshots {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn remove_old(&self, keep: &[Marker]) -> Result<(), SnapshotError> {
+    pub fn remove_old(&self, keep: &[SnapshotMarker]) -> Result<(), SnapshotError> {
         let newest = keep.iter().map(|marker| marker.index).max().unwrap_or(0);
         for (index, term) in self.list()? {
             if index <= newest && !keep.iter().any(|marker| (marker.index, marker.term) == (index, term)) {
@@ -306,13 +306,13 @@ impl Appender {
 
 /// A snapshot that this member is receiving from the leader.
 #[derive(Debug)]
-pub struct Incoming {
+pub struct IncomingSnapshot {
     snapshots: Snapshots,
     path: PathBuf,
     out: Appender,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     /// Adds the next bytes of the file.
     ///
     /// # Errors

@@ -1,11 +1,11 @@
-//! The state machine, which applies the commands of the raft log to the keys and leases, and [`Shared`], through which
+//! The state machine, which applies the commands of the raft log to the keys and leases, and [`SharedState`], through which
 //! other threads read them. One of those threads is the *watch hub*, which sends changes to watching clients.
 
+use crate::etcd_error::EtcdError;
 use crate::lease::{Lease, MAX_TTL_S, MIN_TTL_S};
-use crate::machine::{Machine, Outcome, RestoreError};
+use crate::machine::{CommandOutcome, Machine, RestoreError};
 use crate::mvcc::{RangeResult, Restore, Scan, Store};
-use crate::refused::Refused;
-use crate::wire::{self, Compaction, DeleteRange, Malformed, Put, Range, Txn};
+use crate::wire::{self, Compaction, DecodeError, DeleteRange, Put, Range, Txn};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -18,7 +18,7 @@ const KEYS_PER_STEP: usize = 2_048;
 /// exactly as the client has encoded it, or a list of 64-bit numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
-pub enum Kind {
+pub enum CommandKind {
     /// A `PutRequest`.
     Put = 1,
     /// A `DeleteRangeRequest`.
@@ -44,7 +44,7 @@ pub enum Kind {
 }
 
 /// Makes a command from the bytes of a request.
-pub fn request_command(kind: Kind, request: &[u8]) -> Bytes {
+pub fn request_command(kind: CommandKind, request: &[u8]) -> Bytes {
     let mut command = BytesMut::with_capacity(request.len() + 1);
     command.put_u8(kind as u8);
     command.put_slice(request);
@@ -52,7 +52,7 @@ pub fn request_command(kind: Kind, request: &[u8]) -> Bytes {
 }
 
 /// Makes a command from numbers.
-pub fn number_command(kind: Kind, numbers: impl IntoIterator<Item = i64>) -> Bytes {
+pub fn number_command(kind: CommandKind, numbers: impl IntoIterator<Item = i64>) -> Bytes {
     let mut command = BytesMut::new();
     command.put_u8(kind as u8);
     for number in numbers {
@@ -61,18 +61,18 @@ pub fn number_command(kind: Kind, numbers: impl IntoIterator<Item = i64>) -> Byt
     command.freeze()
 }
 
-fn numbers<const N: usize>(body: &[u8]) -> Result<impl Iterator<Item = [i64; N]>, Malformed> {
+fn numbers<const N: usize>(body: &[u8]) -> Result<impl Iterator<Item = [i64; N]>, DecodeError> {
     let (chunks, rest) = body.as_chunks::<8>();
     let (groups, left) = chunks.as_chunks::<N>();
     if !rest.is_empty() || !left.is_empty() {
-        return Err(Malformed { message: "command", problem: "its numbers are incomplete" });
+        return Err(DecodeError { message: "command", problem: "its numbers are incomplete" });
     }
     Ok(groups.iter().map(|group| group.map(i64::from_be_bytes)))
 }
 
 /// The state as its readers use it.
 #[derive(Debug, Default)]
-pub struct Shared {
+pub struct SharedState {
     store: RwLock<Store>,
     /// The watch hub's thread. The state machine wakes it after each group of applied commands.
     hub: OnceLock<Thread>,
@@ -82,7 +82,7 @@ pub struct Shared {
     bytes: AtomicU64,
 }
 
-impl Shared {
+impl SharedState {
     /// Locks the state for reading. Callers have to release the lock soon, because the next write waits for it.
     pub fn read(&self) -> RwLockReadGuard<'_, Store> {
         self.store.read().unwrap_or_else(PoisonError::into_inner)
@@ -96,8 +96,8 @@ impl Shared {
     /// revision.
     ///
     /// # Errors
-    /// [`Refused::Compacted`] or [`Refused::FutureRevision`].
-    pub fn range(&self, request: &Range<'_>) -> Result<RangeResult, Refused> {
+    /// [`EtcdError::Compacted`] or [`EtcdError::FutureRevision`].
+    pub fn range(&self, request: &Range<'_>) -> Result<RangeResult, EtcdError> {
         let mut scan = Scan::default();
         loop {
             // The lock is released at the end of this statement.
@@ -106,7 +106,7 @@ impl Shared {
                 Ok(true) => return Ok(scan.finish(request)),
                 Ok(false) => {}
                 // The revision was compacted between two steps. This reads the range again, in one step.
-                Err(Refused::Compacted) => return self.read().range(request),
+                Err(EtcdError::Compacted) => return self.read().range(request),
                 Err(refused) => return Err(refused),
             }
         }
@@ -127,7 +127,7 @@ impl Shared {
     pub fn sweep(&self, max_versions: usize) -> bool {
         let mut store = self.write();
         let more = store.sweep(max_versions);
-        self.note_bytes(&store);
+        self.update_size(&store);
         more
     }
 
@@ -147,7 +147,7 @@ impl Shared {
     }
 
     /// Updates the size for [`Self::bytes`]. Call this after every change of the state.
-    pub(crate) fn note_bytes(&self, store: &Store) {
+    pub(crate) fn update_size(&self, store: &Store) {
         self.bytes.store(store.bytes(), Ordering::Relaxed);
     }
 
@@ -167,7 +167,7 @@ impl Shared {
 /// The store as a [`Machine`].
 #[derive(Debug, Default)]
 pub struct StateMachine {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
 }
 
 impl StateMachine {
@@ -183,7 +183,7 @@ impl StateMachine {
     }
 
     /// The view of the state for its readers.
-    pub fn shared(&self) -> Arc<Shared> {
+    pub fn shared(&self) -> Arc<SharedState> {
         Arc::clone(&self.shared)
     }
 }
@@ -193,13 +193,13 @@ impl Machine for StateMachine {
         self.shared.read().applied()
     }
 
-    fn apply(&mut self, index: u64, command: &[u8]) -> Outcome {
+    fn apply(&mut self, index: u64, command: &[u8]) -> CommandOutcome {
         let mut store = self.shared.write();
         store.set_applied(index);
         let mut body = Vec::new();
         let result = apply(&mut store, command, &mut body).map(|()| Bytes::from(body));
-        self.shared.note_bytes(&store);
-        Outcome { revision: store.revision(), result }
+        self.shared.update_size(&store);
+        CommandOutcome { revision: store.revision(), result }
     }
 
     fn batch_applied(&mut self) {
@@ -222,7 +222,7 @@ impl Machine for StateMachine {
         let store = restore.finish().map_err(|problem| RestoreError::Malformed { chunk: next, problem })?;
         let mut state = self.shared.write();
         let old = std::mem::replace(&mut *state, store);
-        self.shared.note_bytes(&state);
+        self.shared.update_size(&state);
 
         // The counter rises while the lock is still held. Otherwise the watch hub could mistake the new state for a
         // continuation of the old state.
@@ -237,29 +237,34 @@ impl Machine for StateMachine {
 }
 
 /// Applies one command to the state. Appends the fields of the response to `out`.
-fn apply(store: &mut Store, command: &[u8], out: &mut Vec<u8>) -> Result<(), Refused> {
+fn apply(store: &mut Store, command: &[u8], out: &mut Vec<u8>) -> Result<(), EtcdError> {
     let Some((&kind, body)) = command.split_first() else { return Ok(()) };
     match apply_kind(store, kind, body, out) {
         Ok(result) => result,
         Err(malformed) => {
             tracing::error!(kind, %malformed, "the log holds a command that this version cannot read");
-            Err(Refused::Corrupt)
+            Err(EtcdError::Corrupt)
         }
     }
 }
 
-/// `kind` is the number of a [`Kind`]. The outer error means that the command is unreadable. The inner error means that
+/// `kind` is the number of a [`CommandKind`]. The outer error means that the command is unreadable. The inner error means that
 /// the request is refused.
-fn apply_kind(store: &mut Store, kind: u8, body: &[u8], out: &mut Vec<u8>) -> Result<Result<(), Refused>, Malformed> {
+fn apply_kind(
+    store: &mut Store,
+    kind: u8,
+    body: &[u8],
+    out: &mut Vec<u8>,
+) -> Result<Result<(), EtcdError>, DecodeError> {
     Ok(match kind {
         1 => {
             let put = Put::decode(body)?;
-            if store.is_capped() { Err(Refused::NoSpace) } else { store.apply_put(&put, out) }
+            if store.has_no_space_alarm() { Err(EtcdError::NoSpace) } else { store.apply_put(&put, out) }
         }
         2 => store.apply_delete(&DeleteRange::decode(body)?, out),
         3 => {
             let txn = Txn::decode(body)?;
-            if store.is_capped() && txn.puts() { Err(Refused::NoSpace) } else { store.apply_txn(&txn, out) }
+            if store.has_no_space_alarm() && txn.puts() { Err(EtcdError::NoSpace) } else { store.apply_txn(&txn, out) }
         }
         4 => store.compact(Compaction::decode(body)?.revision),
         5 => numbers(body)?.try_for_each(|[id, ttl]| grant(store, id, ttl, out)),
@@ -293,22 +298,22 @@ fn apply_kind(store: &mut Store, kind: u8, body: &[u8], out: &mut Vec<u8>) -> Re
             }
             Ok(())
         }
-        _ => return Err(Malformed { message: "command", problem: "its kind is unknown" }),
+        _ => return Err(DecodeError { message: "command", problem: "its kind is unknown" }),
     })
 }
 
-fn grant(store: &mut Store, id: i64, ttl: i64, out: &mut Vec<u8>) -> Result<(), Refused> {
-    if store.is_capped() {
-        return Err(Refused::NoSpace);
+fn grant(store: &mut Store, id: i64, ttl: i64, out: &mut Vec<u8>) -> Result<(), EtcdError> {
+    if store.has_no_space_alarm() {
+        return Err(EtcdError::NoSpace);
     }
     if id == 0 {
-        return Err(Refused::LeaseNotFound);
+        return Err(EtcdError::LeaseNotFound);
     }
     if ttl > MAX_TTL_S {
-        return Err(Refused::LeaseTtlTooLarge);
+        return Err(EtcdError::LeaseTtlTooLarge);
     }
     if store.leases.get(id).is_some() {
-        return Err(Refused::LeaseExists);
+        return Err(EtcdError::LeaseExists);
     }
 
     let ttl = ttl.max(MIN_TTL_S);
@@ -318,8 +323,8 @@ fn grant(store: &mut Store, id: i64, ttl: i64, out: &mut Vec<u8>) -> Result<(), 
     Ok(())
 }
 
-fn revoke(store: &mut Store, id: i64) -> Result<(), Refused> {
-    let lease = store.leases.remove(id).ok_or(Refused::LeaseNotFound)?;
+fn revoke(store: &mut Store, id: i64) -> Result<(), EtcdError> {
+    let lease = store.leases.remove(id).ok_or(EtcdError::LeaseNotFound)?;
     store.remove_all(lease.keys.into_iter());
     Ok(())
 }

@@ -10,7 +10,7 @@ use std::fmt;
 /// The bytes are not the expected message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed {message}: {problem}")]
-pub struct Malformed {
+pub struct DecodeError {
     /// The expected message.
     pub message: &'static str,
     /// The problem.
@@ -39,11 +39,11 @@ impl<'a> Fields<'a> {
         Self { rest: bytes, message }
     }
 
-    fn malformed(&self, problem: &'static str) -> Malformed {
-        Malformed { message: self.message, problem }
+    fn malformed(&self, problem: &'static str) -> DecodeError {
+        DecodeError { message: self.message, problem }
     }
 
-    pub(crate) fn varint(&mut self) -> Result<u64, Malformed> {
+    pub(crate) fn varint(&mut self) -> Result<u64, DecodeError> {
         let mut value = 0u64;
         for (index, &byte) in self.rest.iter().enumerate().take(10) {
             value |= u64::from(byte & 0x7f) << (7 * index);
@@ -60,14 +60,14 @@ impl<'a> Fields<'a> {
         self.rest.len()
     }
 
-    pub(crate) fn take(&mut self, len: u64) -> Result<&'a [u8], Malformed> {
+    pub(crate) fn take(&mut self, len: u64) -> Result<&'a [u8], DecodeError> {
         let split = usize::try_from(len).ok().and_then(|len| self.rest.split_at_checked(len));
         let (head, tail) = split.ok_or_else(|| self.malformed("it ends within a field"))?;
         self.rest = tail;
         Ok(head)
     }
 
-    pub(crate) fn next(&mut self) -> Result<Option<(u64, Value<'a>)>, Malformed> {
+    pub(crate) fn next(&mut self) -> Result<Option<(u64, Value<'a>)>, DecodeError> {
         if self.rest.is_empty() {
             return Ok(None);
         }
@@ -94,19 +94,19 @@ impl<'a> Fields<'a> {
 }
 
 impl<'a> Value<'a> {
-    fn int(self) -> Result<i64, Malformed> {
+    fn int(self) -> Result<i64, DecodeError> {
         match self {
             Value::Varint(value) => Ok(value as i64),
-            _ => Err(Malformed { message: "message", problem: "a number has another wire type" }),
+            _ => Err(DecodeError { message: "message", problem: "a number has another wire type" }),
         }
     }
-    pub(crate) fn flag(self) -> Result<bool, Malformed> {
+    pub(crate) fn flag(self) -> Result<bool, DecodeError> {
         Ok(self.int()? != 0)
     }
-    pub(crate) fn bytes(self) -> Result<&'a [u8], Malformed> {
+    pub(crate) fn bytes(self) -> Result<&'a [u8], DecodeError> {
         match self {
             Value::Bytes(bytes) => Ok(bytes),
-            _ => Err(Malformed { message: "message", problem: "bytes have another wire type" }),
+            _ => Err(DecodeError { message: "message", problem: "bytes have another wire type" }),
         }
     }
 }
@@ -232,7 +232,7 @@ impl<'a> Range<'a> {
     ///
     /// # Errors
     /// When the bytes are not a valid message.
-    pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new("RangeRequest", bytes);
         let mut range = Self::default();
         while let Some((number, value)) = fields.next()? {
@@ -263,7 +263,7 @@ impl<'a> Put<'a> {
     ///
     /// # Errors
     /// When the bytes are not a valid message.
-    pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new("PutRequest", bytes);
         let mut put = Self::default();
         while let Some((number, value)) = fields.next()? {
@@ -287,7 +287,7 @@ impl<'a> DeleteRange<'a> {
     ///
     /// # Errors
     /// When the bytes are not a valid message.
-    pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new("DeleteRangeRequest", bytes);
         let mut delete = Self::default();
         while let Some((number, value)) = fields.next()? {
@@ -304,7 +304,7 @@ impl<'a> DeleteRange<'a> {
 }
 
 impl<'a> Compare<'a> {
-    fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new("Compare", bytes);
         let mut compare = Self::default();
         while let Some((number, value)) = fields.next()? {
@@ -324,7 +324,7 @@ impl<'a> Compare<'a> {
 }
 
 impl<'a> Op<'a> {
-    fn decode(bytes: &'a [u8], depth: usize) -> Result<Self, Malformed> {
+    fn decode(bytes: &'a [u8], depth: usize) -> Result<Self, DecodeError> {
         let mut fields = Fields::new("RequestOp", bytes);
         let mut op = Op::None;
         while let Some((number, value)) = fields.next()? {
@@ -346,11 +346,11 @@ impl<'a> Txn<'a> {
     ///
     /// # Errors
     /// When the bytes are not a valid message, or transactions are nested deeper than [`MAX_TXN_DEPTH`].
-    pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         Self::decode_nested(bytes, 0)
     }
 
-    fn decode_nested(bytes: &'a [u8], depth: usize) -> Result<Self, Malformed> {
+    fn decode_nested(bytes: &'a [u8], depth: usize) -> Result<Self, DecodeError> {
         let mut fields = Fields::new("TxnRequest", bytes);
         if depth > MAX_TXN_DEPTH {
             return Err(fields.malformed("transactions are nested more than 32 deep"));
@@ -400,7 +400,7 @@ impl Compaction {
     ///
     /// # Errors
     /// When the bytes are not a valid message.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new("CompactionRequest", bytes);
         let mut compaction = Self::default();
         while let Some((number, value)) = fields.next()? {
@@ -456,7 +456,7 @@ impl<'a> WatchRequest<'a> {
     ///
     /// # Errors
     /// When the bytes are not a valid message.
-    pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new("WatchRequest", bytes);
         let mut request = WatchRequest::None;
         while let Some((number, value)) = fields.next()? {
@@ -482,7 +482,7 @@ impl<'a> WatchRequest<'a> {
 }
 
 impl<'a> WatchCreate<'a> {
-    fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new("WatchCreateRequest", bytes);
         let mut create = Self::default();
         while let Some((number, value)) = fields.next()? {
@@ -550,7 +550,7 @@ impl<'a> KeyValue<'a> {
     ///
     /// # Errors
     /// When the bytes are not a valid message.
-    pub fn decode(bytes: &'a [u8]) -> Result<Self, Malformed> {
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut fields = Fields::new("KeyValue", bytes);
         let mut kv = Self::default();
         while let Some((number, value)) = fields.next()? {
@@ -583,7 +583,7 @@ impl<'a> KeyValue<'a> {
 ///
 /// # Errors
 /// When the bytes are not a valid message.
-pub fn lease(bytes: &[u8]) -> Result<(i64, i64, i64), Malformed> {
+pub fn lease(bytes: &[u8]) -> Result<(i64, i64, i64), DecodeError> {
     let mut fields = Fields::new("Lease", bytes);
     let mut lease = (0, 0, 0);
     while let Some((number, value)) = fields.next()? {
@@ -701,7 +701,7 @@ mod tests {
     }
 
     #[test]
-    fn only_reads_that_say_so_are_answered_from_the_past() {
+    fn only_serializable_reads_may_be_stale() {
         let read = |serializable| Op::Range(Range { key: b"k", serializable, ..Range::default() });
         let txn = |success| Txn { success, ..Txn::default() };
         for (what, txn, is_serializable) in [

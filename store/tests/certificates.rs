@@ -31,11 +31,11 @@ fn cluster(root: &Path, names: &[&str]) -> Vec<Server> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_speak_tls_and_strangers_are_refused() {
+async fn members_use_tls_and_reject_untrusted_peers() {
     let root = tempfile::tempdir().expect("a directory");
     let ours = root.path().join("ours");
     let theirs = root.path().join("theirs");
-    certs::make(&ours, &members("a=https://127.0.0.1:1,b=https://127.0.0.1:1,c=https://127.0.0.1:1"), 1)
+    certs::generate(&ours, &members("a=https://127.0.0.1:1,b=https://127.0.0.1:1,c=https://127.0.0.1:1"), 1)
         .expect("certs");
     let mut servers = cluster(root.path(), &["a", "b", "c"]);
     for server in &mut servers {
@@ -54,9 +54,9 @@ async fn members_speak_tls_and_strangers_are_refused() {
     // The error is specific only if the stranger refuses the server's certificate. A refusal by the server may appear
     // as a mere "transport error", because in TLS 1.3 a client sends data before the server has checked its certificate
     // (RFC 8446, 4.4.2.4).
-    certs::make(&theirs, &members("x=https://127.0.0.1:1"), 1).expect("certs");
-    certs::make(&ours, &members("old=https://127.0.0.1:1"), 0).expect("certs");
-    certs::make(&ours, &members("d=https://127.0.0.1:1"), 1).expect("certs");
+    certs::generate(&theirs, &members("x=https://127.0.0.1:1"), 1).expect("certs");
+    certs::generate(&ours, &members("old=https://127.0.0.1:1"), 0).expect("certs");
+    certs::generate(&ours, &members("d=https://127.0.0.1:1"), 1).expect("certs");
     let peer_address = servers[0].peer;
     for (index, (dir, name, ca, words)) in [
         (&theirs, "x", &ours, &["transport error"][..]),
@@ -67,10 +67,10 @@ async fn members_speak_tls_and_strangers_are_refused() {
     .into_iter()
     .enumerate()
     {
-        let mut stranger = Server::new(root.path(), &format!("stranger{index}"));
-        stranger.args = vec!["--join".to_owned(), format!("https://{peer_address}")];
-        with_certificate(&mut stranger, dir, name, ca);
-        let message = stranger.start_refused();
+        let mut outsider = Server::new(root.path(), &format!("stranger{index}"));
+        outsider.args = vec!["--join".to_owned(), format!("https://{peer_address}")];
+        with_certificate(&mut outsider, dir, name, ca);
+        let message = outsider.start_refused();
         assert!(
             words.iter().any(|word| message.contains(word)) && message.contains("join"),
             "{name}: {words:?} not in {message}"
@@ -93,17 +93,17 @@ async fn members_speak_tls_and_strangers_are_refused() {
     late.start();
     // It serves clients once it is a voter.
     until("the new member reads", async || match late.client().await.get("k", None).await {
-        Ok(answer) if answer.kvs().len() == 1 => Ok(()),
+        Ok(response) if response.kvs().len() == 1 => Ok(()),
         other => Err(format!("{other:?}")),
     })
     .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_must_be_who_it_was_dialled_as() {
+async fn a_peer_certificate_must_match_the_dialled_host() {
     let root = tempfile::tempdir().expect("a directory");
     let dir = root.path().join("certs");
-    certs::make(&dir, &members("a=https://127.0.0.1:1,b=https://elsewhere:1"), 1).expect("certs");
+    certs::generate(&dir, &members("a=https://127.0.0.1:1,b=https://elsewhere:1"), 1).expect("certs");
     let mut servers = cluster(root.path(), &["a", "b"]);
     for server in &mut servers {
         let name = server.name.clone();
@@ -125,7 +125,7 @@ async fn members_use_replaced_certificates_without_a_restart() {
     let used = root.path().join("used");
     let renewed = root.path().join("renewed");
     let both = members("a=https://127.0.0.1:1,b=https://127.0.0.1:1");
-    certs::make(&used, &both, 0).expect("expired certificates");
+    certs::generate(&used, &both, 0).expect("expired certificates");
     let mut servers = cluster(root.path(), &["a", "b"]);
     for server in &mut servers {
         let name = server.name.clone();
@@ -139,7 +139,7 @@ async fn members_use_replaced_certificates_without_a_restart() {
     .await;
 
     // The new files have another authority too.
-    certs::make(&renewed, &both, 1).expect("certificates");
+    certs::generate(&renewed, &both, 1).expect("certificates");
     std::fs::remove_dir_all(&used).expect("removed");
     std::fs::rename(&renewed, &used).expect("renamed");
     servers[0].client().await.put("k", "v", None).await.expect("a write, which needs both members");
@@ -149,16 +149,17 @@ async fn members_use_replaced_certificates_without_a_restart() {
 fn files_and_addresses_are_checked_before_anything_is_begun() {
     let root = tempfile::tempdir().expect("a directory");
     let dir = root.path().join("certs");
-    certs::make(&dir, &members("a=https://127.0.0.1:1"), 1).expect("certs");
+    certs::generate(&dir, &members("a=https://127.0.0.1:1"), 1).expect("certs");
 
     // Existing certificates are not replaced, and a member's name cannot lead to another directory.
-    assert!(certs::make(&dir, &members("a=https://127.0.0.1:1"), 1).is_err());
+    assert!(certs::generate(&dir, &members("a=https://127.0.0.1:1"), 1).is_err());
 
     // A call that fails at its second member leaves nothing of the first.
-    assert!(certs::make(&dir, &members("0=https://127.0.0.1:1,a=https://127.0.0.1:2"), 1).is_err());
-    certs::make(&dir, &members("0=https://127.0.0.1:1"), 1).expect("the call is repeated without the old member");
+    assert!(certs::generate(&dir, &members("0=https://127.0.0.1:1,a=https://127.0.0.1:2"), 1).is_err());
+    certs::generate(&dir, &members("0=https://127.0.0.1:1"), 1).expect("the call is repeated without the old member");
     for name in ["../a", "ca", ".", "a b"] {
-        let message = certs::make(&dir, &members(&format!("{name}=https://h:1")), 1).expect_err("refused").to_string();
+        let message =
+            certs::generate(&dir, &members(&format!("{name}=https://h:1")), 1).expect_err("refused").to_string();
         assert!(message.contains(name), "{message}");
     }
 

@@ -107,7 +107,7 @@ async fn filled_store(root: &std::path::Path) -> Server {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn damage_is_named_and_a_torn_end_repaired() {
+async fn corruption_is_reported_and_a_torn_tail_repaired() {
     let root = tempfile::tempdir().expect("a directory");
     let mut server = filled_store(root.path()).await;
     let before = minipod_store::admin::verify(&server.dir).expect("it is whole");

@@ -19,7 +19,7 @@
 //! - Negative start revisions of watches. etcd takes them for very large ones.
 
 use crate::common::requests::Requests;
-use crate::common::{Etcd, EtcdApiServer, FullStore, PATIENCE, RawClient, WatchCreate, env_number, watch_cancel};
+use crate::common::{Etcd, EtcdApiServer, FullStore, RawClient, TEST_TIMEOUT, WatchCreate, env_number, watch_cancel};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use std::collections::BTreeMap;
@@ -32,11 +32,11 @@ use tonic::Status;
 /// A result that must be the same on both servers.
 type Outcome = Result<String, String>;
 
-fn normalize<T: Debug>(answer: Result<T, Status>, clean: impl FnOnce(&mut T)) -> Outcome {
-    match answer {
-        Ok(mut answer) => {
-            clean(&mut answer);
-            Ok(format!("{answer:?}"))
+fn normalize<T: Debug>(response: Result<T, Status>, clean: impl FnOnce(&mut T)) -> Outcome {
+    match response {
+        Ok(mut response) => {
+            clean(&mut response);
+            Ok(format!("{response:?}"))
         }
         Err(status) => Err(format!("{:?}: {}", status.code(), status.message())),
     }
@@ -115,18 +115,18 @@ impl Stream {
         receiver: tokio::sync::mpsc::Receiver<PbWatchRequest>,
         into: &Mutex<Received>,
     ) -> Result<(), Status> {
-        let mut answers = client.watch_with(receiver).await?;
-        while let Some(answer) = answers.message().await? {
+        let mut responses = client.watch_with(receiver).await?;
+        while let Some(response) = responses.message().await? {
             let mut received = into.lock().unwrap();
-            let id = answer.watch_id;
-            let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-            if answer.created {
-                let line = format!("{id} at {revision}, refused: {} {:?}", answer.canceled, answer.cancel_reason);
+            let id = response.watch_id;
+            let revision = response.header.as_ref().map_or(0, |header| header.revision);
+            if response.created {
+                let line = format!("{id} at {revision}, refused: {} {:?}", response.canceled, response.cancel_reason);
                 received.created.push(line);
-            } else if answer.canceled {
-                received.canceled.push((id, answer.compact_revision));
+            } else if response.canceled {
+                received.canceled.push((id, response.compact_revision));
             }
-            received.events.entry(id).or_default().extend(answer.events.iter().map(event));
+            received.events.entry(id).or_default().extend(response.events.iter().map(event));
         }
 
         Ok(())
@@ -163,8 +163,8 @@ struct Run {
 
 /// The key that `Run::settle` writes to learn that all earlier events have arrived. Every stream has a separate watch
 /// for it.
-const MARK: &[u8] = b"~mark";
-const MARK_ID: i64 = 1_000;
+const SENTINEL_KEY: &[u8] = b"~mark";
+const SENTINEL_WATCH_ID: i64 = 1_000;
 
 /// Sends a request to both servers and compares the answers, after `$clean` has removed the known differences.
 /// Evaluates to whether the request succeeded.
@@ -172,8 +172,8 @@ macro_rules! both {
     ($run:ident, $method:ident, $request:expr, $clean:expr) => {{
         let request = $request;
         let (ours, etcd) = tokio::join!($run.ours.$method(&request), $run.etcd.client.$method(&request));
-        if let Ok(answer) = &ours {
-            $run.generator.revision = answer
+        if let Ok(response) = &ours {
+            $run.generator.revision = response
                 .header
                 .as_ref()
                 .map_or($run.generator.revision, |header| header.revision.max($run.generator.revision));
@@ -191,7 +191,7 @@ impl Run {
         let line = format!(
             "{method} {request:?}\n   -> {}",
             match &ours {
-                Ok(answer) | Err(answer) => answer,
+                Ok(response) | Err(response) => response,
             }
         );
         self.history.push(line);
@@ -208,16 +208,18 @@ impl Run {
     async fn step(&mut self) {
         match self.generator.rng.below(1_000) {
             0..250 => {
-                both!(self, range, self.generator.range(), |answer: &mut PbRangeResponse| only_revision(
-                    &mut answer.header
+                both!(self, range, self.generator.range(), |response: &mut PbRangeResponse| only_revision(
+                    &mut response.header
                 ));
             }
             250..500 => {
-                both!(self, put, self.generator.put(), |answer: &mut PbPutResponse| only_revision(&mut answer.header));
+                both!(self, put, self.generator.put(), |response: &mut PbPutResponse| only_revision(
+                    &mut response.header
+                ));
             }
             500..560 => {
-                both!(self, delete, self.generator.delete(), |answer: &mut PbDeleteResponse| only_revision(
-                    &mut answer.header
+                both!(self, delete, self.generator.delete(), |response: &mut PbDeleteResponse| only_revision(
+                    &mut response.header
                 ));
             }
             560..890 => {
@@ -227,8 +229,8 @@ impl Run {
             920..940 => {
                 let id = self.generator.lease();
                 self.generator.leases.retain(|other| *other != id);
-                both!(self, revoke, PbLeaseRevokeRequest { id }, |answer: &mut PbLeaseRevokeResponse| {
-                    only_revision(&mut answer.header);
+                both!(self, revoke, PbLeaseRevokeRequest { id }, |response: &mut PbLeaseRevokeResponse| {
+                    only_revision(&mut response.header);
                 });
             }
             940..960 => self.read_leases().await,
@@ -247,8 +249,8 @@ impl Run {
             1 => 9_000_000_000,
             _ => 3_600 + self.generator.rng.below(1_000) as i64,
         };
-        if both!(self, grant, PbLeaseGrantRequest { ttl, id }, |answer: &mut PbLeaseGrantResponse| only_revision(
-            &mut answer.header
+        if both!(self, grant, PbLeaseGrantRequest { ttl, id }, |response: &mut PbLeaseGrantResponse| only_revision(
+            &mut response.header
         )) {
             self.generator.leases.push(id);
         }
@@ -256,9 +258,9 @@ impl Run {
 
     async fn read_leases(&mut self) {
         if self.generator.rng.one_in(4) {
-            both!(self, leases, PbLeaseLeasesRequest::default(), |answer: &mut PbLeaseLeasesResponse| {
-                only_revision(&mut answer.header);
-                answer.leases.sort_by_key(|lease| lease.id);
+            both!(self, leases, PbLeaseLeasesRequest::default(), |response: &mut PbLeaseLeasesResponse| {
+                only_revision(&mut response.header);
+                response.leases.sort_by_key(|lease| lease.id);
             });
             return;
         }
@@ -269,10 +271,10 @@ impl Run {
             assert!((ours.ttl - etcd.ttl).abs() <= 2, "time to live: ours {}, etcd {}", ours.ttl, etcd.ttl);
         }
 
-        let clean = |answer: &mut PbLeaseTimeToLiveResponse| {
-            only_revision(&mut answer.header);
-            answer.keys.sort();
-            answer.ttl = answer.ttl.signum();
+        let clean = |response: &mut PbLeaseTimeToLiveResponse| {
+            only_revision(&mut response.header);
+            response.keys.sort();
+            response.ttl = response.ttl.signum();
         };
         self.compare("ttl", &request, normalize(ours, clean), normalize(etcd, clean));
     }
@@ -286,7 +288,7 @@ impl Run {
         // cancel the watch.
         let start = Instant::now();
         while self.etcd.lagging().await > 0 {
-            if start.elapsed() > PATIENCE {
+            if start.elapsed() > TEST_TIMEOUT {
                 self.fail("a watch of etcd does not catch up");
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -303,7 +305,7 @@ impl Run {
                     as i64
         };
         let request = PbCompactionRequest { revision, physical: self.generator.rng.one_in(3) };
-        if both!(self, compact, request, |answer: &mut PbCompactionResponse| only_revision(&mut answer.header)) {
+        if both!(self, compact, request, |response: &mut PbCompactionResponse| only_revision(&mut response.header)) {
             self.generator.compacted = revision;
         }
     }
@@ -330,9 +332,10 @@ impl Run {
         }
 
         if self.pairs.is_empty() || self.pairs.len() < 4 && self.generator.rng.one_in(3) {
-            let mark = WatchCreate { key: MARK.to_vec(), watch_id: MARK_ID, ..WatchCreate::default() };
-            let ours = Stream::open(&self.ours, &mark).await;
-            let etcd = Stream::open(&self.etcd.client, &mark).await;
+            let sentinel =
+                WatchCreate { key: SENTINEL_KEY.to_vec(), watch_id: SENTINEL_WATCH_ID, ..WatchCreate::default() };
+            let ours = Stream::open(&self.ours, &sentinel).await;
+            let etcd = Stream::open(&self.etcd.client, &sentinel).await;
             ours.requests.send(create.request()).await.unwrap();
             etcd.requests.send(create.request()).await.unwrap();
             self.pairs.push(Pair { ours, etcd, watches_requested: 2, ids: Vec::new() });
@@ -349,13 +352,13 @@ impl Run {
 
         *self.counts.entry("watch").or_default() += 1;
         self.history.push(format!("{create:?}"));
-        self.await_answers().await;
+        self.await_responses().await;
         for pair in &mut self.pairs {
             let ids = pair.ours.received.lock().unwrap().created.clone();
             pair.ids = ids
                 .iter()
                 .filter_map(|line| line.split(' ').next()?.parse().ok())
-                .filter(|id| (0..MARK_ID).contains(id))
+                .filter(|id| (0..SENTINEL_WATCH_ID).contains(id))
                 .collect();
         }
     }
@@ -378,7 +381,7 @@ impl Run {
         let start = Instant::now();
         for stream in [&self.pairs[index].ours, &self.pairs[index].etcd] {
             while !stream.received().canceled.contains(&(id, 0)) {
-                if start.elapsed() > PATIENCE {
+                if start.elapsed() > TEST_TIMEOUT {
                     self.fail(&format!("the end of watch {id} is not told: {:#?}", stream.received()));
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -397,7 +400,7 @@ impl Run {
     }
 
     /// Waits until every requested watch has a response, so that the next operation does not race with it.
-    async fn await_answers(&self) {
+    async fn await_responses(&self) {
         let start = Instant::now();
         for pair in &self.pairs {
             for stream in [&pair.ours, &pair.etcd] {
@@ -406,7 +409,7 @@ impl Run {
                     if received.created.len() >= pair.watches_requested {
                         break;
                     }
-                    if start.elapsed() > PATIENCE || received.failed.is_some() {
+                    if start.elapsed() > TEST_TIMEOUT || received.failed.is_some() {
                         self.fail(&format!("a watch is not answered: {received:?}"));
                     }
                     tokio::time::sleep(Duration::from_millis(1)).await;
@@ -420,24 +423,24 @@ impl Run {
     async fn settle(&mut self) {
         let start = Instant::now();
         while (self.lagging)() > 0 {
-            if start.elapsed() > PATIENCE {
+            if start.elapsed() > TEST_TIMEOUT {
                 self.fail("a watch of ours does not catch up");
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
 
-        let mark = PbPutRequest { key: MARK.to_vec(), ..Default::default() };
-        both!(self, put, mark, |answer: &mut PbPutResponse| only_revision(&mut answer.header));
+        let sentinel = PbPutRequest { key: SENTINEL_KEY.to_vec(), ..Default::default() };
+        both!(self, put, sentinel, |response: &mut PbPutResponse| only_revision(&mut response.header));
         let marked = format!(" m{} ", self.generator.revision);
         for pair in &self.pairs {
             while !pair
                 .ours
                 .received()
                 .events
-                .get(&MARK_ID)
+                .get(&SENTINEL_WATCH_ID)
                 .is_some_and(|marks| marks.last().is_some_and(|last| last.contains(&marked)))
             {
-                if start.elapsed() > PATIENCE {
+                if start.elapsed() > TEST_TIMEOUT {
                     self.fail(&format!("ours does not tell of the mark at {marked}: {:#?}", pair.ours.received()));
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -451,7 +454,7 @@ impl Run {
                 if ours == etcd && ours.failed.is_none() {
                     break;
                 }
-                if start.elapsed() > PATIENCE {
+                if start.elapsed() > TEST_TIMEOUT {
                     self.fail(&format!("watch streams differ\n ours: {ours:#?}\n etcd: {etcd:#?}"));
                 }
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -488,31 +491,31 @@ async fn compare(ops: u64, ours: RawClient, lagging: Box<dyn Fn() -> usize>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn face_and_etcd_answer_alike() {
+async fn etcd_api_responses_match_etcd() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let watches = Arc::clone(ours.api.watches());
     compare(env_number("MINIPOD_DIFF_OPS", 3_000), ours.client.clone(), Box::new(move || watches.watchers().1)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whole_store_and_etcd_answer_alike() {
+async fn full_store_responses_match_etcd() {
     let full = FullStore::start().await;
     let client = full.client.clone();
     compare(env_number("MINIPOD_DIFF_OPS", 3_000), client, Box::new(move || full.store.watchers().1)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_goes_on_when_its_client_has_no_more_to_ask() {
+async fn a_watch_continues_after_the_client_half_closes() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let etcd = Etcd::start().await;
     for (name, client) in [("etcd", &etcd.client), ("ours", &ours.client)] {
         let (requests, receiver) = tokio::sync::mpsc::channel(1);
         requests.send(WatchCreate { key: b"a".to_vec(), ..WatchCreate::default() }.request()).await.unwrap();
         drop(requests);
-        let mut answers = client.watch_with(receiver).await.unwrap();
+        let mut responses = client.watch_with(receiver).await.unwrap();
         let mut next = async || {
-            let answer = tokio::time::timeout(PATIENCE, answers.message()).await;
-            answer.expect("an answer in time").unwrap().unwrap_or_else(|| panic!("{name} has ended the watch"))
+            let response = tokio::time::timeout(TEST_TIMEOUT, responses.message()).await;
+            response.expect("an answer in time").unwrap().unwrap_or_else(|| panic!("{name} has ended the watch"))
         };
         assert!(next().await.created);
 

@@ -3,7 +3,7 @@
 //! impossible or too slow.
 
 use crate::common;
-use crate::common::{EtcdApiServer, PATIENCE, RawClient, WatchCreate, watch_progress};
+use crate::common::{EtcdApiServer, RawClient, TEST_TIMEOUT, WatchCreate, watch_progress};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use minipod_store::machine::Machine;
@@ -19,18 +19,18 @@ fn put(key: &str, value: impl Into<Vec<u8>>) -> PbPutRequest {
 
 struct Watch {
     requests: Sender<PbWatchRequest>,
-    answers: Streaming<PbWatchResponse>,
+    responses: Streaming<PbWatchResponse>,
 }
 
 impl Watch {
     async fn open(ours: &EtcdApiServer, create: &WatchCreate) -> Self {
         let (requests, receiver) = tokio::sync::mpsc::channel(64);
         requests.send(create.request()).await.unwrap();
-        Self { requests, answers: ours.client.watch_with(receiver).await.unwrap() }
+        Self { requests, responses: ours.client.watch_with(receiver).await.unwrap() }
     }
 
     async fn next(&mut self) -> PbWatchResponse {
-        let next = tokio::time::timeout(PATIENCE, self.answers.message()).await;
+        let next = tokio::time::timeout(TEST_TIMEOUT, self.responses.message()).await;
         next.expect("a frame comes in time").unwrap().expect("the stream goes on")
     }
 }
@@ -39,8 +39,8 @@ fn all() -> WatchCreate {
     WatchCreate { key: vec![0], range_end: vec![0], ..WatchCreate::default() }
 }
 
-fn refused<T: std::fmt::Debug>(answer: Result<T, Status>) -> (Code, String) {
-    let status = answer.unwrap_err();
+fn refused<T: std::fmt::Debug>(response: Result<T, Status>) -> (Code, String) {
+    let status = response.unwrap_err();
     (status.code(), status.message().to_owned())
 }
 
@@ -67,11 +67,11 @@ async fn leases_run_out_and_take_their_keys_in_one_revision() {
     let start = Instant::now();
     let events = loop {
         assert_eq!(kept_alive.message().await.unwrap().unwrap().ttl, 2);
-        match tokio::time::timeout(Duration::from_millis(300), watch.answers.message()).await {
-            Ok(answer) => break answer.unwrap().unwrap().events,
+        match tokio::time::timeout(Duration::from_millis(300), watch.responses.message()).await {
+            Ok(response) => break response.unwrap().unwrap().events,
             Err(_) => keep.send(PbLeaseKeepAliveRequest { id: 7 }).await.unwrap(),
         }
-        assert!(start.elapsed() < PATIENCE, "the lease does not run out");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the lease does not run out");
     };
 
     assert!(start.elapsed() > Duration::from_millis(1_500), "it ran out early, after {:?}", start.elapsed());
@@ -101,12 +101,12 @@ async fn progress_comes_after_the_events_that_it_covers() {
 
     let mut seen = 0;
     loop {
-        let answer = watch.next().await;
-        if answer.watch_id == -1 {
-            assert_eq!((answer.header.unwrap().revision, seen), (3_001, 3_000));
+        let response = watch.next().await;
+        if response.watch_id == -1 {
+            assert_eq!((response.header.unwrap().revision, seen), (3_001, 3_000));
             break;
         }
-        seen += answer.events.len();
+        seen += response.events.len();
     }
 
     // A progress response (watch id -1) says that all watches of the stream are complete up to a revision. A watch that
@@ -117,11 +117,11 @@ async fn progress_comes_after_the_events_that_it_covers() {
 
     watch.requests.send(watch_progress()).await.unwrap();
     ours.client.put(&put("one", "x")).await.unwrap();
-    let answer = watch.next().await;
-    assert_eq!((answer.watch_id, answer.events.len()), (0, 1));
+    let response = watch.next().await;
+    assert_eq!((response.watch_id, response.events.len()), (0, 1));
 
-    let answer = watch.next().await;
-    assert_eq!((answer.watch_id, answer.header.unwrap().revision), (-1, 3_002));
+    let response = watch.next().await;
+    assert_eq!((response.watch_id, response.header.unwrap().revision), (-1, 3_002));
 }
 
 #[tokio::test]
@@ -131,21 +131,21 @@ async fn a_server_that_stops_says_so_to_its_watchers() {
     assert!(watch.next().await.created);
     ours.client.put(&put("a", "x")).await.unwrap();
     assert_eq!(watch.next().await.events.len(), 1);
-    ours.api.end_streams();
-    let end = tokio::time::timeout(PATIENCE, watch.answers.message()).await.unwrap().unwrap_err();
+    ours.api.close_streams();
+    let end = tokio::time::timeout(TEST_TIMEOUT, watch.responses.message()).await.unwrap().unwrap_err();
     assert_eq!((end.code(), end.message()), (Code::Unavailable, "etcdserver: server stopped"));
     assert_eq!(ours.api.watches().watchers(), (0, 0));
 }
 
 #[tokio::test]
-async fn quiet_watches_get_a_sign_of_life() {
+async fn idle_watches_get_progress_notifications() {
     let watch = WatchConfig { progress_interval: Duration::from_millis(100), ..WatchConfig::default() };
     let ours = EtcdApiServer::start(EtcdApiConfig { watch, ..EtcdApiConfig::default() }).await;
     ours.client.put(&put("a", "x")).await.unwrap();
     let mut watch = Watch::open(&ours, &WatchCreate { progress_notify: true, ..all() }).await;
     assert!(watch.next().await.created);
-    let answer = watch.next().await;
-    assert_eq!((answer.watch_id, answer.header.unwrap().revision, answer.events.len()), (0, 2, 0));
+    let response = watch.next().await;
+    assert_eq!((response.watch_id, response.header.unwrap().revision, response.events.len()), (0, 2, 0));
 }
 
 #[tokio::test]
@@ -164,9 +164,9 @@ async fn a_watch_from_the_compacted_revision_misses_nothing() {
 
     let mut watch = Watch::open(&ours, &WatchCreate { start_revision: 3, ..all() }).await;
     assert!(watch.next().await.created);
-    let answer = watch.next().await;
-    assert!(answer.canceled);
-    assert_eq!(answer.compact_revision, 4);
+    let response = watch.next().await;
+    assert!(response.canceled);
+    assert_eq!(response.compact_revision, 4);
 }
 
 #[tokio::test]
@@ -202,7 +202,7 @@ async fn a_client_that_does_not_read_misses_nothing_and_holds_nobody_up() {
 }
 
 #[tokio::test]
-async fn a_client_that_asks_for_much_and_goes_without_reading_leaves_nothing() {
+async fn a_client_that_disconnects_without_reading_leaks_no_watches() {
     let mut ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     // The client connects through a proxy, so that the test can cut the connection. Dropping the client would not close
     // it while the client still waits to send.
@@ -230,34 +230,34 @@ async fn a_client_that_asks_for_much_and_goes_without_reading_leaves_nothing() {
     proxy.abort();
     let start = Instant::now();
     while ours.api.watches().watchers().0 > 0 {
-        assert!(start.elapsed() < PATIENCE, "its watches stay: {:?}", ours.api.watches().watchers());
+        assert!(start.elapsed() < TEST_TIMEOUT, "its watches stay: {:?}", ours.api.watches().watchers());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[tokio::test]
-async fn large_revisions_come_in_pieces_only_to_those_who_asked() {
+async fn large_revisions_are_fragmented_only_on_request() {
     let watch = WatchConfig { max_fragment_bytes: 100_000, ..WatchConfig::default() };
     let ours = EtcdApiServer::start(EtcdApiConfig { watch, ..EtcdApiConfig::default() }).await;
     let mut whole = Watch::open(&ours, &all()).await;
-    let mut pieces = Watch::open(&ours, &WatchCreate { fragment: true, ..all() }).await;
-    assert!(whole.next().await.created && pieces.next().await.created);
+    let mut chunks = Watch::open(&ours, &WatchCreate { fragment: true, ..all() }).await;
+    assert!(whole.next().await.created && chunks.next().await.created);
 
     let op = |i: i32| PbTxnRequestOp {
         request: Some(PbTxnOpRequest::RequestPut(put(&format!("k{i:03}"), vec![7; 10_000]))),
     };
     ours.client.txn(&PbTxnRequest { success: (0..50).map(op).collect(), ..Default::default() }).await.unwrap();
-    let answer = whole.next().await;
-    assert_eq!((answer.events.len(), answer.fragment), (50, false));
+    let response = whole.next().await;
+    assert_eq!((response.events.len(), response.fragment), (50, false));
 
     let mut seen = 0;
     let mut frames = 0;
     loop {
-        let answer = pieces.next().await;
-        seen += answer.events.len();
+        let response = chunks.next().await;
+        seen += response.events.len();
         frames += 1;
-        assert_eq!(answer.fragment, seen < 50);
-        if !answer.fragment {
+        assert_eq!(response.fragment, seen < 50);
+        if !response.fragment {
             break;
         }
     }
@@ -266,7 +266,7 @@ async fn large_revisions_come_in_pieces_only_to_those_who_asked() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_refused_with_etcds_words() {
+async fn oversized_requests_get_etcd_errors() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let too_large = refused(ours.client.put(&put("a", vec![0; 1_600_000])).await);
     assert_eq!(too_large, (Code::InvalidArgument, "etcdserver: request is too large".to_owned()));
@@ -292,9 +292,9 @@ async fn the_quota_raises_an_alarm_that_an_operator_clears() {
     let ours = EtcdApiServer::start(EtcdApiConfig { quota_bytes: 200_000, ..EtcdApiConfig::default() }).await;
     let no_space = (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded".to_owned());
     let full = loop {
-        let answer = ours.client.put(&put("same", vec![0; 10_000])).await;
-        if answer.is_err() {
-            break refused(answer);
+        let response = ours.client.put(&put("same", vec![0; 10_000])).await;
+        if response.is_err() {
+            break refused(response);
         }
     };
     assert_eq!(full, no_space);
@@ -344,10 +344,10 @@ async fn a_long_range_sees_one_revision_while_writers_go_on() {
 
     for _ in 0..10 {
         let everything = PbRangeRequest { key: vec![0], range_end: vec![0], ..Default::default() };
-        let answer = ours.client.range(&everything).await.unwrap();
-        assert_eq!(answer.kvs.len(), 10_000);
-        assert_eq!(answer.kvs[0].mod_revision, answer.kvs[9_999].mod_revision);
-        assert!(answer.kvs.iter().all(|kv| kv.mod_revision <= answer.header.as_ref().unwrap().revision));
+        let response = ours.client.range(&everything).await.unwrap();
+        assert_eq!(response.kvs.len(), 10_000);
+        assert_eq!(response.kvs[0].mod_revision, response.kvs[9_999].mod_revision);
+        assert!(response.kvs.iter().all(|kv| kv.mod_revision <= response.header.as_ref().unwrap().revision));
     }
 
     stop.store(true, order);
@@ -364,11 +364,11 @@ async fn a_snapshot_over_the_wire_is_the_state() {
     let (requests, receiver) = tokio::sync::mpsc::channel(1);
     requests.send(PbSnapshotRequest::default()).await.unwrap();
     drop(requests);
-    let mut answers: Streaming<PbSnapshotResponse> =
+    let mut responses: Streaming<PbSnapshotResponse> =
         ours.client.streaming("/etcdserverpb.Maintenance/Snapshot", receiver).await.unwrap();
     let mut bytes = Vec::new();
-    while let Some(answer) = answers.message().await.unwrap() {
-        bytes.extend(answer.blob);
+    while let Some(response) = responses.message().await.unwrap() {
+        bytes.extend(response.blob);
     }
 
     let store = minipod_store::mvcc::bolt::import(&bytes).unwrap();
@@ -385,8 +385,8 @@ async fn what_is_not_there_says_so() {
         "/v3electionpb.Election/Campaign",
         "/etcdserverpb.KV/New",
     ] {
-        let answer: Result<PbAuthEnableResponse, _> = ours.client.unary(path, PbAuthEnableRequest::default()).await;
-        assert_eq!(answer.unwrap_err().code(), Code::Unimplemented, "{path}");
+        let response: Result<PbAuthEnableResponse, _> = ours.client.unary(path, PbAuthEnableRequest::default()).await;
+        assert_eq!(response.unwrap_err().code(), Code::Unimplemented, "{path}");
     }
 }
 
@@ -397,9 +397,9 @@ async fn the_health_service_says_whether_the_process_works_and_knows_its_service
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     ours.replica.lose_leader();
     let check = async |service: &str| {
-        let answer: Result<PbAlarmMember, _> =
+        let response: Result<PbAlarmMember, _> =
             ours.client.unary("/grpc.health.v1.Health/Check", put(service, "")).await;
-        answer.map(|answer| answer.member_id).map_err(|status| status.code())
+        response.map(|response| response.member_id).map_err(|status| status.code())
     };
     for (service, expected) in [("", Ok(1)), ("etcdserverpb.KV", Ok(1)), ("nobody", Err(Code::NotFound))] {
         assert_eq!(check(service).await, expected, "{service:?}");
@@ -407,32 +407,32 @@ async fn the_health_service_says_whether_the_process_works_and_knows_its_service
 }
 
 #[tokio::test]
-async fn a_client_that_demands_a_leader_gets_no_old_data() {
+async fn a_client_that_requires_a_leader_gets_no_stale_data() {
     use etcd_client::{Client, ConnectOptions, GetOptions};
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     ours.client.put(&put("a", "old")).await.unwrap();
     ours.replica.lose_leader();
     let own_state = || Some(GetOptions::new().with_serializable());
 
-    for (demands, expected) in [(false, Ok(1)), (true, Err("etcdserver: no leader"))] {
-        let options = ConnectOptions::new().with_require_leader(demands);
+    for (requires_leader, expected) in [(false, Ok(1)), (true, Err("etcdserver: no leader"))] {
+        let options = ConnectOptions::new().with_require_leader(requires_leader);
         let mut client = Client::connect([ours.address.to_string()], Some(options)).await.unwrap();
-        let found = client.get("a", own_state()).await.map(|answer| answer.kvs().len());
+        let found = client.get("a", own_state()).await.map(|response| response.kvs().len());
         match (found, expected) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected),
             (Err(error), Err(expected)) => assert!(error.to_string().contains(expected), "{error}"),
-            other => panic!("demands a leader: {demands}: {other:?}"),
+            other => panic!("demands a leader: {requires_leader}: {other:?}"),
         }
     }
 }
 
 #[tokio::test]
-async fn whoever_logs_in_is_told_that_nobody_needs_to() {
+async fn authenticate_reports_that_auth_is_disabled() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let login = PbAuthenticateRequest { name: "root".to_owned(), password: "secret".to_owned() };
-    let answer: Result<PbAuthenticateResponse, _> = ours.client.unary("/etcdserverpb.Auth/Authenticate", login).await;
+    let response: Result<PbAuthenticateResponse, _> = ours.client.unary("/etcdserverpb.Auth/Authenticate", login).await;
     let not_enabled = "etcdserver: authentication is not enabled".to_owned();
-    assert_eq!(refused(answer), (Code::FailedPrecondition, not_enabled));
+    assert_eq!(refused(response), (Code::FailedPrecondition, not_enabled));
 
     // The test decodes the response as another message type, whose field 2 is the text `token`. The real field 2 is the
     // flag `enabled`, which is sent only if it is true. So decoding succeeds only if authentication is off.
@@ -450,9 +450,9 @@ async fn the_client_port_answers_probes_over_plain_http() {
         let mut stream = tokio::net::TcpStream::connect(whole.address).await.unwrap();
         let request = format!("{request} HTTP/1.1\r\nHost: store\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        response
     };
 
     for (request, status, body) in [
@@ -462,8 +462,11 @@ async fn the_client_port_answers_probes_over_plain_http() {
         ("GET /version", "200 OK", "{\"etcdserver\":\"3.5.13+minipod\",\"etcdcluster\":\"3.5.0\"}"),
         ("POST /health", "405 Method Not Allowed", "Method Not Allowed\n"),
     ] {
-        let answer = send_request(request).await;
-        assert!(answer.starts_with(&format!("HTTP/1.1 {status}\r\n")) && answer.ends_with(body), "{request}: {answer}");
+        let response = send_request(request).await;
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {status}\r\n")) && response.ends_with(body),
+            "{request}: {response}"
+        );
     }
 
     // The quota applies to the stored keys and values, so both fields must report their size and not that of the files.

@@ -1,7 +1,7 @@
 //! Debian's etcdctl (API 3) with this store's etcd API, and snapshots from this store to a real etcd and back.
 
 use crate::common;
-use crate::common::{Etcd, EtcdApiServer, PATIENCE, free_port};
+use crate::common::{Etcd, EtcdApiServer, TEST_TIMEOUT, free_port};
 use etcd_client::proto::*;
 use minipod_store::etcdapi::EtcdApiConfig;
 use minipod_store::mvcc::bolt;
@@ -23,7 +23,7 @@ async fn run(address: SocketAddr, args: &[&str], input: &'static str) -> Output 
     let mut stdin = child.stdin.take().unwrap();
     tokio::io::AsyncWriteExt::write_all(&mut stdin, input.as_bytes()).await.unwrap();
     drop(stdin);
-    let output = tokio::time::timeout(PATIENCE, child.wait_with_output()).await;
+    let output = tokio::time::timeout(TEST_TIMEOUT, child.wait_with_output()).await;
     output.unwrap_or_else(|_| panic!("etcdctl {args:?} does not end")).unwrap()
 }
 
@@ -100,7 +100,7 @@ async fn watches(ours: &EtcdApiServer) {
 
     let mut seen = Vec::new();
     while seen.len() < 10 {
-        let line = tokio::time::timeout(PATIENCE, lines.next_line()).await;
+        let line = tokio::time::timeout(TEST_TIMEOUT, lines.next_line()).await;
         seen.push(line.unwrap_or_else(|_| panic!("the watch says no more than {seen:?}")).unwrap().unwrap());
     }
 
@@ -110,7 +110,7 @@ async fn watches(ours: &EtcdApiServer) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_of_ours_becomes_an_etcd_and_an_etcd_becomes_ours() {
+async fn snapshots_are_interchangeable_with_etcd() {
     let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
     let endpoint = ours.address;
     ours.client.grant(&PbLeaseGrantRequest { ttl: 3_600, id: 42 }).await.unwrap();
@@ -150,12 +150,12 @@ async fn a_snapshot_of_ours_becomes_an_etcd_and_an_etcd_becomes_ours() {
     let back = dir.path().join("back.db");
     output_of(etcd.address, &["snapshot", "save", back.to_str().unwrap()]).await;
     let store = bolt::import(&std::fs::read(&back).unwrap()).unwrap();
-    let answer = etcd.client.range(&everything).await.unwrap();
+    let response = etcd.client.range(&everything).await.unwrap();
     let request = minipod_store::wire::Range { key: &[0], range_end: &[0], ..Default::default() };
     let mut encoded = Vec::new();
     store.range(&request).unwrap().encode(&mut encoded);
-    assert_eq!(prost::Message::decode(&encoded[..]).map(|answer: PbRangeResponse| answer.kvs), Ok(answer.kvs));
-    assert_eq!(store.revision(), answer.header.unwrap().revision);
+    assert_eq!(prost::Message::decode(&encoded[..]).map(|response: PbRangeResponse| response.kvs), Ok(response.kvs));
+    assert_eq!(store.revision(), response.header.unwrap().revision);
     assert_eq!(store.leases().get(42).unwrap().keys.len(), mine.keys.len() + 1);
 }
 
@@ -182,7 +182,7 @@ impl RestoredEtcd {
         let restored = Self { client: common::RawClient::connect(address).await, address, process };
         let start = Instant::now();
         while let Err(status) = restored.client.members(&PbMemberListRequest::default()).await {
-            assert!(start.elapsed() < PATIENCE, "the restored etcd does not answer: {status}");
+            assert!(start.elapsed() < TEST_TIMEOUT, "the restored etcd does not answer: {status}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
 
@@ -198,7 +198,7 @@ impl Drop for RestoredEtcd {
 }
 
 #[tokio::test]
-async fn the_oracle_is_there() {
+async fn the_reference_etcd_is_installed() {
     // The differential test needs etcd. This test fails with a clear message if it is missing or has another version.
     let etcd = Etcd::start().await;
     let status = etcd.client.status(&PbStatusRequest::default()).await.unwrap();

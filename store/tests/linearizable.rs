@@ -137,7 +137,7 @@ impl Cluster {
         for member in 0..3 {
             net::heal(self.network(member));
             let _ = std::fs::remove_file(self.filler(member));
-            if self.servers[member].has_ended() {
+            if self.servers[member].has_exited() {
                 self.servers[member].start();
             }
         }
@@ -171,8 +171,10 @@ async fn leader(clients: &[Client]) -> usize {
             continue;
         };
         let found = members.members().iter().find(|member| member.id() == status.leader());
-        if let Some(place) = found.and_then(|member| ["a", "b", "c"].iter().position(|name| *name == member.name())) {
-            return place;
+        if let Some(leader_index) =
+            found.and_then(|member| ["a", "b", "c"].iter().position(|name| *name == member.name()))
+        {
+            return leader_index;
         }
     }
 
@@ -187,7 +189,7 @@ async fn inject_faults(plan: &Plan, cluster: &mut Cluster, clients: &[Client]) -
     while Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(300 + rng.below(900))).await;
         let drawn = (plan.draw)(&mut rng);
-        let lasts = Duration::from_millis(200 + rng.below(2_800));
+        let fault_duration = Duration::from_millis(200 + rng.below(2_800));
         let fault = match drawn {
             Fault::IsolateLeader => Fault::Isolate(leader(clients).await),
             Fault::FreezeLeader => Fault::Freeze(leader(clients).await),
@@ -196,7 +198,7 @@ async fn inject_faults(plan: &Plan, cluster: &mut Cluster, clients: &[Client]) -
 
         // A member may have died of the last fault only now.
         for server in &mut cluster.servers {
-            if server.has_ended() {
+            if server.has_exited() {
                 server.start();
             }
         }
@@ -204,7 +206,7 @@ async fn inject_faults(plan: &Plan, cluster: &mut Cluster, clients: &[Client]) -
         cluster.begin(fault);
         let name = format!("{drawn:?}").split('(').next().expect("a name").to_owned();
         *fault_counts.entry(name).or_default() += 1;
-        tokio::time::sleep(lasts).await;
+        tokio::time::sleep(fault_duration).await;
         cluster.heal(fault);
     }
 
@@ -273,7 +275,7 @@ fn check_clients(history: History, truth: &[Event]) -> Result<usize, String> {
         }
     }
 
-    let mut judged = 0;
+    let mut checked = 0;
     let reached = history.reached();
     for (key, mut calls) in history.calls {
         // Resolves the writes without an answer. If the value is not in `truth`, the write never happened and is
@@ -288,11 +290,11 @@ fn check_clients(history: History, truth: &[Event]) -> Result<usize, String> {
             }
             _ => true,
         });
-        judged += calls.len();
+        checked += calls.len();
         register::check(calls).map_err(|problem| format!("{key}: {problem}"))?;
     }
 
-    Ok(judged)
+    Ok(checked)
 }
 
 const SCOPES: [Scope; 6] = [
@@ -307,12 +309,12 @@ const SCOPES: [Scope; 6] = [
 async fn run(plan: &Plan) -> Result<String, String> {
     let mut cluster = Cluster::start(plan.injected_bug);
     let members = clients(&cluster).await;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let stop = Arc::new(AtomicBool::new(false));
     let values = Arc::new(AtomicU64::new(0));
     let history = Arc::new(Mutex::new(History::default()));
     let end = Arc::new(AtomicI64::new(0));
-    let until = begun + plan.time + Duration::from_secs(120);
+    let until = started_at + plan.time + Duration::from_secs(120);
     let watching: Vec<_> = (0..SCOPES.len())
         .map(|number| {
             let mut members = members.clone();
@@ -328,7 +330,9 @@ async fn run(plan: &Plan) -> Result<String, String> {
             let values = Arc::clone(&values);
             let rng = Rng::new(plan.seed ^ (number as u64 + 1) << 32);
             let members = members.clone();
-            tokio::spawn(Worker { number, members, rng, begun, values, history, stop, known: BTreeMap::new() }.run())
+            tokio::spawn(
+                Worker { number, members, rng, started_at, values, history, stop, known: BTreeMap::new() }.run(),
+            )
         })
         .collect();
 
@@ -363,9 +367,9 @@ async fn run(plan: &Plan) -> Result<String, String> {
     let acknowledged = history.acknowledged.len();
     let unknown = history.unknown;
     let reads = history.seen.len();
-    let judged = check_clients(history, &truth)?;
+    let checked = check_clients(history, &truth)?;
     let summary = format!(
-        "{judged} calls ({acknowledged} acknowledged puts, {unknown} unknown, {reads} reads), revision {last}, {events} watch answers, faults {fault_counts:?}"
+        "{checked} calls ({acknowledged} acknowledged puts, {unknown} unknown, {reads} reads), revision {last}, {events} watch answers, faults {fault_counts:?}"
     );
 
     // A run in which nothing has happened proves nothing.
@@ -404,13 +408,13 @@ fn detect_bug(bug: &'static str, seconds: u64, draw: fn(&mut Rng) -> Fault) -> S
     let runs =
         (1..=16).map(|seed| start(Plan { seed, time: Duration::from_secs(seconds), injected_bug: Some(bug), draw }));
     let mut runs = runs.inspect(|summary| println!("{bug}: {summary:?}"));
-    let judged =
+    let checked =
         |summary: Result<String, String>| summary.err().filter(|problem| !problem.starts_with("hardly anything"));
-    runs.find_map(judged).unwrap_or_else(|| panic!("{bug} was not found in any of the runs"))
+    runs.find_map(checked).unwrap_or_else(|| panic!("{bug} was not found in any of the runs"))
 }
 
 #[test]
-fn a_read_that_asks_nobody_is_found() {
+fn a_stale_read_is_detected() {
     let problem = detect_bug("stale-read", 6, |_| Fault::IsolateLeader);
     assert!(problem.contains("no order after"), "{problem}");
 }

@@ -2,7 +2,7 @@
 
 use etcd_client::proto::{PbDeleteRequest, PbPutRequest};
 use minipod_store::machine::Machine;
-use minipod_store::state::{Kind, StateMachine, request_command};
+use minipod_store::state::{CommandKind, StateMachine, request_command};
 use prost::Message as _;
 
 const REVISIONS: u64 = 20_000;
@@ -30,9 +30,9 @@ fn old_versions_take_little_memory() {
         let command = if revision % 2 == 0 {
             let value = object(name, revision);
             written += value.len();
-            request_command(Kind::Put, &PbPutRequest { key, value, ..Default::default() }.encode_to_vec())
+            request_command(CommandKind::Put, &PbPutRequest { key, value, ..Default::default() }.encode_to_vec())
         } else {
-            request_command(Kind::DeleteRange, &PbDeleteRequest { key, ..Default::default() }.encode_to_vec())
+            request_command(CommandKind::DeleteRange, &PbDeleteRequest { key, ..Default::default() }.encode_to_vec())
         };
         machine.apply(revision, &command).result.expect("applied");
 
@@ -41,7 +41,7 @@ fn old_versions_take_little_memory() {
     }
 
     let memory = shared.read().memory();
-    let all = memory.plain + memory.compressed + memory.log + memory.index + memory.queues;
+    let all = memory.uncompressed + memory.compressed + memory.log + memory.index + memory.queues;
     println!("{written} bytes written, {all} in memory: {memory:?}");
     assert!(written > 25_000_000 && all < written / 8, "{all} of {written} bytes: {memory:?}");
 }

@@ -11,11 +11,11 @@ use crate::common::model::{Change, Model};
 use crate::common::requests::Requests;
 use etcd_client::proto::*;
 use minipod_store::etcdapi::check;
-use minipod_store::machine::{Machine, Outcome};
+use minipod_store::machine::{CommandOutcome, Machine};
 use minipod_store::mvcc::Store;
-use minipod_store::state::{Kind, StateMachine, number_command, request_command};
+use minipod_store::state::{CommandKind, StateMachine, number_command, request_command};
 use minipod_store::watch::hub::{Hub, InjectedWatchBug};
-use minipod_store::watch::outbox::{Content, Frame, Outbox};
+use minipod_store::watch::response_queue::{Frame, FrameContent, ResponseQueue};
 use minipod_store::wire::{self, Txn, WatchCreate};
 use prost::Message;
 use std::collections::BTreeMap;
@@ -32,7 +32,7 @@ fn for_each_seed(run: impl Fn(u64)) {
 }
 
 /// A state machine and its model. Both get the same requests.
-struct Twins {
+struct MachineAndModel {
     generator: Requests,
     machine: StateMachine,
     model: Model,
@@ -43,17 +43,17 @@ fn is_valid_put(put: &PbPutRequest) -> bool {
     check::put(&wire::Put::decode(&put.encode_to_vec()).unwrap()).is_ok()
 }
 
-impl Twins {
+impl MachineAndModel {
     fn new(seed: u64) -> Self {
         Self { generator: Requests::new(seed), machine: StateMachine::new(), model: Model::default(), index: 0 }
     }
 
-    fn apply(&mut self, command: &[u8]) -> Outcome {
+    fn apply(&mut self, command: &[u8]) -> CommandOutcome {
         self.index += 1;
         self.machine.apply(self.index, command)
     }
 
-    fn request(&mut self, kind: Kind, request: &impl Message) -> Outcome {
+    fn request(&mut self, kind: CommandKind, request: &impl Message) -> CommandOutcome {
         self.apply(&request_command(kind, &request.encode_to_vec()))
     }
 
@@ -62,23 +62,23 @@ impl Twins {
             0..40 => {
                 let put = self.generator.put();
                 if is_valid_put(&put) {
-                    let outcome = self.request(Kind::Put, &put);
+                    let outcome = self.request(CommandKind::Put, &put);
                     assert_eq!(outcome.result.is_ok(), self.model.put(&put).is_ok(), "{put:?}: {outcome:?}");
                 }
             }
             40..50 => {
                 let delete = self.generator.delete();
                 if !delete.key.is_empty() {
-                    let outcome = self.request(Kind::DeleteRange, &delete);
-                    let answer = PbDeleteResponse::decode(outcome.result.unwrap()).unwrap();
-                    assert_eq!(answer.deleted, self.model.delete(&delete), "{delete:?}");
+                    let outcome = self.request(CommandKind::DeleteRange, &delete);
+                    let response = PbDeleteResponse::decode(outcome.result.unwrap()).unwrap();
+                    assert_eq!(response.deleted, self.model.delete(&delete), "{delete:?}");
                 }
             }
             50..85 => self.txn(),
             85..90 => {
                 let id = self.generator.rng.below(30) as i64 + 1;
                 let ttl = self.generator.rng.below(9_100_000_000) as i64;
-                let outcome = self.apply(&number_command(Kind::LeaseGrant, [id, ttl]));
+                let outcome = self.apply(&number_command(CommandKind::LeaseGrant, [id, ttl]));
                 assert_eq!(outcome.result.is_ok(), self.model.grant(id, ttl).is_ok(), "grant {id} for {ttl} s");
                 if outcome.result.is_ok() {
                     self.generator.leases.push(id);
@@ -87,7 +87,7 @@ impl Twins {
             90..94 => self.end_leases(),
             94..96 => {
                 let revision = self.generator.some_revision();
-                let outcome = self.request(Kind::Compact, &PbCompactionRequest { revision, physical: false });
+                let outcome = self.request(CommandKind::Compact, &PbCompactionRequest { revision, physical: false });
                 assert_eq!(outcome.result.is_ok(), self.model.compact(revision).is_ok(), "compact at {revision}");
                 self.generator.compacted = self.model.compacted;
             }
@@ -108,14 +108,14 @@ impl Twins {
             return;
         }
 
-        let outcome = self.apply(&request_command(Kind::Txn, &bytes));
+        let outcome = self.apply(&request_command(CommandKind::Txn, &bytes));
         let expected = self.model.txn(&request);
         match (outcome.result, expected) {
-            (Ok(answer), Ok((succeeded, found))) => {
-                let answer = PbTxnResponse::decode(answer).unwrap();
+            (Ok(response), Ok((succeeded, found))) => {
+                let response = PbTxnResponse::decode(response).unwrap();
                 let mut counts = Vec::new();
-                count(&answer, &mut counts);
-                assert_eq!((answer.succeeded, counts), (succeeded, found), "{request:?}");
+                count(&response, &mut counts);
+                assert_eq!((response.succeeded, counts), (succeeded, found), "{request:?}");
             }
             (Err(_), Err(())) => {}
             (ours, model) => panic!("{request:?}: {ours:?}, the model {model:?}"),
@@ -125,7 +125,7 @@ impl Twins {
     fn end_leases(&mut self) {
         let id = self.generator.lease();
         if self.generator.rng.one_in(2) {
-            let outcome = self.apply(&number_command(Kind::LeaseRevoke, [id]));
+            let outcome = self.apply(&number_command(CommandKind::LeaseRevoke, [id]));
             assert_eq!(outcome.result.is_ok(), self.model.revoke(&[id]).is_ok(), "revoke {id}");
             return;
         }
@@ -140,8 +140,8 @@ impl Twins {
             [id, other, renewed].iter().flat_map(|id| [*id, epoch(*id)]).collect()
         };
 
-        self.apply(&number_command(Kind::LeaseRenew, [renewed]));
-        self.apply(&number_command(Kind::LeaseExpire, epochs));
+        self.apply(&number_command(CommandKind::LeaseRenew, [renewed]));
+        self.apply(&number_command(CommandKind::LeaseExpire, epochs));
         let expired: Vec<i64> = [id, other].into_iter().filter(|id| *id != renewed).collect();
         let _ = self.model.revoke(&expired);
     }
@@ -154,8 +154,8 @@ impl Twins {
             (Ok(ours), Ok((kvs, more, count))) => {
                 let mut out = Vec::new();
                 ours.encode(&mut out);
-                let answer = PbRangeResponse::decode(&out[..]).unwrap();
-                assert_eq!((answer.kvs, answer.more, answer.count), (kvs, more, count), "{request:?}");
+                let response = PbRangeResponse::decode(&out[..]).unwrap();
+                assert_eq!((response.kvs, response.more, response.count), (kvs, more, count), "{request:?}");
             }
             (Err(_), Err(())) => {}
             (ours, model) => panic!("{request:?}: {ours:?}, the model {model:?}"),
@@ -185,8 +185,8 @@ impl Twins {
 }
 
 /// Collects the counts of the reads and deletes in a transaction.
-fn count(answer: &PbTxnResponse, counts: &mut Vec<i64>) {
-    for op in &answer.responses {
+fn count(response: &PbTxnResponse, counts: &mut Vec<i64>) {
+    for op in &response.responses {
         match &op.response {
             Some(PbTxnOpResponse::ResponseRange(range)) => counts.push(range.count),
             Some(PbTxnOpResponse::ResponseDeleteRange(delete)) => counts.push(delete.deleted),
@@ -209,40 +209,40 @@ fn hash(machine: &StateMachine) -> (u32, i64) {
 #[test]
 fn the_machine_does_what_the_model_does() {
     for_each_seed(|seed| {
-        let mut twins = Twins::new(seed);
+        let mut pair = MachineAndModel::new(seed);
         // From time to time, the machine compresses old versions, frees compacted ones, or is restored from a snapshot.
         // None of this must change its state.
         for step in 0..1_500 {
-            twins.change();
+            pair.change();
             for _ in 0..2 {
-                twins.read();
+                pair.read();
             }
 
-            if twins.generator.rng.one_in(40) {
-                let before = hash(&twins.machine);
-                let shared = twins.machine.shared();
-                for _ in 0..twins.generator.rng.below(4) {
-                    shared.compress(twins.generator.rng.below(600) as usize + 1);
+            if pair.generator.rng.one_in(40) {
+                let before = hash(&pair.machine);
+                let shared = pair.machine.shared();
+                for _ in 0..pair.generator.rng.below(4) {
+                    shared.compress(pair.generator.rng.below(600) as usize + 1);
                 }
-                assert_eq!(hash(&twins.machine), before, "compressed versions are the same");
-                shared.sweep(twins.generator.rng.below(30) as usize);
-                assert_eq!(hash(&twins.machine), before, "a sweep does not show");
-                twins.check_history();
+                assert_eq!(hash(&pair.machine), before, "compressed versions are the same");
+                shared.sweep(pair.generator.rng.below(30) as usize);
+                assert_eq!(hash(&pair.machine), before, "a sweep does not show");
+                pair.check_history();
             }
 
             if step % 300 == 299 {
-                let copy = restored(&twins.machine);
-                assert_eq!(hash(&copy), hash(&twins.machine), "a snapshot is the state");
-                twins.machine = copy;
-                twins.check_history();
+                let copy = restored(&pair.machine);
+                assert_eq!(hash(&copy), hash(&pair.machine), "a snapshot is the state");
+                pair.machine = copy;
+                pair.check_history();
             }
         }
 
-        let shared = twins.machine.shared();
+        let shared = pair.machine.shared();
         while shared.sweep(100) {}
-        twins.check_history();
+        pair.check_history();
         let kept = shared.read().versions();
-        let needed = needed(&twins.model);
+        let needed = needed(&pair.model);
         assert_eq!(kept, needed, "everything that is compacted away is freed, and nothing else");
     });
 }
@@ -260,52 +260,55 @@ fn needed(model: &Model) -> usize {
 #[test]
 fn members_agree_whatever_they_went_through() {
     for_each_seed(|seed| {
-        let mut twins = Twins::new(seed);
+        let mut pair = MachineAndModel::new(seed);
         let mut other = StateMachine::new();
         let mut log: Vec<Vec<u8>> = Vec::new();
         for _ in 0..600 {
-            let put = PbPutRequest { key: twins.generator.key(), value: vec![1; 10], ..Default::default() };
+            let put = PbPutRequest { key: pair.generator.key(), value: vec![1; 10], ..Default::default() };
             if put.key.is_empty() {
                 continue;
             }
 
-            let command = match twins.generator.rng.below(10) {
-                0 => number_command(Kind::LeaseGrant, [twins.generator.rng.below(20) as i64 + 1, 100]),
-                1 => number_command(Kind::LeaseRenew, [twins.generator.rng.below(20) as i64 + 1]),
+            let command = match pair.generator.rng.below(10) {
+                0 => number_command(CommandKind::LeaseGrant, [pair.generator.rng.below(20) as i64 + 1, 100]),
+                1 => number_command(CommandKind::LeaseRenew, [pair.generator.rng.below(20) as i64 + 1]),
                 2 => number_command(
-                    Kind::LeaseExpire,
-                    [twins.generator.rng.below(20) as i64 + 1, twins.generator.rng.below(90) as i64],
+                    CommandKind::LeaseExpire,
+                    [pair.generator.rng.below(20) as i64 + 1, pair.generator.rng.below(90) as i64],
                 ),
-                3 if twins.generator.rng.one_in(4) => {
-                    let revision = twins.machine.shared().read().revision();
-                    request_command(Kind::Compact, &PbCompactionRequest { revision, physical: false }.encode_to_vec())
+                3 if pair.generator.rng.one_in(4) => {
+                    let revision = pair.machine.shared().read().revision();
+                    request_command(
+                        CommandKind::Compact,
+                        &PbCompactionRequest { revision, physical: false }.encode_to_vec(),
+                    )
                 }
                 _ => {
-                    let lease = twins.generator.rng.below(20) as i64;
-                    request_command(Kind::Put, &PbPutRequest { lease, ..put }.encode_to_vec())
+                    let lease = pair.generator.rng.below(20) as i64;
+                    request_command(CommandKind::Put, &PbPutRequest { lease, ..put }.encode_to_vec())
                 }
             };
             log.push(command.to_vec());
 
-            let outcome = twins.apply(&command);
+            let outcome = pair.apply(&command);
             let index = other.applied() + 1;
             assert_eq!(other.apply(index, &command), outcome);
 
-            if twins.generator.rng.one_in(50) {
+            if pair.generator.rng.one_in(50) {
                 other.shared().compress(500);
-                other.shared().sweep(twins.generator.rng.below(100) as usize);
+                other.shared().sweep(pair.generator.rng.below(100) as usize);
             }
-            if twins.generator.rng.one_in(100) {
+            if pair.generator.rng.one_in(100) {
                 other = restored(&other);
             }
-            assert_eq!(hash(&other), hash(&twins.machine));
+            assert_eq!(hash(&other), hash(&pair.machine));
         }
 
-        let ours = twins.machine.shared();
+        let ours = pair.machine.shared();
         let theirs = other.shared();
         while ours.sweep(1_000) {}
         while theirs.sweep(1_000) {}
-        assert_eq!(snapshot(&twins.machine), snapshot(&other), "byte for byte");
+        assert_eq!(snapshot(&pair.machine), snapshot(&other), "byte for byte");
     });
 }
 
@@ -315,13 +318,13 @@ fn snapshot(machine: &StateMachine) -> Vec<bytes::Bytes> {
 
 #[test]
 fn a_broken_snapshot_is_refused_and_changes_nothing() {
-    let mut twins = Twins::new(5);
+    let mut pair = MachineAndModel::new(5);
     for _ in 0..300 {
-        twins.change();
+        pair.change();
     }
 
-    let whole = snapshot(&twins.machine);
-    let mut target = restored(&twins.machine);
+    let whole = snapshot(&pair.machine);
+    let mut target = restored(&pair.machine);
     let before = hash(&target);
     let mut rng = common::Rng(9);
     let mut refused = 0;
@@ -369,12 +372,12 @@ struct ExpectedWatch {
 
 struct Client {
     stream: u64,
-    outbox: Arc<Outbox>,
+    response_queue: Arc<ResponseQueue>,
     watching: BTreeMap<i64, ExpectedWatch>,
 }
 
-fn pop(outbox: &Outbox) -> Option<Frame> {
-    match outbox.poll_pop(&mut Context::from_waker(Waker::noop())) {
+fn pop(response_queue: &ResponseQueue) -> Option<Frame> {
+    match response_queue.poll_pop(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(Some((frame, _))) => Some(frame),
         _ => None,
     }
@@ -405,7 +408,7 @@ fn decode_events(events: &[bytes::Bytes]) -> Vec<PbEvent> {
 
 /// A run of the hub. Each frame is compared with the model when a client takes it.
 struct HubRun {
-    twins: Twins,
+    pair: MachineAndModel,
     hub: Hub,
     clients: Vec<Client>,
     restores: u64,
@@ -414,68 +417,68 @@ struct HubRun {
 
 impl HubRun {
     fn store<T>(&self, with: impl FnOnce(&Store) -> T) -> T {
-        with(&self.twins.machine.shared().read())
+        with(&self.pair.machine.shared().read())
     }
 
     fn step(&mut self) {
-        match self.twins.generator.rng.below(100) {
-            0..45 => self.twins.change(),
+        match self.pair.generator.rng.below(100) {
+            0..45 => self.pair.change(),
             45..60 => {
-                let batch = self.twins.machine.shared();
+                let batch = self.pair.machine.shared();
                 let batch = self.hub.next_batch(&batch.read(), self.restores);
                 if let Some(batch) = batch {
                     self.hub.deliver(batch);
                 }
             }
             60..70 => {
-                let shared = self.twins.machine.shared();
+                let shared = self.pair.machine.shared();
                 let batch = self.hub.next_replay(&shared.read());
                 if let Some(batch) = batch {
                     self.hub.replay(batch);
                 }
             }
             70..80 => {
-                let shared = self.twins.machine.shared();
-                shared.compress(self.twins.generator.rng.below(600) as usize + 1);
+                let shared = self.pair.machine.shared();
+                shared.compress(self.pair.generator.rng.below(600) as usize + 1);
                 // Like the hub's thread, this frees only versions that the hub has delivered.
                 if shared.read().compacted() <= self.hub.position() + 1 {
-                    shared.sweep(self.twins.generator.rng.below(50) as usize);
+                    shared.sweep(self.pair.generator.rng.below(50) as usize);
                 }
             }
             80..84 => self.create(),
             84..86 => {
                 if let Some(client) = self.clients.first() {
                     let id = client.watching.keys().next().copied().unwrap_or(0);
-                    let revision = self.twins.model.revision();
+                    let revision = self.pair.model.revision();
                     self.hub.cancel(client.stream, id, revision);
                 }
             }
             86..88 => {
-                let index = self.twins.generator.rng.below(self.clients.len() as u64 + 1) as usize;
+                let index = self.pair.generator.rng.below(self.clients.len() as u64 + 1) as usize;
                 if let Some(client) = self.clients.get(index) {
                     self.hub.request_progress(client.stream);
                 }
             }
             88 => {
-                self.twins.machine = restored(&self.twins.machine);
+                self.pair.machine = restored(&self.pair.machine);
                 // Simulates a snapshot from another member that is ahead. The hub never saw the events in between.
-                for _ in 0..self.twins.generator.rng.below(20) {
-                    self.twins.change();
+                for _ in 0..self.pair.generator.rng.below(20) {
+                    self.pair.change();
                 }
-                while self.twins.machine.shared().sweep(1_000) {}
+                while self.pair.machine.shared().sweep(1_000) {}
                 self.restores += 1;
             }
             89 => self.hub.notify_progress(),
             90..92 => {
                 // Like the hub's thread, this happens only after all new events were delivered.
-                let shared = self.twins.machine.shared();
+                let shared = self.pair.machine.shared();
                 if self.hub.next_batch(&shared.read(), self.restores).is_none() {
-                    self.hub.answer_progress();
+                    self.hub.send_requested_progress();
                 }
             }
             _ => {
-                let index = self.twins.generator.rng.below(self.clients.len() as u64 + 1) as usize;
-                for _ in 0..self.twins.generator.rng.below(6) {
+                let index = self.pair.generator.rng.below(self.clients.len() as u64 + 1) as usize;
+                for _ in 0..self.pair.generator.rng.below(6) {
                     self.check_next_frame(index);
                 }
             }
@@ -483,11 +486,11 @@ impl HubRun {
     }
 
     fn create(&mut self) {
-        let generator = &mut self.twins.generator;
+        let generator = &mut self.pair.generator;
         if self.clients.len() < 3 {
-            let outbox = Arc::new(Outbox::bounded(2_000, 4));
-            let stream = self.hub.open(Arc::clone(&outbox));
-            self.clients.push(Client { stream, outbox, watching: BTreeMap::new() });
+            let response_queue = Arc::new(ResponseQueue::bounded(2_000, 4));
+            let stream = self.hub.open(Arc::clone(&response_queue));
+            self.clients.push(Client { stream, response_queue, watching: BTreeMap::new() });
         }
 
         let index = generator.rng.below(self.clients.len() as u64) as usize;
@@ -516,7 +519,7 @@ impl HubRun {
             ..WatchCreate::default()
         };
 
-        let revision = self.twins.model.revision();
+        let revision = self.pair.model.revision();
         self.hub.create(client.stream, &create, revision);
 
         // The ids of a stream count up. None is used twice unless the client chooses it.
@@ -539,14 +542,14 @@ impl HubRun {
     /// Takes one frame of a client and compares it with the model.
     fn check_next_frame(&mut self, index: usize) {
         let Some(client) = self.clients.get_mut(index) else { return };
-        let Some(frame) = pop(&client.outbox) else { return };
-        let model = &self.twins.model;
+        let Some(frame) = pop(&client.response_queue) else { return };
+        let model = &self.pair.model;
         match frame.content {
-            Content::Created { refused } => {
+            FrameContent::Created { refused } => {
                 assert_eq!(refused, None);
                 client.watching.get_mut(&frame.watch_id).unwrap().created = true;
             }
-            Content::Canceled { compact_revision } => {
+            FrameContent::Canceled { compact_revision } => {
                 let watching = client.watching.get_mut(&frame.watch_id).unwrap();
                 if compact_revision != 0 {
                     *self.seen.entry("compacted").or_default() += 1;
@@ -554,7 +557,7 @@ impl HubRun {
                 }
                 watching.canceled = true;
             }
-            Content::Progress => {
+            FrameContent::Progress => {
                 *self.seen.entry("progress").or_default() += 1;
                 for (id, watching) in &client.watching {
                     if (frame.watch_id == -1 || frame.watch_id == *id) && watching.created && !watching.canceled {
@@ -563,7 +566,7 @@ impl HubRun {
                     }
                 }
             }
-            Content::Events { events, fragment } => {
+            FrameContent::Events { events, fragment } => {
                 *self.seen.entry("frames").or_default() += 1;
                 let watching = client.watching.get_mut(&frame.watch_id).unwrap();
                 assert!(!watching.canceled, "an event after the end");
@@ -601,11 +604,11 @@ impl HubRun {
     fn check_remaining_fragments(&mut self, index: usize, id: i64, mut received: usize) {
         let client = &mut self.clients[index];
         let watching = client.watching.get_mut(&id).unwrap();
-        let expected = watching.expected(&self.twins.model, i64::MAX);
+        let expected = watching.expected(&self.pair.model, i64::MAX);
         loop {
-            let frame = pop(&client.outbox).expect("the fragments of a frame are queued together");
+            let frame = pop(&client.response_queue).expect("the fragments of a frame are queued together");
             assert_eq!(frame.watch_id, id);
-            let Content::Events { events, fragment } = frame.content else { panic!("{frame:?} amid fragments") };
+            let FrameContent::Events { events, fragment } = frame.content else { panic!("{frame:?} amid fragments") };
             for event in decode_events(&events) {
                 assert_eq!(event.kv.as_ref(), Some(&expected[received].kv));
                 received += 1;
@@ -621,7 +624,7 @@ impl HubRun {
 impl HubRun {
     fn new(seed: u64) -> Self {
         let hub = Hub::new(1, 0, 200);
-        Self { twins: Twins::new(seed), hub, clients: Vec::new(), restores: 0, seen: BTreeMap::new() }
+        Self { pair: MachineAndModel::new(seed), hub, clients: Vec::new(), restores: 0, seen: BTreeMap::new() }
     }
 
     fn run(&mut self) {
@@ -631,7 +634,7 @@ impl HubRun {
 
         // At the end every watcher must have all its events, or an answer that they are compacted.
         for _ in 0..2_000 {
-            let shared = self.twins.machine.shared();
+            let shared = self.pair.machine.shared();
             let batch = self.hub.next_batch(&shared.read(), self.restores);
             if let Some(batch) = batch {
                 self.hub.deliver(batch);
@@ -649,7 +652,7 @@ impl HubRun {
         assert_eq!(self.hub.position(), self.store(Store::revision));
         for client in &self.clients {
             for (id, watching) in client.watching.iter().filter(|(_, watching)| !watching.canceled) {
-                assert_eq!(watching.expected(&self.twins.model, i64::MAX), [], "watch {id} misses events");
+                assert_eq!(watching.expected(&self.pair.model, i64::MAX), [], "watch {id} misses events");
             }
         }
     }
@@ -699,11 +702,11 @@ fn injected_bugs_are_found() {
     }
 
     let seed = first_failing_seed(|seed| {
-        let mut twins = Twins::new(seed);
-        twins.machine.expire_early();
+        let mut pair = MachineAndModel::new(seed);
+        pair.machine.expire_early();
         for _ in 0..1_500 {
-            twins.change();
-            twins.check_history();
+            pair.change();
+            pair.check_history();
         }
     });
     assert!(seed.is_some(), "leases that run out early are not found");

@@ -1,11 +1,11 @@
 //! How often a leader sends the same entries to a follower that has to catch up.
 
-use crate::sim::machine::Chain;
+use crate::sim::machine::HashChain;
 use crate::support::disk::SimDisk;
 use bytes::Bytes;
 use minipod_store::disk::Disk;
 use minipod_store::machine::Member;
-use minipod_store::replica::{Boot, Core, Outbox, Reply, Settings};
+use minipod_store::replica::{BootMode, Core, OutputSink, ReplicaReply, Settings};
 use minipod_store::wal::Identity;
 use raft::eraftpb::{Message, MessageType};
 use std::path::Path;
@@ -20,11 +20,11 @@ const TERM: u64 = 2;
 #[derive(Default)]
 struct Sent(Vec<Message>);
 
-impl Outbox<u64> for Sent {
+impl OutputSink<u64> for Sent {
     fn send(&mut self, messages: Vec<Message>) {
         self.0.extend(messages);
     }
-    fn answer(&mut self, _waiter: u64, _reply: Reply) {}
+    fn respond(&mut self, _waiter: u64, _reply: ReplicaReply) {}
 }
 
 fn message(kind: MessageType, from: u64) -> Message {
@@ -32,13 +32,13 @@ fn message(kind: MessageType, from: u64) -> Message {
 }
 
 /// The leader of three members, with one command that no follower has acknowledged.
-fn leader() -> Core<Chain, u64> {
+fn leader() -> Core<HashChain, u64> {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::default());
     let settings = Settings::new(Identity { cluster_id: 5, member_id: LEADER });
     let ticks = 2 * settings.election_ticks;
     let members = [LEADER, VOTER, LATE_FOLLOWER].map(|id| Member { id, name: id.to_string(), ..Member::default() });
-    let boot = Boot::Members(members.to_vec());
-    let mut core = Core::open(&disk, Path::new("/data"), settings, &boot, Chain::default()).expect("open");
+    let boot = BootMode::Members(members.to_vec());
+    let mut core = Core::open(&disk, Path::new("/data"), settings, &boot, HashChain::default()).expect("open");
     let mut sent = Sent::default();
     for _ in 0..ticks {
         core.tick(&mut sent);

@@ -1,9 +1,9 @@
 //! Three real processes: a leader that dies, and members that join, leave and come back.
 
-use crate::common::PATIENCE;
-use crate::server::{Server, cluster, listed, until};
+use crate::common::TEST_TIMEOUT;
+use crate::server::{Server, cluster, unstarted_cluster, until};
 use etcd_client::{Client, GetOptions};
-use minipod_store::admin::remote::Remote;
+use minipod_store::admin::remote::MemberClient;
 use minipod_store::admin::restore;
 use minipod_store::service::Cluster;
 use nix::sys::signal::Signal;
@@ -12,7 +12,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::time::{Duration, Instant};
 
 async fn put(client: &mut Client, key: &str, value: &str) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         match client.put(key, value, None).await {
             Ok(_) => return,
@@ -157,7 +157,7 @@ async fn members_join_and_leave() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_without_its_data_comes_back_as_another() {
+async fn a_member_without_its_data_rejoins_under_a_new_id() {
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = cluster(root.path());
     let first = leader(&servers.iter().collect::<Vec<_>>()).await;
@@ -278,7 +278,7 @@ async fn the_last_member_with_its_data_has_the_last_write() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_begins_when_all_its_members_are_there() {
     let root = tempfile::tempdir().expect("a directory");
-    let mut servers = listed(root.path());
+    let mut servers = unstarted_cluster(root.path());
 
     // The third member may have data that these two have lost. So they wait, log that, and can be stopped.
     servers[..2].iter_mut().for_each(Server::start);
@@ -295,13 +295,13 @@ async fn a_new_cluster_begins_when_all_its_members_are_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restored_cluster_is_another_one_and_takes_in_who_has_nothing() {
+async fn a_restored_cluster_has_a_new_id_and_accepts_empty_members() {
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = cluster(root.path());
     let mut client = servers[0].client().await;
     put(&mut client, "k", "saved").await;
     let saved = root.path().join("saved.db");
-    let remote = Remote::new(&servers[0].client.to_string(), None).await.expect("a member to save");
+    let remote = MemberClient::new(&servers[0].client.to_string(), None).await.expect("a member to save");
     remote.save(&saved).await.expect("save");
     put(&mut client, "k", "lost").await;
     servers.iter_mut().for_each(Server::kill);
@@ -337,20 +337,20 @@ async fn a_restored_cluster_is_another_one_and_takes_in_who_has_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_away_when_it_was_removed_is_told() {
+async fn a_member_removed_while_offline_is_notified() {
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = cluster(root.path());
     let first = leader(&servers.iter().collect::<Vec<_>>()).await;
-    let away = (first + 1) % 3;
+    let offline = (first + 1) % 3;
     let mut client = servers[first].client().await;
-    servers[away].kill();
+    servers[offline].kill();
 
     let members = client.member_list().await.expect("members");
-    let id = members.members().iter().find(|member| member.name() == servers[away].name).expect("the one away").id();
+    let id = members.members().iter().find(|member| member.name() == servers[offline].name).expect("the one away").id();
     client.member_remove(id).await.expect("remove");
-    servers[away].start();
+    servers[offline].start();
     until("it is told", async || {
-        let log = servers[away].log();
+        let log = servers[offline].log();
         let is_warning = |line: &str| line.contains("WARN") && line.contains("was removed from this cluster");
         if log.lines().any(is_warning) { Ok(()) } else { Err(log) }
     })
@@ -385,13 +385,13 @@ async fn another_cluster_is_refused_by_its_peers() {
     leader(&servers.iter().collect::<Vec<_>>()).await;
 
     // Another list of members makes another cluster.
-    let mut stranger = Server::new(root.path(), "a");
-    stranger.dir = root.path().join("stranger");
-    let members = format!("a=http://{},b=http://{}", stranger.peer, servers[1].peer);
-    stranger.args = vec!["--initial-cluster".to_owned(), members];
-    stranger.start();
+    let mut outsider = Server::new(root.path(), "a");
+    outsider.dir = root.path().join("stranger");
+    let members = format!("a=http://{},b=http://{}", outsider.peer, servers[1].peer);
+    outsider.args = vec!["--initial-cluster".to_owned(), members];
+    outsider.start();
     until("the stranger is told", async || {
-        let log = stranger.log();
+        let log = outsider.log();
         if log.contains("belongs to cluster") { Ok(()) } else { Err(log) }
     })
     .await;
@@ -401,7 +401,7 @@ async fn another_cluster_is_refused_by_its_peers() {
 async fn an_embedded_store_keeps_its_state() {
     let root = tempfile::tempdir().expect("a directory");
     for round in 0..3 {
-        let config = minipod_store::service::Config::alone(root.path().join("data"));
+        let config = minipod_store::service::Config::single_member(root.path().join("data"));
         let store = minipod_store::service::Store::open(config).await.expect("open");
         let mut client = store.client(None).await.expect("a client");
         let found = client.get("round", None).await.expect("get");
@@ -415,6 +415,6 @@ async fn an_embedded_store_keeps_its_state() {
         }
 
         let ended = store.shutdown().await;
-        assert!(matches!(ended, minipod_store::replica::run::Ended::Stopped), "{ended:?}");
+        assert!(matches!(ended, minipod_store::replica::run::ReplicaExit::Stopped), "{ended:?}");
     }
 }

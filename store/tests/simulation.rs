@@ -1,7 +1,7 @@
 //! Runs simulated clusters through random faults. A seed repeats them exactly. `MINIPOD_SIM_SEEDS=n` runs more seeds,
 //! and `MINIPOD_SIM_SEED=s` runs only this one.
 
-use crate::sim::world::{Tally, run};
+use crate::sim::world::{SimStats, run};
 use minipod_store::replica::InjectedBug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ fn env_number(name: &str) -> Option<u64> {
 }
 
 /// Runs one seed. A failed assertion in raft counts as a violation too.
-fn run_seed(seed: u64, injected_bug: Option<InjectedBug>, lying_disks: bool) -> Result<Tally, String> {
+fn run_seed(seed: u64, injected_bug: Option<InjectedBug>, lying_disks: bool) -> Result<SimStats, String> {
     catch_unwind(AssertUnwindSafe(|| run(seed, injected_bug, lying_disks))).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         Err(format!(
@@ -22,7 +22,7 @@ fn run_seed(seed: u64, injected_bug: Option<InjectedBug>, lying_disks: bool) -> 
 }
 
 #[test]
-fn storms_break_nothing() {
+fn invariants_hold_under_random_faults() {
     if let Some(seed) = env_number("MINIPOD_SIM_SEED") {
         println!("{:?}", run_seed(seed, None, false).unwrap_or_else(|violated| panic!("seed {seed}: {violated}")));
         return;
@@ -33,34 +33,34 @@ fn storms_break_nothing() {
     let next = AtomicU64::new(first);
     let sum = std::thread::scope(|scope| {
         let worker = || {
-            let mut sum = Tally::default();
+            let mut sum = SimStats::default();
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
                 if seed >= first + seeds {
                     return sum;
                 }
 
-                let tally = run_seed(seed, None, false)
+                let stats = run_seed(seed, None, false)
                     .unwrap_or_else(|violated| panic!("{violated}; again with MINIPOD_SIM_SEED={seed}"));
-                sum.acknowledged += tally.acknowledged;
-                sum.reads += tally.reads;
-                sum.crashes += tally.crashes;
-                sum.snapshots_installed += tally.snapshots_installed;
-                sum.changes += tally.changes;
-                sum.disks_lost += tally.disks_lost;
-                sum.replaced += tally.replaced;
+                sum.acknowledged += stats.acknowledged;
+                sum.reads += stats.reads;
+                sum.crashes += stats.crashes;
+                sum.snapshots_installed += stats.snapshots_installed;
+                sum.changes += stats.changes;
+                sum.disks_lost += stats.disks_lost;
+                sum.replaced += stats.replaced;
             }
         };
         let workers = [(); 2].map(|()| scope.spawn(worker));
-        workers.into_iter().fold(Tally::default(), |mut sum, worker| {
-            let tally = worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-            sum.acknowledged += tally.acknowledged;
-            sum.reads += tally.reads;
-            sum.crashes += tally.crashes;
-            sum.snapshots_installed += tally.snapshots_installed;
-            sum.changes += tally.changes;
-            sum.disks_lost += tally.disks_lost;
-            sum.replaced += tally.replaced;
+        workers.into_iter().fold(SimStats::default(), |mut sum, worker| {
+            let stats = worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            sum.acknowledged += stats.acknowledged;
+            sum.reads += stats.reads;
+            sum.crashes += stats.crashes;
+            sum.snapshots_installed += stats.snapshots_installed;
+            sum.changes += stats.changes;
+            sum.disks_lost += stats.disks_lost;
+            sum.replaced += stats.replaced;
             sum
         })
     });

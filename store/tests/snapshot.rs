@@ -1,13 +1,13 @@
 //! Damaged snapshots, and how a replica starts with them.
 
-use crate::sim::machine::Chain;
+use crate::sim::machine::HashChain;
 use crate::support::disk::{Fault, SimDisk};
 use crate::support::rng::Rng;
 use bytes::Bytes;
 use minipod_store::disk::Disk;
 use minipod_store::machine::{Machine, Member};
 use minipod_store::records::SnapshotMeta;
-use minipod_store::replica::{Boot, Core, Outbox, ReplicaError, Reply, Settings, snapshot_dir};
+use minipod_store::replica::{BootMode, Core, OutputSink, ReplicaError, ReplicaReply, Settings, snapshot_dir};
 use minipod_store::snapshot::{SnapshotError, Snapshots, file_name};
 use minipod_store::wal::{Identity, Options};
 use raft::Storage as _;
@@ -35,7 +35,7 @@ fn chunks() -> Vec<Bytes> {
 }
 
 #[test]
-fn a_snapshot_comes_back_and_no_changed_byte_goes_unseen() {
+fn a_snapshot_round_trips_and_every_corrupt_byte_is_detected() {
     let disk = SimDisk::default();
     let snapshots = snapshots(&disk);
     let bytes = snapshots.write(&meta(9), &mut chunks().into_iter()).expect("write");
@@ -83,44 +83,44 @@ fn a_crash_leaves_a_whole_snapshot_or_none() {
 }
 
 #[derive(Default)]
-struct Answers(usize);
+struct CountingSink(usize);
 
-impl Outbox<u64> for Answers {
+impl OutputSink<u64> for CountingSink {
     fn send(&mut self, _messages: Vec<Message>) {}
-    fn answer(&mut self, _waiter: u64, reply: Reply) {
-        assert!(matches!(reply, Reply::Outcome(_) | Reply::Read(_)), "{reply:?}");
+    fn respond(&mut self, _waiter: u64, reply: ReplicaReply) {
+        assert!(matches!(reply, ReplicaReply::Outcome(_) | ReplicaReply::Read(_)), "{reply:?}");
         self.0 += 1;
     }
 }
 
-fn open(disk: &SimDisk) -> Result<Core<Chain, u64>, ReplicaError> {
+fn open(disk: &SimDisk) -> Result<Core<HashChain, u64>, ReplicaError> {
     let mut core = open_only(disk)?;
-    core.advance(&mut Answers::default())?;
+    core.advance(&mut CountingSink::default())?;
     Ok(core)
 }
 
 /// The replica before it has applied anything from the log.
-fn open_only(disk: &SimDisk) -> Result<Core<Chain, u64>, ReplicaError> {
+fn open_only(disk: &SimDisk) -> Result<Core<HashChain, u64>, ReplicaError> {
     let mut settings = Settings::new(IDENTITY);
     settings.snapshot_entries = 10;
     settings.wal = Options { segment_len: 4_096, nonce_seed: 3, ..Options::default() };
     let only = Member { id: 1, name: "only".to_owned(), ..Member::default() };
-    Core::open(&shared(disk), Path::new(DATA), settings, &Boot::Members(vec![only]), Chain::default())
+    Core::open(&shared(disk), Path::new(DATA), settings, &BootMode::Members(vec![only]), HashChain::default())
 }
 
 /// Fills a store with 35 commands and two snapshots. Returns the snapshots' files, the older one first.
-fn store(disk: &SimDisk) -> (Vec<PathBuf>, Chain) {
+fn store(disk: &SimDisk) -> (Vec<PathBuf>, HashChain) {
     let mut core = open(disk).expect("open");
-    let mut answers = Answers::default();
+    let mut responses = CountingSink::default();
     for operation in 1..=35_u64 {
         core.propose(Bytes::copy_from_slice(&operation.to_le_bytes()), operation);
-        core.advance(&mut answers).expect("advance");
+        core.advance(&mut responses).expect("advance");
         if let Some(job) = core.snapshot_job() {
             core.snapshot_done(job.run()).expect("note the snapshot");
         }
     }
 
-    assert_eq!(answers.0, 35);
+    assert_eq!(responses.0, 35);
     let files = core.snapshots().list().expect("list");
     assert_eq!(files.len(), 2, "{files:?}");
 
@@ -136,7 +136,7 @@ fn damage(disk: &SimDisk, path: &Path) {
 }
 
 #[test]
-fn the_older_snapshot_and_the_log_make_good_a_damaged_newer_one() {
+fn recovery_falls_back_to_the_older_snapshot() {
     let disk = SimDisk::default();
     let (files, before) = store(&disk);
     let again = open(&disk).expect("open");
@@ -157,10 +157,10 @@ fn the_older_snapshot_and_the_log_make_good_a_damaged_newer_one() {
 #[test]
 fn a_read_during_the_start_waits_for_no_tick() {
     let mut core = open_only(&SimDisk::default()).expect("open");
-    let mut answers = Answers::default();
+    let mut responses = CountingSink::default();
     core.read(1);
-    core.advance(&mut answers).expect("advance");
-    assert_eq!(answers.0, 1);
+    core.advance(&mut responses).expect("advance");
+    assert_eq!(responses.0, 1);
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn no_snapshot_comes_before_a_damaged_one() {
     // Asks for a snapshot, as raft does for a follower that needs entries from before the log.
     assert!(core.raft().store().snapshot(0, 2).is_err());
     assert!(core.snapshot_job().is_none(), "the log after it may be gone already");
-    core.advance(&mut Answers::default()).expect("advance");
+    core.advance(&mut CountingSink::default()).expect("advance");
     assert!(core.snapshot_job().is_some(), "the log is applied beyond the damaged one");
 }
 
@@ -180,11 +180,11 @@ fn no_snapshot_comes_before_a_damaged_one() {
 fn a_snapshot_that_cannot_be_written_stops_nothing() {
     let disk = SimDisk::default();
     let mut core = open(&disk).expect("open");
-    let mut answers = Answers::default();
+    let mut responses = CountingSink::default();
     let mut refused = 0;
     for operation in 1..=60_u64 {
         core.propose(Bytes::copy_from_slice(&operation.to_le_bytes()), operation);
-        core.advance(&mut answers).expect("advance");
+        core.advance(&mut responses).expect("advance");
         if let Some(job) = core.snapshot_job() {
             if refused < 3 {
                 disk.fault_after(0, Fault::Full);
@@ -195,7 +195,7 @@ fn a_snapshot_that_cannot_be_written_stops_nothing() {
         }
     }
 
-    assert_eq!((answers.0, refused), (60, 3));
+    assert_eq!((responses.0, refused), (60, 3));
     assert!(core.snapshots().list().expect("list").iter().any(|(index, _)| *index > 1), "a later one was written");
 }
 
@@ -213,14 +213,14 @@ fn a_follower_waits_a_while_for_a_snapshot_that_could_not_be_written() {
 
     let mut ticks = 0;
     while core.snapshot_job().is_none() {
-        core.tick(&mut Answers::default());
+        core.tick(&mut CountingSink::default());
         ticks += 1;
         assert!(ticks < 1_000, "it is never tried again");
     }
 }
 
 #[test]
-fn the_log_of_short_lives_comes_to_a_snapshot() {
+fn log_size_accumulates_across_restarts_until_a_snapshot() {
     let disk = SimDisk::default();
     store(&disk);
 
@@ -229,7 +229,7 @@ fn the_log_of_short_lives_comes_to_a_snapshot() {
     let written = (100..130_u64).any(|operation| {
         let mut core = open(&disk).expect("open");
         core.propose(Bytes::copy_from_slice(&operation.to_le_bytes()), operation);
-        core.advance(&mut Answers::default()).expect("advance");
+        core.advance(&mut CountingSink::default()).expect("advance");
         core.snapshot_job().is_some()
     });
     assert!(written, "the log grows for ever");

@@ -5,7 +5,7 @@ use crate::server::Server;
 use minipod_store::disk::{Disk, RealDisk};
 use minipod_store::machine::Machine as _;
 use minipod_store::snapshot::{Snapshots, parse_name};
-use minipod_store::state::{Kind, StateMachine, request_command};
+use minipod_store::state::{CommandKind, StateMachine, request_command};
 use minipod_store::wire::put_bytes;
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ async fn snapshots_that_contradict_each_other_are_found() {
     let mut put = Vec::new();
     put_bytes(&mut put, 1, b"forged");
     put_bytes(&mut put, 2, b"x");
-    machine.apply(index + 1, &request_command(Kind::Put, &put));
+    machine.apply(index + 1, &request_command(CommandKind::Put, &put));
     files.write(&meta, &mut machine.snapshot()).expect("written");
     let message = minipod_store::admin::verify(&server.dir).expect_err("it contradicts itself").to_string();
     assert!(

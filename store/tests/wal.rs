@@ -4,7 +4,7 @@
 use crate::support::disk::{Fault, SimDisk};
 use crate::support::rng::Rng;
 use minipod_store::disk::Disk;
-use minipod_store::wal::{Identity, Marker, Options, State, Wal, WalError, segment_name};
+use minipod_store::wal::{Identity, Options, SnapshotMarker, State, Wal, WalError, segment_name};
 use raft::eraftpb::{Entry, HardState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ fn create(disk: &SimDisk) -> Result<Wal, WalError> {
     Wal::create(Arc::new(disk.clone()), Path::new(DIR), IDENTITY, options(5))
 }
 
-fn open(disk: &SimDisk) -> Result<(Wal, minipod_store::wal::Recovered), WalError> {
+fn open(disk: &SimDisk) -> Result<(Wal, minipod_store::wal::RecoveredLog), WalError> {
     Wal::open(Arc::new(disk.clone()), Path::new(DIR), options(5))
 }
 
@@ -58,7 +58,7 @@ fn make_random_changes(wal: &mut Wal, rng: &mut Rng, model: &mut Model, term: &m
         let done = if rng.chance(100) && last > model.snapshot {
             let index = model.snapshot + 1 + rng.below(last - model.snapshot);
             attempt.snapshot = index;
-            wal.mark_snapshot(Marker { index, term: *term, installed: false })
+            wal.mark_snapshot(SnapshotMarker { index, term: *term, installed: false })
         } else {
             *term += u64::from(rng.chance(100));
             // A new term may replace entries that no snapshot contains.
@@ -78,7 +78,7 @@ fn make_random_changes(wal: &mut Wal, rng: &mut Rng, model: &mut Model, term: &m
     None
 }
 
-fn matches_model(found: &minipod_store::wal::Recovered, model: &Model) -> bool {
+fn matches_model(found: &minipod_store::wal::RecoveredLog, model: &Model) -> bool {
     let start = usize::try_from(found.start).expect("an index");
     let Some(expected) = model.entries.get(start..) else { return false };
     found.entries.iter().eq(expected.iter()) && (model.snapshot == 0 || found.start <= model.snapshot)
@@ -110,9 +110,9 @@ fn what_was_acknowledged_survives_every_crash() {
             disk.no_fault();
             let (again, found) = open(&disk).unwrap_or_else(|error| panic!("seed {seed} round {round}: {error}"));
             let acknowledged = matches_model(&found, &model);
-            let under_way = attempt.as_ref().is_some_and(|attempt| matches_model(&found, attempt));
+            let in_flight = attempt.as_ref().is_some_and(|attempt| matches_model(&found, attempt));
             assert!(
-                acknowledged || under_way,
+                acknowledged || in_flight,
                 "seed {seed} round {round}: found {}..={} of {} acknowledged entries, snapshot {}",
                 found.start + 1,
                 found.start + found.entries.len() as u64,
@@ -120,7 +120,7 @@ fn what_was_acknowledged_survives_every_crash() {
                 model.snapshot
             );
 
-            if !acknowledged || under_way {
+            if !acknowledged || in_flight {
                 model = attempt.unwrap_or(model);
             }
 
@@ -210,7 +210,7 @@ fn a_damaged_middle_is_refused_and_a_damaged_end_repaired() {
 }
 
 #[test]
-fn a_missing_segment_and_a_newer_version_are_named() {
+fn a_missing_segment_and_a_newer_version_are_reported() {
     let disk = SimDisk::default();
     let segments = long_log(&disk);
     let copy = disk.copy();
@@ -242,7 +242,7 @@ fn old_segments_go_when_two_snapshots_are_past_them() {
     for index in 1..=200 {
         wal.append(&state(1, index - 1), &[], &[entry(1, index, 300)]).expect("append");
         if index % 10 == 0 {
-            wal.mark_snapshot(Marker { index, term: 1, installed: false }).expect("mark");
+            wal.mark_snapshot(SnapshotMarker { index, term: 1, installed: false }).expect("mark");
         }
         largest = largest.max(disk.list(Path::new(DIR)).expect("list").len());
     }
@@ -259,7 +259,7 @@ fn an_installed_snapshot_begins_the_log_anew() {
     let disk = SimDisk::default();
     let mut wal = create(&disk).expect("create");
     wal.append(&state(1, 0), &[], &[entry(1, 1, 10), entry(1, 2, 10)]).expect("append");
-    let marker = Marker { index: 50, term: 3, installed: true };
+    let marker = SnapshotMarker { index: 50, term: 3, installed: true };
     wal.append(&state(3, 50), &[marker], &[]).expect("install");
     for index in 51..=90 {
         wal.append(&state(3, index), &[], &[entry(3, index, 300)]).expect("append");

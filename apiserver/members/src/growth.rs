@@ -19,7 +19,7 @@ use minipod_store::{
     machine::{MemberChange, Replicator as _},
     members::host_and_port,
     peer::tls::PeerTls,
-    remote::Remote,
+    remote::MemberClient,
     replica::{run::Replica, wal_dir},
     service::PeerServer,
     wal,
@@ -184,7 +184,7 @@ pub struct Growth {
     seat: Seat,
     replica: Replica,
     server: PeerServer,
-    status: Remote,
+    status: MemberClient,
     /// Set when the port for other members is open.
     is_serving: OnceCell<()>,
 }
@@ -195,7 +195,7 @@ impl Growth {
     pub fn new(
         seat: Seat,
         store: &minipod_store::service::Store,
-        status: Remote,
+        status: MemberClient,
         listener: Option<TcpListener>,
     ) -> Self {
         let replica = store.replica().clone();

@@ -22,7 +22,7 @@ use minipod_apiserver_tunnels::relay::Dialer;
 use minipod_proto::v1;
 use minipod_store::{
     members::Members as PeerMembers,
-    remote::{Known, MemberStatus, Remote, RemoteError},
+    remote::{MemberClient, MemberInfo, MemberStatus, RemoteError},
     replica::run::with_causes,
 };
 use quota::Quota;
@@ -47,14 +47,14 @@ struct Etcd {
     address: String,
     access: EtcdAccess,
     /// The connection. It is opened by the first request.
-    remote: OnceCell<Remote>,
+    remote: OnceCell<MemberClient>,
     quota: Quota,
 }
 
 impl Etcd {
-    async fn connected(&self) -> Result<&Remote, RemoteError> {
+    async fn connected(&self) -> Result<&MemberClient, RemoteError> {
         let connect = || {
-            Remote::when_connected(
+            MemberClient::when_connected(
                 self.access.client(&self.address, ConnectOptions::new()),
                 self.access.url(&self.address),
             )
@@ -64,7 +64,7 @@ impl Etcd {
 
     async fn status(&self) -> Result<MemberStatus, RemoteError> {
         let mut reply = self.connected().await?.status().await?;
-        if reply.quota_bytes == 0 && !reply.is_ours() {
+        if reply.quota_bytes == 0 && !reply.is_minipod_store() {
             reply.quota_bytes = self.quota.get(&self.address, &self.access).await;
         }
         Ok(reply)
@@ -72,7 +72,7 @@ impl Etcd {
 }
 
 struct Own {
-    store: Remote,
+    store: MemberClient,
     /// `--peers`; empty without that flag.
     listed: PeerMembers,
     dialer: Dialer,
@@ -94,12 +94,12 @@ type Answer = Result<(u64, v1::StoreMemberStatus), String>;
 
 impl Members {
     /// The embedded store of this process. `listed` has all its members.
-    pub fn listed(store: Remote, listed: PeerMembers, dialer: Dialer) -> Members {
+    pub fn listed(store: MemberClient, listed: PeerMembers, dialer: Dialer) -> Members {
         Members(Arc::new(Backend::Own(Box::new(Own { store, listed, dialer, growth: None }))))
     }
 
     /// The embedded store of this process, which other API servers can join.
-    pub fn growing(store: Remote, growth: Growth, dialer: Dialer) -> Members {
+    pub fn growing(store: MemberClient, growth: Growth, dialer: Dialer) -> Members {
         let own = Own { store, listed: PeerMembers::default(), dialer, growth: Some(growth) };
         Members(Arc::new(Backend::Own(Box::new(own))))
     }
@@ -264,7 +264,7 @@ impl Members {
             Backend::Etcd(_) => None,
         };
         let urls = change::addition(&self.report().await?, member, listed).map_err(ApiError::Precondition)?;
-        let add = |remote: Remote| {
+        let add = |remote: MemberClient| {
             let urls = urls.clone();
             async move { remote.add_member(urls).await }
         };
@@ -288,9 +288,9 @@ impl Members {
     /// Changes the membership, and returns the members after the change. A store without a leader refuses changes, so
     /// this retries for up to `ELECTION_TIMEOUT` during an election. An election happens, for example, when the member
     /// to remove was the leader and has stopped.
-    async fn change_membership<F>(&self, alter: impl Fn(Remote) -> F) -> Result<Vec<v1::StoreMember>, ApiError>
+    async fn change_membership<F>(&self, alter: impl Fn(MemberClient) -> F) -> Result<Vec<v1::StoreMember>, ApiError>
     where
-        F: Future<Output = Result<Vec<Known>, RemoteError>>,
+        F: Future<Output = Result<Vec<MemberInfo>, RemoteError>>,
     {
         let begun = Instant::now();
         loop {
@@ -305,7 +305,7 @@ impl Members {
     }
 
     /// The member in this process, or the first member of an etcd that answers, with the list of members that it knows.
-    async fn first(&self) -> Result<(Remote, Vec<Known>), RemoteError> {
+    async fn first(&self) -> Result<(MemberClient, Vec<MemberInfo>), RemoteError> {
         let members = match &*self.0 {
             Backend::Own(own) => return Ok((own.store.clone(), own.store.members().await?)),
             Backend::Etcd(members) => members,
@@ -328,7 +328,7 @@ impl Members {
 }
 
 /// Joins the list of members with their answers.
-fn join_answers(known: Vec<Known>, replies: Vec<(QueryTarget, Answer)>) -> Vec<v1::StoreMember> {
+fn join_answers(known: Vec<MemberInfo>, replies: Vec<(QueryTarget, Answer)>) -> Vec<v1::StoreMember> {
     let urls: Vec<(u64, Vec<String>)> = known.iter().map(|known| (known.id, known.client_urls.clone())).collect();
     let member_id_at = |address: &str| {
         let is_at = |url: &String| url.split_once("://").is_some_and(|(_, rest)| rest.trim_end_matches('/') == address);
@@ -337,7 +337,7 @@ fn join_answers(known: Vec<Known>, replies: Vec<(QueryTarget, Answer)>) -> Vec<v
 
     let mut members: Vec<v1::StoreMember> = known
         .into_iter()
-        .map(|Known { id, name, is_learner, peer_urls, .. }| v1::StoreMember {
+        .map(|MemberInfo { id, name, is_learner, peer_urls, .. }| v1::StoreMember {
             id,
             name,
             is_learner,
@@ -383,11 +383,11 @@ mod tests {
 
     #[test]
     fn members_and_their_words_are_put_together() {
-        let known = |id, name: &str, client: &str| Known {
+        let known = |id, name: &str, client: &str| MemberInfo {
             id,
             name: name.into(),
             client_urls: vec![client.into()],
-            ..Known::default()
+            ..MemberInfo::default()
         };
 
         let answers = |id| Ok((id, v1::StoreMemberStatus::default()));

@@ -10,7 +10,7 @@ use minipod_proto::v1::{
     store_peers_client::StorePeersClient, store_peers_server::StorePeers,
 };
 use minipod_store::{
-    remote::{Known, MemberStatus, Remote},
+    remote::{MemberClient, MemberInfo, MemberStatus},
     replica::run::with_causes,
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
@@ -51,7 +51,7 @@ async fn call_member<T, F: Future<Output = Result<T, String>>>(
 ///
 /// # Errors
 /// The error at its last address, if none answers.
-pub async fn ask(dialer: &Dialer, member: &Known) -> Result<StoreMemberStatus, String> {
+pub async fn ask(dialer: &Dialer, member: &MemberInfo) -> Result<StoreMemberStatus, String> {
     let call = |mut client: StorePeersClient<Channel>, url: String| async move {
         match client.status(StorePeerStatusRequest {}).await.map(Response::into_inner) {
             Ok(StoreMember { id, .. }) if id != member.id => Err(format!("at {url} answers another member, {id:x}")),
@@ -87,7 +87,7 @@ pub async fn ask_hash(dialer: &Dialer, member: &StoreMember, revision: i64) -> R
 ///
 /// # Errors
 /// When the member does not answer, or does not have the revision.
-pub async fn hash_of(member: &Remote, revision: i64) -> Result<MemberHash, String> {
+pub async fn hash_of(member: &MemberClient, revision: i64) -> Result<MemberHash, String> {
     let late = |_| format!("it has not sent its hash within {} s", HASH_TIMEOUT.as_secs());
     let found = tokio::time::timeout(HASH_TIMEOUT, member.hash(revision)).await.map_err(late)?;
     let found = found.map_err(|error| with_causes(&error))?;
@@ -102,7 +102,7 @@ pub(crate) fn with_machine_addresses(status: MemberStatus) -> StoreMemberStatus 
 }
 
 /// Answers other API servers with the status and the hash of the member in this process.
-pub struct PeersApi(pub Remote);
+pub struct PeersApi(pub MemberClient);
 
 grpc_service! {
     impl StorePeers for PeersApi {

@@ -286,7 +286,7 @@ impl Args {
 
     fn store_listen(&self) -> Result<Option<StoreListen>, FlagsError> {
         let flags = ["--store-cert-file", "--store-key-file", "--store-trusted-ca-file"];
-        let files = TlsFiles::from_three(
+        let files = TlsFiles::from_named_flags(
             flags,
             self.store_cert_file.clone(),
             self.store_key_file.clone(),

@@ -23,10 +23,10 @@ use minipod_proto::v1::{
 };
 use minipod_store::{
     members::host_and_port,
-    metrics::Timed,
+    metrics::StoreMetrics,
     peer::tls::PeerTls,
-    remote::Remote,
-    replica::run::Ended,
+    remote::MemberClient,
+    replica::run::ReplicaExit,
     service::{Cluster, Store},
 };
 use tokio::net::TcpListener;
@@ -85,7 +85,7 @@ async fn open_growing(
     let saved = MemberRecord::read(dir)?;
     let is_joined = saved.is_some();
     let seat = seat(dir, saved.unwrap_or_default(), config, identity);
-    let mut options = minipod_store::service::Config::alone(dir.to_owned());
+    let mut options = minipod_store::service::Config::single_member(dir.to_owned());
     options.client_urls = config.store_listen.iter().map(StoreListen::url).collect();
     options.peer_tls = Some(seat.tls.clone());
 
@@ -163,12 +163,12 @@ async fn open_embedded(
         None => None,
     };
 
-    options.face.max_txn_ops = config.max_txn_ops;
-    options.face.quota_bytes = config.store_quota_bytes;
-    options.timed = Timed::of(metrics);
+    options.etcd_api.max_txn_ops = config.max_txn_ops;
+    options.etcd_api.quota_bytes = config.store_quota_bytes;
+    options.metrics = StoreMetrics::of(metrics);
     let dir = options.data_dir.clone();
     let mut store = Store::open(options).await.map_err(|source| StartError::Embedded { dir, source })?;
-    store.show_in(metrics);
+    store.register_gauges(metrics);
     if let Some((listener, tls)) = listener {
         store.serve_clients(listener, tls.as_ref());
     }
@@ -188,7 +188,7 @@ async fn open_replica(
         tracing::warn!("{warning}");
     }
 
-    let mut options = minipod_store::service::Config::alone(replica.dir.clone());
+    let mut options = minipod_store::service::Config::single_member(replica.dir.clone());
     options.peer_tls = dialer.tls.clone();
     options.name = replica.name.clone();
     options.cluster = Cluster::New { members: replica.members.clone(), token: "minipod".to_owned() };
@@ -205,24 +205,26 @@ async fn open_replica(
     let services = Routes::new(RelaysServer::new(relays.clone()))
         .add_service(KeyPeersServer::new(relays))
         .add_service(StorePeersServer::new(PeersApi(own_member(&store).await?)));
-    store.serve_peers_beside(listener, services);
+    store.serve_peers_with(listener, services);
     Ok(store)
 }
 
 /// A client for the embedded store's status and members.
-async fn own_member(store: &Store) -> Result<Remote, StartError> {
-    Ok(Remote::with(store.client(None).await?, "the store of this process"))
+async fn own_member(store: &Store) -> Result<MemberClient, StartError> {
+    Ok(MemberClient::with(store.client(None).await?, "the store of this process"))
 }
 
 /// Waits until the embedded store ends, and returns the reason. Without an embedded store it never returns.
 pub async fn ended(store: Option<&Store>) -> String {
     match store {
         Some(store) => match store.ended().await {
-            Ended::Failed(how) => how.to_string(),
-            Ended::Stopped => "it was stopped".to_owned(),
-            Ended::Removed => "this member was removed from the cluster; run `minictl join TOKEN` here to bring it \
+            ReplicaExit::Failed(how) => how.to_string(),
+            ReplicaExit::Stopped => "it was stopped".to_owned(),
+            ReplicaExit::Removed => {
+                "this member was removed from the cluster; run `minictl join TOKEN` here to bring it \
                 back, or `minictl uninstall`"
-                .to_owned(),
+                    .to_owned()
+            }
         },
         None => std::future::pending().await,
     }

@@ -2,7 +2,7 @@
 //! borrow keys and values, so nothing is copied before it is encoded.
 
 use minipod_store::{
-    direct::{Answer, Done, Found},
+    direct::{OpResult, RangeEntry, TxnResult},
     wire::{Compare, DeleteRange, Op, Put, Range, Target, Txn},
 };
 
@@ -49,7 +49,7 @@ pub fn each(parts: &[Part]) -> Txn<'_> {
 }
 
 /// Translates the store's answer. `revision` is the revision of the transaction.
-pub fn outcome(answer: Answer, revision: i64) -> CommitOutcome {
+pub fn outcome(answer: TxnResult, revision: i64) -> CommitOutcome {
     if answer.succeeded {
         return CommitOutcome::Done { revision };
     }
@@ -57,22 +57,22 @@ pub fn outcome(answer: Answer, revision: i64) -> CommitOutcome {
 }
 
 /// The item that each read of a transaction has found.
-pub fn items(answer: Answer) -> impl Iterator<Item = Option<Item>> {
-    answer.done.into_iter().map(|done| match done {
-        Done::Found(found) => found.into_iter().next().map(item),
-        Done::Changed | Done::Txn(_) => None,
+pub fn items(answer: TxnResult) -> impl Iterator<Item = Option<Item>> {
+    answer.op_results.into_iter().map(|op_results| match op_results {
+        OpResult::Range(found) => found.into_iter().next().map(item),
+        OpResult::Changed | OpResult::Txn(_) => None,
     })
 }
 
 /// Translates the answer to a transaction that [`each`] made.
-pub fn outcomes(answer: Answer, revision: i64) -> impl Iterator<Item = CommitOutcome> {
-    answer.done.into_iter().filter_map(move |done| match done {
-        Done::Txn(answer) => Some(outcome(answer, revision)),
-        Done::Found(_) | Done::Changed => None,
+pub fn outcomes(answer: TxnResult, revision: i64) -> impl Iterator<Item = CommitOutcome> {
+    answer.op_results.into_iter().filter_map(move |op_results| match op_results {
+        OpResult::Txn(answer) => Some(outcome(answer, revision)),
+        OpResult::Range(_) | OpResult::Changed => None,
     })
 }
 
-fn item(found: Found) -> Item {
-    let Found { key, value, mod_revision: revision } = found;
+fn item(found: RangeEntry) -> Item {
+    let RangeEntry { key, value, mod_revision: revision } = found;
     Item { key, value, revision }
 }

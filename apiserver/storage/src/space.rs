@@ -44,7 +44,7 @@ pub enum StoreSpace {
 pub fn evaluate<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> StoreSpace {
     let mut space = StoreSpace::Enough;
     for member in statuses {
-        let advice = if member.is_ours() { ADVICE } else { ETCD_ADVICE };
+        let advice = if member.is_minipod_store() { ADVICE } else { ETCD_ADVICE };
         if member.alarms.iter().any(|alarm| alarm.kind == "NOSPACE") {
             return StoreSpace::None { advice };
         }
@@ -54,7 +54,7 @@ pub fn evaluate<'a>(statuses: impl IntoIterator<Item = &'a MemberStatus>) -> Sto
             continue;
         }
 
-        if !member.is_ours() && size_bytes >= quota_bytes - quota_bytes / FILE_RESERVE_DIVISOR {
+        if !member.is_minipod_store() && size_bytes >= quota_bytes - quota_bytes / FILE_RESERVE_DIVISOR {
             space = StoreSpace::Scarce { advice, used_bytes: size_bytes, quota_bytes };
         } else if used_bytes >= quota_bytes - quota_bytes / RESERVE_DIVISOR {
             space = StoreSpace::Scarce { advice, used_bytes, quota_bytes };

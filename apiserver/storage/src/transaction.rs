@@ -2,7 +2,7 @@
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp, TxnOpResponse, TxnResponse};
 use minipod_store::{
-    direct::{Answer, Transactor},
+    direct::{Transactor, TxnResult},
     wire,
 };
 
@@ -126,7 +126,7 @@ impl Storage {
     }
 }
 
-async fn transact_embedded(embedded: &Transactor, txn: &wire::Txn<'_>) -> Result<(i64, Answer), StoreError> {
+async fn transact_embedded(embedded: &Transactor, txn: &wire::Txn<'_>) -> Result<(i64, TxnResult), StoreError> {
     match tokio::time::timeout(REQUEST_TIMEOUT, embedded.txn(txn)).await {
         Ok(answer) => answer.map_err(|status| match write_error("write", &etcd_client::Error::GRpcStatus(status)) {
             StoreError::Full { operation, .. } => StoreError::Full { operation, advice: ADVICE },

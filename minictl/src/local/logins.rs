@@ -39,7 +39,7 @@ impl Logins {
     pub fn create(dir: &Path, members: &Members, servers: Vec<String>) -> Result<Logins, LocalError> {
         // A cluster that starts from saved data already has its keys.
         if !dir.join(CLUSTER_KEYS).exists() {
-            certs::make(dir, members, MEMBER_DAYS).map_err(failed)?;
+            certs::generate(dir, members, MEMBER_DAYS).map_err(failed)?;
         }
 
         let read = |name: &str| {

@@ -21,9 +21,9 @@ pub const CLUSTER_KEYS: &str = "cluster";
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// The authority's name. This name and the key are enough to issue more certificates later.
-const AUTHORITY: &str = "minipod store members";
+const CA_NAME: &str = "minipod store members";
 /// Validity of the authority's certificate, in days (100 years), so that it outlasts the members' certificates.
-const AUTHORITY_DAYS: u32 = 36_500;
+const CA_VALIDITY_DAYS: u32 = 36_500;
 
 /// Why certificates could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -40,10 +40,10 @@ pub enum CertsError {
         source: std::io::Error,
     },
     /// A key or a name cannot be used for a certificate.
-    #[error("make a certificate for {whom}")]
-    Make {
+    #[error("make a certificate for {subject}")]
+    Generate {
         /// The member, or the authority.
-        whom: String,
+        subject: String,
         /// The cause.
         #[source]
         source: rcgen::Error,
@@ -69,7 +69,7 @@ pub enum CertsError {
 /// # Errors
 /// When a file already exists or cannot be written, or when a name cannot be used. No new file stays then, so the call
 /// can be repeated.
-pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> {
+pub fn generate(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> {
     for name in members.keys() {
         let is_plain = name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter));
         if !is_plain || name.starts_with('.') || name == "ca" || name == "ca-key" {
@@ -79,9 +79,9 @@ pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> 
 
     std::fs::create_dir_all(dir).map_err(|source| file_error("make", dir, source))?;
     let mut files = Vec::new();
-    let issuer = load_or_create_authority(dir, &mut files)?;
+    let issuer = load_or_create_ca(dir, &mut files)?;
     for (name, urls) in members {
-        let failed = |source| CertsError::Make { whom: format!("member {name}"), source };
+        let failed = |source| CertsError::Generate { subject: format!("member {name}"), source };
         let hosts: Vec<String> =
             urls.iter().filter_map(|url| host_and_port(url)).map(|(host, _)| host.to_owned()).collect();
         let mut params = CertificateParams::new(hosts).map_err(failed)?;
@@ -102,7 +102,7 @@ pub fn make(dir: &Path, members: &Members, days: u32) -> Result<(), CertsError> 
     write_all(&files)
 }
 
-/// A file that [`make`] has to create.
+/// A file that [`generate`] has to create.
 struct NewFile {
     path: PathBuf,
     text: String,
@@ -110,13 +110,13 @@ struct NewFile {
 }
 
 /// Loads the authority from a directory. If the directory has none, creates one and adds its files to `files`.
-fn load_or_create_authority(dir: &Path, files: &mut Vec<NewFile>) -> Result<Issuer<'static, KeyPair>, CertsError> {
-    let failed = |source| CertsError::Make { whom: "the authority".to_owned(), source };
+fn load_or_create_ca(dir: &Path, files: &mut Vec<NewFile>) -> Result<Issuer<'static, KeyPair>, CertsError> {
+    let failed = |source| CertsError::Generate { subject: "the authority".to_owned(), source };
     let mut params = CertificateParams::default();
-    params.distinguished_name = distinguished_name(AUTHORITY);
+    params.distinguished_name = distinguished_name(CA_NAME);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    set_validity(&mut params, AUTHORITY_DAYS);
+    set_validity(&mut params, CA_VALIDITY_DAYS);
 
     let key_file = dir.join("ca-key.pem");
     match std::fs::read_to_string(&key_file) {

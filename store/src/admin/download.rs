@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 /// A snapshot that was saved completely.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Saved {
+pub struct SavedSnapshot {
     /// The file's length, in bytes.
     pub bytes: u64,
 }
@@ -53,10 +53,10 @@ impl SnapshotDownload {
     ///
     /// # Errors
     /// When the piece cannot be written.
-    pub fn take(&mut self, piece: &[u8]) -> Result<(), RemoteError> {
-        self.out.write_all(piece).map_err(file_error("write", &self.temporary))?;
-        self.check.update(piece);
-        self.bytes += piece.len() as u64;
+    pub fn write_chunk(&mut self, chunk: &[u8]) -> Result<(), RemoteError> {
+        self.out.write_all(chunk).map_err(file_error("write", &self.temporary))?;
+        self.check.update(chunk);
+        self.bytes += chunk.len() as u64;
         Ok(())
     }
 
@@ -66,16 +66,16 @@ impl SnapshotDownload {
     /// # Errors
     /// When the snapshot is damaged or cannot be written. No new file is left then, unless only the final sync of the
     /// directory has failed.
-    pub fn finish(mut self, endpoint: &str) -> Result<Saved, RemoteError> {
-        if !std::mem::take(&mut self.check).digest_matches() {
+    pub fn finish(mut self, endpoint: &str) -> Result<SavedSnapshot, RemoteError> {
+        if !std::mem::write_chunk(&mut self.check).digest_matches() {
             let problem = "its digest does not fit what arrived: it was cut off or changed on the way";
-            return Err(RemoteError::Arrived { endpoint: endpoint.to_owned(), problem });
+            return Err(RemoteError::CorruptDownload { endpoint: endpoint.to_owned(), problem });
         }
         self.out.sync_all().map_err(file_error("sync", &self.temporary))?;
         std::fs::rename(&self.temporary, &self.file).map_err(file_error("name", &self.file))?;
         let dir = self.file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(dir).and_then(|dir| dir.sync_all()).map_err(file_error("sync", dir))?;
-        Ok(Saved { bytes: self.bytes })
+        Ok(SavedSnapshot { bytes: self.bytes })
     }
 }
 
@@ -95,8 +95,8 @@ struct DigestCheck {
 }
 
 impl DigestCheck {
-    fn update(&mut self, piece: &[u8]) {
-        self.tail.extend_from_slice(piece);
+    fn update(&mut self, chunk: &[u8]) {
+        self.tail.extend_from_slice(chunk);
         let content_len = self.tail.len().saturating_sub(32);
         self.hasher.update(self.tail.get(..content_len).unwrap_or_default());
         self.tail.drain(..content_len);
@@ -116,18 +116,18 @@ mod tests {
         let content: Vec<u8> = (0..1_000_u32).flat_map(u32::to_le_bytes).collect();
         let mut whole = content.clone();
         whole.extend_from_slice(&Sha256::digest(&content));
-        for piece in [1, 7, 31, 32, 33, 1_000, whole.len()] {
+        for chunk in [1, 7, 31, 32, 33, 1_000, whole.len()] {
             let digest_matches = |bytes: &[u8]| {
                 let mut tail = DigestCheck::default();
-                bytes.chunks(piece).for_each(|piece| tail.update(piece));
+                bytes.chunks(chunk).for_each(|chunk| tail.update(chunk));
                 tail.digest_matches()
             };
-            assert!(digest_matches(&whole), "pieces of {piece}");
-            assert!(!digest_matches(&whole[..whole.len() - 1]), "cut off, pieces of {piece}");
+            assert!(digest_matches(&whole), "pieces of {chunk}");
+            assert!(!digest_matches(&whole[..whole.len() - 1]), "cut off, pieces of {chunk}");
 
             let mut changed = whole.clone();
             changed[100] ^= 1;
-            assert!(!digest_matches(&changed), "changed, pieces of {piece}");
+            assert!(!digest_matches(&changed), "changed, pieces of {chunk}");
         }
 
         assert!(!DigestCheck::default().digest_matches(), "nothing is no snapshot");

@@ -1,9 +1,9 @@
 //! Prints the records of a data directory's write-ahead log.
 
-use super::error::ToolError;
+use super::error::AdminError;
 use crate::disk::RealDisk;
 use crate::replica::wal_dir;
-use crate::wal::{self, Dumped};
+use crate::wal::{self, DumpedRecord};
 use raft::eraftpb::EntryType;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -13,10 +13,10 @@ use std::path::Path;
 /// # Errors
 /// When the directory has no log, or the log is damaged. In the second case, `show` has already received the records of
 /// the segments before the damaged segment.
-pub fn dump(data_dir: &Path, show: &mut dyn FnMut(&str)) -> Result<(), ToolError> {
+pub fn dump(data_dir: &Path, show: &mut dyn FnMut(&str)) -> Result<(), AdminError> {
     let dir = wal_dir(data_dir);
     if !dir.is_dir() {
-        return Err(ToolError::Empty { dir: data_dir.to_owned() });
+        return Err(AdminError::Empty { dir: data_dir.to_owned() });
     }
     let identity = wal::dump(&RealDisk, &dir, &mut |dumped| show(&line(&dumped)))?;
     if let Some(identity) = identity {
@@ -25,7 +25,7 @@ pub fn dump(data_dir: &Path, show: &mut dyn FnMut(&str)) -> Result<(), ToolError
     Ok(())
 }
 
-fn line(dumped: &Dumped) -> String {
+fn line(dumped: &DumpedRecord) -> String {
     let record = &dumped.record;
     let hard = &record.state.hard;
     let mut line = format!(

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 
 /// Why a tool failed.
 #[derive(Debug, thiserror::Error)]
-pub enum ToolError {
+pub enum AdminError {
     /// The replica cannot be opened.
     #[error(transparent)]
     Replica(#[from] ReplicaError),
@@ -42,7 +42,7 @@ pub enum ToolError {
     },
     /// The file is damaged or is not a snapshot.
     #[error("{} is no snapshot of etcd or of this store", file.display())]
-    Saved {
+    InvalidSnapshot {
         /// The file.
         file: PathBuf,
         /// The problem with the file.
@@ -55,7 +55,7 @@ pub enum ToolError {
          contradicts itself; restore a saved snapshot, or, in a cluster, remove this member, empty its data directory and join it again",
         dir.display(), older.index, older.revision, older.hash, newer.index, newer.revision, newer.hash
     )]
-    Contradicts {
+    Inconsistent {
         /// The directory.
         dir: PathBuf,
         /// The state from the older snapshot.
@@ -85,19 +85,19 @@ pub struct ReplayedState {
     pub hash: u32,
 }
 
-impl From<WalError> for ToolError {
+impl From<WalError> for AdminError {
     fn from(error: WalError) -> Self {
         Self::Replica(error.into())
     }
 }
 
-impl From<SnapshotError> for ToolError {
+impl From<SnapshotError> for AdminError {
     fn from(error: SnapshotError) -> Self {
         Self::Replica(error.into())
     }
 }
 
-impl From<DiskError> for ToolError {
+impl From<DiskError> for AdminError {
     fn from(error: DiskError) -> Self {
         Self::Replica(error.into())
     }

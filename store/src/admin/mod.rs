@@ -8,10 +8,10 @@ mod download;
 mod dump;
 mod error;
 pub mod remote;
-mod saved;
+mod snapshot_file;
 mod verify;
 
 pub use dump::dump;
-pub use error::{ReplayedState, ToolError};
-pub use saved::{SavedReport, restore, verify_saved};
-pub use verify::{Report, verify};
+pub use error::{AdminError, ReplayedState};
+pub use snapshot_file::{SnapshotReport, restore, verify_snapshot};
+pub use verify::{DataDirReport, verify};

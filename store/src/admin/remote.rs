@@ -9,10 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tonic::transport::Endpoint;
 
-pub use super::download::{Saved, SnapshotDownload};
-// Aliases under which minictl imports these two types.
-pub use super::download::SnapshotDownload as Arriving;
-pub use KnownMember as Known;
+pub use super::download::{SavedSnapshot, SnapshotDownload};
 
 /// Timeout for a new connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -82,7 +79,7 @@ pub enum RemoteError {
     },
     /// The snapshot is incomplete or was corrupted in transit.
     #[error("snapshot from {endpoint}: {problem}; nothing was kept, try again")]
-    Arrived {
+    CorruptDownload {
         /// The address of the member.
         endpoint: String,
         /// The problem.
@@ -92,7 +89,7 @@ pub enum RemoteError {
 
 /// A member of the cluster, as the queried member lists it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct KnownMember {
+pub struct MemberInfo {
     /// The member's id.
     pub id: u64,
     /// The member's name; empty until the member has started.
@@ -105,7 +102,7 @@ pub struct KnownMember {
     pub peer_urls: Vec<String>,
 }
 
-impl From<&etcd_client::Member> for KnownMember {
+impl From<&etcd_client::Member> for MemberInfo {
     fn from(member: &etcd_client::Member) -> Self {
         Self {
             id: member.id(),
@@ -156,7 +153,7 @@ pub struct MemberStatus {
 impl MemberStatus {
     /// Whether the member runs this store, and not an etcd.
     #[must_use]
-    pub fn is_ours(&self) -> bool {
+    pub fn is_minipod_store(&self) -> bool {
         self.version.ends_with("+minipod")
     }
 }
@@ -173,12 +170,12 @@ pub struct StateHash {
 
 /// A client for one member.
 #[derive(Clone)]
-pub struct Remote {
+pub struct MemberClient {
     client: Client,
     endpoint: String,
 }
 
-impl std::fmt::Debug for Remote {
+impl std::fmt::Debug for MemberClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Remote").field("endpoint", &self.endpoint).finish_non_exhaustive()
     }
@@ -186,7 +183,7 @@ impl std::fmt::Debug for Remote {
 
 /// Checks an address and returns it as a URL. A plain `host:port` gets the scheme `https` with TLS, and `http` without.
 fn address_of(endpoint: &str, has_tls: bool) -> Result<String, RemoteError> {
-    let wrong = |problem: &str| RemoteError::Address { endpoint: endpoint.to_owned(), problem: problem.to_owned() };
+    let invalid = |problem: &str| RemoteError::Address { endpoint: endpoint.to_owned(), problem: problem.to_owned() };
     let given = endpoint.trim().trim_end_matches('/');
     let (scheme, rest) = match given.split_once("://") {
         Some((scheme, rest)) => (scheme, rest),
@@ -195,14 +192,14 @@ fn address_of(endpoint: &str, has_tls: bool) -> Result<String, RemoteError> {
 
     match (scheme, has_tls) {
         ("http", false) | ("https", true) => {}
-        ("http", true) => return Err(wrong("certificates are given, and it says http")),
-        ("https", false) => return Err(wrong("it says https, and no certificates are given")),
-        _ => return Err(wrong("its scheme is neither http nor https")),
+        ("http", true) => return Err(invalid("certificates are given, and it says http")),
+        ("https", false) => return Err(invalid("it says https, and no certificates are given")),
+        _ => return Err(invalid("its scheme is neither http nor https")),
     }
 
-    let (host, port) = rest.rsplit_once(':').ok_or_else(|| wrong("it has no port"))?;
+    let (host, port) = rest.rsplit_once(':').ok_or_else(|| invalid("it has no port"))?;
     if host.is_empty() || host.contains('/') || !port.parse::<u16>().is_ok_and(|port| port > 0) {
-        return Err(wrong("it is no host with a port"));
+        return Err(invalid("it is no host with a port"));
     }
     Ok(format!("{scheme}://{rest}"))
 }
@@ -214,7 +211,7 @@ fn parse_alarm(text: &str) -> Option<Alarm> {
     Some(Alarm { member_id: member.trim().parse().ok()?, kind: kind.trim().to_owned() })
 }
 
-impl Remote {
+impl MemberClient {
     /// Connects to the member at `endpoint`, which is `host:port` or a URL with a host and a port.
     ///
     /// # Errors
@@ -222,14 +219,14 @@ impl Remote {
     pub fn new<'a>(endpoint: &'a str, tls: Option<&'a PeerTls>) -> BoxFuture<'a, Result<Self, RemoteError>> {
         Box::pin(async move {
             let address = address_of(endpoint, tls.is_some())?;
-            let wrong = |error: tonic::transport::Error| RemoteError::Address {
+            let invalid = |error: tonic::transport::Error| RemoteError::Address {
                 endpoint: endpoint.to_owned(),
                 problem: crate::replica::run::with_causes(&error),
             };
-            let dialled = Endpoint::from_shared(address.clone()).map_err(wrong)?;
+            let dialled = Endpoint::from_shared(address.clone()).map_err(invalid)?;
             let dialled = dialled.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true);
             let dialled = match tls {
-                Some(tls) => tls.dial(dialled).map_err(wrong)?,
+                Some(tls) => tls.dial(dialled).map_err(invalid)?,
                 None => dialled,
             };
 
@@ -240,8 +237,8 @@ impl Remote {
                 endpoint: address.clone(),
                 source,
             })?;
-            let made = Client::from_channel(etcd_client::Channel::Tonic(channel), None).await;
-            Ok(Self::with(made.map_err(|source| call_error("connect", &address, source))?, &address))
+            let created = Client::from_channel(etcd_client::Channel::Tonic(channel), None).await;
+            Ok(Self::with(created.map_err(|source| call_error("connect", &address, source))?, &address))
         })
     }
 
@@ -273,22 +270,22 @@ impl Remote {
         &self.endpoint
     }
 
-    async fn ask<T>(
+    async fn call<T>(
         &self,
         operation: &'static str,
         call: impl Future<Output = Result<T, etcd_client::Error>>,
     ) -> Result<T, RemoteError> {
-        self.ask_within(TIMEOUT, operation, call).await
+        self.call_with_timeout(TIMEOUT, operation, call).await
     }
 
-    async fn ask_within<T>(
+    async fn call_with_timeout<T>(
         &self,
         timeout: Duration,
         operation: &'static str,
         call: impl Future<Output = Result<T, etcd_client::Error>>,
     ) -> Result<T, RemoteError> {
         match tokio::time::timeout(timeout, call).await {
-            Ok(answer) => answer.map_err(|source| call_error(operation, &self.endpoint, source)),
+            Ok(response) => response.map_err(|source| call_error(operation, &self.endpoint, source)),
             Err(_) => {
                 Err(RemoteError::Timeout { operation, endpoint: self.endpoint.clone(), seconds: timeout.as_secs() })
             }
@@ -301,37 +298,37 @@ impl Remote {
     /// When the member does not answer within five minutes, which is enough for some gigabytes.
     pub async fn defragment(&self) -> Result<(), RemoteError> {
         let mut client = self.client.maintenance_client();
-        self.ask_within(Duration::from_secs(300), "defragment", client.defragment()).await.map(drop)
+        self.call_with_timeout(Duration::from_secs(300), "defragment", client.defragment()).await.map(drop)
     }
 
     /// Lists the members of the cluster, as the connected member knows them. Works without a leader too.
     ///
     /// # Errors
     /// When the member does not answer.
-    pub async fn members(&self) -> Result<Vec<KnownMember>, RemoteError> {
+    pub async fn members(&self) -> Result<Vec<MemberInfo>, RemoteError> {
         let mut client = self.client.cluster_client();
-        let list = self.ask("list the members", client.member_list()).await?;
-        Ok(list.members().iter().map(KnownMember::from).collect())
+        let list = self.call("list the members", client.member_list()).await?;
+        Ok(list.members().iter().map(MemberInfo::from).collect())
     }
 
     /// Adds a voting member. Returns all members.
     ///
     /// # Errors
     /// When the cluster refuses, or when there is no answer. Without an answer, the member may have been added.
-    pub async fn add_member(&self, peer_urls: Vec<String>) -> Result<Vec<KnownMember>, RemoteError> {
+    pub async fn add_member(&self, peer_urls: Vec<String>) -> Result<Vec<MemberInfo>, RemoteError> {
         let mut client = self.client.cluster_client();
-        let changed = self.ask("add a member", client.member_add(peer_urls, None)).await?;
-        Ok(changed.member_list().iter().map(KnownMember::from).collect())
+        let changed = self.call("add a member", client.member_add(peer_urls, None)).await?;
+        Ok(changed.member_list().iter().map(MemberInfo::from).collect())
     }
 
     /// Removes a member. Returns the remaining members.
     ///
     /// # Errors
     /// When the cluster refuses, or when there is no answer. Without an answer, the member may have been removed.
-    pub async fn remove_member(&self, id: u64) -> Result<Vec<KnownMember>, RemoteError> {
+    pub async fn remove_member(&self, id: u64) -> Result<Vec<MemberInfo>, RemoteError> {
         let mut client = self.client.cluster_client();
-        let changed = self.ask("remove a member", client.member_remove(id)).await?;
-        Ok(changed.members().iter().map(KnownMember::from).collect())
+        let changed = self.call("remove a member", client.member_remove(id)).await?;
+        Ok(changed.members().iter().map(MemberInfo::from).collect())
     }
 
     /// The member's status. Works without a leader too.
@@ -340,7 +337,7 @@ impl Remote {
     /// When the member does not answer.
     pub async fn status(&self) -> Result<MemberStatus, RemoteError> {
         let mut client = self.client.maintenance_client();
-        let response = self.ask("ask for the status", client.status()).await?;
+        let response = self.call("ask for the status", client.status()).await?;
         let header = response.header();
         let number = |bytes: i64| u64::try_from(bytes).unwrap_or(0);
         let alarms: Vec<Alarm> = response.errors().iter().filter_map(|text| parse_alarm(text)).collect();
@@ -366,7 +363,7 @@ impl Remote {
     /// When the member does not answer, or when the revision is compacted or does not exist yet.
     pub async fn hash(&self, revision: i64) -> Result<StateHash, RemoteError> {
         let mut client = self.client.maintenance_client();
-        let response = self.ask_within(LONG_TIMEOUT, "hash the keys", client.hash_kv(revision)).await?;
+        let response = self.call_with_timeout(LONG_TIMEOUT, "hash the keys", client.hash_kv(revision)).await?;
         Ok(StateHash { hash: response.hash(), compacted: response.compact_version() })
     }
 
@@ -376,18 +373,18 @@ impl Remote {
     /// When the member does not answer.
     pub async fn snapshot(&self) -> Result<SnapshotStreaming, RemoteError> {
         let mut client = self.client.maintenance_client();
-        self.ask_within(LONG_TIMEOUT, "read a snapshot", client.snapshot()).await
+        self.call_with_timeout(LONG_TIMEOUT, "read a snapshot", client.snapshot()).await
     }
 
     /// Saves the member's whole state to a file, see [`SnapshotDownload`].
     ///
     /// # Errors
     /// When the member does not answer, when the file cannot be written, or when the snapshot arrives damaged.
-    pub async fn save(&self, file: &Path) -> Result<Saved, RemoteError> {
-        let mut pieces = self.snapshot().await?;
+    pub async fn save(&self, file: &Path) -> Result<SavedSnapshot, RemoteError> {
+        let mut chunks = self.snapshot().await?;
         let mut download = SnapshotDownload::create(file)?;
-        while let Some(piece) = self.ask_within(LONG_TIMEOUT, "read a snapshot", pieces.message()).await? {
-            download.take(piece.blob())?;
+        while let Some(chunk) = self.call_with_timeout(LONG_TIMEOUT, "read a snapshot", chunks.message()).await? {
+            download.write_chunk(chunk.blob())?;
         }
         download.finish(&self.endpoint)
     }
@@ -421,21 +418,21 @@ mod tests {
             (":1", false, "no host with a port"),
             ("http://h/x:1", false, "no host with a port"),
         ] {
-            let said = address_of(given, tls).expect_err("refused").to_string();
-            assert!(said.contains(problem) && said.contains(given), "{given}: {said}");
+            let message = address_of(given, tls).expect_err("refused").to_string();
+            assert!(message.contains(problem) && message.contains(given), "{given}: {message}");
         }
     }
 
     #[test]
     fn alarms_are_read_as_members_print_them() {
         let alarm = |member_id, kind: &str| Some(Alarm { member_id, kind: kind.to_owned() });
-        for (text, right) in [
+        for (text, expected) in [
             ("memberID:5 alarm:NOSPACE ", alarm(5, "NOSPACE")),
             ("memberID:9372538179322589801 alarm:CORRUPT", alarm(9_372_538_179_322_589_801, "CORRUPT")),
             ("etcdserver: no leader", None),
             ("memberID:x alarm:NOSPACE", None),
         ] {
-            assert_eq!(parse_alarm(text), right, "{text}");
+            assert_eq!(parse_alarm(text), expected, "{text}");
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Checks a data directory by starting a replica from it. The replica runs on an [`Overlay`], which reads the real
 //! files but keeps all writes in memory.
 
-use super::error::{ReplayedState, ToolError};
+use super::error::{AdminError, ReplayedState};
 use crate::disk::Disk;
 use crate::overlay::Overlay;
-use crate::replica::{Boot, Core, Outbox, Reply, Settings, snapshot_dir, wal_dir};
+use crate::replica::{BootMode, Core, OutputSink, ReplicaReply, Settings, snapshot_dir, wal_dir};
 use crate::service::lock;
 use crate::snapshot::{Reader, file_name, parse_name};
 use crate::state::StateMachine;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// The content of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Report {
+pub struct DataDirReport {
     /// The cluster and the member.
     pub identity: Identity,
     /// The number of records in the log.
@@ -38,7 +38,7 @@ pub struct Report {
     pub hash: u32,
 }
 
-impl std::fmt::Display for Report {
+impl std::fmt::Display for DataDirReport {
     /// Writes one `name value` pair on each line.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         writeln!(
@@ -56,11 +56,11 @@ impl std::fmt::Display for Report {
 }
 
 /// Drops the messages and answers of the replica: a check has no other members and no clients.
-struct NoCallers;
+struct NullSink;
 
-impl Outbox<()> for NoCallers {
+impl OutputSink<()> for NullSink {
     fn send(&mut self, _messages: Vec<Message>) {}
-    fn answer(&mut self, _waiter: (), _reply: Reply) {}
+    fn respond(&mut self, _waiter: (), _reply: ReplicaReply) {}
 }
 
 /// Checks a data directory without changing it. Reads the whole log and all snapshots, restores the state in memory and
@@ -69,18 +69,18 @@ impl Outbox<()> for NoCallers {
 ///
 /// # Errors
 /// When the directory has no store, is in use, or is damaged, or when two snapshots lead to different states.
-pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
+pub fn verify(data_dir: &Path) -> Result<DataDirReport, AdminError> {
     let overlay = Overlay::default();
     let disk: Arc<dyn Disk> = Arc::new(overlay);
-    if !data_dir.is_dir() || !wal_dir(data_dir).is_dir() || !Wal::begun(&*disk, &wal_dir(data_dir))? {
-        return Err(ToolError::Empty { dir: data_dir.to_owned() });
+    if !data_dir.is_dir() || !wal_dir(data_dir).is_dir() || !Wal::is_initialized(&*disk, &wal_dir(data_dir))? {
+        return Err(AdminError::Empty { dir: data_dir.to_owned() });
     }
 
     // A copy of a data directory may have no lock file. This function does not create one.
     let _lock = data_dir.join("lock").exists().then(|| lock(data_dir)).transpose()?;
     let mut records = 0;
     let identity = wal::dump(&*disk, &wal_dir(data_dir), &mut |_| records += 1)?;
-    let identity = identity.ok_or_else(|| ToolError::Empty { dir: data_dir.to_owned() })?;
+    let identity = identity.ok_or_else(|| AdminError::Empty { dir: data_dir.to_owned() })?;
     let mut snapshots = Vec::new();
     let dir = snapshot_dir(data_dir);
 
@@ -109,7 +109,7 @@ pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
                 revision: restored.revision,
                 hash: restored.hash,
             };
-            return Err(ToolError::Contradicts {
+            return Err(AdminError::Inconsistent {
                 dir: data_dir.to_owned(),
                 older: replayed_state(&older),
                 newer: replayed_state(&newest),
@@ -119,7 +119,7 @@ pub fn verify(data_dir: &Path) -> Result<Report, ToolError> {
 
     let Restored { snapshot_index: _, usable_snapshots: _, applied, last, term, revision, compacted, keys, hash } =
         newest;
-    Ok(Report { identity, records, snapshots, applied, last, term, revision, compacted, keys, hash })
+    Ok(DataDirReport { identity, records, snapshots, applied, last, term, revision, compacted, keys, hash })
 }
 
 /// The state of a replica that was recovered in memory.
@@ -137,13 +137,13 @@ struct Restored {
     hash: u32,
 }
 
-fn restore_in_memory(disk: &Arc<dyn Disk>, data_dir: &Path, identity: Identity) -> Result<Restored, ToolError> {
+fn restore_in_memory(disk: &Arc<dyn Disk>, data_dir: &Path, identity: Identity) -> Result<Restored, AdminError> {
     let machine = StateMachine::new();
     let shared = machine.shared();
-    let mut core = Core::<_, ()>::open(disk, data_dir, Settings::new(identity), &Boot::Join, machine)?;
+    let mut core = Core::<_, ()>::open(disk, data_dir, Settings::new(identity), &BootMode::Join, machine)?;
     let snapshot_index = core.applied();
-    let usable_snapshots = core.snapshot_starts();
-    core.advance(&mut NoCallers)?;
+    let usable_snapshots = core.usable_snapshot_indexes();
+    core.advance(&mut NullSink)?;
 
     let store = shared.read();
     let (hash, revision) = store.hash(0).unwrap_or((0, store.revision()));

@@ -3,16 +3,16 @@
 //! A transaction has two *branches*: the operations for the case that all its comparisons are true (`success`), and
 //! those for the other case (`failure`).
 
-use crate::refused::Refused;
+use crate::etcd_error::EtcdError;
 use crate::wire::{Op, Put, Range, Txn};
 use std::collections::{BTreeMap, HashSet};
 
 /// Checks that a key is not empty.
 ///
 /// # Errors
-/// [`Refused::EmptyKey`].
-pub fn key(key: &[u8]) -> Result<(), Refused> {
-    if key.is_empty() { Err(Refused::EmptyKey) } else { Ok(()) }
+/// [`EtcdError::EmptyKey`].
+pub fn key(key: &[u8]) -> Result<(), EtcdError> {
+    if key.is_empty() { Err(EtcdError::EmptyKey) } else { Ok(()) }
 }
 
 /// Checks the key and the sort options of a range request. Like etcd since version 3.6, it refuses an unknown sort
@@ -20,23 +20,23 @@ pub fn key(key: &[u8]) -> Result<(), Refused> {
 ///
 /// # Errors
 /// The first problem.
-pub fn range(range: &Range<'_>) -> Result<(), Refused> {
+pub fn range(range: &Range<'_>) -> Result<(), EtcdError> {
     key(range.key)?;
     let is_known = (0..=2).contains(&range.sort_order) && (0..=4).contains(&range.sort_target);
-    if is_known { Ok(()) } else { Err(Refused::InvalidSortOption) }
+    if is_known { Ok(()) } else { Err(EtcdError::InvalidSortOption) }
 }
 
 /// Checks a put: the key must not be empty, and `ignore_value` and `ignore_lease` exclude a value and a lease.
 ///
 /// # Errors
 /// The first problem.
-pub fn put(put: &Put<'_>) -> Result<(), Refused> {
+pub fn put(put: &Put<'_>) -> Result<(), EtcdError> {
     key(put.key)?;
     if put.ignore_value && !put.value.is_empty() {
-        return Err(Refused::ValueProvided);
+        return Err(EtcdError::ValueProvided);
     }
     if put.ignore_lease && put.lease != 0 {
-        return Err(Refused::LeaseProvided);
+        return Err(EtcdError::LeaseProvided);
     }
     Ok(())
 }
@@ -45,17 +45,17 @@ pub fn put(put: &Put<'_>) -> Result<(), Refused> {
 ///
 /// # Errors
 /// The first problem.
-pub fn txn(txn: &Txn<'_>, max_ops: usize) -> Result<(), Refused> {
+pub fn txn(txn: &Txn<'_>, max_ops: usize) -> Result<(), EtcdError> {
     txn_ops(txn, max_ops)?;
     changes(&txn.success)?;
     changes(&txn.failure)?;
     Ok(())
 }
 
-fn txn_ops(txn: &Txn<'_>, max_ops: usize) -> Result<(), Refused> {
+fn txn_ops(txn: &Txn<'_>, max_ops: usize) -> Result<(), EtcdError> {
     let ops = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     // A nested transaction shares the limit with the outer one.
-    let left = max_ops.checked_sub(ops).ok_or(Refused::TooManyOps)?;
+    let left = max_ops.checked_sub(ops).ok_or(EtcdError::TooManyOps)?;
     txn.compare.iter().try_for_each(|compare| key(compare.key))?;
     txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
         Op::Range(request) => range(request),
@@ -63,7 +63,7 @@ fn txn_ops(txn: &Txn<'_>, max_ops: usize) -> Result<(), Refused> {
         Op::DeleteRange(delete) => key(delete.key),
         Op::Txn(nested) => txn_ops(nested, left),
         // etcd returns this error for an empty operation.
-        Op::None => Err(Refused::KeyNotFound),
+        Op::None => Err(EtcdError::KeyNotFound),
     })
 }
 
@@ -110,7 +110,7 @@ impl<'a> Intervals<'a> {
 ///
 /// As in etcd, a delete without an upper bound (`range_end` is a zero byte) is not checked against the puts. The
 /// transaction simply executes such a delete and the puts in their order.
-fn changes<'a>(ops: &'a [Op<'a>]) -> Result<Changes<'a>, Refused> {
+fn changes<'a>(ops: &'a [Op<'a>]) -> Result<Changes<'a>, EtcdError> {
     let mut all = Changes::default();
     for op in ops {
         let Op::DeleteRange(delete) = op else { continue };
@@ -127,13 +127,13 @@ fn changes<'a>(ops: &'a [Op<'a>]) -> Result<Changes<'a>, Refused> {
         let otherwise = changes(&nested.failure)?;
         for key in &then.puts {
             if all.deletes.contains(key) || !all.puts.insert(key) {
-                return Err(Refused::DuplicateKey);
+                return Err(EtcdError::DuplicateKey);
             }
         }
 
         for key in &otherwise.puts {
             if all.deletes.contains(key) || !all.puts.insert(key) && !then.puts.contains(key) {
-                return Err(Refused::DuplicateKey);
+                return Err(EtcdError::DuplicateKey);
             }
         }
 
@@ -145,7 +145,7 @@ fn changes<'a>(ops: &'a [Op<'a>]) -> Result<Changes<'a>, Refused> {
     for op in ops {
         let Op::Put(put) = op else { continue };
         if all.deletes.contains(put.key) || !all.puts.insert(put.key) {
-            return Err(Refused::DuplicateKey);
+            return Err(EtcdError::DuplicateKey);
         }
     }
 
@@ -192,17 +192,17 @@ mod tests {
 
     #[test]
     fn unknown_sorts_are_refused_also_in_transactions() {
-        for (sort_order, sort_target, right) in [
+        for (sort_order, sort_target, expected) in [
             (0, 0, Ok(())),
             (2, 4, Ok(())),
-            (3, 0, Err(Refused::InvalidSortOption)),
-            (-1, 0, Err(Refused::InvalidSortOption)),
-            (1, 5, Err(Refused::InvalidSortOption)),
+            (3, 0, Err(EtcdError::InvalidSortOption)),
+            (-1, 0, Err(EtcdError::InvalidSortOption)),
+            (1, 5, Err(EtcdError::InvalidSortOption)),
         ] {
             let request = Range { key: b"a", sort_order, sort_target, ..Range::default() };
-            assert_eq!(range(&request), right, "{sort_order} {sort_target}");
+            assert_eq!(range(&request), expected, "{sort_order} {sort_target}");
             let nested = Txn { success: vec![Op::Range(request)], ..Txn::default() };
-            assert_eq!(txn(&nested, 1), right, "{sort_order} {sort_target}");
+            assert_eq!(txn(&nested, 1), expected, "{sort_order} {sort_target}");
         }
     }
 
@@ -211,6 +211,6 @@ mod tests {
         let deep = nested(vec![put("a"), put("b")], vec![]);
         let request = Txn { success: vec![deep], ..Txn::default() };
         assert_eq!(txn(&request, 3), Ok(()));
-        assert_eq!(txn(&request, 2), Err(Refused::TooManyOps));
+        assert_eq!(txn(&request, 2), Err(EtcdError::TooManyOps));
     }
 }

@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 /// An encoded response in pieces.
 #[derive(Debug, Default)]
-pub struct Reply {
+pub struct EncodedResponse {
     /// The start of the response, which differs for every response. It has the header, and in a watch response also the
     /// watch's id and flags.
     pub head: Vec<u8>,
@@ -23,12 +23,12 @@ pub struct Reply {
     pub shared: Vec<Bytes>,
 }
 
-/// The codec for requests as bytes and responses as [`Reply`].
+/// The codec for requests as bytes and responses as [`EncodedResponse`].
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RawCodec;
 
 impl Codec for RawCodec {
-    type Encode = Reply;
+    type Encode = EncodedResponse;
     type Decode = Bytes;
     type Encoder = RawCodec;
     type Decoder = RawCodec;
@@ -42,10 +42,10 @@ impl Codec for RawCodec {
 }
 
 impl Encoder for RawCodec {
-    type Item = Reply;
+    type Item = EncodedResponse;
     type Error = Status;
 
-    fn encode(&mut self, reply: Reply, dst: &mut EncodeBuf<'_>) -> Result<(), Status> {
+    fn encode(&mut self, reply: EncodedResponse, dst: &mut EncodeBuf<'_>) -> Result<(), Status> {
         let shared: usize = reply.shared.iter().map(Bytes::len).sum();
         dst.reserve(reply.head.len() + reply.body.len() + shared);
         dst.put_slice(&reply.head);
@@ -89,29 +89,29 @@ impl<S: NamedService> NamedService for EtcdCodes<S> {
     const NAME: &'static str = S::NAME;
 }
 
-type Answer = http::Response<Body>;
+type HttpResponse = http::Response<Body>;
 
 impl<S, B> Service<http::Request<B>> for EtcdCodes<S>
 where
-    S: Service<http::Request<B>, Response = Answer>,
+    S: Service<http::Request<B>, Response = HttpResponse>,
 {
-    type Response = Answer;
+    type Response = HttpResponse;
     type Error = S::Error;
-    type Future = MapOk<S::Future, fn(Answer) -> Answer>;
+    type Future = MapOk<S::Future, fn(HttpResponse) -> HttpResponse>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.0.poll_ready(context)
     }
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
-        self.0.call(request).map_ok(|answer| {
+        self.0.call(request).map_ok(|response| {
             // Only a call that fails at once has its status in the headers. Other responses have it in the trailers.
-            if !answer.headers().contains_key("grpc-status") {
-                return answer;
+            if !response.headers().contains_key("grpc-status") {
+                return response;
             }
-            match Status::from_header_map(answer.headers()) {
+            match Status::from_header_map(response.headers()) {
                 Some(status) if status.code() == Code::OutOfRange => with_etcds_code(status).into_http(),
-                _ => answer,
+                _ => response,
             }
         })
     }

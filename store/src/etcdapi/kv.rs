@@ -1,12 +1,12 @@
 //! Three gRPC services of the store's etcd API: KV (reads and writes of keys), the health service, and Auth, which only
 //! answers that authentication is off.
 
-use super::codec::{RawCodec, Reply};
+use super::codec::{EncodedResponse, RawCodec};
 use super::{EtcdApi, REQUEST_OVERHEAD_BYTES, check};
+use crate::etcd_error::EtcdError;
 use crate::machine::Replicator;
-use crate::refused::Refused;
-use crate::state::{Kind, request_command};
-use crate::wire::{self, Compaction, DeleteRange, Malformed, Put, Range, Txn};
+use crate::state::{CommandKind, request_command};
+use crate::wire::{self, Compaction, DecodeError, DeleteRange, Put, Range, Txn};
 use bytes::Bytes;
 use prost::Message as _;
 use std::convert::Infallible;
@@ -57,8 +57,8 @@ enum Method {
 struct Call<R>(Arc<EtcdApi<R>>, Method);
 
 impl<R: Replicator> UnaryService<Bytes> for Call<R> {
-    type Response = Reply;
-    type Future = BoxFuture<Response<Reply>, Status>;
+    type Response = EncodedResponse;
+    type Future = BoxFuture<Response<EncodedResponse>, Status>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
         let api = Arc::clone(&self.0);
@@ -71,7 +71,7 @@ impl<R: Replicator> UnaryService<Bytes> for Call<R> {
                 Method::DeleteRange => api.delete_range(&metadata, &body).await,
                 Method::Txn => api.txn(&metadata, &body).await,
                 Method::Compact => api.compact(&metadata, &body).await,
-                Method::Authenticate => Err(Refused::AuthNotEnabled.into()),
+                Method::Authenticate => Err(EtcdError::AuthNotEnabled.into()),
                 Method::AuthStatus => api.auth_status(&metadata),
                 Method::Health => health(&body),
             };
@@ -144,12 +144,12 @@ service!(AuthService, "etcdserverpb.Auth",
 service!(HealthService, "grpc.health.v1.Health", "/grpc.health.v1.Health/Check" => Health);
 
 /// The error that etcd's gRPC library returns for bytes that are not a valid message.
-pub(super) fn malformed(malformed: Malformed) -> Status {
+pub(super) fn malformed(malformed: DecodeError) -> Status {
     Status::internal(format!("grpc: error unmarshalling request: {malformed}"))
 }
 
 impl<R: Replicator> EtcdApi<R> {
-    async fn range(&self, metadata: &MetadataMap, body: &Bytes) -> Result<Reply, Status> {
+    async fn range(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {
         let range = Range::decode(body).map_err(malformed)?;
         if range.serializable {
             // A serializable read may return stale data. So, as in etcd, even a learner (a member without a vote)
@@ -159,7 +159,7 @@ impl<R: Replicator> EtcdApi<R> {
         } else {
             self.admit(metadata)?;
             check::range(&range)?;
-            self.replicator.read_index().await.map_err(Refused::from)?;
+            self.replicator.read_index().await.map_err(EtcdError::from)?;
         }
 
         let result = self.shared.range(&range)?;
@@ -168,23 +168,23 @@ impl<R: Replicator> EtcdApi<R> {
         Ok(self.reply(result.revision, out))
     }
 
-    async fn put(&self, metadata: &MetadataMap, body: &Bytes) -> Result<Reply, Status> {
+    async fn put(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {
         self.admit(metadata)?;
         check::put(&Put::decode(body).map_err(malformed)?)?;
         self.check_quota(body.len()).await?;
-        self.change(Kind::Put, body).await
+        self.change(CommandKind::Put, body).await
     }
 
-    async fn delete_range(&self, metadata: &MetadataMap, body: &Bytes) -> Result<Reply, Status> {
+    async fn delete_range(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {
         self.admit(metadata)?;
         check::key(DeleteRange::decode(body).map_err(malformed)?.key)?;
-        self.change(Kind::DeleteRange, body).await
+        self.change(CommandKind::DeleteRange, body).await
     }
 
-    async fn txn(&self, metadata: &MetadataMap, body: &Bytes) -> Result<Reply, Status> {
+    async fn txn(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {
         self.admit(metadata)?;
-        let (revision, answer) = self.transaction(body).await?;
-        Ok(self.reply(revision, answer))
+        let (revision, response) = self.transaction(body).await?;
+        Ok(self.reply(revision, response))
     }
 
     /// Executes a `TxnRequest` for a caller in the same process, without gRPC. Returns the revision for the response's
@@ -205,11 +205,11 @@ impl<R: Replicator> EtcdApi<R> {
             if puts {
                 self.check_quota(body.len()).await?;
             }
-            return self.changed(Kind::Txn, body).await;
+            return self.changed(CommandKind::Txn, body).await;
         }
 
         if !serializable {
-            self.replicator.read_index().await.map_err(Refused::from)?;
+            self.replicator.read_index().await.map_err(EtcdError::from)?;
         }
 
         let txn = Txn::decode(body).map_err(malformed)?;
@@ -219,20 +219,20 @@ impl<R: Replicator> EtcdApi<R> {
         Ok((store.revision(), out.into()))
     }
 
-    async fn compact(&self, metadata: &MetadataMap, body: &Bytes) -> Result<Reply, Status> {
+    async fn compact(&self, metadata: &MetadataMap, body: &Bytes) -> Result<EncodedResponse, Status> {
         self.admit(metadata)?;
         let physical = Compaction::decode(body).map_err(malformed)?.physical;
-        let reply = self.change(Kind::Compact, body).await?;
+        let reply = self.change(CommandKind::Compact, body).await?;
         if physical {
-            self.swept().await?;
+            self.wait_for_sweep().await?;
         }
         Ok(reply)
     }
 
     /// Waits until the compacted versions are removed from memory, which takes a while in a large store. The wait also
     /// ends if the client disconnects, or with an error if the server stops.
-    pub(super) async fn swept(&self) -> Result<(), Status> {
-        let swept = async {
+    pub(super) async fn wait_for_sweep(&self) -> Result<(), Status> {
+        let wait_for_sweep = async {
             while self.shared.read().has_garbage() {
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
@@ -241,24 +241,24 @@ impl<R: Replicator> EtcdApi<R> {
         // Cancel safe: neither branch changes any state.
         tokio::select! {
             () = swept => Ok(()),
-            () = self.stopping() => Err(Refused::Stopped.into()),
+            () = self.stopping() => Err(EtcdError::Stopped.into()),
         }
     }
 
-    async fn change(&self, kind: Kind, body: &Bytes) -> Result<Reply, Status> {
-        let (revision, answer) = self.changed(kind, body).await?;
-        Ok(self.reply(revision, answer))
+    async fn change(&self, kind: CommandKind, body: &Bytes) -> Result<EncodedResponse, Status> {
+        let (revision, response) = self.changed(kind, body).await?;
+        Ok(self.reply(revision, response))
     }
 
-    async fn changed(&self, kind: Kind, body: &Bytes) -> Result<(i64, Bytes), Status> {
+    async fn changed(&self, kind: CommandKind, body: &Bytes) -> Result<(i64, Bytes), Status> {
         self.check_size(body.len())?;
-        let outcome = self.replicator.propose(request_command(kind, body)).await.map_err(Refused::from)?;
+        let outcome = self.replicator.propose(request_command(kind, body)).await.map_err(EtcdError::from)?;
         Ok((outcome.revision, outcome.result?))
     }
 
     /// Answers that authentication is off. The revision of the authentication settings is 1, because nobody has ever
     /// changed them.
-    fn auth_status(&self, metadata: &MetadataMap) -> Result<Reply, Status> {
+    fn auth_status(&self, metadata: &MetadataMap) -> Result<EncodedResponse, Status> {
         self.check_leader(metadata)?;
         let mut body = Vec::new();
         wire::put_int(&mut body, 3, 1);
@@ -275,11 +275,11 @@ struct HealthCheck {
 
 /// Answers SERVING (1) as long as the process runs, as in etcd. The answer ignores a missing leader, because a failed
 /// check could cause a restart, which would only make things worse. `/readyz` and the metrics report a missing leader.
-fn health(body: &Bytes) -> Result<Reply, Status> {
+fn health(body: &Bytes) -> Result<EncodedResponse, Status> {
     let check = HealthCheck::decode(body.as_ref())
         .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))?;
     if !SERVICE_NAMES.contains(&check.service.as_str()) {
         return Err(Status::not_found(format!("unknown service {:?}", check.service)));
     }
-    Ok(Reply { head: vec![1 << 3, 1], ..Reply::default() })
+    Ok(EncodedResponse { head: vec![1 << 3, 1], ..EncodedResponse::default() })
 }

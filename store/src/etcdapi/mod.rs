@@ -5,7 +5,7 @@
 //! answers that authentication is off. Lock and Election do not exist, so tonic answers UNIMPLEMENTED. `probes` answers
 //! health checks over plain HTTP.
 //!
-//! Each store runs one task, [`EtcdApi::keep_leases`]. While this member is the leader, the task proposes to expire
+//! Each store runs one task, [`EtcdApi::run_lease_loop`]. While this member is the leader, the task proposes to expire
 //! leases and to checkpoint them (to store their remaining time).
 
 pub mod check;
@@ -15,13 +15,13 @@ mod probes;
 mod services;
 mod watch;
 
-use crate::lease::{Clock, Due};
+use crate::etcd_error::EtcdError;
+use crate::lease::{DueLeases, LeaseTimers};
 use crate::machine::{ReplicaStatus, Replicator};
-use crate::refused::Refused;
-use crate::state::{Kind, Shared, number_command};
+use crate::state::{CommandKind, SharedState, number_command};
 use crate::watch::{WatchConfig, Watches};
 use crate::wire;
-use codec::{EtcdCodes, Reply};
+use codec::{EncodedResponse, EtcdCodes};
 use etcd_client::proto::{PbClusterServer, PbLeaseServer, PbMaintenanceServer, PbResponseHeader};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -66,7 +66,7 @@ impl Default for EtcdApiConfig {
 }
 
 /// Whether the client requires a leader for its call.
-fn wants_leader(metadata: &MetadataMap) -> bool {
+fn requires_leader(metadata: &MetadataMap) -> bool {
     metadata.get("hasleader").is_some_and(|value| value.as_bytes() == b"true")
 }
 
@@ -74,10 +74,10 @@ fn wants_leader(metadata: &MetadataMap) -> bool {
 #[derive(Debug)]
 pub struct EtcdApi<R> {
     replicator: R,
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     watches: Arc<Watches>,
     /// The countdowns to the expiry of the leases, as this member measures them.
-    clock: Mutex<Clock>,
+    clock: Mutex<LeaseTimers>,
     config: EtcdApiConfig,
     /// Becomes true when the server stops. Watches and other streams must end then.
     stopping: tokio::sync::watch::Sender<bool>,
@@ -89,7 +89,7 @@ impl<R: Replicator> EtcdApi<R> {
     ///
     /// # Errors
     /// When the thread cannot be started.
-    pub fn new(replicator: R, shared: Arc<Shared>, config: EtcdApiConfig) -> std::io::Result<Arc<Self>> {
+    pub fn new(replicator: R, shared: Arc<SharedState>, config: EtcdApiConfig) -> std::io::Result<Arc<Self>> {
         let watches = Arc::new(Watches::start(Arc::clone(&shared), config.watch)?);
         let stopping = tokio::sync::watch::Sender::new(false);
         Ok(Arc::new(Self { replicator, shared, watches, clock: Mutex::default(), config, stopping }))
@@ -119,7 +119,7 @@ impl<R: Replicator> EtcdApi<R> {
 
     /// Ends watches and other long calls with the error "server stopped". Long calls that start later end at once.
     /// Without this, a graceful shutdown that waits for all calls would never finish.
-    pub fn end_streams(&self) {
+    pub fn close_streams(&self) {
         self.stopping.send_replace(true);
     }
 
@@ -143,7 +143,7 @@ impl<R: Replicator> EtcdApi<R> {
 
     /// Proposes to expire and to checkpoint leases while this member is the leader. Returns when a proposal fails
     /// because the replica has stopped.
-    pub async fn keep_leases(self: Arc<Self>) {
+    pub async fn run_lease_loop(self: Arc<Self>) {
         let mut tick = tokio::time::interval(LEASE_TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -151,8 +151,8 @@ impl<R: Replicator> EtcdApi<R> {
             let status = self.replicator.status();
             let due = self.due_leases(&status);
             let expired = due.expired.iter().flat_map(|(id, epoch)| [*id, *epoch as i64]).collect();
-            let is_running = self.propose_for_leases(Kind::LeaseExpire, expired).await
-                && self.propose_for_leases(Kind::LeaseCheckpoint, due.checkpoint_numbers().concat()).await;
+            let is_running = self.propose_for_leases(CommandKind::LeaseExpire, expired).await
+                && self.propose_for_leases(CommandKind::LeaseCheckpoint, due.checkpoint_numbers().concat()).await;
             if !is_running {
                 return;
             }
@@ -163,7 +163,7 @@ impl<R: Replicator> EtcdApi<R> {
     }
 
     /// Proposes a command unless `numbers` is empty. Returns false if the replica has stopped.
-    async fn propose_for_leases(&self, kind: Kind, numbers: Vec<i64>) -> bool {
+    async fn propose_for_leases(&self, kind: CommandKind, numbers: Vec<i64>) -> bool {
         if numbers.is_empty() {
             return true;
         }
@@ -178,7 +178,7 @@ impl<R: Replicator> EtcdApi<R> {
         true
     }
 
-    fn due_leases(&self, status: &ReplicaStatus) -> Due {
+    fn due_leases(&self, status: &ReplicaStatus) -> DueLeases {
         let mut clock = self.clock();
         let store = self.shared.read();
         let now = Instant::now();
@@ -187,11 +187,11 @@ impl<R: Replicator> EtcdApi<R> {
         } else {
             clock.step_down();
             clock.observe(&store.leases, now);
-            Due::default()
+            DueLeases::default()
         }
     }
 
-    fn clock(&self) -> MutexGuard<'_, Clock> {
+    fn clock(&self) -> MutexGuard<'_, LeaseTimers> {
         self.clock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -208,8 +208,8 @@ impl<R: Replicator> EtcdApi<R> {
         PbResponseHeader { cluster_id, member_id, revision, raft_term }
     }
 
-    fn reply(&self, revision: i64, body: impl Into<bytes::Bytes>) -> Reply {
-        Reply { head: self.encoded_header(revision), body: body.into(), shared: Vec::new() }
+    fn reply(&self, revision: i64, body: impl Into<bytes::Bytes>) -> EncodedResponse {
+        EncodedResponse { head: self.encoded_header(revision), body: body.into(), shared: Vec::new() }
     }
 
     fn encoded_header(&self, revision: i64) -> Vec<u8> {
@@ -229,7 +229,7 @@ impl<R: Replicator> EtcdApi<R> {
     fn admit(&self, metadata: &MetadataMap) -> Result<(), Status> {
         let status = self.replicator.status();
         if status.is_learner {
-            return Err(Refused::NotSupportedForLearner.into());
+            return Err(EtcdError::NotSupportedForLearner.into());
         }
         self.check_leader(metadata)
     }
@@ -237,15 +237,15 @@ impl<R: Replicator> EtcdApi<R> {
     /// Refuses a call if its client requires a leader and there is none. A call that a learner can serve needs only
     /// this check.
     fn check_leader(&self, metadata: &MetadataMap) -> Result<(), Status> {
-        if wants_leader(metadata) && self.replicator.status().leader_id == 0 {
-            return Err(Refused::NoLeader.into());
+        if requires_leader(metadata) && self.replicator.status().leader_id == 0 {
+            return Err(EtcdError::NoLeader.into());
         }
         Ok(())
     }
 
     /// Refuses a request that is too large for the log.
     fn check_size(&self, bytes: usize) -> Result<(), Status> {
-        if bytes > self.config.max_request_bytes { Err(Refused::RequestTooLarge.into()) } else { Ok(()) }
+        if bytes > self.config.max_request_bytes { Err(EtcdError::RequestTooLarge.into()) } else { Ok(()) }
     }
 
     /// Refuses a request that would exceed the quota by adding `more_bytes`, and then raises the NOSPACE alarm.
@@ -263,10 +263,10 @@ impl<R: Replicator> EtcdApi<R> {
                 quota_bytes = quota,
                 "the state has reached its quota: nothing more is added until space is made and the alarm cleared"
             );
-            let raise = number_command(Kind::Alarm, [1, member as i64, 1]);
-            self.replicator.propose(raise).await.map_err(Refused::from)?;
+            let raise = number_command(CommandKind::Alarm, [1, member as i64, 1]);
+            self.replicator.propose(raise).await.map_err(EtcdError::from)?;
         }
 
-        Err(Refused::NoSpace.into())
+        Err(EtcdError::NoSpace.into())
     }
 }

@@ -2,9 +2,9 @@
 //! `/readyz` and `/version`, with the same answers as etcd. etcd's JSON gateway for the gRPC API is not implemented.
 
 use super::{EtcdApi, VERSION};
+use crate::etcd_error::EtcdError;
 use crate::machine::Replicator;
-use crate::refused::Refused;
-use crate::space::NO_SPACE;
+use crate::quota_alarm::NO_SPACE;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use std::convert::Infallible;
@@ -40,19 +40,19 @@ impl<R: Replicator, B> Service<Request<B>> for ProbeService<R> {
         let uri = request.uri().clone();
         Box::pin(async move {
             if method != Method::GET {
-                let mut refused = answer(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
+                let mut refused = http_response(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());
                 refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
                 return Ok(refused);
             }
-            Ok(api.answer_probe(uri.path(), uri.query().unwrap_or_default()).await)
+            Ok(api.handle_probe(uri.path(), uri.query().unwrap_or_default()).await)
         })
     }
 }
 
-fn answer(status: StatusCode, body: String) -> Response<String> {
-    let mut answer = Response::new(body);
-    *answer.status_mut() = status;
-    answer
+fn http_response(status: StatusCode, body: String) -> Response<String> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response
 }
 
 /// The conditions that a health check includes.
@@ -96,12 +96,12 @@ impl Probe {
 }
 
 impl<R: Replicator> EtcdApi<R> {
-    async fn answer_probe(&self, path: &str, query: &str) -> Response<String> {
+    async fn handle_probe(&self, path: &str, query: &str) -> Response<String> {
         if path == "/version" {
             let versions = format!("{{\"etcdserver\":\"{VERSION}\",\"etcdcluster\":\"3.5.0\"}}");
-            let mut answer = answer(StatusCode::OK, versions);
-            answer.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            return answer;
+            let mut response = http_response(StatusCode::OK, versions);
+            response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+            return response;
         }
 
         let probe = Probe::new(path, query);
@@ -109,7 +109,7 @@ impl<R: Replicator> EtcdApi<R> {
         let mut problem = probe.problem(&alarms, self.replicator.status().leader_id != 0).map(str::to_owned);
         if problem.is_none() && probe.quorum {
             let read = self.replicator.read_index().await;
-            problem = read.err().map(|error| format!("RANGE ERROR:{}", Refused::from(error)));
+            problem = read.err().map(|error| format!("RANGE ERROR:{}", EtcdError::from(error)));
         }
 
         let status = if problem.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -121,7 +121,7 @@ impl<R: Replicator> EtcdApi<R> {
             (_, None) => "ok\n".to_owned(),
             (_, Some(reason)) => format!("{reason}\n"),
         };
-        answer(status, body)
+        http_response(status, body)
     }
 }
 
@@ -130,9 +130,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_probe_hears_of_what_it_asked_for() {
+    fn a_probe_reports_only_the_requested_conditions() {
         let corrupt = 2;
-        for (path, query, alarms, has_leader, right) in [
+        for (path, query, alarms, has_leader, expected) in [
             ("/health", "", &[][..], true, None),
             ("/health", "", &[], false, Some("RAFT NO LEADER")),
             ("/health", "serializable=true", &[], false, None),
@@ -144,7 +144,7 @@ mod tests {
             ("/readyz", "", &[corrupt], true, Some("ALARM CORRUPT")),
             ("/readyz", "", &[], false, Some("RAFT NO LEADER")),
         ] {
-            assert_eq!(Probe::new(path, query).problem(alarms, has_leader), right, "{path}?{query} {alarms:?}");
+            assert_eq!(Probe::new(path, query).problem(alarms, has_leader), expected, "{path}?{query} {alarms:?}");
         }
     }
 }

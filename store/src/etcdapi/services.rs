@@ -1,9 +1,9 @@
 //! The etcd services Lease, Cluster and Maintenance, as implementations of the traits that etcd-client generates.
 
 use super::{EtcdApi, VERSION};
+use crate::etcd_error::EtcdError;
 use crate::machine::{Member, MemberChange, MemberError, Replicator};
-use crate::refused::Refused;
-use crate::state::{Kind, number_command};
+use crate::state::{CommandKind, number_command};
 use etcd_client::proto::*;
 use futures_util::{Stream, StreamExt};
 use minipod_component_base::grpc_service;
@@ -15,23 +15,27 @@ use std::sync::Arc;
 use std::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
-type Answer<T> = Result<Response<T>, Status>;
-type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type RpcResult<T> = Result<Response<T>, Status>;
+type RpcStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Reads the id and the time to live from the response to a lease command.
 fn lease_numbers(body: &[u8]) -> (i64, i64) {
     // LeaseGrantResponse and LeaseKeepAliveResponse have these two fields in common.
-    PbLeaseGrantResponse::decode(body).map(|answer| (answer.id, answer.ttl)).unwrap_or_default()
+    PbLeaseGrantResponse::decode(body).map(|response| (response.id, response.ttl)).unwrap_or_default()
 }
 
 impl<R: Replicator> EtcdApi<R> {
-    async fn numbers(&self, kind: Kind, numbers: impl IntoIterator<Item = i64>) -> Result<(i64, bytes::Bytes), Status> {
-        let outcome = self.replicator.propose(number_command(kind, numbers)).await.map_err(Refused::from)?;
+    async fn propose_numbers(
+        &self,
+        kind: CommandKind,
+        numbers: impl IntoIterator<Item = i64>,
+    ) -> Result<(i64, bytes::Bytes), Status> {
+        let outcome = self.replicator.propose(number_command(kind, numbers)).await.map_err(EtcdError::from)?;
         Ok((outcome.revision, outcome.result?))
     }
 
     async fn renew(&self, id: i64) -> Result<PbLeaseKeepAliveResponse, Status> {
-        let (revision, body) = self.numbers(Kind::LeaseRenew, [id]).await?;
+        let (revision, body) = self.propose_numbers(CommandKind::LeaseRenew, [id]).await?;
         self.observe_lease(id);
         let (_, ttl) = lease_numbers(&body);
         Ok(PbLeaseKeepAliveResponse { header: Some(self.header(revision)), id, ttl })
@@ -53,7 +57,7 @@ fn random_id() -> i64 {
 #[derive(Debug)]
 pub struct LeaseService<R>(pub Arc<EtcdApi<R>>);
 
-type LeaseKeepAliveStream = Answers<PbLeaseKeepAliveResponse>;
+type LeaseKeepAliveStream = RpcStream<PbLeaseKeepAliveResponse>;
 
 grpc_service! {
     impl[R: Replicator] PbLeaseService for LeaseService<R> {
@@ -67,32 +71,32 @@ grpc_service! {
 }
 
 impl<R: Replicator> LeaseService<R> {
-    async fn lease_grant(&self, request: Request<PbLeaseGrantRequest>) -> Answer<PbLeaseGrantResponse> {
+    async fn lease_grant(&self, request: Request<PbLeaseGrantRequest>) -> RpcResult<PbLeaseGrantResponse> {
         self.0.admit(request.metadata())?;
         self.0.check_quota(0).await?;
         let PbLeaseGrantRequest { ttl, id } = request.into_inner();
         let id = if id == 0 { random_id() } else { id };
-        let (revision, body) = self.0.numbers(Kind::LeaseGrant, [id, ttl]).await?;
+        let (revision, body) = self.0.propose_numbers(CommandKind::LeaseGrant, [id, ttl]).await?;
         self.0.observe_lease(id);
         let (id, ttl) = lease_numbers(&body);
         Ok(Response::new(PbLeaseGrantResponse { header: Some(self.0.header(revision)), id, ttl, error: String::new() }))
     }
 
-    async fn lease_revoke(&self, request: Request<PbLeaseRevokeRequest>) -> Answer<PbLeaseRevokeResponse> {
+    async fn lease_revoke(&self, request: Request<PbLeaseRevokeRequest>) -> RpcResult<PbLeaseRevokeResponse> {
         self.0.admit(request.metadata())?;
-        let (revision, _) = self.0.numbers(Kind::LeaseRevoke, [request.into_inner().id]).await?;
+        let (revision, _) = self.0.propose_numbers(CommandKind::LeaseRevoke, [request.into_inner().id]).await?;
         Ok(Response::new(PbLeaseRevokeResponse { header: Some(self.0.header(revision)) }))
     }
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<PbLeaseKeepAliveRequest>>,
-    ) -> Answer<LeaseKeepAliveStream> {
+    ) -> RpcResult<LeaseKeepAliveStream> {
         self.0.admit(request.metadata())?;
         let api = Arc::clone(&self.0);
 
         // Renew one lease at a time, so that the responses come in the order of the requests.
-        let answers = request.into_inner().then(move |request| {
+        let responses = request.into_inner().then(move |request| {
             let api = Arc::clone(&api);
             async move { api.renew(request?.id).await }
         });
@@ -101,17 +105,17 @@ impl<R: Replicator> LeaseService<R> {
         let api = Arc::clone(&self.0);
         let stopping = self.0.stopping();
         let last = futures_util::stream::once(std::future::ready(()))
-            .filter_map(move |()| std::future::ready(api.is_stopping().then(|| Err(Refused::Stopped.into()))));
-        Ok(Response::new(Box::pin(answers.take_until(stopping).chain(last))))
+            .filter_map(move |()| std::future::ready(api.is_stopping().then(|| Err(EtcdError::Stopped.into()))));
+        Ok(Response::new(Box::pin(responses.take_until(stopping).chain(last))))
     }
 
     async fn lease_time_to_live(
         &self,
         request: Request<PbLeaseTimeToLiveRequest>,
-    ) -> Answer<PbLeaseTimeToLiveResponse> {
+    ) -> RpcResult<PbLeaseTimeToLiveResponse> {
         self.0.admit(request.metadata())?;
         let PbLeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        self.0.replicator.read_index().await.map_err(Refused::from)?;
+        self.0.replicator.read_index().await.map_err(EtcdError::from)?;
         self.0.observe_lease(id);
         let clock = self.0.clock();
         let store = self.0.shared.read();
@@ -125,9 +129,9 @@ impl<R: Replicator> LeaseService<R> {
         Ok(Response::new(PbLeaseTimeToLiveResponse { header, id, ttl, granted_ttl: lease.ttl, keys }))
     }
 
-    async fn lease_leases(&self, request: Request<PbLeaseLeasesRequest>) -> Answer<PbLeaseLeasesResponse> {
+    async fn lease_leases(&self, request: Request<PbLeaseLeasesRequest>) -> RpcResult<PbLeaseLeasesResponse> {
         self.0.admit(request.metadata())?;
-        self.0.replicator.read_index().await.map_err(Refused::from)?;
+        self.0.replicator.read_index().await.map_err(EtcdError::from)?;
         let store = self.0.shared.read();
         let leases = store.leases.iter().map(|(id, _)| PbLeaseStatus { id }).collect();
         Ok(Response::new(PbLeaseLeasesResponse { header: Some(self.0.header(store.revision())), leases }))
@@ -145,8 +149,8 @@ fn pb_member(member: Member) -> PbMember {
 
 fn member_status(error: MemberError) -> Status {
     match error {
-        MemberError::Refused(refused) => refused.into(),
-        MemberError::Propose(error) => Refused::from(error).into(),
+        MemberError::Rejected(refused) => refused.into(),
+        MemberError::Propose(error) => EtcdError::from(error).into(),
     }
 }
 
@@ -157,7 +161,7 @@ fn check_urls(urls: &[String]) -> Result<(), Status> {
         let address = rest.and_then(|rest| rest.strip_suffix('/').unwrap_or(rest).rsplit_once(':'));
         address.is_some_and(|(host, port)| !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok())
     };
-    if !urls.is_empty() && urls.iter().all(is_good) { Ok(()) } else { Err(Refused::MemberBadUrls.into()) }
+    if !urls.is_empty() && urls.iter().all(is_good) { Ok(()) } else { Err(EtcdError::MemberBadUrls.into()) }
 }
 
 impl<R: Replicator> EtcdApi<R> {
@@ -181,7 +185,7 @@ grpc_service! {
 }
 
 impl<R: Replicator> EtcdApi<R> {
-    async fn member_add(&self, request: Request<PbMemberAddRequest>) -> Answer<PbMemberAddResponse> {
+    async fn member_add(&self, request: Request<PbMemberAddRequest>) -> RpcResult<PbMemberAddResponse> {
         self.admit(request.metadata())?;
         let PbMemberAddRequest { peer_ur_ls: peer_urls, is_learner } = request.into_inner();
         check_urls(&peer_urls)?;
@@ -190,14 +194,14 @@ impl<R: Replicator> EtcdApi<R> {
         Ok(Response::new(PbMemberAddResponse { header: Some(header), member, members }))
     }
 
-    async fn member_remove(&self, request: Request<PbMemberRemoveRequest>) -> Answer<PbMemberRemoveResponse> {
+    async fn member_remove(&self, request: Request<PbMemberRemoveRequest>) -> RpcResult<PbMemberRemoveResponse> {
         self.admit(request.metadata())?;
         let change = MemberChange::Remove { id: request.into_inner().id };
         let (header, members, _) = self.change_members(change).await?;
         Ok(Response::new(PbMemberRemoveResponse { header: Some(header), members }))
     }
 
-    async fn member_update(&self, request: Request<PbMemberUpdateRequest>) -> Answer<PbMemberUpdateResponse> {
+    async fn member_update(&self, request: Request<PbMemberUpdateRequest>) -> RpcResult<PbMemberUpdateResponse> {
         self.admit(request.metadata())?;
         let PbMemberUpdateRequest { id, peer_ur_ls: peer_urls } = request.into_inner();
         check_urls(&peer_urls)?;
@@ -205,17 +209,17 @@ impl<R: Replicator> EtcdApi<R> {
         Ok(Response::new(PbMemberUpdateResponse { header: Some(header), members }))
     }
 
-    async fn member_list(&self, request: Request<PbMemberListRequest>) -> Answer<PbMemberListResponse> {
+    async fn member_list(&self, request: Request<PbMemberListRequest>) -> RpcResult<PbMemberListResponse> {
         self.check_leader(request.metadata())?;
         if request.get_ref().linearizable {
             self.admit(request.metadata())?;
-            self.replicator.read_index().await.map_err(Refused::from)?;
+            self.replicator.read_index().await.map_err(EtcdError::from)?;
         }
         let members = pb_members(self.replicator.members());
         Ok(Response::new(PbMemberListResponse { header: Some(self.header(self.revision())), members }))
     }
 
-    async fn member_promote(&self, request: Request<PbMemberPromoteRequest>) -> Answer<PbMemberPromoteResponse> {
+    async fn member_promote(&self, request: Request<PbMemberPromoteRequest>) -> RpcResult<PbMemberPromoteResponse> {
         self.admit(request.metadata())?;
         let change = MemberChange::Promote { id: request.into_inner().id };
         let (header, members, _) = self.change_members(change).await?;
@@ -226,10 +230,10 @@ impl<R: Replicator> EtcdApi<R> {
 /// Runs long work on a separate thread, so that it delays no other calls.
 async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
     // This fails only if the runtime shuts down or `work` panics.
-    tokio::task::spawn_blocking(work).await.map_err(|_| Refused::Stopped.into())
+    tokio::task::spawn_blocking(work).await.map_err(|_| EtcdError::Stopped.into())
 }
 
-type SnapshotStream = Answers<PbSnapshotResponse>;
+type SnapshotStream = RpcStream<PbSnapshotResponse>;
 
 grpc_service! {
     impl[R: Replicator] PbMaintenanceService for EtcdApi<R> {
@@ -246,7 +250,7 @@ grpc_service! {
 }
 
 impl<R: Replicator> EtcdApi<R> {
-    async fn alarm(&self, request: Request<PbAlarmRequest>) -> Answer<PbAlarmResponse> {
+    async fn alarm(&self, request: Request<PbAlarmRequest>) -> RpcResult<PbAlarmResponse> {
         self.admit(request.metadata())?;
         let PbAlarmRequest { action, member_id, alarm } = request.into_inner();
         if !(0..=2).contains(&action) || !(0..=2).contains(&alarm) {
@@ -261,13 +265,13 @@ impl<R: Replicator> EtcdApi<R> {
         }
 
         let numbers = [i64::from(action == 1), member_id as i64, i64::from(alarm)];
-        let (revision, body) = self.numbers(Kind::Alarm, numbers).await?;
-        let mut answer = PbAlarmResponse::decode(body).unwrap_or_default();
-        answer.header = Some(self.header(revision));
-        Ok(Response::new(answer))
+        let (revision, body) = self.propose_numbers(CommandKind::Alarm, numbers).await?;
+        let mut response = PbAlarmResponse::decode(body).unwrap_or_default();
+        response.header = Some(self.header(revision));
+        Ok(Response::new(response))
     }
 
-    async fn status(&self, request: Request<PbStatusRequest>) -> Answer<PbStatusResponse> {
+    async fn status(&self, request: Request<PbStatusRequest>) -> RpcResult<PbStatusResponse> {
         self.check_leader(request.metadata())?;
         let status = self.replicator.status();
         let (bytes, revision, alarms) = {
@@ -279,7 +283,7 @@ impl<R: Replicator> EtcdApi<R> {
         };
         let mut errors = alarms;
         if status.leader_id == 0 {
-            errors.push(Refused::NoLeader.to_string());
+            errors.push(EtcdError::NoLeader.to_string());
         }
 
         Ok(Response::new(PbStatusResponse {
@@ -302,27 +306,27 @@ impl<R: Replicator> EtcdApi<R> {
 
     /// Rewrites this member's files, so that values which a compaction has removed are also erased from the disk.
     /// Unlike in etcd, this is not needed to get below the quota, because the quota counts only the state in memory.
-    async fn defragment(&self, request: Request<PbDefragmentRequest>) -> Answer<PbDefragmentResponse> {
+    async fn defragment(&self, request: Request<PbDefragmentRequest>) -> RpcResult<PbDefragmentResponse> {
         self.check_leader(request.metadata())?;
-        self.swept().await?;
-        // `renew_files` needs a command without an effect. An empty transaction changes nothing, not even the revision.
-        let no_op = crate::state::request_command(Kind::Txn, &[]);
-        self.replicator.renew_files(no_op).await.map_err(Refused::from)?;
+        self.wait_for_sweep().await?;
+        // `rewrite_files` needs a command without an effect. An empty transaction changes nothing, not even the revision.
+        let no_op = crate::state::request_command(CommandKind::Txn, &[]);
+        self.replicator.rewrite_files(no_op).await.map_err(EtcdError::from)?;
         Ok(Response::new(PbDefragmentResponse { header: Some(self.header(self.revision())) }))
     }
 
-    async fn hash(&self, request: Request<PbHashRequest>) -> Answer<PbHashResponse> {
+    async fn hash(&self, request: Request<PbHashRequest>) -> RpcResult<PbHashResponse> {
         self.check_leader(request.metadata())?;
-        let hashing = self.shared.read().hashing(0)?;
+        let hashing = self.shared.read().prepare_hash(0)?;
         let (hash, revision) = run_blocking(move || hashing.finish()).await?;
         Ok(Response::new(PbHashResponse { header: Some(self.header(revision)), hash }))
     }
 
-    async fn hash_kv(&self, request: Request<PbHashKvRequest>) -> Answer<PbHashKvResponse> {
+    async fn hash_kv(&self, request: Request<PbHashKvRequest>) -> RpcResult<PbHashKvResponse> {
         self.check_leader(request.metadata())?;
         let (hashing, compact_revision, revision) = {
             let store = self.shared.read();
-            (store.hashing(request.into_inner().revision)?, store.compacted(), store.revision())
+            (store.prepare_hash(request.into_inner().revision)?, store.compacted(), store.revision())
         };
 
         let (hash, hash_revision) = run_blocking(move || hashing.finish()).await?;
@@ -334,45 +338,45 @@ impl<R: Replicator> EtcdApi<R> {
         }))
     }
 
-    async fn snapshot(&self, request: Request<PbSnapshotRequest>) -> Answer<SnapshotStream> {
+    async fn snapshot(&self, request: Request<PbSnapshotRequest>) -> RpcResult<SnapshotStream> {
         self.check_leader(request.metadata())?;
         let (exporting, revision) = {
             let store = self.shared.read();
-            (store.exporting(), store.revision())
+            (store.prepare_export(), store.revision())
         };
 
-        let pieces = run_blocking(move || exporting.start()).await?;
+        let chunks = run_blocking(move || exporting.start()).await?;
         let header = self.header(revision);
         let mut hasher = Sha256::new();
-        let mut remaining_bytes = pieces.bytes();
+        let mut remaining_bytes = chunks.bytes();
 
         // The last piece is the digest of the whole file, as etcd's clients expect.
-        let answers = pieces.map(Some).chain([None]).map(move |piece| {
-            let blob = match piece {
-                Some(piece) => {
-                    hasher.update(&piece);
-                    remaining_bytes = remaining_bytes.saturating_sub(piece.len() as u64);
-                    piece.into()
+        let responses = chunks.map(Some).chain([None]).map(move |chunk| {
+            let blob = match chunk {
+                Some(chunk) => {
+                    hasher.update(&chunk);
+                    remaining_bytes = remaining_bytes.saturating_sub(chunk.len() as u64);
+                    chunk.into()
                 }
                 None => std::mem::take(&mut hasher).finalize().to_vec(),
             };
             Ok(PbSnapshotResponse { header: Some(header), remaining_bytes, blob, version: VERSION.to_owned() })
         });
-        Ok(Response::new(Box::pin(tokio_stream::iter(answers))))
+        Ok(Response::new(Box::pin(tokio_stream::iter(responses))))
     }
 
-    async fn move_leader(&self, request: Request<PbMoveLeaderRequest>) -> Answer<PbMoveLeaderResponse> {
+    async fn move_leader(&self, request: Request<PbMoveLeaderRequest>) -> RpcResult<PbMoveLeaderResponse> {
         self.admit(request.metadata())?;
         let status = self.replicator.status();
         if status.leader_id != status.member_id {
-            return Err(Refused::NotLeader.into());
+            return Err(EtcdError::NotLeader.into());
         }
         let target = request.into_inner().target_id;
         self.replicator.transfer_leadership(target).await.map_err(member_status)?;
         Ok(Response::new(PbMoveLeaderResponse { header: Some(self.header(self.revision())) }))
     }
 
-    async fn downgrade(&self, _: Request<PbDowngradeRequest>) -> Answer<PbDowngradeResponse> {
+    async fn downgrade(&self, _: Request<PbDowngradeRequest>) -> RpcResult<PbDowngradeResponse> {
         Err(Status::unimplemented("there is no older version to go back to"))
     }
 }

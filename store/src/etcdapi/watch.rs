@@ -3,13 +3,13 @@
 //! A [`Frame`] is one response before it is encoded. The field numbers are those of `WatchResponse` in etcd's
 //! rpc.proto.
 
-use super::codec::{RawCodec, Reply, with_etcds_code};
+use super::codec::{EncodedResponse, RawCodec, with_etcds_code};
 use super::kv::malformed;
-use super::{EtcdApi, wants_leader};
+use super::{EtcdApi, requires_leader};
+use crate::etcd_error::EtcdError;
 use crate::machine::Replicator;
-use crate::refused::Refused;
 use crate::watch::WatchStream;
-use crate::watch::outbox::{Content, Frame};
+use crate::watch::response_queue::{Frame, FrameContent};
 use crate::wire::{self, WatchRequest};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
@@ -67,10 +67,10 @@ where
 
 struct Call<R>(Arc<EtcdApi<R>>);
 
-type Replies = Pin<Box<dyn Stream<Item = Result<Reply, Status>> + Send>>;
+type Replies = Pin<Box<dyn Stream<Item = Result<EncodedResponse, Status>> + Send>>;
 
 impl<R: Replicator> StreamingService<Bytes> for Call<R> {
-    type Response = Reply;
+    type Response = EncodedResponse;
     type ResponseStream = Replies;
     type Future = BoxFuture<Response<Replies>, Status>;
 
@@ -83,7 +83,7 @@ impl<R: Replicator> StreamingService<Bytes> for Call<R> {
 impl<R: Replicator> EtcdApi<R> {
     fn watch(self: &Arc<Self>, request: Request<Streaming<Bytes>>) -> Result<Replies, Status> {
         self.admit(request.metadata())?;
-        let wants_leader = wants_leader(request.metadata());
+        let requires_leader = requires_leader(request.metadata());
         let stream = self.watches.open();
         let api = Arc::clone(self);
         let frames = stream.frames().map(move |frame| Ok(api.encode_frame(frame)));
@@ -92,35 +92,35 @@ impl<R: Replicator> EtcdApi<R> {
         // The reader task owns the stream and its watches. When the call ends, tonic drops the responses and with them
         // `ended`. The task notices that through `end.closed()`, and ends too.
         let reader = Reader { api: Arc::clone(self), stream, requests: request.into_inner(), end };
-        tokio::spawn(reader.run(wants_leader));
+        tokio::spawn(reader.run(requires_leader));
 
         // If the `Reader` ends the stream, its error status follows the last frame.
         let last = futures_util::stream::once(ended).filter_map(async |end| end.ok().map(Err));
         Ok(Box::pin(frames.chain(last)))
     }
 
-    fn encode_frame(&self, frame: Frame) -> Reply {
+    fn encode_frame(&self, frame: Frame) -> EncodedResponse {
         let mut head = self.encoded_header(frame.revision);
         wire::put_int(&mut head, 2, frame.watch_id);
         let mut shared = Vec::new();
         match frame.content {
-            Content::Created { refused } => {
+            FrameContent::Created { refused } => {
                 wire::put_flag(&mut head, 3, true);
                 wire::put_flag(&mut head, 4, refused.is_some());
                 wire::put_bytes(&mut head, 6, refused.unwrap_or_default().as_bytes());
             }
-            Content::Canceled { compact_revision } => {
+            FrameContent::Canceled { compact_revision } => {
                 wire::put_flag(&mut head, 4, true);
                 wire::put_int(&mut head, 5, compact_revision);
             }
-            Content::Progress => {}
-            Content::Events { events, fragment } => {
+            FrameContent::Progress => {}
+            FrameContent::Events { events, fragment } => {
                 wire::put_flag(&mut head, 7, fragment);
                 shared = events;
             }
         }
 
-        Reply { head, body: Bytes::new(), shared }
+        EncodedResponse { head, body: Bytes::new(), shared }
     }
 }
 
@@ -134,7 +134,7 @@ struct Reader<R> {
 }
 
 impl<R: Replicator> Reader<R> {
-    async fn run(mut self, wants_leader: bool) {
+    async fn run(mut self, requires_leader: bool) {
         let mut leader_check = tokio::time::interval(LEADER_CHECK);
         let mut checks_without_leader = 0;
         let mut has_more_requests = true;
@@ -145,19 +145,19 @@ impl<R: Replicator> Reader<R> {
             tokio::select! {
                 () = self.stream.readable() => {}
                 () = self.end.closed() => return,
-                () = &mut stopping => break Refused::Stopped.into(),
+                () = &mut stopping => break EtcdError::Stopped.into(),
             }
 
             // Cancel safe: an unread message stays in the stream, a missed tick is delivered later, and `closed` and
             // `stopping` change nothing.
             tokio::select! {
                 () = self.end.closed() => return,
-                () = &mut stopping => break Refused::Stopped.into(),
-                _ = leader_check.tick(), if wants_leader => {
+                () = &mut stopping => break EtcdError::Stopped.into(),
+                _ = leader_check.tick(), if requires_leader => {
                     let has_leader = self.api.replicator.status().leader_id != 0;
                     checks_without_leader = if has_leader { 0 } else { checks_without_leader + 1 };
                     if checks_without_leader >= 2 {
-                        break Refused::NoLeader.into();
+                        break EtcdError::NoLeader.into();
                     }
                 }
                 message = self.requests.message(), if has_more_requests => match message {

@@ -120,9 +120,9 @@ impl Decompressor {
 
 /// A version as the revision log keeps it.
 #[derive(Debug, Clone)]
-pub enum Stored {
+pub enum StoredVersion {
     /// Not compressed. A current version shares its bytes with the index.
-    Plain(Version),
+    Uncompressed(Version),
     /// Compressed.
     Compressed {
         /// The position at which the version was written.
@@ -135,10 +135,10 @@ pub enum Stored {
     },
 }
 
-impl Stored {
+impl StoredVersion {
     /// The compressed form of a version, which is at `offset` in the decompressed block.
     pub fn compressed(version: &Version, offset: u32, block: Arc<Block>) -> Self {
-        Stored::Compressed {
+        StoredVersion::Compressed {
             at: version.at,
             offset_and_tombstone: offset << 1 | u32::from(version.is_tombstone),
             block,
@@ -148,16 +148,16 @@ impl Stored {
     /// The position at which the version was written.
     pub fn at(&self) -> Revision {
         match self {
-            Stored::Plain(version) => version.at,
-            Stored::Compressed { at, .. } => *at,
+            StoredVersion::Uncompressed(version) => version.at,
+            StoredVersion::Compressed { at, .. } => *at,
         }
     }
 
     /// Whether the version is the removal of its key.
     pub fn is_tombstone(&self) -> bool {
         match self {
-            Stored::Plain(version) => version.is_tombstone,
-            Stored::Compressed { offset_and_tombstone, .. } => offset_and_tombstone & 1 == 1,
+            StoredVersion::Uncompressed(version) => version.is_tombstone,
+            StoredVersion::Compressed { offset_and_tombstone, .. } => offset_and_tombstone & 1 == 1,
         }
     }
 
@@ -169,8 +169,8 @@ impl Stored {
     /// The version, decompressed if necessary.
     pub fn into_version(self, blocks: &mut Decompressor) -> Version {
         match self {
-            Stored::Plain(version) => version,
-            Stored::Compressed { at, offset_and_tombstone, block } => {
+            StoredVersion::Uncompressed(version) => version,
+            StoredVersion::Compressed { at, offset_and_tombstone, block } => {
                 let entry = Entry::read(blocks.read(&block), (offset_and_tombstone >> 1) as usize);
                 Version::from_encoded(at, offset_and_tombstone & 1 == 1, entry.map_or(&[], |entry| entry.encoded))
             }
@@ -207,7 +207,7 @@ mod tests {
             let entry = Entry::read(blocks.read(&block), next).unwrap();
             assert_eq!((entry.at, entry.dead_from), (version.at, *dead_from));
             next = entry.end;
-            let stored = Stored::compressed(version, offset, Arc::clone(&block));
+            let stored = StoredVersion::compressed(version, offset, Arc::clone(&block));
             assert_eq!((stored.at(), stored.is_tombstone()), (version.at, version.is_tombstone));
             assert_eq!(stored.open(&mut blocks), *version);
         }
@@ -231,6 +231,6 @@ mod tests {
     #[test]
     fn a_stored_version_is_small() {
         // There is one for each version in the history, often a hundred thousand.
-        assert_eq!((size_of::<Stored>(), size_of::<Revision>()), (32, 12));
+        assert_eq!((size_of::<StoredVersion>(), size_of::<Revision>()), (32, 12));
     }
 }

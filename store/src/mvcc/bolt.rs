@@ -34,9 +34,9 @@ const IS_BUCKET: u32 = 1;
 /// The maximum depth of a tree. No real database is this deep, so a deeper tree is damaged.
 const MAX_DEPTH: usize = 32;
 /// The file is sent in pieces. Leaves are added to a piece until it has this many bytes.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// The maximum length of a piece. Each piece is a message, and clients accept 4 MiB by default.
-const MAX_PIECE_BYTES: usize = 1 << 20;
+const MAX_CHUNK_BYTES: usize = 1 << 20;
 
 /// Encodes a page. A body that does not fit continues in the following pages, which bbolt calls overflow pages.
 fn page(id: u64, flags: u16, count: usize, body: &[u8]) -> Vec<u8> {
@@ -145,7 +145,7 @@ pub struct Export {
 impl Store {
     /// Collects the data for an etcd snapshot file of the present state. This is quick, so that the caller need not
     /// lock the store for long.
-    pub fn exporting(&self) -> Exporting {
+    pub fn prepare_export(&self) -> PendingExport {
         let leases = self.leases.iter().map(|(id, lease)| {
             let mut value = Vec::new();
             wire::put_int(&mut value, 1, id);
@@ -163,17 +163,17 @@ impl Store {
         let (mut leases, mut alarms): (Vec<_>, Vec<_>) = (leases.collect(), alarms.collect());
         leases.sort();
         alarms.sort();
-        Exporting { log: self.log.clone(), leases, alarms, applied: self.applied, compacted: self.compacted }
+        PendingExport { log: self.log.clone(), leases, alarms, applied: self.applied, compacted: self.compacted }
     }
 
     /// An etcd snapshot file of the present state, in pieces.
     pub fn export(&self) -> Export {
-        self.exporting().start()
+        self.prepare_export().start()
     }
 }
 
 /// An etcd snapshot file whose pages are not planned yet.
-pub struct Exporting {
+pub struct PendingExport {
     log: Log,
     leases: Vec<(u32, Vec<u8>, Vec<u8>)>,
     alarms: Vec<(u32, Vec<u8>, Vec<u8>)>,
@@ -181,7 +181,7 @@ pub struct Exporting {
     compacted: i64,
 }
 
-impl Exporting {
+impl PendingExport {
     /// Plans the pages of the file. Each piece is made when the caller asks for it.
     pub fn start(self) -> Export {
         let mut next_page = 3;
@@ -322,7 +322,7 @@ impl Export {
         self.bytes
     }
 
-    /// Encodes the next part of the file. A part can be longer than `MAX_PIECE_BYTES`; the iterator then splits it.
+    /// Encodes the next part of the file. A part can be longer than `MAX_CHUNK_BYTES`; the iterator then splits it.
     fn encode_next_part(&mut self) -> Option<Bytes> {
         if let Some(head) = self.head.take() {
             return Some(head.into());
@@ -332,16 +332,16 @@ impl Export {
             return self.tail.take().map(Bytes::from);
         };
         let mut versions = self.log.from(first.main).skip_while(|version| version.at < first);
-        let mut piece = Vec::new();
+        let mut chunk = Vec::new();
 
-        while piece.len() < PIECE_BYTES
+        while chunk.len() < CHUNK_BYTES
             && let Some(next) = self.leaves.next()
         {
             let entries: Vec<_> = versions.by_ref().take(next.count).map(|version| entry(&version)).collect();
-            piece.append(&mut leaf(next.page, &entries));
+            chunk.append(&mut leaf(next.page, &entries));
         }
 
-        Some(piece.into())
+        Some(chunk.into())
     }
 }
 
@@ -352,7 +352,7 @@ impl Iterator for Export {
         if self.buffer.is_empty() {
             self.buffer = self.encode_next_part()?;
         }
-        Some(self.buffer.split_to(self.buffer.len().min(MAX_PIECE_BYTES)))
+        Some(self.buffer.split_to(self.buffer.len().min(MAX_CHUNK_BYTES)))
     }
 }
 
@@ -600,7 +600,7 @@ mod tests {
     fn file(store: &Store) -> Vec<u8> {
         let export = store.export();
         let bytes = export.bytes();
-        let file: Vec<u8> = export.flat_map(|piece| piece.to_vec()).collect();
+        let file: Vec<u8> = export.flat_map(|chunk| chunk.to_vec()).collect();
         assert_eq!(file.len() as u64, bytes);
         file
     }
@@ -625,9 +625,9 @@ mod tests {
     }
 
     #[test]
-    fn no_piece_is_longer_than_clients_take() {
+    fn no_chunk_exceeds_the_client_message_limit() {
         let mut store = Store::default();
-        let value = vec![b'v'; 3 * MAX_PIECE_BYTES];
+        let value = vec![b'v'; 3 * MAX_CHUNK_BYTES];
         let put = wire::Put { key: b"large", value: &value, ..wire::Put::default() };
         store.apply_put(&put, &mut Vec::new()).unwrap();
 
@@ -636,9 +636,9 @@ mod tests {
             store.leases.insert(id, Lease { ttl: 100, ..Lease::default() });
         }
 
-        let pieces: Vec<usize> = store.export().map(|piece| piece.len()).collect();
-        assert!(pieces.iter().all(|len| (1..=MAX_PIECE_BYTES).contains(len)), "{pieces:?}");
-        assert_eq!(pieces.iter().sum::<usize>() as u64, store.export().bytes());
+        let chunks: Vec<usize> = store.export().map(|chunk| chunk.len()).collect();
+        assert!(chunks.iter().all(|len| (1..=MAX_CHUNK_BYTES).contains(len)), "{chunks:?}");
+        assert_eq!(chunks.iter().sum::<usize>() as u64, store.export().bytes());
         assert_eq!(import(&file(&store)).unwrap().leases.len(), 29_999);
     }
 

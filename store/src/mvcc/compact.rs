@@ -4,7 +4,7 @@
 
 use super::block::{Block, Decompressor, Entry};
 use super::{Log, Revision, Store};
-use crate::refused::Refused;
+use crate::etcd_error::EtcdError;
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -14,13 +14,13 @@ impl Store {
     /// These versions stay: all from `revision` on, and for each key the one that was valid at `revision`.
     ///
     /// # Errors
-    /// [`Refused::Compacted`] if that revision or a later one was compacted before, or [`Refused::FutureRevision`].
-    pub fn compact(&mut self, revision: i64) -> Result<(), Refused> {
+    /// [`EtcdError::Compacted`] if that revision or a later one was compacted before, or [`EtcdError::FutureRevision`].
+    pub fn compact(&mut self, revision: i64) -> Result<(), EtcdError> {
         if revision <= self.compacted {
-            return Err(Refused::Compacted);
+            return Err(EtcdError::Compacted);
         }
         if revision > self.revision {
-            return Err(Refused::FutureRevision);
+            return Err(EtcdError::FutureRevision);
         }
         self.compacted = revision;
         Ok(())
@@ -66,29 +66,29 @@ impl Store {
     /// revision that it covers. For a given revision, members have the same hash if they have compacted equally far.
     ///
     /// # Errors
-    /// [`Refused::Compacted`] or [`Refused::FutureRevision`].
-    pub fn hash(&self, revision: i64) -> Result<(u32, i64), Refused> {
-        self.hashing(revision).map(Hashing::finish)
+    /// [`EtcdError::Compacted`] or [`EtcdError::FutureRevision`].
+    pub fn hash(&self, revision: i64) -> Result<(u32, i64), EtcdError> {
+        self.prepare_hash(revision).map(PendingHash::finish)
     }
 
     /// Prepares [`Store::hash`]. The caller can then unlock the store and compute the hash, which may read a gigabyte.
     ///
     /// # Errors
     /// Like [`Store::hash`].
-    pub fn hashing(&self, revision: i64) -> Result<Hashing, Refused> {
+    pub fn prepare_hash(&self, revision: i64) -> Result<PendingHash, EtcdError> {
         let revision = if revision <= 0 { self.revision } else { revision };
         if revision < self.compacted {
-            return Err(Refused::Compacted);
+            return Err(EtcdError::Compacted);
         }
         if revision > self.revision {
-            return Err(Refused::FutureRevision);
+            return Err(EtcdError::FutureRevision);
         }
 
         // The hash skips dead versions, because each member sweeps them at a different time.
         let queues = [&self.replaced, &self.short_lived];
-        Ok(Hashing {
+        Ok(PendingHash {
             log: self.log.clone(),
-            dead: queues.iter().flat_map(|queue| queue.plain_dead(self.compacted)).collect(),
+            dead: queues.iter().flat_map(|queue| queue.uncompressed_dead(self.compacted)).collect(),
             blocks_with_dead: queues.iter().flat_map(|queue| queue.blocks_with_dead(self.compacted)).cloned().collect(),
             compacted: self.compacted,
             revision,
@@ -98,7 +98,7 @@ impl Store {
 
 /// A hash that is still to be computed.
 #[derive(Debug)]
-pub struct Hashing {
+pub struct PendingHash {
     log: Log,
     dead: HashSet<Revision>,
     blocks_with_dead: Vec<Arc<Block>>,
@@ -106,7 +106,7 @@ pub struct Hashing {
     revision: i64,
 }
 
-impl Hashing {
+impl PendingHash {
     /// Computes the hash. Returns it with the revision that it covers.
     pub fn finish(mut self) -> (u32, i64) {
         for block in &self.blocks_with_dead {

@@ -1,14 +1,14 @@
 //! Compresses versions that are no longer current, in three steps: choose some, compress them, put them back. The store
 //! need not be locked in the second step.
 
-use super::block::{Block, Stored};
+use super::block::{Block, StoredVersion};
 use super::superseded::Garbage;
 use super::{Store, Version};
 use std::sync::Arc;
 
 /// Versions that were chosen to be compressed.
 #[derive(Debug)]
-pub struct ToCompress {
+pub struct CompressionJob {
     /// The queue of the [`Store`] that has the versions: 0 for `replaced`, 1 for `short_lived`.
     queue: usize,
     /// Each version with the first revision at which a compaction makes it unreadable.
@@ -17,43 +17,44 @@ pub struct ToCompress {
 
 /// Compressed versions, for [`Store::put_compressed`].
 #[derive(Debug)]
-pub struct Compressed {
+pub struct CompressedVersions {
     queue: usize,
-    versions: Vec<Stored>,
+    versions: Vec<StoredVersion>,
     block: Arc<Block>,
 }
 
-impl ToCompress {
+impl CompressionJob {
     /// Compresses the versions. This takes some microseconds for each of them, so the store should not be locked
     /// meanwhile.
-    pub fn compress(self) -> Compressed {
+    pub fn compress(self) -> CompressedVersions {
         let (block, offsets) = Block::new(&self.versions);
         let block = Arc::new(block);
-        let stored =
-            |((_, version), offset): (&(i64, Version), u32)| Stored::compressed(version, offset, Arc::clone(&block));
+        let stored = |((_, version), offset): (&(i64, Version), u32)| {
+            StoredVersion::compressed(version, offset, Arc::clone(&block))
+        };
         let versions = self.versions.iter().zip(offsets).map(stored).collect();
-        Compressed { queue: self.queue, versions, block }
+        CompressedVersions { queue: self.queue, versions, block }
     }
 }
 
 impl Store {
     /// Chooses versions to compress: the oldest ones that are no longer current, together at least `min_bytes` long.
     /// `None` if no queue has that many uncompressed bytes.
-    pub fn to_compress(&self, min_bytes: usize) -> Option<ToCompress> {
+    pub fn to_compress(&self, min_bytes: usize) -> Option<CompressionJob> {
         [&self.replaced, &self.short_lived].into_iter().enumerate().find_map(|(queue, superseded)| {
-            let plain = |garbage: Garbage| match self.log.get(garbage.at) {
-                Some(Stored::Plain(version)) => Some((garbage.dead_from, version.clone())),
+            let uncompressed = |garbage: Garbage| match self.log.get(garbage.at) {
+                Some(StoredVersion::Uncompressed(version)) => Some((garbage.dead_from, version.clone())),
                 _ => None,
             };
-            let versions: Vec<_> = superseded.to_compress(min_bytes).map_while(plain).collect();
-            (!versions.is_empty()).then_some(ToCompress { queue, versions })
+            let versions: Vec<_> = superseded.to_compress(min_bytes).map_while(uncompressed).collect();
+            (!versions.is_empty()).then_some(CompressionJob { queue, versions })
         })
     }
 
     /// Replaces the chosen versions with their compressed form. [`Store::sweep`] must not have run since they were
     /// chosen, because they must still be the first uncompressed versions of their queue.
-    pub fn put_compressed(&mut self, compressed: Compressed) {
-        let Compressed { queue, versions, block } = compressed;
+    pub fn put_compressed(&mut self, compressed: CompressedVersions) {
+        let CompressedVersions { queue, versions, block } = compressed;
         let queue = if queue == 0 { &mut self.replaced } else { &mut self.short_lived };
         queue.replace_with_block(versions.len(), block);
         for stored in versions {

@@ -1,7 +1,7 @@
 //! The revision log: the versions of all keys, in the order in which they were written. A *version* is the value of a
 //! key after one write. Its *position* is the store's revision (`main`) and the order within that revision.
 
-use super::block::{Decompressor, Stored};
+use super::block::{Decompressor, StoredVersion};
 use super::version::{Revision, Version};
 use std::sync::Arc;
 
@@ -13,15 +13,15 @@ const SEGMENT: usize = 512;
 /// segment.
 #[derive(Debug, Clone, Default)]
 pub struct Log {
-    segments: Vec<Arc<Vec<Stored>>>,
+    segments: Vec<Arc<Vec<StoredVersion>>>,
     len: usize,
 }
 
 /// Versions in the order of their revisions.
 #[derive(Debug)]
 pub struct Versions<'a> {
-    segment: std::slice::Iter<'a, Stored>,
-    later: std::slice::Iter<'a, Arc<Vec<Stored>>>,
+    segment: std::slice::Iter<'a, StoredVersion>,
+    later: std::slice::Iter<'a, Arc<Vec<StoredVersion>>>,
     /// The cache of the blocks that this iterator has decompressed.
     pub blocks: Decompressor,
 }
@@ -47,16 +47,16 @@ impl Log {
 
     /// The position of the last version.
     pub fn last(&self) -> Option<Revision> {
-        self.segments.last().and_then(|segment| segment.last()).map(Stored::at)
+        self.segments.last().and_then(|segment| segment.last()).map(StoredVersion::at)
     }
 
     /// Appends a version, which must be newer than all others.
     pub fn push(&mut self, version: Version) {
         match self.segments.last_mut() {
-            Some(last) if last.len() < SEGMENT => Arc::make_mut(last).push(Stored::Plain(version)),
+            Some(last) if last.len() < SEGMENT => Arc::make_mut(last).push(StoredVersion::Uncompressed(version)),
             _ => {
                 let mut segment = Vec::with_capacity(SEGMENT);
-                segment.push(Stored::Plain(version));
+                segment.push(StoredVersion::Uncompressed(version));
                 self.segments.push(Arc::new(segment));
             }
         }
@@ -73,16 +73,16 @@ impl Log {
     }
 
     /// The version at a position of the history.
-    pub fn get(&self, at: Revision) -> Option<&Stored> {
+    pub fn get(&self, at: Revision) -> Option<&StoredVersion> {
         let segment = self.segments.get(self.segment_of(at))?;
-        segment.binary_search_by_key(&at, Stored::at).ok().and_then(|index| segment.get(index))
+        segment.binary_search_by_key(&at, StoredVersion::at).ok().and_then(|index| segment.get(index))
     }
 
     /// Replaces the version at the position of `stored`, usually with its compressed form.
-    pub fn replace(&mut self, stored: Stored) {
+    pub fn replace(&mut self, stored: StoredVersion) {
         let index = self.segment_of(stored.at());
         let Some(segment) = self.segments.get_mut(index) else { return };
-        if let Ok(index) = segment.binary_search_by_key(&stored.at(), Stored::at)
+        if let Ok(index) = segment.binary_search_by_key(&stored.at(), StoredVersion::at)
             && let Some(known) = Arc::make_mut(segment).get_mut(index)
         {
             *known = stored;
@@ -95,14 +95,16 @@ impl Log {
 
     /// Returns two sizes in bytes: the content of the uncompressed versions, and the segments without that content.
     pub fn memory(&self) -> (usize, usize) {
-        let plain = |stored: &Stored| if let Stored::Plain(version) = stored { version.encoded().len() } else { 0 };
-        let segment_bytes = |segment: &Arc<Vec<Stored>>| {
-            (segment.iter().map(plain).sum::<usize>(), segment.capacity() * size_of::<Stored>())
+        let uncompressed = |stored: &StoredVersion| {
+            if let StoredVersion::Uncompressed(version) = stored { version.encoded().len() } else { 0 }
+        };
+        let segment_bytes = |segment: &Arc<Vec<StoredVersion>>| {
+            (segment.iter().map(uncompressed).sum::<usize>(), segment.capacity() * size_of::<StoredVersion>())
         };
         self.segments
             .iter()
             .map(segment_bytes)
-            .fold((0, 0), |(plain, own), (more, own_more)| (plain + more, own + own_more))
+            .fold((0, 0), |(uncompressed, own), (more, own_more)| (uncompressed + more, own + own_more))
     }
 
     /// Removes the versions at `dead`, which must be sorted. Joins segments that have become sparse.
@@ -112,7 +114,7 @@ impl Log {
         while let Some(&first) = rest.first() {
             let index = self.segment_of(first);
             let Some(segment) = self.segments.get_mut(index) else { break };
-            let Some(last) = segment.last().map(Stored::at) else { break };
+            let Some(last) = segment.last().map(StoredVersion::at) else { break };
             let (in_segment, later) = rest.split_at(rest.partition_point(|at| *at <= last));
             let segment = Arc::make_mut(segment);
             let before = segment.len();
@@ -140,7 +142,7 @@ impl Log {
     /// segments would accumulate.
     fn join(&mut self, first: usize, end: usize) {
         let candidates: Vec<_> = self.segments.drain(first.min(end)..end).collect();
-        let mut joined: Vec<Arc<Vec<Stored>>> = Vec::with_capacity(candidates.len());
+        let mut joined: Vec<Arc<Vec<StoredVersion>>> = Vec::with_capacity(candidates.len());
         for mut segment in candidates {
             match joined.last_mut() {
                 Some(last) if last.len() + segment.len() <= SEGMENT / 2 => {

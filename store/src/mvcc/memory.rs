@@ -4,9 +4,9 @@ use super::Store;
 
 /// The memory of each part of the state, in bytes. The allocator adds some bytes to each allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Memory {
+pub struct MemoryUsage {
     /// Versions that are not compressed.
-    pub plain: usize,
+    pub uncompressed: usize,
     /// Compressed versions.
     pub compressed: usize,
     /// The revision log, without the versions' content.
@@ -19,11 +19,11 @@ pub struct Memory {
 
 impl Store {
     /// The memory that each part of the state takes. Reads the whole state.
-    pub fn memory(&self) -> Memory {
-        let (plain, log) = self.log.memory();
+    pub fn memory(&self) -> MemoryUsage {
+        let (uncompressed, log) = self.log.memory();
         let replaced = self.replaced.memory();
         let short_lived = self.short_lived.memory();
         let queues = replaced.1 + short_lived.1;
-        Memory { plain, compressed: replaced.0 + short_lived.0, log, index: self.index.memory(), queues }
+        MemoryUsage { uncompressed, compressed: replaced.0 + short_lived.0, log, index: self.index.memory(), queues }
     }
 }

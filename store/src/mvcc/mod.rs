@@ -25,21 +25,21 @@ mod txn;
 mod version;
 
 pub use block::Decompressor;
-pub use compact::Hashing;
-pub use compress::{Compressed, ToCompress};
+pub use compact::PendingHash;
+pub use compress::{CompressedVersions, CompressionJob};
 pub use log::Versions;
-pub use memory::Memory;
+pub use memory::MemoryUsage;
 pub use range::{RangeResult, Scan};
 pub use snapshot::{MAX_CHUNK_BYTES, Restore};
 pub use version::{Revision, Version};
 
+use crate::etcd_error::EtcdError;
 use crate::lease::Leases;
-use crate::refused::Refused;
 use crate::wire::KeyValue;
 use index::{History, Index};
 use log::Log;
 use std::collections::BTreeSet;
-use superseded::{Garbage, Superseded};
+use superseded::{Garbage, SupersededQueue};
 
 /// Memory that a version takes besides its bytes: its entries in log and index. An estimate for the quota.
 const VERSION_OVERHEAD_BYTES: u64 = 96;
@@ -50,10 +50,10 @@ pub struct Store {
     index: Index,
     log: Log,
     /// Versions that were replaced or removed in a later revision, each with that revision.
-    replaced: Superseded,
+    replaced: SupersededQueue,
     /// Versions that are needed only for their own revision, so that any later compaction makes them unreadable:
     /// tombstones, and versions that were replaced or removed in their own transaction.
-    short_lived: Superseded,
+    short_lived: SupersededQueue,
     pub(crate) leases: Leases,
     /// The raised alarms, each as a member's id and a kind (1 is "no space", 2 is "corrupt").
     alarms: BTreeSet<(u64, i32)>,
@@ -76,8 +76,8 @@ impl Default for Store {
         Self {
             index: Index::default(),
             log: Log::default(),
-            replaced: Superseded::default(),
-            short_lived: Superseded::default(),
+            replaced: SupersededQueue::default(),
+            short_lived: SupersededQueue::default(),
             leases: Leases::default(),
             alarms: BTreeSet::new(),
             revision: 1,
@@ -162,7 +162,7 @@ impl Store {
     }
 
     /// Whether any member has raised the "no space" alarm. The store then refuses puts and new leases.
-    pub fn is_capped(&self) -> bool {
+    pub fn has_no_space_alarm(&self) -> bool {
         self.alarms.iter().any(|(_, kind)| *kind == 1)
     }
 
@@ -230,12 +230,12 @@ impl Store {
     }
 
     /// Checks that a revision can be read.
-    fn check_revision(&self, revision: i64, current: i64) -> Result<(), Refused> {
+    fn check_revision(&self, revision: i64, current: i64) -> Result<(), EtcdError> {
         if revision > current {
-            return Err(Refused::FutureRevision);
+            return Err(EtcdError::FutureRevision);
         }
         if revision > 0 && revision < self.compacted {
-            return Err(Refused::Compacted);
+            return Err(EtcdError::Compacted);
         }
         Ok(())
     }

@@ -3,10 +3,10 @@
 //! The *bounds* of a request are its filters for the revisions of keys, such as `min_mod_revision`. [`Range`] explains
 //! the numbers for sort orders and sort targets.
 
-use super::block::{Decompressor, Stored};
+use super::block::{Decompressor, StoredVersion};
 use super::index::Keys;
 use super::{Store, Version};
-use crate::refused::Refused;
+use crate::etcd_error::EtcdError;
 use crate::wire::{self, Range};
 use std::cmp::Ordering;
 
@@ -17,7 +17,7 @@ pub struct Scan {
     revisions: Option<(i64, i64)>,
     /// The key after which the next step continues.
     last_key: Option<Box<[u8]>>,
-    found: Vec<Stored>,
+    found: Vec<StoredVersion>,
     count: i64,
 }
 
@@ -53,13 +53,13 @@ impl Store {
     /// Reads a range in one step.
     ///
     /// # Errors
-    /// [`Refused::Compacted`] or [`Refused::FutureRevision`].
-    pub fn range(&self, request: &Range<'_>) -> Result<RangeResult, Refused> {
+    /// [`EtcdError::Compacted`] or [`EtcdError::FutureRevision`].
+    pub fn range(&self, request: &Range<'_>) -> Result<RangeResult, EtcdError> {
         self.range_within(request, self.revision)
     }
 
     /// Reads a range within a transaction that has reached revision `current`.
-    pub(super) fn range_within(&self, request: &Range<'_>, current: i64) -> Result<RangeResult, Refused> {
+    pub(super) fn range_within(&self, request: &Range<'_>, current: i64) -> Result<RangeResult, EtcdError> {
         let mut scan = Scan::default();
         self.step(request, current, &mut scan, usize::MAX)?;
         Ok(scan.finish(request))
@@ -68,13 +68,13 @@ impl Store {
     /// Reads up to `max_keys` more keys. Returns whether the scan is complete.
     ///
     /// # Errors
-    /// [`Refused::Compacted`] or [`Refused::FutureRevision`]. A later step can also fail with `Compacted`, if the
+    /// [`EtcdError::Compacted`] or [`EtcdError::FutureRevision`]. A later step can also fail with `Compacted`, if the
     /// revision was compacted after the first step.
-    pub fn scan(&self, request: &Range<'_>, scan: &mut Scan, max_keys: usize) -> Result<bool, Refused> {
+    pub fn scan(&self, request: &Range<'_>, scan: &mut Scan, max_keys: usize) -> Result<bool, EtcdError> {
         self.step(request, self.revision, scan, max_keys)
     }
 
-    fn step(&self, request: &Range<'_>, current: i64, scan: &mut Scan, max_keys: usize) -> Result<bool, Refused> {
+    fn step(&self, request: &Range<'_>, current: i64, scan: &mut Scan, max_keys: usize) -> Result<bool, EtcdError> {
         let (revision, _) = match scan.revisions {
             Some(revisions) => revisions,
             None => {
@@ -85,7 +85,7 @@ impl Store {
         };
 
         if revision < self.compacted {
-            return Err(Refused::Compacted);
+            return Err(EtcdError::Compacted);
         }
 
         let keys = Keys::of(request.key, request.range_end);
@@ -101,7 +101,7 @@ impl Store {
 
             let latest = history.latest();
             if latest.at.main <= revision {
-                scan.add(latest.is_tombstone, max_found, || Stored::Plain(latest.clone()));
+                scan.add(latest.is_tombstone, max_found, || StoredVersion::Uncompressed(latest.clone()));
             } else if let Some(older) = history.older_at(revision).and_then(|at| self.log.get(at)) {
                 scan.add(older.is_tombstone(), max_found, || older.clone());
             }
@@ -133,7 +133,7 @@ fn within_bounds(version: &Version, bounds: &[i64; 4]) -> bool {
 
 impl Scan {
     /// Counts a key, and collects its version until `max_found` versions are collected. Skips tombstones.
-    fn add(&mut self, is_tombstone: bool, max_found: usize, version: impl FnOnce() -> Stored) {
+    fn add(&mut self, is_tombstone: bool, max_found: usize, version: impl FnOnce() -> StoredVersion) {
         if is_tombstone {
             return;
         }

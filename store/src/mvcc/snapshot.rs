@@ -88,7 +88,7 @@ impl Iterator for Versions {
 #[derive(Debug, Default)]
 pub struct Restore {
     store: Store,
-    begun: bool,
+    has_header: bool,
     ended: bool,
 }
 
@@ -102,7 +102,7 @@ impl Restore {
             return Err("there is a chunk after the end".to_owned());
         }
 
-        if !self.begun {
+        if !self.has_header {
             let rest = chunk
                 .strip_prefix(MAGIC)
                 .ok_or("it does not begin with \"minipod-store-1\": another format or version")?;
@@ -111,7 +111,7 @@ impl Restore {
             self.store.revision = rest.u64()? as i64;
             self.store.compacted = rest.u64()? as i64;
             self.store.leases.set_last_epoch(rest.u64()?);
-            self.begun = true;
+            self.has_header = true;
             return rest.end();
         }
 

@@ -22,25 +22,28 @@ pub struct Garbage {
 /// A queue of versions, sorted by `dead_from`. Its older part is compressed (`blocks`), its newer part is not
 /// (`plain`). A compressed version has no `Garbage` entry: its `dead_from` is stored in its block.
 #[derive(Debug, Default)]
-pub struct Superseded {
+pub struct SupersededQueue {
     blocks: VecDeque<Arc<Block>>,
     /// The next version in the first block: its offset, and its `dead_from`.
     next: (usize, i64),
-    plain: VecDeque<Garbage>,
-    plain_bytes: usize,
+    uncompressed: VecDeque<Garbage>,
+    uncompressed_bytes: usize,
 }
 
-impl Superseded {
+impl SupersededQueue {
     /// Adds a version.
     pub fn push(&mut self, garbage: Garbage) {
-        self.plain_bytes += garbage.len as usize;
-        self.plain.push_back(garbage);
+        self.uncompressed_bytes += garbage.len as usize;
+        self.uncompressed.push_back(garbage);
     }
 
     /// Whether the next version is dead.
     pub fn has_dead(&self, compacted: i64) -> bool {
-        let next =
-            if self.blocks.is_empty() { self.plain.front().map(|next| next.dead_from) } else { Some(self.next.1) };
+        let next = if self.blocks.is_empty() {
+            self.uncompressed.front().map(|next| next.dead_from)
+        } else {
+            Some(self.next.1)
+        };
         next.is_some_and(|dead_from| dead_from <= compacted)
     }
 
@@ -51,10 +54,10 @@ impl Superseded {
         }
 
         let Some(first) = self.blocks.front() else {
-            let garbage = self.plain.pop_front()?;
-            self.plain_bytes -= garbage.len as usize;
-            if self.plain.capacity() > 4 * self.plain.len() + 1024 {
-                self.plain.shrink_to(2 * self.plain.len());
+            let garbage = self.uncompressed.pop_front()?;
+            self.uncompressed_bytes -= garbage.len as usize;
+            if self.uncompressed.capacity() > 4 * self.uncompressed.len() + 1024 {
+                self.uncompressed.shrink_to(2 * self.uncompressed.len());
             }
             return Some(garbage.at);
         };
@@ -73,8 +76,8 @@ impl Superseded {
     }
 
     /// The dead versions that are not compressed.
-    pub fn plain_dead(&self, compacted: i64) -> impl Iterator<Item = Revision> {
-        self.plain.iter().take_while(move |garbage| garbage.dead_from <= compacted).map(|garbage| garbage.at)
+    pub fn uncompressed_dead(&self, compacted: i64) -> impl Iterator<Item = Revision> {
+        self.uncompressed.iter().take_while(move |garbage| garbage.dead_from <= compacted).map(|garbage| garbage.at)
     }
 
     /// The blocks that have dead versions.
@@ -85,9 +88,9 @@ impl Superseded {
     /// The oldest uncompressed versions that together have at least `min_bytes`. Empty if the queue has fewer
     /// uncompressed bytes.
     pub fn to_compress(&self, min_bytes: usize) -> impl Iterator<Item = Garbage> {
-        let enough = self.plain_bytes >= min_bytes;
+        let enough = self.uncompressed_bytes >= min_bytes;
         let mut bytes = 0;
-        self.plain.iter().copied().take_while(move |garbage| {
+        self.uncompressed.iter().copied().take_while(move |garbage| {
             let wanted = enough && bytes < min_bytes;
             bytes += garbage.len as usize;
             wanted
@@ -96,8 +99,11 @@ impl Superseded {
 
     /// Replaces the first `count` versions that are not compressed with the block that contains them.
     pub fn replace_with_block(&mut self, count: usize, block: Arc<Block>) {
-        self.plain_bytes -=
-            self.plain.drain(..count.min(self.plain.len())).map(|garbage| garbage.len as usize).sum::<usize>();
+        self.uncompressed_bytes -= self
+            .uncompressed
+            .drain(..count.min(self.uncompressed.len()))
+            .map(|garbage| garbage.len as usize)
+            .sum::<usize>();
         if self.blocks.is_empty() {
             self.next = (0, block.first_dead_from);
         }
@@ -106,7 +112,8 @@ impl Superseded {
 
     /// The memory of the compressed versions, and that of the queue itself, in bytes.
     pub fn memory(&self) -> (usize, usize) {
-        let queue = self.plain.capacity() * size_of::<Garbage>() + self.blocks.capacity() * size_of::<Arc<Block>>();
+        let queue =
+            self.uncompressed.capacity() * size_of::<Garbage>() + self.blocks.capacity() * size_of::<Arc<Block>>();
         (self.blocks.iter().map(|block| block.bytes()).sum(), queue)
     }
 }

@@ -7,7 +7,7 @@
 
 use super::index::Keys;
 use super::{Revision, Store};
-use crate::refused::Refused;
+use crate::etcd_error::EtcdError;
 use crate::wire::{self, Compare, DeleteRange, Op, Put, Range, Target, Txn};
 use std::cmp::Ordering;
 
@@ -29,9 +29,9 @@ impl Store {
     /// Puts one key. Appends the fields of a `PutResponse` without the header.
     ///
     /// # Errors
-    /// [`Refused::LeaseNotFound`], or [`Refused::KeyNotFound`] if the put should keep the value or lease of a key that
+    /// [`EtcdError::LeaseNotFound`], or [`EtcdError::KeyNotFound`] if the put should keep the value or lease of a key that
     /// does not exist.
-    pub fn apply_put(&mut self, put: &Put<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    pub fn apply_put(&mut self, put: &Put<'_>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         self.check_lease(put)?;
         self.check_key_exists_if_needed(put)?;
         let mut execution = Execution::write(self);
@@ -44,7 +44,7 @@ impl Store {
     ///
     /// # Errors
     /// Never: no delete request is refused here.
-    pub fn apply_delete(&mut self, delete: &DeleteRange<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    pub fn apply_delete(&mut self, delete: &DeleteRange<'_>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         let mut execution = Execution::write(self);
         execution.delete(delete, out)?;
         execution.end();
@@ -55,7 +55,7 @@ impl Store {
     ///
     /// # Errors
     /// The error of an operation. Nothing was changed then.
-    pub fn apply_txn(&mut self, txn: &Txn<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    pub fn apply_txn(&mut self, txn: &Txn<'_>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         let path = self.check_txn(txn)?;
         let mut execution = Execution::write(self);
         execution.txn(txn, &mut path.iter().copied(), out)?;
@@ -67,7 +67,7 @@ impl Store {
     ///
     /// # Errors
     /// The error of an operation.
-    pub fn read_txn(&self, txn: &Txn<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    pub fn read_txn(&self, txn: &Txn<'_>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         let path = self.check_txn(txn)?;
         let mut execution = Execution { start_revision: self.revision, store: Access::Read(self), changes: 0 };
         execution.txn(txn, &mut path.iter().copied(), out)
@@ -91,7 +91,7 @@ impl Store {
 
     /// Decides all comparisons, nested ones too, on the state before the transaction. Then checks the operations that
     /// will be executed. Returns the path: one decision for each transaction, in the order of execution.
-    fn check_txn(&self, txn: &Txn<'_>) -> Result<Vec<bool>, Refused> {
+    fn check_txn(&self, txn: &Txn<'_>) -> Result<Vec<bool>, EtcdError> {
         let mut path = Vec::new();
         self.decide(txn, &mut path);
 
@@ -107,11 +107,11 @@ impl Store {
         Ok(path)
     }
 
-    fn check_range(&self, range: &Range<'_>) -> Result<(), Refused> {
+    fn check_range(&self, range: &Range<'_>) -> Result<(), EtcdError> {
         if range.revision > self.revision {
-            return Err(Refused::FutureRevision);
+            return Err(EtcdError::FutureRevision);
         }
-        if range.revision < self.compacted { Err(Refused::Compacted) } else { Ok(()) }
+        if range.revision < self.compacted { Err(EtcdError::Compacted) } else { Ok(()) }
     }
 
     fn decide(&self, txn: &Txn<'_>, path: &mut Vec<bool>) {
@@ -128,8 +128,8 @@ impl Store {
         &self,
         txn: &Txn<'_>,
         path: &mut dyn Iterator<Item = bool>,
-        check: &impl Fn(&Op<'_>) -> Result<(), Refused>,
-    ) -> Result<(), Refused> {
+        check: &impl Fn(&Op<'_>) -> Result<(), EtcdError>,
+    ) -> Result<(), EtcdError> {
         let holds = path.next().unwrap_or_default();
         for op in if holds { &txn.success } else { &txn.failure } {
             match op {
@@ -140,16 +140,16 @@ impl Store {
         Ok(())
     }
 
-    fn check_lease(&self, put: &Put<'_>) -> Result<(), Refused> {
+    fn check_lease(&self, put: &Put<'_>) -> Result<(), EtcdError> {
         if put.lease != 0 && self.leases.get(put.lease).is_none() {
-            return Err(Refused::LeaseNotFound);
+            return Err(EtcdError::LeaseNotFound);
         }
         Ok(())
     }
 
-    fn check_key_exists_if_needed(&self, put: &Put<'_>) -> Result<(), Refused> {
+    fn check_key_exists_if_needed(&self, put: &Put<'_>) -> Result<(), EtcdError> {
         if (put.ignore_value || put.ignore_lease) && self.current(put.key).is_none() {
-            return Err(Refused::KeyNotFound);
+            return Err(EtcdError::KeyNotFound);
         }
         Ok(())
     }
@@ -220,11 +220,11 @@ impl<'s> Execution<'s> {
         }
     }
 
-    fn writer(&mut self) -> Result<&mut Store, Refused> {
+    fn writer(&mut self) -> Result<&mut Store, EtcdError> {
         match &mut self.store {
             Access::Write(store) => Ok(store),
             // Only a transaction without writes gets read access, so this does not happen.
-            Access::Read(_) => Err(Refused::Corrupt),
+            Access::Read(_) => Err(EtcdError::Corrupt),
         }
     }
 
@@ -239,7 +239,7 @@ impl<'s> Execution<'s> {
         at
     }
 
-    fn put(&mut self, put: &Put<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    fn put(&mut self, put: &Put<'_>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         let previous = if put.prev_kv || put.ignore_value || put.ignore_lease {
             self.store().current(put.key).cloned()
         } else {
@@ -259,7 +259,7 @@ impl<'s> Execution<'s> {
         Ok(())
     }
 
-    fn delete(&mut self, delete: &DeleteRange<'_>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    fn delete(&mut self, delete: &DeleteRange<'_>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         let keys = Keys::of(delete.key, delete.range_end);
         let histories = self.store().index.range(keys, None);
         let to_remove: Vec<_> =
@@ -280,16 +280,16 @@ impl<'s> Execution<'s> {
     }
 
     /// Executes the operations of the branch that `path` selects.
-    fn txn(&mut self, txn: &Txn<'_>, path: &mut dyn Iterator<Item = bool>, out: &mut Vec<u8>) -> Result<(), Refused> {
+    fn txn(&mut self, txn: &Txn<'_>, path: &mut dyn Iterator<Item = bool>, out: &mut Vec<u8>) -> Result<(), EtcdError> {
         let succeeded = path.next().unwrap_or_default();
         wire::put_flag(out, 2, succeeded);
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         for op in if succeeded { &txn.success } else { &txn.failure } {
-            answer.clear();
-            let field = self.op(op, path, &mut answer)?;
+            response.clear();
+            let field = self.op(op, path, &mut response)?;
             wire::put_nested(out, 3, |out| {
                 if field != 0 {
-                    wire::put_message(out, field, &answer);
+                    wire::put_message(out, field, &response);
                 }
             });
         }
@@ -299,7 +299,7 @@ impl<'s> Execution<'s> {
 
     /// Executes one operation. Appends its response with a header to `out`, and returns its field number in
     /// `ResponseOp`.
-    fn op(&mut self, op: &Op<'_>, path: &mut dyn Iterator<Item = bool>, out: &mut Vec<u8>) -> Result<u64, Refused> {
+    fn op(&mut self, op: &Op<'_>, path: &mut dyn Iterator<Item = bool>, out: &mut Vec<u8>) -> Result<u64, EtcdError> {
         let mut body = Vec::new();
         let (field, revision) = match op {
             Op::None => return Ok(0),

@@ -22,12 +22,12 @@ use tonic::{Code, Request, Status};
 /// Waiting messages are combined into one frame until it has this many bytes.
 const FRAME_BYTES: usize = 1 << 20;
 /// Bytes in one piece of a snapshot.
-const PIECE_BYTES: usize = 512 << 10;
+const CHUNK_BYTES: usize = 512 << 10;
 /// Timeout for sending a snapshot. Raft tries again with a newer one.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 /// Pause before raft learns that a snapshot did not arrive. Raft tries again at once, so without the pause a member
 /// with a full disk would get the whole snapshot again and again.
-const SNAPSHOT_PAUSE: Duration = Duration::from_secs(2);
+const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// After a link has lasted this long, the back-off for reconnecting starts anew. A successful connect is not enough:
 /// the member may still refuse the certificate or the cluster id, which it does at once.
@@ -58,9 +58,9 @@ impl Sender {
                             tracing::info!(member = format!("{:x}", self.to), %url, "the member can be reached again");
                         }
 
-                        let begun = Instant::now();
+                        let started_at = Instant::now();
                         let ended = self.talk(channel, &mut messages).await;
-                        if begun.elapsed() >= ACCEPTED_AFTER {
+                        if started_at.elapsed() >= ACCEPTED_AFTER {
                             backoff.reset();
                             broken.remove(url);
                         }
@@ -68,7 +68,7 @@ impl Sender {
                         if let Err(status) = ended
                             && broken.get(url) != Some(&reason_of(&status))
                         {
-                            self.log_end(url, &status);
+                            self.log_disconnect(url, &status);
                             broken.insert(url, reason_of(&status));
                         }
 
@@ -95,7 +95,7 @@ impl Sender {
     }
 
     /// A link that broke comes back by itself. A refusal needs the operator.
-    fn log_end(&self, url: &str, status: &Status) {
+    fn log_disconnect(&self, url: &str, status: &Status) {
         let member = format!("{:x}", self.to);
         let reason = reason_of(status);
         if status.code() == Code::FailedPrecondition {
@@ -106,7 +106,7 @@ impl Sender {
     }
 
     fn report_lost(&self, message: &Message) {
-        self.inbox.tell(if message.get_msg_type() == MessageType::MsgSnapshot {
+        self.inbox.notify(if message.get_msg_type() == MessageType::MsgSnapshot {
             Input::SnapshotSent(self.to, false)
         } else {
             Input::Unreachable(self.to)
@@ -177,10 +177,10 @@ impl Sender {
                 Ok(bytes) => tracing::info!(member = format!("{to:x}"), bytes, "a snapshot has reached a member"),
                 Err(reason) => {
                     tracing::warn!(member = format!("{to:x}"), %reason, "a snapshot did not reach a member");
-                    tokio::time::sleep(SNAPSHOT_PAUSE).await;
+                    tokio::time::sleep(SNAPSHOT_RETRY_DELAY).await;
                 }
             }
-            inbox.tell(Input::SnapshotSent(to, result.is_ok()));
+            inbox.notify(Input::SnapshotSent(to, result.is_ok()));
         });
     }
 }
@@ -197,17 +197,17 @@ async fn send_snapshot(
     let to = message.to;
 
     // Four pieces of half a MiB are enough to keep the disk busy while the network sends.
-    let (pieces, stream) = mpsc::channel(4);
+    let (chunks, stream) = mpsc::channel(4);
     let reading = tokio::task::spawn_blocking(move || {
         let (file, len) = snapshots.raw(index, term).map_err(|error| error.to_string())?;
         let first = Piece { message: message.encode_to_vec(), data: Vec::new() };
-        if pieces.blocking_send(first).is_err() {
+        if chunks.blocking_send(first).is_err() {
             return Ok(0);
         }
 
         let mut offset = 0;
         while offset < len {
-            let mut data = vec![0; PIECE_BYTES.min(usize::try_from(len - offset).unwrap_or(PIECE_BYTES))];
+            let mut data = vec![0; CHUNK_BYTES.min(usize::try_from(len - offset).unwrap_or(CHUNK_BYTES))];
             let read = file.read_at(offset, &mut data).map_err(|error| error.to_string())?;
             if read == 0 {
                 return Err(format!("the snapshot's file ends at {offset} of {len} bytes"));
@@ -215,7 +215,7 @@ async fn send_snapshot(
 
             data.truncate(read);
             offset += read as u64;
-            if pieces.blocking_send(Piece { data, message: Vec::new() }).is_err() {
+            if chunks.blocking_send(Piece { data, message: Vec::new() }).is_err() {
                 break;
             }
         }
@@ -224,12 +224,12 @@ async fn send_snapshot(
 
     let mut request = Request::new(ReceiverStream::new(stream));
     add_identities(request.metadata_mut(), identity, to);
-    let answer = client(channel).snapshot(request).await;
+    let response = client(channel).snapshot(request).await;
 
     // If this member cannot read the file, the receiver gets an incomplete file and refuses it. The read error explains
     // more than the refusal, so it is checked first.
     let bytes = reading.await.map_err(|error| error.to_string())??;
-    answer.map_err(|status| status.message().to_owned())?;
+    response.map_err(|status| status.message().to_owned())?;
     Ok(bytes)
 }
 

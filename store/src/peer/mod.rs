@@ -14,10 +14,10 @@ pub mod proto {
     tonic::include_proto!("minipod.store.peer.v1");
 }
 
+use crate::etcd_error::EtcdError;
 use crate::first_start::Directories;
 use crate::machine::{Member, MemberError, ProposeError};
 use crate::records::{ChangeRecord, MemberRecord};
-use crate::refused::Refused;
 use crate::replica::inbox::{Inbox, Input};
 use crate::replica::run::{ChangeAtLeader, Transport, with_causes};
 use crate::snapshot::Snapshots;
@@ -124,7 +124,7 @@ impl Transport for Links {
             let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
             let sent = links.get(&to).is_some_and(|link| link.queue.try_send(message).is_ok());
             if !sent {
-                self.inbox.tell(if is_snapshot { Input::SnapshotSent(to, false) } else { Input::Unreachable(to) });
+                self.inbox.notify(if is_snapshot { Input::SnapshotSent(to, false) } else { Input::Unreachable(to) });
             }
         }
     }
@@ -145,14 +145,14 @@ impl Transport for Links {
             add_identities(request.metadata_mut(), identity, leader.id);
 
             let call = client(channel);
-            let answer = tokio::time::timeout(CALL_TIMEOUT, async move { { call }.change(request).await });
-            let reply = answer.await.map_err(|_| ProposeError::Timeout)?.map_err(lost)?.into_inner();
+            let response = tokio::time::timeout(CALL_TIMEOUT, async move { { call }.change(request).await });
+            let reply = response.await.map_err(|_| ProposeError::Timeout)?.map_err(lost)?.into_inner();
             if reply.refused.is_empty() {
                 return Ok(());
             }
 
-            let refused = Refused::ALL.iter().copied().find(|refused| refused.to_string() == reply.refused);
-            Err(refused.map_or(MemberError::Propose(ProposeError::LeaderChanged), MemberError::Refused))
+            let refused = EtcdError::ALL.iter().copied().find(|refused| refused.to_string() == reply.refused);
+            Err(refused.map_or(MemberError::Propose(ProposeError::LeaderChanged), MemberError::Rejected))
         })
     }
 }
@@ -203,7 +203,7 @@ fn reason_of(status: &Status) -> String {
 
 /// The answer of a cluster's member to a member that wants to join.
 #[derive(Debug, Clone)]
-pub struct Introduction {
+pub struct ClusterInfo {
     /// The cluster.
     pub cluster_id: u64,
     /// Its members.
@@ -247,7 +247,7 @@ pub enum IntroduceError {
 ///
 /// # Errors
 /// When the member cannot be reached or refuses.
-pub async fn introduce(url: &str, tls: Option<&PeerTls>, as_known_here: bool) -> Result<Introduction, IntroduceError> {
+pub async fn introduce(url: &str, tls: Option<&PeerTls>, as_known_here: bool) -> Result<ClusterInfo, IntroduceError> {
     let channel = connect(url, tls).await.map_err(|source| IntroduceError::Connect { url: url.to_owned(), source })?;
     let mut request = Request::new(proto::IntroduceRequest { as_known_here });
     request.set_timeout(CALL_TIMEOUT);
@@ -261,7 +261,7 @@ pub async fn introduce(url: &str, tls: Option<&PeerTls>, as_known_here: bool) ->
     let members = members.map(Member::from).collect();
     let initial = reply.initial_directories.iter().map(|initial| (initial.member_id, initial.number)).collect();
     let proto::IntroduceReply { cluster_id, member_id, listed_cluster_id, waiting_directory, .. } = reply;
-    Ok(Introduction { cluster_id, members, member_id, listed_cluster_id, waiting_directory, initial })
+    Ok(ClusterInfo { cluster_id, members, member_id, listed_cluster_id, waiting_directory, initial })
 }
 
 /// Adds a learner with the addresses `own_urls` to the cluster, through the member that has sent `introduction`.
@@ -269,10 +269,10 @@ pub async fn introduce(url: &str, tls: Option<&PeerTls>, as_known_here: bool) ->
 ///
 /// # Errors
 /// When the member cannot be reached or the cluster refuses.
-pub async fn ask_to_join(
+pub async fn request_join(
     url: &str,
     tls: Option<&PeerTls>,
-    introduction: &Introduction,
+    cluster_info: &ClusterInfo,
     own_urls: &[String],
 ) -> Result<u64, IntroduceError> {
     let refused = |status: Status| IntroduceError::Call { url: url.to_owned(), status: Box::new(status) };
@@ -285,35 +285,35 @@ pub async fn ask_to_join(
     let mut request = Request::new(proto::ChangeRequest { change: change.to_bytes() });
     request.set_timeout(CALL_TIMEOUT);
 
-    let from = Identity { cluster_id: introduction.cluster_id, member_id: id };
-    add_identities(request.metadata_mut(), from, introduction.member_id);
+    let from = Identity { cluster_id: cluster_info.cluster_id, member_id: id };
+    add_identities(request.metadata_mut(), from, cluster_info.member_id);
     let reply = client(channel).change(request).await.map_err(refused)?.into_inner();
     if reply.refused.is_empty() { Ok(id) } else { Err(refused(Status::failed_precondition(reply.refused))) }
 }
 
-/// The result of [`ask_to_replace`].
+/// The result of [`request_replacement`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Replaced {
+pub enum ReplaceOutcome {
     /// The lost member is removed.
-    Done,
+    Removed,
     /// The lost member was active recently, so its process may still run and have its data.
-    Runs,
+    StillRunning,
     /// The request went to a member that runs an older release, which does not know such requests.
     Unsupported,
     /// The lost member was not removed, for this reason.
-    No(String),
+    Failed(String),
 }
 
 /// Asks the leader among the members of `introduction` to remove the member `lost`, whose data is gone.
-pub async fn ask_to_replace(introduction: &Introduction, tls: Option<&PeerTls>, lost: u64) -> Replaced {
-    let from = Identity { cluster_id: introduction.cluster_id, member_id: 0 };
-    let mut last = Replaced::No("the cluster has no other member".to_owned());
-    for member in introduction.members.iter().filter(|member| member.id != lost) {
+pub async fn request_replacement(cluster_info: &ClusterInfo, tls: Option<&PeerTls>, lost: u64) -> ReplaceOutcome {
+    let from = Identity { cluster_id: cluster_info.cluster_id, member_id: 0 };
+    let mut last = ReplaceOutcome::Failed("the cluster has no other member".to_owned());
+    for member in cluster_info.members.iter().filter(|member| member.id != lost) {
         let Some(url) = member.peer_urls.first() else { continue };
         let channel = match connect(url, tls).await {
             Ok(channel) => channel,
             Err(error) => {
-                last = Replaced::No(format!("{url}: {}", with_causes(&error)));
+                last = ReplaceOutcome::Failed(format!("{url}: {}", with_causes(&error)));
                 continue;
             }
         };
@@ -322,16 +322,16 @@ pub async fn ask_to_replace(introduction: &Introduction, tls: Option<&PeerTls>, 
         request.set_timeout(CALL_TIMEOUT);
         add_identities(request.metadata_mut(), from, member.id);
         match client(channel).replace(request).await.map(|reply| reply.into_inner().refused) {
-            Ok(refused) if refused.is_empty() || refused == Refused::MemberNotFound.to_string() => {
-                return Replaced::Done;
+            Ok(refused) if refused.is_empty() || refused == EtcdError::MemberNotFound.to_string() => {
+                return ReplaceOutcome::Removed;
             }
-            Ok(refused) if refused == Refused::MemberExists.to_string() => return Replaced::Runs,
+            Ok(refused) if refused == EtcdError::MemberExists.to_string() => return ReplaceOutcome::StillRunning,
             // A follower always refuses. Its refusal must not overwrite the `Unsupported` of a member that was asked
             // before, which may be the leader's answer.
-            Ok(_) if last == Replaced::Unsupported => {}
-            Ok(refused) => last = Replaced::No(format!("{url}: {refused}")),
-            Err(status) if status.code() == Code::Unimplemented => last = Replaced::Unsupported,
-            Err(status) => last = Replaced::No(format!("{url}: {}", reason_of(&status))),
+            Ok(_) if last == ReplaceOutcome::Unsupported => {}
+            Ok(refused) => last = ReplaceOutcome::Failed(format!("{url}: {refused}")),
+            Err(status) if status.code() == Code::Unimplemented => last = ReplaceOutcome::Unsupported,
+            Err(status) => last = ReplaceOutcome::Failed(format!("{url}: {}", reason_of(&status))),
         }
     }
 

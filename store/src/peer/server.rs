@@ -27,14 +27,14 @@ use tonic::{Request, Response, Status, Streaming};
 #[derive(Debug, Clone)]
 pub enum MemberState {
     /// The data directory is empty, and the member waits to learn from the others whether the cluster is new.
-    Waits {
+    Waiting {
         /// The cluster id and member id that are computed from `--initial-cluster`.
         listed: Identity,
         /// The random number that identifies its data directory.
         directory: u64,
     },
     /// The member's replica runs.
-    Runs {
+    Running {
         /// Its snapshots.
         snapshots: Snapshots,
         /// The cluster id that is computed from `--initial-cluster`; 0 without that flag.
@@ -65,8 +65,8 @@ impl PeerService {
     /// This member's snapshots. An error while its replica does not run yet.
     fn snapshots(&self) -> Result<Snapshots, Status> {
         match &*self.member_state.borrow() {
-            MemberState::Runs { snapshots, .. } => Ok(snapshots.clone()),
-            MemberState::Waits { .. } => Err(Status::unavailable(
+            MemberState::Running { snapshots, .. } => Ok(snapshots.clone()),
+            MemberState::Waiting { .. } => Err(Status::unavailable(
                 "this member has an empty data directory, and takes no part before it knows whether the cluster is new",
             )),
         }
@@ -172,8 +172,8 @@ impl PeerService {
 
     async fn snapshot(&self, request: Request<Streaming<Piece>>) -> Result<Response<SnapshotTaken>, Status> {
         let from = self.check(request.metadata())?;
-        let mut pieces = request.into_inner();
-        let first = pieces.message().await?.ok_or_else(|| Status::invalid_argument("the stream is empty"))?;
+        let mut chunks = request.into_inner();
+        let first = chunks.message().await?.ok_or_else(|| Status::invalid_argument("the stream is empty"))?;
         let message = decode(&first.message, from)?;
         let mut incoming = self.snapshots()?.receive(self.arrivals.fetch_add(1, Ordering::Relaxed)).map_err(failed)?;
 
@@ -198,9 +198,9 @@ impl PeerService {
 
         let mut stream_result = Ok(());
         loop {
-            match pieces.message().await {
-                Ok(Some(piece)) => {
-                    if data.send(piece.data).await.is_err() {
+            match chunks.message().await {
+                Ok(Some(chunk)) => {
+                    if data.send(chunk.data).await.is_err() {
                         // The writer has ended. Its error is returned below.
                         break;
                     }
@@ -235,8 +235,8 @@ impl PeerService {
             request.metadata().get("minipod-peer-version").and_then(|value| value.to_str().ok()).unwrap_or_default(),
         )?;
         let (listed_cluster_id, initial) = match self.member_state.borrow().clone() {
-            MemberState::Runs { listed_cluster_id, initial, .. } => (listed_cluster_id, initial),
-            MemberState::Waits { listed, directory } => {
+            MemberState::Running { listed_cluster_id, initial, .. } => (listed_cluster_id, initial),
+            MemberState::Waiting { listed, directory } => {
                 return Ok(Response::new(IntroduceReply {
                     cluster_id: listed.cluster_id,
                     member_id: listed.member_id,
@@ -271,12 +271,12 @@ impl PeerService {
         self.check(request.metadata())?;
         let change = ChangeRecord::decode(request.get_ref().change.as_slice())
             .map_err(|error| Status::invalid_argument(format!("a change of the membership: {error}")))?;
-        change_reply(self.replica.change_here(change).await)
+        change_reply(self.replica.change_as_leader(change).await)
     }
 
     async fn replace(&self, request: Request<ReplaceRequest>) -> Result<Response<ChangeReply>, Status> {
         self.check(request.metadata())?;
-        change_reply(self.replica.replace_here(request.get_ref().member_id).await)
+        change_reply(self.replica.replace_as_leader(request.get_ref().member_id).await)
     }
 }
 
@@ -286,7 +286,7 @@ fn change_reply(changed: Result<Vec<Member>, MemberError>) -> Result<Response<Ch
             let members = members.into_iter().map(|member| MemberRecord::from(member).encode_to_vec()).collect();
             Ok(Response::new(ChangeReply { members, refused: String::new() }))
         }
-        Err(MemberError::Refused(refused)) => {
+        Err(MemberError::Rejected(refused)) => {
             Ok(Response::new(ChangeReply { members: Vec::new(), refused: refused.to_string() }))
         }
         Err(MemberError::Propose(error)) => Err(Status::unavailable(error.to_string())),

@@ -45,14 +45,14 @@ impl TlsFiles {
         key: Option<PathBuf>,
         trusted_ca: Option<PathBuf>,
     ) -> Result<Option<Self>, TlsError> {
-        Self::from_three(PEER_FLAGS, cert, key, trusted_ca)
+        Self::from_named_flags(PEER_FLAGS, cert, key, trusted_ca)
     }
 
     /// Like [`Self::from_flags`], for three flags with other names: certificate, key, authority.
     ///
     /// # Errors
     /// When only some of them are given.
-    pub fn from_three(
+    pub fn from_named_flags(
         flags: [&'static str; 3],
         cert: Option<PathBuf>,
         key: Option<PathBuf>,
@@ -102,12 +102,12 @@ pub enum TlsError {
         source: tls::TlsError,
     },
     /// The scheme of an address does not match: `http` with certificates, or `https` without.
-    #[error("peer address {url}: it must begin with {right}, because --peer-cert-file is {given}")]
+    #[error("peer address {url}: it must begin with {expected}, because --peer-cert-file is {given}")]
     Scheme {
         /// The address.
         url: String,
         /// The scheme that the address must have.
-        right: &'static str,
+        expected: &'static str,
         /// `given` or `not given`, for the message.
         given: &'static str,
     },
@@ -218,11 +218,11 @@ impl PeerTls {
 /// # Errors
 /// When an address has the wrong scheme.
 pub fn check_urls<'a>(urls: impl IntoIterator<Item = &'a String>, has_tls: bool) -> Result<(), TlsError> {
-    let (right, given) = if has_tls { ("https://", "given") } else { ("http://", "not given") };
+    let (expected, given) = if has_tls { ("https://", "given") } else { ("http://", "not given") };
     let mut exposed = Vec::new();
     for url in urls {
-        let Some(rest) = url.strip_prefix(right) else {
-            return Err(TlsError::Scheme { url: url.clone(), right, given });
+        let Some(rest) = url.strip_prefix(expected) else {
+            return Err(TlsError::Scheme { url: url.clone(), expected, given });
         };
         if !has_tls && !is_loopback(rest) {
             exposed.push(url.as_str());

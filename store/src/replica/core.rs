@@ -6,9 +6,9 @@ use super::log::Log;
 use super::members::Membership;
 use super::pending::{Proposal, Proposals, Reads};
 use super::settings::Settings;
-use crate::machine::{Machine, Member, MemberError, Outcome, ProposeError};
+use crate::etcd_error::EtcdError;
+use crate::machine::{CommandOutcome, Machine, Member, MemberError, ProposeError};
 use crate::records::{ChangeKind, ChangeRecord, MemberRecord, Sessions};
-use crate::refused::Refused;
 use crate::snapshot::Snapshots;
 use crate::wal::{State, Wal};
 use bytes::Bytes;
@@ -24,24 +24,24 @@ const PROPOSAL_RETRY_TICKS: u32 = 10;
 
 /// The answer to a proposal, a membership change or a read.
 #[derive(Debug)]
-pub enum Reply {
+pub enum ReplicaReply {
     /// The command was applied.
-    Outcome(Outcome),
+    Outcome(CommandOutcome),
     /// The membership change was made or refused. If it was made: the members after it, and the id of the changed
     /// member.
     Change(Result<(Vec<Member>, Option<u64>), MemberError>),
     /// Everything that was committed when the read arrived is applied, up to this index.
     Read(u64),
     /// The request has no result, for this reason.
-    Lost(ProposeError),
+    Failed(ProposeError),
 }
 
 /// Receives the replica's messages and answers.
-pub trait Outbox<W> {
+pub trait OutputSink<W> {
     /// Sends messages to other members. Each may be lost.
     fn send(&mut self, messages: Vec<Message>);
     /// Answers a waiting caller.
-    fn answer(&mut self, waiter: W, reply: Reply);
+    fn respond(&mut self, waiter: W, reply: ReplicaReply);
 }
 
 /// A replica. `W` identifies a caller that waits for an answer.
@@ -64,9 +64,9 @@ pub struct Core<M, W> {
     pub(super) snapshot_running: bool,
     /// While the oldest snapshot on disk has a lower index than this, the replica writes new snapshots to replace it.
     /// [`Self::renew_files`] sets this to remove deleted data from the disk.
-    pub(super) renew_to: u64,
-    /// After a failed snapshot: the ticks until the replica tries again for a follower or for `renew_to`.
-    pub(super) snapshot_pause_ticks: u32,
+    pub(super) rewrite_until_index: u64,
+    /// After a failed snapshot: the ticks until the replica tries again for a follower or for `rewrite_until_index`.
+    pub(super) snapshot_backoff_ticks: u32,
     pub(super) snapshot_bytes: u64,
     /// Bytes of the entries since the newest snapshot.
     pub(super) log_bytes: u64,
@@ -118,7 +118,7 @@ impl<M: Machine, W> Core<M, W> {
 
     /// The indexes of the snapshots from which the replica can recover at startup, oldest first.
     #[must_use]
-    pub fn snapshot_starts(&self) -> Vec<u64> {
+    pub fn usable_snapshot_indexes(&self) -> Vec<u64> {
         self.wal.snapshots().iter().map(|marker| marker.index).collect()
     }
 
@@ -180,21 +180,21 @@ impl<M: Machine, W> Core<M, W> {
     #[must_use]
     pub fn needs_ticks(&self) -> bool {
         let is_alone = self.is_only_voter_and_current() && self.conf.learners.is_empty();
-        !is_alone || !self.proposals.is_empty() || !self.reads.is_empty() || self.snapshot_pause_ticks > 0
+        !is_alone || !self.proposals.is_empty() || !self.reads.is_empty() || self.snapshot_backoff_ticks > 0
     }
 
     /// Advances the clock by one tick. Reads and proposals that have waited too long get an error.
-    pub fn tick(&mut self, out: &mut impl Outbox<W>) {
+    pub fn tick(&mut self, out: &mut impl OutputSink<W>) {
         self.node.tick();
         self.ticks += 1;
         if !self.is_leader() {
             self.followed_at = self.ticks;
         }
 
-        self.snapshot_pause_ticks = self.snapshot_pause_ticks.saturating_sub(1);
+        self.snapshot_backoff_ticks = self.snapshot_backoff_ticks.saturating_sub(1);
         let limit = self.settings.timeout_ticks;
         for late in self.reads.tick(READ_RETRY_TICKS, limit) {
-            out.answer(late, Reply::Lost(ProposeError::Timeout));
+            out.respond(late, ReplicaReply::Failed(ProposeError::Timeout));
         }
 
         let me = self.id();
@@ -212,7 +212,10 @@ impl<M: Machine, W> Core<M, W> {
 
         for late in self.proposals.settle_where(|_, pending| pending.age_ticks >= limit) {
             let nobody = late.submitted_to.is_none() && self.node.raft.leader_id == 0;
-            out.answer(late.waiter, Reply::Lost(if nobody { ProposeError::NoLeader } else { ProposeError::Timeout }));
+            out.respond(
+                late.waiter,
+                ReplicaReply::Failed(if nobody { ProposeError::NoLeader } else { ProposeError::Timeout }),
+            );
         }
     }
 
@@ -265,29 +268,29 @@ impl<M: Machine, W> Core<M, W> {
     }
 
     /// Proposes a membership change, or refuses it at once if the present members do not allow it.
-    pub fn change(&mut self, change: ChangeRecord, waiter: W, out: &mut impl Outbox<W>) {
+    pub fn change(&mut self, change: ChangeRecord, waiter: W, out: &mut impl OutputSink<W>) {
         match self.members.check(&change) {
             Ok(()) => drop(self.proposals.push(waiter, Proposal::Change(change))),
-            Err(refused) => out.answer(waiter, Reply::Change(Err(refused.into()))),
+            Err(refused) => out.respond(waiter, ReplicaReply::Change(Err(refused.into()))),
         }
     }
 
     /// Removes a member whose data was lost, so that another data directory can take its place under a new id. Only the
     /// leader does this, and only if the member has been silent for two election timeouts. A member that still sends
     /// messages is running, so it has not lost its data.
-    pub fn replace(&mut self, id: u64, waiter: W, out: &mut impl Outbox<W>) {
+    pub fn replace(&mut self, id: u64, waiter: W, out: &mut impl OutputSink<W>) {
         let heard_at = self.heard_at.get(&id).copied().unwrap_or(0).max(self.followed_at);
         let is_silent = self.ticks - heard_at >= 2 * self.settings.election_ticks as u64;
         let refused = match (self.is_leader() && !self.is_removed(), is_silent) {
-            (false, _) => Refused::NotLeader,
-            (true, false) => Refused::MemberExists,
+            (false, _) => EtcdError::NotLeader,
+            (true, false) => EtcdError::MemberExists,
             (true, true) => {
                 let member = MemberRecord { id, ..MemberRecord::default() };
                 let change = ChangeRecord { kind: ChangeKind::Remove.into(), member: Some(member) };
                 return self.change(change, waiter, out);
             }
         };
-        out.answer(waiter, Reply::Change(Err(refused.into())));
+        out.respond(waiter, ReplicaReply::Change(Err(refused.into())));
     }
 
     /// Begins a linearizable read. The answer comes when everything that was committed before this call is applied

@@ -1,7 +1,7 @@
 //! The queue of the replica's thread. The thread takes all waiting inputs together and writes their entries with one
 //! sync (group commit).
 
-use super::{Reply, SnapshotDone};
+use super::{ReplicaReply, SnapshotDone};
 use crate::machine::ProposeError;
 use crate::records::ChangeRecord;
 use crate::snapshot::SnapshotError;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 /// The channel to a caller that waits for an answer.
-pub type Waiter = oneshot::Sender<Reply>;
+pub type Waiter = oneshot::Sender<ReplicaReply>;
 
 /// Work for the replica's thread.
 #[derive(Debug)]
@@ -26,8 +26,8 @@ pub enum Input {
     /// A read that waits until this member has applied everything that is committed.
     Read(Waiter),
     /// A request to replace the log and snapshot files, so that deleted data leaves the disk. The answer is a
-    /// [`Reply::Read`] with the log index that [`super::Core::renew_files`] returns.
-    RenewFiles(Waiter),
+    /// [`ReplicaReply::Read`] with the log index that [`super::Core::renew_files`] returns.
+    RewriteFiles(Waiter),
     /// A message from another member.
     Message(Message),
     /// A member that cannot be reached.
@@ -88,7 +88,7 @@ impl Inbox {
     ///
     /// # Errors
     /// When the queue is full, or the replica has ended.
-    pub fn ask(&self, input: Input) -> Result<(), ProposeError> {
+    pub fn request(&self, input: Input) -> Result<(), ProposeError> {
         let bytes = if let Input::Propose(command, _) = &input { command.len() } else { 0 };
         let mut waiting = self.lock();
         if waiting.closed {
@@ -117,7 +117,7 @@ impl Inbox {
     }
 
     /// Adds an input that must not be lost, so the queue's limits do not apply. Does nothing if the queue is closed.
-    pub fn tell(&self, input: Input) {
+    pub fn notify(&self, input: Input) {
         let waiting = self.lock();
         if !waiting.closed {
             self.push(waiting, input);

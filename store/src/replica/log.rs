@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn gives_what_is_there_and_names_what_is_not() {
+    fn returns_stored_entries_and_reports_missing_ones() {
         let log = log();
         assert_eq!(indexes(&log, 6, 11, u64::MAX), Ok(vec![6, 7, 8, 9, 10]));
         assert_eq!(indexes(&log, 7, 9, u64::MAX), Ok(vec![7, 8]));

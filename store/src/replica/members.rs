@@ -2,9 +2,9 @@
 //!
 //! A *learner* receives the log but has no vote. A member counts as *started* once it has published its name.
 
+use crate::etcd_error::EtcdError;
 use crate::machine::Member;
 use crate::records::{ChangeKind, ChangeRecord, MemberRecord};
-use crate::refused::Refused;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,57 +54,57 @@ impl Membership {
     ///
     /// # Errors
     /// The reason for the refusal, from etcd's error table.
-    pub fn check(&self, change: &ChangeRecord) -> Result<(), Refused> {
-        let Some(requested) = &change.member else { return Err(Refused::MemberNotFound) };
+    pub fn check(&self, change: &ChangeRecord) -> Result<(), EtcdError> {
+        let Some(requested) = &change.member else { return Err(EtcdError::MemberNotFound) };
         let existing = self.members.get(&requested.id);
         match ChangeKind::try_from(change.kind).unwrap_or(ChangeKind::Unset) {
-            ChangeKind::Unset => Err(Refused::MemberNotFound),
+            ChangeKind::Unset => Err(EtcdError::MemberNotFound),
             ChangeKind::Add => {
                 if existing.is_some() || self.was_removed(requested.id) {
-                    return Err(Refused::MemberExists);
+                    return Err(EtcdError::MemberExists);
                 }
                 self.check_urls(requested)?;
                 if requested.is_learner {
                     let learners = self.members.values().filter(|member| member.is_learner).count();
-                    return if learners < MAX_LEARNERS { Ok(()) } else { Err(Refused::TooManyLearners) };
+                    return if learners < MAX_LEARNERS { Ok(()) } else { Err(EtcdError::TooManyLearners) };
                 }
                 self.check_quorum(1, None)
             }
             ChangeKind::Remove => {
-                let existing = existing.ok_or(Refused::MemberNotFound)?;
+                let existing = existing.ok_or(EtcdError::MemberNotFound)?;
                 if existing.is_learner { Ok(()) } else { self.check_quorum(0, Some(requested.id)) }
             }
             ChangeKind::Update => {
-                existing.ok_or(Refused::MemberNotFound)?;
+                existing.ok_or(EtcdError::MemberNotFound)?;
                 self.check_urls(requested)
             }
             ChangeKind::Promote => {
-                if existing.ok_or(Refused::MemberNotFound)?.is_learner {
+                if existing.ok_or(EtcdError::MemberNotFound)?.is_learner {
                     Ok(())
                 } else {
-                    Err(Refused::MemberNotLearner)
+                    Err(EtcdError::MemberNotLearner)
                 }
             }
-            ChangeKind::Publish => existing.map(|_| ()).ok_or(Refused::MemberNotFound),
+            ChangeKind::Publish => existing.map(|_| ()).ok_or(EtcdError::MemberNotFound),
         }
     }
 
-    fn check_urls(&self, requested: &MemberRecord) -> Result<(), Refused> {
+    fn check_urls(&self, requested: &MemberRecord) -> Result<(), EtcdError> {
         let others = || self.members.values().filter(|member| member.id != requested.id);
         let is_in_use = requested.peer_urls.iter().any(|url| others().any(|member| member.peer_urls.contains(url)));
-        if is_in_use { Err(Refused::PeerUrlExists) } else { Ok(()) }
+        if is_in_use { Err(EtcdError::PeerUrlExists) } else { Ok(()) }
     }
 
     /// Checks that the started voters are still a quorum after a change. `added` is the number of new voters, which
     /// have not started yet. `removed` is the id of a voter that leaves.
-    fn check_quorum(&self, added: usize, removed: Option<u64>) -> Result<(), Refused> {
+    fn check_quorum(&self, added: usize, removed: Option<u64>) -> Result<(), EtcdError> {
         let voters = || self.members.values().filter(|member| !member.is_learner && Some(member.id) != removed);
         let started = voters().filter(|member| !member.name.is_empty()).count();
         let quorum = (voters().count() + added) / 2 + 1;
         // A cluster with one voter may add a second voter, as in etcd, although the cluster then has no quorum until
         // the new member has started. Adding the member as a learner first avoids this.
         let grows_from_one = added == 1 && started == 1 && voters().count() == 1;
-        if grows_from_one || started >= quorum { Ok(()) } else { Err(Refused::MemberNotEnoughStarted) }
+        if grows_from_one || started >= quorum { Ok(()) } else { Err(EtcdError::MemberNotEnoughStarted) }
     }
 
     /// Applies a change that [`Self::check`] has allowed.
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_refused_in_etcds_words() {
+    fn invalid_changes_get_etcd_errors() {
         use ChangeKind::{Add, Promote, Remove, Update};
         let three = Membership::new([member(1, "a", false), member(2, "b", false), member(3, "", false)], [9]);
         let one = Membership::new([member(1, "a", false)], []);
@@ -173,21 +173,21 @@ mod tests {
 
         let table = [
             (&three, change(Add, member(4, "", true)), Ok(())),
-            (&three, change(Add, member(4, "", false)), Err(Refused::MemberNotEnoughStarted)),
-            (&three, change(Add, member(2, "", true)), Err(Refused::MemberExists)),
-            (&three, change(Add, member(9, "", true)), Err(Refused::MemberExists)),
-            (&three, change(Add, same_url.clone()), Err(Refused::PeerUrlExists)),
-            (&three, change(Update, same_url), Err(Refused::MemberNotFound)),
+            (&three, change(Add, member(4, "", false)), Err(EtcdError::MemberNotEnoughStarted)),
+            (&three, change(Add, member(2, "", true)), Err(EtcdError::MemberExists)),
+            (&three, change(Add, member(9, "", true)), Err(EtcdError::MemberExists)),
+            (&three, change(Add, same_url.clone()), Err(EtcdError::PeerUrlExists)),
+            (&three, change(Update, same_url), Err(EtcdError::MemberNotFound)),
             (&three, change(Update, member(2, "", false)), Ok(())),
             (&three, change(Remove, member(3, "", false)), Ok(())),
-            (&three, change(Remove, member(1, "", false)), Err(Refused::MemberNotEnoughStarted)),
-            (&three, change(Remove, member(8, "", false)), Err(Refused::MemberNotFound)),
-            (&three, change(Promote, member(1, "", false)), Err(Refused::MemberNotLearner)),
+            (&three, change(Remove, member(1, "", false)), Err(EtcdError::MemberNotEnoughStarted)),
+            (&three, change(Remove, member(8, "", false)), Err(EtcdError::MemberNotFound)),
+            (&three, change(Promote, member(1, "", false)), Err(EtcdError::MemberNotLearner)),
             (&one, change(Add, member(2, "", false)), Ok(())),
-            (&with_learner, change(Add, member(3, "", true)), Err(Refused::TooManyLearners)),
+            (&with_learner, change(Add, member(3, "", true)), Err(EtcdError::TooManyLearners)),
             (&with_learner, change(Promote, member(2, "", false)), Ok(())),
             (&with_learner, change(Remove, member(2, "", false)), Ok(())),
-            (&with_learner, ChangeRecord::default(), Err(Refused::MemberNotFound)),
+            (&with_learner, ChangeRecord::default(), Err(EtcdError::MemberNotFound)),
         ];
         for (membership, change, expected) in table {
             assert_eq!(membership.check(&change), expected, "{change:?}");

@@ -19,12 +19,12 @@ pub mod run;
 mod settings;
 mod snapshots;
 
-pub use core::{Core, Outbox, Reply};
+pub use core::{Core, OutputSink, ReplicaReply};
 pub use error::ReplicaError;
-pub use open::{begin, snapshot_dir, wal_dir};
+pub use open::{initialize, snapshot_dir, wal_dir};
 #[cfg(feature = "injected-bugs")]
 pub use settings::InjectedBug;
-pub use settings::{Boot, Settings};
+pub use settings::{BootMode, Settings};
 pub use snapshots::{SnapshotDone, SnapshotJob};
 
 /// Raft logs through slog. This logger passes the messages on to tracing.

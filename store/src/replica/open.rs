@@ -6,12 +6,12 @@ use super::error::ReplicaError;
 use super::log::Log;
 use super::members::Membership;
 use super::pending::{Proposals, Reads};
-use super::settings::{Boot, Settings, raft_config};
+use super::settings::{BootMode, Settings, raft_config};
 use crate::disk::Disk;
 use crate::machine::{Machine, Member};
 use crate::records::{MemberRecord, Sessions, SnapshotMeta};
 use crate::snapshot::{SnapshotError, Snapshots};
-use crate::wal::{self, Marker, Recovered, State, Wal};
+use crate::wal::{self, RecoveredLog, SnapshotMarker, State, Wal};
 use raft::RawNode;
 use raft::eraftpb::{ConfState, Entry};
 use std::collections::{BTreeMap, VecDeque};
@@ -39,14 +39,14 @@ impl<M: Machine, W> Core<M, W> {
         disk: &Arc<dyn Disk>,
         data_dir: &Path,
         settings: Settings,
-        boot: &Boot,
+        boot: &BootMode,
         mut machine: M,
     ) -> Result<Self, ReplicaError> {
         let identity = settings.identity;
         let snapshots = Snapshots::new(Arc::clone(disk), &snapshot_dir(data_dir), identity.cluster_id)?;
         let wal_dir = wal_dir(data_dir);
-        if !Wal::begun(&**disk, &wal_dir)? {
-            begin(disk, data_dir, &settings, boot, &machine)?;
+        if !Wal::is_initialized(&**disk, &wal_dir)? {
+            initialize(disk, data_dir, &settings, boot, &machine)?;
         }
 
         let (mut wal, mut found) = Wal::open(Arc::clone(disk), &wal_dir, settings.wal.clone())?;
@@ -123,8 +123,8 @@ impl<M: Machine, W> Core<M, W> {
             reads: Reads::default(),
             snapshot_index: meta.index,
             snapshot_running: false,
-            renew_to: 0,
-            snapshot_pause_ticks: 0,
+            rewrite_until_index: 0,
+            snapshot_backoff_ticks: 0,
             snapshot_bytes: 0,
             log_bytes: 0,
             leader_seen: (0, 0),
@@ -143,17 +143,17 @@ impl<M: Machine, W> Core<M, W> {
 ///
 /// # Errors
 /// When the disk fails.
-pub fn begin<M: Machine>(
+pub fn initialize<M: Machine>(
     disk: &Arc<dyn Disk>,
     data_dir: &Path,
     settings: &Settings,
-    boot: &Boot,
+    boot: &BootMode,
     machine: &M,
 ) -> Result<(), ReplicaError> {
     let snapshots = Snapshots::new(Arc::clone(disk), &snapshot_dir(data_dir), settings.identity.cluster_id)?;
     let mut state = State::default();
     let mut markers = Vec::new();
-    if let Boot::Members(members) = boot {
+    if let BootMode::Members(members) = boot {
         let voters: Vec<u64> = members.iter().map(|member| member.id).collect();
         let meta = SnapshotMeta {
             cluster_id: settings.identity.cluster_id,
@@ -167,7 +167,7 @@ pub fn begin<M: Machine>(
         };
         snapshots.write(&meta, &mut machine.snapshot())?;
         (state.hard.term, state.hard.commit) = (1, meta.index);
-        markers.push(Marker { index: meta.index, term: 1, installed: true });
+        markers.push(SnapshotMarker { index: meta.index, term: 1, installed: true });
     }
 
     // This log is closed again at once, so it must not preallocate its next segment. The thread for that would outlive
@@ -182,7 +182,7 @@ pub fn begin<M: Machine>(
 /// there is neither a snapshot nor an entry yet.
 fn restore<M: Machine>(
     snapshots: &Snapshots,
-    found: &Recovered,
+    found: &RecoveredLog,
     machine: &mut M,
     data_dir: &Path,
 ) -> Result<SnapshotMeta, ReplicaError> {

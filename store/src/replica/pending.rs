@@ -38,14 +38,14 @@ pub struct Pending<W> {
 #[derive(Debug)]
 pub struct Proposals<W> {
     /// The number of the first proposal in `window`. All proposals before it are settled: answered or given up.
-    floor: u64,
+    low_watermark: u64,
     /// `None` is a proposal that was settled while an earlier one is still in progress.
     window: VecDeque<Option<Pending<W>>>,
 }
 
 impl<W> Default for Proposals<W> {
     fn default() -> Self {
-        Self { floor: 1, window: VecDeque::new() }
+        Self { low_watermark: 1, window: VecDeque::new() }
     }
 }
 
@@ -58,31 +58,31 @@ impl<W> Proposals<W> {
 
     /// All proposals before this number are settled.
     #[must_use]
-    pub const fn floor(&self) -> u64 {
-        self.floor
+    pub const fn low_watermark(&self) -> u64 {
+        self.low_watermark
     }
 
     /// Adds a proposal and returns its number.
     pub fn push(&mut self, waiter: W, proposal: Proposal) -> u64 {
-        let number = self.floor + self.window.len() as u64;
+        let number = self.low_watermark + self.window.len() as u64;
         self.window.push_back(Some(Pending { waiter, proposal, submitted_to: None, submitted_ticks: 0, age_ticks: 0 }));
         number
     }
 
     /// Removes a proposal and returns it; `None` if it was settled before.
     pub fn settle(&mut self, number: u64) -> Option<Pending<W>> {
-        let offset = usize::try_from(number.checked_sub(self.floor)?).ok()?;
+        let offset = usize::try_from(number.checked_sub(self.low_watermark)?).ok()?;
         let pending = self.window.get_mut(offset)?.take();
         while let Some(None) = self.window.front() {
             self.window.pop_front();
-            self.floor += 1;
+            self.low_watermark += 1;
         }
         pending
     }
 
     /// The unsettled proposals with their numbers, in order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (u64, &mut Pending<W>)> {
-        (self.floor..).zip(self.window.iter_mut()).filter_map(|(number, slot)| Some((number, slot.as_mut()?)))
+        (self.low_watermark..).zip(self.window.iter_mut()).filter_map(|(number, slot)| Some((number, slot.as_mut()?)))
     }
 
     /// Settles and returns all proposals for which `choose` is true.
@@ -104,14 +104,20 @@ pub struct Reads<W> {
     /// Reads that arrived after the last round began, each with its age in ticks.
     waiting: Vec<(W, u32)>,
     /// Unconfirmed reads with their ages, grouped by the first round that began after their arrival.
-    asked: VecDeque<(u64, Vec<(W, u32)>)>,
+    unconfirmed: VecDeque<(u64, Vec<(W, u32)>)>,
     /// Confirmed reads with their ages, grouped by the index that must be applied before they are answered.
     confirmed: VecDeque<(u64, Vec<(W, u32)>)>,
 }
 
 impl<W> Default for Reads<W> {
     fn default() -> Self {
-        Self { round: 0, round_ticks: None, waiting: Vec::new(), asked: VecDeque::new(), confirmed: VecDeque::new() }
+        Self {
+            round: 0,
+            round_ticks: None,
+            waiting: Vec::new(),
+            unconfirmed: VecDeque::new(),
+            confirmed: VecDeque::new(),
+        }
     }
 }
 
@@ -119,7 +125,7 @@ impl<W> Reads<W> {
     /// Whether no read waits for its answer.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.asked.is_empty() && self.confirmed.is_empty()
+        self.waiting.is_empty() && self.unconfirmed.is_empty() && self.confirmed.is_empty()
     }
 
     /// Adds a read.
@@ -129,13 +135,13 @@ impl<W> Reads<W> {
 
     /// Begins a round if there are unconfirmed reads and no round is in progress. Returns its number.
     pub fn begin_round(&mut self) -> Option<u64> {
-        if self.round_ticks.is_some() || (self.waiting.is_empty() && self.asked.is_empty()) {
+        if self.round_ticks.is_some() || (self.waiting.is_empty() && self.unconfirmed.is_empty()) {
             return None;
         }
         self.round_ticks = Some(0);
         self.round += 1;
         if !self.waiting.is_empty() {
-            self.asked.push_back((self.round, std::mem::take(&mut self.waiting)));
+            self.unconfirmed.push_back((self.round, std::mem::take(&mut self.waiting)));
         }
         Some(self.round)
     }
@@ -150,13 +156,13 @@ impl<W> Reads<W> {
     /// round can begin. Removes and returns the reads that have waited `limit_ticks`.
     pub fn tick(&mut self, retry_ticks: u32, limit_ticks: u32) -> Vec<W> {
         self.round_ticks = self.round_ticks.map(|ticks| ticks + 1).filter(|ticks| *ticks < retry_ticks);
-        let groups = self.asked.iter_mut().chain(&mut self.confirmed).map(|(_, reads)| reads);
+        let groups = self.unconfirmed.iter_mut().chain(&mut self.confirmed).map(|(_, reads)| reads);
         let mut late = Vec::new();
         for reads in groups.chain([&mut self.waiting]) {
             reads.iter_mut().for_each(|(_, age)| *age += 1);
             late.extend(reads.extract_if(.., |(_, age)| *age >= limit_ticks).map(|(waiter, _)| waiter));
         }
-        self.asked.retain(|(_, reads)| !reads.is_empty());
+        self.unconfirmed.retain(|(_, reads)| !reads.is_empty());
         late
     }
 
@@ -165,10 +171,10 @@ impl<W> Reads<W> {
     /// The late answer of a round that was given up counts too, for the reads that arrived before that round. Otherwise
     /// no read would ever succeed over a link whose round trip is longer than the time between two rounds.
     pub fn confirm(&mut self, round: u64, index: u64) {
-        while let Some((_, reads)) = self.asked.pop_front_if(|(first, _)| *first <= round) {
+        while let Some((_, reads)) = self.unconfirmed.pop_front_if(|(first, _)| *first <= round) {
             self.confirmed.push_back((index, reads));
         }
-        if self.asked.is_empty() {
+        if self.unconfirmed.is_empty() {
             self.round_ticks = None;
         }
     }
@@ -189,14 +195,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_floor_follows_what_is_settled() {
+    fn the_low_watermark_advances_past_settled_proposals() {
         let mut proposals = Proposals::default();
         let command = || Proposal::Command(Bytes::new());
         assert_eq!([(); 4].map(|()| proposals.push("w", command())), [1, 2, 3, 4]);
         assert!(proposals.settle(2).is_some() && proposals.settle(2).is_none());
-        assert_eq!(proposals.floor(), 1);
+        assert_eq!(proposals.low_watermark(), 1);
         assert!(proposals.settle(1).is_some());
-        assert_eq!(proposals.floor(), 3);
+        assert_eq!(proposals.low_watermark(), 3);
         assert_eq!(proposals.iter_mut().map(|(number, _)| number).collect::<Vec<_>>(), [3, 4]);
         assert_eq!(proposals.settle_where(|number, _| number == 4).len(), 1);
         assert!(proposals.settle(0).is_none() && proposals.settle(99).is_none());

@@ -35,7 +35,7 @@ impl<M: Machine, W> Core<M, W> {
             if self.settings.injected_bug == Some(super::InjectedBug::StaleRead) {
                 return self.reads.confirm(round, self.applied);
             }
-            let id = ProposalId { member_id: self.id(), epoch: self.state.epoch, number: round, floor: 0 };
+            let id = ProposalId { member_id: self.id(), epoch: self.state.epoch, number: round, low_watermark: 0 };
             self.node.read_index(id.encode(Payload::Command));
         }
     }
@@ -45,7 +45,7 @@ impl<M: Machine, W> Core<M, W> {
     fn submit_proposals(&mut self, term_and_leader: (u64, u64)) {
         let member_id = self.id();
         let epoch = self.state.epoch;
-        let floor = self.proposals.floor();
+        let low_watermark = self.proposals.low_watermark();
         let mut batch = Vec::new();
         let mut bytes = 0;
 
@@ -54,7 +54,7 @@ impl<M: Machine, W> Core<M, W> {
                 continue;
             }
 
-            let id = ProposalId { member_id, epoch, number, floor };
+            let id = ProposalId { member_id, epoch, number, low_watermark };
             match &pending.proposal {
                 Proposal::Command(command) => {
                     if bytes > BATCH_BYTES {

@@ -5,15 +5,15 @@
 //! other messages promise that something is durable, so they leave after the sync. Only committed entries are applied,
 //! and only applied ones are answered.
 
-use super::core::{Core, Outbox, Reply};
+use super::core::{Core, OutputSink, ReplicaReply};
 use super::error::ReplicaError;
 use super::log::content;
 use super::pending::Proposal;
 use super::snapshots::raft_snapshot;
+use crate::etcd_error::EtcdError;
 use crate::machine::{Machine, ProposeError};
 use crate::records::{ChangeRecord, Payload, ProposalId, Sessions, SnapshotMeta};
-use crate::refused::Refused;
-use crate::wal::Marker;
+use crate::wal::SnapshotMarker;
 use prost::Message as _;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType};
 use raft::{ProgressState, ReadState, Ready};
@@ -21,23 +21,23 @@ use raft_prost::Message as _;
 
 /// Maximum size of the applied entries that stay in memory if the cluster has only one member, in bytes. No other
 /// member needs the entries, and a member that joins begins with a snapshot.
-const KEEP_ALONE_BYTES: u64 = 64 << 10;
+const KEEP_SINGLE_MEMBER_BYTES: u64 = 64 << 10;
 /// In a cluster with several members, at least this many bytes of applied entries stay in memory, unless
 /// `Settings::keep_bytes` is lower. A busy cluster writes that much in about a second. A follower with a slow disk then
 /// needs no snapshot.
-const KEEP_TOGETHER_BYTES: u64 = 16 << 20;
+const KEEP_MULTI_MEMBER_BYTES: u64 = 16 << 20;
 /// While a follower receives a snapshot, the leader keeps up to this many bytes of the entries after the snapshot.
 const KEEP_FOR_SNAPSHOT_BYTES: u64 = 512 << 20;
 
 /// After this many ticks without a write, the member writes its commit index to the log.
-const QUIET_TICKS: u64 = 5;
+const IDLE_TICKS: u64 = 5;
 
 impl<M: Machine, W> Core<M, W> {
     /// Does all pending work, and returns when raft has nothing more to do.
     ///
     /// # Errors
     /// When the disk fails or the state is damaged. The replica must not be used any more then.
-    pub fn advance(&mut self, out: &mut impl Outbox<W>) -> Result<(), ReplicaError> {
+    pub fn advance(&mut self, out: &mut impl OutputSink<W>) -> Result<(), ReplicaError> {
         self.submit_to_raft();
         while self.node.has_ready() {
             let ready = self.node.ready();
@@ -45,11 +45,11 @@ impl<M: Machine, W> Core<M, W> {
             self.submit_to_raft();
         }
 
-        if self.ticks - self.written_at >= QUIET_TICKS {
+        if self.ticks - self.written_at >= IDLE_TICKS {
             self.persist_commit()?;
         }
 
-        self.answer_reads(out);
+        self.complete_reads(out);
         Ok(())
     }
 
@@ -69,7 +69,7 @@ impl<M: Machine, W> Core<M, W> {
         Ok(self.wal.append(&state, &[], &[])?)
     }
 
-    fn handle_ready(&mut self, mut ready: Ready, out: &mut impl Outbox<W>) -> Result<(), ReplicaError> {
+    fn handle_ready(&mut self, mut ready: Ready, out: &mut impl OutputSink<W>) -> Result<(), ReplicaError> {
         let committed = ready.take_committed_entries();
         self.persist_commit_of_change(&committed)?;
         let messages = ready.take_messages();
@@ -140,7 +140,7 @@ impl<M: Machine, W> Core<M, W> {
             // state.
             self.state.hard.commit = self.state.hard.commit.max(index);
             installed = Some(self.snapshots.verify(index, term)?);
-            markers.push(Marker { index, term, installed: true });
+            markers.push(SnapshotMarker { index, term, installed: true });
         }
 
         let entries = ready.take_entries();
@@ -164,12 +164,12 @@ impl<M: Machine, W> Core<M, W> {
     }
 
     #[cfg(not(feature = "injected-bugs"))]
-    fn write(&mut self, markers: &[Marker], entries: &[Entry]) -> Result<(), ReplicaError> {
+    fn write(&mut self, markers: &[SnapshotMarker], entries: &[Entry]) -> Result<(), ReplicaError> {
         Ok(self.wal.append(&self.state, markers, entries)?)
     }
 
     #[cfg(feature = "injected-bugs")]
-    fn write(&mut self, markers: &[Marker], entries: &[Entry]) -> Result<(), ReplicaError> {
+    fn write(&mut self, markers: &[SnapshotMarker], entries: &[Entry]) -> Result<(), ReplicaError> {
         if self.settings.injected_bug == Some(super::settings::InjectedBug::AckBeforeSync) {
             return Ok(self.wal.append_without_sync(&self.state, markers, entries)?);
         }
@@ -177,7 +177,7 @@ impl<M: Machine, W> Core<M, W> {
     }
 
     /// Replaces the state with a snapshot from the leader. The snapshot is already durable, and the log has its marker.
-    fn install(&mut self, meta: &SnapshotMeta, out: &mut impl Outbox<W>) -> Result<(), ReplicaError> {
+    fn install(&mut self, meta: &SnapshotMeta, out: &mut impl OutputSink<W>) -> Result<(), ReplicaError> {
         let mut reader = self.snapshots.open(meta.index, meta.term)?;
         self.machine.restore(&mut reader).map_err(|source| ReplicaError::Restore { index: meta.index, source })?;
         self.applied = meta.index;
@@ -201,36 +201,36 @@ impl<M: Machine, W> Core<M, W> {
         let epoch = self.state.epoch;
         let sessions = &self.sessions;
         for lost in self.proposals.settle_where(|number, _| sessions.was_admitted(me, epoch, number)) {
-            out.answer(lost.waiter, Reply::Lost(ProposeError::LeaderChanged));
+            out.respond(lost.waiter, ReplicaReply::Failed(ProposeError::LeaderChanged));
         }
 
         Ok(())
     }
 
-    fn apply(&mut self, entries: Vec<Entry>, out: &mut impl Outbox<W>) -> Result<(), ReplicaError> {
+    fn apply(&mut self, entries: Vec<Entry>, out: &mut impl OutputSink<W>) -> Result<(), ReplicaError> {
         if entries.is_empty() {
             return Ok(());
         }
 
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for entry in &entries {
-            if let Some(answer) = self.apply_entry(entry)? {
-                answers.push(answer);
+            if let Some(response) = self.apply_entry(entry)? {
+                responses.push(response);
             }
             self.applied = entry.index;
         }
 
         self.machine.batch_applied();
-        for (waiter, reply) in answers {
-            out.answer(waiter, reply);
+        for (waiter, reply) in responses {
+            out.respond(waiter, reply);
         }
 
-        self.answer_reads(out);
+        self.complete_reads(out);
         Ok(())
     }
 
     /// Applies one entry. Returns the answer if a caller on this member waits for it.
-    fn apply_entry(&mut self, entry: &Entry) -> Result<Option<(W, Reply)>, ReplicaError> {
+    fn apply_entry(&mut self, entry: &Entry) -> Result<Option<(W, ReplicaReply)>, ReplicaError> {
         let decoded = ProposalId::decode(&entry.context);
         let Some((payload, id)) = decoded else {
             // An entry without a proposal id is raft's own, such as the first entry of a new leader.
@@ -250,7 +250,7 @@ impl<M: Machine, W> Core<M, W> {
         }
 
         let reply = match payload {
-            Payload::Command => Reply::Outcome(self.machine.apply(entry.index, &entry.data)),
+            Payload::Command => ReplicaReply::Outcome(self.machine.apply(entry.index, &entry.data)),
             Payload::Change => {
                 let reply = self.apply_change(entry)?;
                 let _ = self.machine.apply(entry.index, &[]);
@@ -262,7 +262,7 @@ impl<M: Machine, W> Core<M, W> {
     }
 
     /// Makes a membership change or refuses it. The decision is the same on every member.
-    fn apply_change(&mut self, entry: &Entry) -> Result<Reply, ReplicaError> {
+    fn apply_change(&mut self, entry: &Entry) -> Result<ReplicaReply, ReplicaError> {
         let conf_change = entry.get_entry_type() == EntryType::EntryConfChangeV2;
         let bytes = if conf_change {
             ConfChangeV2::decode(entry.data.as_slice()).map(|change| change.context).unwrap_or_default()
@@ -270,11 +270,11 @@ impl<M: Machine, W> Core<M, W> {
             entry.data.clone()
         };
         let Ok(change) = ChangeRecord::decode(bytes.as_slice()) else {
-            return Ok(Reply::Change(Err(Refused::Corrupt.into())));
+            return Ok(ReplicaReply::Change(Err(EtcdError::Corrupt.into())));
         };
 
         if let Err(refused) = self.members.check(&change) {
-            return Ok(Reply::Change(Err(refused.into())));
+            return Ok(ReplicaReply::Change(Err(refused.into())));
         }
         if conf_change {
             self.switch_configuration(entry)?;
@@ -287,7 +287,7 @@ impl<M: Machine, W> Core<M, W> {
             self.sessions.forget(id);
         }
 
-        Ok(Reply::Change(Ok((self.members.list(), id))))
+        Ok(ReplicaReply::Change(Ok((self.members.list(), id))))
     }
 
     fn switch_configuration(&mut self, entry: &Entry) -> Result<(), ReplicaError> {
@@ -309,9 +309,9 @@ impl<M: Machine, W> Core<M, W> {
         }
     }
 
-    fn answer_reads(&mut self, out: &mut impl Outbox<W>) {
+    fn complete_reads(&mut self, out: &mut impl OutputSink<W>) {
         for (waiter, index) in self.reads.applied(self.applied) {
-            out.answer(waiter, Reply::Read(index));
+            out.respond(waiter, ReplicaReply::Read(index));
         }
     }
 
@@ -329,7 +329,8 @@ impl<M: Machine, W> Core<M, W> {
         let alone = self.conf.voters == [self.id()] && self.conf.learners.is_empty();
         // A cluster of one has no followers. A follower that lags by more than the size of the state is better served
         // with a snapshot.
-        let useful_bytes = if alone { KEEP_ALONE_BYTES } else { self.snapshot_bytes.max(KEEP_TOGETHER_BYTES) };
+        let useful_bytes =
+            if alone { KEEP_SINGLE_MEMBER_BYTES } else { self.snapshot_bytes.max(KEEP_MULTI_MEMBER_BYTES) };
         let keep = self.settings.keep_bytes.min(useful_bytes);
         let applied = self.applied;
         let log = self.node.mut_store();
@@ -346,14 +347,17 @@ impl<M: Machine, W> Core<M, W> {
     }
 
     /// Sends an error to every waiting caller, because the replica ends.
-    pub fn abandon(&mut self, out: &mut impl Outbox<W>) {
+    pub fn abandon(&mut self, out: &mut impl OutputSink<W>) {
         for pending in self.proposals.settle_where(|_, _| true) {
             let change = matches!(pending.proposal, Proposal::Change(_));
             let lost = ProposeError::Stopped;
-            out.answer(pending.waiter, if change { Reply::Change(Err(lost.into())) } else { Reply::Lost(lost) });
+            out.respond(
+                pending.waiter,
+                if change { ReplicaReply::Change(Err(lost.into())) } else { ReplicaReply::Failed(lost) },
+            );
         }
         for waiter in self.reads.tick(0, 0) {
-            out.answer(waiter, Reply::Lost(ProposeError::Stopped));
+            out.respond(waiter, ReplicaReply::Failed(ProposeError::Stopped));
         }
     }
 }

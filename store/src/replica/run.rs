@@ -6,10 +6,12 @@
 use super::inbox::{Inbox, Input, Waiter};
 use super::members::Membership;
 use super::settings::TIMEOUT_TICKS;
-use super::{Core, Outbox, ReplicaError, Reply};
-use crate::machine::{Machine, Member, MemberChange, MemberError, Outcome, ProposeError, ReplicaStatus, Replicator};
+use super::{Core, OutputSink, ReplicaError, ReplicaReply};
+use crate::etcd_error::EtcdError;
+use crate::machine::{
+    CommandOutcome, Machine, Member, MemberChange, MemberError, ProposeError, ReplicaStatus, Replicator,
+};
 use crate::records::{ChangeKind, ChangeRecord, MemberRecord};
-use crate::refused::Refused;
 use crate::wal::Identity;
 use bytes::Bytes;
 use raft::eraftpb::Message;
@@ -36,7 +38,7 @@ pub type ChangeAtLeader = Pin<Box<dyn Future<Output = Result<(), MemberError>> +
 
 /// The replica's status. Its thread publishes the status here, so that other threads can read it without a request.
 #[derive(Debug, Default)]
-struct Published {
+struct PublishedStatus {
     leader_id: AtomicU64,
     term: AtomicU64,
     commit: AtomicU64,
@@ -53,7 +55,7 @@ struct Published {
 
 /// How a replica ended.
 #[derive(Debug, Clone)]
-pub enum Ended {
+pub enum ReplicaExit {
     /// A caller stopped it.
     Stopped,
     /// This member was removed from the cluster.
@@ -72,12 +74,12 @@ struct Inner {
     /// Empty until the replica starts.
     identity: OnceLock<Identity>,
     inbox: Arc<Inbox>,
-    published: Arc<Published>,
+    published: Arc<PublishedStatus>,
     transport: OnceLock<Arc<dyn Transport>>,
-    ended: watch::Receiver<Option<Ended>>,
-    /// Notifies the owner of the [`Starter`] that the replica has to end.
-    stop_asked: Notify,
-    patience: Duration,
+    ended: watch::Receiver<Option<ReplicaExit>>,
+    /// Notifies the owner of the [`ReplicaStarter`] that the replica has to end.
+    stop_requested: Notify,
+    request_timeout: Duration,
     max_command_bytes: usize,
 }
 
@@ -89,21 +91,21 @@ impl std::fmt::Debug for Replica {
 
 /// The speed of the replica's clock.
 #[derive(Debug, Clone, Copy)]
-pub struct Pace {
+pub struct RaftTiming {
     /// The time between two ticks.
     pub tick: Duration,
     /// Ticks of an election timeout.
     pub election_ticks: usize,
 }
 
-impl Default for Pace {
+impl Default for RaftTiming {
     fn default() -> Self {
         Self { tick: Duration::from_millis(100), election_ticks: 10 }
     }
 }
 
 /// The delay of a tick that nothing needs, so that an idle machine wakes less often. An input ends the delay.
-const IDLE_PAUSE: Duration = Duration::from_secs(10);
+const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Maximum size of a command, in bytes: well above the default limit of a request (1.5 MiB), and small enough for one
 /// frame to another member.
@@ -111,13 +113,13 @@ const MAX_COMMAND_BYTES: usize = 16 << 20;
 
 /// Starts a replica's thread once it is known which member the replica is. Until then the replica answers every call
 /// with "no leader".
-pub struct Starter {
+pub struct ReplicaStarter {
     replica: Replica,
-    pace: Pace,
-    ended: watch::Sender<Option<Ended>>,
+    timing: RaftTiming,
+    ended: watch::Sender<Option<ReplicaExit>>,
 }
 
-impl Starter {
+impl ReplicaStarter {
     /// Starts the thread. `transport` is a function because the transport delivers messages to the replica and so needs
     /// its handle.
     ///
@@ -135,7 +137,7 @@ impl Starter {
         let identity = core.settings.identity;
         let mut runner = Runner {
             core,
-            pace: self.pace,
+            timing: self.timing,
             inbox: Arc::clone(&replica.inner.inbox),
             published: Arc::clone(&replica.inner.published),
             transport,
@@ -154,20 +156,20 @@ impl Starter {
     }
 
     /// Ends the replica before its thread has started.
-    pub fn give_up(&self, how: Ended) {
+    pub fn give_up(&self, how: ReplicaExit) {
         self.ended.send_replace(Some(how));
     }
 
     /// Returns when [`Replica::stop`] is called.
-    pub async fn stop_asked(&self) {
-        self.replica.inner.stop_asked.notified().await;
+    pub async fn stop_requested(&self) {
+        self.replica.inner.stop_requested.notified().await;
     }
 }
 
 impl Replica {
     /// A replica that has not started yet, and its starter.
     #[must_use]
-    pub fn new(pace: Pace) -> (Self, Starter) {
+    pub fn new(timing: RaftTiming) -> (Self, ReplicaStarter) {
         let (ended_sender, ended) = watch::channel(None);
         let replica = Self {
             inner: Arc::new(Inner {
@@ -176,12 +178,12 @@ impl Replica {
                 published: Arc::default(),
                 transport: OnceLock::new(),
                 ended,
-                stop_asked: Notify::new(),
-                patience: pace.tick * (TIMEOUT_TICKS + 10),
+                stop_requested: Notify::new(),
+                request_timeout: timing.tick * (TIMEOUT_TICKS + 10),
                 max_command_bytes: MAX_COMMAND_BYTES,
             }),
         };
-        let starter = Starter { replica: replica.clone(), pace, ended: ended_sender };
+        let starter = ReplicaStarter { replica: replica.clone(), timing, ended: ended_sender };
         (replica, starter)
     }
 
@@ -205,16 +207,16 @@ impl Replica {
 
     /// Asks the replica to end, and returns without waiting. A leader transfers its leadership first.
     pub fn stop(&self) {
-        self.inner.stop_asked.notify_one();
-        self.inner.inbox.tell(Input::Stop);
+        self.inner.stop_requested.notify_one();
+        self.inner.inbox.notify(Input::Stop);
     }
 
     /// Returns when the replica has ended.
-    pub async fn ended(&self) -> Ended {
+    pub async fn ended(&self) -> ReplicaExit {
         let mut ended = self.inner.ended.clone();
         match ended.wait_for(Option::is_some).await {
-            Ok(ended) => ended.clone().unwrap_or(Ended::Stopped),
-            Err(_) => Ended::Failed("the replica's thread is gone".into()),
+            Ok(ended) => ended.clone().unwrap_or(ReplicaExit::Stopped),
+            Err(_) => ReplicaExit::Failed("the replica's thread is gone".into()),
         }
     }
 
@@ -230,7 +232,7 @@ impl Replica {
         }
     }
 
-    async fn ask(&self, make_input: impl FnOnce(Waiter) -> Input) -> Result<Reply, ProposeError> {
+    async fn request(&self, make_input: impl FnOnce(Waiter) -> Input) -> Result<ReplicaReply, ProposeError> {
         if self.inner.identity.get().is_none() {
             return Err(if self.inner.ended.borrow().is_some() {
                 ProposeError::Stopped
@@ -239,9 +241,9 @@ impl Replica {
             });
         }
 
-        let (waiter, answer) = oneshot::channel();
-        self.inner.inbox.ask(make_input(waiter))?;
-        answer.await.map_err(|_| ProposeError::Stopped)
+        let (waiter, response) = oneshot::channel();
+        self.inner.inbox.request(make_input(waiter))?;
+        response.await.map_err(|_| ProposeError::Stopped)
     }
 
     /// Announces this member's name and client addresses to the cluster, and repeats the announcement until the list of
@@ -262,7 +264,7 @@ impl Replica {
                     ..MemberRecord::default()
                 };
                 let change = ChangeRecord { kind: ChangeKind::Publish.into(), member: Some(member) };
-                if let Err(ProposeError::Stopped) = self.ask(|waiter| Input::Change(change, waiter)).await {
+                if let Err(ProposeError::Stopped) = self.request(|waiter| Input::Change(change, waiter)).await {
                     return;
                 }
             }
@@ -280,7 +282,7 @@ impl Replica {
             return Err(ProposeError::NoLeader.into());
         }
         if status.leader_id == status.member_id {
-            return self.change_here(change).await;
+            return self.change_as_leader(change).await;
         }
 
         // Only the leader knows whether a learner is ready.
@@ -299,24 +301,24 @@ impl Replica {
     ///
     /// # Errors
     /// When the change is refused, cannot be proposed, or gets no answer in time.
-    pub async fn change_here(&self, change: ChangeRecord) -> Result<Vec<Member>, MemberError> {
+    pub async fn change_as_leader(&self, change: ChangeRecord) -> Result<Vec<Member>, MemberError> {
         let promoted = (change.kind == i32::from(ChangeKind::Promote)).then_some(change.member.as_ref()).flatten();
         if let Some(promoted) = promoted {
             let known = self.members().into_iter().find(|member| member.id == promoted.id);
             let ready = self.inner.published.ready_learner.load(Ordering::Acquire) == promoted.id;
             if known.is_some_and(|member| member.is_learner) && !ready {
-                return Err(Refused::LearnerNotReady.into());
+                return Err(EtcdError::LearnerNotReady.into());
             }
         }
-        members_after(self.ask(|waiter| Input::Change(change, waiter)).await?)
+        members_after(self.request(|waiter| Input::Change(change, waiter)).await?)
     }
 
     /// Removes a member whose data was lost; see [`Core::replace`].
     ///
     /// # Errors
     /// When the change is refused, cannot be proposed, or gets no answer in time.
-    pub async fn replace_here(&self, id: u64) -> Result<Vec<Member>, MemberError> {
-        members_after(self.ask(|waiter| Input::Replace(id, waiter)).await?)
+    pub async fn replace_as_leader(&self, id: u64) -> Result<Vec<Member>, MemberError> {
+        members_after(self.request(|waiter| Input::Replace(id, waiter)).await?)
     }
 
     /// An id for a new member: a hash of its addresses, the cluster's id, and this member's id, commit index and term.
@@ -342,11 +344,11 @@ impl Replica {
 }
 
 /// The members after a change, from the replica's answer.
-fn members_after(reply: Reply) -> Result<Vec<Member>, MemberError> {
+fn members_after(reply: ReplicaReply) -> Result<Vec<Member>, MemberError> {
     match reply {
-        Reply::Change(result) => result.map(|(members, _)| members),
-        Reply::Lost(error) => Err(error.into()),
-        Reply::Outcome(_) | Reply::Read(_) => Err(ProposeError::Stopped.into()),
+        ReplicaReply::Change(result) => result.map(|(members, _)| members),
+        ReplicaReply::Failed(error) => Err(error.into()),
+        ReplicaReply::Outcome(_) | ReplicaReply::Read(_) => Err(ProposeError::Stopped.into()),
     }
 }
 
@@ -357,14 +359,14 @@ pub(crate) fn id_from(digest: &[u8]) -> u64 {
 }
 
 impl Replicator for Replica {
-    async fn propose(&self, command: Bytes) -> Result<Outcome, ProposeError> {
+    async fn propose(&self, command: Bytes) -> Result<CommandOutcome, ProposeError> {
         if command.len() > self.inner.max_command_bytes {
             return Err(ProposeError::TooLarge);
         }
-        match self.ask(|waiter| Input::Propose(command, waiter)).await? {
-            Reply::Outcome(outcome) => Ok(outcome),
-            Reply::Lost(error) => Err(error),
-            Reply::Change(_) | Reply::Read(_) => Err(ProposeError::Stopped),
+        match self.request(|waiter| Input::Propose(command, waiter)).await? {
+            ReplicaReply::Outcome(outcome) => Ok(outcome),
+            ReplicaReply::Failed(error) => Err(error),
+            ReplicaReply::Change(_) | ReplicaReply::Read(_) => Err(ProposeError::Stopped),
         }
     }
 
@@ -376,19 +378,21 @@ impl Replicator for Replica {
             return Ok(published.applied.load(Ordering::Acquire));
         }
 
-        match tokio::time::timeout(self.inner.patience, self.ask(Input::Read)).await {
-            Ok(Ok(Reply::Read(index))) => Ok(index),
-            Ok(Ok(Reply::Lost(error)) | Err(error)) => Err(error),
-            Ok(Ok(Reply::Outcome(_) | Reply::Change(_))) => Err(ProposeError::Stopped),
+        match tokio::time::timeout(self.inner.request_timeout, self.request(Input::Read)).await {
+            Ok(Ok(ReplicaReply::Read(index))) => Ok(index),
+            Ok(Ok(ReplicaReply::Failed(error)) | Err(error)) => Err(error),
+            Ok(Ok(ReplicaReply::Outcome(_) | ReplicaReply::Change(_))) => Err(ProposeError::Stopped),
             Err(_) => Err(ProposeError::Timeout),
         }
     }
 
-    async fn renew_files(&self, no_op: Bytes) -> Result<(), ProposeError> {
+    async fn rewrite_files(&self, no_op: Bytes) -> Result<(), ProposeError> {
         // The renewal needs a leader. This read checks for one first, so that a futile attempt does not create a new
         // log file.
         self.read_index().await?;
-        let Reply::Read(index) = self.ask(Input::RenewFiles).await? else { return Err(ProposeError::Stopped) };
+        let ReplicaReply::Read(index) = self.request(Input::RewriteFiles).await? else {
+            return Err(ProposeError::Stopped);
+        };
         while self.inner.published.oldest_snapshot.load(Ordering::Acquire) < index {
             self.propose(no_op.clone()).await?;
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -434,17 +438,17 @@ impl Replicator for Replica {
     async fn transfer_leadership(&self, target: u64) -> Result<(), MemberError> {
         let status = self.status();
         if status.leader_id != status.member_id {
-            return Err(Refused::NotLeader.into());
+            return Err(EtcdError::NotLeader.into());
         }
         if !self.members().iter().any(|member| member.id == target && !member.is_learner) {
-            return Err(Refused::BadLeaderTransferee.into());
+            return Err(EtcdError::BadLeaderTransferee.into());
         }
         if target == status.member_id {
             return Ok(());
         }
 
-        self.inner.inbox.tell(Input::Transfer(target));
-        let deadline = Instant::now() + self.inner.patience;
+        self.inner.inbox.notify(Input::Transfer(target));
+        let deadline = Instant::now() + self.inner.request_timeout;
         while Instant::now() < deadline {
             if self.status().leader_id == target {
                 return Ok(());
@@ -459,64 +463,64 @@ impl Replicator for Replica {
 /// The niceness of the thread that writes a snapshot for which somebody waits. It gets a tenth of a busy core.
 const AWAITED_NICE: i32 = 10;
 /// The same for any other snapshot: a thirtieth of a busy core. With less, the log could grow for minutes.
-const ROUTINE_NICE: i32 = 15;
+const BACKGROUND_NICE: i32 = 15;
 /// A snapshot for which nobody waits pauses so long for each KiB, so it writes at most 100 MiB a second. Even a thread
 /// with a low priority delays the others, because they wait for the end of its time slice.
-const ROUTINE_PAUSE_PER_KIB: Duration = Duration::from_micros(10);
+const BACKGROUND_DELAY_PER_KIB: Duration = Duration::from_micros(10);
 
 /// The state of the replica's thread.
 struct Runner<M: Machine> {
     core: Core<M, Waiter>,
-    pace: Pace,
+    timing: RaftTiming,
     inbox: Arc<Inbox>,
-    published: Arc<Published>,
+    published: Arc<PublishedStatus>,
     transport: Arc<dyn Transport>,
     members_sent: Vec<Member>,
     /// Set when the replica is asked to stop: a leader may try to transfer its leadership until this time.
     stopping: Option<Instant>,
 }
 
-struct Out<'a>(&'a dyn Transport);
+struct TransportSink<'a>(&'a dyn Transport);
 
-impl Outbox<Waiter> for Out<'_> {
+impl OutputSink<Waiter> for TransportSink<'_> {
     fn send(&mut self, messages: Vec<Message>) {
         self.0.send(messages);
     }
 
-    fn answer(&mut self, waiter: Waiter, reply: Reply) {
+    fn respond(&mut self, waiter: Waiter, reply: ReplicaReply) {
         // The caller may have stopped waiting. That is not an error.
         let _ = waiter.send(reply);
     }
 }
 
 impl<M: Machine> Runner<M> {
-    fn run(&mut self) -> Ended {
-        match self.rounds() {
+    fn run(&mut self) -> ReplicaExit {
+        match self.event_loop() {
             Ok(ended) => ended,
             Err(error) => {
                 let text = with_causes(&error);
                 tracing::error!(error = %text, "the store stops: after this nothing of its state can be relied on in memory");
-                Ended::Failed(text.into())
+                ReplicaExit::Failed(text.into())
             }
         }
     }
 
-    fn rounds(&mut self) -> Result<Ended, ReplicaError> {
+    fn event_loop(&mut self) -> Result<ReplicaExit, ReplicaError> {
         let mut inputs = Vec::new();
-        let mut next_tick = Instant::now() + self.pace.tick;
+        let mut next_tick = Instant::now() + self.timing.tick;
         let mut removed_at = None;
         loop {
             let needs_ticks = self.core.needs_ticks() || self.stopping.is_some();
-            self.inbox.take(&mut inputs, if needs_ticks { next_tick } else { next_tick + IDLE_PAUSE });
+            self.inbox.take(&mut inputs, if needs_ticks { next_tick } else { next_tick + IDLE_TICK_INTERVAL });
             let now = Instant::now();
             let transport = Arc::clone(&self.transport);
-            let mut out = Out(&*transport);
+            let mut out = TransportSink(&*transport);
 
             if now >= next_tick {
                 // Ticks that were missed during a stall are not made up for. Many ticks at once could start an
                 // election, although heartbeats from the leader still wait in the queue.
                 self.core.tick(&mut out);
-                next_tick = now + self.pace.tick;
+                next_tick = now + self.timing.tick;
             }
 
             for input in inputs.drain(..) {
@@ -530,8 +534,8 @@ impl<M: Machine> Runner<M> {
                 let since = *removed_at.get_or_insert(now);
                 // The removed member stays for five election timeouts. In this time the others hear of the removal, and
                 // a restarted member that does not know of the removal yet can still get this member's vote.
-                if now > since + self.pace.tick * u32::try_from(5 * self.pace.election_ticks).unwrap_or(50) {
-                    return Ok(Ended::Removed);
+                if now > since + self.timing.tick * u32::try_from(5 * self.timing.election_ticks).unwrap_or(50) {
+                    return Ok(ReplicaExit::Removed);
                 }
             }
 
@@ -541,28 +545,28 @@ impl<M: Machine> Runner<M> {
                 if let Err(error) = self.core.persist_commit() {
                     tracing::warn!(%error, "write down how far the log is committed");
                 }
-                return Ok(Ended::Stopped);
+                return Ok(ReplicaExit::Stopped);
             }
         }
     }
 
-    fn input(&mut self, input: Input, out: &mut Out<'_>) -> Result<(), ReplicaError> {
+    fn input(&mut self, input: Input, out: &mut TransportSink<'_>) -> Result<(), ReplicaError> {
         match input {
             Input::Propose(command, waiter) => match self.stopping {
                 None => self.core.propose(command, waiter),
-                Some(_) => out.answer(waiter, Reply::Lost(ProposeError::Stopped)),
+                Some(_) => out.respond(waiter, ReplicaReply::Failed(ProposeError::Stopped)),
             },
             Input::Change(change, waiter) => self.core.change(change, waiter, out),
             Input::Replace(id, waiter) => self.core.replace(id, waiter, out),
             Input::Read(waiter) => self.core.read(waiter),
-            Input::RenewFiles(waiter) => out.answer(waiter, Reply::Read(self.core.renew_files()?)),
+            Input::RewriteFiles(waiter) => out.respond(waiter, ReplicaReply::Read(self.core.rewrite_files()?)),
             Input::Message(message) => self.core.step(message),
             Input::Unreachable(id) => self.core.unreachable(id),
             Input::SnapshotSent(id, arrived) => self.core.snapshot_sent(id, arrived),
             Input::SnapshotDone(done) => self.core.snapshot_done(done)?,
             Input::Transfer(id) => self.core.transfer_to(id),
             Input::Stop => {
-                let wait = self.pace.tick * u32::try_from(self.pace.election_ticks).unwrap_or(10);
+                let wait = self.timing.tick * u32::try_from(self.timing.election_ticks).unwrap_or(10);
                 self.stopping = Some(Instant::now() + wait);
                 if self.core.is_leader()
                     && let Some(successor) = self.core.best_successor()
@@ -578,23 +582,23 @@ impl<M: Machine> Runner<M> {
     fn start_snapshot(&mut self) {
         let Some(job) = self.core.snapshot_job() else { return };
         let inbox = Arc::clone(&self.inbox);
-        let timed = self.core.settings.timed.clone();
+        let metrics = self.core.settings.metrics.clone();
         let started = std::thread::Builder::new().name("store-snapshot".to_owned()).spawn(move || {
             // On a busy machine, the snapshot must not delay the clients' writes. Linux lowers the priority of this
             // thread alone. If it refuses, the snapshot is written all the same.
-            let _ = rustix::process::nice(if job.is_awaited { AWAITED_NICE } else { ROUTINE_NICE });
-            let begun = Instant::now();
-            let pause = |bytes| std::thread::sleep(ROUTINE_PAUSE_PER_KIB.mul_f64(bytes as f64 / 1024.0));
-            let done = if job.is_awaited { job.run() } else { job.with_pauses(pause).run() };
+            let _ = rustix::process::nice(if job.is_awaited { AWAITED_NICE } else { BACKGROUND_NICE });
+            let started_at = Instant::now();
+            let throttle = |bytes| std::thread::sleep(BACKGROUND_DELAY_PER_KIB.mul_f64(bytes as f64 / 1024.0));
+            let done = if job.is_awaited { job.run() } else { job.with_throttle(throttle).run() };
 
             match &done {
                 Ok(done) => {
-                    timed.snapshot.observe(begun.elapsed());
-                    tracing::info!(bytes = done.bytes, took_ms = begun.elapsed().as_millis(), "wrote a snapshot");
+                    metrics.snapshot.observe(started_at.elapsed());
+                    tracing::info!(bytes = done.bytes, took_ms = started_at.elapsed().as_millis(), "wrote a snapshot");
                 }
-                Err(_) => timed.snapshot_failures.increment(),
+                Err(_) => metrics.snapshot_failures.increment(),
             }
-            inbox.tell(Input::SnapshotDone(done));
+            inbox.notify(Input::SnapshotDone(done));
         });
         if let Err(error) = started {
             tracing::error!(%error, "start the thread that writes a snapshot");
@@ -628,19 +632,19 @@ impl<M: Machine> Runner<M> {
         }
     }
 
-    fn end(&mut self, ended: &Ended) {
+    fn end(&mut self, ended: &ReplicaExit) {
         tracing::info!(?ended, "the replica has ended");
         let transport = Arc::clone(&self.transport);
-        let mut out = Out(&*transport);
+        let mut out = TransportSink(&*transport);
         self.published.is_only_voter_and_current.store(false, Ordering::Release);
         for input in self.inbox.close() {
             if let Input::Propose(_, waiter)
             | Input::Read(waiter)
-            | Input::RenewFiles(waiter)
+            | Input::RewriteFiles(waiter)
             | Input::Change(_, waiter)
             | Input::Replace(_, waiter) = input
             {
-                out.answer(waiter, Reply::Lost(ProposeError::Stopped));
+                out.respond(waiter, ReplicaReply::Failed(ProposeError::Stopped));
             }
         }
 

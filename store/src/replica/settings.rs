@@ -1,7 +1,7 @@
 //! The settings of a replica, and the raft configuration that is derived from them.
 
 use crate::machine::Member;
-use crate::metrics::Timed;
+use crate::metrics::StoreMetrics;
 use crate::wal::{self, Identity};
 use raft::{Config, ReadOnlyOption};
 
@@ -25,7 +25,7 @@ pub struct Settings {
     /// How the log is written.
     pub wal: wal::Options,
     /// Measures how long snapshots take.
-    pub timed: Timed,
+    pub metrics: StoreMetrics,
     /// A deliberate bug, which the tests must find.
     #[cfg(feature = "injected-bugs")]
     pub injected_bug: Option<InjectedBug>,
@@ -63,7 +63,7 @@ impl Settings {
             keep_bytes: 64 << 20,
             timeout_ticks: TIMEOUT_TICKS,
             wal: wal::Options::default(),
-            timed: Timed::default(),
+            metrics: StoreMetrics::default(),
             #[cfg(feature = "injected-bugs")]
             injected_bug: None,
         }
@@ -72,7 +72,7 @@ impl Settings {
 
 /// How a replica starts when its directory is empty.
 #[derive(Debug, Clone)]
-pub enum Boot {
+pub enum BootMode {
     /// As a member of a new cluster. The list has all members and is the same on each of them.
     Members(Vec<Member>),
     /// As a member that was added to an existing cluster. The leader sends it the state.

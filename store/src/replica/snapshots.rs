@@ -6,7 +6,7 @@ use super::error::ReplicaError;
 use crate::machine::Machine;
 use crate::records::SnapshotMeta;
 use crate::snapshot::{SnapshotError, Snapshots};
-use crate::wal::Marker;
+use crate::wal::SnapshotMarker;
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Snapshot, SnapshotMetadata};
 
@@ -14,9 +14,9 @@ use raft::eraftpb::{ConfState, Snapshot, SnapshotMetadata};
 /// entries must also reach half the size of the last snapshot, so that a large state is not written again and again.
 const SNAPSHOT_LOG_BYTES: u64 = 128 << 20;
 /// After a failed snapshot, the replica waits this many ticks before it writes a snapshot that a follower or
-/// `renew_files` needs. On a full disk each attempt uses up the remaining space, so attempts must not follow each other
+/// `rewrite_files` needs. On a full disk each attempt uses up the remaining space, so attempts must not follow each other
 /// directly.
-const SNAPSHOT_PAUSE_TICKS: u32 = 50;
+const SNAPSHOT_BACKOFF_TICKS: u32 = 50;
 
 /// A snapshot to write outside of the replica's thread.
 pub struct SnapshotJob {
@@ -38,8 +38,8 @@ pub struct SnapshotDone {
 impl SnapshotJob {
     /// Makes the job call `pause` before it writes a chunk, with the chunk's size in bytes.
     #[must_use]
-    pub fn with_pauses(self, pause: fn(usize)) -> SnapshotJob {
-        SnapshotJob { chunks: Box::new(self.chunks.inspect(move |chunk| pause(chunk.len()))), ..self }
+    pub fn with_throttle(self, throttle: fn(usize)) -> SnapshotJob {
+        SnapshotJob { chunks: Box::new(self.chunks.inspect(move |chunk| throttle(chunk.len()))), ..self }
     }
 
     /// Writes the snapshot durably.
@@ -59,9 +59,9 @@ impl<M: Machine, W> Core<M, W> {
     ///
     /// # Errors
     /// When the log cannot be written.
-    pub fn renew_files(&mut self) -> Result<u64, ReplicaError> {
-        self.renew_to = self.wal.seal()?.max(self.applied) + 1;
-        Ok(self.renew_to)
+    pub fn rewrite_files(&mut self) -> Result<u64, ReplicaError> {
+        self.rewrite_until_index = self.wal.seal()?.max(self.applied) + 1;
+        Ok(self.rewrite_until_index)
     }
 
     /// The index of the oldest snapshot on disk.
@@ -72,9 +72,9 @@ impl<M: Machine, W> Core<M, W> {
     /// Starts a snapshot if one is due, and returns the job that writes it. The caller has to report the result with
     /// [`Self::snapshot_done`] or [`Self::snapshot_failed`]. Until then this function returns no other job.
     pub fn snapshot_job(&mut self) -> Option<SnapshotJob> {
-        let renews =
-            self.oldest_snapshot() < self.renew_to && self.applied >= self.renew_to.max(self.snapshot_index + 1);
-        let wanted = (renews || self.node.store().snapshot_wanted()) && self.snapshot_pause_ticks == 0;
+        let renews = self.oldest_snapshot() < self.rewrite_until_index
+            && self.applied >= self.rewrite_until_index.max(self.snapshot_index + 1);
+        let wanted = (renews || self.node.store().snapshot_wanted()) && self.snapshot_backoff_ticks == 0;
         let many = self.applied >= self.snapshot_index + self.settings.snapshot_entries
             || self.log_bytes >= SNAPSHOT_LOG_BYTES;
         let due = many && self.log_bytes >= self.snapshot_bytes / 2 && self.applied > self.snapshot_index;
@@ -119,7 +119,7 @@ impl<M: Machine, W> Core<M, W> {
 
     /// Notes that a snapshot could not be started or written. The replica will try again.
     pub fn snapshot_failed(&mut self) {
-        (self.snapshot_running, self.snapshot_pause_ticks) = (false, SNAPSHOT_PAUSE_TICKS);
+        (self.snapshot_running, self.snapshot_backoff_ticks) = (false, SNAPSHOT_BACKOFF_TICKS);
     }
 
     /// Handles the result of a snapshot job.
@@ -145,7 +145,7 @@ impl<M: Machine, W> Core<M, W> {
                 return Ok(());
             }
         } else {
-            self.wal.mark_snapshot(Marker { index: meta.index, term: meta.term, installed: false })?;
+            self.wal.mark_snapshot(SnapshotMarker { index: meta.index, term: meta.term, installed: false })?;
             self.snapshot_index = meta.index;
         }
 

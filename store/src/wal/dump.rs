@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// A record and its position.
 #[derive(Debug)]
-pub struct Dumped {
+pub struct DumpedRecord {
     /// The segment's file name.
     pub segment: String,
     /// The record's number in its segment, from 0.
@@ -22,13 +22,13 @@ pub struct Dumped {
 /// # Errors
 /// When the disk fails or the log is damaged. `show` has then received the records of the segments before the damaged
 /// one.
-pub fn dump(disk: &dyn Disk, dir: &Path, show: &mut dyn FnMut(Dumped)) -> Result<Option<Identity>, WalError> {
+pub fn dump(disk: &dyn Disk, dir: &Path, show: &mut dyn FnMut(DumpedRecord)) -> Result<Option<Identity>, WalError> {
     for sequence in recover::segments(disk, dir)? {
         let segment = segment_name(sequence);
         let path = dir.join(&segment);
         let bytes = read_all(&*disk.open(&path)?, &path)?;
         for (number, record) in recover::scan_for_dump(&path, &bytes)?.into_iter().enumerate() {
-            show(Dumped { segment: segment.clone(), number, record });
+            show(DumpedRecord { segment: segment.clone(), number, record });
         }
     }
     recover::identity(disk, dir)

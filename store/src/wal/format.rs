@@ -51,7 +51,7 @@ pub struct Header {
 
 /// Why a header is refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum HeaderProblem {
+pub enum HeaderError {
     /// The header is damaged, or the file is not a segment.
     Damaged,
     /// The header is intact, but this program does not know the format version.
@@ -69,7 +69,7 @@ pub struct State {
 
 /// Notes in the log that a snapshot is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Marker {
+pub struct SnapshotMarker {
     /// The index of the last entry that the snapshot includes.
     pub index: u64,
     /// That entry's term.
@@ -84,7 +84,7 @@ pub struct Record {
     /// The state after this record.
     pub state: State,
     /// The snapshots that are newly durable.
-    pub markers: Vec<Marker>,
+    pub markers: Vec<SnapshotMarker>,
     /// The entries that the record appends to the log.
     pub entries: Vec<Entry>,
 }
@@ -110,8 +110,8 @@ impl Header {
     ///
     /// # Errors
     /// The problem with the header.
-    pub fn decode(segment: &[u8]) -> Result<Self, HeaderProblem> {
-        let bytes = segment.get(..HEADER).ok_or(HeaderProblem::Damaged)?;
+    pub fn decode(segment: &[u8]) -> Result<Self, HeaderError> {
+        let bytes = segment.get(..HEADER).ok_or(HeaderError::Damaged)?;
         let mut fields = Fields(bytes);
         let magic = fields.take(8);
         let version = fields.u32();
@@ -121,15 +121,15 @@ impl Header {
         let _ = (fields.u64(), fields.u32());
         let crc = fields.u32();
         if magic != Some(&HEADER_MAGIC[..]) || crc != Some(crc32fast::hash(&bytes[..HEADER - 4])) {
-            return Err(HeaderProblem::Damaged);
+            return Err(HeaderError::Damaged);
         }
 
         match (version, cluster, member, sequence, nonce) {
             (Some(VERSION), Some(cluster_id), Some(member_id), Some(sequence), Some(nonce)) => {
                 Ok(Self { identity: Identity { cluster_id, member_id }, sequence, nonce })
             }
-            (Some(version), ..) => Err(HeaderProblem::Version(version)),
-            _ => Err(HeaderProblem::Damaged),
+            (Some(version), ..) => Err(HeaderError::Version(version)),
+            _ => Err(HeaderError::Damaged),
         }
     }
 }
@@ -149,7 +149,13 @@ pub const fn aligned(len: u64) -> u64 {
 }
 
 /// Encodes a record that will be written at `offset` in the segment that has `nonce`. Replaces the content of `out`.
-pub fn encode_record(out: &mut Vec<u8>, nonce: u64, offset: u64, state: &State, content: (&[Marker], &[Entry])) {
+pub fn encode_record(
+    out: &mut Vec<u8>,
+    nonce: u64,
+    offset: u64,
+    state: &State,
+    content: (&[SnapshotMarker], &[Entry]),
+) {
     let (markers, entries) = content;
     out.clear();
     out.extend_from_slice(&[0; RECORD_HEADER]);
@@ -243,7 +249,7 @@ pub fn decode_record(payload: &[u8]) -> Option<Record> {
     for _ in 0..markers {
         let index = fields.u64()?;
         let term = fields.u64()?;
-        record.markers.push(Marker { index, term, installed: fields.u8()? != 0 });
+        record.markers.push(SnapshotMarker { index, term, installed: fields.u8()? != 0 });
     }
 
     for _ in 0..entries {
@@ -290,7 +296,7 @@ mod tests {
     fn sample() -> Record {
         Record {
             state: State { hard: HardState { term: 7, vote: 2, commit: 40 }, epoch: 3 },
-            markers: vec![Marker { index: 40, term: 6, installed: true }],
+            markers: vec![SnapshotMarker { index: 40, term: 6, installed: true }],
             entries: vec![
                 Entry { term: 7, index: 41, data: vec![1; 100], context: vec![2; 33], ..Entry::default() },
                 Entry { entry_type: 2, term: 7, index: 42, ..Entry::default() },
@@ -305,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_comes_back_at_its_place_and_nowhere_else() {
+    fn a_record_is_valid_only_at_its_own_offset() {
         let record = sample();
         let bytes = encoded(&record, 99, 512);
         assert_eq!(bytes.len() as u64, record_len(record.markers.len(), &record.entries));
@@ -348,19 +354,19 @@ mod tests {
         let header = Header { identity: Identity { cluster_id: 1, member_id: 2 }, sequence: 3, nonce: 4 };
         let good = header.encode();
         assert_eq!(Header::decode(&good), Ok(header));
-        assert_eq!(Header::decode(&good[..63]), Err(HeaderProblem::Damaged));
+        assert_eq!(Header::decode(&good[..63]), Err(HeaderError::Damaged));
 
         for byte in 0..good.len() {
             let mut damaged = good;
             damaged[byte] ^= 1;
-            assert_eq!(Header::decode(&damaged), Err(HeaderProblem::Damaged), "byte {byte}");
+            assert_eq!(Header::decode(&damaged), Err(HeaderError::Damaged), "byte {byte}");
         }
 
         let mut newer = good;
         newer[8] = 9;
         let crc = crc32fast::hash(&newer[..60]);
         newer[60..].copy_from_slice(&crc.to_le_bytes());
-        assert_eq!(Header::decode(&newer), Err(HeaderProblem::Version(9)));
+        assert_eq!(Header::decode(&newer), Err(HeaderError::Version(9)));
     }
 
     #[test]

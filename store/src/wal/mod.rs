@@ -10,9 +10,9 @@ mod dump;
 pub mod format;
 mod recover;
 
-pub use dump::{Dumped, dump};
-pub use format::{Identity, Marker, State};
-pub use recover::{Recovered, Repair, identity};
+pub use dump::{DumpedRecord, dump};
+pub use format::{Identity, SnapshotMarker, State};
+pub use recover::{RecoveredLog, Repair, identity};
 
 use crate::disk::{Disk, DiskError, DiskFile};
 use format::{FIRST_RECORD, Header};
@@ -99,7 +99,7 @@ impl Default for Options {
 
 /// A closed segment, which is not written any more.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Sealed {
+pub(crate) struct SealedSegment {
     pub(crate) sequence: u64,
     /// The highest index of an entry in this segment or an earlier one.
     pub(crate) last_index: u64,
@@ -114,8 +114,8 @@ pub struct Wal {
     options: Options,
     state: State,
     /// The snapshots from which the replica can recover at startup, oldest first.
-    markers: Vec<Marker>,
-    sealed: VecDeque<Sealed>,
+    markers: Vec<SnapshotMarker>,
+    sealed: VecDeque<SealedSegment>,
     file: Box<dyn DiskFile>,
     header: Header,
     len: u64,
@@ -205,7 +205,7 @@ impl Wal {
     /// # Errors
     /// When the disk fails. The log then accepts no more writes, because after a failed sync the kernel may have
     /// dropped any of the unwritten data.
-    pub fn append(&mut self, state: &State, markers: &[Marker], entries: &[Entry]) -> Result<(), WalError> {
+    pub fn append(&mut self, state: &State, markers: &[SnapshotMarker], entries: &[Entry]) -> Result<(), WalError> {
         self.unless_failed(|wal| wal.try_append(state, markers, entries))
     }
 
@@ -228,7 +228,7 @@ impl Wal {
     pub fn append_without_sync(
         &mut self,
         state: &State,
-        markers: &[Marker],
+        markers: &[SnapshotMarker],
         entries: &[Entry],
     ) -> Result<(), WalError> {
         self.skips_sync = true;
@@ -237,7 +237,7 @@ impl Wal {
         done
     }
 
-    fn try_append(&mut self, state: &State, markers: &[Marker], entries: &[Entry]) -> Result<(), WalError> {
+    fn try_append(&mut self, state: &State, markers: &[SnapshotMarker], entries: &[Entry]) -> Result<(), WalError> {
         let needed = format::record_len(markers.len(), entries);
         if self.offset + needed > self.len {
             self.rotate(needed)?;
@@ -261,7 +261,7 @@ impl Wal {
         Ok(())
     }
 
-    fn write_record(&mut self, state: &State, markers: &[Marker], entries: &[Entry]) -> Result<(), WalError> {
+    fn write_record(&mut self, state: &State, markers: &[SnapshotMarker], entries: &[Entry]) -> Result<(), WalError> {
         format::encode_record(&mut self.buffer, self.header.nonce, self.offset, state, (markers, entries));
         self.file.write_at(self.offset, &self.buffer)?;
         #[cfg(feature = "injected-bugs")]
@@ -270,10 +270,10 @@ impl Wal {
             return Ok(());
         }
 
-        let begun = self.options.sync_seconds.as_ref().map(|_| Instant::now());
+        let started_at = self.options.sync_seconds.as_ref().map(|_| Instant::now());
         self.file.sync()?;
-        if let (Some(seconds), Some(begun)) = (&self.options.sync_seconds, begun) {
-            seconds.observe(begun.elapsed());
+        if let (Some(seconds), Some(started_at)) = (&self.options.sync_seconds, started_at) {
+            seconds.observe(started_at.elapsed());
         }
 
         self.offset += self.buffer.len() as u64;
@@ -306,13 +306,13 @@ impl Wal {
             new_segment(&*self.disk, &self.dir, &header, len)?
         };
 
-        self.sealed.push_back(Sealed { sequence: self.header.sequence, last_index: self.last_index });
+        self.sealed.push_back(SealedSegment { sequence: self.header.sequence, last_index: self.last_index });
         (self.file, self.header, self.len, self.offset) = (file, header, len, FIRST_RECORD);
         let state = self.state.clone();
 
         // The original marker of an installed snapshot has already taken effect. If the copy said "installed" too,
         // recovery would drop the entries between the two markers.
-        let repeated: Vec<_> = markers.iter().map(|marker| Marker { installed: false, ..*marker }).collect();
+        let repeated: Vec<_> = markers.iter().map(|marker| SnapshotMarker { installed: false, ..*marker }).collect();
         self.write_record(&state, &repeated, &[])?;
         self.markers = markers;
         self.prepare_spare();
@@ -334,7 +334,7 @@ impl Wal {
     ///
     /// # Errors
     /// As [`Self::append`].
-    pub fn mark_snapshot(&mut self, marker: Marker) -> Result<(), WalError> {
+    pub fn mark_snapshot(&mut self, marker: SnapshotMarker) -> Result<(), WalError> {
         let state = self.state.clone();
         self.append(&state, &[marker], &[])?;
         self.remove_old_segments()
@@ -342,7 +342,7 @@ impl Wal {
 
     /// The snapshots from which the replica can recover at startup, oldest first.
     #[must_use]
-    pub fn snapshots(&self) -> &[Marker] {
+    pub fn snapshots(&self) -> &[SnapshotMarker] {
         &self.markers
     }
 
@@ -382,15 +382,15 @@ impl Wal {
 
         // The thread sends only one result, so a capacity of 1 never blocks it.
         let (sender, receiver) = mpsc::sync_channel(1);
-        let made = std::thread::Builder::new().name("wal-spare".to_owned()).spawn(move || {
-            let made = disk.create(&path, len).map(drop);
-            if made.is_err() {
+        let created = std::thread::Builder::new().name("wal-spare".to_owned()).spawn(move || {
+            let created = disk.create(&path, len).map(drop);
+            if created.is_err() {
                 // Removes the incomplete file, because the disk may be full and other writes need the space.
                 let _ = disk.remove(&path);
             }
-            let _ = sender.send(made);
+            let _ = sender.send(created);
         });
-        self.spare = made.is_ok().then_some(receiver);
+        self.spare = created.is_ok().then_some(receiver);
     }
 }
 

@@ -4,8 +4,10 @@
 //! A crash can leave the last record half written, or *torn*. Recovery removes that record. An invalid record anywhere
 //! else means that the log is damaged, and recovery fails.
 
-use super::format::{self, FIRST_RECORD, Header, HeaderProblem, Record, VERSION};
-use super::{Identity, Marker, Options, SNAPSHOTS, Sealed, State, Wal, WalError, segment_name, segment_sequence};
+use super::format::{self, FIRST_RECORD, Header, HeaderError, Record, VERSION};
+use super::{
+    Identity, Options, SNAPSHOTS, SealedSegment, SnapshotMarker, State, Wal, WalError, segment_name, segment_sequence,
+};
 use crate::disk::{Disk, DiskError, DiskFile, read_all, read_into};
 use raft::eraftpb::Entry;
 use std::collections::VecDeque;
@@ -14,11 +16,11 @@ use std::sync::Arc;
 
 /// The content of a log.
 #[derive(Debug, Default)]
-pub struct Recovered {
+pub struct RecoveredLog {
     /// The state in the last record.
     pub state: State,
     /// The known snapshots, oldest first.
-    pub markers: Vec<Marker>,
+    pub markers: Vec<SnapshotMarker>,
     /// The entries after `start`, without a gap.
     pub entries: VecDeque<Entry>,
     /// The index before the first entry; 0 if the log has all entries.
@@ -39,7 +41,7 @@ pub struct Repair {
 /// Replays the records in order.
 #[derive(Debug, Default)]
 pub(super) struct Replay {
-    pub(super) log: Recovered,
+    pub(super) log: RecoveredLog,
     has_start: bool,
     /// The index of the last snapshot from the leader. No entry up to it can be replaced.
     installed: u64,
@@ -137,7 +139,7 @@ pub(super) fn segments(disk: &dyn Disk, dir: &Path) -> Result<Vec<u64>, WalError
 
 /// Whether a directory has a log. Creates the directory if it does not exist. A single first segment without records,
 /// which a crash can leave, does not count as a log.
-fn begun(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
+fn is_initialized(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
     disk.create_dir(dir)?;
     let mut sequences: Vec<u64> = disk.list(dir)?.iter().filter_map(|name| segment_sequence(name)).collect();
     match (sequences.pop(), sequences.is_empty()) {
@@ -158,10 +160,10 @@ fn scan(path: &Path, bytes: &[u8], last: bool) -> Result<Option<ScannedSegment>,
     let damaged = |offset, what: String| WalError::Damaged { file: path.to_owned(), offset, what };
     let header = match Header::decode(bytes) {
         Ok(header) => header,
-        Err(HeaderProblem::Version(found)) => {
+        Err(HeaderError::Version(found)) => {
             return Err(WalError::Version { file: path.to_owned(), found, known: VERSION });
         }
-        Err(HeaderProblem::Damaged) => {
+        Err(HeaderError::Damaged) => {
             let first_record = usize::try_from(FIRST_RECORD).unwrap_or(usize::MAX);
             let empty = is_zero_from(bytes, first_record);
             if last && empty {
@@ -207,8 +209,8 @@ impl Wal {
     ///
     /// # Errors
     /// When the disk fails.
-    pub fn begun(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
-        begun(disk, dir)
+    pub fn is_initialized(disk: &dyn Disk, dir: &Path) -> Result<bool, DiskError> {
+        is_initialized(disk, dir)
     }
 
     /// Opens the log in `dir`, removes a torn record at its end, and continues after the last valid record.
@@ -216,7 +218,7 @@ impl Wal {
     /// # Errors
     /// When the disk fails, or when the log is damaged, has a gap or has another format version. A log with one of
     /// these three problems keeps all its records.
-    pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, Recovered), WalError> {
+    pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: Options) -> Result<(Self, RecoveredLog), WalError> {
         let mut sequences = segments(&*disk, dir)?;
         let mut replay = Replay::default();
         let mut sealed = VecDeque::new();
@@ -236,7 +238,7 @@ impl Wal {
 
             check_header(&path, &scanned.header, sequence, current.as_ref().map(|(before, _)| before.header.identity))?;
             if let Some((before, _)) = current.take() {
-                sealed.push_back(Sealed { sequence: before.header.sequence, last_index: replay.last_index });
+                sealed.push_back(SealedSegment { sequence: before.header.sequence, last_index: replay.last_index });
             }
 
             for record in std::mem::take(&mut scanned.records) {
@@ -312,9 +314,9 @@ fn erase(file: &dyn DiskFile, from: u64, len: u64) -> Result<(), DiskError> {
     let mut offset = from;
     let zeros = vec![0; 1 << 20];
     while offset < len {
-        let piece = usize::try_from(len - offset).unwrap_or(zeros.len()).min(zeros.len());
-        file.write_at(offset, &zeros[..piece])?;
-        offset += piece as u64;
+        let chunk = usize::try_from(len - offset).unwrap_or(zeros.len()).min(zeros.len());
+        file.write_at(offset, &zeros[..chunk])?;
+        offset += chunk as u64;
     }
     file.sync()
 }
@@ -331,8 +333,8 @@ pub fn identity(disk: &dyn Disk, dir: &Path) -> Result<Option<Identity>, WalErro
     disk.open(&path)?.read_at(0, &mut bytes)?;
     match Header::decode(&bytes) {
         Ok(header) => Ok(Some(header.identity)),
-        Err(HeaderProblem::Version(found)) => Err(WalError::Version { file: path, found, known: VERSION }),
-        Err(HeaderProblem::Damaged) => Ok(None),
+        Err(HeaderError::Version(found)) => Err(WalError::Version { file: path, found, known: VERSION }),
+        Err(HeaderError::Damaged) => Ok(None),
     }
 }
 

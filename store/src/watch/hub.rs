@@ -9,7 +9,7 @@
 //! of watchers. Its *outbox* is the bounded queue of its responses, the *frames*. A *replay* delivers old events to
 //! lagging watchers. A *progress response* tells a client that it has all events up to a revision.
 
-use super::outbox::{Content, Frame, Outbox};
+use super::response_queue::{Frame, FrameContent, ResponseQueue};
 use crate::mvcc::{Decompressor, Store, Version};
 use crate::wire::WatchCreate;
 use bytes::Bytes;
@@ -121,7 +121,7 @@ struct Watcher {
 
 #[derive(Debug)]
 struct Stream {
-    outbox: Arc<Outbox>,
+    response_queue: Arc<ResponseQueue>,
     /// Maps each watch id that the client knows to the watcher's handle, which is its key in `Hub::watchers`.
     watches: HashMap<i64, u64>,
     next_id: i64,
@@ -199,9 +199,10 @@ impl Hub {
     }
 
     /// Opens a client stream and returns its handle.
-    pub fn open(&mut self, outbox: Arc<Outbox>) -> u64 {
+    pub fn open(&mut self, response_queue: Arc<ResponseQueue>) -> u64 {
         let handle = self.new_handle();
-        self.streams.insert(handle, Stream { outbox, watches: HashMap::new(), next_id: 0, wants_progress: false });
+        self.streams
+            .insert(handle, Stream { response_queue, watches: HashMap::new(), next_id: 0, wants_progress: false });
         handle
     }
 
@@ -211,7 +212,7 @@ impl Hub {
             for handle in stream.watches.into_values() {
                 self.remove_watcher(handle);
             }
-            stream.outbox.close();
+            stream.response_queue.close();
         }
     }
 
@@ -220,9 +221,9 @@ impl Hub {
         let handle = self.new_handle();
         let Some(stream) = self.streams.get_mut(&stream_handle) else { return };
         let key: &[u8] = if create.key.is_empty() { &[0] } else { create.key };
-        let created = |watch_id, refused| Frame { watch_id, revision, content: Content::Created { refused } };
+        let created = |watch_id, refused| Frame { watch_id, revision, content: FrameContent::Created { refused } };
         if !matches!(create.range_end, [] | [0]) && key >= create.range_end {
-            stream.outbox.push(created(-1, Some("mvcc: watcher range is empty")));
+            stream.response_queue.push(created(-1, Some("mvcc: watcher range is empty")));
             return;
         }
 
@@ -235,13 +236,13 @@ impl Hub {
                 stream.next_id - 1
             }
             id if stream.watches.contains_key(&id) => {
-                stream.outbox.push(created(-1, Some("mvcc: duplicate watch ID provided on the WatchStream")));
+                stream.response_queue.push(created(-1, Some("mvcc: duplicate watch ID provided on the WatchStream")));
                 return;
             }
             id => id,
         };
         stream.watches.insert(id, handle);
-        stream.outbox.push(created(id, None));
+        stream.response_queue.push(created(id, None));
 
         let end = match create.range_end {
             [] => None,
@@ -289,8 +290,8 @@ impl Hub {
     pub fn cancel(&mut self, stream: u64, id: i64, revision: i64) {
         let Some(stream) = self.streams.get_mut(&stream) else { return };
         let Some(handle) = stream.watches.remove(&id) else { return };
-        let content = Content::Canceled { compact_revision: 0 };
-        stream.outbox.push(Frame { watch_id: id, revision, content });
+        let content = FrameContent::Canceled { compact_revision: 0 };
+        stream.response_queue.push(Frame { watch_id: id, revision, content });
         self.remove_watcher(handle);
     }
 
@@ -361,7 +362,8 @@ impl Hub {
     /// that one of these watchers needs, or at the compacted revision if that is later.
     pub fn next_replay(&mut self, store: &Store) -> Option<Batch> {
         let next = self.lagging.iter().filter_map(|handle| self.watchers.get(handle));
-        let ready = next.filter(|w| self.streams.get(&w.stream).is_some_and(|stream| stream.outbox.has_room()));
+        let ready =
+            next.filter(|w| self.streams.get(&w.stream).is_some_and(|stream| stream.response_queue.has_capacity()));
         let from = ready.map(|watcher| watcher.next).min()?;
         Some(Batch::read(store, from.max(store.compacted()), self.with_previous > 0))
     }
@@ -380,14 +382,14 @@ impl Hub {
 
             let Some(watcher) = self.watchers.get(&handle) else { continue };
             let Some(stream) = self.streams.get_mut(&watcher.stream) else { continue };
-            if !stream.outbox.has_room() {
+            if !stream.response_queue.has_capacity() {
                 continue;
             }
 
             if watcher.next < batch.compacted {
                 // As in etcd, this response has no revision.
-                let content = Content::Canceled { compact_revision: batch.compacted };
-                stream.outbox.push(Frame { watch_id: watcher.id, revision: 0, content });
+                let content = FrameContent::Canceled { compact_revision: batch.compacted };
+                stream.response_queue.push(Frame { watch_id: watcher.id, revision: 0, content });
                 // As in etcd, the id stays in use until the client cancels the watch.
                 self.remove_watcher(handle);
             } else if watcher.next >= batch.from && watcher.next <= batch.through {
@@ -459,35 +461,35 @@ impl Hub {
         }
 
         let Some(stream) = self.streams.get(&watcher.stream) else { return true };
-        if !stream.outbox.has_room() {
+        if !stream.response_queue.has_capacity() {
             return false;
         }
 
         watcher.was_active = true;
-        let mut pieces: Vec<Vec<Bytes>> = vec![Vec::new()];
+        let mut chunks: Vec<Vec<Bytes>> = vec![Vec::new()];
         let mut bytes = 0;
         for (_, event) in pending_events {
             if watcher.fragment && bytes > 0 && bytes + event.len() > self.max_fragment_bytes {
-                pieces.push(Vec::new());
+                chunks.push(Vec::new());
                 bytes = 0;
             }
             bytes += event.len();
-            if let Some(piece) = pieces.last_mut() {
-                piece.push(event);
+            if let Some(chunk) = chunks.last_mut() {
+                chunk.push(event);
             }
         }
 
-        let last = pieces.len() - 1;
-        for (index, events) in pieces.into_iter().enumerate() {
-            let content = Content::Events { events, fragment: index < last };
-            stream.outbox.push(Frame { watch_id: watcher.id, revision: through, content });
+        let last = chunks.len() - 1;
+        for (index, events) in chunks.into_iter().enumerate() {
+            let content = FrameContent::Events { events, fragment: index < last };
+            stream.response_queue.push(Frame { watch_id: watcher.id, revision: through, content });
         }
         true
     }
 
     /// Sends the progress responses that clients have asked for, if all watches of the stream are synced. Call this
     /// after all new events were delivered.
-    pub fn answer_progress(&mut self) {
+    pub fn send_requested_progress(&mut self) {
         for stream in self.streams.values_mut().filter(|stream| stream.wants_progress) {
             let mut watchers = stream.watches.values().filter_map(|handle| self.watchers.get(handle));
             let all_synced = watchers.all(|watcher| !watcher.is_lagging && watcher.start <= self.position + 1);
@@ -495,7 +497,11 @@ impl Hub {
             let all_synced = all_synced || self.injected_bug == Some(InjectedWatchBug::ProgressOvertakes);
             if all_synced {
                 stream.wants_progress = false;
-                stream.outbox.push(Frame { watch_id: -1, revision: self.position, content: Content::Progress });
+                stream.response_queue.push(Frame {
+                    watch_id: -1,
+                    revision: self.position,
+                    content: FrameContent::Progress,
+                });
             }
         }
     }
@@ -507,8 +513,12 @@ impl Hub {
             let is_quiet = !std::mem::take(&mut watcher.was_active);
             let Some(stream) = self.streams.get(&watcher.stream) else { continue };
             let is_current = !watcher.is_lagging && watcher.start <= self.position + 1;
-            if is_quiet && is_current && stream.outbox.has_room() {
-                stream.outbox.push(Frame { watch_id: watcher.id, revision: self.position, content: Content::Progress });
+            if is_quiet && is_current && stream.response_queue.has_capacity() {
+                stream.response_queue.push(Frame {
+                    watch_id: watcher.id,
+                    revision: self.position,
+                    content: FrameContent::Progress,
+                });
             }
         }
     }

@@ -2,19 +2,19 @@
 //! history of all versions of all keys.
 //!
 //! One thread runs the [`hub`], which knows all watchers. The thread wakes when the store has applied commands, and
-//! reads the new versions from the log. It encodes each event once and adds it to the queue ([`outbox`]) of each stream
+//! reads the new versions from the log. It encodes each event once and adds it to the queue ([`response_queue`]) of each stream
 //! that watches the key. Watchers that lag behind get older events from the log, in a *replay*.
 //!
 //! The thread also compresses versions that are no longer current. And it *sweeps*: it frees compacted versions after
 //! it has delivered their events.
 
 pub mod hub;
-pub mod outbox;
+pub mod response_queue;
 
-use crate::state::Shared;
+use crate::state::SharedState;
 use crate::wire::WatchCreate;
 use hub::Hub;
-use outbox::{Frame, Outbox};
+use response_queue::{Frame, ResponseQueue};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,7 +30,7 @@ const BLOCK_BYTES: usize = 16 << 10;
 /// After sweeps have freed this many bytes, the store asks the allocator to return unused memory to the kernel. Smaller
 /// amounts are not worth it: returning memory blocks other threads for some milliseconds, and the store soon needs the
 /// memory again.
-const GIVE_BACK_BYTES: u64 = 128 << 20;
+const RELEASE_THRESHOLD_BYTES: u64 = 128 << 20;
 
 /// Bytes that sweeps have freed and that the allocator still keeps.
 #[derive(Debug, Default)]
@@ -39,9 +39,9 @@ struct FreedBytes(u64);
 impl FreedBytes {
     /// Adds the bytes that a sweep has freed. `more` says whether the sweep continues. Returns whether the memory
     /// should go back to the kernel now.
-    fn note(&mut self, bytes: u64, more: bool) -> bool {
+    fn record(&mut self, bytes: u64, more: bool) -> bool {
         self.0 = self.0.saturating_add(bytes);
-        let enough = !more && self.0 >= GIVE_BACK_BYTES;
+        let enough = !more && self.0 >= RELEASE_THRESHOLD_BYTES;
         if enough {
             self.0 = 0;
         }
@@ -67,17 +67,17 @@ impl Default for WatchConfig {
 /// All watches of one store. The hub's thread ends when this is dropped.
 #[derive(Debug)]
 pub struct Watches {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     hub: Arc<Mutex<Hub>>,
     stop: Arc<AtomicBool>,
 }
 
 impl Watches {
-    /// Starts the hub's thread. Each [`Shared`] can have only one hub.
+    /// Starts the hub's thread. Each [`SharedState`] can have only one hub.
     ///
     /// # Errors
     /// When the thread cannot be started.
-    pub fn start(shared: Arc<Shared>, config: WatchConfig) -> std::io::Result<Self> {
+    pub fn start(shared: Arc<SharedState>, config: WatchConfig) -> std::io::Result<Self> {
         let hub = Hub::new(shared.read().revision(), shared.restores(), config.max_fragment_bytes);
         let hub = Arc::new(Mutex::new(hub));
         let stop = Arc::new(AtomicBool::new(false));
@@ -93,9 +93,9 @@ impl Watches {
 
     /// Opens a client stream.
     pub fn open(self: &Arc<Self>) -> WatchStream {
-        let outbox = Arc::new(Outbox::default());
-        let handle = self.hub().open(Arc::clone(&outbox));
-        WatchStream { watches: Arc::clone(self), outbox, handle }
+        let response_queue = Arc::new(ResponseQueue::default());
+        let handle = self.hub().open(Arc::clone(&response_queue));
+        WatchStream { watches: Arc::clone(self), response_queue, handle }
     }
 
     /// The number of watches, and how many of them lag.
@@ -119,7 +119,7 @@ fn lock(hub: &Mutex<Hub>) -> MutexGuard<'_, Hub> {
 #[derive(Debug)]
 pub struct WatchStream {
     watches: Arc<Watches>,
-    outbox: Arc<Outbox>,
+    response_queue: Arc<ResponseQueue>,
     handle: u64,
 }
 
@@ -150,12 +150,12 @@ impl WatchStream {
     /// Waits until the client's unread responses are below their limit. The server must not read the client's next
     /// request before then.
     pub async fn readable(&self) {
-        self.outbox.readable().await;
+        self.response_queue.readable().await;
     }
 
     /// The responses for the client.
     pub fn frames(&self) -> Frames {
-        Frames { shared: Arc::clone(&self.watches.shared), outbox: Arc::clone(&self.outbox) }
+        Frames { shared: Arc::clone(&self.watches.shared), response_queue: Arc::clone(&self.response_queue) }
     }
 }
 
@@ -168,15 +168,15 @@ impl Drop for WatchStream {
 /// The frames of a stream, until the stream ends.
 #[derive(Debug)]
 pub struct Frames {
-    shared: Arc<Shared>,
-    outbox: Arc<Outbox>,
+    shared: Arc<SharedState>,
+    response_queue: Arc<ResponseQueue>,
 }
 
 impl futures_util::Stream for Frames {
     type Item = Frame;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Frame>> {
-        self.outbox.poll_pop(cx).map(|popped| {
+        self.response_queue.poll_pop(cx).map(|popped| {
             popped.map(|(frame, wake_hub)| {
                 if wake_hub {
                     self.shared.wake();
@@ -189,7 +189,7 @@ impl futures_util::Stream for Frames {
 
 /// The state of the hub's thread.
 struct HubThread {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     hub: Arc<Mutex<Hub>>,
     stop: Arc<AtomicBool>,
 }
@@ -226,7 +226,7 @@ impl HubThread {
             hub.replay(batch);
         }
 
-        hub.answer_progress();
+        hub.send_requested_progress();
         lagged
     }
 
@@ -246,7 +246,7 @@ impl HubThread {
         }
         let before = self.shared.bytes();
         let more = self.sweep_some();
-        if freed.note(before.saturating_sub(self.shared.bytes()), more) {
+        if freed.record(before.saturating_sub(self.shared.bytes()), more) {
             minipod_component_base::memory::release_unused();
         }
         more
@@ -260,24 +260,24 @@ impl HubThread {
             return true;
         }
         let more = store.sweep(SWEEP_VERSIONS);
-        self.shared.note_bytes(&store);
+        self.shared.update_size(&store);
         more
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{FreedBytes, GIVE_BACK_BYTES};
+    use super::{FreedBytes, RELEASE_THRESHOLD_BYTES};
 
     #[test]
-    fn memory_goes_back_when_a_sweep_of_much_is_over() {
+    fn memory_is_released_after_a_large_sweep() {
         let mut freed = FreedBytes::default();
-        let half = GIVE_BACK_BYTES / 2;
+        let half = RELEASE_THRESHOLD_BYTES / 2;
         // Freed bytes, whether the sweep continues, whether the memory should go back to the kernel.
         let sweeps =
             [(half, false, false), (half, true, false), (0, false, true), (half, false, false), (half, false, true)];
         for (at, (bytes, more, want)) in sweeps.into_iter().enumerate() {
-            assert_eq!(freed.note(bytes, more), want, "sweep {at}");
+            assert_eq!(freed.record(bytes, more), want, "sweep {at}");
         }
     }
 }

@@ -8,11 +8,11 @@ pub mod requests;
 pub use crate::port::free_port;
 use bytes::Bytes;
 use etcd_client::proto::*;
+use minipod_store::etcd_error::EtcdError;
 use minipod_store::etcdapi::{EtcdApi, EtcdApiConfig};
 use minipod_store::machine::{
-    Machine, Member, MemberChange, MemberError, Outcome, ProposeError, ReplicaStatus, Replicator,
+    CommandOutcome, Machine, Member, MemberChange, MemberError, ProposeError, ReplicaStatus, Replicator,
 };
-use minipod_store::refused::Refused;
 use minipod_store::service::{Config, Store};
 use minipod_store::state::StateMachine;
 use prost::Message;
@@ -27,7 +27,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 
 /// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(90);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A replica without other members, disk or faults. So a test with it checks only the etcd API and the state machine.
 /// The first field has the state machine and the index of its last command. The second says whether the leader is lost.
@@ -46,7 +46,7 @@ impl FakeReplica {
 }
 
 impl Replicator for FakeReplica {
-    async fn propose(&self, command: Bytes) -> Result<Outcome, ProposeError> {
+    async fn propose(&self, command: Bytes) -> Result<CommandOutcome, ProposeError> {
         let mut guard = self.0.lock().unwrap();
         guard.1 += 1;
         let index = guard.1;
@@ -73,10 +73,10 @@ impl Replicator for FakeReplica {
         vec![Member { id: 11, name: "alone".to_owned(), ..Member::default() }]
     }
     async fn change_members(&self, _: MemberChange) -> Result<(Vec<Member>, Option<u64>), MemberError> {
-        Err(Refused::Unhealthy.into())
+        Err(EtcdError::Unhealthy.into())
     }
     async fn transfer_leadership(&self, _: u64) -> Result<(), MemberError> {
-        Err(Refused::BadLeaderTransferee.into())
+        Err(EtcdError::BadLeaderTransferee.into())
     }
 }
 
@@ -100,7 +100,7 @@ impl EtcdApiServer {
         let server = tonic::transport::Server::builder().add_routes(api.routes());
         let tasks = vec![
             tokio::spawn(async move { server.serve_with_incoming(incoming).await.unwrap() }),
-            tokio::spawn(Arc::clone(&api).keep_leases()),
+            tokio::spawn(Arc::clone(&api).run_lease_loop()),
         ];
         Self { client: RawClient::connect(address).await, replica, api, address, tasks }
     }
@@ -124,7 +124,7 @@ impl FullStore {
     pub async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         // Frequent snapshots, so that they happen between the operations of a test.
-        let config = Config { snapshot_entries: 1_000, ..Config::alone(dir.path().join("data")) };
+        let config = Config { snapshot_entries: 1_000, ..Config::single_member(dir.path().join("data")) };
         let mut store = Store::open(config).await.unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -165,7 +165,7 @@ impl Etcd {
         let start = Instant::now();
         let request = PbRangeRequest { key: b"a".to_vec(), ..Default::default() };
         while let Err(status) = etcd.client.range(&request).await {
-            assert!(start.elapsed() < PATIENCE, "etcd does not answer: {status}");
+            assert!(start.elapsed() < TEST_TIMEOUT, "etcd does not answer: {status}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
 
@@ -178,10 +178,10 @@ impl Etcd {
     pub async fn lagging(&self) -> u64 {
         let mut stream = tokio::net::TcpStream::connect(self.address).await.unwrap();
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        let value = answer.lines().find_map(|line| line.strip_prefix("etcd_debugging_mvcc_slow_watcher_total "));
-        value.unwrap_or_else(|| panic!("etcd does not say how many watches lag: {answer}")).parse().unwrap()
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        let value = response.lines().find_map(|line| line.strip_prefix("etcd_debugging_mvcc_slow_watcher_total "));
+        value.unwrap_or_else(|| panic!("etcd does not say how many watches lag: {response}")).parse().unwrap()
     }
 }
 
@@ -242,8 +242,8 @@ impl RawClient {
         let mut grpc = tonic::client::Grpc::new(self.0.clone());
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let codec = tonic_prost::ProstCodec::<M, N>::default();
-        let answer = grpc.unary(Request::new(message), PathAndQuery::from_static(path), codec).await;
-        answer.map(tonic::Response::into_inner)
+        let response = grpc.unary(Request::new(message), PathAndQuery::from_static(path), codec).await;
+        response.map(tonic::Response::into_inner)
     }
 
     /// Sends a stream of requests and returns the stream of responses.
@@ -260,8 +260,8 @@ impl RawClient {
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let codec = tonic_prost::ProstCodec::<M, N>::default();
         let requests = Request::new(tokio_stream::wrappers::ReceiverStream::new(requests));
-        let answer = grpc.streaming(requests, PathAndQuery::from_static(path), codec).await?;
-        Ok(answer.into_inner())
+        let response = grpc.streaming(requests, PathAndQuery::from_static(path), codec).await?;
+        Ok(response.into_inner())
     }
 
     pub async fn watch_with(

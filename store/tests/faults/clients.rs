@@ -30,17 +30,17 @@ impl History {
     /// A function that returns the time in µs at which a revision certainly existed, if it is known. The write of that
     /// revision had taken effect by then.
     pub fn reached(&self) -> impl Fn(i64) -> Option<u64> + use<> {
-        let mut answers = self.reached.clone();
-        answers.sort_unstable();
+        let mut responses = self.reached.clone();
+        responses.sort_unstable();
 
         // Only an answer with a higher revision than all answers before it adds information.
         let mut highest = 0;
-        answers.retain(|(_, revision)| {
+        responses.retain(|(_, revision)| {
             let higher = *revision > highest;
             highest = highest.max(*revision);
             higher
         });
-        move |revision| answers.get(answers.partition_point(|(_, reached)| *reached < revision)).map(|(at, _)| *at)
+        move |revision| responses.get(responses.partition_point(|(_, reached)| *reached < revision)).map(|(at, _)| *at)
     }
 }
 
@@ -49,7 +49,7 @@ pub struct Worker {
     pub number: usize,
     pub members: Vec<Client>,
     pub rng: Rng,
-    pub begun: Instant,
+    pub started_at: Instant,
     /// The counter from which all clients take their values, so that no value is written twice.
     pub values: Arc<AtomicU64>,
     pub history: Arc<Mutex<History>>,
@@ -63,24 +63,24 @@ fn value(kvs: &[etcd_client::KeyValue]) -> Value {
 }
 
 /// The answer to a call; `None` after an error or a timeout.
-async fn answer<T>(call: impl Future<Output = Result<T, etcd_client::Error>>) -> Option<T> {
+async fn try_call<T>(call: impl Future<Output = Result<T, etcd_client::Error>>) -> Option<T> {
     tokio::time::timeout(CALL_TIMEOUT, call).await.ok()?.ok()
 }
 
 impl Worker {
     fn now_us(&self) -> u64 {
-        u64::try_from(self.begun.elapsed().as_micros()).expect("a short test")
+        u64::try_from(self.started_at.elapsed().as_micros()).expect("a short test")
     }
 
     fn next_value(&self) -> u64 {
         self.values.fetch_add(1, Ordering::SeqCst) + 1
     }
 
-    fn record(&self, key: &str, begun_us: u64, answered: bool, op: Op) {
-        let ended_us = if answered { self.now_us() } else { u64::MAX };
+    fn record(&self, key: &str, started_us: u64, has_response: bool, op: Op) {
+        let ended_us = if has_response { self.now_us() } else { u64::MAX };
         let mut history = self.history.lock().expect("the history");
-        history.unknown += u64::from(!answered);
-        let call = Call { client: self.number, begun_us, ended_us, maybe: !answered, op };
+        history.unknown += u64::from(!has_response);
+        let call = Call { client: self.number, started_us, ended_us, maybe: !has_response, op };
         history.calls.entry(key.to_owned()).or_default().push(call);
     }
 
@@ -114,9 +114,9 @@ impl Worker {
 
     async fn put(&mut self, member: &mut Client, key: &str) {
         let new = self.next_value();
-        let begun = self.now_us();
-        let response = answer(member.put(key, new.to_string(), None)).await;
-        self.record(key, begun, response.is_some(), Op::Put(new));
+        let started_at = self.now_us();
+        let response = try_call(member.put(key, new.to_string(), None)).await;
+        self.record(key, started_at, response.is_some(), Op::Put(new));
         if let Some(response) = response {
             self.record_put(response.header(), key, new);
         }
@@ -131,16 +131,16 @@ impl Worker {
     }
 
     async fn get(&mut self, member: &mut Client, key: &str) {
-        let begun = self.now_us();
+        let started_at = self.now_us();
         // A read without an answer has no effect and shows nothing.
-        if let Some(response) = answer(member.get(key, None)).await {
+        if let Some(response) = try_call(member.get(key, None)).await {
             let seen = self.record_read(&response, key);
-            self.record(key, begun, true, Op::Get(seen));
+            self.record(key, started_at, true, Op::Get(seen));
         }
     }
 
     async fn serializable(&mut self, member: &mut Client, key: &str) {
-        if let Some(response) = answer(member.get(key, Some(GetOptions::new().with_serializable()))).await {
+        if let Some(response) = try_call(member.get(key, Some(GetOptions::new().with_serializable()))).await {
             self.record_read(&response, key);
         }
     }
@@ -148,30 +148,30 @@ impl Worker {
     async fn exchange(&mut self, member: &mut Client, key: &str) {
         let Some(expected) = self.known.get(key).copied() else { return self.get(member, key).await };
         let new = self.next_value();
-        let begun = self.now_us();
+        let started_at = self.now_us();
         let txn = Txn::new()
             .when([Compare::value(key, CompareOp::Equal, expected.to_string())])
             .and_then([TxnOp::put(key, new.to_string(), None)])
             .or_else([TxnOp::get(key, None)]);
-        let Some(response) = answer(member.txn(txn)).await else {
-            return self.record(key, begun, false, Op::Cas(expected, new, Ok(())));
+        let Some(response) = try_call(member.txn(txn)).await else {
+            return self.record(key, started_at, false, Op::Cas(expected, new, Ok(())));
         };
 
         if response.succeeded() {
-            self.record(key, begun, true, Op::Cas(expected, new, Ok(())));
+            self.record(key, started_at, true, Op::Cas(expected, new, Ok(())));
             self.record_put(response.header(), key, new);
             self.known.insert(key.to_owned(), new);
         } else if let Some(TxnOpResponse::Get(found)) = response.op_responses().into_iter().next() {
             let found = value(found.kvs());
             self.known.extend(found.map(|found| (key.to_owned(), found)));
-            self.record(key, begun, true, Op::Cas(expected, new, Err(found)));
+            self.record(key, started_at, true, Op::Cas(expected, new, Err(found)));
         }
     }
 
     async fn delete(&mut self, member: &mut Client, key: &str) {
-        let begun = self.now_us();
-        let response = answer(member.delete(key, None)).await;
-        self.record(key, begun, response.is_some(), Op::Delete(response.map(|response| response.deleted() > 0)));
+        let started_at = self.now_us();
+        let response = try_call(member.delete(key, None)).await;
+        self.record(key, started_at, response.is_some(), Op::Delete(response.map(|response| response.deleted() > 0)));
     }
 
     /// Writes two keys in one transaction, and so in one revision.
@@ -179,12 +179,12 @@ impl Worker {
         let other = format!("k/{}", KEYS + self.rng.below(2));
         let new = self.next_value();
         let second = self.next_value();
-        let begun = self.now_us();
+        let started_at = self.now_us();
         let ops = [TxnOp::put(key, new.to_string(), None), TxnOp::put(&*other, second.to_string(), None)];
-        let response = answer(member.txn(Txn::new().and_then(ops))).await;
+        let response = try_call(member.txn(Txn::new().and_then(ops))).await;
 
         for (key, value) in [(key, new), (&*other, second)] {
-            self.record(key, begun, response.is_some(), Op::Put(value));
+            self.record(key, started_at, response.is_some(), Op::Put(value));
             if let Some(response) = &response {
                 self.record_put(response.header(), key, value);
             }
@@ -194,18 +194,18 @@ impl Worker {
     /// Puts a key with a lease that lives longer than the test, unless the client revokes it. Other tests check the
     /// expiry of leases, with a simulated clock.
     async fn lease(&mut self, member: &mut Client, key: &str) {
-        let Some(lease) = answer(member.lease_grant(86_400, None)).await else { return };
+        let Some(lease) = try_call(member.lease_grant(86_400, None)).await else { return };
         let new = self.next_value();
-        let begun = self.now_us();
-        let response = answer(member.put(key, new.to_string(), Some(PutOptions::new().with_lease(lease.id())))).await;
-        self.record(key, begun, response.is_some(), Op::Put(new));
+        let started_at = self.now_us();
+        let response = try_call(member.put(key, new.to_string(), Some(PutOptions::new().with_lease(lease.id())))).await;
+        self.record(key, started_at, response.is_some(), Op::Put(new));
         if let Some(response) = response {
             self.record_put(response.header(), key, new);
         }
 
         tokio::time::sleep(Duration::from_millis(self.rng.below(30))).await;
-        let begun = self.now_us();
-        let response = answer(member.lease_revoke(lease.id())).await;
-        self.record(key, begun, response.is_some(), Op::Revoke(new));
+        let started_at = self.now_us();
+        let response = try_call(member.lease_revoke(lease.id())).await;
+        self.record(key, started_at, response.is_some(), Op::Revoke(new));
     }
 }

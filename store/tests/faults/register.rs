@@ -29,7 +29,7 @@ pub enum Op {
 #[derive(Debug, Clone)]
 pub struct Call {
     pub client: usize,
-    pub begun_us: u64,
+    pub started_us: u64,
     /// `u64::MAX` if there was no answer. The call may then take effect at any later time.
     pub ended_us: u64,
     /// Whether the call may also never take effect.
@@ -66,7 +66,7 @@ const MAX_POSITIONS: usize = 2_000_000;
 
 /// Looks for a valid order of the calls. The error describes where the longest attempt has stopped.
 pub fn check(mut calls: Vec<Call>) -> Result<(), String> {
-    calls.sort_by_key(|call| call.begun_us);
+    calls.sort_by_key(|call| call.started_us);
     let (maybe, definite): (Vec<Call>, Vec<Call>) = calls.into_iter().partition(|call| call.maybe);
     let begin = Position { first: 0, ahead: Vec::new(), maybe: Vec::new(), state: None };
     let mut best = begin.clone();
@@ -98,16 +98,16 @@ fn push_next(position: &Position, definite: &[Call], maybe: &[Call], stack: &mut
     let mut earliest_end = u64::MAX;
     let mut ready = Vec::new();
     for index in (position.first..definite.len()).filter(open) {
-        if definite[index].begun_us > earliest_end {
+        if definite[index].started_us > earliest_end {
             break;
         }
         earliest_end = earliest_end.min(definite[index].ended_us);
         ready.push(index);
     }
 
-    ready.retain(|index| definite[*index].begun_us <= earliest_end);
+    ready.retain(|index| definite[*index].started_us <= earliest_end);
     let mut tried = Vec::new();
-    for (index, call) in maybe.iter().enumerate().take_while(|(_, call)| call.begun_us <= earliest_end) {
+    for (index, call) in maybe.iter().enumerate().take_while(|(_, call)| call.started_us <= earliest_end) {
         let Some(state) = step(position.state, &call.op) else { continue };
         // Of several equal calls, it is enough to try the first one. A call that changes nothing need not be tried.
         if position.maybe.contains(&index) || state == position.state || tried.contains(&&call.op) {
@@ -139,7 +139,7 @@ fn push_next(position: &Position, definite: &[Call], maybe: &[Call], stack: &mut
 fn describe_dead_end(best: &Position, definite: &[Call]) -> String {
     let around: Vec<String> = definite[best.first.saturating_sub(6)..(best.first + 8).min(definite.len())]
         .iter()
-        .map(|call| format!("{}..{} client {}: {:?}", call.begun_us, call.ended_us, call.client, call.op))
+        .map(|call| format!("{}..{} client {}: {:?}", call.started_us, call.ended_us, call.client, call.op))
         .collect();
     format!(
         "no order after {} of {} calls, with the value {:?}; around there (µs):\n  {}",
@@ -155,8 +155,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn histories_are_judged() {
-        let call = |begun_us, ended_us, op: Op| Call { client: 0, begun_us, ended_us, maybe: ended_us == u64::MAX, op };
+    fn only_linearizable_histories_are_accepted() {
+        let call =
+            |started_us, ended_us, op: Op| Call { client: 0, started_us, ended_us, maybe: ended_us == u64::MAX, op };
         let never = u64::MAX;
         let table = [
             ("one after the other", vec![call(0, 1, Op::Put(1)), call(2, 3, Op::Get(Some(1)))], true),
@@ -204,8 +205,8 @@ mod tests {
             ),
             ("a delete of nothing that took something", vec![call(0, 1, Op::Delete(Some(true)))], false),
         ];
-        for (what, calls, right) in table {
-            assert_eq!(check(calls).is_ok(), right, "{what}");
+        for (what, calls, expected) in table {
+            assert_eq!(check(calls).is_ok(), expected, "{what}");
         }
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::common::PATIENCE;
+use crate::common::TEST_TIMEOUT;
 
 pub fn free_address() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, crate::port::free_port()).into()
@@ -60,7 +60,7 @@ impl Server {
     }
 
     /// Whether the process has ended by itself. It can be started again then.
-    pub fn has_ended(&mut self) -> bool {
+    pub fn has_exited(&mut self) -> bool {
         let Some(child) = &mut self.child else { return true };
         let ended = child.try_wait().expect("wait").is_some();
         if ended {
@@ -79,7 +79,7 @@ impl Server {
     pub fn start_refused(&self) -> String {
         let mut child =
             self.command().stderr(Stdio::piped()).stdout(Stdio::null()).spawn().expect("start minipod-store");
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         loop {
             if let Some(status) = child.try_wait().expect("wait") {
                 let mut text = String::new();
@@ -108,10 +108,10 @@ impl Server {
     /// Sends SIGTERM and waits for the end. Returns how long that took.
     pub fn terminate(&mut self) -> Duration {
         let mut child = self.child.take().expect("it runs");
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id()).expect("a pid"));
         nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGTERM).expect("signal");
-        let deadline = begun + Duration::from_secs(20);
+        let deadline = started_at + Duration::from_secs(20);
 
         while child.try_wait().expect("wait").is_none() {
             if Instant::now() > deadline {
@@ -122,13 +122,13 @@ impl Server {
             std::thread::sleep(Duration::from_millis(5));
         }
 
-        begun.elapsed()
+        started_at.elapsed()
     }
 
     /// A client, as soon as the server answers.
     pub async fn client(&self) -> Client {
         let endpoint = format!("http://{}", self.client);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         let mut last = String::new();
         while Instant::now() < deadline {
             match Client::connect([&endpoint], None).await {
@@ -194,7 +194,7 @@ fn spawn_in(network: Option<&std::fs::File>, command: &mut Command) -> Child {
 }
 
 /// Three servers of a new cluster, which are not started yet.
-pub fn listed(root: &Path) -> Vec<Server> {
+pub fn unstarted_cluster(root: &Path) -> Vec<Server> {
     let mut servers: Vec<Server> = ["a", "b", "c"].iter().map(|name| Server::new(root, name)).collect();
     let members: Vec<String> = servers.iter().map(|server| format!("{}=http://{}", server.name, server.peer)).collect();
     for server in &mut servers {
@@ -205,14 +205,14 @@ pub fn listed(root: &Path) -> Vec<Server> {
 
 /// Three servers of a new cluster, which are started.
 pub fn cluster(root: &Path) -> Vec<Server> {
-    let mut servers = listed(root);
+    let mut servers = unstarted_cluster(root);
     servers.iter_mut().for_each(Server::start);
     servers
 }
 
 /// Waits until `check` returns a value. After a timeout it panics with the last error.
 pub async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Result<T, String>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
         match check().await {
             Ok(value) => return value,

@@ -1,6 +1,6 @@
 //! The rules that must hold in every simulation.
 
-use super::machine::Chain;
+use super::machine::HashChain;
 use minipod_store::machine::Member;
 use minipod_store::replica::Core;
 use raft::StateRole;
@@ -32,11 +32,11 @@ pub struct Checker {
 
 impl Checker {
     /// Checks a replica after it has done something.
-    pub fn check_replica(&mut self, core: &Core<Chain, u64>) -> Result<(), String> {
+    pub fn check_replica(&mut self, core: &Core<HashChain, u64>) -> Result<(), String> {
         let id = core.id();
         let machine = core.machine();
-        if let Some(wrong) = machine.wrong.first() {
-            return Err(format!("member {id}: {wrong}"));
+        if let Some(violations) = machine.violations.first() {
+            return Err(format!("member {id}: {violations}"));
         }
 
         if machine.applied != core.applied() && core.applied() > 1 {
@@ -101,7 +101,7 @@ impl Checker {
     }
 
     /// Checks a replica that has applied everything.
-    pub fn check_final_state(&self, core: &Core<Chain, u64>) -> Result<(), String> {
+    pub fn check_final_state(&self, core: &Core<HashChain, u64>) -> Result<(), String> {
         for (operation, index) in &self.acknowledged {
             let found = core.machine().operations.get(operation);
             if found != Some(index) {

@@ -1,43 +1,43 @@
 //! A state machine whose state depends on the order of all its commands.
 
 use bytes::Bytes;
-use minipod_store::machine::{Machine, Outcome, RestoreError};
+use minipod_store::machine::{CommandOutcome, Machine, RestoreError};
 use std::collections::BTreeMap;
 
 /// A hash chain over all commands with their indexes, and the index of each operation.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Chain {
+pub struct HashChain {
     pub applied: u64,
     pub hash: u64,
     /// The index at which each operation was applied. An operation is the number in a command's first eight bytes.
     pub operations: BTreeMap<u64, u64>,
     /// Errors, such as operations that were applied twice.
-    pub wrong: Vec<String>,
+    pub violations: Vec<String>,
 }
 
 fn mix(hash: u64, value: u64) -> u64 {
     (hash ^ value).wrapping_mul(0x0100_0000_01b3).rotate_left(23)
 }
 
-impl Machine for Chain {
+impl Machine for HashChain {
     fn applied(&self) -> u64 {
         self.applied
     }
 
-    fn apply(&mut self, index: u64, command: &[u8]) -> Outcome {
+    fn apply(&mut self, index: u64, command: &[u8]) -> CommandOutcome {
         if index <= self.applied {
-            self.wrong.push(format!("index {index} was applied after {}", self.applied));
+            self.violations.push(format!("index {index} was applied after {}", self.applied));
         }
 
         self.applied = index;
         if let Ok(operation) = command.get(..8).unwrap_or_default().try_into().map(u64::from_le_bytes) {
             self.hash = mix(mix(self.hash, index), operation);
             if let Some(before) = self.operations.insert(operation, index) {
-                self.wrong.push(format!("operation {operation} was applied at {before} and again at {index}"));
+                self.violations.push(format!("operation {operation} was applied at {before} and again at {index}"));
             }
         }
 
-        Outcome { revision: i64::try_from(index).expect("an index"), result: Ok(Bytes::new()) }
+        CommandOutcome { revision: i64::try_from(index).expect("an index"), result: Ok(Bytes::new()) }
     }
 
     fn snapshot(&self) -> Box<dyn Iterator<Item = Bytes> + Send> {
@@ -65,7 +65,7 @@ impl Machine for Chain {
             applied: head[0],
             hash: head[1],
             operations: rest.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect(),
-            wrong: std::mem::take(&mut self.wrong),
+            violations: std::mem::take(&mut self.violations),
         };
         Ok(())
     }

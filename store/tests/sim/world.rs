@@ -5,15 +5,15 @@
 //! *node* is the machine of one member. *Listed* members are those with which the cluster began.
 
 use super::check::Checker;
-use super::machine::Chain;
+use super::machine::HashChain;
 use crate::support::disk::{Fault, SimDisk};
 use crate::support::rng::Rng;
 use bytes::Bytes;
 use minipod_store::disk::{Disk, DiskError};
-use minipod_store::first_start::{self, Answer, Answers, Decision};
+use minipod_store::first_start::{self, FirstStartDecision, PeerState, PeerStates};
 use minipod_store::machine::Member;
 use minipod_store::records::{ChangeKind, ChangeRecord, DirectoryRecord, MemberRecord};
-use minipod_store::replica::{Boot, Core, InjectedBug, Outbox, Reply, Settings, SnapshotJob, wal_dir};
+use minipod_store::replica::{BootMode, Core, InjectedBug, OutputSink, ReplicaReply, Settings, SnapshotJob, wal_dir};
 use minipod_store::wal::{Identity, Options, Wal};
 use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +23,8 @@ use std::sync::Arc;
 const CLUSTER: u64 = 77;
 const DATA_DIR: &str = "/data";
 /// Simulated milliseconds: first with faults, then without.
-const STORM_MS: u64 = 20_000;
-const CALM_MS: u64 = 60_000;
+const FAULT_PHASE_MS: u64 = 20_000;
+const RECOVERY_PHASE_MS: u64 = 60_000;
 
 enum Event {
     Tick { node: u64, incarnation: u64 },
@@ -33,34 +33,34 @@ enum Event {
     Snapshot { node: u64, incarnation: u64, job: SnapshotJob },
     SnapshotReport { node: u64, to: u64, arrived: bool },
     Start { node: u64 },
-    Ask { node: u64, incarnation: u64 },
+    QueryPeer { node: u64, incarnation: u64 },
     Replace,
     InjectFault,
     Change,
 }
 
 #[derive(Default)]
-struct Out {
+struct CollectingSink {
     messages: Vec<Message>,
-    answers: Vec<(u64, Reply)>,
+    responses: Vec<(u64, ReplicaReply)>,
 }
 
-impl Outbox<u64> for Out {
+impl OutputSink<u64> for CollectingSink {
     fn send(&mut self, messages: Vec<Message>) {
         self.messages.extend(messages);
     }
 
-    fn answer(&mut self, waiter: u64, reply: Reply) {
-        self.answers.push((waiter, reply));
+    fn respond(&mut self, waiter: u64, reply: ReplicaReply) {
+        self.responses.push((waiter, reply));
     }
 }
 
 struct Node {
     disk: SimDisk,
-    core: Option<Core<Chain, u64>>,
+    core: Option<Core<HashChain, u64>>,
     /// The number of the node's starts. Events of an earlier start are ignored.
     incarnation: u64,
-    boot: Boot,
+    boot: BootMode,
     /// Set while the node has an empty data directory and asks the others whether the cluster is new.
     waiting: Option<Waiting>,
 }
@@ -70,9 +70,9 @@ struct Node {
 struct Waiting {
     record: DirectoryRecord,
     /// The members that it still has to ask in this round.
-    to_ask: Vec<u64>,
-    before: Answers,
-    now: Answers,
+    peers_to_query: Vec<u64>,
+    before: PeerStates,
+    now: PeerStates,
 }
 
 /// A read in progress. It must see everything that was acknowledged before it began.
@@ -82,7 +82,7 @@ struct Read {
 
 /// Counts what has happened in a simulation, to make sure that it tests something.
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Tally {
+pub struct SimStats {
     pub acknowledged: u64,
     pub reads: u64,
     pub crashes: u64,
@@ -118,8 +118,8 @@ pub struct World {
     injected_bug: Option<InjectedBug>,
     /// Whether the disks report a sync without making anything durable.
     lying_disks: bool,
-    calm: bool,
-    tally: Tally,
+    in_recovery_phase: bool,
+    stats: SimStats,
 }
 
 fn member(id: u64) -> Member {
@@ -127,7 +127,7 @@ fn member(id: u64) -> Member {
 }
 
 /// Runs one seed. An error describes the violated rule.
-pub fn run(seed: u64, injected_bug: Option<InjectedBug>, lying_disks: bool) -> Result<Tally, String> {
+pub fn run(seed: u64, injected_bug: Option<InjectedBug>, lying_disks: bool) -> Result<SimStats, String> {
     let mut world = World::new(seed, injected_bug, lying_disks);
     world.run()
 }
@@ -138,10 +138,10 @@ fn disk_failed(error: &str) -> bool {
 }
 
 /// The other members of the list with which a member began.
-fn others(boot: &Boot, me: u64) -> Vec<u64> {
+fn others(boot: &BootMode, me: u64) -> Vec<u64> {
     match boot {
-        Boot::Members(members) => members.iter().map(|member| member.id).filter(|id| *id != me).collect(),
-        Boot::Join => Vec::new(),
+        BootMode::Members(members) => members.iter().map(|member| member.id).filter(|id| *id != me).collect(),
+        BootMode::Join => Vec::new(),
     }
 }
 
@@ -149,23 +149,23 @@ fn others(boot: &Boot, me: u64) -> Vec<u64> {
 /// new. `None` if the member can start without asking.
 fn empty_directory(node: &Node, id: u64, number: u64) -> Result<Option<DirectoryRecord>, DiskError> {
     let dir = wal_dir(Path::new(DATA_DIR));
-    if others(&node.boot, id).is_empty() || Wal::begun(&node.disk, &dir)? {
+    if others(&node.boot, id).is_empty() || Wal::is_initialized(&node.disk, &dir)? {
         return Ok(None);
     }
-    let record = first_start::load_or_make(&node.disk, &dir, number)?;
+    let record = first_start::load_or_create(&node.disk, &dir, number)?;
     let has_begun = record.directories().get(&id) == Some(&record.number);
     Ok((!has_begun).then_some(record))
 }
 
 /// The answer of a node to the member `asking`, whose directory is empty; `None` if the node is down.
-fn answer(node: &Node, asking: u64) -> Option<Answer> {
+fn peer_state(node: &Node, requester: u64) -> Option<PeerState> {
     if let Some(waiting) = &node.waiting {
-        return Some(Answer::Waits(waiting.record.number));
+        return Some(PeerState::Waiting(waiting.record.number));
     }
     let core = node.core.as_ref()?;
     let record = first_start::load(&node.disk, &wal_dir(Path::new(DATA_DIR))).ok()?;
-    let known = record.filter(|_| core.members().get(asking).is_some()).map(|record| record.directories());
-    Some(Answer::Runs(known.unwrap_or_default()))
+    let known = record.filter(|_| core.members().get(requester).is_some()).map(|record| record.directories());
+    Some(PeerState::Running(known.unwrap_or_default()))
 }
 
 impl World {
@@ -188,14 +188,14 @@ impl World {
             at_address: BTreeMap::new(),
             injected_bug,
             lying_disks,
-            calm: false,
-            tally: Tally::default(),
+            in_recovery_phase: false,
+            stats: SimStats::default(),
         };
 
         // Some simulations begin with one member, and others join later.
         let first = if world.rng.chance(250) { 1 } else { 3 };
         world.loses_disks = first == 3 && world.rng.chance(500);
-        let boot = Boot::Members((1..=first).map(member).collect());
+        let boot = BootMode::Members((1..=first).map(member).collect());
         for id in 1..=first {
             world.add_node(id, boot.clone());
         }
@@ -206,7 +206,7 @@ impl World {
         world
     }
 
-    fn add_node(&mut self, id: u64, boot: Boot) {
+    fn add_node(&mut self, id: u64, boot: BootMode) {
         let disk = self.new_disk();
         self.nodes.insert(id, Node { disk, core: None, incarnation: 0, boot, waiting: None });
         self.schedule(0, Event::Start { node: id });
@@ -225,18 +225,18 @@ impl World {
         self.events.insert((self.now + delay, self.sequence), event);
     }
 
-    fn run(&mut self) -> Result<Tally, String> {
+    fn run(&mut self) -> Result<SimStats, String> {
         while let Some(((at, _), event)) = self.events.pop_first() {
             self.now = at;
-            if !self.calm && self.now >= STORM_MS {
-                self.begin_calm();
+            if !self.in_recovery_phase && self.now >= FAULT_PHASE_MS {
+                self.begin_recovery_phase();
             }
-            if self.now >= STORM_MS + CALM_MS {
+            if self.now >= FAULT_PHASE_MS + RECOVERY_PHASE_MS {
                 return self.finish();
             }
 
             self.handle(event)?;
-            if self.calm && self.now % 1_000 < 50 && self.settled() {
+            if self.in_recovery_phase && self.now % 1_000 < 50 && self.settled() {
                 return self.finish();
             }
         }
@@ -244,8 +244,8 @@ impl World {
         Err("nothing happens any more".to_owned())
     }
 
-    fn begin_calm(&mut self) {
-        self.calm = true;
+    fn begin_recovery_phase(&mut self) {
+        self.in_recovery_phase = true;
         self.cut.clear();
         self.loss_per_mille = 0;
         let down: Vec<u64> = self.nodes.iter().filter(|(_, node)| node.core.is_none()).map(|(id, _)| *id).collect();
@@ -268,13 +268,13 @@ impl World {
         let members = self.members();
         let applied = |id: &u64| self.nodes.get(id).and_then(|node| node.core.as_ref()).map(Core::applied);
         let first = members.first().and_then(applied);
-        self.now > STORM_MS + 10_000
+        self.now > FAULT_PHASE_MS + 10_000
             && !members.is_empty()
             && first.is_some()
             && members.iter().all(|id| applied(id) == first)
     }
 
-    fn finish(&mut self) -> Result<Tally, String> {
+    fn finish(&mut self) -> Result<SimStats, String> {
         let members = self.members();
         let states: Vec<_> = members
             .iter()
@@ -296,17 +296,17 @@ impl World {
             self.checker.check_final_state(core)?;
         }
 
-        self.tally.acknowledged = self.checker.acknowledged.len() as u64;
-        if self.tally.acknowledged < 5 {
-            return Err(format!("only {} operations were acknowledged", self.tally.acknowledged));
+        self.stats.acknowledged = self.checker.acknowledged.len() as u64;
+        if self.stats.acknowledged < 5 {
+            return Err(format!("only {} operations were acknowledged", self.stats.acknowledged));
         }
-        Ok(self.tally)
+        Ok(self.stats)
     }
 
     fn handle(&mut self, event: Event) -> Result<(), String> {
         match event {
             Event::Start { node } => self.start(node),
-            Event::Ask { node, incarnation } => self.ask(node, incarnation),
+            Event::QueryPeer { node, incarnation } => self.query_peer(node, incarnation),
             Event::Replace => self.replace(),
             Event::Tick { node, incarnation } => {
                 if self.nodes.get(&node).is_none_or(|node| node.incarnation != incarnation || node.core.is_none()) {
@@ -315,7 +315,7 @@ impl World {
 
                 // Clocks drift, and processes sometimes stall.
                 let mut wait = 70 + self.rng.below(60);
-                if !self.calm && self.rng.chance(10) {
+                if !self.in_recovery_phase && self.rng.chance(10) {
                     wait += self.rng.below(1_500);
                 }
 
@@ -357,11 +357,11 @@ impl World {
         match empty_directory(node, id, nonce) {
             Ok(Some(record)) if injected_bug != Some(InjectedBug::VoteWithoutData) => {
                 node.incarnation += 1;
-                let before = Answers::new();
-                let now = Answers::new();
-                node.waiting = Some(Waiting { record, to_ask: others(&node.boot, id), before, now });
+                let before = PeerStates::new();
+                let now = PeerStates::new();
+                node.waiting = Some(Waiting { record, peers_to_query: others(&node.boot, id), before, now });
                 let incarnation = node.incarnation;
-                self.schedule(1, Event::Ask { node: id, incarnation });
+                self.schedule(1, Event::QueryPeer { node: id, incarnation });
                 return Ok(());
             }
             Ok(_) => {}
@@ -380,7 +380,7 @@ impl World {
         settings.injected_bug = injected_bug;
 
         let disk: Arc<dyn Disk> = Arc::new(node.disk.clone());
-        match Core::open(&disk, Path::new(DATA_DIR), settings, &node.boot, Chain::default()) {
+        match Core::open(&disk, Path::new(DATA_DIR), settings, &node.boot, HashChain::default()) {
             Ok(core) => {
                 node.incarnation += 1;
                 let incarnation = node.incarnation;
@@ -399,7 +399,7 @@ impl World {
     }
 
     /// A member with an empty directory asks the next one of the others. When it has asked all of them, it decides.
-    fn ask(&mut self, id: u64, incarnation: u64) -> Result<(), String> {
+    fn query_peer(&mut self, id: u64, incarnation: u64) -> Result<(), String> {
         let wait = 1 + self.rng.below(150);
         let is_lost = self.rng.chance(self.loss_per_mille);
         let node = self.nodes.get_mut(&id).filter(|node| node.incarnation == incarnation);
@@ -407,25 +407,25 @@ impl World {
             return Ok(());
         };
 
-        if let Some(other) = waiting.to_ask.pop() {
+        if let Some(other) = waiting.peers_to_query.pop() {
             let current_id = self.at_address.get(&other).copied().unwrap_or(other);
             let is_cut = is_lost || self.cut.contains(&(id.min(current_id), id.max(current_id)));
-            let answer = self.nodes.get(&current_id).filter(|_| !is_cut).and_then(|node| answer(node, id));
-            waiting.now.extend(answer.map(|answer| (other, answer)));
+            let response = self.nodes.get(&current_id).filter(|_| !is_cut).and_then(|node| peer_state(node, id));
+            waiting.now.extend(response.map(|response| (other, response)));
             self.nodes.get_mut(&id).expect("it waits").waiting = Some(waiting);
-            self.schedule(wait, Event::Ask { node: id, incarnation });
+            self.schedule(wait, Event::QueryPeer { node: id, incarnation });
             return Ok(());
         }
 
-        let to_ask = others(&node.boot, id);
-        let listed: Vec<u64> = to_ask.iter().copied().chain([id]).collect();
+        let peers_to_query = others(&node.boot, id);
+        let listed: Vec<u64> = peers_to_query.iter().copied().chain([id]).collect();
         match first_start::decide(id, waiting.record.number, &listed, (&waiting.before, &waiting.now)) {
-            Decision::Wait => {
-                node.waiting = Some(Waiting { to_ask, before: waiting.now, now: Answers::new(), ..waiting });
-                self.schedule(wait, Event::Ask { node: id, incarnation });
+            FirstStartDecision::Wait => {
+                node.waiting = Some(Waiting { peers_to_query, before: waiting.now, now: PeerStates::new(), ..waiting });
+                self.schedule(wait, Event::QueryPeer { node: id, incarnation });
             }
-            Decision::Begin(directories) => {
-                let record = waiting.record.begun_with(&directories);
+            FirstStartDecision::Bootstrap(directories) => {
+                let record = waiting.record.with_initial_directories(&directories);
                 if first_start::save(&node.disk, &wal_dir(Path::new(DATA_DIR)), &record).is_err() {
                     self.power_off(id);
                     return Ok(());
@@ -434,7 +434,7 @@ impl World {
                 self.lost = self.lost.filter(|lost| *lost != id);
                 return self.start(id);
             }
-            Decision::Replace => {
+            FirstStartDecision::Replace => {
                 // The cluster has not begun with this directory of the member. So the member is replaced, even if its
                 // present disk was never lost.
                 self.lost = Some(id);
@@ -466,7 +466,7 @@ impl World {
                 self.at_address.iter().find(|(_, current_id)| **current_id == lost).map_or(lost, |(listed, _)| *listed);
             self.at_address.insert(address, self.next_member);
             self.successor = Some(self.next_member);
-            self.add_node(self.next_member, Boot::Join);
+            self.add_node(self.next_member, BootMode::Join);
             self.next_member += 1;
             return Ok(());
         };
@@ -477,7 +477,7 @@ impl World {
             Some(known) if known.is_learner => return Ok(()),
             Some(_) => {
                 (self.lost, self.successor) = (None, None);
-                self.tally.replaced += 1;
+                self.stats.replaced += 1;
                 return Ok(());
             }
         };
@@ -490,11 +490,11 @@ impl World {
     fn lose_disk(&mut self, id: u64) {
         let disk = self.new_disk();
         let wait = 100 + self.rng.below(3_000);
-        self.tally.disks_lost += 1;
+        self.stats.disks_lost += 1;
         self.lost = Some(id);
         let node = self.nodes.get_mut(&id).expect("the node");
 
-        if matches!(node.boot, Boot::Members(_)) {
+        if matches!(node.boot, BootMode::Members(_)) {
             (node.disk, node.core, node.waiting) = (disk, None, None);
             self.schedule(wait, Event::Start { node: id });
         } else {
@@ -506,11 +506,11 @@ impl World {
     }
 
     fn power_off(&mut self, id: u64) {
-        let wait = 100 + self.rng.below(if self.calm { 200 } else { 4_000 });
+        let wait = 100 + self.rng.below(if self.in_recovery_phase { 200 } else { 4_000 });
         let node = self.nodes.get_mut(&id).expect("the node");
         (node.core, node.waiting) = (None, None);
         node.disk.crash(&mut self.rng);
-        self.tally.crashes += 1;
+        self.stats.crashes += 1;
         self.schedule(wait, Event::Start { node: id });
     }
 
@@ -522,7 +522,11 @@ impl World {
         stopped
     }
 
-    fn with_core(&mut self, id: u64, act: impl FnOnce(&mut Core<Chain, u64>, &mut Out)) -> Result<(), String> {
+    fn with_core(
+        &mut self,
+        id: u64,
+        act: impl FnOnce(&mut Core<HashChain, u64>, &mut CollectingSink),
+    ) -> Result<(), String> {
         self.with_core_result(id, |core, out| {
             act(core, out);
             Ok(())
@@ -534,12 +538,12 @@ impl World {
     fn with_core_result(
         &mut self,
         id: u64,
-        act: impl FnOnce(&mut Core<Chain, u64>, &mut Out) -> Result<(), String>,
+        act: impl FnOnce(&mut Core<HashChain, u64>, &mut CollectingSink) -> Result<(), String>,
     ) -> Result<(), String> {
         let defers_work = self.rng.chance(200);
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let Some(core) = node.core.as_mut() else { return Ok(()) };
-        let mut out = Out::default();
+        let mut out = CollectingSink::default();
         let trace = std::env::var_os("MINIPOD_SIM_TRACE").is_some();
         let before = core.applied();
         let mut done = act(core, &mut out);
@@ -550,7 +554,7 @@ impl World {
         if done.is_ok() {
             self.checker.check_replica(core)?;
             if core.applied() > before + 1 && core.machine().operations.is_empty() {
-                self.tally.snapshots_installed += 1;
+                self.stats.snapshots_installed += 1;
             }
         }
 
@@ -588,8 +592,8 @@ impl World {
         for message in out.messages {
             self.send(message);
         }
-        for (waiter, reply) in out.answers {
-            self.check_answer(id, waiter, reply)?;
+        for (waiter, reply) in out.responses {
+            self.check_response(id, waiter, reply)?;
         }
 
         match done {
@@ -615,7 +619,7 @@ impl World {
 
     fn send(&mut self, message: Message) {
         if message.get_msg_type() == MessageType::MsgSnapshot {
-            self.tally.snapshots_installed += 1;
+            self.stats.snapshots_installed += 1;
         }
 
         // The sender of a snapshot learns whether it has arrived, so `deliver_snapshot` decides about its loss.
@@ -679,9 +683,9 @@ impl World {
     }
 
     fn operation(&mut self) -> Result<(), String> {
-        let wait = 5 + self.rng.below(if self.calm { 400 } else { 120 });
+        let wait = 5 + self.rng.below(if self.in_recovery_phase { 400 } else { 120 });
         // The operations end some time after the faults, so that all replicas can be compared at the same entry.
-        if self.now < STORM_MS + 8_000 {
+        if self.now < FAULT_PHASE_MS + 8_000 {
             self.schedule(wait, Event::Operation);
         }
 
@@ -699,14 +703,14 @@ impl World {
         self.with_core(id, |core, _| core.propose(Bytes::from(command), waiter))
     }
 
-    fn check_answer(&mut self, id: u64, waiter: u64, reply: Reply) -> Result<(), String> {
+    fn check_response(&mut self, id: u64, waiter: u64, reply: ReplicaReply) -> Result<(), String> {
         match reply {
-            Reply::Outcome(outcome) => {
+            ReplicaReply::Outcome(outcome) => {
                 self.checker.acknowledge(waiter, u64::try_from(outcome.revision).expect("an index"))
             }
-            Reply::Read(index) => {
+            ReplicaReply::Read(index) => {
                 let read = self.reads.remove(&waiter).ok_or("a read was answered that nobody asked")?;
-                self.tally.reads += 1;
+                self.stats.reads += 1;
                 if index < read.at_least {
                     return Err(format!(
                         "a read on member {id} saw {index}, and {} was acknowledged before it",
@@ -715,16 +719,16 @@ impl World {
                 }
                 Ok(())
             }
-            Reply::Change(result) => {
-                self.tally.changes += u64::from(result.is_ok());
+            ReplicaReply::Change(result) => {
+                self.stats.changes += u64::from(result.is_ok());
                 Ok(())
             }
-            Reply::Lost(_) => Ok(()),
+            ReplicaReply::Failed(_) => Ok(()),
         }
     }
 
     fn inject_fault(&mut self) -> Result<(), String> {
-        if self.calm {
+        if self.in_recovery_phase {
             return Ok(());
         }
 
@@ -774,7 +778,7 @@ impl World {
     }
 
     fn change(&mut self) -> Result<(), String> {
-        if self.calm || self.loses_disks {
+        if self.in_recovery_phase || self.loses_disks {
             return Ok(());
         }
 
@@ -797,7 +801,7 @@ impl World {
                 let mut member = member(self.next_member);
                 member.is_learner = true;
                 self.next_member += 1;
-                self.add_node(member.id, Boot::Join);
+                self.add_node(member.id, BootMode::Join);
                 (ChangeKind::Add, member)
             }
             (_, 2 | 3) if members.len() > 2 => {

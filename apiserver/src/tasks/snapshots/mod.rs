@@ -270,7 +270,7 @@ impl Snapshotter {
                 return Err(SnapshotError::NoRoom(bytes));
             }
 
-            download = spawn_blocking(move || download.take(chunk.blob()).map(|()| download)).await??;
+            download = spawn_blocking(move || download.write_chunk(chunk.blob()).map(|()| download)).await??;
         }
 
         Ok(download)

@@ -51,7 +51,7 @@ impl StoreTlsArgs {
         let cert = self.store_cert.clone();
         let key = self.store_key.clone();
         let ca = self.store_cacert.clone();
-        let files = TlsFiles::from_three(flags, cert, key, ca).map_err(RemoteError::from)?;
+        let files = TlsFiles::from_named_flags(flags, cert, key, ca).map_err(RemoteError::from)?;
         Ok(files.as_ref().map(PeerTls::load).transpose().map_err(RemoteError::from)?)
     }
 }

@@ -16,7 +16,7 @@ mod verify;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use minipod_store::tool;
+use minipod_store::admin;
 
 use crate::connection::ConnectionArgs;
 use crate::console::print;

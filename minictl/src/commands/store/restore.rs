@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use minipod_store::admin;
 use minipod_store::members::{Members, parse_members};
 use minipod_store::service::Cluster;
-use minipod_store::tool;
 
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
@@ -49,7 +49,7 @@ pub fn run(options: &RestoreArgs) -> Result<(), CliError> {
     let name = name.as_deref().unwrap_or(ONLY_MEMBER);
     let cluster = match peers {
         Some(members) => Cluster::New { members: members.clone(), token: CLUSTER_TOKEN.to_owned() },
-        None => Cluster::Alone { peer_urls: Vec::new() },
+        None => Cluster::SingleMember { peer_urls: Vec::new() },
     };
 
     if *set_aside && data_dir.exists() {
@@ -89,7 +89,7 @@ fn set_store_aside(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
 
 /// Makes the data directory of a store with one member.
 pub fn restore_alone(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
-    restore(snapshot, data_dir, ONLY_MEMBER, &Cluster::Alone { peer_urls: Vec::new() }, BUMP)
+    restore(snapshot, data_dir, ONLY_MEMBER, &Cluster::SingleMember { peer_urls: Vec::new() }, BUMP)
 }
 
 fn restore(snapshot: &Path, data_dir: &Path, name: &str, cluster: &Cluster, bump: u32) -> Result<(), CliError> {

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use minipod_client::ClientError;
-use minipod_store::remote::{Arriving, Remote, Saved};
-use minipod_store::tool;
+use minipod_store::admin;
+use minipod_store::remote::{MemberClient, SavedSnapshot, SnapshotDownload};
 
 use super::args::EndpointArgs;
 use crate::connection::{self, ConnectionArgs};
@@ -41,12 +41,14 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
             ));
         }
         Some(endpoint) => {
-            (Remote::new(endpoint, at.tls.load()?.as_ref()).await?.save(file).await?, endpoint.to_owned())
+            (MemberClient::new(endpoint, at.tls.load()?.as_ref()).await?.save(file).await?, endpoint.to_owned())
         }
         None => match from_api(args, file).await {
             Err(CliError::Client(error @ (ClientError::Unreachable { .. } | ClientError::Unsupported { .. }))) => {
                 let tls = at.tls.load()?;
-                let Ok(remote) = Remote::new(FORMER_ENDPOINT, tls.as_ref()).await else { return Err(error.into()) };
+                let Ok(remote) = MemberClient::new(FORMER_ENDPOINT, tls.as_ref()).await else {
+                    return Err(error.into());
+                };
                 print_warning!("{error}; this is a snapshot of the store at {FORMER_ENDPOINT}");
                 (remote.save(file).await?, FORMER_ENDPOINT.to_owned())
             }
@@ -72,15 +74,15 @@ pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), Cl
 }
 
 /// Saves the snapshot that the API server sends. Also returns the server's address.
-async fn from_api(args: &ConnectionArgs, file: &Path) -> Result<(Saved, String), CliError> {
+async fn from_api(args: &ConnectionArgs, file: &Path) -> Result<(SavedSnapshot, String), CliError> {
     let client = connection::open(args)?.client;
     let mut pieces = client.store_snapshot().await?;
-    let mut arriving = Arriving::create(file)?;
+    let mut arriving = SnapshotDownload::create(file)?;
     while let Some(piece) = pieces.next().await? {
         if !piece.warning.is_empty() {
             print_warning!("{}", piece.warning);
         }
-        arriving.take(&piece.data)?;
+        arriving.write_chunk(&piece.data)?;
     }
 
     let servers = client.servers();

@@ -4,7 +4,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use minipod_proto::v1::StoreMember;
 use minipod_store::peer::tls::PeerTls;
-use minipod_store::remote::{Remote, RemoteError};
+use minipod_store::remote::{MemberClient, RemoteError};
 use minipod_store::replica::run::with_causes;
 
 use super::args::EndpointsArgs;
@@ -64,7 +64,7 @@ async fn from_api(args: &ConnectionArgs) -> Result<StoreReport, CliError> {
 async fn from_members(endpoints: &[String], tls: Option<&PeerTls>) -> StoreReport {
     let answers = join_all(endpoints.iter().map(async |endpoint| {
         let answer = async {
-            let remote = Remote::new(endpoint, tls).await?;
+            let remote = MemberClient::new(endpoint, tls).await?;
             Ok::<_, RemoteError>((remote.members().await?, remote.status().await?))
         };
         (endpoint, answer.await)
@@ -74,7 +74,7 @@ async fn from_members(endpoints: &[String], tls: Option<&PeerTls>) -> StoreRepor
     for (endpoint, answer) in answers.await {
         match answer {
             Ok((members, status)) => {
-                report.kind = if status.is_ours() { "minipod-store" } else { "etcd" }.to_owned();
+                report.kind = if status.is_minipod_store() { "minipod-store" } else { "etcd" }.to_owned();
                 for member in members {
                     // A member knows the list of all members, but only its own status.
                     let status = (member.id == status.member_id).then(|| status.clone().into());

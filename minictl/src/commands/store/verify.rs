@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use clap::Args;
-use minipod_store::remote::Remote;
-use minipod_store::tool;
+use minipod_store::admin;
+use minipod_store::remote::MemberClient;
 
 use super::args::StoreTlsArgs;
 use crate::console::{print, print_stderr};
@@ -43,8 +43,8 @@ pub async fn run(options: &VerifyArgs) -> Result<(), CliError> {
 
     print(&format!("{text}\n"))?;
     let Some(endpoint) = against else { return Ok(()) };
-    let remote = Remote::new(endpoint, tls.load()?.as_ref()).await?;
-    if !remote.status().await?.is_ours() {
+    let remote = MemberClient::new(endpoint, tls.load()?.as_ref()).await?;
+    if !remote.status().await?.is_minipod_store() {
         return Err(CliError::usage(
             format!("--against {endpoint}: an etcd answers there, whose hashes are of another kind"),
             "compare with a minipod-store or an API server's --store-listen",

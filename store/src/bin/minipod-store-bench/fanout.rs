@@ -66,8 +66,8 @@ impl Fanout {
     /// events delivered per second, for all watchers together.
     pub async fn slice(&self, duration: Duration, args: &Args) -> Result<f64, Error> {
         self.received.set(0);
-        let begun = Instant::now();
-        let deadline = begun + duration;
+        let started_at = Instant::now();
+        let deadline = started_at + duration;
         let sent = Rc::new(Cell::new(0));
         let max_puts = MAX_EVENTS / self.watchers.max(1) as u64;
         let mut writers = Vec::new();
@@ -100,7 +100,7 @@ impl Fanout {
 
         #[expect(clippy::cast_precision_loss, reason = "a count of events")]
         let events = expected as f64;
-        Ok(events / begun.elapsed().as_secs_f64())
+        Ok(events / started_at.elapsed().as_secs_f64())
     }
 }
 

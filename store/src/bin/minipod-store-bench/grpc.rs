@@ -54,11 +54,11 @@ impl Method {
     /// Sends one request and returns the response.
     pub async fn call(&mut self, message: &[u8]) -> Result<Bytes, Error> {
         let mut stream = self.stream(message).await?;
-        let answer = stream.message().await?.ok_or("the server ended a call without an answer")?;
+        let response = stream.message().await?.ok_or("the server ended a call without an answer")?;
         // Read the stream to its end. Otherwise the client would reset the stream, and a server treats many resets as
         // an attack.
         while stream.message().await?.is_some() {}
-        Ok(answer)
+        Ok(response)
     }
 
     /// Starts a call with one request. The call ends when the returned stream is dropped.
@@ -181,8 +181,8 @@ impl<'a> Iterator for Fields<'a> {
 
 /// Reads the field `number` from the header of an etcd response; 0 if it is missing. Field 2 is the member's id, and
 /// field 3 is the revision.
-pub fn header(answer: &[u8], number: u64) -> u64 {
-    match Fields(answer).next() {
+pub fn header(response: &[u8], number: u64) -> u64 {
+    match Fields(response).next() {
         Some((1, Value::Bytes(header))) => Fields(header).number(number),
         _ => 0,
     }

@@ -54,7 +54,7 @@ impl Workload {
 
 /// The results of one slice.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Measured {
+pub struct LoadResult {
     /// Operations a second.
     pub ops_s: f64,
     /// The median latency, in ms.
@@ -116,11 +116,11 @@ impl Load {
     }
 
     /// Runs the workload for `duration`.
-    pub async fn slice(&self, cluster: &Cluster, duration: Duration) -> Result<Measured, Error> {
+    pub async fn slice(&self, cluster: &Cluster, duration: Duration) -> Result<LoadResult, Error> {
         let server_before = cluster.cpu()?;
         let client_before = cpu_of("self")?;
-        let begun = Instant::now();
-        let deadline = begun + duration;
+        let started_at = Instant::now();
+        let deadline = started_at + duration;
         let mut tasks = Vec::new();
 
         for (number, method) in self.methods.iter().enumerate() {
@@ -141,7 +141,7 @@ impl Load {
             latencies.extend(task.await??);
         }
 
-        let took = begun.elapsed();
+        let took = started_at.elapsed();
         let mut measured = summarize(latencies, took);
         let server = (cluster.cpu()? - server_before).as_secs_f64();
         measured.cpu_us = server * 1e6 / (measured.ops_s * took.as_secs_f64()).max(1.0);
@@ -154,8 +154,8 @@ fn own_key(number: usize) -> String {
     format!("cas/{number}")
 }
 
-fn mod_revision(range_answer: &[u8]) -> u64 {
-    Fields(range_answer)
+fn mod_revision(range_response: &[u8]) -> u64 {
+    Fields(range_response)
         .find_map(|(field, value)| match (field, value) {
             (2, Value::Bytes(kv)) => Some(Fields(kv).number(3)),
             _ => None,
@@ -163,7 +163,7 @@ fn mod_revision(range_answer: &[u8]) -> u64 {
         .unwrap_or(0)
 }
 
-fn summarize(mut latencies: Vec<Duration>, took: Duration) -> Measured {
+fn summarize(mut latencies: Vec<Duration>, took: Duration) -> LoadResult {
     latencies.sort_unstable();
     let percentile_ms = |per_mille: usize| {
         let index = (latencies.len() * per_mille / 1_000).min(latencies.len().saturating_sub(1));
@@ -172,11 +172,11 @@ fn summarize(mut latencies: Vec<Duration>, took: Duration) -> Measured {
 
     #[expect(clippy::cast_precision_loss, reason = "a count of operations")]
     let count = latencies.len() as f64;
-    Measured {
+    LoadResult {
         ops_s: count / took.as_secs_f64(),
         p50_ms: percentile_ms(500),
         p99_ms: percentile_ms(990),
-        ..Measured::default()
+        ..LoadResult::default()
     }
 }
 
@@ -196,9 +196,9 @@ impl Client {
         while Instant::now() < deadline {
             let message = self.next_request();
             let sent = Instant::now();
-            let answer = self.method.call(&message).await?;
+            let response = self.method.call(&message).await?;
             latencies.push(sent.elapsed());
-            self.check(&answer)?;
+            self.check(&response)?;
         }
         Ok(latencies)
     }
@@ -232,19 +232,19 @@ impl Client {
         message
     }
 
-    fn check(&self, answer: &[u8]) -> Result<(), Error> {
+    fn check(&self, response: &[u8]) -> Result<(), Error> {
         match self.workload {
-            Workload::Put if header(answer, 3) == 0 => Err("a put's answer has no revision".into()),
-            Workload::Cas if Fields(answer).number(2) != 1 => {
+            Workload::Put if header(response, 3) == 0 => Err("a put's answer has no revision".into()),
+            Workload::Cas if Fields(response).number(2) != 1 => {
                 Err(format!("{} was changed by somebody else", self.own).into())
             }
             Workload::Cas => {
                 if let Some(revision) = self.revisions.get(self.number) {
-                    revision.set(header(answer, 3));
+                    revision.set(header(response, 3));
                 }
                 Ok(())
             }
-            Workload::Range => match Fields(answer).filter(|(field, _)| *field == 2).count() {
+            Workload::Range => match Fields(response).filter(|(field, _)| *field == 2).count() {
                 RANGE_KEYS => Ok(()),
                 found => Err(format!("a range of {RANGE_KEYS} has {found} keys").into()),
             },

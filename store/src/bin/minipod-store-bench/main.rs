@@ -17,7 +17,7 @@ mod state;
 
 use clap::Parser;
 use load::{Load, Workload};
-use servers::{Cluster, Kind};
+use servers::{Cluster, ServerKind};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -98,13 +98,13 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The measured values by output key, one value for each slice. The keys are in the order of the measurements.
 #[derive(Debug, Default)]
-struct Figures {
+struct Measurements {
     samples: Vec<(String, Vec<f64>)>,
     generator_core_percent: f64,
 }
 
-impl Figures {
-    fn note(&mut self, kind: Kind, name: &str, value: f64) {
+impl Measurements {
+    fn record(&mut self, kind: ServerKind, name: &str, value: f64) {
         let key = format!("{}{name}", kind.prefix());
         match self.samples.iter_mut().find(|(existing, _)| *existing == key) {
             Some((_, values)) => values.push(value),
@@ -112,11 +112,11 @@ impl Figures {
         }
     }
 
-    fn note_load(&mut self, kind: Kind, name: &str, measured: load::Measured) {
-        self.note(kind, &format!("{name}_ops_s"), measured.ops_s);
-        self.note(kind, &format!("{name}_p50_ms"), measured.p50_ms);
-        self.note(kind, &format!("{name}_p99_ms"), measured.p99_ms);
-        self.note(kind, &format!("{name}_cpu_us"), measured.cpu_us);
+    fn record_load(&mut self, kind: ServerKind, name: &str, measured: load::LoadResult) {
+        self.record(kind, &format!("{name}_ops_s"), measured.ops_s);
+        self.record(kind, &format!("{name}_p50_ms"), measured.p50_ms);
+        self.record(kind, &format!("{name}_p99_ms"), measured.p99_ms);
+        self.record(kind, &format!("{name}_cpu_us"), measured.cpu_us);
         self.generator_core_percent = self.generator_core_percent.max(measured.client_core_percent);
     }
 
@@ -134,9 +134,9 @@ const WORKLOADS: [Workload; 4] = [Workload::Put, Workload::Cas, Workload::Get, W
 
 async fn measure_calls(
     args: &Args,
-    clusters: &[(Kind, Cluster)],
+    clusters: &[(ServerKind, Cluster)],
     prefix: &str,
-    figures: &mut Figures,
+    measurements: &mut Measurements,
 ) -> Result<(), Error> {
     for workload in WORKLOADS.into_iter().filter(|workload| args.wants(workload.name())) {
         for clients in &args.clients {
@@ -151,13 +151,13 @@ async fn measure_calls(
                 for ((kind, cluster), load) in clusters.iter().zip(&loads) {
                     let measured = load.slice(cluster, args.slice()).await?;
                     rates.push(measured.ops_s);
-                    figures.note_load(*kind, &name, measured);
+                    measurements.record_load(*kind, &name, measured);
                 }
                 if let [ours, theirs] = rates[..] {
-                    figures.note(Kind::Store, &format!("ratio_{name}"), ours / theirs);
+                    measurements.record(ServerKind::Store, &format!("ratio_{name}"), ours / theirs);
                 }
             }
-            figures.print();
+            measurements.print();
         }
     }
 
@@ -166,9 +166,9 @@ async fn measure_calls(
 
 async fn measure_watches(
     args: &Args,
-    clusters: &[(Kind, Cluster)],
+    clusters: &[(ServerKind, Cluster)],
     prefix: &str,
-    figures: &mut Figures,
+    measurements: &mut Measurements,
 ) -> Result<(), Error> {
     for watchers in &args.watchers {
         let name = format!("{prefix}watch_{watchers}");
@@ -182,21 +182,22 @@ async fn measure_watches(
             for ((kind, _), fanout) in clusters.iter().zip(&fanouts) {
                 let events_s = fanout.slice(args.slice(), args).await?;
                 rates.push(events_s);
-                figures.note(*kind, &format!("{name}_events_s"), events_s);
+                measurements.record(*kind, &format!("{name}_events_s"), events_s);
             }
             if let [ours, theirs] = rates[..] {
-                figures.note(Kind::Store, &format!("ratio_{name}"), ours / theirs);
+                measurements.record(ServerKind::Store, &format!("ratio_{name}"), ours / theirs);
             }
         }
-        figures.print();
+        measurements.print();
     }
 
     Ok(())
 }
 
 async fn run(args: &Args) -> Result<(), Error> {
-    let mut figures = Figures::default();
-    let kinds: &[Kind] = if args.etcd.is_empty() { &[Kind::Store] } else { &[Kind::Store, Kind::Etcd] };
+    let mut measurements = Measurements::default();
+    let kinds: &[ServerKind] =
+        if args.etcd.is_empty() { &[ServerKind::Store] } else { &[ServerKind::Store, ServerKind::Etcd] };
     let wants_clusters = args.workloads.iter().any(|workload| !["state", "start"].contains(&workload.as_str()));
     for replicas in args.replicas.iter().filter(|_| wants_clusters) {
         let prefix = if *replicas == 1 { "" } else { "three_" };
@@ -207,22 +208,22 @@ async fn run(args: &Args) -> Result<(), Error> {
             clusters.push((*kind, cluster));
         }
 
-        measure_calls(args, &clusters, prefix, &mut figures).await?;
+        measure_calls(args, &clusters, prefix, &mut measurements).await?;
         if args.wants("watch") {
-            measure_watches(args, &clusters, prefix, &mut figures).await?;
+            measure_watches(args, &clusters, prefix, &mut measurements).await?;
         }
     }
 
     if args.wants("state") {
-        state::measure(args, kinds, &mut figures).await?;
-        figures.print();
+        state::measure(args, kinds, &mut measurements).await?;
+        measurements.print();
     }
     if args.wants("start") {
-        state::measure_start(args, kinds, &mut figures).await?;
-        figures.print();
+        state::measure_start(args, kinds, &mut measurements).await?;
+        measurements.print();
     }
 
-    println!("generator_core_percent {:.0}", figures.generator_core_percent);
+    println!("generator_core_percent {:.0}", measurements.generator_core_percent);
     Ok(())
 }
 

@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 
 /// The kind of a server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum ServerKind {
     /// minipod-store.
     Store,
     /// etcd, from Debian.
     Etcd,
 }
 
-impl Kind {
+impl ServerKind {
     /// The prefix of this server's keys in the output.
     pub const fn prefix(self) -> &'static str {
         match self {
@@ -73,7 +73,7 @@ fn free_address() -> std::io::Result<SocketAddr> {
 
 impl Cluster {
     /// Starts `replicas` empty servers and waits until one of them is the leader.
-    pub async fn start(args: &Args, kind: Kind, replicas: usize) -> Result<Self, Error> {
+    pub async fn start(args: &Args, kind: ServerKind, replicas: usize) -> Result<Self, Error> {
         let peers = (0..replicas).map(|_| free_address()).collect::<Result<Vec<_>, _>>()?;
         let members: Vec<String> =
             peers.iter().enumerate().map(|(index, peer)| format!("m{index}=http://{peer}")).collect();
@@ -87,13 +87,13 @@ impl Cluster {
         Ok(cluster)
     }
 
-    async fn wait_for_leader(&mut self, pause: Duration) -> Result<(), Error> {
+    async fn wait_for_leader(&mut self, poll_interval: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + START_TIMEOUT;
         while !self.find_leader().await {
             if Instant::now() > deadline {
                 return Err(format!("{} members have no leader after {START_TIMEOUT:?}", self.running.len()).into());
             }
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(poll_interval).await;
         }
         Ok(())
     }
@@ -106,7 +106,7 @@ impl Cluster {
             server.child.wait()?;
         }
 
-        let begun = Instant::now();
+        let started_at = Instant::now();
         for server in &mut self.running {
             server.child = server.command.spawn()?;
         }
@@ -116,7 +116,7 @@ impl Cluster {
         // "-", which need not exist.
         let connection = Connection::open(self.leader).await?;
         connection.method("/etcdserverpb.KV/Range")?.call(&[10, 1, b'-']).await?;
-        Ok(begun.elapsed())
+        Ok(started_at.elapsed())
     }
 
     /// The size of all data directories on disk, in bytes.
@@ -131,9 +131,9 @@ impl Cluster {
                 let mut status = Connection::open(server.client).await?.method("/etcdserverpb.Maintenance/Status")?;
                 status.call(&[]).await
             };
-            if let Ok(answer) = status.await {
-                let leader = Fields(&answer).number(4);
-                if leader != 0 && leader == header(&answer, 2) {
+            if let Ok(response) = status.await {
+                let leader = Fields(&response).number(4);
+                if leader != 0 && leader == header(&response, 2) {
                     self.leader = server.client;
                     return true;
                 }
@@ -155,13 +155,13 @@ impl Cluster {
     }
 }
 
-fn start(args: &Args, kind: Kind, index: usize, peer: SocketAddr, members: &str) -> Result<ServerProcess, Error> {
+fn start(args: &Args, kind: ServerKind, index: usize, peer: SocketAddr, members: &str) -> Result<ServerProcess, Error> {
     let dir = args.dir.join(format!("bench-{}{}-{index}", kind.prefix(), peer.port()));
     std::fs::create_dir_all(&dir)?;
     let client = free_address()?;
     let name = format!("m{index}");
     let mut command = match kind {
-        Kind::Store => {
+        ServerKind::Store => {
             let default_program = match std::env::var_os("MINIPOD_BIN_DIR") {
                 Some(dir) => std::path::Path::new(&dir).join("minipod-store"),
                 None => std::env::current_exe()?.with_file_name("minipod-store"),
@@ -171,7 +171,7 @@ fn start(args: &Args, kind: Kind, index: usize, peer: SocketAddr, members: &str)
             command.args(["--listen-peer", &peer.to_string()]).env("RUST_LOG", "warn");
             command
         }
-        Kind::Etcd => {
+        ServerKind::Etcd => {
             let client = format!("http://{client}");
             let peer = format!("http://{peer}");
             let mut command = Command::new(&args.etcd);
@@ -184,7 +184,7 @@ fn start(args: &Args, kind: Kind, index: usize, peer: SocketAddr, members: &str)
     command.args(["--name", &name, "--initial-cluster", members]).arg("--data-dir").arg(&dir);
 
     // etcd logs a lot about its elections, even at the log level `error`, so its output is dropped.
-    let stderr = if kind == Kind::Etcd { Stdio::null() } else { Stdio::inherit() };
+    let stderr = if kind == ServerKind::Etcd { Stdio::null() } else { Stdio::inherit() };
     let child = command.stdout(Stdio::null()).stderr(stderr).spawn();
     let child = child.map_err(|error| format!("start {}: {error}", command.get_program().display()))?;
     Ok(ServerProcess { child, client, dir, command })

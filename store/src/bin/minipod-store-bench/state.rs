@@ -3,47 +3,47 @@
 
 use super::grpc::Connection;
 use super::load::{Load, Workload, fill};
-use super::servers::{Cluster, Kind};
-use super::{Args, Error, Figures};
+use super::servers::{Cluster, ServerKind};
+use super::{Args, Error, Measurements};
 use minipod_store::wire::{put_flag, put_int};
 use std::time::{Duration, Instant};
 
 /// Fills both servers and measures their memory. Then measures writes while a snapshot is read. Then replaces all
 /// values, compacts the history and measures the memory again.
-pub async fn measure(args: &Args, kinds: &[Kind], figures: &mut Figures) -> Result<(), Error> {
+pub async fn measure(args: &Args, kinds: &[ServerKind], measurements: &mut Measurements) -> Result<(), Error> {
     let mut clusters = Vec::new();
     for kind in kinds {
         let cluster = Cluster::start(args, *kind, 1).await?;
         let (_, empty_mib) = cluster.memory_mib();
         fill(cluster.leader, args.memory_keys, args.value_bytes).await?;
         wait_for_stable_memory(&cluster).await;
-        note_memory(args, *kind, "memory", &cluster, empty_mib, figures);
+        record_memory(args, *kind, "memory", &cluster, empty_mib, measurements);
         clusters.push((*kind, cluster, empty_mib));
     }
 
-    measure_puts_during_snapshot(args, &clusters, figures).await?;
+    measure_puts_during_snapshot(args, &clusters, measurements).await?;
     for (kind, cluster, empty_mib) in &clusters {
         fill(cluster.leader, args.memory_keys, args.value_bytes).await?;
         compact(cluster).await?;
         wait_for_stable_memory(cluster).await;
-        note_memory(args, *kind, "memory_compacted", cluster, *empty_mib, figures);
+        record_memory(args, *kind, "memory_compacted", cluster, *empty_mib, measurements);
     }
 
     Ok(())
 }
 
 /// Measures the restart time of each kind of server: fills the server, then kills and restarts it `STARTS` times.
-pub async fn measure_start(args: &Args, kinds: &[Kind], figures: &mut Figures) -> Result<(), Error> {
+pub async fn measure_start(args: &Args, kinds: &[ServerKind], measurements: &mut Measurements) -> Result<(), Error> {
     for kind in kinds {
         let mut cluster = Cluster::start(args, *kind, 1).await?;
         fill(cluster.leader, args.start_keys, args.value_bytes).await?;
         #[expect(clippy::cast_precision_loss, reason = "a size on disk")]
-        figures.note(*kind, "start_bytes", cluster.disk_bytes()? as f64);
+        measurements.record(*kind, "start_bytes", cluster.disk_bytes()? as f64);
         for _ in 0..STARTS {
-            figures.note(*kind, "start_s", cluster.restart().await?.as_secs_f64());
+            measurements.record(*kind, "start_s", cluster.restart().await?.as_secs_f64());
         }
         let (all, _) = cluster.memory_mib();
-        figures.note(*kind, "start_memory_mib", all);
+        measurements.record(*kind, "start_memory_mib", all);
     }
 
     Ok(())
@@ -69,18 +69,25 @@ async fn wait_for_stable_memory(cluster: &Cluster) {
 
 /// Records the memory that the keys need, scaled to a million keys and without the memory of an empty server. One
 /// figure has all resident memory, the other only the anonymous part (not backed by a file).
-fn note_memory(args: &Args, kind: Kind, name: &str, cluster: &Cluster, empty_mib: f64, figures: &mut Figures) {
+fn record_memory(
+    args: &Args,
+    kind: ServerKind,
+    name: &str,
+    cluster: &Cluster,
+    empty_mib: f64,
+    measurements: &mut Measurements,
+) {
     let (all, anonymous) = cluster.memory_mib();
     #[expect(clippy::cast_precision_loss, reason = "a count of keys")]
     let scale = 1e6 / args.memory_keys as f64;
-    figures.note(kind, &format!("{name}_mib_per_million"), (all - empty_mib) * scale);
-    figures.note(kind, &format!("{name}_anonymous_mib_per_million"), (anonymous - empty_mib) * scale);
+    measurements.record(kind, &format!("{name}_mib_per_million"), (all - empty_mib) * scale);
+    measurements.record(kind, &format!("{name}_anonymous_mib_per_million"), (anonymous - empty_mib) * scale);
 }
 
 async fn measure_puts_during_snapshot(
     args: &Args,
-    clusters: &[(Kind, Cluster, f64)],
-    figures: &mut Figures,
+    clusters: &[(ServerKind, Cluster, f64)],
+    measurements: &mut Measurements,
 ) -> Result<(), Error> {
     let mut loads = Vec::new();
     for (_, cluster, _) in clusters {
@@ -97,10 +104,10 @@ async fn measure_puts_during_snapshot(
                 return Err(format!("{kind:?} gave no snapshot").into());
             }
 
-            figures.note(*kind, "snapshot_without_p99_ms", quiet.p99_ms);
-            figures.note(*kind, "snapshot_put_64_p99_ms", busy.p99_ms);
-            figures.note(*kind, "snapshot_put_64_ops_s", busy.ops_s);
-            figures.note(*kind, "snapshot_p99_factor", busy.p99_ms / quiet.p99_ms.max(1e-6));
+            measurements.record(*kind, "snapshot_without_p99_ms", quiet.p99_ms);
+            measurements.record(*kind, "snapshot_put_64_p99_ms", busy.p99_ms);
+            measurements.record(*kind, "snapshot_put_64_ops_s", busy.ops_s);
+            measurements.record(*kind, "snapshot_p99_factor", busy.p99_ms / quiet.p99_ms.max(1e-6));
         }
     }
 
@@ -119,9 +126,9 @@ async fn read_snapshot(address: std::net::SocketAddr) -> Result<(), Error> {
 async fn compact(cluster: &Cluster) -> Result<(), Error> {
     let connection = Connection::open(cluster.leader).await?;
     // Reads the key "-", only to get the current revision from field 3 of the response's header.
-    let answer = connection.method("/etcdserverpb.KV/Range")?.call(&[10, 1, b'-']).await?;
+    let response = connection.method("/etcdserverpb.KV/Range")?.call(&[10, 1, b'-']).await?;
     let mut message = Vec::new();
-    put_int(&mut message, 1, super::grpc::header(&answer, 3).cast_signed());
+    put_int(&mut message, 1, super::grpc::header(&response, 3).cast_signed());
     put_flag(&mut message, 2, true);
     connection.method("/etcdserverpb.KV/Compact")?.call(&message).await?;
     Ok(())

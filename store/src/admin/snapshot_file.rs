@@ -1,12 +1,12 @@
 //! Checks a saved snapshot, or creates a data directory from one.
 
-use super::error::ToolError;
+use super::error::AdminError;
 use crate::bootstrap;
 use crate::disk::{Disk, RealDisk};
 use crate::machine::Machine;
 use crate::mvcc::bolt;
-use crate::replica::{Settings, begin, wal_dir};
-use crate::service::{Cluster, keep_private, lock, random};
+use crate::replica::{Settings, initialize, wal_dir};
+use crate::service::{Cluster, lock, random, restrict_permissions};
 use crate::snapshot::Reader;
 use crate::state::StateMachine;
 use crate::wal::Wal;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// The content of a saved snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SavedReport {
+pub struct SnapshotReport {
     /// Whether the file has this store's own format, like the files in a data directory's `snap/`. Otherwise it has
     /// etcd's format.
     pub is_own: bool,
@@ -36,7 +36,7 @@ pub struct SavedReport {
     pub hash: u32,
 }
 
-impl std::fmt::Display for SavedReport {
+impl std::fmt::Display for SnapshotReport {
     /// Writes one `name value` pair on each line.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let form = if self.is_own { "minipod" } else { "etcd" };
@@ -50,17 +50,17 @@ impl std::fmt::Display for SavedReport {
 ///
 /// # Errors
 /// When the file cannot be read or is damaged. The error describes the damage and its position.
-pub fn verify_saved(file: &Path) -> Result<SavedReport, ToolError> {
-    let failed = |source| ToolError::Read { file: file.to_owned(), source };
+pub fn verify_snapshot(file: &Path) -> Result<SnapshotReport, AdminError> {
+    let failed = |source| AdminError::Read { file: file.to_owned(), source };
     let bytes = std::fs::metadata(file).map_err(failed)?.len();
     let mut machine = StateMachine::new();
-    let format = read_saved(file, &mut machine)?;
+    let format = read_snapshot(file, &mut machine)?;
     let shared = machine.shared();
     let store = shared.read();
     let (hash, revision) = store.hash(0).unwrap_or((0, store.revision()));
-    Ok(SavedReport {
-        is_own: format == SavedFormat::Own,
-        is_checked: format != SavedFormat::BareDatabase,
+    Ok(SnapshotReport {
+        is_own: format == SnapshotFormat::Native,
+        is_checked: format != SnapshotFormat::BareDatabase,
         bytes,
         revision,
         compacted: store.compacted(),
@@ -89,16 +89,16 @@ pub fn restore(
     name: &str,
     cluster: &Cluster,
     bump_revision: u32,
-) -> Result<i64, ToolError> {
+) -> Result<i64, AdminError> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let _lock = lock(data_dir)?;
-    if Wal::begun(&*disk, &wal_dir(data_dir))? {
-        return Err(ToolError::NotEmpty { dir: data_dir.to_owned() });
+    if Wal::is_initialized(&*disk, &wal_dir(data_dir))? {
+        return Err(AdminError::NotEmpty { dir: data_dir.to_owned() });
     }
 
-    keep_private(data_dir)?;
+    restrict_permissions(data_dir)?;
     let mut machine = StateMachine::new();
-    read_saved(saved, &mut machine)?;
+    read_snapshot(saved, &mut machine)?;
     if bump_revision > 0 {
         machine.shared().write().bump(bump_revision.into());
     }
@@ -111,35 +111,35 @@ pub fn restore(
     let (identity, boot) = bootstrap::restored(data_dir, name, cluster, (revision, hash))?;
     let mut settings = Settings::new(identity);
     settings.wal.nonce_seed = random();
-    begin(&disk, data_dir, &settings, &boot, &machine)?;
+    initialize(&disk, data_dir, &settings, &boot, &machine)?;
     Ok(revision)
 }
 
 /// The format of a saved snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum SavedFormat {
+enum SnapshotFormat {
     /// A file from a data directory's `snap`.
-    Own,
+    Native,
     /// The output of `snapshot save`, with its digest.
-    Saved,
+    EtcdSnapshot,
     /// A copy of an etcd's database.
     BareDatabase,
 }
 
-fn read_saved(file: &Path, machine: &mut StateMachine) -> Result<SavedFormat, ToolError> {
-    let failed = |source| ToolError::Read { file: file.to_owned(), source };
-    let refused = |source| ToolError::Restore { file: file.to_owned(), source };
+fn read_snapshot(file: &Path, machine: &mut StateMachine) -> Result<SnapshotFormat, AdminError> {
+    let failed = |source| AdminError::Read { file: file.to_owned(), source };
+    let refused = |source| AdminError::Restore { file: file.to_owned(), source };
     let mut magic = [0; 8];
     let is_ours = File::open(file).map_err(failed)?.read_exact(&mut magic).is_ok() && magic == *b"MPODSNAP";
     if is_ours {
         // Check the whole file before `machine` is changed.
         Reader::open(&RealDisk, file)?.verify()?;
         machine.restore(&mut Reader::open(&RealDisk, file)?).map_err(refused)?;
-        return Ok(SavedFormat::Own);
+        return Ok(SnapshotFormat::Native);
     }
 
     let bytes = std::fs::read(file).map_err(failed)?;
-    let store = bolt::import(&bytes).map_err(|source| ToolError::Saved { file: file.to_owned(), source })?;
+    let store = bolt::import(&bytes).map_err(|source| AdminError::InvalidSnapshot { file: file.to_owned(), source })?;
     machine.restore(&mut store.snapshot().map(Ok)).map_err(refused)?;
-    Ok(if bolt::has_digest(&bytes) { SavedFormat::Saved } else { SavedFormat::BareDatabase })
+    Ok(if bolt::has_digest(&bytes) { SnapshotFormat::EtcdSnapshot } else { SnapshotFormat::BareDatabase })
 }

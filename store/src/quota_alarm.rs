@@ -1,10 +1,10 @@
 //! Clears the "no space" alarm. A member raises it when the state reaches the quota, and the store then refuses to add
 //! data. The alarm is cleared when the state is far enough below the quota again, or when the member that raised it was
-//! removed. [`to_clear`] chooses the alarms, and [`keep_space`] clears them. (In etcd an operator has to run
+//! removed. [`to_clear`] chooses the alarms, and [`run_alarm_clearing_loop`] clears them. (In etcd an operator has to run
 //! `alarm disarm`, which works here too.)
 
 use crate::machine::{ProposeError, Replicator};
-use crate::state::{Kind, Shared, number_command};
+use crate::state::{CommandKind, SharedState, number_command};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ pub const NO_SPACE: i32 = 1;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A member's alarm is cleared when 1/20 of the quota is free again. Without this margin, the alarm could come and go
 /// with every write.
-const FREE_PART: u64 = 20;
+const FREE_QUOTA_DIVISOR: u64 = 20;
 
 /// The input of [`to_clear`].
 #[derive(Debug, Clone, Copy)]
@@ -38,17 +38,17 @@ pub struct SpaceState<'a> {
 /// again. The leader also clears the alarms of removed members.
 #[must_use]
 pub fn to_clear(state: &SpaceState<'_>) -> Vec<u64> {
-    let has_room =
-        state.quota_bytes == 0 || state.bytes <= state.quota_bytes.saturating_sub(state.quota_bytes / FREE_PART);
+    let has_capacity = state.quota_bytes == 0
+        || state.bytes <= state.quota_bytes.saturating_sub(state.quota_bytes / FREE_QUOTA_DIVISOR);
     let can_clear = |member: u64| {
-        if member == state.me { has_room } else { state.is_leader && !state.members.contains(&member) }
+        if member == state.me { has_capacity } else { state.is_leader && !state.members.contains(&member) }
     };
     let raised = state.alarms.iter().filter(|(_, kind)| *kind == NO_SPACE);
     raised.map(|(member, _)| *member).filter(|member| can_clear(*member)).collect()
 }
 
 /// Clears alarms until the replica stops.
-pub async fn keep_space<R: Replicator>(replicator: R, shared: Arc<Shared>, quota_bytes: u64) {
+pub async fn run_alarm_clearing_loop<R: Replicator>(replicator: R, shared: Arc<SharedState>, quota_bytes: u64) {
     let mut tick = tokio::time::interval(CHECK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -71,7 +71,8 @@ pub async fn keep_space<R: Replicator>(replicator: R, shared: Arc<Shared>, quota
         };
 
         for member in to_clear(&state) {
-            match replicator.propose(number_command(Kind::Alarm, [0, member as i64, i64::from(NO_SPACE)])).await {
+            match replicator.propose(number_command(CommandKind::Alarm, [0, member as i64, i64::from(NO_SPACE)])).await
+            {
                 Ok(_) => tracing::info!(
                     member = format!("{member:x}"),
                     bytes = state.bytes,
@@ -91,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_alarm_goes_when_there_is_room_and_with_its_member() {
+    fn the_alarm_clears_when_space_is_freed_or_its_member_is_removed() {
         for (what, is_leader, alarms, bytes, quota_bytes, cleared) in [
             ("still full", true, &[(1, 1)][..], 1_000, 1_000, &[][..]),
             ("only a little room", true, &[(1, 1)], 951, 1_000, &[]),

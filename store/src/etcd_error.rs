@@ -8,16 +8,16 @@ macro_rules! table {
     ($($(#[$doc:meta])* $name:ident = $code:ident, $text:literal;)*) => {
         /// One line of etcd's error table.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
-        pub enum Refused {
+        pub enum EtcdError {
             $($(#[$doc])* #[error($text)] $name,)*
         }
-        impl Refused {
+        impl EtcdError {
             /// The gRPC code of this error in etcd.
             pub fn code(self) -> Code {
                 match self { $(Self::$name => Code::$code,)* }
             }
             /// Every line of the table.
-            pub const ALL: &[Refused] = &[$(Refused::$name,)*];
+            pub const ALL: &[EtcdError] = &[$(EtcdError::$name,)*];
         }
     };
 }
@@ -95,8 +95,8 @@ table! {
     Corrupt = DataLoss, "etcdserver: corrupt cluster";
 }
 
-impl From<Refused> for Status {
-    fn from(refused: Refused) -> Status {
+impl From<EtcdError> for Status {
+    fn from(refused: EtcdError) -> Status {
         Status::new(refused.code(), refused.to_string())
     }
 }

@@ -23,12 +23,12 @@ pub struct Frame {
     /// The header's revision.
     pub revision: i64,
     /// The content.
-    pub content: Content,
+    pub content: FrameContent,
 }
 
 /// The content of a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Content {
+pub enum FrameContent {
     /// The watch was created or refused.
     Created {
         /// The reason for a refusal.
@@ -53,7 +53,7 @@ pub enum Content {
 impl Frame {
     fn bytes(&self) -> usize {
         match &self.content {
-            Content::Events { events, .. } => events.iter().map(|event| event.len() + size_of::<Bytes>()).sum(),
+            FrameContent::Events { events, .. } => events.iter().map(|event| event.len() + size_of::<Bytes>()).sum(),
             _ => 0,
         }
     }
@@ -62,18 +62,18 @@ impl Frame {
 /// The queue between the hub and one client's stream. The number of events is limited, so that slow clients do not fill
 /// the memory.
 #[derive(Debug)]
-pub struct Outbox {
+pub struct ResponseQueue {
     max_bytes: usize,
     max_frames: usize,
-    queue: Mutex<Queue>,
+    queue: Mutex<QueueState>,
     /// Wakes the task that sends frames to the client.
     consumer: AtomicWaker,
     /// Wakes the task that waits in [`Self::readable`].
-    room: Notify,
+    drained: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Queue {
+struct QueueState {
     frames: VecDeque<Frame>,
     bytes: usize,
     /// Whether the hub has found the queue full and must be woken when it has space again.
@@ -81,32 +81,32 @@ struct Queue {
     closed: bool,
 }
 
-impl Default for Outbox {
+impl Default for ResponseQueue {
     fn default() -> Self {
         Self::bounded(MAX_BYTES, MAX_FRAMES)
     }
 }
 
-impl Outbox {
+impl ResponseQueue {
     /// An outbox that accepts no more events at this many bytes or frames.
     pub fn bounded(max_bytes: usize, max_frames: usize) -> Self {
-        let (queue, consumer, room) = Default::default();
-        Self { max_bytes, max_frames, queue, consumer, room }
+        let (queue, consumer, drained) = Default::default();
+        Self { max_bytes, max_frames, queue, consumer, drained }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Queue> {
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether events may be added. If not, it marks the queue as stalled, and [`poll_pop`](Outbox::poll_pop)
+    /// Returns whether events may be added. If not, it marks the queue as stalled, and [`poll_pop`](ResponseQueue::poll_pop)
     /// later reports when the queue has space again.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         let mut queue = self.lock();
         queue.stalled = queue.bytes >= self.max_bytes || queue.frames.len() >= self.max_frames;
         !queue.stalled
     }
 
-    /// Adds a frame. The caller checks [`has_room`](Outbox::has_room) before it adds events. Responses to the client's
+    /// Adds a frame. The caller checks [`has_capacity`](ResponseQueue::has_capacity) before it adds events. Responses to the client's
     /// own requests may always be added.
     pub fn push(&self, frame: Frame) {
         let mut queue = self.lock();
@@ -132,7 +132,7 @@ impl Outbox {
         let readable = queue.frames.len() < MAX_FRAMES_BEFORE_READER_WAITS;
         drop(queue);
         if readable {
-            self.room.notify_waiters();
+            self.drained.notify_waiters();
         }
 
         Poll::Ready(Some((frame, wake_hub)))
@@ -142,7 +142,7 @@ impl Outbox {
     /// read the client's next request before then.
     pub async fn readable(&self) {
         loop {
-            let notified = self.room.notified();
+            let notified = self.drained.notified();
             if self.lock().frames.len() < MAX_FRAMES_BEFORE_READER_WAITS {
                 return;
             }
