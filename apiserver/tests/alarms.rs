@@ -7,7 +7,7 @@ mod receiver;
 use std::time::Duration;
 
 use minipod_apiserver::serve::Config;
-use minipod_apiserver_problems::Patience;
+use minipod_apiserver_problems::TimeScale;
 use minipod_apiserver_storage::Storage;
 use minipod_proto::{
     Kind,
@@ -22,7 +22,7 @@ use serde_json::{Value as Json, json};
 use crate::support::{Cluster, Etcd, Server, config, create, delete, eventually, get};
 
 fn hasten(config: &mut Config) {
-    (config.problem_patience, config.node_grace) = (Patience::divided_by(100), Duration::from_secs(3));
+    (config.problem_patience, config.node_grace) = (TimeScale::divided_by(100), Duration::from_secs(3));
     config.settings.values.has_controllers = false;
 }
 

@@ -51,7 +51,7 @@ pub(crate) enum Relation {
     /// They explain the finding, and so does a lost node.
     Effect,
     /// The finding is a problem beside theirs.
-    Apart,
+    Independent,
     /// The finding never becomes a problem, because a node has that problem. It is only named early.
     OfNode,
 }
@@ -74,7 +74,7 @@ impl Finding {
             ProblemKind::ReleaseFailed | ProblemKind::JobFailed => Relation::Cause,
             ProblemKind::CannotCreatePods => Relation::Refusal,
             ProblemKind::NoReadyPod | ProblemKind::CannotWake => Relation::Effect,
-            _ => Relation::Apart,
+            _ => Relation::Independent,
         };
 
         let command = object.command("why");
@@ -146,14 +146,14 @@ pub(crate) fn of(kind: Kind, object: &Object) -> Vec<Finding> {
         Kind::APIService => of_api_service(&stored, subject),
         Kind::AlarmTarget => of_alarm_target(object, subject),
         _ => {
-            let all = [of_release(&stored, &subject), of_creations(&stored, &subject), of_service(&stored, &subject)];
+            let all = [of_rollout(&stored, &subject), of_creations(&stored, &subject), of_service(&stored, &subject)];
             return all.into_iter().flatten().collect();
         }
     };
     finding.into_iter().collect()
 }
 
-fn of_release(stored: &StoredDocument, subject: &ProblemObject) -> Option<Finding> {
+fn of_rollout(stored: &StoredDocument, subject: &ProblemObject) -> Option<Finding> {
     let deployment = stored.object.content::<Deployment>()?;
     if deployment.status.observed_generation < stored.meta().generation {
         return None;
@@ -182,7 +182,7 @@ fn of_release(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
 
     // This phase can last for weeks, and the pods are no longer those of the failed release.
     if verdict.phase == ReleasePhase::RolledBack {
-        finding.relation = Relation::Apart;
+        finding.relation = Relation::Independent;
     }
     Some(finding)
 }
@@ -258,7 +258,7 @@ fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Finding> {
     if let Some(failure) = history::failure(&status) {
         let cause = format!("revision {} has failed: {}", status.revision, without_output(failure));
         let finding = Finding::new(ProblemKind::ReleaseFailed, subject, &cause, changed("Stalled"));
-        let relation = if status.phase == Phase::RolledBack { Relation::Apart } else { Relation::Cause };
+        let relation = if status.phase == Phase::RolledBack { Relation::Independent } else { Relation::Cause };
         return Some(Finding { relation, ..finding });
     }
 
@@ -268,7 +268,7 @@ fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Finding> {
     let own = status.problems.iter().find(|problem| obstacles.contains(&problem.reason));
     let of_node = format!("{:?}", BlockerReason::NodeNotReady);
     let waiting = own.or_else(|| status.problems.iter().find(|problem| problem.reason == of_node))?;
-    let relation = if own.is_some() { Relation::Apart } else { Relation::OfNode };
+    let relation = if own.is_some() { Relation::Independent } else { Relation::OfNode };
     let cause = format!("pod {} does not get revision {}: {}", waiting.pod, status.revision, waiting.message);
     let step_began = status.step_started_at.map(|time| Time::from_unix(time.seconds, 0));
     let times = [status.find(status.revision).and_then(|revision| revision.created_at), changed("Ready"), step_began];

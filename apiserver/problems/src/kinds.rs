@@ -57,7 +57,7 @@ macro_rules! kinds {
             }
 
             /// Whether a report names a fault of this kind before it is a problem.
-            pub(crate) fn is_named_early(self) -> bool {
+            pub(crate) fn is_reported_early(self) -> bool {
                 match self {
                     $(ProblemKind::$kind => stringify!($($early)?) == "early",)*
                 }
@@ -179,7 +179,7 @@ impl ProblemKind {
     }
 
     /// The kind into which a state of this kind can turn while its object stays out of order.
-    pub(crate) fn twin(self) -> Option<ProblemKind> {
+    pub(crate) fn counterpart(self) -> Option<ProblemKind> {
         use ProblemKind::{BackupFailed, BackupOverdue, NodeLost, NodeNotReady};
         let pairs = [(NodeLost, NodeNotReady), (BackupOverdue, BackupFailed)];
         pairs.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).find_map(|(a, b)| (a == self).then_some(b))
@@ -205,18 +205,18 @@ impl ProblemKind {
 
 /// Scales all times for which the rules wait. Tests of whole clusters shorten them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Patience {
+pub struct TimeScale {
     divisor: u32,
 }
 
-impl Patience {
+impl TimeScale {
     /// The times of `docs/reference/problems.md`.
-    pub const USUAL: Patience = Patience { divisor: 1 };
+    pub const USUAL: TimeScale = TimeScale { divisor: 1 };
 
     /// Times that are shorter by this factor. 0 counts as 1.
     #[must_use]
-    pub fn divided_by(divisor: u32) -> Patience {
-        Patience { divisor: divisor.max(1) }
+    pub fn divided_by(divisor: u32) -> TimeScale {
+        TimeScale { divisor: divisor.max(1) }
     }
 
     /// The milliseconds that stand for a usual time of `seconds`.

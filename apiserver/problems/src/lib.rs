@@ -19,9 +19,9 @@
 
 mod cases;
 pub mod data;
+mod evaluation;
 mod findings;
 mod kinds;
-mod look;
 mod nodes;
 mod pods;
 mod problem;
@@ -30,7 +30,7 @@ mod tests;
 mod tracker;
 mod warnings;
 
-pub use kinds::{Patience, ProblemKind, Severity};
-pub use look::ClusterFacts;
+pub use evaluation::ClusterFacts;
+pub use kinds::{ProblemKind, Severity, TimeScale};
 pub use problem::{Problem, ProblemId, ProblemObject};
 pub use tracker::{ProblemReport, ProblemTracker};

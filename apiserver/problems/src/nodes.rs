@@ -13,8 +13,8 @@ use minipod_proto::{
 
 use crate::{
     Problem, ProblemId, ProblemKind, ProblemObject, Severity,
+    evaluation::Evaluation,
     findings::PodCounts,
-    look::Look,
     problem::{counted, minictl},
 };
 
@@ -83,13 +83,13 @@ fn condition_if_true<'a>(node: &'a Node, name: &str) -> Option<&'a NodeCondition
 }
 
 /// Whether a node gets no new pods because of a fault.
-fn is_closed(node: &Node) -> bool {
+fn is_out_of_service(node: &Node) -> bool {
     !node.is_ready() || PRESSURES.iter().any(|(name, ..)| condition_if_true(node, name).is_some())
 }
 
 /// Whether these rules need to look at a node.
 pub(crate) fn is_suspect(node: &Node) -> bool {
-    is_closed(node) || condition_if_true(node, NETWORK_UNAVAILABLE).is_some()
+    is_out_of_service(node) || condition_if_true(node, NETWORK_UNAVAILABLE).is_some()
 }
 
 fn is_out_of_contact(node: &Node) -> bool {
@@ -125,32 +125,36 @@ impl<'a> SuspectNodes<'a> {
     }
 
     /// Counts a pod of this workload for the node's problem.
-    pub fn charge(&mut self, node: &str, workload: &ProblemObject) {
-        if let Some((_, toll)) = self.nodes.get_mut(node) {
-            toll.add(workload);
+    pub fn add_impact(&mut self, node: &str, workload: &ProblemObject) {
+        if let Some((_, impact)) = self.nodes.get_mut(node) {
+            impact.add(workload);
         }
     }
 
     /// Whether a node gets no new pods because of a fault.
-    pub fn is_closed(&self, name: &str) -> bool {
-        self.nodes.get(name).and_then(|(stored, _)| stored.as_node()).is_some_and(is_closed)
+    pub fn is_out_of_service(&self, name: &str) -> bool {
+        self.nodes.get(name).and_then(|(stored, _)| stored.as_node()).is_some_and(is_out_of_service)
     }
 
     /// Whether any node gets no new pods because of a fault.
-    pub fn has_closed(&self) -> bool {
-        self.nodes.keys().any(|name| self.is_closed(name))
+    pub fn has_out_of_service(&self) -> bool {
+        self.nodes.keys().any(|name| self.is_out_of_service(name))
     }
 
     /// A closed node that the pod's selectors allow, if they allow no open node.
     pub fn only_choice(&self, pod: &Pod) -> Option<String> {
         let allows = |node: &&Node| scheduling::node_matches(pod.spec(), &node.meta().labels, node.name());
         let suspects = self.nodes.values().filter_map(|(stored, _)| stored.as_node());
-        let closed = suspects.filter(|node| is_closed(node)).find(allows)?;
+        let closed = suspects.filter(|node| is_out_of_service(node)).find(allows)?;
         let all = self.view.list(Kind::Node, "");
-        all.iter().filter_map(|stored| stored.as_node()).filter(allows).all(is_closed).then(|| closed.name().to_owned())
+        all.iter()
+            .filter_map(|stored| stored.as_node())
+            .filter(allows)
+            .all(is_out_of_service)
+            .then(|| closed.name().to_owned())
     }
 
-    pub fn report(&self, look: &mut Look) {
+    pub fn report(&self, evaluation: &mut Evaluation) {
         let mut claims: BTreeMap<String, usize> = BTreeMap::new();
         if self.nodes.values().any(|(stored, _)| stored.as_node().is_some_and(|node| !node.is_ready())) {
             for stored in self.view.list(Kind::PersistentVolumeClaim, "") {
@@ -159,19 +163,19 @@ impl<'a> SuspectNodes<'a> {
             }
         }
 
-        for (name, (stored, toll)) in &self.nodes {
+        for (name, (stored, impact)) in &self.nodes {
             match stored.as_node() {
-                Some(node) if node.is_ready() => report_pressures(node, toll, look),
-                Some(node) => report_unready(node, toll, claims.get(*name).copied().unwrap_or(0), look),
+                Some(node) if node.is_ready() => report_pressures(node, impact, evaluation),
+                Some(node) => report_unready(node, impact, claims.get(*name).copied().unwrap_or(0), evaluation),
                 None => {}
             }
         }
 
-        self.report_network(look);
+        self.report_network(evaluation);
     }
 
     /// One node behind a firewall makes all nodes complain, so the network has one problem.
-    fn report_network(&self, look: &mut Look) {
+    fn report_network(&self, evaluation: &mut Evaluation) {
         let nodes = || self.nodes.values().filter_map(|(stored, _)| stored.as_node());
         let ready = nodes().filter(|node| node.is_ready());
         let mut cut: Vec<_> =
@@ -182,7 +186,7 @@ impl<'a> SuspectNodes<'a> {
 
         let all = self.view.list(Kind::Node, "");
         let away: Vec<&Node> =
-            all.iter().filter_map(|stored| stored.as_node()).filter(|node| is_away(node, look)).collect();
+            all.iter().filter_map(|stored| stored.as_node()).filter(|node| is_unavailable(node, evaluation)).collect();
         let words = away
             .iter()
             .flat_map(|node| [Some(format!("{}:", node.name())), node.address("InternalIP").map(str::to_owned)]);
@@ -196,23 +200,24 @@ impl<'a> SuspectNodes<'a> {
 
         // The node that misses the most other nodes has the longest message.
         let Some((worst, condition)) = cut.iter().max_by_key(|(_, condition)| condition.message.len()) else {
-            return look.hide(ProblemId { object, kind: ProblemKind::PodNetworkBroken });
+            return evaluation.hide(ProblemId { object, kind: ProblemKind::PodNetworkBroken });
         };
 
         let cause = format!("the node {} does not reach the pods of all nodes: {}", worst.name(), condition.message);
         let mut problem =
             Problem::new(ProblemKind::PodNetworkBroken, object, &cause, minictl(&["network", "status"], ""));
         problem.count = cut.len() as u32;
-        look.report(cut.iter().filter_map(|(_, cut)| cut.last_transition_time).min_by_key(Time::unix_ms), problem);
+        evaluation
+            .report(cut.iter().filter_map(|(_, cut)| cut.last_transition_time).min_by_key(Time::unix_ms), problem);
     }
 }
 
 /// Whether the other nodes cannot expect an answer from a node's pods. A machine without its agent has no pod network,
 /// although it may answer at its own address.
-fn is_away(node: &Node, look: &mut Look) -> bool {
+fn is_unavailable(node: &Node, evaluation: &mut Evaluation) -> bool {
     let Some(ready) = condition_if_true(node, "Ready") else { return true };
-    let since_ms = ready.last_transition_time.map(|time| time.unix_ms()).filter(|ms| !look.timers.is_ahead(*ms));
-    since_ms.is_some_and(|since_ms| !look.has_come_ms(since_ms + PROBED_WITHIN_MS))
+    let since_ms = ready.last_transition_time.map(|time| time.unix_ms()).filter(|ms| !evaluation.timers.is_ahead(*ms));
+    since_ms.is_some_and(|since_ms| !evaluation.has_come_ms(since_ms + PROBED_WITHIN_MS))
 }
 
 /// Whether all nodes that an agent misses are among `words`. Its message has `from COUNT nodes: `, and then `NAME:` or
@@ -227,13 +232,13 @@ fn id_of(node: &Node, kind: ProblemKind) -> ProblemId {
     ProblemId { object: ProblemObject::of(Kind::Node, node.meta()), kind }
 }
 
-fn report_pressures(node: &Node, toll: &Impact, look: &mut Look) {
+fn report_pressures(node: &Node, impact: &Impact, evaluation: &mut Evaluation) {
     for (name, kind, resource) in PRESSURES {
         if let Some(pressure) = condition_if_true(node, name) {
             let cause = format!("the node is short of {resource}, and takes no new pods: {}", pressure.message);
-            let mut problem = toll.problem(id_of(node, kind), &cause, 0, look.view);
+            let mut problem = impact.problem(id_of(node, kind), &cause, 0, evaluation.view);
             problem.command = minictl(&["describe", &format!("node/{}", node.name())], "");
-            look.report(pressure.last_transition_time, problem);
+            evaluation.report(pressure.last_transition_time, problem);
         }
     }
 }
@@ -244,7 +249,7 @@ fn without_grace(message: &str) -> String {
     parts.map_or_else(|| message.to_owned(), |(head, tail)| format!("{head}{tail}"))
 }
 
-fn report_unready(node: &Node, toll: &Impact, claims: usize, look: &mut Look) {
+fn report_unready(node: &Node, impact: &Impact, claims: usize, evaluation: &mut Evaluation) {
     let ready = node.condition("Ready");
     let (message, changed) = ready.map_or(("", None), |ready| (&ready.message, ready.last_transition_time));
     let (kind, cause, since) = match node_loss::unreachable(node) {
@@ -258,25 +263,25 @@ fn report_unready(node: &Node, toll: &Impact, claims: usize, look: &mut Look) {
     };
 
     // Nobody can tell whether the node's other problems have ended.
-    PRESSURES.iter().for_each(|(_, other, _)| look.hide(id_of(node, *other)));
+    PRESSURES.iter().for_each(|(_, other, _)| evaluation.hide(id_of(node, *other)));
 
     // An administrator has drained this node for maintenance. DaemonSets stay on such a node.
-    let is_idle = claims == 0 && toll.workloads.iter().all(|workload| workload.kind == Kind::DaemonSet.name());
+    let is_idle = claims == 0 && impact.workloads.iter().all(|workload| workload.kind == Kind::DaemonSet.name());
     if node.spec().unschedulable && is_idle {
-        return [kind].into_iter().chain(kind.twin()).for_each(|kind| look.hide(id_of(node, kind)));
+        return [kind].into_iter().chain(kind.counterpart()).for_each(|kind| evaluation.hide(id_of(node, kind)));
     }
 
     // The administrator may uncordon the node while its machine still boots.
-    if kind == ProblemKind::NodeLost && look.may_recover(&id_of(node, kind)) {
+    if kind == ProblemKind::NodeLost && evaluation.may_recover(&id_of(node, kind)) {
         return;
     }
-    look.report(since, toll.problem(id_of(node, kind), &cause, claims, look.view));
+    evaluation.report(since, impact.problem(id_of(node, kind), &cause, claims, evaluation.view));
 }
 
 /// Reports the scheduler if it is not connected, or if it has not looked at the pods of `toll` since `since_ms`.
-pub(crate) fn report_scheduler(toll: &Impact, since_ms: Option<i64>, look: &mut Look) {
+pub(crate) fn report_scheduler(impact: &Impact, since_ms: Option<i64>, evaluation: &mut Evaluation) {
     // A cluster without nodes may serve only the API.
-    let is_absent = look.facts.has_scheduler == Some(false) && !look.view.list(Kind::Node, "").is_empty();
+    let is_absent = evaluation.facts.has_scheduler == Some(false) && !evaluation.view.list(Kind::Node, "").is_empty();
     let cause = match since_ms {
         _ if is_absent => "no scheduler is connected, so new pods get no node",
         Some(_) => "no scheduler looks at new pods, so they get no node",
@@ -285,13 +290,14 @@ pub(crate) fn report_scheduler(toll: &Impact, since_ms: Option<i64>, look: &mut 
 
     let id = ProblemId { object: ProblemObject::of_cluster("Scheduler", ""), kind: ProblemKind::NoScheduler };
     // A scheduler that works has a young pod to look at in many moments.
-    if !is_absent && since_ms.is_some_and(|since_ms| !look.is_due(id.kind, since_ms)) {
-        return look.doubt(id);
+    if !is_absent && since_ms.is_some_and(|since_ms| !evaluation.is_due(id.kind, since_ms)) {
+        return evaluation.mark_uncertain(id);
     }
 
-    let earliest_ms =
-        look.since_ms(&id, look.facts.scheduler_left_at.filter(|_| is_absent)).min(since_ms.unwrap_or(i64::MAX));
-    let mut problem = toll.problem(id, cause, 0, look.view);
+    let earliest_ms = evaluation
+        .since_ms(&id, evaluation.facts.scheduler_left_at.filter(|_| is_absent))
+        .min(since_ms.unwrap_or(i64::MAX));
+    let mut problem = impact.problem(id, cause, 0, evaluation.view);
     problem.command = minictl(&["get", "pods", "-A", "--field-selector", "status.phase=Pending"], "");
-    look.report(Some(Time::from_unix_ms(earliest_ms)), problem);
+    evaluation.report(Some(Time::from_unix_ms(earliest_ms)), problem);
 }

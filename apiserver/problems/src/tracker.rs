@@ -10,16 +10,16 @@ use minipod_proto::{
 };
 
 use crate::{
-    ClusterFacts, Patience, Problem, ProblemId, cases, data,
+    ClusterFacts, Problem, ProblemId, TimeScale, cases, data,
+    evaluation::{Delay, Evaluation, Observation, SETTLE_S},
     findings::{self, Finding},
-    look::{Delay, Look, SETTLE_S, Sighting},
     nodes,
     pods::SuspectPod,
     warnings::Warnings,
 };
 
 /// A new tracker needs at most this time to see the failures or the wait that the previous one has seen.
-const NEWCOMER_S: i64 = 900;
+const WARM_UP_S: i64 = 900;
 
 /// The result of one look.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -39,7 +39,7 @@ pub struct ProblemReport {
     /// Whether the list lacks a state only because it is not settled.
     pub holds_back: bool,
     /// The time at which the list may change although no object and no fact does.
-    pub look_again_at: Option<Time>,
+    pub reevaluate_at: Option<Time>,
 }
 
 /// The objects that may have a problem, by their keys. A healthy cluster has almost none.
@@ -53,17 +53,22 @@ pub(crate) struct Suspects {
 
 /// Derives the problems from the changes of a cluster.
 pub struct ProblemTracker {
-    patience: Patience,
+    time_scale: TimeScale,
     suspects: Suspects,
-    sightings: BTreeMap<ProblemId, Sighting>,
-    first_look_ms: i64,
+    observations: BTreeMap<ProblemId, Observation>,
+    first_evaluation_ms: i64,
 }
 
 impl ProblemTracker {
     /// A tracker that knows no object yet.
     #[must_use]
-    pub fn new(patience: Patience) -> ProblemTracker {
-        ProblemTracker { patience, suspects: Suspects::default(), sightings: BTreeMap::new(), first_look_ms: i64::MAX }
+    pub fn new(time_scale: TimeScale) -> ProblemTracker {
+        ProblemTracker {
+            time_scale,
+            suspects: Suspects::default(),
+            observations: BTreeMap::new(),
+            first_evaluation_ms: i64::MAX,
+        }
     }
 
     /// Whether [`ProblemTracker::note`] needs the objects of this kind.
@@ -84,7 +89,7 @@ impl ProblemTracker {
         match kind {
             Kind::Pod => {
                 let before = pods.remove(key);
-                let suspect = object.and_then(|object| SuspectPod::of(object.as_pod()?, before, self.patience));
+                let suspect = object.and_then(|object| SuspectPod::of(object.as_pod()?, before, self.time_scale));
                 pods.extend(suspect.map(|suspect| (key.to_owned(), suspect)));
             }
             Kind::Node => {
@@ -114,29 +119,29 @@ impl ProblemTracker {
     }
 
     /// Applies the rules.
-    pub fn look(&mut self, view: &dyn ClusterView, facts: &ClusterFacts, timers: Timers) -> ProblemReport {
+    pub fn evaluate(&mut self, view: &dyn ClusterView, facts: &ClusterFacts, timers: Timers) -> ProblemReport {
         let Suspects { pods, warnings, .. } = &mut self.suspects;
-        let is_first = self.first_look_ms == i64::MAX;
+        let is_first = self.first_evaluation_ms == i64::MAX;
         pods.retain(|_, pod| pod.refresh(timers, is_first));
         warnings.forget_old(timers, |pod| pods.contains_key(&pod.key()));
-        self.first_look_ms = self.first_look_ms.min(timers.now_ms);
+        self.first_evaluation_ms = self.first_evaluation_ms.min(timers.now_ms);
 
         let now = Time::from_unix_ms(timers.now_ms);
-        let patience = self.patience;
-        let before = &self.sightings;
-        let newcomer_until_ms = self.first_look_ms + patience.ms(NEWCOMER_S);
-        let is_newcomer = timers.now_ms < newcomer_until_ms;
+        let time_scale = self.time_scale;
+        let before = &self.observations;
+        let warm_up_until_ms = self.first_evaluation_ms + time_scale.ms(WARM_UP_S);
+        let is_warming_up = timers.now_ms < warm_up_until_ms;
         let found = BTreeMap::new();
         let holds_back = false;
         let next_ms = None;
         let young = BTreeMap::new();
-        let mut look = Look {
+        let mut evaluation = Evaluation {
             view,
             facts,
             now,
             timers,
-            patience,
-            is_newcomer,
+            time_scale,
+            is_warming_up,
             is_first,
             holds_back,
             before,
@@ -144,25 +149,26 @@ impl ProblemTracker {
             young,
             next_ms,
         };
-        cases::find(&self.suspects, view, &mut look);
-        data::find(&mut look);
-        look.linger();
-        if look.found.values().any(|found| !found.has_begun) {
-            look.has_come_ms(newcomer_until_ms);
+        cases::find(&self.suspects, view, &mut evaluation);
+        data::find(&mut evaluation);
+        evaluation.linger();
+        if evaluation.found.values().any(|found| !found.has_begun) {
+            evaluation.has_come_ms(warm_up_until_ms);
         }
-        let is_settled = look.has_come_ms(timers.steady_since_ms + patience.ms(SETTLE_S));
-        let holds_back = look.holds_back;
-        let look_again_at = look.next_ms.map(Time::from_unix_ms);
-        let early = look.young;
-        self.sightings = look.found;
+        let is_settled = evaluation.has_come_ms(timers.steady_since_ms + time_scale.ms(SETTLE_S));
+        let holds_back = evaluation.holds_back;
+        let reevaluate_at = evaluation.next_ms.map(Time::from_unix_ms);
+        let early = evaluation.young;
+        self.observations = evaluation.found;
 
-        let mut problems: Vec<Problem> = self.sightings.values().filter_map(|found| found.listed.clone()).collect();
+        let mut problems: Vec<Problem> = self.observations.values().filter_map(|found| found.listed.clone()).collect();
         problems.sort_by_key(|problem| (problem.severity, problem.since.unix_ms()));
         let listed = BTreeSet::from_iter(problems.iter().map(|problem| &problem.id.object));
         let young = early.into_values().filter(|fault| !listed.contains(&fault.id.object)).collect();
-        let undecided = self.sightings.iter().filter(|(_, found)| found.listed.is_none()).map(|(id, _)| id.clone());
-        let undated = self.sightings.iter().filter(|(_, found)| found.delay == Delay::Undated && !found.has_begun);
-        let unproven = undated.filter(|(_, found)| found.since_ms <= self.first_look_ms).map(|(id, _)| id.clone());
+        let undecided = self.observations.iter().filter(|(_, found)| found.listed.is_none()).map(|(id, _)| id.clone());
+        let undated = self.observations.iter().filter(|(_, found)| found.delay == Delay::Undated && !found.has_begun);
+        let unproven =
+            undated.filter(|(_, found)| found.since_ms <= self.first_evaluation_ms).map(|(id, _)| id.clone());
         ProblemReport {
             problems,
             young,
@@ -170,7 +176,7 @@ impl ProblemTracker {
             unproven: unproven.collect(),
             is_settled,
             holds_back,
-            look_again_at,
+            reevaluate_at,
         }
     }
 }

@@ -78,7 +78,7 @@ impl ProblemFinder {
     pub(super) fn current_blocking(&self) -> Lasting {
         let mut kept = lock(&self.survey);
         self.still_standing(kept.as_ref()).unwrap_or_else(|| {
-            let survey = Survey::look(&self.sources, kept.take());
+            let survey = Survey::evaluate(&self.sources, kept.take());
             let survey = kept.insert(survey);
             (Arc::clone(&survey.found), survey.lasts(&self.sources))
         })
@@ -134,7 +134,7 @@ impl ProblemFinder {
 mod tests {
     use minipod_apiserver_cache::Limits;
     use minipod_apiserver_grpc::explaining::SchedulerLink;
-    use minipod_apiserver_problems::Patience;
+    use minipod_apiserver_problems::TimeScale;
     use minipod_apiserver_tunnels::sessions::{Identity, Sessions};
     use minipod_component_base::metrics::Registry;
 
@@ -145,7 +145,7 @@ mod tests {
         let data = watch::Sender::default();
         let scheduler = watch::Sender::default();
         let cache = Cache::new(Limits::default(), &Registry::default());
-        let patience = Patience::USUAL;
+        let patience = TimeScale::USUAL;
         let data = data.subscribe();
         let sessions = Sessions::new(Identity::new(String::new(), String::new()), cache.clone(), &Registry::default());
         let sources =

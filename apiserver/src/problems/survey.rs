@@ -11,7 +11,7 @@ use std::{
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_grpc::explaining::SchedulerLink;
 use minipod_apiserver_problems::{
-    ClusterFacts, Patience, ProblemId, ProblemKind, ProblemReport, ProblemTracker, data::DataFacts,
+    ClusterFacts, ProblemId, ProblemKind, ProblemReport, ProblemTracker, TimeScale, data::DataFacts,
 };
 use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
 use minipod_clock::Timers;
@@ -100,7 +100,7 @@ pub struct ProblemSources {
     pub sessions: Arc<Sessions>,
     pub data: watch::Receiver<Arc<DataFacts>>,
     pub scheduler: watch::Receiver<SchedulerLink>,
-    pub patience: Patience,
+    pub patience: TimeScale,
     /// See [`ProblemSources::restart_ms`].
     pub restarted_ms: Option<i64>,
 }
@@ -175,7 +175,7 @@ pub(super) struct Survey {
 
 impl Survey {
     /// Applies the rules. This may take long in a large cluster, above all without an `earlier` survey.
-    pub fn look(sources: &ProblemSources, earlier: Option<Survey>) -> Survey {
+    pub fn evaluate(sources: &ProblemSources, earlier: Option<Survey>) -> Survey {
         let cache = &*sources.cache;
         let cpu_before = thread_cpu_time();
         let timers = Timers::now();
@@ -198,11 +198,11 @@ impl Survey {
             }
         }
 
-        let report = tracker.look(cache, &inputs.facts(sources), timers);
+        let report = tracker.evaluate(cache, &inputs.facts(sources), timers);
         let awaits_node = !report.is_settled && !sources.has_heard_all_nodes(timers.steady_since_ms);
         let found = Arc::new(FoundProblems::of(&report, &inputs, awaits_node));
         let pause = (thread_cpu_time().saturating_sub(cpu_before) * PAUSE_FACTOR).min(MAX_PAUSE);
-        let of_rules_ms = report.look_again_at.map(|time| time.unix_ms());
+        let of_rules_ms = report.reevaluate_at.map(|time| time.unix_ms());
         let due_ms = of_rules_ms.into_iter().chain(awaits_node.then_some(timers.now_ms + NODE_CHECK_MS)).min();
         let debt_ends = earlier_debt_ends.map_or_else(Instant::now, |ends| ends.max(Instant::now())) + pause;
         Survey { tracker, noted_until: revision, inputs, due_ms, pause_ends: Instant::now() + pause, debt_ends, found }

@@ -11,7 +11,7 @@ use clap::Parser;
 use minipod_apiserver_auth::{audit::AuditArgs, listener::PlaintextAccess, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
-use minipod_apiserver_problems::Patience;
+use minipod_apiserver_problems::TimeScale;
 use minipod_apiserver_storage::{DEFAULT_MAX_OPS, EMBEDDED_MAX_OPS};
 use minipod_component_base::ip;
 use minipod_proto::quantity::Quantity;
@@ -197,7 +197,7 @@ impl Args {
             settings,
             controller_tasks: crate::controller_manager::TASKS_AT_ONCE,
             node_grace: self.node_grace,
-            problem_patience: Patience::divided_by(self.problem_haste),
+            problem_patience: TimeScale::divided_by(self.problem_haste),
             keep_history: Some(self.keep_history).filter(|keep| !keep.is_zero()),
             audit: self.audit.clone(),
             oidc: self.oidc.clone(),

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration}
 use minipod_apiserver_auth::{audit::AuditArgs, listener::PlaintextAccess, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
-use minipod_apiserver_problems::Patience;
+use minipod_apiserver_problems::TimeScale;
 use minipod_apiserver_storage::EtcdAccess;
 use minipod_apiserver_write::settings::{ConfiguredSettings, SettingsSlot};
 use minipod_store::{members::Members, peer::tls::TlsFiles};
@@ -134,7 +134,7 @@ pub struct Config {
     /// How long a node may be silent before it is not ready.
     pub node_grace: Duration,
     /// How long bad states last before they are problems.
-    pub problem_patience: Patience,
+    pub problem_patience: TimeScale,
     /// How long the store keeps its history; `None`: somebody else compacts the store.
     pub keep_history: Option<Duration>,
     /// The audit log.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use minipod_apiserver::serve::Config;
-use minipod_apiserver_problems::Patience;
+use minipod_apiserver_problems::TimeScale;
 use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
 use minipod_identity::user::NODES;
 use minipod_proto::{
@@ -18,7 +18,7 @@ use crate::{
 };
 
 fn hasten(config: &mut Config) {
-    config.problem_patience = Patience::divided_by(1_000);
+    config.problem_patience = TimeScale::divided_by(1_000);
 }
 
 /// Waits until the list is certain and has exactly these problems, each as `KIND NAMESPACE/NAME`.

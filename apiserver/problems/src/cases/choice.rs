@@ -7,8 +7,8 @@ use minipod_proto::{Kind, v1::Time};
 use super::{BLOCKED_S, Case, PodSymptom};
 use crate::{
     Problem, ProblemId, ProblemKind, ProblemObject, Severity,
+    evaluation::Evaluation,
     findings::{Finding, PodCounts, Relation},
-    look::Look,
     pods::{self, Symptom},
     problem::{minictl, one_line},
     warnings::Warnings,
@@ -42,53 +42,55 @@ impl Candidate<'_> {
 }
 
 /// Reports the problems of a case.
-pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, look: &mut Look) {
-    for finding in case.findings.iter().filter(|finding| finding.relation == Relation::Apart) {
-        look.report(finding.since, finding.problem.clone());
+pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, evaluation: &mut Evaluation) {
+    for finding in case.findings.iter().filter(|finding| finding.relation == Relation::Independent) {
+        evaluation.report(finding.since, finding.problem.clone());
     }
 
-    case.findings.iter().for_each(|finding| look.name_early(&finding.problem));
-    let chosen = choose(subject, case, look);
+    case.findings.iter().for_each(|finding| evaluation.report_early(&finding.problem));
+    let chosen = choose(subject, case, evaluation);
     for candidate in &chosen {
         // The pods that a lost node has held up need a moment after its return.
         let is_cause = matches!(candidate, Candidate::Found(finding) if finding.relation == Relation::Cause);
-        if !is_cause && look.may_recover(&id_of(subject, candidate.kind())) {
+        if !is_cause && evaluation.may_recover(&id_of(subject, candidate.kind())) {
             continue;
         }
 
         let (since, mut problem) = match candidate {
             Candidate::Found(finding) => {
-                (finding.first_since.or(finding.since), of_finding(finding, case, warnings, look))
+                (finding.first_since.or(finding.since), of_finding(finding, case, warnings, evaluation))
             }
-            Candidate::Pods(kind, due) => of_pods(id_of(subject, *kind), due, warnings, look),
+            Candidate::Pods(kind, due) => of_pods(id_of(subject, *kind), due, warnings, evaluation),
         };
-        if serves_nothing(subject, candidate, look) {
+        if serves_nothing(subject, candidate, evaluation) {
             problem.severity = Severity::Critical;
         }
-        look.list(since, problem);
+        evaluation.list(since, problem);
     }
 
-    await_more(subject, case, case.is_explained || !chosen.is_empty(), look);
+    await_more(subject, case, case.is_explained || !chosen.is_empty(), evaluation);
 }
 
 fn id_of(subject: &ProblemObject, kind: ProblemKind) -> ProblemId {
     ProblemId { object: subject.clone(), kind }
 }
 
-fn choose<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec<Candidate<'a>> {
+fn choose<'a>(subject: &ProblemObject, case: &'a Case, evaluation: &mut Evaluation) -> Vec<Candidate<'a>> {
     let mut lasting = |relation| {
         let findings = case.findings.iter().filter(|finding| finding.relation == relation);
-        findings.filter(|found| has_lasted(found, look) && !may_start(found, case, look)).collect::<Vec<_>>()
+        findings
+            .filter(|found| has_lasted(found, evaluation) && !may_start(found, case, evaluation))
+            .collect::<Vec<_>>()
     };
     let cause = lasting(Relation::Cause).pop();
     let refusal = lasting(Relation::Refusal).pop();
     let effects = if case.is_explained { Vec::new() } else { lasting(Relation::Effect) };
-    let of_pods = due_pods(subject, case, look);
+    let of_pods = due_pods(subject, case, evaluation);
 
     // An effect that has begun first stays, so that its trouble sends no second alarm. Its cause names the pod's state.
-    let begun = effects.iter().copied().find(|effect| refusal.is_none() && look.has_begun(&effect.problem.id));
+    let begun = effects.iter().copied().find(|effect| refusal.is_none() && evaluation.has_begun(&effect.problem.id));
     if let Some(explaining) = cause.or(begun) {
-        of_pods.iter().for_each(|hidden| look.hide(id_of(subject, hidden.kind())));
+        of_pods.iter().for_each(|hidden| evaluation.hide(id_of(subject, hidden.kind())));
         return vec![Candidate::Found(explaining)];
     }
 
@@ -97,16 +99,16 @@ fn choose<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec<C
 }
 
 /// The pods whose symptoms have lasted, by kind.
-fn due_pods<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec<Candidate<'a>> {
+fn due_pods<'a>(subject: &ProblemObject, case: &'a Case, evaluation: &mut Evaluation) -> Vec<Candidate<'a>> {
     let mut candidates = Vec::new();
     let mut counted = BTreeSet::new();
-    let is_crashing = look.has_begun(&id_of(subject, ProblemKind::PodCrashing));
+    let is_crashing = evaluation.has_begun(&id_of(subject, ProblemKind::PodCrashing));
     for kind in OF_PODS.into_iter().filter(|kind| !is_crashing || *kind != ProblemKind::PodOutOfMemory) {
-        let has_begun = look.has_begun(&id_of(subject, kind));
+        let has_begun = evaluation.has_begun(&id_of(subject, kind));
         let open = case.symptoms.iter().copied().filter(|found| !counted.contains(found.key));
         let of_kind =
             open.filter(|found| found.symptom.kind() == Some(kind) || (has_begun && found.symptom.fits(kind)));
-        let due: Vec<PodSymptom> = of_kind.filter(|found| is_due(*found, has_begun, look)).collect();
+        let due: Vec<PodSymptom> = of_kind.filter(|found| is_due(*found, has_begun, evaluation)).collect();
         counted.extend(due.iter().map(|found| found.key));
         candidates.extend((!due.is_empty()).then_some(Candidate::Pods(kind, due)));
     }
@@ -115,18 +117,20 @@ fn due_pods<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec
 }
 
 /// Whether a symptom has lasted long enough to begin a problem, or to prolong one that `has_begun`.
-pub(super) fn is_due(found: PodSymptom, has_begun: bool, look: &mut Look) -> bool {
+pub(super) fn is_due(found: PodSymptom, has_begun: bool, evaluation: &mut Evaluation) -> bool {
     let Some(kind) = found.symptom.kind() else { return false };
     match found.symptom {
         Symptom::Fails(streak) => {
             if let Some(end_ms) = streak.end_ms() {
-                look.has_come_ms(end_ms);
+                evaluation.has_come_ms(end_ms);
             }
-            let is_loop = streak.is_loop(found.earliest_ms, look.patience);
+            let is_loop = streak.is_loop(found.earliest_ms, evaluation.time_scale);
             // Only failures make a loop longer, so a pause of the API server cannot make it seem old.
-            let is_old = look.was_due(ProblemKind::PodCrashing, streak.since_ms.max(found.earliest_ms));
-            let began_ms = look.timers.now_ms - look.patience.ms(ProblemKind::PodCrashing.lasts_s());
-            has_begun || streak.is_grave() || (is_loop && (is_old || look.is_due(ProblemKind::PodCrashing, began_ms)))
+            let is_old = evaluation.was_due(ProblemKind::PodCrashing, streak.since_ms.max(found.earliest_ms));
+            let began_ms = evaluation.timers.now_ms - evaluation.time_scale.ms(ProblemKind::PodCrashing.lasts_s());
+            has_begun
+                || streak.is_severe()
+                || (is_loop && (is_old || evaluation.is_due(ProblemKind::PodCrashing, began_ms)))
         }
         // No healthy pod passes through these states.
         Symptom::Waits(_)
@@ -138,74 +142,77 @@ pub(super) fn is_due(found: PodSymptom, has_begun: bool, look: &mut Look) -> boo
             let since_ms = if has_begun { wait.since_ms } else { wait.since_ms.max(found.earliest_ms) };
             let granted_ms = match kind {
                 ProblemKind::PodImageMissing => 0,
-                _ if found.is_blocked => look.patience.ms(BLOCKED_S) - look.patience.ms(kind.lasts_s()),
+                _ if found.is_blocked => evaluation.time_scale.ms(BLOCKED_S) - evaluation.time_scale.ms(kind.lasts_s()),
                 _ => wait.granted_s.saturating_mul(1_000),
             };
-            look.is_due(kind, since_ms.saturating_add(granted_ms))
+            evaluation.is_due(kind, since_ms.saturating_add(granted_ms))
         }
     }
 }
 
-fn has_lasted(finding: &Finding, look: &mut Look) -> bool {
+fn has_lasted(finding: &Finding, evaluation: &mut Evaluation) -> bool {
     let id = &finding.problem.id;
-    look.has_begun(id) || look.is_due(id.kind, look.since_ms(id, finding.since))
+    evaluation.has_begun(id) || evaluation.is_due(id.kind, evaluation.since_ms(id, finding.since))
 }
 
 /// Whether a workload without a ready pod has one that is still within its time. Younger pods do not count, or a
 /// workload whose pods are evicted again and again would never have a problem.
-fn may_start(finding: &Finding, case: &Case, look: &Look) -> bool {
+fn may_start(finding: &Finding, case: &Case, evaluation: &Evaluation) -> bool {
     let id = &finding.problem.id;
-    let oldest_ms = look.since_ms(id, finding.since).saturating_add(look.patience.ms(id.kind.lasts_s()) / 2);
+    let oldest_ms =
+        evaluation.since_ms(id, finding.since).saturating_add(evaluation.time_scale.ms(id.kind.lasts_s()) / 2);
     let starts = |found: &PodSymptom| {
         matches!(found.symptom, Symptom::Waits(wait) if !wait.has_failed) && found.pod.created_ms <= oldest_ms
     };
-    id.kind == ProblemKind::NoReadyPod && !look.has_begun(id) && case.symptoms.iter().any(starts)
+    id.kind == ProblemKind::NoReadyPod && !evaluation.has_begun(id) && case.symptoms.iter().any(starts)
 }
 
 /// Notes the states that may become a problem, and keeps those problems from ending whose end is not certain.
-fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, look: &mut Look) {
+fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, evaluation: &mut Evaluation) {
     for finding in
-        case.findings.iter().filter(|finding| !matches!(finding.relation, Relation::Apart | Relation::OfNode))
+        case.findings.iter().filter(|finding| !matches!(finding.relation, Relation::Independent | Relation::OfNode))
     {
-        let is_excused = is_explained || (has_lasted(finding, look) && may_start(finding, case, look));
-        match finding.relation == Relation::Effect && is_excused {
-            true => look.hide(finding.problem.id.clone()),
-            false => look.wait(finding.problem.id.clone(), finding.since),
+        let is_attributed_elsewhere =
+            is_explained || (has_lasted(finding, evaluation) && may_start(finding, case, evaluation));
+        match finding.relation == Relation::Effect && is_attributed_elsewhere {
+            true => evaluation.hide(finding.problem.id.clone()),
+            false => evaluation.wait(finding.problem.id.clone(), finding.since),
         }
     }
 
     let may_be_loop = |found: &PodSymptom| matches!(found.symptom, Symptom::Fails(streak) if streak.may_be_older);
     if !is_explained && case.symptoms.iter().any(may_be_loop) {
-        look.wait(id_of(subject, ProblemKind::PodCrashing), None);
+        evaluation.wait(id_of(subject, ProblemKind::PodCrashing), None);
     }
 
     for kind in OF_PODS {
         let id = id_of(subject, kind);
         // A pod that has replaced a troubled one may need long until it shows the same trouble.
-        let replaced_until_ms = look.lingers_until_ms(&id);
+        let replaced_until_ms = evaluation.lingers_until_ms(&id);
         let is_open = |found: &PodSymptom| {
             matches!(found.symptom, Symptom::Waits(wait) if wait.kind.is_some())
                 && replaced_until_ms.is_some_and(|until_ms| found.pod.created_ms <= until_ms)
         };
-        if (!is_explained && case.symptoms.iter().any(is_open)) || case.excused.iter().any(|symptom| symptom.fits(kind))
+        if (!is_explained && case.symptoms.iter().any(is_open))
+            || case.attributed_elsewhere.iter().any(|symptom| symptom.fits(kind))
         {
-            look.hide(id.clone());
+            evaluation.hide(id.clone());
         }
         if case.symptoms.iter().any(|found| found.symptom.fits(kind)) {
-            look.doubt(id);
+            evaluation.mark_uncertain(id);
         }
     }
 }
 
 /// The cause that a pod shows, its name, and the container whose log may show more. `None` if the pod is gone.
-fn read_pod(found: &PodSymptom, warnings: &Warnings, look: &Look) -> Option<(String, String, String)> {
-    let stored = look.view.get(Kind::Pod, found.key)?;
+fn read_pod(found: &PodSymptom, warnings: &Warnings, evaluation: &Evaluation) -> Option<(String, String, String)> {
+    let stored = evaluation.view.get(Kind::Pod, found.key)?;
     let warning = warnings.message(&stored.meta().namespace, &found.pod.uid);
-    let (cause, container) = pods::describe(stored.as_pod()?, found.symptom, warning, look.view);
+    let (cause, container) = pods::describe(stored.as_pod()?, found.symptom, warning, evaluation.view);
     Some((cause, stored.meta().name.clone(), container))
 }
 
-fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, look: &Look) -> (Option<Time>, Problem) {
+fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, evaluation: &Evaluation) -> (Option<Time>, Problem) {
     let since_ms = |found: &PodSymptom| match found.symptom {
         Symptom::Waits(wait) => wait.since_ms.max(found.earliest_ms),
         Symptom::Fails(streak) => streak.since_ms,
@@ -215,7 +222,7 @@ fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, look: &Look) 
     // The symptoms of one pod follow each other.
     let pods: Vec<&PodSymptom> = due.chunk_by(|left, right| left.key == right.key).map(|of_pod| &of_pod[0]).collect();
     problem.count = pods.len() as u32;
-    let shown = due.iter().find_map(|found| Some((found, read_pod(found, warnings, look)?)));
+    let shown = due.iter().find_map(|found| Some((found, read_pod(found, warnings, evaluation)?)));
 
     if let Some((found, (cause, pod, container))) = shown {
         let namespace = &found.pod.owner.namespace;
@@ -238,7 +245,7 @@ fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, look: &Look) 
 }
 
 /// Adds what the newest troubled pod shows, if the finding itself says only that pods have failed or are missing.
-fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, look: &Look) -> Problem {
+fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, evaluation: &Evaluation) -> Problem {
     let mut problem = finding.problem.clone();
     let is_of_job = problem.id.kind == ProblemKind::JobFailed;
     let rank = |found: &&PodSymptom| {
@@ -251,7 +258,7 @@ fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, look: &Look) 
         |found: &&PodSymptom| finding.since.is_some_and(|time| found.pod.created_ms / 1_000 <= time.seconds);
     let telling = case.symptoms.iter().filter(|found| !is_of_job || is_of_run(found)).max_by_key(rank);
     if let Some(found) = telling.filter(|_| is_of_job || finding.relation == Relation::Effect)
-        && let Some((cause, pod, container)) = read_pod(found, warnings, look)
+        && let Some((cause, pod, container)) = read_pod(found, warnings, evaluation)
     {
         problem.cause = one_line(&format!("{}; {cause}", problem.cause));
         if is_of_job && matches!(found.symptom, Symptom::Waits(wait) if wait.has_failed) {
@@ -270,12 +277,13 @@ fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, look: &Look) 
 }
 
 /// A crashing pod without a probe is ready for a moment after each start, so the count of ready pods is not enough.
-fn serves_nothing(subject: &ProblemObject, chosen: &Candidate, look: &Look) -> bool {
-    let Some(counts) = subject.get(look.view).and_then(|stored| PodCounts::of(&stored)) else { return false };
+fn serves_nothing(subject: &ProblemObject, chosen: &Candidate, evaluation: &Evaluation) -> bool {
+    let Some(counts) = subject.get(evaluation.view).and_then(|stored| PodCounts::of(&stored)) else { return false };
     let Candidate::Pods(ProblemKind::PodCrashing | ProblemKind::PodOutOfMemory, due) = chosen else {
         return counts.is_down();
     };
-    let is_loop = |symptom| matches!(symptom, Symptom::Fails(streak) if streak.is_loop(i64::MIN, look.patience));
+    let is_loop =
+        |symptom| matches!(symptom, Symptom::Fails(streak) if streak.is_loop(i64::MIN, evaluation.time_scale));
     let looping: BTreeSet<&str> = due.iter().filter(|found| is_loop(found.symptom)).map(|found| found.key).collect();
     !looping.is_empty() && (counts.is_down() || looping.len() as i64 >= counts.present)
 }

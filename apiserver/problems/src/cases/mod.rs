@@ -14,8 +14,8 @@ use minipod_proto::{
 
 use crate::{
     ProblemId, ProblemKind, ProblemObject,
+    evaluation::Evaluation,
     findings::{Finding, PodCounts},
-    look::Look,
     nodes::{self, Impact, SuspectNodes},
     pods::{self, SuspectPod, Symptom},
     tracker::Suspects,
@@ -44,7 +44,7 @@ struct PodSymptom<'a> {
 struct Case<'a> {
     symptoms: Vec<PodSymptom<'a>>,
     /// The symptoms that belong to the problem of a node, a claim or the scheduler.
-    excused: Vec<Symptom<'a>>,
+    attributed_elsewhere: Vec<Symptom<'a>>,
     findings: Vec<Finding>,
     /// A node that is not ready, and has a pod of the workload.
     unready_node: Option<&'a str>,
@@ -60,10 +60,10 @@ enum Obstacle {
 }
 
 /// Applies the rules of pods, workloads and nodes.
-pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, look: &mut Look) {
+pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, evaluation: &mut Evaluation) {
     let mut nodes = SuspectNodes::read(&suspects.nodes, view);
-    let mut cases = collect_pods(suspects, &mut nodes, look);
-    for finding in suspects.findings.values().flatten().cloned().chain(refusals(suspects, look)) {
+    let mut cases = collect_pods(suspects, &mut nodes, evaluation);
+    for finding in suspects.findings.values().flatten().cloned().chain(refusals(suspects, evaluation)) {
         cases.entry(finding.problem.id.object.clone()).or_default().findings.push(finding);
     }
 
@@ -72,53 +72,53 @@ pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, look: 
         if namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some()) {
             continue;
         }
-        if look.is_first {
-            case.guess_starts(&subject, look);
+        if evaluation.is_first {
+            case.guess_starts(&subject, evaluation);
         }
 
-        case.drop_old_runs(&subject, look);
-        case.find_blocked(look);
-        case.excuse_waits(&subject, &mut nodes, look);
-        case.excuse_wake(&subject, &mut nodes, view);
-        choice::report(&subject, &case, &suspects.warnings, look);
+        case.drop_old_runs(&subject, evaluation);
+        case.find_blocked(evaluation);
+        case.attribute_waits(&subject, &mut nodes, evaluation);
+        case.attribute_wake(&subject, &mut nodes, view);
+        choice::report(&subject, &case, &suspects.warnings, evaluation);
     }
 
-    hold_failed_runs(look);
-    nodes.report(look);
+    hold_failed_runs(evaluation);
+    nodes.report(evaluation);
 }
 
 /// Sorts the symptoms of pods into cases, and reports the scheduler.
 fn collect_pods<'a>(
     suspects: &'a Suspects,
     nodes: &mut SuspectNodes<'a>,
-    look: &mut Look,
+    evaluation: &mut Evaluation,
 ) -> BTreeMap<ProblemObject, Case<'a>> {
     let mut cases: BTreeMap<ProblemObject, Case> = BTreeMap::new();
     let mut tops: BTreeMap<&ProblemObject, ProblemObject> = BTreeMap::new();
     let mut unseen = Impact::default();
     let mut unseen_since_ms = None::<i64>;
     for (key, pod) in &suspects.pods {
-        let top = &*tops.entry(&pod.owner).or_insert_with(|| top_of(&pod.owner, look.view));
+        let top = &*tops.entry(&pod.owner).or_insert_with(|| top_of(&pod.owner, evaluation.view));
         let ready_since_ms = if pod.node.is_empty() { Some(i64::MIN) } else { nodes.ready_since_ms(&pod.node) };
         let earliest_ms =
-            ready_since_ms.map(|since_ms| if look.timers.is_ahead(since_ms) { i64::MIN } else { since_ms });
+            ready_since_ms.map(|since_ms| if evaluation.timers.is_ahead(since_ms) { i64::MIN } else { since_ms });
         for symptom in pod.symptoms() {
             let case = cases.entry(symptom.sidecar().unwrap_or(top).clone()).or_default();
             match (symptom, earliest_ms) {
                 (Symptom::Waits(wait), _) if wait.kind == Some(ProblemKind::NoScheduler) => {
                     unseen.add(top);
                     unseen_since_ms = Some(unseen_since_ms.map_or(wait.since_ms, |ms| ms.min(wait.since_ms)));
-                    case.excuse(symptom);
+                    case.attribute_elsewhere(symptom);
                 }
                 (Symptom::Waits(wait), None) if wait.has_failed => {
                     case.symptoms.push(PodSymptom { key, pod, symptom, earliest_ms: i64::MIN, is_blocked: false });
                 }
                 (Symptom::Waits(_), None) => {
-                    nodes.charge(&pod.node, top);
+                    nodes.add_impact(&pod.node, top);
                     case.unready_node = Some(&pod.node);
-                    case.excuse(symptom);
+                    case.attribute_elsewhere(symptom);
                 }
-                (Symptom::Fails(_), None) => case.excused.push(symptom),
+                (Symptom::Fails(_), None) => case.attributed_elsewhere.push(symptom),
                 (_, Some(earliest_ms)) => {
                     case.symptoms.push(PodSymptom { key, pod, symptom, earliest_ms, is_blocked: false });
                 }
@@ -126,7 +126,7 @@ fn collect_pods<'a>(
         }
     }
 
-    nodes::report_scheduler(&unseen, unseen_since_ms, look);
+    nodes::report_scheduler(&unseen, unseen_since_ms, evaluation);
     cases
 }
 
@@ -138,14 +138,14 @@ fn top_of(owner: &ProblemObject, view: &dyn ClusterView) -> ProblemObject {
 }
 
 /// The findings of the workloads that lack pods, and whose controller was refused a moment ago.
-fn refusals(suspects: &Suspects, look: &mut Look) -> Vec<Finding> {
+fn refusals(suspects: &Suspects, evaluation: &mut Evaluation) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (uid, warning) in suspects.warnings.refusals() {
-        if !look.has_come_ms(warning.end_ms())
-            && warning.object.get(look.view).is_some_and(|stored| stored.meta().uid == uid && lacks_pods(&stored))
+        if !evaluation.has_come_ms(warning.end_ms())
+            && warning.object.get(evaluation.view).is_some_and(|stored| stored.meta().uid == uid && lacks_pods(&stored))
         {
             let since = Some(Time::from_unix_ms(warning.since_ms));
-            findings.push(Finding::of_refusal(top_of(&warning.object, look.view), &warning.message, since));
+            findings.push(Finding::of_refusal(top_of(&warning.object, evaluation.view), &warning.message, since));
         }
     }
 
@@ -162,40 +162,40 @@ fn lacks_pods(workload: &SharedObject) -> bool {
 }
 
 /// Whether a CronJob is in use, and has had no success since this time.
-fn still_fails(cron_job: &ProblemObject, since_ms: i64, look: &Look) -> bool {
-    let Some(stored) = cron_job.get(look.view) else { return false };
+fn still_fails(cron_job: &ProblemObject, since_ms: i64, evaluation: &Evaluation) -> bool {
+    let Some(stored) = cron_job.get(evaluation.view) else { return false };
     let Some(CronJob { spec, status, .. }) = stored.content() else { return false };
-    let is_later = |success: Time| success.unix_ms() >= since_ms || look.timers.is_ahead(since_ms);
+    let is_later = |success: Time| success.unix_ms() >= since_ms || evaluation.timers.is_ahead(since_ms);
     !spec.suspend && !status.last_successful_time.is_some_and(is_later)
 }
 
 /// The time of a CronJob's first run after its last success, unless that is the run that has failed at `end`.
 /// By default a CronJob keeps only its last failed Job.
-fn first_bad_run(cron_job: &ProblemObject, end: Time, look: &Look) -> Option<Time> {
-    let stored = StoredDocument::of(cron_job.get(look.view)?)?;
+fn first_bad_run(cron_job: &ProblemObject, end: Time, evaluation: &Evaluation) -> Option<Time> {
+    let stored = StoredDocument::of(cron_job.get(evaluation.view)?)?;
     let success = stored.object.content::<CronJob>()?.status.last_successful_time;
     let first = next_time(stored.spec_json(), success.or(stored.meta().creation_timestamp)?)?;
     (next_time(stored.spec_json(), first)?.seconds <= end.seconds).then_some(first)
 }
 
 /// If the failed Job is gone, nothing shows its failure while the next run is active.
-fn hold_failed_runs(look: &mut Look) {
-    let failed = look.before.iter().filter(|(id, _)| id.kind == ProblemKind::JobFailed);
+fn hold_failed_runs(evaluation: &mut Evaluation) {
+    let failed = evaluation.before.iter().filter(|(id, _)| id.kind == ProblemKind::JobFailed);
     let held: Vec<ProblemId> = failed
-        .filter(|(id, sighting)| still_fails(&id.object, sighting.since_ms, look))
+        .filter(|(id, observation)| still_fails(&id.object, observation.since_ms, evaluation))
         .map(|(id, _)| id.clone())
         .collect();
-    held.into_iter().for_each(|id| look.hide(id));
+    held.into_iter().for_each(|id| evaluation.hide(id));
 }
 
 impl<'a> Case<'a> {
-    fn excuse(&mut self, symptom: Symptom<'a>) {
-        self.excused.push(symptom);
+    fn attribute_elsewhere(&mut self, symptom: Symptom<'a>) {
+        self.attributed_elsewhere.push(symptom);
         self.is_explained = true;
     }
 
     /// Dates the findings that have no stored start. Later looks need no guess, because they see a finding begin.
-    fn guess_starts(&mut self, subject: &ProblemObject, look: &Look) {
+    fn guess_starts(&mut self, subject: &ProblemObject, evaluation: &Evaluation) {
         let waits = self.symptoms.iter().filter_map(|found| match found.symptom {
             Symptom::Waits(wait) if !wait.has_failed => Some((wait.since_ms, found.earliest_ms)),
             _ => None,
@@ -203,12 +203,12 @@ impl<'a> Case<'a> {
         let (waits_since_ms, nodes_ready_ms): (Vec<i64>, Vec<i64>) = waits.unzip();
 
         // A workload whose machines were off for the night gets its whole time again.
-        let started_ms = if look.facts.is_mere_restart { i64::MIN } else { look.timers.steady_since_ms };
+        let started_ms = if evaluation.facts.is_mere_restart { i64::MIN } else { evaluation.timers.steady_since_ms };
         let earliest_ms = nodes_ready_ms.into_iter().fold(started_ms, i64::max);
         for finding in self.findings.iter_mut().filter(|finding| finding.since.is_none()) {
-            let young_from_ms = look.timers.now_ms - look.patience.ms(finding.problem.id.kind.lasts_s());
+            let young_from_ms = evaluation.timers.now_ms - evaluation.time_scale.ms(finding.problem.id.kind.lasts_s());
             let created_lately_ms = || {
-                let created_ms = subject.get(look.view)?.meta().creation_timestamp?.unix_ms();
+                let created_ms = subject.get(evaluation.view)?.meta().creation_timestamp?.unix_ms();
                 (created_ms > young_from_ms).then_some(created_ms)
             };
             let of_status_ms = finding.likely_since.map(|time| time.unix_ms());
@@ -218,64 +218,66 @@ impl<'a> Case<'a> {
     }
 
     /// Of the failed runs of a CronJob, only the newest counts, and only until a later run succeeds.
-    fn drop_old_runs(&mut self, subject: &ProblemObject, look: &Look) {
+    fn drop_old_runs(&mut self, subject: &ProblemObject, evaluation: &Evaluation) {
         if subject.kind == Kind::CronJob.name() {
             let ended_ms = |finding: &Finding| finding.since.map_or(0, |time| time.unix_ms());
             let failed = self.findings.extract_if(.., |finding| finding.problem.id.kind == ProblemKind::JobFailed);
-            let failed = Vec::from_iter(failed.filter(|run| still_fails(subject, ended_ms(run), look)));
+            let failed = Vec::from_iter(failed.filter(|run| still_fails(subject, ended_ms(run), evaluation)));
             let oldest = failed.iter().filter_map(|run| run.since).min_by_key(Time::unix_ms);
-            let first_since =
-                oldest.filter(|_| look.is_first).and_then(|end| first_bad_run(subject, end, look)).or(oldest);
+            let first_since = oldest
+                .filter(|_| evaluation.is_first)
+                .and_then(|end| first_bad_run(subject, end, evaluation))
+                .or(oldest);
             let newest = failed.into_iter().max_by_key(ended_ms);
             self.findings.extend(newest.map(|newest| Finding { first_since, ..newest }));
         }
     }
 
     /// Marks the pods that have waited for some time, and will not start by themselves.
-    fn find_blocked(&mut self, look: &mut Look) {
+    fn find_blocked(&mut self, evaluation: &mut Evaluation) {
         let mut read = 0;
         let mut is_blocked = false;
         for found in self.symptoms.iter_mut().filter(|found| found.symptom.fits(ProblemKind::PodNotStarting)) {
             let Symptom::Waits(wait) = found.symptom else { continue };
-            if !look.has_come_ms(wait.since_ms.saturating_add(look.patience.ms(BLOCKED_S))) {
+            if !evaluation.has_come_ms(wait.since_ms.saturating_add(evaluation.time_scale.ms(BLOCKED_S))) {
                 continue;
             }
 
             if read < MAX_READ_PODS {
                 read += 1;
-                let stored = look.view.get(Kind::Pod, found.key);
+                let stored = evaluation.view.get(Kind::Pod, found.key);
                 let pod = stored.as_ref().and_then(|stored| stored.as_pod());
-                is_blocked = pod.is_some_and(|pod| pods::is_blocked(pod, wait, look.view));
+                is_blocked = pod.is_some_and(|pod| pods::is_blocked(pod, wait, evaluation.view));
             }
             found.is_blocked = is_blocked;
         }
     }
 
     /// Sets aside the pods that wait only because of a node or a lost claim.
-    fn excuse_waits(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, look: &mut Look) {
+    fn attribute_waits(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, evaluation: &mut Evaluation) {
         let mut read = 0;
         let mut obstacle = None;
-        let has_closed_node = nodes.has_closed();
+        let has_out_of_service_node = nodes.has_out_of_service();
         for waiting in std::mem::take(&mut self.symptoms) {
             let kinds = [ProblemKind::PodUnschedulable, ProblemKind::PodNotStarting];
             // The first message about a node must name the pods that wait for it, however young they are.
-            let may_need_node = has_closed_node && waiting.symptom.fits(ProblemKind::PodUnschedulable);
+            let may_need_node = has_out_of_service_node && waiting.symptom.fits(ProblemKind::PodUnschedulable);
             let may_have_obstacle = kinds.iter().any(|kind| waiting.symptom.fits(*kind));
-            if !(may_need_node || (may_have_obstacle && choice::is_due(waiting, false, look))) {
+            if !(may_need_node || (may_have_obstacle && choice::is_due(waiting, false, evaluation))) {
                 self.symptoms.push(waiting);
                 continue;
             }
 
             if read < MAX_READ_PODS {
                 read += 1;
-                let stored = look.view.get(Kind::Pod, waiting.key);
-                obstacle = stored.and_then(|stored| self.obstacle(subject, stored.as_pod()?, nodes, look.view));
+                let stored = evaluation.view.get(Kind::Pod, waiting.key);
+                obstacle = stored.and_then(|stored| self.obstacle(subject, stored.as_pod()?, nodes, evaluation.view));
             }
 
             match &obstacle {
                 Some(obstacle) => {
-                    obstacle.charge(subject, nodes);
-                    self.excuse(waiting.symptom);
+                    obstacle.add_impact(subject, nodes);
+                    self.attribute_elsewhere(waiting.symptom);
                 }
                 None => self.symptoms.push(waiting),
             }
@@ -283,14 +285,14 @@ impl<'a> Case<'a> {
     }
 
     /// A stopped workload has no pod on the lost node that has its data.
-    fn excuse_wake(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, view: &dyn ClusterView) {
+    fn attribute_wake(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, view: &dyn ClusterView) {
         let cannot_wake = self.findings.iter().any(|finding| finding.problem.id.kind == ProblemKind::CannotWake);
         if cannot_wake
             && !self.is_explained
             && let Some(stand_in) = subject.get(view).and_then(|stored| consumers::first_pod_of(&stored, view))
             && let Some(obstacle) = self.obstacle(subject, &stand_in, nodes, view)
         {
-            obstacle.charge(subject, nodes);
+            obstacle.add_impact(subject, nodes);
             self.is_explained = true;
         }
     }
@@ -309,21 +311,22 @@ impl<'a> Case<'a> {
             if claim.is_lost() {
                 return Some(Obstacle::LostClaim);
             }
-            if let Some(node) = claim.node().filter(|node| needs_node && nodes.is_closed(node)) {
+            if let Some(node) = claim.node().filter(|node| needs_node && nodes.is_out_of_service(node)) {
                 return Some(Obstacle::Node(node.to_owned()));
             }
         }
 
         // The pod replaces one of an unready node, and the other nodes have no room for it.
-        let replaced = self.unready_node.filter(|node| subject.kind != Kind::DaemonSet.name() && nodes.is_closed(node));
+        let replaced =
+            self.unready_node.filter(|node| subject.kind != Kind::DaemonSet.name() && nodes.is_out_of_service(node));
         needs_node.then(|| nodes.only_choice(pod).or(replaced.map(str::to_owned)))?.map(Obstacle::Node)
     }
 }
 
 impl Obstacle {
-    fn charge(&self, workload: &ProblemObject, nodes: &mut SuspectNodes) {
+    fn add_impact(&self, workload: &ProblemObject, nodes: &mut SuspectNodes) {
         if let Obstacle::Node(node) = self {
-            nodes.charge(node, workload);
+            nodes.add_impact(node, workload);
         }
     }
 }

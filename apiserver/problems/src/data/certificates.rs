@@ -7,21 +7,23 @@ use minipod_proto::{
     v1::{Node, Time},
 };
 
-use super::{CertificateFacts, CertificateLife, CertificateRole, DAY_S, DatedFailure, report, report_unless};
-use crate::{Problem, ProblemId, ProblemKind, ProblemObject, Severity, look::Look, nodes::is_lost, problem::minictl};
+use super::{CertificateFacts, CertificateRole, CertificateValidity, DAY_S, OngoingFailure, report, report_unless};
+use crate::{
+    Problem, ProblemId, ProblemKind, ProblemObject, Severity, evaluation::Evaluation, nodes::is_lost, problem::minictl,
+};
 
 /// The notice for a certificate that a user renews. Tools such as cert-manager renew after two thirds of its life, so
 /// the notice is never longer than a quarter of the life.
 const USERS_NOTICE_S: i64 = 14 * DAY_S;
 /// A new CA needs a new cluster.
-const AUTHORITY_NOTICE_S: i64 = 90 * DAY_S;
+const CA_NOTICE_S: i64 = 90 * DAY_S;
 
-pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
-    let facts = &look.facts.data;
+pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
+    let facts = &evaluation.facts.data;
     // An Ingress can have several hosts. The worst and oldest state stands for all of them.
     let mut found: BTreeMap<ProblemId, Vec<(Time, Problem)>> = BTreeMap::new();
     for certificate in &facts.certificates {
-        if let Some((since, problem)) = judge(look, certificate) {
+        if let Some((since, problem)) = evaluate(evaluation, certificate) {
             found.entry(problem.id.clone()).or_default().push((since, problem));
         }
     }
@@ -31,15 +33,15 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
         if let Some((since, problem)) =
             states.into_iter().min_by_key(|(since, problem)| (problem.severity, since.seconds))
         {
-            report(look, Some(since), Problem { count, ..problem });
+            report(evaluation, Some(since), Problem { count, ..problem });
         }
     }
 
     for server in &facts.servers {
-        if let Some(DatedFailure { since, reason }) = &server.renewal_failure {
+        if let Some(OngoingFailure { since, reason }) = &server.renewal_failure {
             let object = ProblemObject::of_cluster("APIServer", &server.address);
             let command = "journalctl -u minipod-apiserver".to_owned();
-            look.report(Some(*since), Problem::new(ProblemKind::CertificateNotIssued, object, reason, command));
+            evaluation.report(Some(*since), Problem::new(ProblemKind::CertificateNotIssued, object, reason, command));
         }
     }
 
@@ -51,10 +53,10 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
         let command = "journalctl -u minipod-nodeagent".to_owned();
 
         // An agent with a wrong clock misjudges its login. An agent reports a login of 30 days when 7.5 days are left.
-        let is_part_of_other = warnings.clock.is_some() || is_lost(look.view, node.name());
+        let is_part_of_other = warnings.clock.is_some() || is_lost(evaluation.view, node.name());
         let since = end.plus_seconds(-15 * DAY_S / 2);
         report_unless(
-            look,
+            evaluation,
             is_part_of_other,
             Some(since),
             Problem::new(ProblemKind::CertificateExpiring, object, &cause, command),
@@ -63,28 +65,28 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
 }
 
 /// The certificate's problem, and its start.
-fn judge(look: &mut Look, certificate: &CertificateFacts) -> Option<(Time, Problem)> {
+fn evaluate(evaluation: &mut Evaluation, certificate: &CertificateFacts) -> Option<(Time, Problem)> {
     let CertificateFacts { role, life, failure } = certificate;
-    let (object, command) = object_and_command(look, role);
+    let (object, command) = object_and_command(evaluation, role);
     let subject = subject(role);
     let Some(life) = life.filter(|life| !life.is_self_signed || failure.is_none()) else {
-        let DatedFailure { since, reason } = failure.as_ref()?;
+        let OngoingFailure { since, reason } = failure.as_ref()?;
         let cause = format!("the cluster cannot get {subject}: {reason}");
         return Some((*since, Problem::new(ProblemKind::CertificateNotIssued, object, &cause, command)));
     };
 
     let since = Time::from_unix(life.end_s.saturating_sub(notice_s(certificate, life)), 0);
-    if !look.has_come(since) {
+    if !evaluation.has_come(since) {
         return None;
     }
 
     let end = Time::from_unix(life.end_s, 0);
     let (severity, verb) =
-        if look.has_come(end) { (Severity::Critical, "has expired") } else { (Severity::Warning, "expires") };
+        if evaluation.has_come(end) { (Severity::Critical, "has expired") } else { (Severity::Warning, "expires") };
     let advice = match (role, failure) {
         (_, Some(failure)) => format!(", and its renewal fails: {}", failure.reason),
         (CertificateRole::OfSite { .. }, None) => ", and the cluster has not renewed it".to_owned(),
-        (CertificateRole::Authority, None) => "; minipod cannot replace a CA, so move to a new cluster".to_owned(),
+        (CertificateRole::ClusterCa, None) => "; minipod cannot replace a CA, so move to a new cluster".to_owned(),
         (CertificateRole::Member(_), None) => "; make new certificates for the members".to_owned(),
         (CertificateRole::OfUser(_), None) => "; put a new one into that Secret".to_owned(),
     };
@@ -93,21 +95,21 @@ fn judge(look: &mut Look, certificate: &CertificateFacts) -> Option<(Time, Probl
 }
 
 /// The seconds before its end from which a certificate is a problem.
-fn notice_s(certificate: &CertificateFacts, life: CertificateLife) -> i64 {
-    let life_s = life.end_s.saturating_sub(life.start_s);
+fn notice_s(certificate: &CertificateFacts, life: CertificateValidity) -> i64 {
+    let lifetime_s = life.end_s.saturating_sub(life.start_s);
     match certificate.role {
         // The renewal begins with a third of the life left, so a short outage of the CA is no problem.
-        CertificateRole::OfSite { .. } if certificate.failure.is_some() => life_s / 4,
+        CertificateRole::OfSite { .. } if certificate.failure.is_some() => lifetime_s / 4,
         // A CA may advise a renewal as late as a tenth of the life before the end.
-        CertificateRole::OfSite { .. } => life_s / 12,
-        CertificateRole::Authority => AUTHORITY_NOTICE_S.min(life_s / 4),
-        CertificateRole::Member(_) | CertificateRole::OfUser(_) => USERS_NOTICE_S.min(life_s / 4),
+        CertificateRole::OfSite { .. } => lifetime_s / 12,
+        CertificateRole::ClusterCa => CA_NOTICE_S.min(lifetime_s / 4),
+        CertificateRole::Member(_) | CertificateRole::OfUser(_) => USERS_NOTICE_S.min(lifetime_s / 4),
     }
 }
 
 fn subject(role: &CertificateRole) -> String {
     match role {
-        CertificateRole::Authority => "the certificate of the cluster's CA".to_owned(),
+        CertificateRole::ClusterCa => "the certificate of the cluster's CA".to_owned(),
         CertificateRole::Member(file) => format!("the certificate for the store's members in {file}"),
         CertificateRole::OfUser(secret) => format!("the gateway's certificate in the Secret {secret}"),
         CertificateRole::OfSite { host, .. } if host.is_empty() => "the gateway's default certificate".to_owned(),
@@ -115,7 +117,7 @@ fn subject(role: &CertificateRole) -> String {
     }
 }
 
-fn object_and_command(look: &Look, role: &CertificateRole) -> (ProblemObject, String) {
+fn object_and_command(evaluation: &Evaluation, role: &CertificateRole) -> (ProblemObject, String) {
     let named = |kind: Kind, key: &str| {
         let (namespace, name) = key.split_once('/').unwrap_or_default();
         // The key of a Gateway or a route also has its kind.
@@ -123,11 +125,11 @@ fn object_and_command(look: &Look, role: &CertificateRole) -> (ProblemObject, St
         ProblemObject { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
     };
     let (object, verb) = match role {
-        CertificateRole::Authority => {
+        CertificateRole::ClusterCa => {
             return (ProblemObject::of_cluster("Cluster", ""), super::backup_command(&["create"], ""));
         }
         CertificateRole::Member(_) => {
-            let own = look.facts.data.servers.first().map_or("", |server| &server.address);
+            let own = evaluation.facts.data.servers.first().map_or("", |server| &server.address);
             return (ProblemObject::of_cluster("APIServer", own), minictl(&["store", "member", "list"], ""));
         }
         CertificateRole::OfUser(secret) => (named(Kind::Secret, secret), "describe"),

@@ -11,9 +11,10 @@ use minipod_proto::{
 };
 
 use super::{
-    backup_command, name_if_slow, operations::ClaimChanges, plans::is_failing, report, report_quietly, report_unless,
+    backup_command, operations::ClaimChanges, plans::is_failing, report, report_early_if_slow, report_quietly,
+    report_unless,
 };
-use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost, problem::minictl};
+use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation, nodes::is_lost, problem::minictl};
 
 /// A claim gets its automatic promotion within this time, or the VolumeRestore that it was created for.
 const START_S: i64 = 600;
@@ -43,7 +44,7 @@ impl<'a> Protection<'a> {
     }
 }
 
-pub(super) fn find(look: &mut Look, claims: &[&Claim], protection: &Protection) {
+pub(super) fn find(evaluation: &mut Evaluation, claims: &[&Claim], protection: &Protection) {
     // A deleted claim stays while it has pods, and these wait if it is Lost.
     for claim in claims.iter().filter(|claim| claim.is_lost() || claim.meta().deletion_timestamp.is_none()) {
         let data = claim.data();
@@ -51,14 +52,14 @@ pub(super) fn find(look: &mut Look, claims: &[&Claim], protection: &Protection) 
         let change = protection.changes.get(&claim.key()).copied();
         let is_changing = change == Some(None);
         if claim.is_lost() {
-            find_loss(look, claim, &data, &plans, is_changing);
+            find_loss(evaluation, claim, &data, &plans, is_changing);
         } else if data.awaits_restore {
-            find_missing_restore(look, claim, &data, &plans, change.is_some());
+            find_missing_restore(evaluation, claim, &data, &plans, change.is_some());
         } else {
-            find_missing_backup(look, claim, &data, &plans, protection);
-            find_newer_data(look, claim, &data);
+            find_missing_backup(evaluation, claim, &data, &plans, protection);
+            find_newer_data(evaluation, claim, &data);
         }
-        find_old_standby(look, claim, &data, change);
+        find_old_standby(evaluation, claim, &data, change);
     }
 }
 
@@ -69,7 +70,7 @@ fn problem(kind: ProblemKind, claim: &Claim, cause: &str) -> Problem {
 }
 
 /// The end of a cause and the command, for a claim without data that has backups.
-fn way_back(claim: &Claim, data: &DataRecord, plans: &[&BackupPlan]) -> Option<(String, String)> {
+fn restore_hint(claim: &Claim, data: &DataRecord, plans: &[&BackupPlan]) -> Option<(String, String)> {
     let used = data.backup.as_ref().map(|backup| &backup.destination);
     let destination = used.or_else(|| Some(&plans.first()?.spec.destination))?;
     let removal = minictl(&["delete", "pvc", claim.name()], claim.namespace());
@@ -79,7 +80,7 @@ fn way_back(claim: &Claim, data: &DataRecord, plans: &[&BackupPlan]) -> Option<(
     ))
 }
 
-fn find_loss(look: &mut Look, claim: &Claim, data: &DataRecord, plans: &[&BackupPlan], is_changing: bool) {
+fn find_loss(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord, plans: &[&BackupPlan], is_changing: bool) {
     let why = match claim.node() {
         Some(node) => format!("node {node} is gone, or no longer has the claim's directory"),
         None => "its PersistentVolume is gone".to_owned(),
@@ -89,31 +90,43 @@ fn find_loss(look: &mut Look, claim: &Claim, data: &DataRecord, plans: &[&Backup
         let command = minictl(&["volume", "promote", claim.name()], claim.namespace());
         (format!("; node {} has a standby copy", copy.node), command)
     });
-    let (remedy, command) = promotion.or_else(|| way_back(claim, data, plans)).unzip();
+    let (remedy, command) = promotion.or_else(|| restore_hint(claim, data, plans)).unzip();
     let mut problem =
         problem(ProblemKind::ClaimLost, claim, &format!("the claim is Lost: {why}{}", remedy.unwrap_or_default()));
     problem.command = command.unwrap_or(problem.command);
 
     let automatic = data.standby.as_ref().filter(|_| data.fails_over() && data.no_failover.is_empty());
-    let promoted_ms = automatic.map(|copy| look.timers.end_ms(copy.time_ms(), look.patience.ms(START_S) / 1_000));
+    let promoted_ms =
+        automatic.map(|copy| evaluation.timers.end_ms(copy.time_ms(), evaluation.time_scale.ms(START_S) / 1_000));
     let is_taken_care_of =
-        is_changing || promoted_ms.is_some_and(|time_ms| data.standby_idle || !look.has_come_ms(time_ms));
-    report_unless(look, is_taken_care_of && !look.has_begun(&problem.id), None, problem);
+        is_changing || promoted_ms.is_some_and(|time_ms| data.standby_idle || !evaluation.has_come_ms(time_ms));
+    report_unless(evaluation, is_taken_care_of && !evaluation.has_begun(&problem.id), None, problem);
 }
 
-fn find_missing_restore(look: &mut Look, claim: &Claim, data: &DataRecord, plans: &[&BackupPlan], has_operation: bool) {
-    let (remedy, command) = way_back(claim, data, plans).unzip();
+fn find_missing_restore(
+    evaluation: &mut Evaluation,
+    claim: &Claim,
+    data: &DataRecord,
+    plans: &[&BackupPlan],
+    has_operation: bool,
+) {
+    let (remedy, command) = restore_hint(claim, data, plans).unzip();
     let cause = format!("the claim waits for its restore{}", remedy.unwrap_or_default());
     let mut problem = problem(ProblemKind::RestoreIncomplete, claim, &cause);
     problem.command = command.unwrap_or(problem.command);
-    look.name_early(&problem);
-    let created = claim.meta().creation_timestamp.filter(|created| !look.timers.is_ahead(created.unix_ms()));
-    if created.is_none_or(|created| look.has_come_ms(created.unix_ms() + look.patience.ms(START_S))) {
-        report_unless(look, has_operation || plans.iter().any(|plan| plan.status.awaits_claims), created, problem);
+    evaluation.report_early(&problem);
+    let created = claim.meta().creation_timestamp.filter(|created| !evaluation.timers.is_ahead(created.unix_ms()));
+    if created.is_none_or(|created| evaluation.has_come_ms(created.unix_ms() + evaluation.time_scale.ms(START_S))) {
+        report_unless(
+            evaluation,
+            has_operation || plans.iter().any(|plan| plan.status.awaits_claims),
+            created,
+            problem,
+        );
     }
 }
 
-fn find_newer_data(look: &mut Look, claim: &Claim, data: &DataRecord) {
+fn find_newer_data(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord) {
     let Some(spare) = data.spares.iter().find(|spare| data.is_newer(spare)) else { return };
     let cause = format!(
         "the claim has newer data on node {} in {}, which no pod gets since the restore of the store; copy the files \
@@ -121,14 +134,22 @@ fn find_newer_data(look: &mut Look, claim: &Claim, data: &DataRecord) {
         spare.node, spare.path
     );
     let command = minictl(&["volume", "discard", claim.name()], claim.namespace());
-    report(look, None, Problem { command, ..problem(ProblemKind::RestoreIncomplete, claim, &cause) });
+    report(evaluation, None, Problem { command, ..problem(ProblemKind::RestoreIncomplete, claim, &cause) });
 }
 
-fn find_missing_backup(look: &mut Look, claim: &Claim, data: &DataRecord, plans: &[&BackupPlan], all: &Protection) {
+fn find_missing_backup(
+    evaluation: &mut Evaluation,
+    claim: &Claim,
+    data: &DataRecord,
+    plans: &[&BackupPlan],
+    all: &Protection,
+) {
     let created = claim.meta().creation_timestamp.filter(|_| data.backup.is_none() && has_data(claim));
     let has_passed = |plan: &&&BackupPlan| {
         let times = created.zip(plan.status.last_backup_at).filter(|_| !plan.spec.schedule.is_empty());
-        times.is_some_and(|(created, last)| created.seconds < last.seconds && !look.timers.is_ahead(last.unix_ms()))
+        times.is_some_and(|(created, last)| {
+            created.seconds < last.seconds && !evaluation.timers.is_ahead(last.unix_ms())
+        })
     };
     let cause = match plans.iter().find(has_passed) {
         // Without a plan, no later backup would end the problem.
@@ -146,12 +167,12 @@ fn find_missing_backup(look: &mut Look, claim: &Claim, data: &DataRecord, plans:
     let problem = problem(ProblemKind::ClaimNotBackedUp, claim, &cause);
 
     // An attempt writes the claim's record before the plan's status.
-    let is_open = |plan: &&BackupPlan| plan.status.phase == Phase::Copying && !look.has_begun(&problem.id);
+    let is_open = |plan: &&BackupPlan| plan.status.phase == Phase::Copying && !evaluation.has_begun(&problem.id);
     let is_part_of_other = plans.iter().any(|plan| is_failing(plan) || is_open(plan))
         || all.damaged.contains(claim.namespace())
-        || claim.node().is_some_and(|node| is_lost(look.view, node));
+        || claim.node().is_some_and(|node| is_lost(evaluation.view, node));
     let last = plans.iter().filter_map(|plan| plan.status.last_backup_at).max_by_key(|time| time.seconds);
-    report_unless(look, is_part_of_other, last, problem);
+    report_unless(evaluation, is_part_of_other, last, problem);
 }
 
 fn has_data(claim: &Claim) -> bool {
@@ -159,16 +180,16 @@ fn has_data(claim: &Claim) -> bool {
 }
 
 /// `change` is the claim's entry in [`ClaimChanges`].
-fn find_old_standby(look: &mut Look, claim: &Claim, data: &DataRecord, change: Option<Option<Time>>) {
+fn find_old_standby(evaluation: &mut Evaluation, claim: &Claim, data: &DataRecord, change: Option<Option<Time>>) {
     let Some(policy) = data.standby_policy() else { return };
     let (state, since) = match &data.standby {
         Some(_) if data.standby_idle => return,
         Some(copy) => {
             let time = Time::from_unix_ms(copy.time_ms());
             let old_ms = copy.time_ms().saturating_add(policy.old_after_ms());
-            if look.timers.is_ahead(copy.time_ms()) {
+            if evaluation.timers.is_ahead(copy.time_ms()) {
                 (format!("has the time {time}, in the future"), None)
-            } else if look.has_come_ms(old_ms) {
+            } else if evaluation.has_come_ms(old_ms) {
                 (format!("is old, from {time}"), Some(Time::from_unix_ms(old_ms)))
             } else {
                 return;
@@ -186,14 +207,14 @@ fn find_old_standby(look: &mut Look, claim: &Claim, data: &DataRecord, change: O
     let is_part_of_other = claim.is_lost()
         || data.awaits_restore
         || change == Some(None)
-        || nodes.into_iter().any(|node| is_lost(look.view, node));
+        || nodes.into_iter().any(|node| is_lost(evaluation.view, node));
 
     let problem = problem(ProblemKind::ClaimCopyOld, claim, &format!("the standby copy {state}: {why}"));
     if data.standby.is_none() && data.standby_problem.is_empty() {
-        name_if_slow(look, claim.meta(), &problem);
+        report_early_if_slow(evaluation, claim.meta(), &problem);
     } else {
-        look.name_early(&problem);
+        evaluation.report_early(&problem);
     }
 
-    report_quietly(look, is_part_of_other, since, problem);
+    report_quietly(evaluation, is_part_of_other, since, problem);
 }

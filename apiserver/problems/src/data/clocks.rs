@@ -7,15 +7,15 @@ use minipod_proto::{
     v1::{Node, Time},
 };
 
-use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost};
+use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation, nodes::is_lost};
 
 /// The clocks of two API servers are off from this difference on. The agents use the same limit.
 pub const OFF_SECONDS: i64 = 60;
 /// The cause names this many differences.
 const NAMED: usize = 3;
 
-pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
-    let servers = &look.facts.data.servers;
+pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
+    let servers = &evaluation.facts.data.servers;
     let own = servers.first().map_or("", |server| &server.address);
     let mut differences: Vec<(Option<Time>, String)> = Vec::new();
     for server in servers {
@@ -28,7 +28,7 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
         let Some(offset) = node.status().warnings.as_ref().and_then(|warnings| warnings.clock.as_ref()) else {
             continue;
         };
-        if is_lost(look.view, node.name()) {
+        if is_lost(evaluation.view, node.name()) {
             is_hidden = true;
         } else {
             let server = offset.server.rsplit('/').next().unwrap_or_default();
@@ -44,9 +44,10 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
     let mut problem = Problem::new(ProblemKind::ClockOff, object, &cause, "timedatectl set-ntp true".to_owned());
     problem.count = u32::try_from(differences.len()).unwrap_or(u32::MAX);
     if !differences.is_empty() {
-        look.report(differences.iter().filter_map(|(since, _)| *since).min_by_key(|since| since.seconds), problem);
+        evaluation
+            .report(differences.iter().filter_map(|(since, _)| *since).min_by_key(|since| since.seconds), problem);
     } else if is_hidden {
-        look.hide(problem.id);
+        evaluation.hide(problem.id);
     }
 }
 

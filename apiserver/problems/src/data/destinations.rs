@@ -9,13 +9,13 @@ use minipod_proto::{
 };
 
 use super::{DAY_S, backup_command, plans::is_failing, report, report_overdue, report_unless};
-use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost, problem::minictl};
+use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation, nodes::is_lost, problem::minictl};
 
 /// The care of a large destination may take a day.
 const OVERDUE_S: i64 = 3 * DAY_S;
 
 pub(super) fn find(
-    look: &mut Look,
+    evaluation: &mut Evaluation,
     all: &[BackupDestination],
     plans: &[BackupPlan],
     claims: &[&PersistentVolumeClaim],
@@ -33,7 +33,7 @@ pub(super) fn find(
         for (namespace, damage) in &care.damage {
             let object = ProblemObject { kind: "Backups".to_owned(), namespace: namespace.clone(), name: name.clone() };
             let command = backup_command(&["list", "--from", name], namespace);
-            report(look, None, Problem::new(ProblemKind::BackupDamaged, object, damage, command));
+            report(evaluation, None, Problem::new(ProblemKind::BackupDamaged, object, damage, command));
         }
 
         let problem = |cause: &str| {
@@ -43,22 +43,33 @@ pub(super) fn find(
         };
 
         let is_part_of_other = failing.contains(name)
-            || destination.spec.directory.as_ref().is_some_and(|directory| is_lost(look.view, &directory.node));
+            || destination.spec.directory.as_ref().is_some_and(|directory| is_lost(evaluation.view, &directory.node));
 
         // A destination without backups gets no care.
         let last = care.cared_at.or_else(|| destination.metadata.creation_timestamp.filter(|_| used.contains(name)));
         match last {
             _ if !care.problem.is_empty() => {
-                report_unless(look, is_part_of_other, care.cared_at, problem(&format!("has failed: {}", care.problem)));
+                report_unless(
+                    evaluation,
+                    is_part_of_other,
+                    care.cared_at,
+                    problem(&format!("has failed: {}", care.problem)),
+                );
             }
             // Such a care is due at once. So the time stays only if the care does not run.
-            Some(last) if look.timers.is_ahead(last.unix_ms()) => {
-                let has_had_time = look.has_come_ms(look.timers.end_ms(last.unix_ms(), DAY_S));
+            Some(last) if evaluation.timers.is_ahead(last.unix_ms()) => {
+                let has_had_time = evaluation.has_come_ms(evaluation.timers.end_ms(last.unix_ms(), DAY_S));
                 let problem = problem(&format!("counts from {last}, in the future; compare the clocks"));
-                report_unless(look, is_part_of_other || !has_had_time, None, problem);
+                report_unless(evaluation, is_part_of_other || !has_had_time, None, problem);
             }
             Some(last) => {
-                report_overdue(look, is_part_of_other, last, OVERDUE_S, problem(&format!("has not run since {last}")));
+                report_overdue(
+                    evaluation,
+                    is_part_of_other,
+                    last,
+                    OVERDUE_S,
+                    problem(&format!("has not run since {last}")),
+                );
             }
             None => {}
         }

@@ -5,7 +5,7 @@ use minipod_proto::v1::Time;
 /// The store is nearly full from this part of its quota. The API servers refuse new objects from 95 %.
 const NEARLY_FULL_PERCENT: u64 = 80;
 /// The store has room again below this part.
-const ROOM_PERCENT: u64 = 70;
+const RECOVERED_PERCENT: u64 = 70;
 
 /// The facts about the store, the API servers and the certificates.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -20,18 +20,18 @@ pub struct DataFacts {
 
 /// A failure that lasts.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct DatedFailure {
+pub struct OngoingFailure {
     /// The time of the first failure in a row.
     pub since: Time,
     /// The reason of the last one.
     pub reason: String,
 }
 
-impl DatedFailure {
+impl OngoingFailure {
     /// The state after an attempt. `reason` is `None` if the attempt has succeeded.
     #[must_use]
-    pub fn after(before: Option<&DatedFailure>, reason: Option<String>, now: Time) -> Option<DatedFailure> {
-        Some(DatedFailure { since: before.map_or(now, |before| before.since), reason: reason? })
+    pub fn after(before: Option<&OngoingFailure>, reason: Option<String>, now: Time) -> Option<OngoingFailure> {
+        Some(OngoingFailure { since: before.map_or(now, |before| before.since), reason: reason? })
     }
 }
 
@@ -39,11 +39,11 @@ impl DatedFailure {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StoreFacts {
     /// Why this API server does not get the store's changes.
-    pub unreachable: Option<DatedFailure>,
+    pub unreachable: Option<OngoingFailure>,
     /// All members. It may be empty if none of them is away.
     pub members: Vec<StoreMemberFacts>,
     /// Why the store counts as full or nearly full.
-    pub fullness: Option<DatedFailure>,
+    pub fullness: Option<OngoingFailure>,
     /// Whether the API servers refuse new objects for lack of space.
     pub refuses_objects: bool,
 }
@@ -51,7 +51,7 @@ pub struct StoreFacts {
 impl StoreFacts {
     /// Takes a measurement of the fullest member. `refusal` is the answer that a new object gets for lack of space.
     pub fn note_space(&mut self, used_percent: u64, refusal: Option<String>, now: Time) {
-        let limit = if self.fullness.is_some() { ROOM_PERCENT } else { NEARLY_FULL_PERCENT };
+        let limit = if self.fullness.is_some() { RECOVERED_PERCENT } else { NEARLY_FULL_PERCENT };
         let warning = (used_percent >= limit).then(|| {
             format!(
                 "the store uses {used_percent} % of its quota, and the API servers refuse new objects from 95 %: \
@@ -59,7 +59,7 @@ impl StoreFacts {
             )
         });
         self.refuses_objects = refusal.is_some();
-        self.fullness = DatedFailure::after(self.fullness.as_ref(), refusal.or(warning), now);
+        self.fullness = OngoingFailure::after(self.fullness.as_ref(), refusal.or(warning), now);
     }
 }
 
@@ -71,7 +71,7 @@ pub struct StoreMemberFacts {
     /// False for a member that is still joining.
     pub is_voter: bool,
     /// Why it takes no part in the store's work.
-    pub absence: Option<DatedFailure>,
+    pub absence: Option<OngoingFailure>,
 }
 
 /// An API server that runs.
@@ -82,9 +82,9 @@ pub struct ApiServerFacts {
     /// The seconds by which its clock is ahead of this server's clock, and since when. `None` if they agree.
     pub clock: Option<(i64, Time)>,
     /// Why it cannot save its scheduled snapshots.
-    pub snapshot_failure: Option<DatedFailure>,
+    pub snapshot_failure: Option<OngoingFailure>,
     /// Why it cannot renew its certificate or the logins that it writes.
-    pub renewal_failure: Option<DatedFailure>,
+    pub renewal_failure: Option<OngoingFailure>,
 }
 
 /// A certificate.
@@ -93,14 +93,14 @@ pub struct CertificateFacts {
     /// Its purpose.
     pub role: CertificateRole,
     /// `None` if a site has no certificate.
-    pub life: Option<CertificateLife>,
+    pub life: Option<CertificateValidity>,
     /// Why the cluster gets no new certificate for a site.
-    pub failure: Option<DatedFailure>,
+    pub failure: Option<OngoingFailure>,
 }
 
 /// The time in which a certificate is valid, in seconds since 1970.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CertificateLife {
+pub struct CertificateValidity {
     /// The first second.
     pub start_s: i64,
     /// The last second.
@@ -113,7 +113,7 @@ pub struct CertificateLife {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CertificateRole {
     /// The cluster's CA.
-    Authority,
+    ClusterCa,
     /// This server's certificate in a fixed list of members, in this file.
     Member(String),
     /// The gateway serves it from the user's Secret with this `NAMESPACE/NAME`.

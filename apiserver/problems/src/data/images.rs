@@ -4,10 +4,10 @@ use minipod_cluster_images::{AVAILABLE, ClusterImage, REDUNDANT, WANTED_COPIES, 
 use minipod_proto::{Kind, Resource, v1::Node};
 
 use super::report_unless;
-use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost, problem::minictl};
+use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation, nodes::is_lost, problem::minictl};
 
-pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
-    let view = look.view;
+pub(super) fn find(evaluation: &mut Evaluation, nodes: &[&Node]) {
+    let view = evaluation.view;
     for image in view.list(Kind::ClusterImage, "").iter().filter_map(|object| ClusterImage::read(object)) {
         let name = &image.spec.image;
         let object = ProblemObject::of(Kind::ClusterImage, &image.metadata);
@@ -18,9 +18,9 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
             let removal = lost.map(|version| format!(", or give it up with minictl image rm {}", version.id));
             let cause = format!("image {name} is not available: {}{}", lack.message, removal.unwrap_or_default());
             let comes_back = lost.is_none()
-                && image.status.versions.iter().flat_map(|version| &version.nodes).any(|keeper| is_lost(view, keeper));
+                && image.status.versions.iter().flat_map(|version| &version.nodes).any(|holder| is_lost(view, holder));
             let problem = Problem::new(ProblemKind::ImageLost, object, &cause, command);
-            report_unless(look, comes_back, lack.last_transition_time, problem);
+            report_unless(evaluation, comes_back, lack.last_transition_time, problem);
         } else if let Some(lack) = image.false_condition(REDUNDANT) {
             // One copy is all that a cluster of one node can have, and a cordoned node gets no copy.
             let able = || nodes.iter().filter(|node| can_hold_replicas(node));
@@ -28,23 +28,23 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
                 let mut usable = able().filter(|node| node.is_ready() && !node.spec().unschedulable);
                 let cause = format!("image {name} has too few copies: {}", lack.message);
                 let problem = Problem::new(ProblemKind::ImageLacksCopies, object, &cause, command);
-                report_unless(look, usable.nth(WANTED_COPIES - 1).is_none(), lack.last_transition_time, problem);
+                report_unless(evaluation, usable.nth(WANTED_COPIES - 1).is_none(), lack.last_transition_time, problem);
             }
-        } else if let Some(keeper) = missed_keeper(&image, nodes) {
-            let cause = format!("image {name} has too few copies: node {keeper} has one, and is not ready");
-            look.name_early(&Problem::new(ProblemKind::ImageLacksCopies, object, &cause, command));
+        } else if let Some(holder) = unready_replica_holder(&image, nodes) {
+            let cause = format!("image {name} has too few copies: node {holder} has one, and is not ready");
+            evaluation.report_early(&Problem::new(ProblemKind::ImageLacksCopies, object, &cause, command));
         }
     }
 }
 
 /// A node that is not ready, and without which a version has too few copies. The image's condition does not show that
 /// yet, because the node may only reboot.
-fn missed_keeper<'a>(image: &ClusterImage, nodes: &[&'a Node]) -> Option<&'a str> {
+fn unready_replica_holder<'a>(image: &ClusterImage, nodes: &[&'a Node]) -> Option<&'a str> {
     let able = || nodes.iter().copied().filter(|node| can_hold_replicas(node));
     able().nth(WANTED_COPIES - 1)?;
     image.status.versions.iter().find_map(|version| {
-        let keepers = able().filter(|node| version.nodes.iter().any(|keeper| keeper == node.name()));
-        let (ready, away): (Vec<&Node>, Vec<&Node>) = keepers.partition(|node| node.is_ready());
+        let holders = able().filter(|node| version.nodes.iter().any(|holder| holder == node.name()));
+        let (ready, away): (Vec<&Node>, Vec<&Node>) = holders.partition(|node| node.is_ready());
         away.into_iter().next().filter(|_| ready.len() < WANTED_COPIES).map(|node| node.name())
     })
 }

@@ -33,11 +33,11 @@ use minipod_proto::{
 pub use self::{
     clocks::OFF_SECONDS,
     facts::{
-        ApiServerFacts, CertificateFacts, CertificateLife, CertificateRole, DataFacts, DatedFailure, StoreFacts,
+        ApiServerFacts, CertificateFacts, CertificateRole, CertificateValidity, DataFacts, OngoingFailure, StoreFacts,
         StoreMemberFacts,
     },
 };
-use crate::{Problem, ProblemKind, look::Look, problem::minictl};
+use crate::{Problem, ProblemKind, evaluation::Evaluation, problem::minictl};
 
 const DAY_S: i64 = 86_400;
 /// A healthy move, restore or first standby copy may wait this long.
@@ -51,8 +51,8 @@ pub(crate) fn follows(kind: Kind) -> bool {
 }
 
 /// Applies these rules.
-pub(crate) fn find(look: &mut Look) {
-    let view = look.view;
+pub(crate) fn find(evaluation: &mut Evaluation) {
+    let view = evaluation.view;
     let nodes = view.list(Kind::Node, "");
     let claims = view.list(Kind::PersistentVolumeClaim, "");
     let nodes = Vec::from_iter(nodes.iter().filter_map(|object| object.as_node()));
@@ -62,58 +62,59 @@ pub(crate) fn find(look: &mut Look) {
     let destinations = view.list(Kind::BackupDestination, "");
     let destinations = Vec::from_iter(destinations.iter().filter_map(|object| BackupDestination::read(object)));
 
-    store::find(look);
-    clocks::find(look, &nodes);
-    certificates::find(look, &nodes);
-    space::find(look, &nodes);
-    images::find(look, &nodes);
-    plans::find(look, &plans, &destinations);
-    destinations::find(look, &destinations, &plans, &claims);
-    let changes = operations::find(look);
-    claims::find(look, &claims, &claims::Protection::new(&plans, &destinations, changes));
+    store::find(evaluation);
+    clocks::find(evaluation, &nodes);
+    certificates::find(evaluation, &nodes);
+    space::find(evaluation, &nodes);
+    images::find(evaluation, &nodes);
+    plans::find(evaluation, &plans, &destinations);
+    destinations::find(evaluation, &destinations, &plans, &claims);
+    let changes = operations::find(evaluation);
+    claims::find(evaluation, &claims, &claims::Protection::new(&plans, &destinations, changes));
 }
 
 /// Reports a state, or hides it if it is only a part of another problem.
-fn report_unless(look: &mut Look, is_part_of_other: bool, since: Option<Time>, problem: Problem) {
-    look.name_early(&problem);
-    report_quietly(look, is_part_of_other, since, problem);
+fn report_unless(evaluation: &mut Evaluation, is_part_of_other: bool, since: Option<Time>, problem: Problem) {
+    evaluation.report_early(&problem);
+    report_quietly(evaluation, is_part_of_other, since, problem);
 }
 
 /// Names a state early that healthy objects pass through, unless the object is new.
-fn name_if_slow(look: &mut Look, meta: &ObjectMeta, problem: &Problem) {
-    let slow_ms = meta.creation_timestamp.map(|created| created.unix_ms().saturating_add(look.patience.ms(SLOW_S)));
-    if slow_ms.is_some_and(|slow_ms| look.has_come_ms(slow_ms)) {
-        look.name_early(problem);
+fn report_early_if_slow(evaluation: &mut Evaluation, meta: &ObjectMeta, problem: &Problem) {
+    let slow_ms =
+        meta.creation_timestamp.map(|created| created.unix_ms().saturating_add(evaluation.time_scale.ms(SLOW_S)));
+    if slow_ms.is_some_and(|slow_ms| evaluation.has_come_ms(slow_ms)) {
+        evaluation.report_early(problem);
     }
 }
 
 /// As [`report_unless`], but the state is not named before it is a problem.
-fn report_quietly(look: &mut Look, is_part_of_other: bool, since: Option<Time>, problem: Problem) {
+fn report_quietly(evaluation: &mut Evaluation, is_part_of_other: bool, since: Option<Time>, problem: Problem) {
     // While the store takes no writes, all work stands still and all statuses grow old.
-    if is_part_of_other || (store::stops_work(&look.facts.data.store) && !look.has_begun(&problem.id)) {
-        look.hide(problem.id);
-    } else if problem.id.kind == ProblemKind::ClaimLost || !look.may_recover(&problem.id) {
+    if is_part_of_other || (store::stops_work(&evaluation.facts.data.store) && !evaluation.has_begun(&problem.id)) {
+        evaluation.hide(problem.id);
+    } else if problem.id.kind == ProblemKind::ClaimLost || !evaluation.may_recover(&problem.id) {
         // A copy, a backup or a move needs time after the return of its node or of the store. Lost data stays lost.
-        look.report(since, problem);
+        evaluation.report(since, problem);
     }
 }
 
 /// Reports a state that stands in objects.
-fn report(look: &mut Look, since: Option<Time>, problem: Problem) {
-    report_unless(look, false, since, problem);
+fn report(evaluation: &mut Evaluation, since: Option<Time>, problem: Problem) {
+    report_unless(evaluation, false, since, problem);
 }
 
 /// Reports work that should have ended `limit_s` after `start`. After a start of the API server or a jump of its clock,
 /// the work gets that time again.
-fn report_overdue(look: &mut Look, is_part_of_other: bool, start: Time, limit_s: i64, problem: Problem) {
-    if look.has_come(start.plus_seconds(limit_s)) {
-        let has_had_time =
-            look.has_begun(&problem.id) || look.has_come_ms(look.timers.end_ms(start.unix_ms(), limit_s));
+fn report_overdue(evaluation: &mut Evaluation, is_part_of_other: bool, start: Time, limit_s: i64, problem: Problem) {
+    if evaluation.has_come(start.plus_seconds(limit_s)) {
+        let has_had_time = evaluation.has_begun(&problem.id)
+            || evaluation.has_come_ms(evaluation.timers.end_ms(start.unix_ms(), limit_s));
         if has_had_time || is_part_of_other {
-            report_unless(look, is_part_of_other, Some(start.plus_seconds(limit_s)), problem);
+            report_unless(evaluation, is_part_of_other, Some(start.plus_seconds(limit_s)), problem);
         } else {
-            look.name_early(&problem);
-            look.postpone(problem.id);
+            evaluation.report_early(&problem);
+            evaluation.postpone(problem.id);
         }
     }
 }

@@ -8,8 +8,8 @@ use minipod_proto::{
     v1::{ObjectMeta, Time},
 };
 
-use super::{name_if_slow, report, report_quietly};
-use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost};
+use super::{report, report_early_if_slow, report_quietly};
+use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation, nodes::is_lost};
 
 /// For the `NAMESPACE/NAME` of each claim that operations have changed lately: the end of the last one, or `None` while
 /// one of them runs.
@@ -36,13 +36,13 @@ impl Operation {
     }
 }
 
-pub(super) fn find(look: &mut Look) -> ClaimChanges {
-    let moves = look.view.list(Kind::VolumeMove, "");
-    let restores = look.view.list(Kind::VolumeRestore, "");
+pub(super) fn find(evaluation: &mut Evaluation) -> ClaimChanges {
+    let moves = evaluation.view.list(Kind::VolumeMove, "");
+    let restores = evaluation.view.list(Kind::VolumeRestore, "");
     let moves = moves.iter().filter_map(|object| VolumeMove::read(object)).map(of_move);
     let restores = restores.iter().filter_map(|object| VolumeRestore::read(object)).map(of_restore);
     let operations = Vec::from_iter(moves.chain(restores));
-    without_redone(&operations).for_each(|operation| judge(look, operation));
+    without_redone(&operations).for_each(|operation| evaluate(evaluation, operation));
     claim_changes(operations)
 }
 
@@ -89,7 +89,7 @@ fn of_restore(VolumeRestore { metadata, spec, mut status }: VolumeRestore) -> Op
     Operation { kind: Kind::VolumeRestore, noun: "restore", failed, stuck, metadata, status }
 }
 
-fn judge(look: &mut Look, operation: &Operation) {
+fn evaluate(evaluation: &mut Evaluation, operation: &Operation) {
     let Operation { kind, noun, failed, stuck, metadata, status } = operation;
     let object = ProblemObject::of(*kind, metadata);
     let problem = |kind: ProblemKind, state: &str| {
@@ -100,22 +100,26 @@ fn judge(look: &mut Look, operation: &Operation) {
 
     // A promotion is the remedy for a lost node, so it must work without that node.
     let has_lost_node = *stuck != ProblemKind::PromotionStuck
-        && [&status.from_node, &status.to_node].into_iter().any(|node| !node.is_empty() && is_lost(look.view, node));
+        && [&status.from_node, &status.to_node]
+            .into_iter()
+            .any(|node| !node.is_empty() && is_lost(evaluation.view, node));
     let next_try = problem(*failed, "has failed, and the API server tries again");
     match status.phase {
         Phase::Succeeded => {}
-        Phase::Failed => report(look, status.finished_at, problem(*failed, "has failed")),
+        Phase::Failed => report(evaluation, status.finished_at, problem(*failed, "has failed")),
         // The API server replaces its own failed move by a new one of the same name.
-        _ if metadata.labels.contains_key(CAUSE) && look.has_begun(&next_try.id) => report(look, None, next_try),
+        _ if metadata.labels.contains_key(CAUSE) && evaluation.has_begun(&next_try.id) => {
+            report(evaluation, None, next_try)
+        }
         // A copy of much data may take any time, and pods that do not start have a problem of their own.
         Phase::Copying => {}
-        Phase::Starting => name_if_slow(look, metadata, &problem(*stuck, "still waits")),
+        Phase::Starting => report_early_if_slow(evaluation, metadata, &problem(*stuck, "still waits")),
         Phase::Waiting | Phase::Switching => {
             // No status says when a copy has ended.
             let since = metadata.creation_timestamp.filter(|_| status.done_bytes == 0);
             let problem = problem(*stuck, "still waits");
-            name_if_slow(look, metadata, &problem);
-            report_quietly(look, has_lost_node, since, problem);
+            report_early_if_slow(evaluation, metadata, &problem);
+            report_quietly(evaluation, has_lost_node, since, problem);
         }
     }
 }

@@ -7,7 +7,7 @@ use minipod_proto::{
 };
 
 use super::{DAY_S, backup_command, report, report_overdue};
-use crate::{Problem, ProblemKind, ProblemObject, look::Look};
+use crate::{Problem, ProblemKind, ProblemObject, evaluation::Evaluation};
 
 /// The API server repeats a failed backup. A retry within this time, or within so many attempts, may succeed.
 const RETRY_S: i64 = 600;
@@ -15,19 +15,19 @@ const ATTEMPTS: u32 = 3;
 /// A single backup may wait this long before it copies.
 const WAIT_S: i64 = 600;
 
-pub(super) fn find(look: &mut Look, plans: &[BackupPlan], destinations: &[BackupDestination]) {
+pub(super) fn find(evaluation: &mut Evaluation, plans: &[BackupPlan], destinations: &[BackupDestination]) {
     for plan in plans {
         let is_scheduled = !plan.spec.schedule.is_empty();
-        find_missing_claims(look, plan);
+        find_missing_claims(evaluation, plan);
         if is_scheduled && plan.spec.suspend {
-            find_suspension(look, plan);
-        } else if let Some(why) = is_scheduled.then(|| obstacle(look, plan, destinations)).flatten() {
+            find_suspension(evaluation, plan);
+        } else if let Some(why) = is_scheduled.then(|| obstacle(evaluation, plan, destinations)).flatten() {
             let cause = format!("the plan cannot make its next backup, because {why}");
-            report(look, plan.metadata.creation_timestamp, problem(ProblemKind::BackupBlocked, plan, &cause));
+            report(evaluation, plan.metadata.creation_timestamp, problem(ProblemKind::BackupBlocked, plan, &cause));
         } else if is_failing(plan) {
-            find_failure(look, plan);
+            find_failure(evaluation, plan);
         } else {
-            find_delay(look, plan);
+            find_delay(evaluation, plan);
         }
     }
 }
@@ -43,31 +43,31 @@ fn problem(kind: ProblemKind, plan: &BackupPlan, cause: &str) -> Problem {
     Problem::new(kind, object, cause, command)
 }
 
-fn find_failure(look: &mut Look, plan: &BackupPlan) {
+fn find_failure(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let status = &plan.status;
     let why = if status.last_failure.is_empty() { &status.message } else { &status.last_failure };
     let problem = problem(ProblemKind::BackupFailed, plan, &format!("the last backup has failed: {why}"));
 
     // The due time stays while the attempts fail.
     let times = [status.due_at, status.unfinished_at, status.finished_at].into_iter().flatten();
-    let since = times.filter(|time| time.seconds <= look.now.seconds).min_by_key(|time| time.seconds);
+    let since = times.filter(|time| time.seconds <= evaluation.now.seconds).min_by_key(|time| time.seconds);
     let is_final = match status.phase {
         Phase::Failed => plan.spec.schedule.is_empty(),
         // A backup that lacks a part has a new due time.
-        _ => status.failures >= ATTEMPTS && status.due_at.is_some_and(|due| due.seconds > look.now.seconds),
+        _ => status.failures >= ATTEMPTS && status.due_at.is_some_and(|due| due.seconds > evaluation.now.seconds),
     };
 
-    let retried_ms = since.map_or(0, |since| since.unix_ms().saturating_add(look.patience.ms(RETRY_S)));
+    let retried_ms = since.map_or(0, |since| since.unix_ms().saturating_add(evaluation.time_scale.ms(RETRY_S)));
     let due_ms = plan.overdue_at().map_or(retried_ms, |overdue| overdue.unix_ms().min(retried_ms));
-    if is_final || look.has_begun(&problem.id) || look.has_come_ms(due_ms) {
-        report(look, since, problem);
+    if is_final || evaluation.has_begun(&problem.id) || evaluation.has_come_ms(due_ms) {
+        report(evaluation, since, problem);
     } else {
-        look.name_early(&problem);
-        look.hide(problem.id);
+        evaluation.report_early(&problem);
+        evaluation.hide(problem.id);
     }
 }
 
-fn find_delay(look: &mut Look, plan: &BackupPlan) {
+fn find_delay(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let status = &plan.status;
     let why = if status.phase.is_finished() || status.message.is_empty() {
         "no API server has begun it"
@@ -77,32 +77,33 @@ fn find_delay(look: &mut Look, plan: &BackupPlan) {
 
     if let Some((due, overdue)) = status.due_at.zip(plan.overdue_at()) {
         let problem = problem(ProblemKind::BackupOverdue, plan, &format!("the backup of {due} is overdue: {why}"));
-        report_overdue(look, false, due, overdue.seconds.saturating_sub(due.seconds), problem);
+        report_overdue(evaluation, false, due, overdue.seconds.saturating_sub(due.seconds), problem);
     } else if plan.spec.schedule.is_empty() && !plan.spec.suspend && status.phase == Phase::Waiting {
         let problem = problem(ProblemKind::BackupOverdue, plan, &format!("the backup still waits: {why}"));
         if let Some(created) = plan.metadata.creation_timestamp {
-            report_overdue(look, false, created, look.patience.ms(WAIT_S) / 1_000, problem);
+            report_overdue(evaluation, false, created, evaluation.time_scale.ms(WAIT_S) / 1_000, problem);
         }
     }
 }
 
 /// A pause between two backups is no problem. The restore of a cluster also suspends plans.
-fn find_suspension(look: &mut Look, plan: &BackupPlan) {
+fn find_suspension(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let last = plan.status.last_backup_at.or(plan.metadata.creation_timestamp);
-    let known = last.filter(|last| !look.timers.is_ahead(last.unix_ms()));
-    let gap_ms = look.patience.ms(longest_gap_days(&plan.spec.schedule) * DAY_S);
-    if known.is_none_or(|last| look.has_come_ms(last.unix_ms().saturating_add(gap_ms))) {
+    let known = last.filter(|last| !evaluation.timers.is_ahead(last.unix_ms()));
+    let gap_ms = evaluation.time_scale.ms(longest_gap_days(&plan.spec.schedule) * DAY_S);
+    if known.is_none_or(|last| evaluation.has_come_ms(last.unix_ms().saturating_add(gap_ms))) {
         let command = backup_command(&["resume", &plan.metadata.name], &plan.metadata.namespace);
         let problem = problem(ProblemKind::BackupSuspended, plan, "the plan is suspended, and makes no backups");
-        report(look, known, Problem { command, ..problem });
+        report(evaluation, known, Problem { command, ..problem });
     }
 }
 
 /// The claims that the cluster still lacks after the restore of its store.
-fn find_missing_claims(look: &mut Look, plan: &BackupPlan) {
+fn find_missing_claims(evaluation: &mut Evaluation, plan: &BackupPlan) {
     let status = &plan.status;
     let destination = &plan.spec.destination;
-    let unknown = status.unknown_claims.iter().filter(|key| look.view.get(Kind::PersistentVolumeClaim, key).is_none());
+    let unknown =
+        status.unknown_claims.iter().filter(|key| evaluation.view.get(Kind::PersistentVolumeClaim, key).is_none());
     let unknown = Vec::from_iter(unknown.filter_map(|key| key.split_once('/')));
     let (cause, command) = match unknown.first() {
         _ if status.awaits_claims => (
@@ -121,7 +122,7 @@ fn find_missing_claims(look: &mut Look, plan: &BackupPlan) {
 
     let count = u32::try_from(unknown.len().max(1)).unwrap_or(u32::MAX);
     let problem = Problem { command, count, ..problem(ProblemKind::RestoreIncomplete, plan, &cause) };
-    report(look, None, problem);
+    report(evaluation, None, problem);
 }
 
 /// An upper bound for the time between two backups. A change to summer time can skip one of them.
@@ -136,9 +137,10 @@ fn longest_gap_days(schedule: &str) -> i64 {
 }
 
 /// Why a schedule has no next time, or cannot use its destination or a claim that it names.
-fn obstacle(look: &Look, plan: &BackupPlan, destinations: &[BackupDestination]) -> Option<String> {
+fn obstacle(evaluation: &Evaluation, plan: &BackupPlan, destinations: &[BackupDestination]) -> Option<String> {
     let BackupPlan { metadata, spec, status } = plan;
-    let is_too_late = |due: &Time| due.seconds > look.now.seconds + longest_gap_days(&spec.schedule) * DAY_S + WAIT_S;
+    let is_too_late =
+        |due: &Time| due.seconds > evaluation.now.seconds + longest_gap_days(&spec.schedule) * DAY_S + WAIT_S;
     if status.observed_generation > 0 && status.observed_generation == metadata.generation && status.due_at.is_none() {
         return Some(format!("the schedule {:?} has no next time", spec.schedule));
     } else if let Some(due) = status.due_at.filter(is_too_late) {
@@ -147,7 +149,7 @@ fn obstacle(look: &Look, plan: &BackupPlan, destinations: &[BackupDestination]) 
 
     plan.destination_obstacle(destinations).or_else(|| {
         let is_missing = |name: &&String| {
-            look.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", metadata.namespace)).is_none()
+            evaluation.view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", metadata.namespace)).is_none()
         };
         Some(format!("claim {:?} does not exist", spec.claims.iter().find(is_missing)?))
     })

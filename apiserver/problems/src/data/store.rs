@@ -1,19 +1,19 @@
 //! The problems of the store.
 
-use super::{DatedFailure, StoreFacts, StoreMemberFacts, report};
+use super::{OngoingFailure, StoreFacts, StoreMemberFacts, report};
 use crate::{
     Problem, ProblemKind, ProblemObject, Severity,
-    look::Look,
+    evaluation::Evaluation,
     problem::{counted, minictl},
 };
 
-pub(super) fn find(look: &mut Look) {
-    let facts = &look.facts.data;
+pub(super) fn find(evaluation: &mut Evaluation) {
+    let facts = &evaluation.facts.data;
     let store = &facts.store;
     let own = facts.servers.first().map_or("", |server| &server.address);
     let absence = absence(store, own);
     if is_down(store) {
-        let unreachable = store.unreachable.as_ref().map(|failure| DatedFailure {
+        let unreachable = store.unreachable.as_ref().map(|failure| OngoingFailure {
             since: failure.since,
             reason: format!("the API server at {own} cannot use the store: {}", failure.reason),
         });
@@ -21,25 +21,26 @@ pub(super) fn find(look: &mut Look) {
         let last_loss = store.members.iter().filter_map(|member| Some(member.absence.as_ref()?.since));
         let since =
             store.unreachable.as_ref().map(|failure| failure.since).or(last_loss.max_by_key(|time| time.seconds));
-        look.report(since, problem(ProblemKind::StoreDown, &of_members.or(unreachable).unwrap_or_default().reason));
+        evaluation
+            .report(since, problem(ProblemKind::StoreDown, &of_members.or(unreachable).unwrap_or_default().reason));
     }
 
-    if let Some(DatedFailure { since, reason }) = absence {
+    if let Some(OngoingFailure { since, reason }) = absence {
         let mut problem = problem(ProblemKind::StoreMemberDown, &reason);
         problem.count = u32::try_from(absent(store).count()).unwrap_or(u32::MAX);
-        if is_down(store) { look.hide(problem.id) } else { look.report(Some(since), problem) }
+        if is_down(store) { evaluation.hide(problem.id) } else { evaluation.report(Some(since), problem) }
     }
 
-    if let Some(DatedFailure { since, reason }) = &store.fullness {
+    if let Some(OngoingFailure { since, reason }) = &store.fullness {
         let severity = if store.refuses_objects { Severity::Critical } else { Severity::Warning };
-        look.report(Some(*since), Problem { severity, ..problem(ProblemKind::StoreNearlyFull, reason) });
+        evaluation.report(Some(*since), Problem { severity, ..problem(ProblemKind::StoreNearlyFull, reason) });
     }
 
     for server in &facts.servers {
-        if let Some(DatedFailure { since, reason }) = &server.snapshot_failure {
+        if let Some(OngoingFailure { since, reason }) = &server.snapshot_failure {
             let object = ProblemObject::of_cluster("APIServer", &server.address);
             let command = "journalctl -u minipod-apiserver".to_owned();
-            report(look, Some(*since), Problem::new(ProblemKind::SnapshotFailed, object, reason, command));
+            report(evaluation, Some(*since), Problem::new(ProblemKind::SnapshotFailed, object, reason, command));
         }
     }
 }
@@ -57,7 +58,7 @@ fn problem(kind: ProblemKind, cause: &str) -> Problem {
     Problem::new(kind, ProblemObject::of_cluster("Store", ""), cause, minictl(&["store", "status"], ""))
 }
 
-fn absent(store: &StoreFacts) -> impl Iterator<Item = (&StoreMemberFacts, &DatedFailure)> {
+fn absent(store: &StoreFacts) -> impl Iterator<Item = (&StoreMemberFacts, &OngoingFailure)> {
     store.members.iter().filter_map(|member| Some((member, member.absence.as_ref()?)))
 }
 
@@ -74,7 +75,7 @@ fn spare_voters(store: &StoreFacts) -> isize {
 }
 
 /// A sentence on the members that are away, and the time since which the first one is. `own` is this server.
-fn absence(store: &StoreFacts, own: &str) -> Option<DatedFailure> {
+fn absence(store: &StoreFacts, own: &str) -> Option<OngoingFailure> {
     let (_, first) = absent(store).min_by_key(|(_, absence)| absence.since.seconds)?;
     let names = Vec::from_iter(absent(store).map(|(member, _)| member.name.as_str()));
     let subject = match &names[..] {
@@ -94,5 +95,5 @@ fn absence(store: &StoreFacts, own: &str) -> Option<DatedFailure> {
         0 => format!("{working} of {all} members are left, and the cluster stops if one more fails"),
         spare => format!("{working} of {all} members are left, and the cluster can lose {spare} more"),
     };
-    Some(DatedFailure { since: first.since, reason: format!("{subject}; {effect}: {}", first.reason) })
+    Some(OngoingFailure { since: first.since, reason: format!("{subject}; {effect}: {}", first.reason) })
 }

@@ -13,10 +13,10 @@ use minipod_proto::{
 
 pub(crate) use self::{
     causes::{describe, is_blocked},
-    streak::Streak,
+    streak::FailureStreak,
     wait::Wait,
 };
-use crate::{Patience, ProblemKind, ProblemObject};
+use crate::{ProblemKind, ProblemObject, TimeScale};
 
 /// A pod that does not serve, or has failed lately.
 pub(crate) struct SuspectPod {
@@ -27,14 +27,14 @@ pub(crate) struct SuspectPod {
     pub node: String,
     pub created_ms: i64,
     wait: Option<Wait>,
-    streaks: Vec<Streak>,
+    streaks: Vec<FailureStreak>,
 }
 
 /// One thing that is wrong with a pod.
 #[derive(Clone, Copy)]
 pub(crate) enum Symptom<'a> {
     Waits(&'a Wait),
-    Fails(&'a Streak),
+    Fails(&'a FailureStreak),
 }
 
 impl<'a> Symptom<'a> {
@@ -67,12 +67,12 @@ impl<'a> Symptom<'a> {
 
 impl SuspectPod {
     /// `None` for a pod without symptoms. `before` is the result for the previous state of the pod.
-    pub fn of(pod: &Pod, before: Option<SuspectPod>, patience: Patience) -> Option<SuspectPod> {
+    pub fn of(pod: &Pod, before: Option<SuspectPod>, time_scale: TimeScale) -> Option<SuspectPod> {
         let before = before.filter(|before| before.uid == pod.uid());
         let (earlier_wait, earlier_streaks) = before.map(|before| (before.wait, before.streaks)).unwrap_or_default();
         let wait = Wait::of(pod, earlier_wait.as_ref());
-        let streaks: Vec<Streak> = all_containers(pod)
-            .filter_map(|(spec, status)| Streak::of(pod, spec, status, &earlier_streaks, patience))
+        let streaks: Vec<FailureStreak> = all_containers(pod)
+            .filter_map(|(spec, status)| FailureStreak::of(pod, spec, status, &earlier_streaks, time_scale))
             .collect();
         (wait.is_some() || !streaks.is_empty()).then(|| SuspectPod {
             uid: pod.uid().to_owned(),
@@ -85,8 +85,8 @@ impl SuspectPod {
     }
 
     /// Replaces times that cannot be used, and drops the streaks that are over. Returns whether symptoms are left.
-    pub fn refresh(&mut self, timers: Timers, is_first_look: bool) -> bool {
-        if is_first_look {
+    pub fn refresh(&mut self, timers: Timers, is_first_evaluation: bool) -> bool {
+        if is_first_evaluation {
             self.streaks.iter_mut().for_each(|streak| streak.guess_past(self.created_ms));
         }
         if let Some(wait) = &mut self.wait {
@@ -102,13 +102,13 @@ impl SuspectPod {
 }
 
 /// The helpers with their statuses.
-fn helpers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
+fn injected_sidecars(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
     let statuses = pod.status().init_container_statuses.iter();
     statuses.filter_map(|status| Some((pod.spec().helper(&status.name)?.container.as_ref()?, status)))
 }
 
 fn all_containers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
-    pod_stage::containers(pod).chain(helpers(pod))
+    pod_stage::containers(pod).chain(injected_sidecars(pod))
 }
 
 /// The Sidecar or ClusterSidecar that has added this container.

@@ -11,7 +11,7 @@ use minipod_proto::{
 };
 
 use super::{sidecar_of, waiting};
-use crate::{Patience, ProblemKind, ProblemObject};
+use crate::{ProblemKind, ProblemObject, TimeScale};
 
 /// A streak is over after a healthy run three times as long as the last failed run, clamped to these limits.
 const MIN_HEALTHY_RUN_S: i64 = 300;
@@ -30,7 +30,7 @@ const QUICK_FAILURES: i64 = 6;
 
 /// The failures of a container. The times are those of its node's clock.
 #[derive(Clone)]
-pub(crate) struct Streak {
+pub(crate) struct FailureStreak {
     pub container: String,
     pub sidecar: Option<Box<ProblemObject>>,
     pub since_ms: i64,
@@ -48,20 +48,20 @@ pub(crate) struct Streak {
     pub has_ended_itself: bool,
     is_of_job: bool,
     /// The start of the present run. `None` while the container waits for its restart.
-    calm_since_ms: Option<i64>,
+    running_since_ms: Option<i64>,
     /// The length of a run that ends the streak.
-    calm_ms: i64,
+    healthy_run_ms: i64,
 }
 
-impl Streak {
+impl FailureStreak {
     /// `None` if the container has not failed, or if its failures no longer matter.
     pub fn of(
         pod: &Pod,
         spec: &Container,
         status: &ContainerStatus,
-        earlier: &[Streak],
-        patience: Patience,
-    ) -> Option<Streak> {
+        earlier: &[FailureStreak],
+        time_scale: TimeScale,
+    ) -> Option<FailureStreak> {
         let (exits, end) = crash(pod, spec, status).filter(|_| is_active(pod))?;
         let may_finish = is_init(pod, spec) || !(spec.is_sidecar() || restarts_always(pod));
         if may_finish && terminations(status).next().is_some_and(|newest| newest.exit_code == 0) {
@@ -79,8 +79,9 @@ impl Streak {
 
         let earlier = earlier.iter().find(|earlier| earlier.container == status.name);
         // A night in which the machine was off ends a streak too.
-        let goes_on =
-            |earlier: &&Streak| last_ms.saturating_sub(earlier.last_ms) <= earlier.calm_ms + 2 * MAX_BACKOFF_MS;
+        let goes_on = |earlier: &&FailureStreak| {
+            last_ms.saturating_sub(earlier.last_ms) <= earlier.healthy_run_ms + 2 * MAX_BACKOFF_MS
+        };
         let earlier = earlier.filter(goes_on);
         if let Some(earlier) = earlier {
             failures = failures.max(earlier.failures + i64::from(earlier.last_ms != last_ms));
@@ -88,7 +89,7 @@ impl Streak {
         }
 
         let is_down = matches!(waiting(status).0, "CrashLoopBackOff" | "RunContainerError");
-        Some(Streak {
+        Some(FailureStreak {
             container: status.name.clone(),
             sidecar: sidecar_of(pod, &status.name),
             since_ms,
@@ -100,8 +101,11 @@ impl Streak {
             is_out_of_memory: end.reason == "OOMKilled",
             has_ended_itself: has_ended_itself(spec, end),
             is_of_job: pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name()),
-            calm_since_ms: (!is_down).then(|| started_at(status).map_or(last_ms, |start| start.unix_ms().max(last_ms))),
-            calm_ms: run_ms.saturating_mul(3).clamp(patience.ms(MIN_HEALTHY_RUN_S), patience.ms(MAX_HEALTHY_RUN_S)),
+            running_since_ms: (!is_down)
+                .then(|| started_at(status).map_or(last_ms, |start| start.unix_ms().max(last_ms))),
+            healthy_run_ms: run_ms
+                .saturating_mul(3)
+                .clamp(time_scale.ms(MIN_HEALTHY_RUN_S), time_scale.ms(MAX_HEALTHY_RUN_S)),
         })
     }
 
@@ -114,37 +118,37 @@ impl Streak {
         }
 
         let mean_gap_ms = self.last_ms.saturating_sub(created_ms) / self.exits;
-        if self.failures == self.exits || mean_gap_ms <= self.calm_ms + 2 * MAX_BACKOFF_MS {
+        if self.failures == self.exits || mean_gap_ms <= self.healthy_run_ms + 2 * MAX_BACKOFF_MS {
             let first_ms = self.last_ms.saturating_sub(self.period_ms.saturating_mul(self.exits - QUICK_FAILURES));
             (self.failures, self.since_ms) = (self.exits, self.since_ms.min(first_ms.max(created_ms)));
         } else {
-            self.may_be_older = self.calm_since_ms.is_none();
+            self.may_be_older = self.running_since_ms.is_none();
         }
     }
 
     /// Returns whether the streak goes on.
     pub fn refresh(&mut self, timers: Timers) -> bool {
-        if self.calm_since_ms.is_some_and(|since_ms| timers.is_ahead(since_ms)) {
-            self.calm_since_ms = Some(timers.now_ms);
+        if self.running_since_ms.is_some_and(|since_ms| timers.is_ahead(since_ms)) {
+            self.running_since_ms = Some(timers.now_ms);
         }
         self.end_ms().is_none_or(|end_ms| timers.now_ms < end_ms)
     }
 
     /// The time at which the streak ends, unless the container fails again.
     pub fn end_ms(&self) -> Option<i64> {
-        self.calm_since_ms.map(|since_ms| since_ms.saturating_add(self.calm_ms))
+        self.running_since_ms.map(|since_ms| since_ms.saturating_add(self.healthy_run_ms))
     }
 
     /// Whether the container has failed often enough, and for long enough since `earliest_ms`. Only a new failure makes
     /// a streak longer, so an app that fails until its database is up does not count.
-    pub fn is_loop(&self, earliest_ms: i64, patience: Patience) -> bool {
+    pub fn is_loop(&self, earliest_ms: i64, time_scale: TimeScale) -> bool {
         let length_ms = self.last_ms.saturating_sub(self.since_ms.max(earliest_ms));
         self.failures >= if self.is_of_job { JOB_LOOP_FAILURES } else { LOOP_FAILURES }
-            && length_ms >= patience.ms(ProblemKind::PodCrashing.lasts_s())
+            && length_ms >= time_scale.ms(ProblemKind::PodCrashing.lasts_s())
     }
 
     /// Whether the last failure is a problem by itself. A Job tries again, and has its own verdict.
-    pub fn is_grave(&self) -> bool {
+    pub fn is_severe(&self) -> bool {
         self.is_out_of_memory && !self.is_of_job
     }
 }

@@ -11,7 +11,7 @@ use minipod_proto::{
     v1::{Container, ContainerStatus, Pod, Probe, Time},
 };
 
-use super::{all_containers, helpers, is_behind, sidecar_of, streak::restarts_always, waiting};
+use super::{all_containers, injected_sidecars, is_behind, sidecar_of, streak::restarts_always, waiting};
 use crate::{ProblemKind, ProblemObject};
 
 /// The state of a pod that does not serve.
@@ -103,7 +103,7 @@ impl Wait {
         // The pod's own containers come first, because a proxy is often unready only because its app is.
         let own = pod_stage::containers(pod).filter(|(_, status)| is_behind(pod, status));
         let culprit = own.min_by_key(|(_, status)| waiting(status).1.is_empty());
-        let culprit = culprit.or_else(|| helpers(pod).find(|(_, status)| is_behind(pod, status)));
+        let culprit = culprit.or_else(|| injected_sidecars(pod).find(|(_, status)| is_behind(pod, status)));
         if culprit.is_none() && is_ready(pod) {
             return None;
         }

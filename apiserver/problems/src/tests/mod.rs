@@ -1,7 +1,7 @@
 //! Plays the stories in `testdata`. `story.rs` describes their lines.
 
-pub(crate) mod alarms;
-mod story;
+pub(crate) mod alerts;
+mod scenario;
 
 use std::{
     cell::Cell,
@@ -11,28 +11,28 @@ use std::{
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_proto::{Kind, selector::LabelSelector};
-use story::Story;
+use scenario::Scenario;
 
 use crate::{Problem, ProblemId, ProblemKind, ProblemObject, problem::minictl};
 
-const STORIES: [&str; 3] = [
+const SCENARIOS: [&str; 3] = [
     include_str!("../../testdata/nodes.txt"),
     include_str!("../../testdata/pods.txt"),
     include_str!("../../testdata/workloads.txt"),
 ];
 
 /// Plays each paragraph with a new cluster, and `last_line` after it. Returns the kinds that were listed.
-fn play(stories: &str, last_line: &str) -> BTreeSet<ProblemKind> {
+fn play(scenarios: &str, last_line: &str) -> BTreeSet<ProblemKind> {
     let mut kinds = BTreeSet::new();
     let mut failed = Vec::new();
-    for text in stories.split("\n\n") {
-        let mut story = Story::new();
+    for text in scenarios.split("\n\n") {
+        let mut scenario = Scenario::new();
         let mut lines = text.lines().filter(|line| !line.starts_with('#')).chain([last_line]).enumerate();
-        let wrong = lines.find(|(_, line)| catch_unwind(AssertUnwindSafe(|| story.play(line))).is_err());
+        let wrong = lines.find(|(_, line)| catch_unwind(AssertUnwindSafe(|| scenario.play(line))).is_err());
         failed.extend(
             wrong.map(|(index, line)| format!("{}, step {}: {line}", text.lines().next().unwrap_or(""), index + 1)),
         );
-        kinds.extend(story.seen_kinds);
+        kinds.extend(scenario.seen_kinds);
     }
 
     assert!(failed.is_empty(), "{failed:#?}");
@@ -41,7 +41,7 @@ fn play(stories: &str, last_line: &str) -> BTreeSet<ProblemKind> {
 
 #[test]
 fn each_kind_begins_in_time_with_its_cause_and_ends() {
-    let listed = play(&STORIES.join("\n"), "+0s");
+    let listed = play(&SCENARIOS.join("\n"), "+0s");
     let own = ProblemKind::ALL.iter().take_while(|kind| **kind <= ProblemKind::JobFailed);
     assert_eq!(own.filter(|kind| !listed.contains(kind)).collect::<Vec<_>>(), [&ProblemKind::NodeLost; 0]);
 }
@@ -72,18 +72,18 @@ fn a_sleeper_and_a_sidecar_are_named_at_once_and_not_beside_their_problems() {
         (sidecar("Complete", "DisruptionBudget"), ""),
         ("app deployment web 1; pod web-1 deployment/web a".to_owned(), ""),
     ] {
-        let mut story = Story::new();
-        story.play(&steps);
-        let causes = String::from_iter(story.report.young.iter().map(|fault| fault.cause.as_str()));
+        let mut scenario = Scenario::new();
+        scenario.play(&steps);
+        let causes = String::from_iter(scenario.report.young.iter().map(|fault| fault.cause.as_str()));
         assert!(causes.contains(want) && causes.is_empty() == want.is_empty(), "{steps}: {causes}");
-        story.play("=");
-        story.play("+1h");
-        assert_eq!(story.report.young, [], "{steps}");
+        scenario.play("=");
+        scenario.play("+1h");
+        assert_eq!(scenario.report.young, [], "{steps}");
     }
 
-    let mut story = Story::new();
-    story.play(&format!("{}; +1h; news 0", sidecar("Progressing", "NodeNotReady")));
-    assert_eq!(story.report.young.len(), 1);
+    let mut scenario = Scenario::new();
+    scenario.play(&format!("{}; +1h; news 0", sidecar("Progressing", "NodeNotReady")));
+    assert_eq!(scenario.report.young.len(), 1);
 }
 
 /// Counts the pods that the rules read.
@@ -116,56 +116,56 @@ impl ClusterView for CountingView<'_> {
 
 #[test]
 fn a_thousand_crashing_pods_are_one_problem_and_a_look_reads_one_of_them() {
-    let mut story = Story::new();
-    story.play("app deployment web 1000; +1h");
+    let mut scenario = Scenario::new();
+    scenario.play("app deployment web 1000; +1h");
     let end = "{exitCode: 3, reason: Error, startedAt: NOW, finishedAt: NOW}";
     let state = "{waiting: {reason: CrashLoopBackOff, message: back-off 300s restarting}}";
     let status = format!("{{name: app, restartCount: 9, state: {state}, lastState: {{terminated: {end}}}}}");
 
     for number in 0..1_000 {
-        story.step(&format!("pod web-{number} deployment/web -"));
-        story.step(&format!(
+        scenario.step(&format!("pod web-{number} deployment/web -"));
+        scenario.step(&format!(
             "put pod web-{number} {{spec: {{nodeName: a}}, status: {{containerStatuses: [{status}]}}}}"
         ));
     }
 
-    story.play("leader");
-    story.play("= PodCrashing deployment shop/web critical x1000: container app has exited with code 3");
-    let view = CountingView(&story.objects, Cell::new(0));
-    story.tracker.look(&view, &story.facts, story.timers);
+    scenario.play("leader");
+    scenario.play("= PodCrashing deployment shop/web critical x1000: container app has exited with code 3");
+    let view = CountingView(&scenario.objects, Cell::new(0));
+    scenario.tracker.evaluate(&view, &scenario.facts, scenario.timers);
     assert_eq!(view.1.get(), 1);
 }
 
 #[test]
 fn a_cluster_at_rest_asks_for_no_look() {
-    let mut story = Story::new();
-    story.play(
+    let mut scenario = Scenario::new();
+    scenario.play(
         "app deployment web 1; pod web-1 deployment/web a; crashes web-1 6 1s Error; +160s; ready web-1; +1h; news 2",
     );
-    assert_eq!(story.report, crate::ProblemReport { is_settled: true, ..Default::default() });
+    assert_eq!(scenario.report, crate::ProblemReport { is_settled: true, ..Default::default() });
 }
 
 #[test]
 fn a_problem_keeps_its_start_and_a_new_leader_finds_nearly_the_same() {
-    let mut story = Story::new();
-    let start_ms = story.timers.now_ms;
-    story.play("app deployment web 1; pod web-1 deployment/web a; crashes web-1 6 1s Error");
-    assert_eq!(story.report.problems[0].since.unix_ms(), start_ms + 1_000);
-    story.play("leader");
-    assert!(story.report.problems[0].since.unix_ms().abs_diff(start_ms) < 10_000);
-    let since = story.report.problems[0].since;
-    story.play("rm pod web-1; pod web-2 deployment/web b; +1m; crashes web-2 2 1s Error");
-    assert_eq!(story.report.problems[0].since, since);
+    let mut scenario = Scenario::new();
+    let start_ms = scenario.timers.now_ms;
+    scenario.play("app deployment web 1; pod web-1 deployment/web a; crashes web-1 6 1s Error");
+    assert_eq!(scenario.report.problems[0].since.unix_ms(), start_ms + 1_000);
+    scenario.play("leader");
+    assert!(scenario.report.problems[0].since.unix_ms().abs_diff(start_ms) < 10_000);
+    let since = scenario.report.problems[0].since;
+    scenario.play("rm pod web-1; pod web-2 deployment/web b; +1m; crashes web-2 2 1s Error");
+    assert_eq!(scenario.report.problems[0].since, since);
 }
 
 #[test]
 fn a_new_tracker_names_the_states_whose_age_it_cannot_tell() {
-    let mut story = Story::new();
-    story
+    let mut scenario = Scenario::new();
+    scenario
         .play("app statefulset old 1; app statefulset rolling 1; pod web - a; crashes web 12 2h Error; ready web; +9d");
-    story.play("crashes web 2 1s Error; pod rolling-0 statefulset/rolling a; app statefulset young 1");
-    story.play("leader; +1s; app deployment new 1");
-    let unproven: Vec<String> = story.report.unproven.iter().map(ProblemId::to_string).collect();
+    scenario.play("crashes web 2 1s Error; pod rolling-0 statefulset/rolling a; app statefulset young 1");
+    scenario.play("leader; +1s; app deployment new 1");
+    let unproven: Vec<String> = scenario.report.unproven.iter().map(ProblemId::to_string).collect();
     assert_eq!(unproven, ["PodCrashing/Pod/shop/web", "NoReadyPod/StatefulSet/shop/old"]);
 }
 
@@ -184,35 +184,35 @@ fn a_first_look_finds_and_dates_the_faults_of_the_last_week() {
         ("pod web - a; crashes web 20 15m Error; ready web".to_owned(), "PodCrashing", 3),
         (format!("pod web - a; +12h; {loops_fast}"), "PodCrashing", 11),
     ] {
-        let mut story = Story::new();
-        story.play(&format!("{steps}; leader"));
-        let age_in_hours = |problem: &Problem| (story.timers.now_ms - problem.since.unix_ms()) / 3_600_000;
-        let found = story.report.problems.iter().map(|problem| (problem.id.kind.name(), age_in_hours(problem)));
-        assert_eq!((found.collect(), &story.report.unproven), (vec![(kind, hours)], &Vec::new()), "{steps}");
+        let mut scenario = Scenario::new();
+        scenario.play(&format!("{steps}; leader"));
+        let age_in_hours = |problem: &Problem| (scenario.timers.now_ms - problem.since.unix_ms()) / 3_600_000;
+        let found = scenario.report.problems.iter().map(|problem| (problem.id.kind.name(), age_in_hours(problem)));
+        assert_eq!((found.collect(), &scenario.report.unproven), (vec![(kind, hours)], &Vec::new()), "{steps}");
     }
 }
 
 #[test]
 fn after_a_start_only_an_old_bad_state_is_held_back() {
-    let mut story = Story::new();
-    story.play("off 1h; app deployment web 1; pod web-1 deployment/web a; leader");
-    assert!(!story.report.is_settled && !story.report.holds_back && story.report.unproven.is_empty());
-    story.play("ready web-1; node b silent; off 1h");
-    assert!(story.report.holds_back && story.report.problems.is_empty());
-    story.play("node b ready");
-    assert!(!story.report.holds_back);
+    let mut scenario = Scenario::new();
+    scenario.play("off 1h; app deployment web 1; pod web-1 deployment/web a; leader");
+    assert!(!scenario.report.is_settled && !scenario.report.holds_back && scenario.report.unproven.is_empty());
+    scenario.play("ready web-1; node b silent; off 1h");
+    assert!(scenario.report.holds_back && scenario.report.problems.is_empty());
+    scenario.play("node b ready");
+    assert!(!scenario.report.holds_back);
 }
 
 #[test]
 fn a_lost_node_counts_its_pods_by_namespace() {
-    let mut story = Story::new();
-    story.play(
+    let mut scenario = Scenario::new();
+    scenario.play(
         "pod one - a; pod two - a; pod bank/three - a; ready one; ready two; ready bank/three; node a silent; +3m",
     );
-    let message = story.report.problems[0].to_message();
+    let message = scenario.report.problems[0].to_message();
     assert_eq!(message.affected_pods, [("bank".to_owned(), 1), ("shop".to_owned(), 2)].into());
     assert_eq!((message.id.as_str(), message.count), ("NodeLost/Node//a", 3));
-    assert_eq!(ProblemId::parse(&message.id).as_ref(), Some(&story.report.problems[0].id));
+    assert_eq!(ProblemId::parse(&message.id).as_ref(), Some(&scenario.report.problems[0].id));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::{collections::HashMap, path::Path};
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_ingress::{key_pair::LeafCertificate, objects::cluster_secret, table::GatewayTable};
 use minipod_apiserver_pki::Pki;
-use minipod_apiserver_problems::data::{CertificateFacts, CertificateLife, CertificateRole, DatedFailure};
+use minipod_apiserver_problems::data::{CertificateFacts, CertificateRole, CertificateValidity, OngoingFailure};
 use minipod_proto::{
     Kind,
     v1::{Object, Time, object},
@@ -17,16 +17,20 @@ const ROW_PREFIX: &str = "certificate/";
 
 /// The cluster's CA, and this server's certificate in a fixed list of members.
 pub(super) fn of_server(pki: Option<&Pki>, member_file: Option<&Path>) -> Vec<CertificateFacts> {
-    let authority = pki.map(|pki| (CertificateRole::Authority, life(pki.authority.certificate().as_bytes())));
+    let authority = pki.map(|pki| (CertificateRole::ClusterCa, life(pki.authority.certificate().as_bytes())));
     let member = member_file.map(|file| {
         (CertificateRole::Member(file.display().to_string()), std::fs::read(file).ok().and_then(|pem| life(&pem)))
     });
     authority.into_iter().chain(member).map(|(role, life)| CertificateFacts { role, life, failure: None }).collect()
 }
 
-fn life(chain: &[u8]) -> Option<CertificateLife> {
+fn life(chain: &[u8]) -> Option<CertificateValidity> {
     let leaf = LeafCertificate::from_pem(chain)?;
-    Some(CertificateLife { start_s: leaf.not_before_s, end_s: leaf.not_after_s, is_self_signed: leaf.is_self_signed })
+    Some(CertificateValidity {
+        start_s: leaf.not_before_s,
+        end_s: leaf.not_after_s,
+        is_self_signed: leaf.is_self_signed,
+    })
 }
 
 /// Reads each Secret once for each of its revisions.
@@ -41,8 +45,8 @@ struct ReadSecret {
     revision: i64,
     /// Whether the cluster has to make the certificate.
     is_of_site: bool,
-    life: Option<CertificateLife>,
-    failure: Option<DatedFailure>,
+    life: Option<CertificateValidity>,
+    failure: Option<OngoingFailure>,
 }
 
 impl SecretReader {
@@ -71,7 +75,7 @@ impl SecretReader {
                 known => {
                     let (life, reason) =
                         read_secret(&key, entry.as_ref().map(|entry| entry.object.peek()).as_deref(), is_of_site);
-                    let failure = DatedFailure::after(known.and_then(|known| known.failure).as_ref(), reason, now);
+                    let failure = OngoingFailure::after(known.and_then(|known| known.failure).as_ref(), reason, now);
                     ReadSecret { revision, is_of_site, life, failure }
                 }
             };
@@ -84,7 +88,7 @@ impl SecretReader {
 }
 
 /// The dates of a Secret's certificate, and why the cluster gets no better one for a site.
-fn read_secret(key: &str, stored: Option<&Object>, is_of_site: bool) -> (Option<CertificateLife>, Option<String>) {
+fn read_secret(key: &str, stored: Option<&Object>, is_of_site: bool) -> (Option<CertificateValidity>, Option<String>) {
     let Some((meta, Some(object::Kind::Secret(secret)))) = stored.map(|stored| (stored.meta(), &stored.kind)) else {
         return (None, is_of_site.then(|| format!("the API server has not written the Secret {key}")));
     };

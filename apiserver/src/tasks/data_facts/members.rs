@@ -1,7 +1,7 @@
 //! Decides from the answers of the store's members which of them are away.
 
 use minipod_apiserver_members::peers::OLDER;
-use minipod_apiserver_problems::data::{DatedFailure, StoreMemberFacts};
+use minipod_apiserver_problems::data::{OngoingFailure, StoreMemberFacts};
 use minipod_proto::v1::{StoreMember, Time};
 
 /// All members, or none if all of them work. `before` is the last result.
@@ -23,7 +23,7 @@ pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Ti
 
         let known = before.iter().find(|known| known.name == name).and_then(|known| known.absence.as_ref());
         all.push(StoreMemberFacts {
-            absence: DatedFailure::after(known, reason, now),
+            absence: OngoingFailure::after(known, reason, now),
             name,
             is_voter: !member.is_learner,
         });

@@ -13,7 +13,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::PkiSlot;
-use minipod_apiserver_problems::data::{DataFacts, DatedFailure};
+use minipod_apiserver_problems::data::{DataFacts, OngoingFailure};
 use minipod_apiserver_tunnels::{servers::others_running, sessions::Sessions};
 use minipod_apiserver_write::registry::Registry;
 use tokio::{sync::watch, time::sleep};
@@ -57,7 +57,7 @@ impl DataFactsTask {
             let now = self.registry.now();
             let others = others_running(own, cache);
             let unreachable =
-                |before: &Option<_>| DatedFailure::after(Option::as_ref(before), cache.unhealthy_reason(), now);
+                |before: &Option<_>| OngoingFailure::after(Option::as_ref(before), cache.unhealthy_reason(), now);
             self.update(|facts| &mut facts.store.unreachable, unreachable);
             self.update(
                 |facts| &mut facts.servers,

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use minipod_apiserver_cache::{ObservedReplica, ReplicaSummary, ServerFailure};
-use minipod_apiserver_problems::data::{ApiServerFacts, DatedFailure, OFF_SECONDS};
+use minipod_apiserver_problems::data::{ApiServerFacts, OFF_SECONDS, OngoingFailure};
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_component_base::lock;
 use minipod_proto::v1::Time;
@@ -11,8 +11,8 @@ use minipod_proto::v1::Time;
 /// The work of this server that fails. Its summary tells the other servers.
 #[derive(Default)]
 pub struct OwnFailures {
-    snapshot: Mutex<Option<DatedFailure>>,
-    renewal: Mutex<Option<DatedFailure>>,
+    snapshot: Mutex<Option<OngoingFailure>>,
+    renewal: Mutex<Option<OngoingFailure>>,
 }
 
 impl OwnFailures {
@@ -37,9 +37,9 @@ impl OwnFailures {
     }
 }
 
-fn note(failure: &Mutex<Option<DatedFailure>>, reason: Option<String>) {
+fn note(failure: &Mutex<Option<OngoingFailure>>, reason: Option<String>) {
     let mut failure = lock(failure);
-    *failure = DatedFailure::after(failure.as_ref(), reason, minipod_clock::now().into());
+    *failure = OngoingFailure::after(failure.as_ref(), reason, minipod_clock::now().into());
 }
 
 /// The facts of this server and of the `others`. `before` is the last result.
@@ -61,7 +61,7 @@ fn of_other(seen: &ObservedReplica, before: &[ApiServerFacts], now: Time) -> Api
     let [snapshot_failure, renewal_failure] = [&seen.snapshot_failure, &seen.renewal_failure].map(|failure| {
         failure
             .clone()
-            .map(|failure| DatedFailure { since: Time::from_unix(failure.since_s, 0), reason: failure.reason })
+            .map(|failure| OngoingFailure { since: Time::from_unix(failure.since_s, 0), reason: failure.reason })
     });
 
     let arrived_ms = now.unix_ms() - i64::try_from(seen.at.elapsed().as_millis()).unwrap_or(0);

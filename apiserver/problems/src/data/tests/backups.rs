@@ -19,8 +19,8 @@ pub fn destination(spec: &str, care: &CareRecord) -> Object {
     destination
 }
 
-fn with_plan(spec: &str, status: &str) -> Scene {
-    Scene::new([plan(Kind::BackupPlan, spec, status), destination("", &CareRecord::default())])
+fn with_plan(spec: &str, status: &str) -> Fixture {
+    Fixture::new([plan(Kind::BackupPlan, spec, status), destination("", &CareRecord::default())])
 }
 
 #[test]
@@ -48,10 +48,10 @@ fn a_plan_that_fails_or_is_overdue_has_one_problem() {
 
 #[test]
 fn a_cluster_that_was_off_gets_the_time_for_its_backup() {
-    let mut scene = with_plan("", "dueAt: @900000");
-    scene.timers.steady_since_ms = scene.timers.now_ms;
-    assert_eq!(scene.lists("").report().undecided.iter().filter(|id| id.object.kind == "BackupPlan").count(), 1);
-    scene.pass(3_599).lists("").pass(1).lists("BackupOverdue");
+    let mut fixture = with_plan("", "dueAt: @900000");
+    fixture.timers.steady_since_ms = fixture.timers.now_ms;
+    assert_eq!(fixture.lists("").report().undecided.iter().filter(|id| id.object.kind == "BackupPlan").count(), 1);
+    fixture.pass(3_599).lists("").pass(1).lists("BackupOverdue");
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_schedule_that_makes_no_backups_is_named() {
     with_plan("", "").put(never).lists("has no next time");
 
     // A manifest may have the plan before its destination.
-    Scene::new([aged(plan(Kind::BackupPlan, "", ""), 0)]).lists("").pass(300).lists("BackupBlocked");
+    Fixture::new([aged(plan(Kind::BackupPlan, "", ""), 0)]).lists("").pass(300).lists("BackupBlocked");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn a_care_with_a_bad_result_or_time_is_named() {
         ("a", damaged, "critical BackupDamaged/Backups/shop/a: b is damaged => minictl backup list --from a -n shop"),
     ] {
         let spec = format!("directory: {{node: {node}, path: /b}}");
-        Scene::new([destination(&spec, &care)]).lists(want).put(destination(&spec, &days_ago(0))).lists("");
+        Fixture::new([destination(&spec, &care)]).lists(want).put(destination(&spec, &days_ago(0))).lists("");
     }
 
     with_plan("", "phase: Failed, failures: 1, dueAt: @9000").put(destination("", &failed)).lists("BackupFailed");
@@ -120,12 +120,12 @@ fn an_operation_that_fails_or_waits_long_is_named() {
         (VolumeRestore, "status: {phase: Copying}", 900, ""),
         (VolumeRestore, "status: {phase: Failed, finishedAt: @-9000}", 900, "RestoreFailed"),
     ] {
-        let mut scene = Scene::new([aged(object(kind, "shop", fields), age_s)]);
-        scene.lists(want).put(object(kind, "shop", "status: {phase: Succeeded}")).lists("");
+        let mut fixture = Fixture::new([aged(object(kind, "shop", fields), age_s)]);
+        fixture.lists(want).put(object(kind, "shop", "status: {phase: Succeeded}")).lists("");
     }
 
     let hanging = object(VolumeMove, "shop", "status: {phase: Switching, doneBytes: 7}");
-    Scene::new([hanging]).lists("").pass(600).lists("MoveStuck");
+    Fixture::new([hanging]).lists("").pass(600).lists("MoveStuck");
 }
 
 #[test]
@@ -135,10 +135,10 @@ fn a_later_success_for_the_same_claim_ends_a_failed_restore() {
         restore.meta_mut().expect("metadata").name = name.to_owned();
         restore
     };
-    let mut scene = Scene::new([restore("failed", "db", "phase: Failed, finishedAt: @60")]);
-    scene.put(restore("earlier", "db", "phase: Succeeded, finishedAt: @90")).lists("RestoreFailed");
-    scene.put(restore("other", "web", "phase: Succeeded, finishedAt: @30")).lists("RestoreFailed");
-    scene.put(restore("later", "db", "phase: Succeeded, finishedAt: @30")).lists("");
+    let mut fixture = Fixture::new([restore("failed", "db", "phase: Failed, finishedAt: @60")]);
+    fixture.put(restore("earlier", "db", "phase: Succeeded, finishedAt: @90")).lists("RestoreFailed");
+    fixture.put(restore("other", "web", "phase: Succeeded, finishedAt: @30")).lists("RestoreFailed");
+    fixture.put(restore("later", "db", "phase: Succeeded, finishedAt: @30")).lists("");
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn the_next_try_of_an_automatic_move_does_not_end_its_problem() {
         change.meta_mut().expect("metadata").labels.insert(minipod_proto::data_kinds::CAUSE.into(), "drain".into());
         change
     };
-    let mut scene = Scene::new([drain("Copying")]);
-    scene.lists("").put(drain("Failed")).lists("MoveFailed").put(drain("Copying")).lists("MoveFailed*tries again");
-    scene.put(drain("Succeeded")).lists("");
+    let mut fixture = Fixture::new([drain("Copying")]);
+    fixture.lists("").put(drain("Failed")).lists("MoveFailed").put(drain("Copying")).lists("MoveFailed*tries again");
+    fixture.put(drain("Succeeded")).lists("");
 }

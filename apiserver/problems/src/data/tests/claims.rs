@@ -50,7 +50,7 @@ fn the_copy_of_an_idle_volume_does_not_age() {
         data.standby_idle = true;
     });
 
-    Scene::new([idle]).lists("").pass(86_400).lists("");
+    Fixture::new([idle]).lists("").pass(86_400).lists("");
 }
 
 #[test]
@@ -65,20 +65,20 @@ fn a_standby_copy_that_stays_old_or_missing_is_named() {
         ("lost", Some(("b", 900)), "no answer", ""),
         ("a", Some(("lost", 900)), "no answer", ""),
     ] {
-        Scene::new([with_standby(node, copy, problem)])
+        Fixture::new([with_standby(node, copy, problem)])
             .lists(want)
             .put(with_standby("a", Some(("b", 1)), ""))
             .lists("");
     }
 
     for (copy, want) in [(None, "is missing"), (Some(("b", -3_600)), "in the future")] {
-        Scene::new([with_standby("a", copy, "")]).lists("").pass(300).lists(want);
+        Fixture::new([with_standby("a", copy, "")]).lists("").pass(300).lists(want);
     }
 
-    let mut scene = Scene::new([with_standby("a", Some(("lost", 900)), "no answer")]);
-    scene.lists("").put(with_standby("a", Some(("b", 900)), "no answer")).lists("").pass(180).lists("ClaimCopyOld");
+    let mut fixture = Fixture::new([with_standby("a", Some(("lost", 900)), "no answer")]);
+    fixture.lists("").put(with_standby("a", Some(("b", 900)), "no answer")).lists("").pass(180).lists("ClaimCopyOld");
     let moved = object(Kind::VolumeMove, "shop", "spec: {claim: data}, status: {phase: Succeeded, finishedAt: @10}");
-    Scene::new([with_standby("a", None, "busy"), moved]).lists("").pass(290).lists("is missing: busy");
+    Fixture::new([with_standby("a", None, "busy"), moved]).lists("").pass(290).lists("is missing: busy");
 }
 
 #[test]
@@ -93,14 +93,14 @@ fn a_lost_claim_has_one_problem_with_its_way_back() {
         (saved, "minictl delete pvc data -n shop => minictl backup restore latest --from nas --claim data -n shop"),
         (with_standby("gone", Some(("b", 900)), ""), "=> minictl volume promote data -n shop"),
     ] {
-        Scene::new([lost(&healthy)]).lists(want).put(claim("a", |_| {})).lists("");
+        Fixture::new([lost(&healthy)]).lists(want).put(claim("a", |_| {})).lists("");
     }
 
     let automatic = claim("gone", |data| {
         give_standby(data, Some(("b", 20)));
         data.policy.iter_mut().flat_map(|policy| &mut policy.standby).for_each(|policy| policy.is_automatic = true);
     });
-    Scene::new([lost(&automatic)]).lists("").pass(600).lists("ClaimLost");
+    Fixture::new([lost(&automatic)]).lists("").pass(600).lists("ClaimLost");
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn a_claim_with_a_newer_copy_is_named() {
             (data.epoch, data.undo_epochs) = (1, vec![2]);
             data.add_spare(Spare { node: "b".into(), epoch, role, path: "/copy".into(), ..Spare::default() });
         });
-        Scene::new([claim]).lists(want);
+        Fixture::new([claim]).lists(want);
     }
 }
 
@@ -139,7 +139,7 @@ fn a_claim_that_its_schedule_does_not_save_is_named() {
         (aged(awaiting, 500), "", "", ""),
     ] {
         let plan = plan(Kind::ClusterBackupPlan, spec, status);
-        Scene::new([claim, plan, destination("", &CareRecord::default())]).lists(want);
+        Fixture::new([claim, plan, destination("", &CareRecord::default())]).lists(want);
     }
 }
 
@@ -163,9 +163,9 @@ fn a_full_claim_or_disk_is_one_problem() {
         (vec![full("a", "", 15, 10)], ""),
         (vec![full("lost", "", 15, 900)], ""),
     ] {
-        let mut scene = Scene::new(nodes.into_iter().chain([claim("a", |_| {})]));
-        scene.lists(want).put(node("a", NodeWarnings::default())).put(node("b", NodeWarnings::default())).lists("");
+        let mut fixture = Fixture::new(nodes.into_iter().chain([claim("a", |_| {})]));
+        fixture.lists(want).put(node("a", NodeWarnings::default())).put(node("b", NodeWarnings::default())).lists("");
     }
 
-    Scene::new([full("a", "shop/data", 10, -9_000), claim("a", |_| {})]).lists("").pass(300).lists("ClaimNearlyFull");
+    Fixture::new([full("a", "shop/data", 10, -9_000), claim("a", |_| {})]).lists("").pass(300).lists("ClaimNearlyFull");
 }

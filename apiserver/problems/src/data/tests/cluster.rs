@@ -3,13 +3,14 @@ use minipod_proto::v1::{ClockOffset, Condition};
 
 use super::*;
 use crate::data::{
-    ApiServerFacts, CertificateFacts, CertificateLife, CertificateRole, DatedFailure, StoreFacts, StoreMemberFacts,
+    ApiServerFacts, CertificateFacts, CertificateRole, CertificateValidity, OngoingFailure, StoreFacts,
+    StoreMemberFacts,
 };
 
 const DAY_S: i64 = 86_400;
 
-pub fn failure(age_s: i64) -> Option<DatedFailure> {
-    Some(DatedFailure { since: ago(age_s), reason: "REASON".into() })
+pub fn failure(age_s: i64) -> Option<OngoingFailure> {
+    Some(OngoingFailure { since: ago(age_s), reason: "REASON".into() })
 }
 
 pub fn server(address: &str) -> ApiServerFacts {
@@ -47,26 +48,27 @@ fn the_store_says_how_many_members_it_can_spare() {
 
         let unreachable = failure(age_s).filter(|_| !is_reachable);
         let store = StoreFacts { members: members.collect(), unreachable, ..StoreFacts::default() };
-        let mut scene = Scene::with_facts(DataFacts { store, servers: vec![server("own")], ..DataFacts::default() });
-        scene.lists(want).facts.store = StoreFacts::default();
-        scene.lists("");
+        let mut fixture =
+            Fixture::with_facts(DataFacts { store, servers: vec![server("own")], ..DataFacts::default() });
+        fixture.lists(want).facts.store = StoreFacts::default();
+        fixture.lists("");
     }
 }
 
 #[test]
 fn a_store_that_stops_all_work_is_the_only_problem() {
-    let mut scene = Scene::new([object(Kind::VolumeMove, "shop", "spec: {}")]);
-    scene.facts.servers = vec![ApiServerFacts { snapshot_failure: failure(900), ..server("own") }];
-    scene.facts.store.unreachable = failure(900);
-    scene.lists("StoreDown").facts.store.unreachable = None;
+    let mut fixture = Fixture::new([object(Kind::VolumeMove, "shop", "spec: {}")]);
+    fixture.facts.servers = vec![ApiServerFacts { snapshot_failure: failure(900), ..server("own") }];
+    fixture.facts.store.unreachable = failure(900);
+    fixture.lists("StoreDown").facts.store.unreachable = None;
     // The move and the snapshot get time to succeed.
-    scene.lists("").pass(180);
-    assert_eq!(scene.report().problems.len(), 2);
+    fixture.lists("").pass(180);
+    assert_eq!(fixture.report().problems.len(), 2);
 }
 
 #[test]
 fn a_store_is_named_before_it_is_full() {
-    let mut scene = Scene::new([]);
+    let mut fixture = Fixture::new([]);
     for (used_percent, refusal, pause_s, want) in [
         (79, None, 900, ""),
         (80, None, 59, ""),
@@ -75,8 +77,12 @@ fn a_store_is_named_before_it_is_full() {
         (70, None, 900, "warning"),
         (69, None, 0, ""),
     ] {
-        scene.facts.store.note_space(used_percent, refusal.map(str::to_owned), Time::from_unix_ms(scene.timers.now_ms));
-        scene.pass(pause_s).lists(want);
+        fixture.facts.store.note_space(
+            used_percent,
+            refusal.map(str::to_owned),
+            Time::from_unix_ms(fixture.timers.now_ms),
+        );
+        fixture.pass(pause_s).lists(want);
     }
 }
 
@@ -88,7 +94,7 @@ fn the_lasting_failures_of_any_api_server_are_named() {
         (None, failure(900), "CertificateNotIssued/APIServer//other: REASON"),
     ] {
         let servers = vec![server("own"), ApiServerFacts { snapshot_failure, renewal_failure, ..server("other") }];
-        Scene::with_facts(DataFacts { servers, ..DataFacts::default() }).lists(want);
+        Fixture::with_facts(DataFacts { servers, ..DataFacts::default() }).lists(want);
     }
 }
 
@@ -107,13 +113,13 @@ fn all_clocks_that_differ_are_one_problem() {
         (vec![off("a", -600, 900), off("b", -600, 1)], "node a is 10m behind*node b"),
         (vec![off("lost", 600, 900)], ""),
     ] {
-        let mut scene = Scene::new(nodes);
-        scene.lists(want).put(node("a", NodeWarnings::default())).put(node("b", NodeWarnings::default())).lists("");
+        let mut fixture = Fixture::new(nodes);
+        fixture.lists(want).put(node("a", NodeWarnings::default())).put(node("b", NodeWarnings::default())).lists("");
     }
 
-    let mut scene = Scene::new([off("a", 600, 900)]);
-    scene.facts.servers = vec![server("own"), ApiServerFacts { clock: Some((600, ago(900))), ..server("other") }];
-    scene.lists("the clock of the API server at other is 10m ahead*node a");
+    let mut fixture = Fixture::new([off("a", 600, 900)]);
+    fixture.facts.servers = vec![server("own"), ApiServerFacts { clock: Some((600, ago(900))), ..server("other") }];
+    fixture.lists("the clock of the API server at other is 10m ahead*node a");
 }
 
 #[test]
@@ -141,11 +147,11 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
         (site("shop/web"), Some((365, 364)), true, failure(900), "CertificateNotIssued*for shop.example: REASON"),
         (site("a/HTTPRoute/r"), None, false, failure(900), "NotIssued/HTTPRoute/a/r:*minictl why httproute/r -n a"),
         (site("bank/web shop/web"), None, false, failure(900), "CertificateNotIssued/Secret/kube-system/tls"),
-        (CertificateRole::Authority, Some((3_650, 91)), true, None, ""),
-        (CertificateRole::Authority, Some((3_650, 89)), true, None, "the cluster's CA expires"),
+        (CertificateRole::ClusterCa, Some((3_650, 91)), true, None, ""),
+        (CertificateRole::ClusterCa, Some((3_650, 89)), true, None, "the cluster's CA expires"),
         (CertificateRole::Member("/peer.crt".into()), Some((365, 13)), false, None, "in /peer.crt expires"),
     ] {
-        let life = life.map(|(life, rest)| CertificateLife {
+        let life = life.map(|(life, rest)| CertificateValidity {
             start_s: NOW_S + (rest - life) * DAY_S,
             end_s: NOW_S + rest * DAY_S,
             is_self_signed,
@@ -153,22 +159,22 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
 
         // Two hosts of an Ingress share their problem.
         let certificates = vec![CertificateFacts { role, life, failure }; 2];
-        let mut scene = Scene::with_facts(DataFacts { certificates, ..DataFacts::default() });
-        scene.lists(want).facts.certificates.clear();
-        scene.lists("");
+        let mut fixture = Fixture::with_facts(DataFacts { certificates, ..DataFacts::default() });
+        fixture.lists(want).facts.certificates.clear();
+        fixture.lists("");
     }
 
     for (name, want) in [("a", "CertificateExpiring/Node//a*has not renewed the node's login"), ("lost", "")] {
         let warnings = NodeWarnings { login_end: Some(ago(-7 * DAY_S)), ..NodeWarnings::default() };
-        Scene::new([node(name, warnings)]).lists(want).put(node(name, NodeWarnings::default())).lists("");
+        Fixture::new([node(name, warnings)]).lists(want).put(node(name, NodeWarnings::default())).lists("");
     }
 }
 
 /// An image on these nodes, whose condition `lack` has been false for so long.
-pub fn image(keepers: &str, lack: &str, age_s: i64) -> ClusterImage {
+pub fn image(holders: &str, lack: &str, age_s: i64) -> ClusterImage {
     let mut image = ClusterImage::new("docker.io/library/web:1");
-    let keepers = keepers.split_whitespace().map(str::to_owned).collect();
-    image.status.versions.push(ImageVersion { id: "sha256:abc".into(), nodes: keepers, ..ImageVersion::default() });
+    let holders = holders.split_whitespace().map(str::to_owned).collect();
+    image.status.versions.push(ImageVersion { id: "sha256:abc".into(), nodes: holders, ..ImageVersion::default() });
     let (r#type, status, message, last_transition_time) =
         (lack.into(), "False".into(), "REASON".into(), Some(ago(age_s)));
     image.status.conditions.push(Condition { r#type, status, message, last_transition_time, ..Condition::default() });
@@ -177,7 +183,7 @@ pub fn image(keepers: &str, lack: &str, age_s: i64) -> ClusterImage {
 
 #[test]
 fn an_image_needs_two_copies_only_where_two_nodes_can_keep_them() {
-    for (keepers, lack, age_s, nodes, want) in [
+    for (holders, lack, age_s, nodes, want) in [
         ("a b", "", 900, "a b", ""),
         ("a", REDUNDANT, 900, "a", ""),
         ("a", REDUNDANT, 900, "a old", ""),
@@ -189,14 +195,14 @@ fn an_image_needs_two_copies_only_where_two_nodes_can_keep_them() {
         ("", AVAILABLE, -9_000, "a", ""),
         ("lost", AVAILABLE, 900, "a lost", ""),
     ] {
-        let mut image = image(keepers, lack, age_s);
-        let mut scene = Scene::new([]);
-        scene.objects.0.clear();
+        let mut image = image(holders, lack, age_s);
+        let mut fixture = Fixture::new([]);
+        fixture.objects.0.clear();
         for name in nodes.split(' ') {
-            scene.put(node(name, NodeWarnings::default()));
+            fixture.put(node(name, NodeWarnings::default()));
         }
-        scene.put(image.to_object()).lists(want);
+        fixture.put(image.to_object()).lists(want);
         image.status.conditions.clear();
-        scene.put(image.to_object()).lists("");
+        fixture.put(image.to_object()).lists("");
     }
 }

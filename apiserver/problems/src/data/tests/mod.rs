@@ -1,10 +1,10 @@
 //! Each row of these tables has parts of the one problem that a new tracker lists, or nothing.
 
-mod alarms;
+mod alerts;
 mod backups;
 mod claims;
 mod cluster;
-mod young;
+mod early_reports;
 
 use minipod_clock::Timers;
 use minipod_decisions::fake::Objects;
@@ -14,7 +14,7 @@ use minipod_proto::{
 };
 
 use super::DataFacts;
-use crate::{ClusterFacts, Patience, ProblemReport, ProblemTracker};
+use crate::{ClusterFacts, ProblemReport, ProblemTracker, TimeScale};
 
 /// The present is 2026-01-10T00:00:00Z.
 const NOW_S: i64 = 1_768_003_200;
@@ -61,49 +61,49 @@ fn node(name: &str, warnings: NodeWarnings) -> Object {
 }
 
 /// A cluster with the nodes `a`, `b` and `lost`, and a tracker that looks at it.
-struct Scene {
+struct Fixture {
     objects: Objects,
     facts: DataFacts,
     timers: Timers,
     tracker: ProblemTracker,
 }
 
-impl Scene {
-    fn new(objects: impl IntoIterator<Item = Object>) -> Scene {
+impl Fixture {
+    fn new(objects: impl IntoIterator<Item = Object>) -> Fixture {
         let timers = Timers::steady(NOW_S * 1_000);
-        let tracker = ProblemTracker::new(Patience::USUAL);
-        let mut scene = Scene { objects: Objects::default(), facts: DataFacts::default(), timers, tracker };
+        let tracker = ProblemTracker::new(TimeScale::USUAL);
+        let mut fixture = Fixture { objects: Objects::default(), facts: DataFacts::default(), timers, tracker };
         let nodes = ["a", "b", "lost"].map(|name| node(name, NodeWarnings::default()));
         for object in nodes.into_iter().chain(objects) {
-            scene.put(object);
+            fixture.put(object);
         }
-        scene
+        fixture
     }
 
-    fn with_facts(facts: DataFacts) -> Scene {
-        Scene { facts, ..Scene::new([]) }
+    fn with_facts(facts: DataFacts) -> Fixture {
+        Fixture { facts, ..Fixture::new([]) }
     }
 
-    fn put(&mut self, object: Object) -> &mut Scene {
+    fn put(&mut self, object: Object) -> &mut Fixture {
         self.objects.0.insert((object.kind_of().expect("a kind"), object.key()), object.into());
         self
     }
 
-    fn pass(&mut self, seconds: i64) -> &mut Scene {
+    fn pass(&mut self, seconds: i64) -> &mut Fixture {
         self.timers.now_ms += seconds * 1_000;
         self
     }
 
     fn report(&mut self) -> ProblemReport {
         let facts = ClusterFacts { data: self.facts.clone(), ..ClusterFacts::default() };
-        let mut report = self.tracker.look(&self.objects, &facts, self.timers);
+        let mut report = self.tracker.evaluate(&self.objects, &facts, self.timers);
         report.problems.retain(|problem| problem.id.kind != crate::ProblemKind::NodeLost);
         report
     }
 
     /// Asserts that the list is empty if `want` is, and otherwise has one problem with all parts between the `*`.
     #[track_caller]
-    fn lists(&mut self, want: &str) -> &mut Scene {
+    fn lists(&mut self, want: &str) -> &mut Fixture {
         let problems = self.report().problems;
         let lines = problems.iter().map(|problem| {
             format!("{} {}: {} => {}", problem.severity.name(), problem.id, problem.cause, problem.command)

@@ -27,12 +27,12 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{ClusterFacts, Patience, Problem, ProblemId, ProblemKind, ProblemReport, ProblemTracker};
+use crate::{ClusterFacts, Problem, ProblemId, ProblemKind, ProblemReport, ProblemTracker, TimeScale};
 
 /// Each termination message has this text, and no problem may.
 const SECRET: &str = "hunter2";
 
-pub(super) struct Story {
+pub(super) struct Scenario {
     json: BTreeMap<(Kind, String), Json>,
     pub objects: Objects,
     pub facts: ClusterFacts,
@@ -78,24 +78,24 @@ fn has_pieces(mut text: &str, pieces: &str) -> bool {
     pieces.split('…').all(|piece| text.split_once(piece.trim()).map(|(_, rest)| text = rest).is_some())
 }
 
-impl Story {
+impl Scenario {
     /// A cluster with the ready nodes `a` and `b`, which has run for a day.
-    pub fn new() -> Story {
-        let mut story = Story {
+    pub fn new() -> Scenario {
+        let mut scenario = Scenario {
             json: BTreeMap::new(),
             objects: Objects::default(),
             facts: ClusterFacts::default(),
             timers: Timers::steady(1_800_000_000_000),
             skew_s: 0,
-            tracker: ProblemTracker::new(Patience::USUAL),
+            tracker: ProblemTracker::new(TimeScale::USUAL),
             report: ProblemReport::default(),
             open: BTreeSet::new(),
             news: Vec::new(),
             seen_kinds: BTreeSet::new(),
             lists: Vec::new(),
         };
-        story.play("node a ready; node b ready; +1d");
-        story
+        scenario.play("node a ready; node b ready; +1d");
+        scenario
     }
 
     /// Plays a line. Its steps are separated by `; `, and the tracker looks after each.
@@ -105,7 +105,7 @@ impl Story {
             None => line.split("; ").for_each(|step| {
                 self.step(step);
                 self.count_pods();
-                self.look();
+                self.evaluate();
             }),
         }
     }
@@ -168,16 +168,16 @@ impl Story {
     /// Looks only at the times that the tracker has asked for.
     fn pass(&mut self, ms: i64) {
         let end_ms = self.timers.now_ms + ms;
-        while let Some(due_ms) = self.report.look_again_at.map(|time| time.unix_ms()).filter(|due_ms| *due_ms <= end_ms)
+        while let Some(due_ms) = self.report.reevaluate_at.map(|time| time.unix_ms()).filter(|due_ms| *due_ms <= end_ms)
         {
             assert!(due_ms > self.timers.now_ms, "the next look is not in the future");
             self.timers.now_ms = due_ms;
-            self.look();
+            self.evaluate();
         }
 
         self.timers.now_ms = end_ms;
         let before = self.report.clone();
-        self.look();
+        self.evaluate();
         assert_eq!(
             (&before.problems, &before.undecided),
             (&self.report.problems, &self.report.undecided),
@@ -186,13 +186,13 @@ impl Story {
     }
 
     fn new_tracker(&self) -> ProblemTracker {
-        let mut tracker = ProblemTracker::new(Patience::USUAL);
+        let mut tracker = ProblemTracker::new(TimeScale::USUAL);
         self.objects.0.iter().for_each(|((kind, key), object)| tracker.note(*kind, key, Some(object)));
         tracker
     }
 
-    pub fn look(&mut self) {
-        self.report = self.tracker.look(&self.objects, &self.facts, self.timers);
+    pub fn evaluate(&mut self) {
+        self.report = self.tracker.evaluate(&self.objects, &self.facts, self.timers);
         if self.lists.last().is_none_or(|(_, last)| *last != self.report) {
             self.lists.push((self.timers.now_ms, self.report.clone()));
         }
@@ -217,7 +217,7 @@ impl Story {
             found.len() == expected.len() && found.iter().zip(&expected).all(|(text, pieces)| has_pieces(text, pieces));
         assert!(agrees, "found {found:#?}");
 
-        let other = self.new_tracker().look(&self.objects, &self.facts, self.timers);
+        let other = self.new_tracker().evaluate(&self.objects, &self.facts, self.timers);
         for Problem { id, .. } in &self.report.problems {
             let is_known = other.undecided.contains(id) || other.problems.iter().any(|problem| problem.id == *id);
             assert!(is_known, "a new leader would end {id}: {other:#?}");

@@ -9,7 +9,7 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use super::story::Story;
+use super::scenario::Scenario;
 use crate::{Problem, ProblemId, ProblemKind, ProblemReport};
 
 /// The last list stands for this time. It is longer than all waits of the alarms.
@@ -21,7 +21,7 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
     let mut target = AlarmTarget::default();
     let mut bodies = Vec::new();
     target.spec.format = format;
-    let mut courier = Courier::new("server", "server", Duration::ZERO, &target, moment(0));
+    let mut notifier = Courier::new("server", "server", Duration::ZERO, &target, moment(0));
 
     for (index, (start_ms, list)) in lists.iter().enumerate() {
         let problems = &Vec::from_iter(list.problems.iter().map(Problem::to_message));
@@ -33,7 +33,7 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
 
         while now_ms <= end_ms {
             let now = moment(now_ms);
-            match courier.next(&CourierSight {
+            match notifier.next(&CourierSight {
                 now,
                 target: &target,
                 findings,
@@ -47,11 +47,11 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
                 CourierStep::Wait(time) => now_ms += (time.as_millis() as i64).max((now_ms - start_ms) / 2),
                 CourierStep::Save(status) => {
                     target.status = status;
-                    courier.saved(SaveOutcome::Stored, now);
+                    notifier.saved(SaveOutcome::Stored, now);
                 }
                 CourierStep::Send(message) => {
                     bodies.extend(message.request().body);
-                    courier.delivered(None, now);
+                    notifier.delivered(None, now);
                 }
             }
         }
@@ -61,11 +61,11 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
 }
 
 /// The kinds of which a receiver hears the beginning, with a listed cause, and then the end. All formats must agree.
-pub(crate) fn kinds_told(lists: &[(i64, ProblemReport)]) -> BTreeSet<ProblemKind> {
+pub(crate) fn notified_kinds(lists: &[(i64, ProblemReport)]) -> BTreeSet<ProblemKind> {
     let [webhook, ntfy, slack] =
         [AlarmFormat::Alertmanager, AlarmFormat::Ntfy, AlarmFormat::Slack].map(|format| messages(lists, format));
     let mut open = BTreeSet::new();
-    let mut told = BTreeSet::new();
+    let mut notified = BTreeSet::new();
     for (index, body) in webhook.iter().enumerate() {
         let body: Json = serde_json::from_str(body).expect("JSON");
         for alert in body["alerts"].as_array().expect("alerts") {
@@ -74,7 +74,7 @@ pub(crate) fn kinds_told(lists: &[(i64, ProblemReport)]) -> BTreeSet<ProblemKind
             let cause = text("/annotations/description");
             let id = text("/fingerprint").to_owned();
             if text("/status") == "resolved" {
-                told.extend(open.remove(&id).then_some(kind));
+                notified.extend(open.remove(&id).then_some(kind));
             } else if open.insert(id) {
                 let mut listed = lists.iter().flat_map(|(_, list)| &list.problems);
                 assert!(listed.any(|problem| problem.id.kind == kind && problem.cause == cause), "{alert}");
@@ -86,18 +86,18 @@ pub(crate) fn kinds_told(lists: &[(i64, ProblemReport)]) -> BTreeSet<ProblemKind
         }
     }
 
-    told
+    notified
 }
 
 /// `data/tests/alarms.rs` has the other kinds.
 #[test]
 fn a_receiver_hears_of_each_kind_of_nodes_pods_and_workloads() {
     let mut untold = Vec::from_iter(ProblemKind::ALL.iter().filter(|kind| **kind <= ProblemKind::JobFailed));
-    for text in super::STORIES.join("\n").split("\n\n") {
-        let mut story = Story::new();
-        text.lines().filter(|line| !line.starts_with(['#', '='])).chain(["+1h"]).for_each(|line| story.play(line));
-        let told = kinds_told(&story.lists);
-        untold.retain(|kind| !told.contains(kind));
+    for text in super::SCENARIOS.join("\n").split("\n\n") {
+        let mut scenario = Scenario::new();
+        text.lines().filter(|line| !line.starts_with(['#', '='])).chain(["+1h"]).for_each(|line| scenario.play(line));
+        let notified = notified_kinds(&scenario.lists);
+        untold.retain(|kind| !notified.contains(kind));
     }
     assert!(untold.is_empty(), "no story has the beginning and the end of {untold:?}");
 }
@@ -105,26 +105,26 @@ fn a_receiver_hears_of_each_kind_of_nodes_pods_and_workloads() {
 /// Pods without a workload are the worst case, because each has a problem of its own.
 #[test]
 fn a_thousand_pods_that_begin_to_crash_and_go_within_minutes_give_a_handful_of_messages() {
-    let mut story = Story::new();
+    let mut scenario = Scenario::new();
     let end = "{exitCode: 3, reason: Error, startedAt: NOW, finishedAt: NOW}";
     let state = "{waiting: {reason: CrashLoopBackOff, message: back-off 300s restarting}}";
     let status = format!("{{name: app, restartCount: 9, state: {state}, lastState: {{terminated: {end}}}}}");
     let pod =
         format!("{{spec: {{nodeName: a, containers: [{{name: app}}]}}, status: {{containerStatuses: [{status}]}}}}");
     for wave in 0..5 {
-        (0..200).for_each(|number| story.step(&format!("put pod web-{wave}-{number} {pod}")));
-        story.play("leader; +1m");
+        (0..200).for_each(|number| scenario.step(&format!("put pod web-{wave}-{number} {pod}")));
+        scenario.play("leader; +1m");
     }
 
-    assert_eq!(story.report.problems.len(), 1_000);
+    assert_eq!(scenario.report.problems.len(), 1_000);
     for wave in 0..5 {
-        (0..200).for_each(|number| story.step(&format!("rm pod web-{wave}-{number}")));
-        story.look();
-        story.play("+1m");
+        (0..200).for_each(|number| scenario.step(&format!("rm pod web-{wave}-{number}")));
+        scenario.evaluate();
+        scenario.play("+1m");
     }
 
-    story.play("+1h");
-    let bodies = messages(&story.lists, AlarmFormat::Alertmanager);
+    scenario.play("+1h");
+    let bodies = messages(&scenario.lists, AlarmFormat::Alertmanager);
     let last: Json = serde_json::from_str(bodies.last().expect("a message")).expect("JSON");
     assert!(bodies.len() <= 6 && last["status"] == "resolved", "{} messages, and the last is {last}", bodies.len());
 }

@@ -15,20 +15,21 @@ use super::{
 use crate::{
     ProblemKind::{self, *},
     data::{ApiServerFacts, StoreFacts, StoreMemberFacts},
-    tests::alarms::kinds_told,
+    tests::alerts::notified_kinds,
 };
 
 /// A cluster that has had a problem of this kind for a while.
-fn broken(kind: ProblemKind) -> Option<Scene> {
-    let of_store = |store| Scene::with_facts(DataFacts { store, servers: vec![server("own")], ..DataFacts::default() });
-    let of_server = |server| Scene::with_facts(DataFacts { servers: vec![server], ..DataFacts::default() });
-    let of_node = |warnings| Scene::new([node("a", warnings), claim("a", |_| {})]);
+fn broken(kind: ProblemKind) -> Option<Fixture> {
+    let of_store =
+        |store| Fixture::with_facts(DataFacts { store, servers: vec![server("own")], ..DataFacts::default() });
+    let of_server = |server| Fixture::with_facts(DataFacts { servers: vec![server], ..DataFacts::default() });
+    let of_node = |warnings| Fixture::new([node("a", warnings), claim("a", |_| {})]);
     let of_plan = |spec, status, claim| {
-        Scene::new([plan(Kind::BackupPlan, spec, status), destination("", &Default::default()), claim])
+        Fixture::new([plan(Kind::BackupPlan, spec, status), destination("", &Default::default()), claim])
     };
 
-    let of_care = |care| Scene::new([destination("", &CareRecord { cared_at: Some(ago(0)), ..care })]);
-    let of_operation = |kind, fields| Scene::new([object(kind, "shop", fields)]);
+    let of_care = |care| Fixture::new([destination("", &CareRecord { cared_at: Some(ago(0)), ..care })]);
+    let of_operation = |kind, fields| Fixture::new([object(kind, "shop", fields)]);
     let member = |absence| StoreMemberFacts { name: "b".into(), is_voter: true, absence };
     let saved = claim("a", |_| {});
     Some(match kind {
@@ -53,7 +54,7 @@ fn broken(kind: ProblemKind) -> Option<Scene> {
             of_care(CareRecord { damage: [("shop".into(), "b is damaged".into())].into(), ..Default::default() })
         }
         BackupCareFailed => of_care(CareRecord { problem: "no disk".into(), ..Default::default() }),
-        ClaimLost => Scene::new([lost(&saved)]),
+        ClaimLost => Fixture::new([lost(&saved)]),
         ClaimNearlyFull => {
             let full = FullFileSystem {
                 claim: "shop/data".into(),
@@ -63,15 +64,15 @@ fn broken(kind: ProblemKind) -> Option<Scene> {
             };
             of_node(NodeWarnings { file_systems: vec![full], ..NodeWarnings::default() })
         }
-        ClaimCopyOld => Scene::new([with_standby("a", Some(("b", 900)), "disk full")]),
+        ClaimCopyOld => Fixture::new([with_standby("a", Some(("b", 900)), "disk full")]),
         MoveFailed => of_operation(Kind::VolumeMove, "status: {phase: Failed, message: no room}"),
         MoveStuck => of_operation(Kind::VolumeMove, "spec: {claim: data}"),
         PromotionStuck => of_operation(Kind::VolumeMove, "spec: {claim: data, promote: true}"),
         RestoreFailed => of_operation(Kind::VolumeRestore, "status: {phase: Failed, message: no room}"),
         RestoreStuck => of_operation(Kind::VolumeRestore, "status: {phase: Switching, message: a budget}"),
-        RestoreIncomplete => Scene::new([claim("", |data| data.awaits_restore = true)]),
-        ImageLost => Scene::new([image("", AVAILABLE, 900).to_object()]),
-        ImageLacksCopies => Scene::new([image("a", REDUNDANT, 900).to_object()]),
+        RestoreIncomplete => Fixture::new([claim("", |data| data.awaits_restore = true)]),
+        ImageLost => Fixture::new([image("", AVAILABLE, 900).to_object()]),
+        ImageLacksCopies => Fixture::new([image("a", REDUNDANT, 900).to_object()]),
         _ => return None,
     })
 }
@@ -80,13 +81,13 @@ fn broken(kind: ProblemKind) -> Option<Scene> {
 #[test]
 fn a_receiver_hears_of_each_kind_of_data_and_the_store() {
     for &kind in ProblemKind::ALL.iter().filter(|kind| **kind > JobFailed) {
-        let mut scene = broken(kind).unwrap_or_else(|| panic!("{kind:?} needs a scene"));
-        let mut lists = vec![(scene.timers.now_ms, scene.report())];
-        let healthy = Scene::new([]);
-        (scene.objects, scene.facts) = (healthy.objects, healthy.facts);
+        let mut fixture = broken(kind).unwrap_or_else(|| panic!("{kind:?} needs a scene"));
+        let mut lists = vec![(fixture.timers.now_ms, fixture.report())];
+        let healthy = Fixture::new([]);
+        (fixture.objects, fixture.facts) = (healthy.objects, healthy.facts);
         for _ in 0..2 {
-            lists.push((scene.pass(600).timers.now_ms, scene.report()));
+            lists.push((fixture.pass(600).timers.now_ms, fixture.report()));
         }
-        assert_eq!(kinds_told(&lists), [kind].into());
+        assert_eq!(notified_kinds(&lists), [kind].into());
     }
 }

@@ -18,7 +18,7 @@ fn claim(problem: &str, awaits_restore: bool, age_s: i64) -> Object {
 #[test]
 fn a_first_look_names_a_fault_that_is_no_problem_yet() {
     let plan = |spec: &str, status: &str| aged(backups::plan(Kind::BackupPlan, spec, status), 1);
-    let image = |keepers: &str, lack: &str| cluster::image(keepers, lack, 1).to_object();
+    let image = |holders: &str, lack: &str| cluster::image(holders, lack, 1).to_object();
     let moving = |status: &str| object(Kind::VolumeMove, "shop", &format!("status: {{{status}, message: why}}"));
     for (object, want) in [
         (plan("", "phase: Succeeded"), ""),
@@ -41,10 +41,10 @@ fn a_first_look_names_a_fault_that_is_no_problem_yet() {
         (image("a", REDUNDANT), "has too few copies: REASON"),
         (image("", AVAILABLE), "is not available: REASON"),
     ] {
-        let mut scene = Scene::new([object, destination("", &CareRecord::default())]);
+        let mut fixture = Fixture::new([object, destination("", &CareRecord::default())]);
         // After a start, overdue work gets its time again.
-        scene.timers.steady_since_ms = scene.timers.now_ms;
-        let causes = Vec::from_iter(scene.report().young.into_iter().map(|fault| fault.cause));
+        fixture.timers.steady_since_ms = fixture.timers.now_ms;
+        let causes = Vec::from_iter(fixture.report().young.into_iter().map(|fault| fault.cause));
         assert_eq!(causes.len(), usize::from(!want.is_empty()), "want {want:?}: {causes:?}");
         assert!(causes.iter().all(|cause| cause.contains(want)), "want {want:?}: {causes:?}");
     }

@@ -6,7 +6,7 @@ use minipod_api_types::ClusterView;
 use minipod_clock::Timers;
 use minipod_proto::v1::Time;
 
-use crate::{Patience, Problem, ProblemId, ProblemKind, data::DataFacts};
+use crate::{Problem, ProblemId, ProblemKind, TimeScale, data::DataFacts};
 
 /// After the start of the API server or a jump of its clock, stored states may be old. Nodes and controllers get at
 /// most this time to correct them.
@@ -27,7 +27,7 @@ pub struct ClusterFacts {
 
 /// A state that a look has found, or could not judge.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Sighting {
+pub(crate) struct Observation {
     pub since_ms: i64,
     /// `None` while the state has not lasted long enough, or another problem hides it.
     pub listed: Option<Problem>,
@@ -46,7 +46,7 @@ pub(crate) struct Sighting {
 pub(crate) enum Delay {
     /// The state has not lasted long enough.
     #[default]
-    Young,
+    TooRecent,
     /// The same, but no object says when the state has begun.
     Undated,
     /// Another problem explains the state.
@@ -56,28 +56,28 @@ pub(crate) enum Delay {
 }
 
 /// The input and the output of the rules.
-pub(crate) struct Look<'a> {
+pub(crate) struct Evaluation<'a> {
     pub view: &'a dyn ClusterView,
     pub facts: &'a ClusterFacts,
     pub now: Time,
     pub timers: Timers,
-    pub patience: Patience,
+    pub time_scale: TimeScale,
     /// Whether the tracker is so new that it may not have seen enough of a problem that another server has listed.
-    pub is_newcomer: bool,
+    pub is_warming_up: bool,
     /// Whether this is the tracker's first look. It cannot know since when the states are there.
     pub is_first: bool,
     /// Whether a state is no problem only because the API server has just started, or its clock has jumped.
     pub holds_back: bool,
     /// The sightings of the previous look.
-    pub before: &'a BTreeMap<ProblemId, Sighting>,
-    pub found: BTreeMap<ProblemId, Sighting>,
-    /// The faults from [`Look::name_early`].
+    pub before: &'a BTreeMap<ProblemId, Observation>,
+    pub found: BTreeMap<ProblemId, Observation>,
+    /// The faults from [`Evaluation::report_early`].
     pub young: BTreeMap<ProblemId, Problem>,
     /// The earliest time at which a rule would decide otherwise.
     pub next_ms: Option<i64>,
 }
 
-impl Look<'_> {
+impl Evaluation<'_> {
     /// Reports a bad state. It becomes a problem when it has lasted for the time of its kind. `since` is its start
     /// according to the objects. Without that time, or with one in the future, the state counts from the first look
     /// that has found it.
@@ -85,15 +85,17 @@ impl Look<'_> {
     /// A state that follows one of the twin kind takes over its start, and keeps its problem from ending.
     pub fn report(&mut self, mut since: Option<Time>, problem: Problem) {
         let mut has_begun = self.has_begun(&problem.id);
-        if let Some(kind) = problem.id.kind.twin() {
-            let twin = ProblemId { object: problem.id.object.clone(), kind };
-            let mut sighting = self.unlisted(&twin, i64::MAX);
-            if let Some(earlier) = self.before.get(&twin).filter(|earlier| earlier.since_ms <= self.timers.now_ms) {
+        if let Some(kind) = problem.id.kind.counterpart() {
+            let counterpart = ProblemId { object: problem.id.object.clone(), kind };
+            let mut observation = self.unlisted(&counterpart, i64::MAX);
+            if let Some(earlier) =
+                self.before.get(&counterpart).filter(|earlier| earlier.since_ms <= self.timers.now_ms)
+            {
                 since = Some(Time::from_unix_ms(earlier.since_ms.min(self.since_ms(&problem.id, since))));
-                sighting.since_ms = earlier.since_ms;
+                observation.since_ms = earlier.since_ms;
             }
-            has_begun |= sighting.has_begun;
-            self.found.insert(twin, sighting);
+            has_begun |= observation.has_begun;
+            self.found.insert(counterpart, observation);
         }
 
         if has_begun || self.is_due(problem.id.kind, self.since_ms(&problem.id, since)) {
@@ -104,29 +106,29 @@ impl Look<'_> {
     }
 
     /// Notes a fault that may be no problem yet, if its kind has the mark `early`. This does not change the list.
-    pub fn name_early(&mut self, problem: &Problem) {
-        if problem.id.kind.is_named_early() {
+    pub fn report_early(&mut self, problem: &Problem) {
+        if problem.id.kind.is_reported_early() {
             self.young.insert(problem.id.clone(), problem.clone());
         }
     }
 
-    /// As [`Look::report`], for a state that has lasted long enough.
+    /// As [`Evaluation::report`], for a state that has lasted long enough.
     pub fn list(&mut self, since: Option<Time>, mut problem: Problem) {
         let since_ms = self.since_ms(&problem.id, since).min(self.timers.now_ms);
         problem.since = Time::from_unix_ms(since_ms);
         let id = problem.id.clone();
         let listed = Some(problem);
-        self.found.insert(id, Sighting { since_ms, listed, has_begun: true, ..Sighting::default() });
+        self.found.insert(id, Observation { since_ms, listed, has_begun: true, ..Observation::default() });
     }
 
-    /// As [`Look::report`], for a state that is no problem yet.
+    /// As [`Evaluation::report`], for a state that is no problem yet.
     pub fn wait(&mut self, id: ProblemId, since: Option<Time>) {
         let is_dated = since.is_some_and(|time| !self.timers.is_ahead(time.unix_ms()))
-            || self.before.get(&id).is_some_and(|earlier| earlier.delay == Delay::Young);
-        let delay = if is_dated { Delay::Young } else { Delay::Undated };
-        let sighting = Sighting { delay, ..self.unlisted(&id, self.since_ms(&id, since)) };
+            || self.before.get(&id).is_some_and(|earlier| earlier.delay == Delay::TooRecent);
+        let delay = if is_dated { Delay::TooRecent } else { Delay::Undated };
+        let observation = Observation { delay, ..self.unlisted(&id, self.since_ms(&id, since)) };
         if self.found.get(&id).is_none_or(|known| known.listed.is_none()) {
-            self.found.insert(id, sighting);
+            self.found.insert(id, observation);
         }
     }
 
@@ -137,12 +139,12 @@ impl Look<'_> {
 
     /// Says that a state has not had its time yet since the API server has started.
     pub fn postpone(&mut self, id: ProblemId) {
-        self.set_aside(id, Delay::Young);
+        self.set_aside(id, Delay::TooRecent);
     }
 
     /// Whether a state that another problem has hidden still has time to end. If so, this notes the state.
     pub fn may_recover(&mut self, id: &ProblemId) -> bool {
-        let latest_ms = self.timers.now_ms + self.patience.ms(SETTLE_S);
+        let latest_ms = self.timers.now_ms + self.time_scale.ms(SETTLE_S);
         let until_ms = match self.before.get(id).filter(|earlier| !earlier.has_begun).map(|earlier| earlier.delay) {
             Some(Delay::Hidden) => latest_ms,
             Some(Delay::RecoversUntil(until_ms)) => until_ms.min(latest_ms),
@@ -158,31 +160,31 @@ impl Look<'_> {
 
     fn set_aside(&mut self, id: ProblemId, delay: Delay) {
         // The hidden time does not count for a state that is no problem yet.
-        let sighting = self.unlisted(&id, if self.has_begun(&id) { self.since_ms(&id, None) } else { i64::MAX });
-        self.found.entry(id).or_insert(Sighting { delay, ..sighting });
+        let observation = self.unlisted(&id, if self.has_begun(&id) { self.since_ms(&id, None) } else { i64::MAX });
+        self.found.entry(id).or_insert(Observation { delay, ..observation });
     }
 
     /// Says that healthy clusters have this state too, but that it may be a problem that another server has listed.
-    pub fn doubt(&mut self, id: ProblemId) {
-        if self.is_newcomer && !self.has_begun(&id) {
-            self.set_aside(id, Delay::Young);
+    pub fn mark_uncertain(&mut self, id: ProblemId) {
+        if self.is_warming_up && !self.has_begun(&id) {
+            self.set_aside(id, Delay::TooRecent);
         }
     }
 
-    fn unlisted(&self, id: &ProblemId, since_ms: i64) -> Sighting {
+    fn unlisted(&self, id: &ProblemId, since_ms: i64) -> Observation {
         let now_ms = self.timers.now_ms;
         let unlisted_ms = self.before.get(id).and_then(|earlier| earlier.unlisted_ms).unwrap_or(now_ms).min(now_ms);
         let has_begun = self.has_begun(id);
-        Sighting { since_ms, has_begun, unlisted_ms: Some(unlisted_ms), ..Sighting::default() }
+        Observation { since_ms, has_begun, unlisted_ms: Some(unlisted_ms), ..Observation::default() }
     }
 
     /// Keeps the problems that no rule has mentioned for a while, so that a state that comes and goes is one problem.
     pub fn linger(&mut self) {
         for (id, earlier) in self.before.iter().filter(|(_, earlier)| earlier.has_begun) {
             let missed_ms = earlier.missed_ms.unwrap_or(i64::MAX).min(self.timers.now_ms);
-            if !self.found.contains_key(id) && !self.has_come_ms(missed_ms + self.patience.ms(id.kind.lingers_s())) {
-                let sighting = Sighting { missed_ms: Some(missed_ms), ..self.unlisted(id, earlier.since_ms) };
-                self.found.insert(id.clone(), sighting);
+            if !self.found.contains_key(id) && !self.has_come_ms(missed_ms + self.time_scale.ms(id.kind.lingers_s())) {
+                let observation = Observation { missed_ms: Some(missed_ms), ..self.unlisted(id, earlier.since_ms) };
+                self.found.insert(id.clone(), observation);
             }
         }
     }
@@ -190,7 +192,7 @@ impl Look<'_> {
     /// The time at which a problem ends unless its state comes back. `None` if it has not begun.
     pub fn lingers_until_ms(&self, id: &ProblemId) -> Option<i64> {
         let earlier = self.before.get(id).filter(|earlier| earlier.has_begun)?;
-        Some(earlier.unlisted_ms.unwrap_or(self.timers.now_ms) + self.patience.ms(id.kind.lingers_s()))
+        Some(earlier.unlisted_ms.unwrap_or(self.timers.now_ms) + self.time_scale.ms(id.kind.lingers_s()))
     }
 
     /// Whether this problem was listed, and has not ended. A rule with a threshold can so end its problem at a lower
@@ -209,11 +211,11 @@ impl Look<'_> {
 
     /// Whether a state that began at `since_ms` has lasted for the time of its kind. If not, this asks for a new look.
     pub fn is_due(&mut self, kind: ProblemKind, since_ms: i64) -> bool {
-        let settled_ms = self.timers.steady_since_ms + self.patience.ms(kind.lasts_s().min(SETTLE_S));
+        let settled_ms = self.timers.steady_since_ms + self.time_scale.ms(kind.lasts_s().min(SETTLE_S));
         if kind.lasts_s() == 0 {
             return true;
         }
-        let has_lasted = self.has_come_ms(since_ms.saturating_add(self.patience.ms(kind.lasts_s())));
+        let has_lasted = self.has_come_ms(since_ms.saturating_add(self.time_scale.ms(kind.lasts_s())));
         let is_old = self.facts.is_mere_restart && !kind.may_come_from_restart() && self.was_due(kind, since_ms);
         let is_due = has_lasted && (is_old || self.has_come_ms(settled_ms));
         self.holds_back |= has_lasted && !is_due;
@@ -222,7 +224,7 @@ impl Look<'_> {
 
     /// Whether a state had lasted for the time of its kind when the API server started.
     pub fn was_due(&self, kind: ProblemKind, since_ms: i64) -> bool {
-        since_ms.saturating_add(self.patience.ms(kind.lasts_s())) <= self.timers.steady_since_ms
+        since_ms.saturating_add(self.time_scale.ms(kind.lasts_s())) <= self.timers.steady_since_ms
     }
 
     /// Whether this time has come. If not, this asks for a new look at that time.
@@ -230,7 +232,7 @@ impl Look<'_> {
         self.has_come_ms(time.unix_ms())
     }
 
-    /// As [`Look::has_come`], in milliseconds since 1970.
+    /// As [`Evaluation::has_come`], in milliseconds since 1970.
     pub fn has_come_ms(&mut self, time_ms: i64) -> bool {
         if time_ms > self.timers.now_ms {
             self.next_ms = Some(self.next_ms.map_or(time_ms, |next_ms| next_ms.min(time_ms)));
