@@ -75,5 +75,4 @@ pub mod watch;
 pub mod wire;
 
 // minictl and the API server import these modules under these names.
-pub use admin as tool;
 pub use admin::{certs, remote};

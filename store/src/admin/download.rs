@@ -67,7 +67,7 @@ impl SnapshotDownload {
     /// When the snapshot is damaged or cannot be written. No new file is left then, unless only the final sync of the
     /// directory has failed.
     pub fn finish(mut self, endpoint: &str) -> Result<SavedSnapshot, RemoteError> {
-        if !std::mem::write_chunk(&mut self.check).digest_matches() {
+        if !std::mem::take(&mut self.check).digest_matches() {
             let problem = "its digest does not fit what arrived: it was cut off or changed on the way";
             return Err(RemoteError::CorruptDownload { endpoint: endpoint.to_owned(), problem });
         }
