@@ -18,12 +18,12 @@ fuzz_target!(|input: (Vec<String>, &[u8])| {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("rules");
     fs::write(&path, damage).expect("written");
-    assert!(RulesReader::new(path.clone()).news().first().is_none_or(|first| first.is_complete));
+    assert!(RulesReader::new(path.clone()).read_updates().first().is_none_or(|first| first.is_complete));
 
     let mut writer = RulesWriter::new(path.clone());
     writer.replace(std::iter::empty(), &NetworkRules::default()).expect("written");
     let mut follower = RulesReader::new(path.clone());
-    assert_eq!(follower.news().len(), 1);
+    assert_eq!(follower.read_updates().len(), 1);
     let mut written = Vec::new();
     for key in keys {
         let change = NetworkRules { removed_services: vec![key], ..NetworkRules::default() };
@@ -33,6 +33,6 @@ fuzz_target!(|input: (Vec<String>, &[u8])| {
         }
     }
     File::options().append(true).open(&path).and_then(|mut file| file.write_all(damage)).expect("written");
-    assert!(follower.news().starts_with(&written));
-    assert!(RulesReader::new(path).news().get(1..).unwrap_or_default().starts_with(&written));
+    assert!(follower.read_updates().starts_with(&written));
+    assert!(RulesReader::new(path).read_updates().get(1..).unwrap_or_default().starts_with(&written));
 });

@@ -16,49 +16,49 @@ use tokio::{
     sync::Semaphore,
 };
 
-use crate::{lock, upstream::Upstream};
+use crate::{lock, upstream::UpstreamHealth};
 
 /// How long to wait for one nameserver. The resolver of the client's C library gives up after 5 s.
-const PATIENCE: Duration = Duration::from_secs(2);
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limit for queries that wait for a nameserver. Each needs a file descriptor.
-const AT_ONCE: usize = 256;
+const MAX_CONCURRENT_QUERIES: usize = 256;
 /// The longest time for which an answer is cached, in seconds. The time is so short that the TTLs in a cached answer
 /// need no adjustment.
-const KEPT_S: u32 = 5;
+const MAX_CACHE_TTL_S: u32 = 5;
 /// Maximum number of cached answers. A full cache is cleared.
-const KEPT_ANSWERS: usize = 1_000;
+const MAX_CACHE_ENTRIES: usize = 1_000;
 /// The maximum size of a message over UDP.
 pub(crate) const DATAGRAM_BYTES: usize = 4_096;
 /// The bit TC in the third byte of a message. Some servers cut within a record, so that the message cannot be parsed.
 const TRUNCATED: u8 = 0x02;
 
 /// An answer, and when it expires.
-type Kept = (Vec<u8>, Instant);
+type CacheEntry = (Vec<u8>, Instant);
 
 /// Forwards queries, and caches the answers.
 pub(crate) struct Forwarder {
     /// The key is the query without its id (the first two bytes).
-    kept: Mutex<HashMap<Vec<u8>, Kept>>,
-    upstream: Arc<Mutex<Upstream>>,
+    cache: Mutex<HashMap<Vec<u8>, CacheEntry>>,
+    upstream: Arc<Mutex<UpstreamHealth>>,
     waiting: Semaphore,
 }
 
 impl Forwarder {
     pub fn new() -> Self {
-        Self { kept: Mutex::default(), upstream: Arc::default(), waiting: Semaphore::new(AT_ONCE) }
+        Self { cache: Mutex::default(), upstream: Arc::default(), waiting: Semaphore::new(MAX_CONCURRENT_QUERIES) }
     }
 
     /// Returns a cached answer, or asks the nameservers until one answers with `NoError` or `NXDomain`. `None` if none
     /// does. The answer may be larger than a datagram. It is cut only if no nameserver gives all of it, and then it has
     /// some records. `question` must be a valid DNS message.
-    pub async fn ask(
+    pub async fn forward(
         &self,
         question: &[u8],
         is_tcp: bool,
         servers: impl FnOnce() -> Vec<SocketAddr>,
     ) -> Option<Vec<u8>> {
         let (id, key) = question.split_at_checked(2)?;
-        if let Some((answer, _)) = lock(&self.kept).get(key).filter(|(_, expires)| Instant::now() < *expires) {
+        if let Some((answer, _)) = lock(&self.cache).get(key).filter(|(_, expires)| Instant::now() < *expires) {
             return Some([id, &answer[2..]].concat());
         }
 
@@ -68,17 +68,17 @@ impl Forwarder {
         for server in plan.probes {
             let upstream = Arc::clone(&self.upstream);
             let question = question.to_vec();
-            tokio::spawn(async move { ask_one(&upstream, server, &question, is_tcp).await });
+            tokio::spawn(async move { query_nameserver(&upstream, server, &question, is_tcp).await });
         }
 
         let mut partial = None;
         for server in plan.order {
-            let Some(answer) = ask_one(&self.upstream, server, question, is_tcp).await else { continue };
+            let Some(answer) = query_nameserver(&self.upstream, server, question, is_tcp).await else { continue };
             let is_final =
                 |it: &Message| matches!(it.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
             let Some(message) = Message::from_vec(&answer).ok().filter(is_final) else { continue };
             if !message.metadata.truncation {
-                self.keep(key, &answer, &message);
+                self.cache_response(key, &answer, &message);
                 return Some(answer);
             }
             if !message.answers.is_empty() {
@@ -89,30 +89,35 @@ impl Forwarder {
         partial
     }
 
-    fn keep(&self, key: &[u8], answer: &[u8], message: &Message) {
-        let seconds = message.all_sections().map(|record| record.ttl).min().unwrap_or(0).min(KEPT_S);
+    fn cache_response(&self, key: &[u8], answer: &[u8], message: &Message) {
+        let seconds = message.all_sections().map(|record| record.ttl).min().unwrap_or(0).min(MAX_CACHE_TTL_S);
         if key.len().max(answer.len()) > DATAGRAM_BYTES {
             return;
         }
-        let mut kept = lock(&self.kept);
-        if kept.len() >= KEPT_ANSWERS {
-            kept.clear();
+        let mut cache = lock(&self.cache);
+        if cache.len() >= MAX_CACHE_ENTRIES {
+            cache.clear();
         }
-        kept.insert(key.to_vec(), (answer.to_vec(), Instant::now() + Duration::from_secs(seconds.into())));
+        cache.insert(key.to_vec(), (answer.to_vec(), Instant::now() + Duration::from_secs(seconds.into())));
     }
 }
 
 /// Asks one nameserver. If its datagram is cut, asks again over TCP, because some clients never do that themselves.
-async fn ask_one(upstream: &Mutex<Upstream>, server: SocketAddr, question: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
-    let in_time = |is_tcp| tokio::time::timeout(PATIENCE, exchange(server, question, is_tcp));
-    lock(upstream).asked(server, Instant::now());
+async fn query_nameserver(
+    upstream: &Mutex<UpstreamHealth>,
+    server: SocketAddr,
+    question: &[u8],
+    is_tcp: bool,
+) -> Option<Vec<u8>> {
+    let in_time = |is_tcp| tokio::time::timeout(UPSTREAM_TIMEOUT, exchange(server, question, is_tcp));
+    lock(upstream).record_query(server, Instant::now());
     let answer = in_time(is_tcp).await.ok()?.ok()?;
-    lock(upstream).answered(server);
+    lock(upstream).record_response(server);
 
     // A datagram that fills the buffer may have been longer.
-    let is_cut = || answer.len() >= DATAGRAM_BYTES || answer.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
+    let is_truncated = || answer.len() >= DATAGRAM_BYTES || answer.get(2).is_some_and(|flags| flags & TRUNCATED != 0);
     if !is_tcp
-        && is_cut()
+        && is_truncated()
         && let Ok(Ok(whole)) = in_time(true).await
     {
         return Some(whole);

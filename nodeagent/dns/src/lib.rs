@@ -5,8 +5,8 @@
 //! the Services in a file, and the server follows the changes of that file.
 #![forbid(unsafe_code)]
 
-mod answer;
 mod forward;
+mod resolver;
 mod rules_file;
 mod server;
 mod source;

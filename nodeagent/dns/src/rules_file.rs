@@ -52,13 +52,13 @@ impl RulesWriter {
 
     /// Appends a change. If there is no room or the write fails, the file is not current afterwards.
     pub fn append(&mut self, change: &NetworkRules) {
-        let Some((mut file, room)) = self.open.take() else { return };
+        let Some((mut file, remaining_bytes)) = self.open.take() else { return };
         let mut bytes = Vec::new();
         encoding::message::encode(CHANGE, change, &mut bytes);
-        if let Some(room) = room.checked_sub(bytes.len())
+        if let Some(remaining_bytes) = remaining_bytes.checked_sub(bytes.len())
             && file.write_all(&bytes).is_ok()
         {
-            self.open = Some((file, room));
+            self.open = Some((file, remaining_bytes));
         }
     }
 
@@ -69,18 +69,18 @@ impl RulesWriter {
     pub fn replace<'a>(
         &mut self,
         services: impl Iterator<Item = &'a ServiceRoute>,
-        facts: &NetworkRules,
+        base: &NetworkRules,
     ) -> io::Result<()> {
         self.open = None;
-        let mut bytes = facts.encode_to_vec();
+        let mut bytes = base.encode_to_vec();
         for service in services {
             encoding::message::encode(SERVICES, service, &mut bytes);
         }
 
         // The mark comes last, so a cut file lacks it.
         bytes.extend(NetworkRules { is_complete: true, ..NetworkRules::default() }.encode_to_vec());
-        let draft = self.path.with_extension("draft");
-        let file = replace_and_keep_open(&self.path, &draft, &bytes, ReadableBy::Umask, Fsync::Nothing)?;
+        let temp_path = self.path.with_extension("draft");
+        let file = replace_and_keep_open(&self.path, &temp_path, &bytes, ReadableBy::Umask, Fsync::Nothing)?;
         self.open = Some((file, bytes.len().max(CHANGES_BYTES)));
         Ok(())
     }
@@ -119,14 +119,14 @@ impl RulesReader {
 
     /// The messages that are new since the last call. One with `is_complete` replaces all earlier ones, and the very
     /// first is such a message. A missing or damaged file has no news.
-    pub fn news(&mut self) -> Vec<NetworkRules> {
+    pub fn read_updates(&mut self) -> Vec<NetworkRules> {
         let Ok(version) = fs::metadata(&self.path).map(|file| Version::of(&file)) else { return Vec::new() };
         if self.seen == Some(version) {
             return Vec::new();
         }
-        let Ok(news) = self.read(version) else { return Vec::new() };
+        let Ok(updates) = self.read(version) else { return Vec::new() };
         self.seen = Some(version);
-        news
+        updates
     }
 
     fn read(&mut self, version: Version) -> io::Result<Vec<NetworkRules>> {
@@ -138,18 +138,18 @@ impl RulesReader {
             file.read_to_end(&mut bytes)?;
             // The last call may have read more than the state that it has noted.
             if bytes.first() == Some(&CHANGE_KEY) || self.seen.is_some_and(|seen| seen.bytes < *position) {
-                let (news, used) = changes(&bytes);
+                let (updates, used) = changes(&bytes);
                 *position += used as u64;
-                return Ok(news);
+                return Ok(updates);
             }
         }
 
         let mut file = File::open(&self.path)?;
         bytes.clear();
         file.read_to_end(&mut bytes)?;
-        let (news, used) = parse(&bytes);
-        self.open = (!news.is_empty()).then_some((file, used as u64));
-        Ok(news)
+        let (updates, used) = parse(&bytes);
+        self.open = (!updates.is_empty()).then_some((file, used as u64));
+        Ok(updates)
     }
 }
 
@@ -167,22 +167,22 @@ fn parse(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
     let Some(first) = NetworkRules::decode(&bytes[..length]).ok().filter(|first| first.is_complete) else {
         return (Vec::new(), 0);
     };
-    let (mut news, used) = changes(&bytes[length..]);
-    news.insert(0, first);
-    (news, length + used)
+    let (mut updates, used) = changes(&bytes[length..]);
+    updates.insert(0, first);
+    (updates, length + used)
 }
 
 /// The intact changes at the start of `bytes`, and the number of their bytes.
 fn changes(bytes: &[u8]) -> (Vec<NetworkRules>, usize) {
-    let mut news = Vec::new();
+    let mut updates = Vec::new();
     let mut used = 0;
     while let Some(mut rest) = bytes[used..].strip_prefix(&[CHANGE_KEY])
         && let Ok(change) = NetworkRules::decode_length_delimited(&mut rest)
     {
-        news.push(change);
+        updates.push(change);
         used = bytes.len() - rest.len();
     }
-    (news, used)
+    (updates, used)
 }
 
 #[cfg(test)]
@@ -198,9 +198,9 @@ mod tests {
     }
 
     /// The keys of the Services, with `!` after each complete message.
-    fn shown(news: &[NetworkRules]) -> String {
+    fn shown(updates: &[NetworkRules]) -> String {
         let mut text = String::new();
-        for message in news {
+        for message in updates {
             text.extend(message.services.iter().map(|service| service.key.as_str()));
             text += if message.is_complete { "!" } else { "" };
         }
@@ -213,24 +213,24 @@ mod tests {
         let path = dir.path().join("rules");
         let mut reader = RulesReader::new(path.clone());
         let mut writer = RulesWriter::new(path.clone());
-        assert_eq!((shown(&reader.news()).as_str(), writer.is_current()), ("", false));
+        assert_eq!((shown(&reader.read_updates()).as_str(), writer.is_current()), ("", false));
 
         fs::write(&path, NetworkRules { is_complete: true, ..change("old") }.encode_to_vec()).expect("written");
-        assert_eq!(shown(&reader.news()), "old!");
+        assert_eq!(shown(&reader.read_updates()), "old!");
         writer.replace([service("a"), service("b")].iter(), &NetworkRules::default()).expect("written");
         writer.append(&change("c"));
-        assert_eq!(shown(&reader.news()), "ab!c");
+        assert_eq!(shown(&reader.read_updates()), "ab!c");
 
         writer.append(&change("d"));
         writer.append(&change("e"));
-        assert_eq!((shown(&reader.news()).as_str(), shown(&reader.news()).as_str()), ("de", ""));
+        assert_eq!((shown(&reader.read_updates()).as_str(), shown(&reader.read_updates()).as_str()), ("de", ""));
 
         let by_old_program = NetworkRules::decode(&*fs::read(&path).expect("read")).expect("decoded");
         assert_eq!(shown(&[by_old_program]), "ab!");
         assert!(writer.is_current());
 
         writer.append(&change(&"x".repeat(CHANGES_BYTES)));
-        assert_eq!((shown(&reader.news()).as_str(), writer.is_current()), ("", false));
+        assert_eq!((shown(&reader.read_updates()).as_str(), writer.is_current()), ("", false));
     }
 
     #[test]
@@ -259,12 +259,12 @@ mod tests {
             assert_eq!(whole[1..], written[..], "seed {seed}");
             assert_eq!(used, bytes.len(), "seed {seed}");
 
-            let place = below(bytes.len());
-            let intact = ends.iter().filter(|end| **end <= place).count();
-            assert_eq!(parse(&bytes[..place]).0, whole[..intact], "seed {seed}");
-            bytes[place] = below(256).to_le_bytes()[0];
+            let offset = below(bytes.len());
+            let intact = ends.iter().filter(|end| **end <= offset).count();
+            assert_eq!(parse(&bytes[..offset]).0, whole[..intact], "seed {seed}");
+            bytes[offset] = below(256).to_le_bytes()[0];
             // The beginning has no length, so damage at the key of the first change can look like a part of it.
-            assert!(parse(&bytes).0.starts_with(&whole[..intact]) || place == ends[0], "seed {seed}");
+            assert!(parse(&bytes).0.starts_with(&whole[..intact]) || offset == ends[0], "seed {seed}");
         }
     }
 
@@ -286,8 +286,8 @@ mod tests {
         let mut reader = RulesReader::new(path.clone());
         let (start, end) = bytes.split_at(bytes.len() - 2);
         fs::write(&path, start).expect("written");
-        assert_eq!(shown(&reader.news()), "a!b");
+        assert_eq!(shown(&reader.read_updates()), "a!b");
         File::options().append(true).open(&path).and_then(|mut file| file.write_all(end)).expect("written");
-        assert_eq!(shown(&reader.news()), "c");
+        assert_eq!(shown(&reader.read_updates()), "c");
     }
 }

@@ -10,17 +10,17 @@ use tokio::{
 };
 
 use crate::{
-    answer::Resolver,
     forward::{self, DATAGRAM_BYTES},
-    source::Source,
+    resolver::Resolver,
+    source::ZoneSource,
 };
 
 /// The limit for TCP connections. Each needs a file descriptor.
 const MAX_CONNECTIONS: usize = 256;
 /// The server closes a TCP connection that is idle for this long.
-const IDLE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an ending server still works on the queries that it has taken. Clients do not wait longer.
-const DRAIN: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The settings of the server.
 pub struct Settings {
@@ -68,16 +68,16 @@ impl Server {
         Ok(Arc::new(Server {
             udp: UdpSocket::from_std(sockets.udp)?,
             tcp: TcpListener::from_std(sockets.tcp)?,
-            resolver: Resolver::new(Source::new(settings.services), settings.upstream),
+            resolver: Resolver::new(ZoneSource::new(settings.services), settings.upstream),
         }))
     }
 
     /// Answers queries until `end` completes. Then it takes no more, and returns when it has answered the others.
-    pub async fn run(self: Arc<Self>, end: impl Future<Output = ()>) {
+    pub async fn run(self: Arc<Self>, shutdown: impl Future<Output = ()>) {
         let mut buffer = vec![0; DATAGRAM_BYTES];
         let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let mut tasks = JoinSet::new();
-        let mut end = pin!(end);
+        let mut shutdown = pin!(shutdown);
         loop {
             while tasks.try_join_next().is_some() {}
             let server = Arc::clone(&self);
@@ -96,16 +96,16 @@ impl Server {
                     };
                     let Ok(permit) = Arc::clone(&connections).try_acquire_owned() else { continue };
                     tasks.spawn(async move {
-                        server.converse(stream).await;
+                        server.serve_connection(stream).await;
                         drop(permit);
                     });
                 }
-                () = &mut end => break,
+                () = &mut shutdown => break,
             }
         }
 
         // After the time limit, only idle connections are left.
-        let _ = timeout(DRAIN, tasks.join_all()).await;
+        let _ = timeout(DRAIN_TIMEOUT, tasks.join_all()).await;
     }
 
     async fn reply(self: Arc<Self>, question: Vec<u8>, client: SocketAddr) {
@@ -115,11 +115,11 @@ impl Server {
         }
     }
 
-    async fn converse(&self, mut stream: TcpStream) -> Option<()> {
+    async fn serve_connection(&self, mut stream: TcpStream) -> Option<()> {
         loop {
-            let question = timeout(IDLE, forward::receive(&mut stream)).await.ok()?.ok()?;
+            let question = timeout(IDLE_TIMEOUT, forward::receive(&mut stream)).await.ok()?.ok()?;
             let answer = self.resolver.answer(&question, true).await?;
-            timeout(IDLE, forward::send(&mut stream, &answer)).await.ok()?.ok()?;
+            timeout(IDLE_TIMEOUT, forward::send(&mut stream, &answer)).await.ok()?.ok()?;
         }
     }
 }

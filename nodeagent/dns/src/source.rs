@@ -5,19 +5,19 @@ use std::path::PathBuf;
 use crate::{rules_file::RulesReader, zone::Zone};
 
 /// The file of Services, and the zone that was made from it.
-pub(crate) struct Source {
+pub(crate) struct ZoneSource {
     reader: RulesReader,
     zone: Option<Zone>,
 }
 
-impl Source {
+impl ZoneSource {
     pub fn new(path: PathBuf) -> Self {
         Self { reader: RulesReader::new(path), zone: None }
     }
 
     /// The zone, after the file's latest changes. `None` until the file has been complete once.
     pub fn zone(&mut self) -> Option<&Zone> {
-        for message in self.reader.news() {
+        for message in self.reader.read_updates() {
             if message.is_complete {
                 self.zone = None;
             }

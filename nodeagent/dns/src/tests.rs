@@ -32,12 +32,12 @@ fn start(file: &Path, upstream: Vec<SocketAddr>, end: impl Future<Output = ()> +
 }
 
 /// The answer of the mock of the machine's nameserver. The first label of the name chooses it.
-fn outside_answer(question: &[u8], is_tcp: bool) -> Vec<u8> {
+fn upstream_response(question: &[u8], is_tcp: bool) -> Vec<u8> {
     let request = Message::from_vec(question).expect("a query");
     let name = request.queries[0].name.clone();
     let mut answer = Message::response(request.metadata.id, OpCode::Query);
     answer.queries = request.queries;
-    let (count, is_cut, code) = match (name.to_ascii().split('.').next().unwrap_or_default(), is_tcp) {
+    let (count, is_truncated, code) = match (name.to_ascii().split('.').next().unwrap_or_default(), is_tcp) {
         ("large" | "neverwhole", false) => (0, true, ResponseCode::NoError),
         ("large", true) => (60, false, ResponseCode::NoError),
         ("partly", _) => (20, true, ResponseCode::NoError),
@@ -46,7 +46,7 @@ fn outside_answer(question: &[u8], is_tcp: bool) -> Vec<u8> {
         _ => (1, false, ResponseCode::NoError),
     };
 
-    answer.metadata.truncation = is_cut;
+    answer.metadata.truncation = is_truncated;
     answer.metadata.response_code = code;
     let address = |last| RData::A(std::net::Ipv4Addr::new(192, 0, 2, last).into());
     answer.answers = (1..=count).map(|last| Record::from_rdata(name.clone(), 60, address(last))).collect();
@@ -58,7 +58,7 @@ fn outside_answer(question: &[u8], is_tcp: bool) -> Vec<u8> {
     answer.to_vec().expect("encoded")
 }
 
-fn start_outside() -> SocketAddr {
+fn start_upstream() -> SocketAddr {
     let Sockets { udp, tcp } = sockets();
     let address = udp.local_addr().expect("an address");
     udp.set_nonblocking(true).and(tcp.set_nonblocking(true)).expect("nonblocking");
@@ -67,13 +67,13 @@ fn start_outside() -> SocketAddr {
     tokio::spawn(async move {
         loop {
             let (question, client) = receive(&udp).await;
-            udp.send_to(&outside_answer(&question, false), client).await.expect("sent");
+            udp.send_to(&upstream_response(&question, false), client).await.expect("sent");
         }
     });
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = tcp.accept().await {
             let question = forward::receive(&mut stream).await.expect("a query");
-            forward::send(&mut stream, &outside_answer(&question, true)).await.expect("sent");
+            forward::send(&mut stream, &upstream_response(&question, true)).await.expect("sent");
         }
     });
     address
@@ -86,25 +86,25 @@ async fn receive(socket: &UdpSocket) -> (Vec<u8>, SocketAddr) {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Transport {
     Udp,
     Edns,
     Tcp,
 }
 
-fn question(name: &str, kind: RecordType, way: Way) -> Message {
+fn question(name: &str, kind: RecordType, transport: Transport) -> Message {
     let mut question = Message::query();
     question.add_query(Query::query(Name::from_ascii(name).expect("a name"), kind));
-    if way == Way::Edns {
+    if transport == Transport::Edns {
         question.edns.insert(Edns::new()).set_max_payload(1_232);
     }
     question
 }
 
-async fn exchange(server: SocketAddr, question: &Message, way: Way) -> Message {
+async fn exchange(server: SocketAddr, question: &Message, transport: Transport) -> Message {
     let bytes = question.to_vec().expect("encoded");
     let answer = async {
-        if way == Way::Tcp {
+        if transport == Transport::Tcp {
             let mut stream = TcpStream::connect(server).await.expect("connected");
             forward::send(&mut stream, &bytes).await.expect("sent");
             return forward::receive(&mut stream).await.expect("an answer");
@@ -121,8 +121,8 @@ async fn exchange(server: SocketAddr, question: &Message, way: Way) -> Message {
 }
 
 /// The code, the records, the zone of an SOA record, and whether the answer is cut.
-async fn ask(server: SocketAddr, name: &str, kind: RecordType, way: Way) -> String {
-    let answer = exchange(server, &question(name, kind, way), way).await;
+async fn ask(server: SocketAddr, name: &str, kind: RecordType, transport: Transport) -> String {
+    let answer = exchange(server, &question(name, kind, transport), transport).await;
     let mut words = vec![format!("{:?}", answer.metadata.response_code)];
     let (aliases, others): (Vec<_>, Vec<_>) =
         answer.answers.iter().partition(|record| record.record_type() == RecordType::CNAME);
@@ -170,7 +170,7 @@ fn write_services(file: &Path) {
 
 fn start_with_services(dir: &Path) -> SocketAddr {
     write_services(&dir.join("services"));
-    start(&dir.join("services"), vec![start_outside()], std::future::pending())
+    start(&dir.join("services"), vec![start_upstream()], std::future::pending())
 }
 
 #[tokio::test]
@@ -180,8 +180,8 @@ async fn names_get_their_records() {
     const NO_NAME: &str = "NXDomain SOA of cluster.local.";
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("services");
-    let server = start(&file, vec![start_outside()], std::future::pending());
-    assert_eq!(ask(server, "web.n.svc.cluster.local", A, Way::Udp).await, "ServFail");
+    let server = start(&file, vec![start_upstream()], std::future::pending());
+    assert_eq!(ask(server, "web.n.svc.cluster.local", A, Transport::Udp).await, "ServFail");
 
     write_services(&file);
     for (name, kind, want) in [
@@ -230,35 +230,35 @@ async fn names_get_their_records() {
         ("notcluster.local", A, "NoError 192.0.2.1"),
         ("broken.test", A, "ServFail"),
     ] {
-        for way in [Way::Udp, Way::Edns, Way::Tcp] {
-            assert_eq!(ask(server, name, kind, way).await, want, "{name} {kind} {way:?}");
+        for transport in [Transport::Udp, Transport::Edns, Transport::Tcp] {
+            assert_eq!(ask(server, name, kind, transport).await, want, "{name} {kind} {transport:?}");
         }
     }
 }
 
 #[tokio::test]
-async fn a_cut_answer_has_the_records_that_fit() {
+async fn a_truncated_response_has_the_records_that_fit() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start_with_services(dir.path());
 
     // The encoder needs room for a whole name before it compresses it, so the last address may be left out.
-    for (name, way, addresses, is_cut) in [
-        ("many.n.svc.cluster.local", Way::Udp, 28..=29, true),
-        ("many.n.svc.cluster.local", Way::Edns, 72..=73, true),
-        ("many.n.svc.cluster.local", Way::Tcp, 99..=99, false),
-        ("large.test", Way::Udp, 29..=30, true),
-        ("large.test", Way::Edns, 60..=60, false),
-        ("large.test", Way::Tcp, 60..=60, false),
-        ("partly.test", Way::Udp, 20..=20, true),
-        ("large.n.svc.cluster.local", Way::Udp, 26..=27, true),
-        ("large.n.svc.cluster.local", Way::Edns, 60..=60, false),
-        ("large.n.svc.cluster.local", Way::Tcp, 60..=60, false),
-        ("partly.n.svc.cluster.local", Way::Udp, 20..=20, true),
+    for (name, transport, addresses, is_truncated) in [
+        ("many.n.svc.cluster.local", Transport::Udp, 28..=29, true),
+        ("many.n.svc.cluster.local", Transport::Edns, 72..=73, true),
+        ("many.n.svc.cluster.local", Transport::Tcp, 99..=99, false),
+        ("large.test", Transport::Udp, 29..=30, true),
+        ("large.test", Transport::Edns, 60..=60, false),
+        ("large.test", Transport::Tcp, 60..=60, false),
+        ("partly.test", Transport::Udp, 20..=20, true),
+        ("large.n.svc.cluster.local", Transport::Udp, 26..=27, true),
+        ("large.n.svc.cluster.local", Transport::Edns, 60..=60, false),
+        ("large.n.svc.cluster.local", Transport::Tcp, 60..=60, false),
+        ("partly.n.svc.cluster.local", Transport::Udp, 20..=20, true),
     ] {
-        let answer = exchange(server, &question(name, RecordType::A, way), way).await;
+        let answer = exchange(server, &question(name, RecordType::A, transport), transport).await;
         let count = answer.answers.iter().filter(|record| record.record_type() == RecordType::A).count();
-        assert!(addresses.contains(&count), "{name} {way:?}: {count}");
-        assert_eq!(answer.metadata.truncation, is_cut, "{name} {way:?}");
+        assert!(addresses.contains(&count), "{name} {transport:?}: {count}");
+        assert_eq!(answer.metadata.truncation, is_truncated, "{name} {transport:?}");
     }
 }
 
@@ -269,7 +269,8 @@ async fn each_endpoint_comes_first_at_times() {
     for kind in [RecordType::A, RecordType::SRV] {
         let mut firsts = BTreeSet::new();
         for _ in 0..64 {
-            let answer = exchange(server, &question("db.n.svc.cluster.local", kind, Way::Udp), Way::Udp).await;
+            let answer =
+                exchange(server, &question("db.n.svc.cluster.local", kind, Transport::Udp), Transport::Udp).await;
             firsts.insert(answer.answers[0].data.to_string());
         }
         assert_eq!(firsts.len(), 2, "{firsts:?}");
@@ -281,14 +282,14 @@ async fn the_form_of_the_answer_follows_the_query() {
     let dir = tempfile::tempdir().expect("a directory");
     let server = start_with_services(dir.path());
     for name in ["web.n.svc.cluster.local", "no.n.svc.cluster.local", "many.n.svc.cluster.local"] {
-        for way in [Way::Udp, Way::Edns] {
-            let answer = exchange(server, &question(name, RecordType::A, way), way).await;
-            assert_eq!(answer.edns.is_some(), way == Way::Edns, "{name}");
+        for transport in [Transport::Udp, Transport::Edns] {
+            let answer = exchange(server, &question(name, RecordType::A, transport), transport).await;
+            assert_eq!(answer.edns.is_some(), transport == Transport::Edns, "{name}");
             assert!(answer.metadata.authoritative, "{name}");
         }
     }
 
-    let usual = question("web.n.svc.cluster.local", RecordType::A, Way::Edns);
+    let usual = question("web.n.svc.cluster.local", RecordType::A, Transport::Edns);
     let [mut newer, mut notify, mut double] = [usual.clone(), usual.clone(), usual.clone()];
     newer.edns.as_mut().expect("EDNS").set_version(1);
     notify.metadata.op_code = OpCode::Notify;
@@ -296,16 +297,16 @@ async fn the_form_of_the_answer_follows_the_query() {
     for (odd, code) in [(newer, ResponseCode::BADVERS), (notify, ResponseCode::NotImp), (double, ResponseCode::FormErr)]
     {
         // BADVERS has the same number as another code.
-        assert_eq!(u16::from(exchange(server, &odd, Way::Edns).await.metadata.response_code), u16::from(code));
+        assert_eq!(u16::from(exchange(server, &odd, Transport::Edns).await.metadata.response_code), u16::from(code));
     }
 }
 
 #[tokio::test]
 async fn a_silent_nameserver_is_asked_first_only_after_it_has_answered_again() {
     let first = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
-    let upstream = vec![first.local_addr().expect("an address"), start_outside()];
+    let upstream = vec![first.local_addr().expect("an address"), start_upstream()];
     let server = start(Path::new("/nowhere"), upstream, std::future::pending());
-    assert_eq!(ask(server, "a.test", RecordType::A, Way::Udp).await, "NoError 192.0.2.1");
+    assert_eq!(ask(server, "a.test", RecordType::A, Transport::Udp).await, "NoError 192.0.2.1");
 
     receive(&first).await;
     // From now on the first nameserver answers, and says that no name exists.
@@ -317,10 +318,10 @@ async fn a_silent_nameserver_is_asked_first_only_after_it_has_answered_again() {
             first.send_to(&answer.to_vec().expect("encoded"), client).await.expect("sent");
         }
     });
-    assert_eq!(ask(server, "b.test", RecordType::A, Way::Udp).await, "NoError 192.0.2.1", "from the second one");
+    assert_eq!(ask(server, "b.test", RecordType::A, Transport::Udp).await, "NoError 192.0.2.1", "from the second one");
 
     for number in 0..300 {
-        if ask(server, &format!("c{number}.test"), RecordType::A, Way::Udp).await == "NXDomain" {
+        if ask(server, &format!("c{number}.test"), RecordType::A, Transport::Udp).await == "NXDomain" {
             return;
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -330,7 +331,7 @@ async fn a_silent_nameserver_is_asked_first_only_after_it_has_answered_again() {
 }
 
 #[tokio::test]
-async fn an_ending_server_answers_the_queries_that_it_has_taken() {
+async fn a_draining_server_answers_accepted_queries() {
     let slow = UdpSocket::bind("127.0.0.1:0").await.expect("a socket");
     let (end, ended) = oneshot::channel::<()>();
     let (seen, has_seen) = oneshot::channel::<()>();
@@ -343,8 +344,8 @@ async fn an_ending_server_answers_the_queries_that_it_has_taken() {
         let (question, client) = receive(&slow).await;
         drop(end);
         let _ = has_seen.await;
-        slow.send_to(&outside_answer(&question, false), client).await.expect("sent");
+        slow.send_to(&upstream_response(&question, false), client).await.expect("sent");
     };
-    let (answer, ()) = tokio::join!(ask(server, "a.test", RecordType::A, Way::Udp), answer_late);
+    let (answer, ()) = tokio::join!(ask(server, "a.test", RecordType::A, Transport::Udp), answer_late);
     assert_eq!(answer, "NoError 192.0.2.1");
 }

@@ -9,9 +9,9 @@ use std::{
 
 /// A nameserver is *silent* when it has got a query this long ago, and has answered none since. That is well before the
 /// query times out, because all queries until then wait too.
-const SILENT_AFTER: Duration = Duration::from_millis(500);
+const UNRESPONSIVE_AFTER: Duration = Duration::from_millis(500);
 /// A silent nameserver gets a copy of a query at most this often. Its answer gives it its place back.
-const PROBE_EVERY: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The queries that a nameserver has got since its last answer.
 #[derive(Debug, Clone, Copy)]
@@ -22,38 +22,42 @@ struct Unanswered {
 
 /// The nameservers that owe an answer.
 #[derive(Debug, Default)]
-pub(crate) struct Upstream(HashMap<SocketAddr, Unanswered>);
+pub(crate) struct UpstreamHealth(HashMap<SocketAddr, Unanswered>);
 
 /// The nameservers that get a query.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub(crate) struct QueryPlan {
     /// The nameservers to ask, one after the other.
     pub order: Vec<SocketAddr>,
     /// The silent nameservers that get a copy, for whose answer nobody waits.
     pub probes: Vec<SocketAddr>,
 }
 
-impl Upstream {
+impl UpstreamHealth {
     /// `servers` has the machine's order. Silent ones come last, and the longest silent one at the very end.
-    pub fn plan(&mut self, servers: &[SocketAddr], now: Instant) -> Plan {
+    pub fn plan(&mut self, servers: &[SocketAddr], now: Instant) -> QueryPlan {
         self.0.retain(|server, _| servers.contains(server));
-        let silent = |server: &SocketAddr| self.0.get(server).filter(|owed| now >= owed.first + SILENT_AFTER).copied();
+        let unresponsive = |server: &SocketAddr| {
+            self.0.get(server).filter(|unanswered| now >= unanswered.first + UNRESPONSIVE_AFTER).copied()
+        };
         let mut order = servers.to_vec();
-        order.sort_by_key(|server| silent(server).map(|owed| Reverse(owed.first)));
-        let is_due = |server: &SocketAddr| silent(server).is_some_and(|owed| now >= owed.last + PROBE_EVERY);
+        order.sort_by_key(|server| unresponsive(server).map(|unanswered| Reverse(unanswered.first)));
+        let is_due = |server: &SocketAddr| {
+            unresponsive(server).is_some_and(|unanswered| now >= unanswered.last + PROBE_INTERVAL)
+        };
         let probes: Vec<SocketAddr> = order.iter().skip(1).copied().filter(is_due).collect();
         for server in &probes {
-            self.asked(*server, now);
+            self.record_query(*server, now);
         }
 
-        Plan { order, probes }
+        QueryPlan { order, probes }
     }
 
-    pub fn asked(&mut self, server: SocketAddr, now: Instant) {
+    pub fn record_query(&mut self, server: SocketAddr, now: Instant) {
         self.0.entry(server).or_insert(Unanswered { first: now, last: now }).last = now;
     }
 
-    pub fn answered(&mut self, server: SocketAddr) {
+    pub fn record_response(&mut self, server: SocketAddr) {
         self.0.remove(&server);
     }
 }
@@ -63,21 +67,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_nameserver_comes_last_until_it_answers() {
+    fn an_unresponsive_nameserver_comes_last_until_it_responds() {
         let [a, b] = [1, 2].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let plan = |order: [SocketAddr; 2], probes: &[SocketAddr]| Plan { order: order.into(), probes: probes.into() };
-        let mut upstream = Upstream::default();
-        upstream.asked(a, at(0));
+        let plan =
+            |order: [SocketAddr; 2], probes: &[SocketAddr]| QueryPlan { order: order.into(), probes: probes.into() };
+        let mut upstream = UpstreamHealth::default();
+        upstream.record_query(a, at(0));
         assert_eq!(upstream.plan(&[a, b], at(400)), plan([a, b], &[]));
         assert_eq!(upstream.plan(&[a, b], at(500)), plan([b, a], &[]));
         assert_eq!(upstream.plan(&[a, b], at(2_000)), plan([b, a], &[a]));
         assert_eq!(upstream.plan(&[a, b], at(2_001)), plan([b, a], &[]), "one copy is enough");
 
-        upstream.asked(b, at(2_001));
+        upstream.record_query(b, at(2_001));
         assert_eq!(upstream.plan(&[a, b], at(3_000)), plan([b, a], &[]), "both are silent, and b has answered later");
-        upstream.answered(a);
+        upstream.record_response(a);
         assert_eq!(upstream.plan(&[a, b], at(3_001)), plan([a, b], &[]));
     }
 }

@@ -48,21 +48,21 @@ struct ServiceNames {
     endpoints: Vec<(Ipv4Addr, Box<str>)>,
 }
 
-fn full(name: &str) -> Option<Name> {
+fn fully_qualified(name: &str) -> Option<Name> {
     Name::from_ascii(format!("{}.", name.trim_end_matches('.'))).ok()
 }
 
 /// Whether a name is in the cluster's domain. The server never forwards queries for such names.
-pub(crate) fn is_ours(name: &str) -> bool {
+pub(crate) fn is_cluster_name(name: &str) -> bool {
     name.strip_suffix(CLUSTER_DOMAIN).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 /// The name and the SOA record of the zone that has `name`. The record's last number says how long a negative answer
 /// holds (RFC 2308). The other numbers are for secondary servers, and there are none.
 pub(crate) fn authority(name: &str) -> Option<(Name, RData)> {
-    let zone = full(if is_ours(name) { CLUSTER_DOMAIN } else { "in-addr.arpa" })?;
-    let server = full(&format!("ns.dns.{CLUSTER_DOMAIN}"))?;
-    let contact = full(&format!("hostmaster.{CLUSTER_DOMAIN}"))?;
+    let zone = fully_qualified(if is_cluster_name(name) { CLUSTER_DOMAIN } else { "in-addr.arpa" })?;
+    let server = fully_qualified(&format!("ns.dns.{CLUSTER_DOMAIN}"))?;
+    let contact = fully_qualified(&format!("hostmaster.{CLUSTER_DOMAIN}"))?;
     Some((zone, RData::SOA(SOA::new(server, contact, 1, 7_200, 1_800, 86_400, TTL_S))))
 }
 
@@ -102,7 +102,7 @@ impl Zone {
 
     /// All records of a name; `None` if the zone has no such name.
     pub fn find(&self, name: &str) -> Option<Vec<RData>> {
-        if !is_ours(name) {
+        if !is_cluster_name(name) {
             return Some(self.hosts.get(name)?.iter().map(|host| RData::PTR(PTR(host.clone()))).collect());
         }
 
@@ -138,7 +138,7 @@ impl ServiceNames {
             // An address is no name that a resolver could find, so it becomes the record itself, as with CoreDNS.
             if let Ok(ip) = service.external_name.parse::<Ipv4Addr>() {
                 names.add(own, RData::A(ip.into()));
-            } else if let Some(target) = full(&service.external_name) {
+            } else if let Some(target) = fully_qualified(&service.external_name) {
                 names.add(own, RData::CNAME(CNAME(target)));
             }
         } else {
@@ -174,7 +174,7 @@ impl ServiceNames {
     fn add_host(&mut self, name: &str, ip: Ipv4Addr) {
         let [a, b, c, d] = ip.octets();
         self.add(name, RData::A(ip.into()));
-        if let Some(host) = full(name) {
+        if let Some(host) = fully_qualified(name) {
             self.pointers.push((format!("{d}.{c}.{b}.{a}.in-addr.arpa"), host));
         }
     }
@@ -182,7 +182,7 @@ impl ServiceNames {
     /// Adds the SRV records that point to `host`. `own` is the Service's DNS name. `numbers` has the port number on
     /// `host` for each of the Service's ports, in order.
     fn add_ports(&mut self, service: &ServiceRoute, own: &str, host: &str, numbers: impl Iterator<Item = u32>) {
-        let Some(host) = full(host) else { return };
+        let Some(host) = fully_qualified(host) else { return };
         for (port, number) in service.ports.iter().zip(numbers) {
             let Ok(number @ 1..) = u16::try_from(number) else { continue };
             let record = RData::SRV(SRV::new(0, 100, number, host.clone()));

@@ -136,7 +136,7 @@ impl NodeServices {
         dns: DnsProcess,
         sleep: Arc<NodeSleep>,
     ) -> Self {
-        let copy = RulesReader::new(file.clone()).news();
+        let copy = RulesReader::new(file.clone()).read_updates();
         let followers = Followers {
             rules,
             dns,
@@ -412,7 +412,7 @@ mod tests {
         let facts = NetworkRules { zone: Some("east".into()), ..Default::default() };
         RulesWriter::new(path.clone()).replace(std::iter::empty(), &facts).expect("written");
         let mut known = Known::default();
-        RulesReader::new(path).news().into_iter().for_each(|message| known.take(message));
+        RulesReader::new(path).read_updates().into_iter().for_each(|message| known.take(message));
         known.take(NetworkRules { is_complete: true, ..Default::default() });
         assert_eq!(known.zone, "east");
     }

@@ -15,7 +15,7 @@ use hickory_proto::{
 use crate::{
     forward::{DATAGRAM_BYTES, Forwarder},
     lock,
-    source::Source,
+    source::ZoneSource,
     zone::{self, TTL_S},
 };
 
@@ -29,13 +29,13 @@ pub(crate) type Nameservers = Box<dyn Fn() -> Vec<SocketAddr> + Send + Sync>;
 
 /// Answers queries.
 pub(crate) struct Resolver {
-    source: Mutex<Source>,
+    source: Mutex<ZoneSource>,
     forwarder: Forwarder,
     nameservers: Nameservers,
 }
 
 /// The result of looking for a name in the zone.
-enum Found {
+enum ZoneLookup {
     /// The name exists, and has these records of all types.
     Records(Vec<RData>),
     /// The name is in the cluster's domain, and does not exist.
@@ -43,12 +43,12 @@ enum Found {
     /// The name is in the cluster's domain, and the Services are not loaded yet.
     NotLoaded,
     /// The machine's nameservers know the name.
-    Outside,
+    External,
 }
 
 impl Resolver {
     /// Loads the Services, so that the first query does not wait for that.
-    pub fn new(mut source: Source, nameservers: Nameservers) -> Self {
+    pub fn new(mut source: ZoneSource, nameservers: Nameservers) -> Self {
         source.zone();
         Self { source: Mutex::new(source), forwarder: Forwarder::new(), nameservers }
     }
@@ -57,12 +57,12 @@ impl Resolver {
     pub async fn answer(&self, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
         let request = Message::from_vec(bytes).ok().filter(|it| it.metadata.message_type == MessageType::Query)?;
         let limit_bytes = if is_tcp { u16::MAX } else { request.max_payload().min(PAYLOAD_BYTES) };
-        let mut answer = empty_answer(&request);
+        let mut answer = empty_response(&request);
         answer.metadata.response_code = match &request.queries[..] {
             _ if request.metadata.op_code != OpCode::Query => ResponseCode::NotImp,
             _ if request.version() > 0 => ResponseCode::BADVERS,
             [query] => match self.find(&query.name) {
-                Found::Outside => match self.forwarder.ask(bytes, is_tcp, &self.nameservers).await {
+                ZoneLookup::External => match self.forwarder.forward(bytes, is_tcp, &self.nameservers).await {
                     Some(whole) if whole.len() <= limit_bytes.into() => return Some(whole),
                     Some(whole) => return encode(&Message::from_vec(&whole).ok()?, limit_bytes),
                     None => ResponseCode::ServFail,
@@ -79,32 +79,32 @@ impl Resolver {
         encode(&answer, limit_bytes)
     }
 
-    fn find(&self, name: &Name) -> Found {
-        let name = plain(name);
+    fn find(&self, name: &Name) -> ZoneLookup {
+        let name = normalized_name(name);
         match lock(&self.source).zone().map(|zone| zone.find(&name)) {
-            Some(Some(records)) => Found::Records(records),
-            _ if !zone::is_ours(&name) => Found::Outside,
-            Some(None) => Found::Missing,
-            None => Found::NotLoaded,
+            Some(Some(records)) => ZoneLookup::Records(records),
+            _ if !zone::is_cluster_name(&name) => ZoneLookup::External,
+            Some(None) => ZoneLookup::Missing,
+            None => ZoneLookup::NotLoaded,
         }
     }
 
     /// Puts the records for a name of the cluster into `answer`. It follows each CNAME (a Service of the type
     /// ExternalName), because clients do not. The code describes the last name (RFC 6604).
-    async fn resolve(&self, query: &Query, mut found: Found, answer: &mut Message) -> ResponseCode {
+    async fn resolve(&self, query: &Query, mut found: ZoneLookup, answer: &mut Message) -> ResponseCode {
         let mut name = query.name.clone();
         answer.metadata.authoritative = true;
         for _ in 0..=MAX_ALIASES {
             let mut records = match found {
-                Found::Records(records) => records,
-                Found::Missing => {
+                ZoneLookup::Records(records) => records,
+                ZoneLookup::Missing => {
                     answer.authorities.extend(authority(&name));
                     return ResponseCode::NXDomain;
                 }
                 // With `NXDomain`, a client would cache that the name does not exist.
-                Found::NotLoaded => return ResponseCode::ServFail,
-                Found::Outside => {
-                    let code = self.resolve_outside(Query::query(name, query.query_type), answer).await;
+                ZoneLookup::NotLoaded => return ResponseCode::ServFail,
+                ZoneLookup::External => {
+                    let code = self.resolve_upstream(Query::query(name, query.query_type), answer).await;
                     return code.unwrap_or(ResponseCode::ServFail);
                 }
             };
@@ -132,12 +132,12 @@ impl Resolver {
     }
 
     /// Adds what the machine's nameservers say about the target of a CNAME, and returns their code.
-    async fn resolve_outside(&self, query: Query, answer: &mut Message) -> Option<ResponseCode> {
+    async fn resolve_upstream(&self, query: Query, answer: &mut Message) -> Option<ResponseCode> {
         let mut question = Message::query();
         question.metadata.recursion_desired = true;
         question.edns.clone_from(&answer.edns);
         question.add_query(query);
-        let bytes = self.forwarder.ask(&question.to_vec().ok()?, false, &self.nameservers).await?;
+        let bytes = self.forwarder.forward(&question.to_vec().ok()?, false, &self.nameservers).await?;
         let outside = Message::from_vec(&bytes).ok()?;
         answer.metadata.truncation = outside.metadata.truncation;
         answer.answers.extend(outside.answers);
@@ -147,7 +147,7 @@ impl Resolver {
 }
 
 /// The answer to `request` without records. It has an OPT record if the request has one (RFC 6891).
-fn empty_answer(request: &Message) -> Message {
+fn empty_response(request: &Message) -> Message {
     let mut answer = Message::response(request.metadata.id, request.metadata.op_code);
     answer.metadata = Metadata::response_from_request(&request.metadata);
     answer.metadata.recursion_available = true;
@@ -163,7 +163,7 @@ fn empty_answer(request: &Message) -> Message {
 
 /// The SOA record that goes with a negative answer about this name.
 fn authority(name: &Name) -> Option<Record> {
-    let (zone, data) = zone::authority(&plain(name))?;
+    let (zone, data) = zone::authority(&normalized_name(name))?;
     Some(Record::from_rdata(zone, TTL_S, data))
 }
 
@@ -185,6 +185,6 @@ fn encode(message: &Message, limit_bytes: u16) -> Option<Vec<u8>> {
     Some(bytes)
 }
 
-fn plain(name: &Name) -> String {
+fn normalized_name(name: &Name) -> String {
     name.to_ascii().trim_end_matches('.').to_ascii_lowercase()
 }
