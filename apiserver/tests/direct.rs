@@ -4,7 +4,9 @@
 
 use std::path::Path;
 
-use minipod_apiserver_storage::{self as storage, CommitOutcome, Guard, KeyWrite, Part, Storage, StoreError};
+use minipod_apiserver_storage::{
+    self as storage, CommitOutcome, Guard, KeyWrite, Storage, StoreError, StoreTransaction,
+};
 use minipod_store::service::{Config, Store};
 
 use crate::support::TestRng;
@@ -22,9 +24,9 @@ async fn open(dir: &Path) -> (Store, Storage) {
 
 /// Makes one part of a transaction: random conditions (guards) and writes for `keys`. Most guards expect the key's last
 /// read revision from `seen`, so that many of them hold.
-fn part(test_rng: &mut TestRng, keys: std::ops::Range<usize>, seen: &[i64]) -> Part {
+fn part(test_rng: &mut TestRng, keys: std::ops::Range<usize>, seen: &[i64]) -> StoreTransaction {
     let key = |number: usize| format!("/minipod/{number}").into_bytes();
-    let mut part = Part::default();
+    let mut part = StoreTransaction::default();
     for number in keys {
         match test_rng.roll(4) {
             0 => {}
@@ -62,7 +64,7 @@ async fn a_transaction_ends_the_same_with_and_without_a_client_between() {
         let seen = revisions(&by_client).await;
         assert_eq!(seen, revisions(&own).await, "round {round}");
         if test_rng.roll(3) == 0 {
-            let Part { guards, writes } = part(&mut test_rng, 0..3, &seen);
+            let StoreTransaction { guards, writes } = part(&mut test_rng, 0..3, &seen);
             let ends = [
                 by_client.txn(guards.clone(), writes.clone()).await.expect("carried out"),
                 own.txn(guards, writes).await.expect("carried out"),
@@ -72,7 +74,8 @@ async fn a_transaction_ends_the_same_with_and_without_a_client_between() {
         }
 
         // The parts of one transaction must have no key in common.
-        let parts: Vec<Part> = (0..KEYS / 3).map(|at| part(&mut test_rng, at * 3..at * 3 + 3, &seen)).collect();
+        let parts: Vec<StoreTransaction> =
+            (0..KEYS / 3).map(|at| part(&mut test_rng, at * 3..at * 3 + 3, &seen)).collect();
         let ends =
             [by_client.txn_each(&parts).await.expect("carried out"), own.txn_each(&parts).await.expect("carried out")];
         assert_eq!(ends[0], ends[1], "round {round}: {parts:?}");

@@ -268,8 +268,8 @@ impl Case {
     /// The part of our score that belongs to the case's plugin. A greater value is better.
     fn plugin_score(&self, score: &Score) -> (i64, i64) {
         match self.args.plugin.as_str() {
-            "TaintToleration" => (-i64::from(score.fixed.untolerated.0), 0),
-            "NodeAffinity" => (score.fixed.preference, 0),
+            "TaintToleration" => (-i64::from(score.static_score.untolerated.0), 0),
+            "NodeAffinity" => (score.static_score.preference, 0),
             "InterPodAffinity" => (score.affinity_weight, 0),
             "PodTopologySpread" => (score.spread_penalty.0.saturating_neg(), 0),
             _ => (score.rank, 0),

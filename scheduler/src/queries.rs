@@ -265,7 +265,7 @@ fn verdict(planner: &Planner, node: &plan::NodeReason, remedy: Option<&plan::Rem
     let victim = |info: &PodInfo| VictimPod {
         namespace: info.namespace().to_owned(),
         name: info.name.to_string(),
-        priority: info.needs.priority,
+        priority: info.requirements.priority,
     };
     let remedy = remedy.map(|remedy| Remedy {
         text: remedy.text.clone(),

@@ -44,9 +44,9 @@ pub(crate) fn may_reserve(pod: &Pod) -> bool {
 /// Whether the node would take the pod if it were empty. A pod can grow after its selection, and earlier releases let
 /// clients write the record of a selection.
 fn could_run(pod: &Pod, node: &Node) -> bool {
-    let (Ok(needs), Ok(info)) = (Requirements::new(pod), NodeInfo::new(node)) else { return false };
+    let (Ok(requirements), Ok(info)) = (Requirements::new(pod), NodeInfo::new(node)) else { return false };
     let has = |(name, amount): &(String, i64)| info.allocatable.iter().any(|(own, size)| own == name && size >= amount);
-    needs.requests.iter().all(has) && scheduling::untolerated(&info.taints, &pod.spec().tolerations).is_none()
+    requirements.requests.iter().all(has) && scheduling::untolerated(&info.taints, &pod.spec().tolerations).is_none()
 }
 
 /// Whether a pod wants the first content of some volume.

@@ -365,8 +365,8 @@ impl Pair {
             if let Some(score) = score {
                 let truth = self.world.score(&pod, node);
                 let fast = reference::Score {
-                    untolerated: score.fixed.untolerated,
-                    preference: score.fixed.preference,
+                    untolerated: score.static_score.untolerated,
+                    preference: score.static_score.preference,
                     affinity_weight: score.affinity_weight,
                     spread_penalty: score.spread_penalty,
                     rank: score.rank,

@@ -97,7 +97,7 @@ impl AccessControl {
                 if self.first_deleted(objects).map_or_else(|| !self.has_left_secret(objects), |it| it.is_marked) {
                     return;
                 }
-                self.cache.passed(revision).await;
+                self.cache.wait_past_revision(revision).await;
             }
         };
         let _ = tokio::time::timeout(CACHE_CATCH_UP_TIMEOUT, found).await;

@@ -155,8 +155,8 @@ impl Claims {
 impl Binder {
     /// Reads the claims of a batch from the store. Most batches have no claims and need no read.
     pub(super) async fn claims(&self, batch: &[Candidate]) -> Result<Claims, StoreError> {
-        let mut all: Vec<&String> = batch.iter().flat_map(|candidate| &candidate.needs.claims).collect();
-        let has_own_storage = batch.iter().any(|candidate| candidate.needs.has_own_storage);
+        let mut all: Vec<&String> = batch.iter().flat_map(|candidate| &candidate.requirements.claims).collect();
+        let has_own_storage = batch.iter().any(|candidate| candidate.requirements.has_own_storage);
         if all.is_empty() && !has_own_storage {
             return Ok(Claims::default());
         }
@@ -194,7 +194,7 @@ impl Binder {
 
         let pod = |candidate: &Candidate| {
             let meta = candidate.pod.object.meta();
-            (ClaimUser { uid: meta.uid.clone(), name: meta.name.clone() }, candidate.needs.claims.clone())
+            (ClaimUser { uid: meta.uid.clone(), name: meta.name.clone() }, candidate.requirements.claims.clone())
         };
 
         let own = known.values().map(|known| &known.claim);

@@ -45,11 +45,16 @@ impl Binder {
             self.check_ephemeral_claims(pod)?;
         }
 
-        let mut needs = decide::needs_of(pod, &key).map_err(|result| ApiError::Invalid(result.message))?;
-        needs.charge.names_node = true;
-        let charge = needs.charge.clone();
-        let candidate =
-            Candidate::new(CachedObject::decode(kind, &key, &encode(kind, &key, object)?, 0)?, node, needs, namespace);
+        let mut requirements =
+            decide::requirements_of(pod, &key).map_err(|result| ApiError::Invalid(result.message))?;
+        requirements.charge.names_node = true;
+        let charge = requirements.charge.clone();
+        let candidate = Candidate::new(
+            CachedObject::decode(kind, &key, &encode(kind, &key, object)?, 0)?,
+            node,
+            requirements,
+            namespace,
+        );
         let conflict_keys = self.conflict_keys_for(&self.registry.cache.rule_keys(), &candidate);
         let results = self.bind_sequence(BatchSequence { batches: vec![vec![candidate]], conflict_keys }, false).await;
         let Some((_, result)) = results.into_iter().next() else {

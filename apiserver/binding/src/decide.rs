@@ -76,7 +76,7 @@ pub fn check_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodRequire
         return refuse(Code::PodChanged, format!("pod {} waits for its scheduling gate {}", entry.key, gate.name));
     }
 
-    needs_of(pod, &entry.key)
+    requirements_of(pod, &entry.key)
 }
 
 /// Whether a refusal stays true whatever is written later: a binding and a deletion mark are never undone.
@@ -89,7 +89,7 @@ pub fn is_final(result: &BindResult) -> bool {
 /// # Errors
 /// The refusal to send to the scheduler, if the pod's requests or rules are invalid. Validation normally keeps such a
 /// pod out of the store.
-pub fn needs_of(pod: &Pod, key: &str) -> Result<PodRequirements, Box<BindResult>> {
+pub fn requirements_of(pod: &Pod, key: &str) -> Result<PodRequirements, Box<BindResult>> {
     let invalid = |message: String| Box::new(result(Code::PodChanged, message));
     let charge =
         ledger::charge(pod).map_err(|error| invalid(format!("the requests of pod {key} cannot be summed: {error}")))?;

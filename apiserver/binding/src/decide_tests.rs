@@ -199,7 +199,9 @@ fn pod_entry(change: impl FnOnce(&mut Pod)) -> CachedObject {
 fn pods_are_checked_in_their_newest_state() {
     let item = |revision| Item { namespace: "d".into(), pod: "p".into(), uid: "u".into(), revision, node: "n".into() };
     let judge = |revision, entry: Option<CachedObject>| match check_pod(&item(revision), entry.as_ref()) {
-        Ok(needs) => format!("{}m {} port", needs.charge.requests.cpu_milli, needs.charge.ports.len()),
+        Ok(requirements) => {
+            format!("{}m {} port", requirements.charge.requests.cpu_milli, requirements.charge.ports.len())
+        }
         Err(result) => format!("{:?} {}", result.code(), result.node),
     };
     assert_eq!(judge(20, Some(pod_entry(|_| ()))), "100m 1 port");

@@ -21,8 +21,8 @@ use minipod_apiserver_cache::{
     rules::registered_rules::{self, ConflictKeys},
 };
 use minipod_apiserver_storage::{
-    CommitOutcome, Guard, Item as StoreItem, KeyWrite, Part, StoreError, error::ApiError, injected_bugs::Bug, keys,
-    ledger::Ledger,
+    CommitOutcome, Guard, Item as StoreItem, KeyWrite, StoreError, StoreTransaction, error::ApiError,
+    injected_bugs::Bug, keys, ledger::Ledger,
 };
 use minipod_apiserver_write::registry::decode_ledger;
 use minipod_component_base::{
@@ -70,24 +70,29 @@ pub(super) struct Candidate {
     item: Arc<Item>,
     /// The pod's state in the store. A pod that does not exist yet has the revision 0.
     pub(super) pod: Arc<CachedObject>,
-    pub(super) needs: PodRequirements,
+    pub(super) requirements: PodRequirements,
     /// For a new pod: a guard that fails the transaction if the namespace has been deleted meanwhile.
     namespace: Option<Guard>,
 }
 
 impl Candidate {
     /// A new pod that names its node.
-    pub(super) fn new(pod: CachedObject, node: &str, needs: PodRequirements, namespace: Option<Guard>) -> Candidate {
+    pub(super) fn new(
+        pod: CachedObject,
+        node: &str,
+        requirements: PodRequirements,
+        namespace: Option<Guard>,
+    ) -> Candidate {
         let meta = pod.object.meta();
         let uid = meta.uid.clone();
         let name = meta.name.clone();
         let item = Item { namespace: meta.namespace.clone(), pod: name, uid, revision: 0, node: node.to_owned() };
-        Candidate { index: 0, item: Arc::new(item), pod: Arc::new(pod), needs, namespace }
+        Candidate { index: 0, item: Arc::new(item), pod: Arc::new(pod), requirements, namespace }
     }
 
     /// A candidate for a stored pod. `index` is the item's position in the request.
-    fn existing(index: usize, item: &Arc<Item>, pod: Arc<CachedObject>, needs: PodRequirements) -> Candidate {
-        Candidate { index, item: Arc::clone(item), pod, needs, namespace: None }
+    fn existing(index: usize, item: &Arc<Item>, pod: Arc<CachedObject>, requirements: PodRequirements) -> Candidate {
+        Candidate { index, item: Arc::clone(item), pod, requirements, namespace: None }
     }
 
     fn is_new(&self) -> bool {
@@ -156,7 +161,7 @@ impl Binder {
         let mut to_reread = Vec::new();
         for (index, ((item, key), cached)) in items.iter().zip(keys).zip(cached).enumerate() {
             match (decide::check_pod(item, cached.as_deref()), cached) {
-                (Ok(needs), Some(pod)) => candidates.push(Candidate::existing(index, item, pod, needs)),
+                (Ok(requirements), Some(pod)) => candidates.push(Candidate::existing(index, item, pod, requirements)),
                 (Err(result), _) if decide::is_final(&result) => done.push((index, *result)),
                 (_, cached) => to_reread.push((index, item, key, cached)),
             }
@@ -168,7 +173,7 @@ impl Binder {
             let read = read.map(|read| CachedObject::decode(Kind::Pod, key, &read.value, read.revision)).transpose()?;
             let fresh = read.map(|read| Arc::new(with_known_spec_revision(read, cached.as_deref())));
             match (decide::check_pod(item, fresh.as_deref()), fresh) {
-                (Ok(needs), Some(pod)) => candidates.push(Candidate::existing(index, item, pod, needs)),
+                (Ok(requirements), Some(pod)) => candidates.push(Candidate::existing(index, item, pod, requirements)),
                 (Err(result), _) => done.push((index, *result)),
                 (Ok(_), None) => {}
             }
@@ -220,7 +225,8 @@ impl Binder {
 
         let pods = items.len();
         let nodes = items.iter().map(|item| item.node.as_str()).collect::<BTreeSet<_>>().len();
-        let claims = candidates.iter().flat_map(|candidate| &candidate.needs.claims).collect::<BTreeSet<_>>().len();
+        let claims =
+            candidates.iter().flat_map(|candidate| &candidate.requirements.claims).collect::<BTreeSet<_>>().len();
         let rules = 1 + conflict_keys.count_ones() as usize;
         let keys = pods + nodes + rules + claims;
 
@@ -354,7 +360,7 @@ impl Binder {
         let batch_rules = if batch.iter().any(Candidate::is_new) { None } else { rule_snapshot.batch_rules.take() };
 
         let mut claims = self.claims(batch).await?;
-        let proposals = batch.iter().map(|candidate| (candidate.item.node.as_str(), &candidate.needs.charge));
+        let proposals = batch.iter().map(|candidate| (candidate.item.node.as_str(), &candidate.requirements.charge));
         let ledger_of = |node: &str| known.get(node).and_then(|entry| entry.ledger.as_deref());
         let mut plan = decide::plan(proposals, ledger_of, (batch_rules, &mut claims), all_or_none);
 
@@ -390,7 +396,7 @@ impl Binder {
         writes.extend(write_conflict_keys(conflict_keys, b""));
 
         let pods = granted.len();
-        match self.registry.write_batched(Part { guards, writes }).await? {
+        match self.registry.write_batched(StoreTransaction { guards, writes }).await? {
             CommitOutcome::Done { revision } => {
                 pending_writes.into_iter().for_each(PendingWriteGuard::written);
                 self.note_written(conflict_keys, revision);
@@ -614,8 +620,8 @@ fn recheck_pods(
     for (position, pod) in newer {
         let Some(candidate) = batch.get_mut(position) else { continue };
         match (decide::check_pod(&candidate.item, pod.as_deref()), pod) {
-            (Ok(needs), Some(pod)) => {
-                candidate.needs = needs;
+            (Ok(requirements), Some(pod)) => {
+                candidate.requirements = requirements;
                 candidate.pod = pod;
             }
             (Err(result), _) => {
@@ -680,7 +686,7 @@ fn end_spans(spans: BTreeMap<usize, Span>, results: &Results) {
 }
 
 fn load(candidate: &Candidate) -> BindingLoad<'_> {
-    let keys = 1 + candidate.needs.claims.len();
+    let keys = 1 + candidate.requirements.claims.len();
     BindingLoad { node: candidate.node(), keys, bytes: candidate.pod.inner.len() + BINDING_BYTES }
 }
 

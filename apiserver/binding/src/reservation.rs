@@ -52,7 +52,8 @@ impl Binder {
         while let Some(until) = reserved_until(&rule_keys, conflict_keys, self.id.as_bytes(), Instant::now()) {
             has_waited = true;
             // Cancel safe. A hold expires after `HOLD`, even if it is still in the store.
-            let _ = tokio::time::timeout_at(until.into(), self.registry.cache.passed(rule_keys.revision)).await;
+            let _ =
+                tokio::time::timeout_at(until.into(), self.registry.cache.wait_past_revision(rule_keys.revision)).await;
             rule_keys = self.registry.cache.rule_keys();
         }
         has_waited

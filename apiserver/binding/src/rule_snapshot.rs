@@ -68,8 +68,12 @@ impl RuleSnapshot {
 impl Binder {
     /// The conflict keys that a pod's binding writes, according to the announcements in the cache.
     pub(super) fn conflict_keys_for(&self, rule_keys: &RuleKeys, candidate: &Candidate) -> ConflictKeys {
-        let own =
-            candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors()).filter_map(RuleSelector::of);
+        let own = candidate
+            .requirements
+            .pod_rules
+            .iter()
+            .flat_map(|pod_rules| pod_rules.selectors())
+            .filter_map(RuleSelector::of);
         let own = own.map(|rule_selector| {
             rule_keys.registered_rules.covering(&rule_selector).unwrap_or_else(|| rule_selector.conflict_key())
         });
@@ -96,7 +100,7 @@ impl Binder {
 
             for candidate in batch {
                 let mut conflict_keys = matching_conflict_keys(&rule_keys.registered_rules, candidate);
-                let selectors = candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors());
+                let selectors = candidate.requirements.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors());
                 for rule_selector in selectors.filter_map(RuleSelector::of) {
                     match rule_keys.registered_rules.covering(&rule_selector) {
                         Some(own) => conflict_keys |= own,
@@ -123,7 +127,7 @@ impl Binder {
                 continue;
             }
 
-            let has_rules = all != 0 || batch.iter().any(|candidate| candidate.needs.pod_rules.is_some());
+            let has_rules = all != 0 || batch.iter().any(|candidate| candidate.requirements.pod_rules.is_some());
             let rules_guard = Guard::new(keys::registered_rules(), rule_keys.registered_at);
             return Ok(RuleSnapshot {
                 revision: rule_keys.revision,
@@ -140,7 +144,10 @@ impl Binder {
     fn batch_rules(&self, batch: &[Candidate]) -> BatchRules {
         let cache = &self.registry.cache;
         let batch_pods = batch.iter().filter_map(|candidate| {
-            Some(BatchPod { pod: candidate.pod.object.as_pod()?, pod_rules: candidate.needs.pod_rules.as_deref() })
+            Some(BatchPod {
+                pod: candidate.pod.object.as_pod()?,
+                pod_rules: candidate.requirements.pod_rules.as_deref(),
+            })
         });
         let batch_pods: Vec<BatchPod> = batch_pods.collect();
         let nodes: BTreeSet<&str> = batch.iter().map(Candidate::node).collect();

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_storage::{Guard, KeyWrite, Part, error::ApiError, keys};
+use minipod_apiserver_storage::{Guard, KeyWrite, StoreTransaction, error::ApiError, keys};
 use minipod_apiserver_write::registry::{Registry, encode};
 use minipod_decisions::volumes::{self, to_object};
 use minipod_proto::{
@@ -42,8 +42,8 @@ pub(super) struct NodeSelection {
 
 impl NodeSelection {
     /// Writes the objects, unless one of them has changed.
-    pub(super) fn transaction(&self) -> Result<Part, ApiError> {
-        let mut part = Part::default();
+    pub(super) fn transaction(&self) -> Result<StoreTransaction, ApiError> {
+        let mut part = StoreTransaction::default();
         for (kind, object) in &self.objects {
             let key = keys::object(*kind, &object.key());
             part.guards.push(Guard::new(key.clone(), object.meta().resource_version.parse().unwrap_or(0)));
@@ -73,7 +73,10 @@ impl Volumes {
         let inventory = volumes::inventory_for(claims.values().chain(present), &registry.storage_index(), cache);
         Volumes {
             inventory,
-            pods: batch.iter().map(|candidate| (Arc::clone(&candidate.pod), candidate.needs.claims.clone())).collect(),
+            pods: batch
+                .iter()
+                .map(|candidate| (Arc::clone(&candidate.pod), candidate.requirements.claims.clone()))
+                .collect(),
             claims,
             nodes,
             selections: Vec::new(),

@@ -309,7 +309,7 @@ impl Cache {
     }
 
     /// Waits until the cache has a later revision than this one. Cancel safe.
-    pub async fn passed(&self, revision: i64) {
+    pub async fn wait_past_revision(&self, revision: i64) {
         // This cannot fail: the cache owns the sender.
         let _ = self.revision.subscribe().wait_for(|known| *known > revision).await;
     }

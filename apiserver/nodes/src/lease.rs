@@ -13,7 +13,7 @@
 use std::{collections::HashSet, time::Duration};
 
 use minipod_apiserver_cache::LeaseRecord;
-use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, StoreTransaction, error::ApiError, keys};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
@@ -110,7 +110,7 @@ async fn renew(
     let record = LeaseRecord { lasts_ms: millis(rest.max(grace + MOVE_AFTER_GRACE)), boot_id: boot_id.to_owned() };
     let guards = vec![session.clone(), Guard::new(keys::node_lease(node), revision)];
     let writes = vec![KeyWrite::Put(keys::node_lease(node), record.encode_to_vec())];
-    let CommitOutcome::Done { revision } = registry.write_batched(Part { guards, writes }).await? else {
+    let CommitOutcome::Done { revision } = registry.write_batched(StoreTransaction { guards, writes }).await? else {
         return Err(ApiError::Overtaken(format!("the session or the lease of node {node} has changed")));
     };
 

@@ -26,7 +26,7 @@ use futures_util::{
 };
 use minipod_apiserver_cache::{Delivery, Filter, Subscription, WatchTermination, wire::EncodedMessage};
 use minipod_apiserver_kinds::pod::merge_report;
-use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, StoreError, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, StoreError, StoreTransaction, error::ApiError, keys};
 use minipod_apiserver_tunnels::{
     servers::second_addresses,
     sessions::{Ending, SessionSlot, Sessions},
@@ -162,7 +162,7 @@ pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool
 /// once another session of the node has begun, on any API server.
 async fn write_record(shared: &Shared, node: &str) -> Result<Guard, ApiError> {
     let write = KeyWrite::Put(keys::session(node), shared.sessions.encoded_record());
-    match shared.registry.write_batched(Part { guards: Vec::new(), writes: vec![write] }).await? {
+    match shared.registry.write_batched(StoreTransaction { guards: Vec::new(), writes: vec![write] }).await? {
         CommitOutcome::Done { revision } => Ok(Guard::new(keys::session(node), revision)),
         // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
         // guards.

@@ -126,7 +126,7 @@ impl<'a> ObjectChange<'a> {
 /// Runs a controller until the future is dropped.
 pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registry>, metrics: QueueMetrics) {
     // Waits until the cache has read the store.
-    registry.cache.passed(0).await;
+    registry.cache.wait_past_revision(0).await;
     until_turned_on(controller.runs_on(), &registry).await;
     let mut queue = TaskQueue::new(metrics);
     let is_busy = Arc::clone(&queue.is_busy);

@@ -122,7 +122,7 @@ impl ProblemFinder {
             // All arms are cancel safe. A wake-up costs little, because only a change for the rules causes a look.
             tokio::select! {
                 () = due => {}
-                () = self.cache().passed(revision) => {}
+                () = self.cache().wait_past_revision(revision) => {}
                 Ok(()) = data.changed() => {}
                 Ok(()) = scheduler.changed() => {}
             }

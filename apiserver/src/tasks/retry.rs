@@ -39,6 +39,6 @@ where
 /// Waits until the cache has everything that was in the store when this server started. Before that, the cache is empty
 /// or shows a past revision. A table built from it could lack nodes or Services, and the agents would remove them.
 pub(super) async fn caught_up(registry: &Registry) {
-    registry.cache.passed(0).await;
+    registry.cache.wait_past_revision(0).await;
     retry("a table for the nodes waits for the store", || registry.catch_up()).await;
 }

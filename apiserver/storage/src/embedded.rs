@@ -6,7 +6,7 @@ use minipod_store::{
     wire::{Compare, DeleteRange, Op, Put, Range, Target, Txn},
 };
 
-use crate::{CommitOutcome, Guard, Item, KeyWrite, Part};
+use crate::{CommitOutcome, Guard, Item, KeyWrite, StoreTransaction};
 
 /// A guard compares the revision of a key's last write. In etcd's rpc.proto, `MOD` is the value of
 /// `Compare.CompareTarget.MOD`, and `MOD_REVISION` is the number of the field `Compare.mod_revision`.
@@ -14,7 +14,7 @@ const MOD: i64 = 2;
 const MOD_REVISION: u64 = 6;
 
 /// Translates one transaction. If a guard fails, the transaction reads the keys of all guards.
-pub fn txn(part: &Part) -> Txn<'_> {
+pub fn txn(part: &StoreTransaction) -> Txn<'_> {
     Txn {
         compare: part.guards.iter().map(compare).collect(),
         success: part.writes.iter().map(change).collect(),
@@ -44,7 +44,7 @@ fn change(write: &KeyWrite) -> Op<'_> {
 }
 
 /// Nests several transactions in one. Each nested transaction succeeds or fails by itself.
-pub fn each(parts: &[Part]) -> Txn<'_> {
+pub fn each(parts: &[StoreTransaction]) -> Txn<'_> {
     Txn { success: parts.iter().map(|part| Op::Txn(txn(part))).collect(), ..Txn::default() }
 }
 

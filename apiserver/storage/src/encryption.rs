@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use minipod_apiserver_pki::keyring::{Key, SharedKeyring, is_encrypted};
 use prost::Message;
 
-use crate::{CommitOutcome, Guard, Item, KeyWrite, Part, Storage, StoreError};
+use crate::{CommitOutcome, Guard, Item, KeyWrite, Storage, StoreError, StoreTransaction};
 
 /// The prefix under which the store keeps Secrets.
 pub const SECRETS: &str = "/minipod/secrets/";
@@ -59,7 +59,7 @@ pub(super) fn decrypt(keys: &SharedKeyring, key: &[u8], value: &mut Vec<u8>) {
     }
 }
 
-impl Part {
+impl StoreTransaction {
     /// Whether this transaction writes a Secret, and so has to go through [`Storage::encrypt`].
     pub fn writes_secret(&self) -> bool {
         self.writes.iter().any(|write| matches!(write, KeyWrite::Put(key, _) if key.starts_with(SECRETS.as_bytes())))
@@ -116,7 +116,7 @@ impl Storage {
     ///
     /// # Errors
     /// [`StoreError::NoKey`] if this server lacks the key, and when the store cannot be read.
-    pub async fn encrypt(&self, part: &mut Part) -> Result<(), StoreError> {
+    pub async fn encrypt(&self, part: &mut StoreTransaction) -> Result<(), StoreError> {
         let (key, guard) = self.key_for_writes().await?;
         part.guards.push(guard);
         for write in &mut part.writes {

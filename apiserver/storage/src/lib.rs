@@ -34,7 +34,7 @@ use endpoints::{Endpoints, Request, timeout_error};
 pub use etcd_access::EtcdAccess;
 use store_error::read_error;
 pub use store_error::{ADVICE, ETCD_ADVICE, StoreError};
-pub use transaction::{CommitOutcome, Guard, KeyWrite, Part};
+pub use transaction::{CommitOutcome, Guard, KeyWrite, StoreTransaction};
 pub use watch::{EventBatch, RawEvent, StoreWatch, watch_client_options};
 
 /// The prefix of all of minipod's keys.

@@ -42,7 +42,7 @@ pub enum KeyWrite {
 /// A transaction, or a part of a larger one ([`Storage::txn_each`]). It writes everything if all guards hold, and
 /// otherwise nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Part {
+pub struct StoreTransaction {
     /// The conditions, which must all hold.
     pub guards: Vec<Guard>,
     /// The changes, which are written together.
@@ -70,7 +70,7 @@ impl Storage {
     /// # Errors
     /// [`StoreError::Uncertain`] if the writes may have happened. After any other error they have not.
     pub async fn txn(&self, guards: Vec<Guard>, writes: Vec<KeyWrite>) -> Result<CommitOutcome, StoreError> {
-        let part = Part { guards, writes };
+        let part = StoreTransaction { guards, writes };
         if let Some(embedded) = &self.embedded {
             let (revision, answer) = transact_embedded(embedded, &embedded::txn(&part)).await?;
             return Ok(self.decrypted_outcome(embedded::outcome(answer, revision)));
@@ -102,7 +102,7 @@ impl Storage {
     ///
     /// # Errors
     /// As [`Storage::txn`], for all parts together.
-    pub async fn txn_each(&self, parts: &[Part]) -> Result<Vec<CommitOutcome>, StoreError> {
+    pub async fn txn_each(&self, parts: &[StoreTransaction]) -> Result<Vec<CommitOutcome>, StoreError> {
         let outcomes: Vec<CommitOutcome> = if let Some(embedded) = &self.embedded {
             let (revision, answer) = transact_embedded(embedded, &embedded::each(parts)).await?;
             embedded::outcomes(answer, revision).collect()
@@ -136,8 +136,8 @@ async fn transact_embedded(embedded: &Transactor, txn: &wire::Txn<'_>) -> Result
     }
 }
 
-fn transaction(part: Part) -> Txn {
-    let Part { guards, writes } = part;
+fn transaction(part: StoreTransaction) -> Txn {
+    let StoreTransaction { guards, writes } = part;
     let compares: Vec<Compare> =
         guards.iter().map(|g| Compare::mod_revision(g.key.clone(), CompareOp::Equal, g.revision)).collect();
     let present: Vec<TxnOp> = guards.into_iter().map(|g| TxnOp::get(g.key, None)).collect();

@@ -374,13 +374,13 @@ impl Core {
 
         let known = self.uids.get(&info.uid).copied();
         let before = known.and_then(|pod| self.pods[pod as usize].as_ref());
-        let class = match before.filter(|before| Arc::ptr_eq(&before.info.needs, &info.needs)) {
+        let class = match before.filter(|before| Arc::ptr_eq(&before.info.requirements, &info.requirements)) {
             Some(before) => before.class,
             None => self.class_for(&info),
         };
 
         // Pods with equal needs share one copy.
-        info.needs = Arc::clone(&self.classes.all[class as usize].needs);
+        info.requirements = Arc::clone(&self.classes.all[class as usize].requirements);
         let target = info.node.clone();
         let pod = match known {
             Some(pod) => {
@@ -399,7 +399,7 @@ impl Core {
                 } else if let Some(entry) = self.pods[pod as usize].as_mut() {
                     entry.assumed = false;
                     if std::mem::take(&mut entry.only_nominated) {
-                        self.nominated_pods.remove(&(entry.info.needs.priority, pod));
+                        self.nominated_pods.remove(&(entry.info.requirements.priority, pod));
                     }
                 }
             }
@@ -506,11 +506,11 @@ impl Core {
     }
 
     fn class_for(&mut self, info: &PodInfo) -> u32 {
-        if let Some(class) = self.classes.find(&info.needs) {
+        if let Some(class) = self.classes.find(&info.requirements) {
             return class;
         }
         let (class, fresh) =
-            self.classes.admit(&info.needs, &mut self.nodes, &mut self.static_filter, &mut self.topology);
+            self.classes.admit(&info.requirements, &mut self.nodes, &mut self.static_filter, &mut self.topology);
         self.siblings.link(&mut self.classes.all[class as usize]);
         for counter in fresh {
             self.count_all(counter);
@@ -557,7 +557,7 @@ impl Core {
         let Some(node) = entry.node.take() else { return };
         entry.assumed = false;
         if std::mem::take(&mut entry.only_nominated) {
-            self.nominated_pods.remove(&(entry.info.needs.priority, pod));
+            self.nominated_pods.remove(&(entry.info.requirements.priority, pod));
         }
 
         let slot = entry.slot;
@@ -577,23 +577,23 @@ impl Core {
     fn charge(&mut self, pod: PodId, node: NodeId, sign: i64) {
         let Some(entry) = self.pods[pod as usize].as_ref() else { return };
         let class = &self.classes.all[entry.class as usize];
-        self.nodes.charge(node, &class.requests, class.needs.weight, sign);
+        self.nodes.charge(node, &class.requests, class.requirements.weight, sign);
         if entry.info.long_running && !entry.info.terminating {
             self.nodes.charge_long_running(node, &class.requests, sign);
         }
 
-        let pods_with_priority = self.priorities.entry(class.needs.priority).or_insert(0);
+        let pods_with_priority = self.priorities.entry(class.requirements.priority).or_insert(0);
         if sign > 0 {
             *pods_with_priority += 1;
         } else {
             *pods_with_priority = pods_with_priority.saturating_sub(1);
             if *pods_with_priority == 0 {
-                self.priorities.remove(&class.needs.priority);
+                self.priorities.remove(&class.requirements.priority);
             }
         }
 
-        if !class.needs.ports.is_empty() {
-            self.nodes.take_ports(node, &class.needs.ports, sign > 0);
+        if !class.requirements.ports.is_empty() {
+            self.nodes.take_ports(node, &class.requirements.ports, sign > 0);
         }
 
         update_counters(&mut self.topology, class, node, entry.info.terminating, sign);

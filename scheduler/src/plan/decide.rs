@@ -34,7 +34,7 @@ const NO_LABEL_PENALTY: i64 = 1 << 40;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Score {
     /// Score of the node's own properties: taints to avoid and preferred labels.
-    pub fixed: StaticScore,
+    pub static_score: StaticScore,
     /// Sum of the weights of the preferred affinity and anti-affinity terms that apply: the pod's own terms, and the
     /// terms of other pods that match this pod.
     pub affinity_weight: i64,
@@ -257,7 +257,7 @@ impl<'a> Search<'a> {
         let nodes = &self.core.nodes;
         self.reserved_nodes.is_none_or(|reserved_nodes| !reserved_nodes.contains(node))
             && nodes.fits(node, &self.class.requests)
-            && nodes.port_conflict(node, &self.class.needs.ports).is_none()
+            && nodes.port_conflict(node, &self.class.requirements.ports).is_none()
             && self
                 .checks
                 .iter()
@@ -273,7 +273,7 @@ impl<'a> Search<'a> {
         for group in &self.partition.groups {
             let Some((top, top_complement)) = group.nodes.last() else { continue };
             let Some(domain_score) = self.score_group(group) else { continue };
-            let change = nodes.rank_change(group.shape, class.needs.weight);
+            let change = nodes.rank_change(group.shape, class.requirements.weight);
 
             // The id counts too: in a cluster of equal nodes, the best nodes of all zones have the same rank.
             let ceiling = Candidate { domain_score, rank: top.saturating_add(change), node: Reverse(!top_complement) };
@@ -318,7 +318,7 @@ impl<'a> Search<'a> {
             .partition
             .groups
             .iter()
-            .map(|group| Some((self.score_group(group)?, nodes.rank_change(group.shape, class.needs.weight))))
+            .map(|group| Some((self.score_group(group)?, nodes.rank_change(group.shape, class.requirements.weight))))
             .collect();
 
         let rows: Vec<&BitSet> = class
@@ -356,7 +356,7 @@ impl<'a> Search<'a> {
 
     /// The score of a node; `None` if the pod may not go there.
     pub(super) fn score(&self, node: NodeId) -> Option<Score> {
-        let fixed = self.core.static_filter.all[self.class.static_filter].score(node)?;
+        let static_score = self.core.static_filter.all[self.class.static_filter].score(node)?;
         let all_pass = self.checks.iter().all(|check| check.passes_node(node));
         if !all_pass || !self.passes_node_checks(node) {
             return None;
@@ -372,9 +372,9 @@ impl<'a> Search<'a> {
         }
 
         let nodes = &self.core.nodes;
-        let change = nodes.rank_change(nodes.shape[node as usize], self.class.needs.weight);
+        let change = nodes.rank_change(nodes.shape[node as usize], self.class.requirements.weight);
         Some(Score {
-            fixed,
+            static_score,
             affinity_weight: domain_score.affinity_weight,
             spread_penalty: domain_score.spread_penalty,
             rank: nodes.rank[node as usize].saturating_add(change),
@@ -421,7 +421,7 @@ impl Core {
         self.classes.all[class_id as usize].no_fit = no_fit;
 
         if wants_spread_index && let Some(spread_group) = spread_group {
-            self.note_scan(spread_group, class_id);
+            self.record_full_scan(spread_group, class_id);
         }
 
         node
@@ -452,7 +452,7 @@ impl Core {
     pub(super) fn nodes_reserved_for_others(&self, pod: PodId) -> Option<&BitSet> {
         let reservation = self.reservation.as_ref()?;
         let entry = self.entry(pod)?;
-        let may_use = reservation.is_for(&entry.info) || entry.info.needs.priority > reservation.priority;
+        let may_use = reservation.is_for(&entry.info) || entry.info.requirements.priority > reservation.priority;
         (!may_use).then_some(&reservation.nodes)
     }
 }

@@ -60,7 +60,7 @@ pub struct PartitionChoice {
 /// Pods with equal needs.
 pub struct EquivalenceClass {
     /// The needs that all pods of the class have.
-    pub needs: Arc<Requirements>,
+    pub requirements: Arc<Requirements>,
     /// The requests of one pod, each as the index of the resource and the amount.
     pub requests: Vec<(usize, i64)>,
     /// Index into [`StaticFilters::all`]: the nodes that the class's node selector, node affinity and tolerations allow.
@@ -104,24 +104,24 @@ pub struct EquivalenceClasses {
 
 impl EquivalenceClasses {
     /// Id of the class with these needs, if there is one.
-    pub fn find(&self, needs: &Requirements) -> Option<u32> {
-        self.ids.get(needs).copied()
+    pub fn find(&self, requirements: &Requirements) -> Option<u32> {
+        self.ids.get(requirements).copied()
     }
 
     /// Creates a class and the counters that it needs. Returns the id of the class, and the indexes of the new
     /// counters. The caller must count the bound pods for these.
     pub fn admit(
         &mut self,
-        needs: &Arc<Requirements>,
+        requirements: &Arc<Requirements>,
         nodes: &mut Nodes,
         static_filter: &mut StaticFilters,
         topology: &mut Topology,
     ) -> (u32, Vec<usize>) {
-        let requests = needs.requests.iter().map(|(name, amount)| (nodes.resource(name), *amount)).collect();
+        let requests = requirements.requests.iter().map(|(name, amount)| (nodes.resource(name), *amount)).collect();
         let mut class = EquivalenceClass {
-            needs: Arc::clone(needs),
+            requirements: Arc::clone(requirements),
             requests,
-            static_filter: static_filter.intern(needs, &nodes.info),
+            static_filter: static_filter.intern(requirements, &nodes.info),
             counted_by: Vec::new(),
             own_terms: Vec::new(),
             checks: Vec::new(),
@@ -151,7 +151,7 @@ impl EquivalenceClasses {
         }
 
         let id = self.all.len() as u32;
-        self.ids.insert(Arc::clone(needs), id);
+        self.ids.insert(Arc::clone(requirements), id);
         self.all.push(class);
         self.idle += 1;
         (id, fresh)
@@ -163,18 +163,18 @@ type Namespaces = std::collections::BTreeMap<String, std::collections::BTreeMap<
 /// If the counter's selector matches the class, links the two. Depending on the kind of counter, the counter then
 /// counts the class's pods, or the class gets a check or a preference that reads the counter.
 fn link_counter(class: &mut EquivalenceClass, index: usize, counter: &Counter, namespaces: &Namespaces) {
-    let needs = Arc::clone(&class.needs);
+    let requirements = Arc::clone(&class.requirements);
     match &counter.counted {
-        CountedPods::Matching(all) if all.iter().all(|who| needs.matches(who, namespaces)) => {
+        CountedPods::Matching(all) if all.iter().all(|who| requirements.matches(who, namespaces)) => {
             class.counted_by.push(index)
         }
-        CountedPods::Spread(who, _) if needs.matches(who, namespaces) => class.counted_by.push(index),
-        CountedPods::WithAntiAffinity(who) if needs.matches(who, namespaces) => {
+        CountedPods::Spread(who, _) if requirements.matches(who, namespaces) => class.counted_by.push(index),
+        CountedPods::WithAntiAffinity(who) if requirements.matches(who, namespaces) => {
             class.checks.push(Check { counter: index, rule: Rule::AntiAffinity });
             class.no_fit = None;
             class.partition_choice.version = 0;
         }
-        CountedPods::WithAffinity(who) if needs.matches(who, namespaces) => {
+        CountedPods::WithAffinity(who) if requirements.matches(who, namespaces) => {
             class.preferred_affinity.push((index, 1));
             class.partition_choice.version = 0;
         }
@@ -200,10 +200,10 @@ impl CounterFinder<'_> {
     }
 
     fn add_affinity_terms(&mut self, class: &mut EquivalenceClass) {
-        let needs = Arc::clone(&class.needs);
-        let all: Vec<Who> = needs.affinity.iter().map(|term| term.who.clone()).collect();
-        class.matches_own_affinity = all.iter().all(|who| needs.matches(who, &self.topology.namespaces));
-        for term in &needs.affinity {
+        let requirements = Arc::clone(&class.requirements);
+        let all: Vec<Who> = requirements.affinity.iter().map(|term| term.who.clone()).collect();
+        class.matches_own_affinity = all.iter().all(|who| requirements.matches(who, &self.topology.namespaces));
+        for term in &requirements.affinity {
             // As in Kubernetes, another pod counts for a term only if it matches all required affinity terms.
             let counter = self.counter(CountedPods::Matching(all.clone()), &term.topology_key);
             class.checks.push(Check { counter, rule: Rule::Affinity });
@@ -212,7 +212,7 @@ impl CounterFinder<'_> {
             class.own_terms.push((self.counter(CountedPods::WithAffinity(term.who.clone()), &term.topology_key), 1));
         }
 
-        for term in &needs.anti_affinity {
+        for term in &requirements.anti_affinity {
             let counter = self.counter(CountedPods::Matching(vec![term.who.clone()]), &term.topology_key);
             class.checks.push(Check { counter, rule: Rule::AntiAffinity });
             class
@@ -220,7 +220,7 @@ impl CounterFinder<'_> {
                 .push((self.counter(CountedPods::WithAntiAffinity(term.who.clone()), &term.topology_key), 1));
         }
 
-        for (weight, term) in &needs.preferred {
+        for (weight, term) in &requirements.preferred {
             let counter = self.counter(CountedPods::Matching(vec![term.who.clone()]), &term.topology_key);
             class.preferred_affinity.push((counter, *weight));
             class
@@ -230,9 +230,9 @@ impl CounterFinder<'_> {
     }
 
     fn add_spreads(&mut self, class: &mut EquivalenceClass) {
-        let needs = Arc::clone(&class.needs);
-        for spread in &needs.spread {
-            let inclusion = spread.inclusion(&needs.spread, &needs.placement);
+        let requirements = Arc::clone(&class.requirements);
+        for spread in &requirements.spread {
+            let inclusion = spread.inclusion(&requirements.spread, &requirements.placement);
             let inclusion = self.topology.inclusion(inclusion, &self.nodes.info);
             let counter = self.counter(CountedPods::Spread(spread.who.clone(), inclusion), &spread.topology_key);
             if spread.hard {

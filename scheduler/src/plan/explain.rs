@@ -291,19 +291,19 @@ impl Core {
     /// The first reason why a pod of the class cannot go to the node; `None` if there is none. Ignores holds.
     pub(super) fn reason(&self, class: &EquivalenceClass, node: NodeId) -> Option<Reason> {
         let info = self.nodes.info.get(node as usize).and_then(Option::as_ref)?;
-        if let Some(other) = class.needs.data_nodes.iter().find(|name| name.as_str() != &*info.name) {
+        if let Some(other) = class.requirements.data_nodes.iter().find(|name| name.as_str() != &*info.name) {
             return Some(Reason::DataOn(other.clone()));
         }
-        if let Some(why) = class.needs.volume_conflicts.as_ref().and_then(|all| all.get(&*info.name)) {
+        if let Some(why) = class.requirements.volume_conflicts.as_ref().and_then(|all| all.get(&*info.name)) {
             return Some(Reason::Volumes(why.clone()));
         }
-        if let Err(reason) = static_filters::evaluate(&class.needs.placement, info) {
+        if let Err(reason) = static_filters::evaluate(&class.requirements.placement, info) {
             return Some(Reason::Static(reason));
         }
-        if let Some(port) = class.needs.web_ports().find(|port| info.gateway_ports.contains(port)) {
+        if let Some(port) = class.requirements.web_ports().find(|port| info.gateway_ports.contains(port)) {
             return Some(Reason::GatewayPort(port));
         }
-        if let Some(port) = self.nodes.port_conflict(node, &class.needs.ports) {
+        if let Some(port) = self.nodes.port_conflict(node, &class.requirements.ports) {
             return Some(Reason::Port(format!("{}/{}", port.port, port.protocol)));
         }
 

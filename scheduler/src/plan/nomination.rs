@@ -29,7 +29,7 @@ impl Core {
     pub(super) fn mark_nominated(&mut self, pod: PodId) {
         if let Some(entry) = self.pods.get_mut(pod as usize).and_then(Option::as_mut) {
             entry.only_nominated = true;
-            self.nominated_pods.insert((entry.info.needs.priority, pod));
+            self.nominated_pods.insert((entry.info.requirements.priority, pod));
         }
     }
 
@@ -66,7 +66,7 @@ impl Core {
     /// Uids of the pods on a node that are ending and have a lower priority than `priority`.
     pub(super) fn terminating_below(&self, node: NodeId, priority: i32) -> Vec<Arc<str>> {
         let pods = self.nodes.pods[node as usize].iter().filter_map(|pod| self.entry(*pod));
-        let ending = pods.filter(|entry| entry.info.terminating && entry.info.needs.priority < priority);
+        let ending = pods.filter(|entry| entry.info.terminating && entry.info.requirements.priority < priority);
         ending.map(|entry| Arc::clone(&entry.info.uid)).collect()
     }
 }

@@ -85,7 +85,7 @@ struct Cost {
 /// The needs of a pod that matter for preemption. Pods that differ only in their labels have equal values here, unless
 /// rules between pods apply to them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct PreemptionNeeds {
+struct PreemptionRequirements {
     /// Index of the set of nodes that the pod's selectors and tolerations allow.
     static_filter: usize,
     requests: Vec<(usize, i64)>,
@@ -95,13 +95,13 @@ struct PreemptionNeeds {
     class_with_rules: Option<u32>,
 }
 
-impl PreemptionNeeds {
-    fn new(id: u32, class: &EquivalenceClass) -> PreemptionNeeds {
-        PreemptionNeeds {
+impl PreemptionRequirements {
+    fn new(id: u32, class: &EquivalenceClass) -> PreemptionRequirements {
+        PreemptionRequirements {
             static_filter: class.static_filter,
             requests: class.requests.clone(),
-            ports: class.needs.ports.clone(),
-            priority: class.needs.priority,
+            ports: class.requirements.ports.clone(),
+            priority: class.requirements.priority,
             class_with_rules: (!class.checks.is_empty()).then_some(id),
         }
     }
@@ -111,13 +111,13 @@ impl PreemptionNeeds {
 #[derive(Default)]
 pub(super) struct DryRunCache {
     /// The needs of the last pod that was tried. `costs` is only valid for equal needs.
-    needs: Option<PreemptionNeeds>,
+    requirements: Option<PreemptionRequirements>,
     /// By node id: the node's version at its last trial, and the cost if preemption helped. A node is tried again only
     /// after its version has changed.
     costs: Vec<(u64, Option<Cost>)>,
     /// Needs that fit on no node even without all pods of lower priority. The value marks the moment of that trial, so
     /// that only later changes need to be checked.
-    fit_nowhere: HashMap<PreemptionNeeds, UnschedulableMarker>,
+    fit_nowhere: HashMap<PreemptionRequirements, UnschedulableMarker>,
 }
 
 /// The free amounts, ports and counts of one node during a trial.
@@ -135,7 +135,8 @@ struct DryRun<'a> {
 impl<'a> DryRun<'a> {
     fn new(core: &'a Core, class: &'a EquivalenceClass, node: NodeId) -> DryRun<'a> {
         let free = class.requests.iter().map(|(resource, _)| core.nodes.columns[*resource].free[node as usize]);
-        let ports = if class.needs.ports.is_empty() { Vec::new() } else { core.nodes.ports[node as usize].clone() };
+        let ports =
+            if class.requirements.ports.is_empty() { Vec::new() } else { core.nodes.ports[node as usize].clone() };
         DryRun { core, class, node, free: free.collect(), ports, counts: vec![0; class.checks.len()] }
     }
 
@@ -147,8 +148,8 @@ impl<'a> DryRun<'a> {
             *free += sign * request;
         }
 
-        if !self.class.needs.ports.is_empty() {
-            for port in &other.needs.ports {
+        if !self.class.requirements.ports.is_empty() {
+            for port in &other.requirements.ports {
                 if sign < 0 {
                     self.ports.push(port.clone());
                 } else if let Some(at) = self.ports.iter().position(|taken| taken == port) {
@@ -172,7 +173,7 @@ impl<'a> DryRun<'a> {
     fn fits(&self) -> bool {
         let class = self.class;
         let room = self.free.iter().zip(&class.requests).all(|(free, (_, amount))| free >= amount);
-        let clash = class.needs.ports.iter().any(|port| self.ports.iter().any(|other| other.conflicts(port)));
+        let clash = class.requirements.ports.iter().any(|port| self.ports.iter().any(|other| other.conflicts(port)));
         room && !clash && self.passes_checks()
     }
 
@@ -207,15 +208,15 @@ impl Core {
         if self.budgets != budgets {
             self.budgets = budgets;
             // The known costs were calculated with the old budgets.
-            self.dry_run_cache.needs = None;
+            self.dry_run_cache.requirements = None;
         }
     }
 
     /// Whether the pod's policy allows preemption, and any node has a pod of lower priority.
     pub fn may_preempt(&self, pod: PodId) -> bool {
         let Some(entry) = self.entry(pod) else { return false };
-        let needs = &entry.info.needs;
-        needs.preempts && self.lowest_priority().is_some_and(|lowest| lowest < needs.priority)
+        let requirements = &entry.info.requirements;
+        requirements.preempts && self.lowest_priority().is_some_and(|lowest| lowest < requirements.priority)
     }
 
     /// Finds the cheapest node and victims for a pod; `None` when preemption does not help, or the pod may not preempt.
@@ -227,17 +228,17 @@ impl Core {
 
         let mut cache = std::mem::take(&mut self.dry_run_cache);
         let class = self.class(class_id);
-        let needs = PreemptionNeeds::new(class_id, class);
+        let requirements = PreemptionRequirements::new(class_id, class);
         let now = UnschedulableMarker { at: self.log.end(), versions: self.versions(class) };
-        if cache.fit_nowhere.get(&needs).is_some_and(|no_fit| self.still_fits_nowhere(class, no_fit)) {
-            cache.fit_nowhere.insert(needs, now);
+        if cache.fit_nowhere.get(&requirements).is_some_and(|no_fit| self.still_fits_nowhere(class, no_fit)) {
+            cache.fit_nowhere.insert(requirements, now);
             self.dry_run_cache = cache;
             return None;
         }
 
         // With rules about other pods, a node's cost also depends on other nodes, so the costs must be calculated
         // again.
-        if needs.class_with_rules.is_some() || cache.needs.as_ref() != Some(&needs) {
+        if requirements.class_with_rules.is_some() || cache.requirements.as_ref() != Some(&requirements) {
             cache.costs.clear();
         }
 
@@ -251,7 +252,7 @@ impl Core {
             let (dry_run_version, cost) = &mut cache.costs[node as usize];
             if *dry_run_version != version {
                 *dry_run_version = version;
-                *cost = self.victims_on(class, i64::from(class.needs.priority), node).map(|(cost, _)| cost);
+                *cost = self.victims_on(class, i64::from(class.requirements.priority), node).map(|(cost, _)| cost);
             }
         }
 
@@ -268,16 +269,16 @@ impl Core {
         }
 
         let node = best.map(|cost| cost.node);
-        let found = node.and_then(|node| self.victims_on(class, i64::from(class.needs.priority), node));
+        let found = node.and_then(|node| self.victims_on(class, i64::from(class.requirements.priority), node));
         let mut allowed = self.static_filter.all[class.static_filter].tiers.iter().flat_map(|(_, bits)| bits.iter());
         if found.is_none() && !allowed.any(|node| self.fits_without_lower(class, node)) {
             if cache.fit_nowhere.len() >= MAX_FIT_NOWHERE {
                 cache.fit_nowhere.clear();
             }
-            cache.fit_nowhere.insert(needs.clone(), now);
+            cache.fit_nowhere.insert(requirements.clone(), now);
         }
 
-        cache.needs = Some(needs);
+        cache.requirements = Some(requirements);
         self.dry_run_cache = cache;
         found.map(|(_, preemption)| preemption)
     }
@@ -294,7 +295,7 @@ impl Core {
     /// Whether a pod of the class would fit on a node without the node's pods of lower priority.
     fn fits_without_lower(&self, class: &EquivalenceClass, node: NodeId) -> bool {
         let is_allowed = self.static_filter.all[class.static_filter].score(node).is_some();
-        is_allowed && self.start_dry_run(class, i64::from(class.needs.priority), node).0.fits()
+        is_allowed && self.start_dry_run(class, i64::from(class.requirements.priority), node).0.fits()
     }
 
     /// The pods to end on one node so that this pod fits there. `None` if ending pods there does not help or is not
@@ -302,7 +303,7 @@ impl Core {
     pub fn victims(&self, pod: PodId, node: NodeId) -> Option<Preemption> {
         let class = self.class(self.entry(pod)?.class);
         self.static_filter.all[class.static_filter].score(node)?;
-        self.victims_below(class, i64::from(class.needs.priority), node)
+        self.victims_below(class, i64::from(class.requirements.priority), node)
     }
 
     /// Finds the pods to end on one node so that a pod of the class fits there. Only pods below `priority` qualify.
@@ -320,7 +321,7 @@ impl Core {
         let on_node = self.nodes.pods[node as usize].iter();
         let below: Vec<(PodId, &PodEntry)> = on_node
             .filter_map(|pod| Some((*pod, self.entry(*pod)?)))
-            .filter(|(_, entry)| i64::from(entry.info.needs.priority) < priority)
+            .filter(|(_, entry)| i64::from(entry.info.requirements.priority) < priority)
             .collect();
 
         let mut dry_run = DryRun::new(self, class, node);
@@ -340,7 +341,7 @@ impl Core {
         }
 
         // Higher priorities first, then pods that have run longer.
-        lower.sort_by_key(|(pod, entry)| (Reverse(entry.info.needs.priority), entry.info.started_ms, *pod));
+        lower.sort_by_key(|(pod, entry)| (Reverse(entry.info.requirements.priority), entry.info.started_ms, *pod));
         let violating = self.over_budget(&lower);
         let rest = (0..lower.len()).filter(|index| !violating.contains(index));
         let mut victims = Vec::new();
@@ -358,10 +359,10 @@ impl Core {
 
         victims.sort_unstable();
         let chosen: Vec<&(PodId, &PodEntry)> = victims.iter().filter_map(|index| lower.get(*index)).collect();
-        let highest = i64::from(chosen.first()?.1.info.needs.priority);
-        let of_highest = chosen.iter().filter(|(_, entry)| i64::from(entry.info.needs.priority) == highest);
+        let highest = i64::from(chosen.first()?.1.info.requirements.priority);
+        let of_highest = chosen.iter().filter(|(_, entry)| i64::from(entry.info.requirements.priority) == highest);
         let shifted_priorities =
-            chosen.iter().map(|(_, entry)| i64::from(entry.info.needs.priority) + i64::from(i32::MAX) + 1);
+            chosen.iter().map(|(_, entry)| i64::from(entry.info.requirements.priority) + i64::from(i32::MAX) + 1);
         let cost = Cost {
             violations,
             highest_priority: highest,
@@ -382,12 +383,14 @@ impl Core {
 
         // Terminating pods are skipped, because `Budget::allowed` already accounts for them.
         for (index, (_, entry)) in pods.iter().enumerate().filter(|(_, (_, entry))| !entry.info.terminating) {
-            let needs = &entry.info.needs;
+            let requirements = &entry.info.requirements;
             let mut violates = false;
-            let first = self.budgets.partition_point(|budget| budget.namespace < needs.namespace);
+            let first = self.budgets.partition_point(|budget| budget.namespace < requirements.namespace);
             let from_namespace = self.budgets.iter().enumerate().skip(first);
-            for (position, budget) in from_namespace.take_while(|(_, budget)| budget.namespace == needs.namespace) {
-                if budget.selector.matches(&needs.labels) {
+            for (position, budget) in
+                from_namespace.take_while(|(_, budget)| budget.namespace == requirements.namespace)
+            {
+                if budget.selector.matches(&requirements.labels) {
                     let disruptions = disruptions.entry(position).or_insert(0);
                     *disruptions += 1;
                     violates |= *disruptions > budget.allowed;

@@ -54,7 +54,7 @@ impl Core {
             candidates.extend(candidate);
         }
 
-        let candidates = self.promising(candidates);
+        let candidates = self.best_candidates(candidates);
         for candidate in &candidates {
             if let Some(remedy) = all.get_mut(candidate.index) {
                 self.find_victims(pod, candidate, remedy);
@@ -78,7 +78,7 @@ impl Core {
     }
 
     /// Sorts the trials, the most promising first, and drops those beyond `MAX_TRIED_NODES` and `MAX_TRIED_PODS`.
-    pub(super) fn promising(&self, mut candidates: Vec<EvictionCandidate>) -> Vec<EvictionCandidate> {
+    pub(super) fn best_candidates(&self, mut candidates: Vec<EvictionCandidate>) -> Vec<EvictionCandidate> {
         candidates.sort_unstable();
         let mut pods = 0;
         let within = candidates.iter().take(MAX_TRIED_NODES).take_while(|candidate| {
@@ -103,8 +103,9 @@ impl Core {
 
         // A priority above all real ones: the user may end any pod, not only those that preemption may end.
         let Some(preemption) = self.victims_below(class, i64::from(i32::MAX) + 1, candidate.node) else { return };
-        let lower = |pod: &PodId| self.pod(*pod).is_some_and(|info| info.needs.priority < class.needs.priority);
-        remedy.by_preemption = class.needs.preempts && preemption.victims.iter().all(lower);
+        let lower =
+            |pod: &PodId| self.pod(*pod).is_some_and(|info| info.requirements.priority < class.requirements.priority);
+        remedy.by_preemption = class.requirements.preempts && preemption.victims.iter().all(lower);
         if preemption.violations > 0 {
             remedy.text += &format!(" ({} of these ends would violate a disruption budget)", preemption.violations);
         }
@@ -129,7 +130,7 @@ impl Core {
     fn advice(&self, class: &EquivalenceClass, node: NodeId, reason: &Reason) -> String {
         match reason {
             Reason::Static(static_reason) => match self.nodes.info.get(node as usize).and_then(Option::as_ref) {
-                Some(info) => static_advice(static_reason, &class.needs.placement, info),
+                Some(info) => static_advice(static_reason, &class.requirements.placement, info),
                 None => String::new(),
             },
             Reason::DataOn(_) | Reason::Volumes(_) => String::new(),
@@ -144,13 +145,15 @@ impl Core {
             Reason::NoLabel(key) => format!("give the node a label {key}"),
             Reason::Spread { key, .. } => format!("pods in emptier domains of {key} first, or end some of them here"),
             Reason::Affinity { key, domain } => {
-                let term = class.needs.affinity.iter().find(|term| term.topology_key == *key);
+                let term = class.requirements.affinity.iter().find(|term| term.topology_key == *key);
                 format!(
                     "a pod with {} in {key}={domain}",
                     term.map_or_else(String::new, |term| selector_text(&term.who))
                 )
             }
-            Reason::AntiAffinity { key, domain } => anti_affinity_advice(&class.needs.anti_affinity, key, domain),
+            Reason::AntiAffinity { key, domain } => {
+                anti_affinity_advice(&class.requirements.anti_affinity, key, domain)
+            }
         }
     }
 

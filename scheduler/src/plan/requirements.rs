@@ -162,10 +162,10 @@ pub struct PodInfo {
     /// claim decides the node for all pods that use it.
     pub unplaced_claims: Vec<String>,
     /// The pod's needs. Pods of one class share them.
-    pub needs: Arc<Requirements>,
+    pub requirements: Arc<Requirements>,
     /// metadata.generation, if the needs follow from the spec and the labels alone. `None` if the status has a part in
     /// them, as during a resize.
-    pub needs_generation: Option<i64>,
+    pub requirements_generation: Option<i64>,
 }
 
 /// A node as the scheduler sees it.
@@ -220,7 +220,7 @@ impl PodInfo {
     /// # Errors
     /// When a quantity, a selector or the group's annotation is wrong.
     pub fn new(pod: &Pod) -> Result<PodInfo, RequirementsError> {
-        PodInfo::with_needs(pod, Arc::new(Requirements::new(pod)?))
+        PodInfo::with_requirements(pod, Arc::new(Requirements::new(pod)?))
     }
 
     /// Reads the `new` state of a known pod. `known` holds the needs of the `old` state, and is reused where possible:
@@ -229,9 +229,10 @@ impl PodInfo {
     /// # Errors
     /// As [`PodInfo::new`].
     pub fn next_state(&self, new: &Pod) -> Result<PodInfo, RequirementsError> {
-        let has_same_spec = self.needs_generation.is_some() && self.needs_generation == needs_generation(new);
-        if has_same_spec && self.needs.labels == new.meta().labels {
-            PodInfo::with_needs(new, Arc::clone(&self.needs))
+        let has_same_spec =
+            self.requirements_generation.is_some() && self.requirements_generation == requirements_generation(new);
+        if has_same_spec && self.requirements.labels == new.meta().labels {
+            PodInfo::with_requirements(new, Arc::clone(&self.requirements))
         } else {
             PodInfo::new(new)
         }
@@ -239,7 +240,7 @@ impl PodInfo {
 
     /// The scheduler's watch skips routine changes of pods. If this function reads another part of the status, the API
     /// server's `Standing` needs that part too.
-    fn with_needs(pod: &Pod, needs: Arc<Requirements>) -> Result<PodInfo, RequirementsError> {
+    fn with_requirements(pod: &Pod, requirements: Arc<Requirements>) -> Result<PodInfo, RequirementsError> {
         let meta = pod.meta();
         let spec = pod.spec();
         let status = pod.status();
@@ -263,24 +264,24 @@ impl PodInfo {
             gates: spec.scheduling_gates.iter().map(|gate| gate.name.clone()).collect(),
             group: group(pod)?,
             unplaced_claims: Vec::new(),
-            needs,
-            needs_generation: needs_generation(pod),
+            requirements,
+            requirements_generation: requirements_generation(pod),
         })
     }
 
     /// The pod's namespace.
     pub fn namespace(&self) -> &str {
-        &self.needs.namespace
+        &self.requirements.namespace
     }
 
     /// `namespace/name`.
     pub fn key(&self) -> String {
-        format!("{}/{}", self.needs.namespace, self.name)
+        format!("{}/{}", self.requirements.namespace, self.name)
     }
 }
 
-/// See [`PodInfo::needs_generation`].
-fn needs_generation(pod: &Pod) -> Option<i64> {
+/// See [`PodInfo::requirements_generation`].
+fn requirements_generation(pod: &Pod) -> Option<i64> {
     let status = pod.status();
     let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
     let has_no_resize_status = minipod_proto::resize::pending(pod).is_none()
@@ -313,7 +314,7 @@ impl Requirements {
             .map_err(|source| RequirementsError::Resources { object: format!("pod {}", pod.key()), source })?;
         let rules = Rules::of(pod)?;
         let or_assumed = |amount: i64, assumed: i64| if amount == 0 { assumed } else { amount.min(AMOUNT_LIMIT) };
-        let mut needs = Requirements {
+        let mut requirements = Requirements {
             namespace: pod.namespace().to_owned(),
             labels: pod.meta().labels.clone(),
             requests: amounts(&requested, AMOUNT_LIMIT),
@@ -332,8 +333,8 @@ impl Requirements {
             priority: spec.priority.unwrap_or(0),
             preempts: spec.preemption_policy != "Never",
         };
-        needs.read_preferences(pod)?;
-        Ok(needs)
+        requirements.read_preferences(pod)?;
+        Ok(requirements)
     }
 
     /// The host ports for which the pod would compete with a gateway.

@@ -83,7 +83,7 @@ impl Core {
             reservation.owners.push(Arc::clone(&entry.info.uid));
             let group = entry.info.group.as_ref();
             reservation.group = group.map(|group| (entry.info.namespace().to_owned(), group.name.clone()));
-            reservation.priority = reservation.priority.max(class.needs.priority);
+            reservation.priority = reservation.priority.max(class.requirements.priority);
 
             let best_node_to_reserve =
                 self.best_node_to_reserve(class, checks_pod_rules, &reservation.planned, &unavailable);

@@ -17,8 +17,9 @@ pub struct ServiceSelector {
 
 impl ServiceSelector {
     /// Whether the Service selects the pods with these needs.
-    pub(super) fn selects(&self, needs: &Requirements) -> bool {
-        self.namespace == needs.namespace && self.labels.iter().all(|(key, value)| needs.labels.get(key) == Some(value))
+    pub(super) fn selects(&self, requirements: &Requirements) -> bool {
+        self.namespace == requirements.namespace
+            && self.labels.iter().all(|(key, value)| requirements.labels.get(key) == Some(value))
     }
 
     /// The selector's key in the index: the hash of its first label. `None` if the selector has no label.
@@ -91,10 +92,10 @@ impl Services {
     }
 
     /// Calls `visit` for each selection that has the pods with these needs.
-    pub fn visit(&mut self, needs: &Requirements, mut visit: impl FnMut(&mut Selection)) {
-        for (key, value) in &needs.labels {
-            let Some(bucket) = self.index.get_mut(&label_hash(&needs.namespace, key, value)) else { continue };
-            for selection in bucket.iter_mut().filter(|selection| selection.selector.selects(needs)) {
+    pub fn visit(&mut self, requirements: &Requirements, mut visit: impl FnMut(&mut Selection)) {
+        for (key, value) in &requirements.labels {
+            let Some(bucket) = self.index.get_mut(&label_hash(&requirements.namespace, key, value)) else { continue };
+            for selection in bucket.iter_mut().filter(|selection| selection.selector.selects(requirements)) {
                 visit(selection);
             }
         }

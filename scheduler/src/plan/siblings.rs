@@ -85,7 +85,7 @@ impl Siblings {
     /// Tells a new class which of the existing tallies count its pods.
     pub fn link(&mut self, class: &mut EquivalenceClass) {
         if !self.of_services.is_empty() {
-            self.services.visit(&class.needs, |selection| class.service_counts.extend(selection.sibling_counts));
+            self.services.visit(&class.requirements, |selection| class.service_counts.extend(selection.sibling_counts));
         }
     }
 
@@ -154,7 +154,7 @@ impl Core {
     pub(super) fn spread_group_of(&mut self, pod: PodId) -> Option<SpreadGroup> {
         let entry = self.entry(pod)?;
         let class_id = entry.class;
-        if self.profile == Profile::Pack || !entry.info.needs.spread.is_empty() {
+        if self.profile == Profile::Pack || !entry.info.requirements.spread.is_empty() {
             return None;
         }
 
@@ -179,11 +179,11 @@ impl Core {
 
     /// Finds the Services of a pod's class, and makes the tallies that they lack.
     fn find_services(&mut self, pod: PodId, class_id: u32) {
-        let needs = Arc::clone(&self.class(class_id).needs);
+        let requirements = Arc::clone(&self.class(class_id).requirements);
         let Siblings { of_services, services, .. } = &mut self.siblings;
         let mut group_counts = Vec::new();
         let mut fresh = Vec::new();
-        services.visit(&needs, |selection| {
+        services.visit(&requirements, |selection| {
             if selection.services == 0 {
                 return;
             }
@@ -207,7 +207,7 @@ impl Core {
     /// selects `pod`.
     fn fill_sibling_counts(&mut self, sibling_counts: usize, selector: &ServiceSelector, pod: PodId) {
         let mut selected_pods = 0;
-        for class in self.classes.all.iter_mut().filter(|class| selector.selects(&class.needs)) {
+        for class in self.classes.all.iter_mut().filter(|class| selector.selects(&class.requirements)) {
             class.service_counts.push(sibling_counts);
             selected_pods += class.pods;
         }

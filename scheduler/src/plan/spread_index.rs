@@ -89,7 +89,7 @@ impl Core {
     }
 
     /// Records that a search for a pod of this family and class, which has no order, has scored every node.
-    pub(super) fn note_scan(&mut self, spread_group: SpreadGroup, class_id: u32) {
+    pub(super) fn record_full_scan(&mut self, spread_group: SpreadGroup, class_id: u32) {
         let SpreadIndexes { entries, scans } = &mut self.spread_indexes;
         if scans.len() >= MAX_TRACKED_GROUPS {
             scans.clear();

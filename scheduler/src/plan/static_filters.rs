@@ -111,8 +111,9 @@ pub struct StaticFilters {
 
 impl StaticFilters {
     /// Returns the index of a placement, and adds the placement if it is new.
-    pub fn intern(&mut self, needs: &Requirements, nodes: &[Option<NodeInfo>]) -> usize {
-        let key: Key = (needs.placement.clone(), needs.volume_conflicts.clone(), needs.web_ports().collect());
+    pub fn intern(&mut self, requirements: &Requirements, nodes: &[Option<NodeInfo>]) -> usize {
+        let key: Key =
+            (requirements.placement.clone(), requirements.volume_conflicts.clone(), requirements.web_ports().collect());
         if let Some(index) = self.ids.get(&key) {
             return *index;
         }

@@ -37,7 +37,7 @@ impl AlarmsTask {
         let follower = cache.follow(|kind, _| kind == Kind::AlarmTarget);
 
         // A cache that still shows the past has targets that were deleted since.
-        cache.passed(0).await;
+        cache.wait_past_revision(0).await;
         let changed = watch::Sender::new(());
         let mut started = HashSet::new();
         let mut workers = JoinSet::new();

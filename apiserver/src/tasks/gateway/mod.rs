@@ -68,7 +68,7 @@ async fn create_class(chain: &WriteChain) {
         if cache.has(Kind::Namespace, defaults::NAMESPACE) {
             break;
         }
-        cache.passed(revision).await;
+        cache.wait_past_revision(revision).await;
     }
 
     if !cache.has(Kind::IngressClass, minipod_routing::CLASS) {

@@ -45,7 +45,7 @@ const CONCURRENT_DELETIONS: usize = 128;
 /// Ends when the namespace `default` exists, and the namespaces of an upgraded cluster have their annotation.
 pub async fn prepare(chain: Arc<WriteChain>) {
     let annotate = async {
-        chain.registry.cache.passed(0).await;
+        chain.registry.cache.wait_past_revision(0).await;
         retry("the old namespaces are not annotated yet", || mark_old_namespaces(&chain.registry)).await;
     };
     let create = || chain.ensure_well_known_namespace(defaults::NAMESPACE);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, StoreTransaction, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{Registry, UpdateDecision, concerns_storage, encode},
@@ -162,7 +162,7 @@ impl AttachmentController {
             let key = keys::object(kind, &name);
             let guards = vec![Guard::new(keys::ATTACHMENTS, last_revision), Guard::new(key.clone(), 0)];
             let writes = vec![KeyWrite::Put(keys::ATTACHMENTS.into(), Vec::new()), KeyWrite::Put(key, value)];
-            match registry.write_batched(Part { guards, writes }).await? {
+            match registry.write_batched(StoreTransaction { guards, writes }).await? {
                 CommitOutcome::Done { revision } => last_revision = revision,
                 CommitOutcome::Conflict { .. } => {
                     return Err(ApiError::Overtaken("another server has attached a volume".into()));

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, ops::Range};
 
 use minipod_api_types::{Service, ServiceSpec, service_traffic};
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, StoreTransaction, error::ApiError, keys};
 use minipod_proto::{
     Kind,
     v1::{Object, ObjectMeta},
@@ -51,7 +51,7 @@ impl AddressChange {
     }
 
     /// Makes the transaction of the Service `key` reserve the addresses that it gains, and free those that it gives up.
-    pub(super) fn add_to(&self, key: &str, part: &mut Part) {
+    pub(super) fn add_to(&self, key: &str, part: &mut StoreTransaction) {
         for taken in self.after.difference(&self.before).map(|address| keys::service_address(address)) {
             part.guards.push(Guard::new(taken.clone(), 0));
             part.writes.push(KeyWrite::Put(taken, key.into()));

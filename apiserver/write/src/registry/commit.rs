@@ -8,7 +8,7 @@ use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::{DecodedValue, NodeIdentity, entry::CachedObject};
 use minipod_apiserver_storage::{
-    CommitOutcome, Guard, Item, KeyWrite, Part,
+    CommitOutcome, Guard, Item, KeyWrite, StoreTransaction,
     error::ApiError,
     keys,
     ledger::{self, Charge, Ledger, NodeFitError},
@@ -42,7 +42,7 @@ enum LedgerChange {
 
 /// A transaction that is ready to be sent.
 pub(super) struct Transaction {
-    pub(super) part: Part,
+    pub(super) part: StoreTransaction,
     ledger_write: Option<LedgerWrite>,
 }
 
@@ -222,7 +222,7 @@ impl Registry {
                 None => {
                     let guards = std::iter::once(Guard::new(object_key.clone(), 0)).chain(extra).collect();
                     let writes = vec![KeyWrite::Put(object_key.clone(), value.clone())];
-                    self.write_batcher.txn(Part { guards, writes }).await?
+                    self.write_batcher.txn(StoreTransaction { guards, writes }).await?
                 }
             };
 
@@ -335,7 +335,7 @@ impl Registry {
         }
 
         guards.extend(identity_guard);
-        Ok(Transaction { part: Part { guards, writes }, ledger_write })
+        Ok(Transaction { part: StoreTransaction { guards, writes }, ledger_write })
     }
 
     /// Checks whether a change of a pod would fit its node now, and writes nothing.

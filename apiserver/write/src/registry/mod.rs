@@ -36,7 +36,8 @@ use minipod_apiserver_cache::{
     entry::{self, CachedObject},
 };
 use minipod_apiserver_storage::{
-    CommitOutcome, Part, Storage, StoreError, error::ApiError, keys, ledger::writers::WriteLocks, space::SpaceMonitor,
+    CommitOutcome, Storage, StoreError, StoreTransaction, error::ApiError, keys, ledger::writers::WriteLocks,
+    space::SpaceMonitor,
 };
 use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::{
@@ -170,7 +171,7 @@ impl Registry {
 
     /// Writes `part` in one transaction together with other pending writes. Each part succeeds or fails independently
     /// of the others.
-    pub async fn write_batched(&self, part: Part) -> Result<CommitOutcome, StoreError> {
+    pub async fn write_batched(&self, part: StoreTransaction) -> Result<CommitOutcome, StoreError> {
         self.write_batcher.txn(part).await
     }
 

@@ -9,7 +9,7 @@ use minipod_apiserver_cache::{
     entry::{CachedObject, ObjectSummary, SchedulingStatus, pod_bytes},
 };
 use minipod_apiserver_kinds::pod::merge_report;
-use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, StoreTransaction, error::ApiError, keys};
 use minipod_proto::{
     Kind,
     v1::{Object, PodStatus},
@@ -71,7 +71,7 @@ impl Registry {
         let RoutineReport { pod, value, summary } = report;
         let note = self.cache.register_write(pod.key.clone(), &value, DecodedValue::Summary(summary));
         let writes = vec![KeyWrite::Put(pod.key.clone(), value)];
-        match self.write_batcher.txn(Part { guards: vec![pod, session.clone()], writes }).await? {
+        match self.write_batcher.txn(StoreTransaction { guards: vec![pod, session.clone()], writes }).await? {
             CommitOutcome::Done { revision } => {
                 note.written();
                 Ok(Some(revision))

@@ -4,7 +4,7 @@
 //! while a transaction is under way, new writes wait, and the next transaction takes all of them. There is no timer: a
 //! write that comes while no transaction is under way goes at once and alone.
 //!
-//! A [`Part`] is one caller's write, with its *guards*: the keys that must be unchanged for it to succeed. The
+//! A [`StoreTransaction`] is one caller's write, with its *guards*: the keys that must be unchanged for it to succeed. The
 //! transaction has a branch for each part ([`Storage::txn_each`]), so a failed guard stops only its own part. The parts
 //! of one transaction do not affect each other's keys, see [`plan`].
 
@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_storage::{CommitOutcome, KeyWrite, Part, Storage, StoreError};
+use minipod_apiserver_storage::{CommitOutcome, KeyWrite, Storage, StoreError, StoreTransaction};
 use minipod_component_base::{
     lock,
     metrics::{Counter, Registry as Metrics},
@@ -50,7 +50,7 @@ struct Queue {
 }
 
 struct QueuedWrite {
-    part: Part,
+    part: StoreTransaction,
     since: Instant,
     reply: oneshot::Sender<Result<CommitOutcome, StoreError>>,
 }
@@ -70,7 +70,7 @@ impl WriteBatcher {
     ///
     /// # Errors
     /// As [`Storage::txn`].
-    pub async fn txn(self: &Arc<WriteBatcher>, mut part: Part) -> Result<CommitOutcome, StoreError> {
+    pub async fn txn(self: &Arc<WriteBatcher>, mut part: StoreTransaction) -> Result<CommitOutcome, StoreError> {
         if part.writes_secret() {
             // Secrets are encrypted here, because every write of an object passes through this function. The future is
             // boxed, so that it does not enlarge the writes of other kinds.
@@ -136,10 +136,10 @@ impl WriteBatcher {
     }
 
     async fn send_batch(&self, batch: Vec<QueuedWrite>) {
-        let (parts, replies): (Vec<Part>, Vec<_>) =
+        let (parts, replies): (Vec<StoreTransaction>, Vec<_>) =
             batch.into_iter().map(|waiting| (waiting.part, waiting.reply)).unzip();
 
-        let result = match <[Part; 1]>::try_from(parts) {
+        let result = match <[StoreTransaction; 1]>::try_from(parts) {
             Ok([part]) => self.storage.txn(part.guards, part.writes).await.map(|outcome| vec![outcome]),
             Err(parts) => match self.storage.txn_each(&parts).await {
                 Err(error) if error.may_be_of_one() => return self.send_individually(parts, replies).await,
@@ -166,7 +166,7 @@ impl WriteBatcher {
     /// caused the refusal fails.
     async fn send_individually(
         &self,
-        parts: Vec<Part>,
+        parts: Vec<StoreTransaction>,
         replies: Vec<oneshot::Sender<Result<CommitOutcome, StoreError>>>,
     ) {
         for (part, reply) in parts.into_iter().zip(replies) {
@@ -181,7 +181,7 @@ impl WriteBatcher {
 /// All guards see the state before the transaction. The result must be the same as if the parts were written one after
 /// the other. So no part may write a key that another part compares or writes. Such a part waits for the next
 /// transaction.
-fn plan<'a>(parts: impl Iterator<Item = &'a Part>, max_ops: usize) -> Vec<usize> {
+fn plan<'a>(parts: impl Iterator<Item = &'a StoreTransaction>, max_ops: usize) -> Vec<usize> {
     let mut chosen = Vec::new();
     let mut bytes = 0;
     let mut largest = 0;
@@ -221,7 +221,7 @@ fn key(write: &KeyWrite) -> &[u8] {
     }
 }
 
-fn size(part: &Part) -> usize {
+fn size(part: &StoreTransaction) -> usize {
     // The request has the key of a guard twice: to compare it, and to read it if the guard does not hold.
     let guards: usize = part.guards.iter().map(|guard| 2 * guard.key.len()).sum();
     guards + part.writes.iter().map(write_size).sum::<usize>()

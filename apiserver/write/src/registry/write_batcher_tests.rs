@@ -3,8 +3,8 @@ use minipod_apiserver_storage::Guard;
 
 /// Makes a part from words: `?KEY` compares a key, `=KEY` writes it, `-KEY` deletes it, and `=KEY*BYTES` writes a value
 /// of that size.
-fn part(words: &str) -> Part {
-    let mut part = Part::default();
+fn part(words: &str) -> StoreTransaction {
+    let mut part = StoreTransaction::default();
     for word in words.split_whitespace() {
         let (what, key) = word.split_at(1);
         match what {
@@ -22,7 +22,7 @@ fn part(words: &str) -> Part {
 }
 
 fn planned(parts: &[&str], max_ops: usize) -> Vec<usize> {
-    let parts: Vec<Part> = parts.iter().map(|words| part(words)).collect();
+    let parts: Vec<StoreTransaction> = parts.iter().map(|words| part(words)).collect();
     plan(parts.iter(), max_ops)
 }
 

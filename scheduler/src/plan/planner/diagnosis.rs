@@ -106,7 +106,7 @@ impl Planner {
                 if remedies.len() < why.nodes.len() {
                     Stage::Remedies { why, remedies, candidates }
                 } else {
-                    let candidates = self.core.promising(candidates);
+                    let candidates = self.core.best_candidates(candidates);
                     Stage::Victims { why, remedies, tried: candidates.len(), candidates: candidates.into_iter() }
                 }
             }

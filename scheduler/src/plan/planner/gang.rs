@@ -349,7 +349,7 @@ impl Planner {
             return (placed, refused);
         }
 
-        let Some(lowest) = pods.iter().filter_map(|pod| Some(self.core.pod(*pod)?.needs.priority)).min() else {
+        let Some(lowest) = pods.iter().filter_map(|pod| Some(self.core.pod(*pod)?.requirements.priority)).min() else {
             return (placed, refused);
         };
         let suspended = self.core.suspend_nominations(lowest);
@@ -403,7 +403,7 @@ impl Planner {
         }
 
         let mut requests: BTreeMap<&str, i64> = BTreeMap::new();
-        for (resource, amount) in users.iter().flat_map(|member| &member.needs.requests) {
+        for (resource, amount) in users.iter().flat_map(|member| &member.requirements.requests) {
             let sum = requests.entry(resource).or_default();
             *sum = sum.saturating_add(*amount).min(AMOUNT_LIMIT);
         }
@@ -411,9 +411,9 @@ impl Planner {
         let requests = requests.into_iter().map(|(resource, amount)| (resource.to_owned(), amount)).collect();
 
         // Search a node for a temporary pod that requests as much as all these members together.
-        let needs = Arc::new(Requirements { requests, ..Requirements::clone(&info.needs) });
+        let requirements = Arc::new(Requirements { requests, ..Requirements::clone(&info.requirements) });
         let uid: Arc<str> = format!("{} and others", info.uid).into();
-        let placeholder = PodInfo { uid: Arc::clone(&uid), needs, ..info.clone() };
+        let placeholder = PodInfo { uid: Arc::clone(&uid), requirements, ..info.clone() };
         let node = self.core.upsert_pod(placeholder).and_then(|placeholder| self.core.decide(placeholder));
         self.core.remove_pod(&uid);
 

@@ -302,10 +302,10 @@ impl Planner {
 
         let before = known.and_then(|pod| self.core.pod(pod));
         let unchanged = before.is_some_and(|before| {
-            before.needs == info.needs && before.gates == info.gates && before.group == info.group
+            before.requirements == info.requirements && before.gates == info.gates && before.group == info.group
         });
 
-        if before.is_some_and(|before| before.needs_generation != info.needs_generation) {
+        if before.is_some_and(|before| before.requirements_generation != info.requirements_generation) {
             // The pod's condition says which generation the scheduler has judged, so an equal message is news too.
             self.reported.remove(&uid);
         }
@@ -768,7 +768,7 @@ impl Planner {
 
 fn queue_position(info: &PodInfo) -> QueuePosition {
     QueuePosition {
-        priority: Reverse(info.needs.priority),
+        priority: Reverse(info.requirements.priority),
         created_ms: info.created_ms,
         arrival: info.arrival,
         uid: Arc::clone(&info.uid),

@@ -66,7 +66,7 @@ impl Planner {
             return Some(node);
         }
 
-        let priority = self.core.pod(pod)?.needs.priority;
+        let priority = self.core.pod(pod)?.requirements.priority;
         let suspended = self.core.suspend_nominations(priority);
         if suspended.is_empty() {
             return None;
@@ -173,7 +173,8 @@ impl Planner {
         // The pod gets no claim on a node that no longer admits it. That node's agent may be unreachable, and then the
         // victims would never end.
         let Some(node) = node.filter(|node| self.core.is_allowed(pod, *node)) else { return false };
-        let victims: BTreeSet<Arc<str>> = self.core.terminating_below(node, info.needs.priority).into_iter().collect();
+        let victims: BTreeSet<Arc<str>> =
+            self.core.terminating_below(node, info.requirements.priority).into_iter().collect();
         if victims.is_empty() {
             return false;
         }
