@@ -17,7 +17,7 @@ const TEXT_BYTES: usize = 600;
 
 /// The list of all problems.
 #[derive(Clone, Copy)]
-pub struct FoundList<'a> {
+pub struct ProblemSnapshot<'a> {
     /// The most severe first.
     pub problems: &'a [Problem],
     /// The ids of problems that are not in the list, and may last all the same.
@@ -39,11 +39,11 @@ pub struct LogSource {
 
 /// The list of problems for one target. The default is a list that is not known yet.
 #[derive(Debug, Default)]
-pub struct Findings {
+pub struct TargetProblems {
     /// The problems that the target wants, each as a new alarm.
     pub(crate) wanted: Vec<Alarm>,
     /// The problems below the target's severity. They begin no alarm, but they describe one that has begun.
-    pub(crate) mild: Vec<Alarm>,
+    pub(crate) below_threshold: Vec<Alarm>,
     /// The ids of all alarms that have not ended. An alarm does not end because its problem has become less severe.
     pub(crate) lasting: HashSet<String>,
     pub(crate) is_certain: bool,
@@ -51,11 +51,11 @@ pub struct Findings {
     pub(crate) logs: HashMap<String, LogSource>,
 }
 
-impl Findings {
+impl TargetProblems {
     /// Selects from the whole list.
     #[must_use]
-    pub fn new(target: &AlarmTarget, list: FoundList<'_>) -> Findings {
-        let mut findings = Findings { is_certain: list.is_certain, ..Findings::default() };
+    pub fn new(target: &AlarmTarget, list: ProblemSnapshot<'_>) -> TargetProblems {
+        let mut findings = TargetProblems { is_certain: list.is_certain, ..TargetProblems::default() };
         let namespaces = &target.spec.namespaces;
         for id in list.undecided {
             findings.lasting.insert(alarm_id(id, ""));
@@ -86,21 +86,21 @@ impl Findings {
     }
 
     /// A certain list with this one alarm, or with none.
-    pub(crate) fn of(alarm: Option<Alarm>) -> Findings {
+    pub(crate) fn of(alarm: Option<Alarm>) -> TargetProblems {
         let lasting = alarm.iter().map(|alarm| alarm.id.clone()).collect();
-        Findings { wanted: Vec::from_iter(alarm), lasting, is_certain: true, ..Findings::default() }
+        TargetProblems { wanted: Vec::from_iter(alarm), lasting, is_certain: true, ..TargetProblems::default() }
     }
 
     fn add(&mut self, target: &AlarmTarget, id: String, problem: &Problem) {
         self.lasting.insert(id.clone());
-        let is_mild = target.spec.min_severity == MinSeverity::Critical && problem.severity != CRITICAL;
+        let is_below_threshold = target.spec.min_severity == MinSeverity::Critical && problem.severity != CRITICAL;
         if target.spec.with_logs && !problem.pod.is_empty() && !problem.container.is_empty() {
             let pod = format!("{}/{}", problem.namespace, problem.pod);
             self.logs.insert(id.clone(), LogSource { pod, container: problem.container.clone() });
         }
 
         let kind = problem.object_kind.to_lowercase();
-        let alarms = if is_mild { &mut self.mild } else { &mut self.wanted };
+        let alarms = if is_below_threshold { &mut self.below_threshold } else { &mut self.wanted };
         alarms.push(Alarm {
             id,
             kind: problem.kind.clone(),

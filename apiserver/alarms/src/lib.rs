@@ -15,20 +15,20 @@
 //! | `receiver` | sends a request, and judges the answer without showing the URL |
 #![forbid(unsafe_code)]
 
-mod book;
-mod courier;
 mod findings;
 mod format;
+mod notifier;
 mod receiver;
 #[cfg(test)]
 mod tests;
+mod tracker;
 
 use std::time::Duration;
 
-pub use courier::{Courier, CourierSight, CourierStep, SaveOutcome};
-pub use findings::{Findings, FoundList, LogSource};
-pub use format::{AlarmMessage, AlarmRequest};
+pub use findings::{LogSource, ProblemSnapshot, TargetProblems};
+pub use format::{AlertMessage, AlertRequest};
 use minipod_proto::v1::Time;
+pub use notifier::{Notifier, NotifierInputs, NotifierStep, SaveOutcome};
 pub use receiver::{Delivery, DeliveryFailure, Receiver};
 
 /// The present time on two clocks.

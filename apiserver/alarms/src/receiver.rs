@@ -10,12 +10,12 @@ use minipod_proto::alarms::{CA_KEY, TOKEN_KEY, URL_KEY};
 use percent_encoding::percent_decode_str;
 use reqwest::{Response, StatusCode, Url};
 
-use crate::{AlarmRequest, clipped};
+use crate::{AlertRequest, clipped};
 
 /// The time for a connection, the request, and the headers of the answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The status decides. So the body of an answer gets little time, and only its start is read.
-const BODY_PATIENCE: Duration = Duration::from_secs(1);
+const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 16 << 10;
 const SHOWN_BYTES: usize = 300;
 /// A shorter part of a URL hides nothing, and would be found in most words.
@@ -28,8 +28,8 @@ pub struct Receiver {
     url: Url,
     token: String,
     /// Further certificates of CAs, as PEM.
-    authorities: String,
-    patience: Duration,
+    ca_bundle: String,
+    timeout: Duration,
 }
 
 /// The result of one request.
@@ -51,7 +51,7 @@ pub struct DeliveryFailure {
     /// The things that an administrator can do.
     pub advice: &'static str,
     /// The time of the header `Retry-After`.
-    pub demanded_pause: Duration,
+    pub retry_after: Duration,
 }
 
 impl Receiver {
@@ -61,7 +61,7 @@ impl Receiver {
     /// The key that is wrong, and what would be right. The text has no value of the Secret.
     pub fn read(value: impl Fn(&str) -> String) -> Result<Receiver, String> {
         // A value that was read from a file often ends with a line break.
-        let [url, token, authorities] =
+        let [url, token, ca_bundle] =
             [URL_KEY, TOKEN_KEY, CA_KEY].map(|key| value(key).trim_start_matches('\u{feff}').trim().to_owned());
         let is_one_word = !url.contains(char::is_whitespace);
         let url = Url::parse(&url).ok().filter(|url| is_one_word && matches!(url.scheme(), "http" | "https"));
@@ -72,27 +72,27 @@ impl Receiver {
             return Err(format!("want one word of ASCII in the key {TOKEN_KEY}, without the word Bearer"));
         } else if !token.is_empty() && (!url.username().is_empty() || url.password().is_some()) {
             return Err(format!("want either the key {TOKEN_KEY} or a password in the URL"));
-        } else if !authorities.is_empty() && http::roots(&authorities).is_none() {
+        } else if !ca_bundle.is_empty() && http::roots(&ca_bundle).is_none() {
             return Err(format!("want certificates as PEM in the key {CA_KEY}"));
         }
 
-        Ok(Receiver { url, token, authorities, patience: PATIENCE })
+        Ok(Receiver { url, token, ca_bundle, timeout: REQUEST_TIMEOUT })
     }
 
     /// Shortens the wait for an answer, for tests.
     #[must_use]
-    pub fn with_patience(self, patience: Duration) -> Receiver {
-        Receiver { patience, ..self }
+    pub fn with_timeout(self, timeout: Duration) -> Receiver {
+        Receiver { timeout, ..self }
     }
 
     /// Sends one request on a new connection, and follows no redirect. The client exists only for this request.
-    pub async fn send(&self, request: AlarmRequest) -> Delivery {
+    pub async fn send(&self, request: AlertRequest) -> Delivery {
         let response = match self.exchange(request).await {
             Ok(response) => response,
             Err(failure) => return Delivery { failure: Some(failure), ..Delivery::default() },
         };
         let status = response.status();
-        let demanded_pause = Duration::from_secs(http::demanded_pause_seconds(response.headers()));
+        let retry_after = Duration::from_secs(http::demanded_pause_seconds(response.headers()));
         let body = start_of_body(response).await;
         let answer = self.shown(&body);
         let failure = if !status.is_success() {
@@ -107,12 +107,12 @@ impl Receiver {
         } else {
             None
         };
-        let failure = failure.map(|(reason, advice)| DeliveryFailure { reason, advice, demanded_pause });
+        let failure = failure.map(|(reason, advice)| DeliveryFailure { reason, advice, retry_after });
         Delivery { status: status.as_u16(), answer, failure }
     }
 
-    async fn exchange(&self, request: AlarmRequest) -> Result<Response, DeliveryFailure> {
-        let roots = (self.url.scheme() == "https").then(|| http::machine_roots_with(&self.authorities));
+    async fn exchange(&self, request: AlertRequest) -> Result<Response, DeliveryFailure> {
+        let roots = (self.url.scheme() == "https").then(|| http::machine_roots_with(&self.ca_bundle));
         let client = http::client(&self.url, roots.unwrap_or_else(http::no_roots));
         let client = client.map_err(|error| self.unreachable(&error.to_string()))?;
         let mut builder = match request.body {
@@ -126,12 +126,12 @@ impl Receiver {
             builder = builder.bearer_auth(&self.token);
         }
 
-        match tokio::time::timeout(self.patience, builder.send()).await {
+        match tokio::time::timeout(self.timeout, builder.send()).await {
             Ok(sent) => sent.map_err(|error| self.unreachable(&http::cause_of(error))),
             Err(_) => Err(DeliveryFailure {
-                reason: format!("the receiver gives no answer within {} s", self.patience.as_secs()),
+                reason: format!("the receiver gives no answer within {} s", self.timeout.as_secs()),
                 advice: "check that the receiver runs, and that no firewall stands before the API server's machine",
-                demanded_pause: Duration::ZERO,
+                retry_after: Duration::ZERO,
             }),
         }
     }
@@ -154,7 +154,7 @@ impl Receiver {
             (cause, "check the URL's scheme, host and port: the request comes from the API server's machine")
         };
         let reason = format!("the API server cannot reach the receiver: {}", self.shown(cause));
-        DeliveryFailure { reason, advice, demanded_pause: Duration::ZERO }
+        DeliveryFailure { reason, advice, retry_after: Duration::ZERO }
     }
 
     /// A foreign text as one short line, without the parts of the URL and the token. Receivers quote them in answers.
@@ -185,7 +185,7 @@ async fn start_of_body(mut response: Response) -> String {
     };
 
     // A body that does not end is no failure, because the receiver has the message.
-    let _ = tokio::time::timeout(BODY_PATIENCE, read).await;
+    let _ = tokio::time::timeout(BODY_TIMEOUT, read).await;
     String::from_utf8_lossy(&body[..body.len().min(READ_BYTES)]).into_owned()
 }
 

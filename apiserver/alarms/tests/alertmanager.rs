@@ -3,7 +3,7 @@
 use std::{process::Stdio, time::Duration};
 
 use minipod_apiserver_alarms::{
-    AlarmRequest, Courier, CourierSight, CourierStep, Findings, FoundList, Moment, SaveOutcome,
+    AlertRequest, Moment, Notifier, NotifierInputs, NotifierStep, ProblemSnapshot, SaveOutcome, TargetProblems,
 };
 use minipod_proto::{
     alarms::AlarmTarget,
@@ -18,7 +18,7 @@ use tokio::{
 use crate::{alarm_receiver::AlarmReceiver, delivery::receiver};
 
 /// Our requests when two problems begin, when one ends, and when the other ends.
-fn our_requests() -> Vec<AlarmRequest> {
+fn our_requests() -> Vec<AlertRequest> {
     let mut target = AlarmTarget::default();
     (target.metadata.name, target.spec.cluster_name) = ("ops".to_owned(), "Büro \"1\"".to_owned());
     let at = |seconds: u32| Moment {
@@ -39,36 +39,36 @@ fn our_requests() -> Vec<AlarmRequest> {
             ..Problem::default()
         });
 
-    let mut courier = Courier::new("a", "a", Duration::ZERO, &target, at(0));
+    let mut notifier = Notifier::new("a", "a", Duration::ZERO, &target, at(0));
     let mut requests = Vec::new();
     for second in 0..900_u32 {
         let problems = &problems[second as usize / 300..];
-        let list = FoundList { problems, undecided: &[], is_certain: true, in_namespace: |_, _| None };
+        let list = ProblemSnapshot { problems, undecided: &[], is_certain: true, in_namespace: |_, _| None };
         let now = at(second);
-        let findings = Findings::new(&target, list);
-        let (lacks_store, lacks_room, sender_summary, own_summary) = Default::default();
+        let findings = TargetProblems::new(&target, list);
+        let (lacks_store, is_store_full, sender_summary, own_summary) = Default::default();
         let target = &mut target;
         let findings = &findings;
         let secret = Ok(1);
 
-        match courier.next(&CourierSight {
+        match notifier.next(&NotifierInputs {
             now,
             target,
             findings,
             secret,
             lacks_store,
-            lacks_room,
+            is_store_full,
             sender_summary,
             own_summary,
         }) {
-            CourierStep::Wait(_) => {}
-            CourierStep::Save(status) => {
+            NotifierStep::Wait(_) => {}
+            NotifierStep::Save(status) => {
                 target.status = status;
-                courier.saved(SaveOutcome::Stored, now);
+                notifier.saved(SaveOutcome::Stored, now);
             }
-            CourierStep::Send(message) => {
+            NotifierStep::Send(message) => {
                 requests.push(message.request());
-                courier.delivered(None, now);
+                notifier.delivered(None, now);
             }
         }
     }
@@ -118,7 +118,7 @@ async fn our_messages_equal_those_of_alertmanager() {
         });
 
         let content_type = request.headers[0].1.clone();
-        let posted = api.send(AlarmRequest { body: Some(Json::from_iter(given).to_string()), ..request }).await;
+        let posted = api.send(AlertRequest { body: Some(Json::from_iter(given).to_string()), ..request }).await;
         assert_eq!(posted.failure, None, "{}", posted.answer);
 
         let theirs = server.until("a message", |requests| requests.len() > index).await.remove(index);

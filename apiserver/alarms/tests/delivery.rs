@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use minipod_apiserver_alarms::{AlarmMessage, Delivery, Receiver};
+use minipod_apiserver_alarms::{AlertMessage, Delivery, Receiver};
 use minipod_proto::{
     alarms::{AlarmFormat, AlarmTarget},
     v1::Time,
@@ -25,7 +25,7 @@ pub fn receiver(values: &[(&str, &str)]) -> Result<Receiver, String> {
 async fn send(receiver: &Receiver, format: AlarmFormat) -> Delivery {
     let mut target = AlarmTarget::default();
     (target.spec.format, target.spec.cluster_name) = (format, "Büro".to_owned());
-    receiver.send(AlarmMessage::test(&target, Time::default()).request()).await
+    receiver.send(AlertMessage::test(&target, Time::default()).request()).await
 }
 
 fn reason(delivery: &Delivery) -> &str {
@@ -76,7 +76,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
         server.set_mood(mood);
         let delivery = send(&receiver, AlarmFormat::Slack).await;
         assert_eq!(reason(&delivery), wanted);
-        assert_eq!(delivery.failure.as_ref().map_or(0, |failure| failure.demanded_pause.as_secs()), pause, "{wanted}");
+        assert_eq!(delivery.failure.as_ref().map_or(0, |failure| failure.retry_after.as_secs()), pause, "{wanted}");
         let shown = format!("{} {}", delivery.answer, reason(&delivery));
         let secrets = [URL_SECRET, "127.0.0.1", "ry-key", "tk_token", "\n", "\u{1b}"];
         assert!(shown.len() < 500 && !secrets.iter().any(|secret| shown.contains(secret)), "{shown}");
@@ -84,7 +84,7 @@ async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
 
     assert!(elsewhere.requests().is_empty());
     server.set_mood(ReceiverMood::Hanging);
-    let delivery = send(&receiver.with_patience(Duration::from_millis(50)), AlarmFormat::Slack).await;
+    let delivery = send(&receiver.with_timeout(Duration::from_millis(50)), AlarmFormat::Slack).await;
     assert!(reason(&delivery).starts_with("the receiver gives no answer within"), "{delivery:?}");
 }
 

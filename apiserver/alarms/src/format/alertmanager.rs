@@ -9,7 +9,7 @@ use minipod_component_base::hash::fnv1a;
 use minipod_proto::alarms::Alarm;
 use serde::Serialize;
 
-use super::{AlarmMessage, text};
+use super::{AlertMessage, text};
 
 /// Go's zero time, which Alertmanager sends as the end of an open alert.
 const NO_END: &str = "0001-01-01T00:00:00Z";
@@ -54,7 +54,7 @@ fn pairs<const N: usize>(all: [(&'static str, String); N]) -> Pairs {
     all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
-fn alert(message: &AlarmMessage, alarm: &Alarm) -> Alert {
+fn alert(message: &AlertMessage, alarm: &Alarm) -> Alert {
     let Alarm { kind, severity, namespace, object, cause, command, since, ended_at, .. } = alarm.clone();
     let cluster = message.cluster.clone();
     let labels = pairs([
@@ -93,11 +93,11 @@ fn common(alerts: &[Alert], part: fn(&Alert) -> &Pairs) -> Pairs {
     shared
 }
 
-pub(super) fn body(message: &AlarmMessage) -> String {
+pub(super) fn body(message: &AlertMessage) -> String {
     let alerts: Vec<Alert> = message.alarms.iter().map(|alarm| alert(message, alarm)).collect();
     let common_labels = common(&alerts, |alert| &alert.labels);
     let mut group_labels = common_labels.clone();
-    group_labels.retain(|name, _| message.is_apart || *name == "cluster");
+    group_labels.retain(|name, _| message.is_standalone || *name == "cluster");
     let quoted = |(name, value): (&&str, &String)| format!("{name}={}", serde_json::Value::from(value.as_str()));
     let notification = Notification {
         receiver: &message.target,

@@ -13,7 +13,7 @@ use minipod_proto::{
 };
 use serde_json::json;
 
-use crate::{Findings, LogSource, clipped, findings::CRITICAL};
+use crate::{LogSource, TargetProblems, clipped, findings::CRITICAL};
 
 /// The command that shows the problems that a message leaves out.
 pub(crate) const LIST_COMMAND: &str = "minictl problems";
@@ -30,14 +30,14 @@ const SLACK_BYTES: usize = 2_000;
 
 /// A message for one target.
 #[derive(Debug, Clone, PartialEq)]
-pub struct AlarmMessage {
+pub struct AlertMessage {
     format: AlarmFormat,
     cluster: String,
     target: String,
     /// The news, and the other open alarms.
     pub(crate) alarms: Vec<Alarm>,
     /// Whether the message lacks the cluster's other alarms. Its end must then not close them at the receiver.
-    is_apart: bool,
+    is_standalone: bool,
     /// The logs to ask for, each with the id of its alarm. The most important one comes first.
     pub wanted_logs: Vec<(String, LogSource)>,
     logs: BTreeMap<String, Vec<String>>,
@@ -45,37 +45,38 @@ pub struct AlarmMessage {
 
 /// An HTTP request without its URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AlarmRequest {
+pub struct AlertRequest {
     /// The values are ASCII.
     pub headers: Vec<(&'static str, String)>,
     /// The body of a POST; `None` for a GET.
     pub body: Option<String>,
 }
 
-impl AlarmMessage {
-    pub(crate) fn apart(target: &AlarmTarget, alarms: Vec<Alarm>) -> AlarmMessage {
-        AlarmMessage {
+impl AlertMessage {
+    pub(crate) fn standalone(target: &AlarmTarget, alarms: Vec<Alarm>) -> AlertMessage {
+        AlertMessage {
             format: target.spec.format,
             cluster: target.spec.cluster_name.clone(),
             target: target.metadata.name.clone(),
             alarms,
-            is_apart: true,
+            is_standalone: true,
             wanted_logs: Vec::new(),
             logs: BTreeMap::new(),
         }
     }
 
-    pub(crate) fn of_problems(target: &AlarmTarget, alarms: &[Alarm], findings: &Findings) -> AlarmMessage {
-        let message = AlarmMessage::apart(target, alarms.to_vec());
-        let new = text::news_in_order(&message).into_iter().filter(|alarm| !alarm.announced && target.spec.with_logs);
+    pub(crate) fn of_problems(target: &AlarmTarget, alarms: &[Alarm], findings: &TargetProblems) -> AlertMessage {
+        let message = AlertMessage::standalone(target, alarms.to_vec());
+        let new =
+            text::changes_in_order(&message).into_iter().filter(|alarm| !alarm.announced && target.spec.with_logs);
         let logs = new.filter_map(|alarm| Some((alarm.id.clone(), findings.logs.get(&alarm.id)?.clone())));
         let wanted_logs = logs.take(ASKED_LOGS).collect();
-        AlarmMessage { is_apart: false, wanted_logs, ..message }
+        AlertMessage { is_standalone: false, wanted_logs, ..message }
     }
 
     /// The message of `minictl alarms test`.
     #[must_use]
-    pub fn test(target: &AlarmTarget, now: Time) -> AlarmMessage {
+    pub fn test(target: &AlarmTarget, now: Time) -> AlertMessage {
         let alarm = Alarm {
             id: "test".to_owned(),
             kind: text::TEST_KIND.to_owned(),
@@ -86,7 +87,7 @@ impl AlarmMessage {
             command: LIST_COMMAND.to_owned(),
             ..Alarm::default()
         };
-        AlarmMessage::apart(target, vec![alarm])
+        AlertMessage::standalone(target, vec![alarm])
     }
 
     /// Adds the end of one of the [wanted logs](AlarmMessage::wanted_logs). The first ones with output stay.
@@ -101,15 +102,15 @@ impl AlarmMessage {
 
     /// The request in the target's format.
     #[must_use]
-    pub fn request(&self) -> AlarmRequest {
+    pub fn request(&self) -> AlertRequest {
         let of_json =
-            |body| AlarmRequest { headers: vec![("content-type", "application/json".to_owned())], body: Some(body) };
+            |body| AlertRequest { headers: vec![("content-type", "application/json".to_owned())], body: Some(body) };
         match self.format {
             AlarmFormat::Alertmanager => of_json(alertmanager::body(self)),
             AlarmFormat::Slack => of_json(self.slack_body()),
             AlarmFormat::Ntfy => self.ntfy_request(),
             // Older releases of Uptime Kuma take only GET.
-            AlarmFormat::Heartbeat => AlarmRequest { headers: Vec::new(), body: None },
+            AlarmFormat::Heartbeat => AlertRequest { headers: Vec::new(), body: None },
         }
     }
 
@@ -123,7 +124,7 @@ impl AlarmMessage {
         body.to_string()
     }
 
-    fn ntfy_request(&self) -> AlarmRequest {
+    fn ntfy_request(&self) -> AlertRequest {
         let title = text::title(self);
         // A header cannot have other characters than ASCII. ntfy decodes the form of RFC 2047, also a user's own.
         let title = match title.is_ascii() && !title.contains("=?") {
@@ -142,7 +143,7 @@ impl AlarmMessage {
         };
         let fixed = [("content-type", "text/plain; charset=utf-8"), ("x-priority", priority), ("x-tags", tag)];
         let headers = fixed.map(|(name, value)| (name, value.to_owned())).into_iter().chain([("x-title", title)]);
-        AlarmRequest { headers: headers.collect(), body: Some(text::body(self, NTFY_BYTES, str::to_owned)) }
+        AlertRequest { headers: headers.collect(), body: Some(text::body(self, NTFY_BYTES, str::to_owned)) }
     }
 }
 

@@ -6,12 +6,12 @@ use minipod_columns::age;
 use minipod_component_base::log_line;
 use minipod_proto::{Kind, alarms::Alarm};
 
-use super::{AlarmMessage, LIST_COMMAND};
+use super::{AlertMessage, LIST_COMMAND};
 use crate::{clipped, findings::CRITICAL};
 
 pub(super) const TEST_KIND: &str = "AlarmTest";
 /// The most alarms that a text describes.
-const SHOWN_ALARMS: usize = 10;
+const SHOWN_ALERTS: usize = 10;
 /// The room for the last paragraph, which counts the other alarms.
 const FOOTER_BYTES: usize = 120;
 
@@ -34,27 +34,27 @@ fn count<'a>(alarms: impl Iterator<Item = &'a Alarm>) -> usize {
 }
 
 /// One line.
-pub(super) fn title(message: &AlarmMessage) -> String {
-    let news: Vec<&Alarm> = message.alarms.iter().filter(|alarm| alarm.is_news()).collect();
-    let ended = news.iter().filter(|alarm| alarm.ended_at.is_some()).count();
+pub(super) fn title(message: &AlertMessage) -> String {
+    let changes: Vec<&Alarm> = message.alarms.iter().filter(|alarm| alarm.is_news()).collect();
+    let ended = changes.iter().filter(|alarm| alarm.ended_at.is_some()).count();
     let open = count(message.alarms.iter().filter(|alarm| alarm.ended_at.is_none()));
-    let summary = match news.as_slice() {
+    let summary = match changes.as_slice() {
         [only] if ended == 1 => format!("ended: {}", subject(only)),
         [only] => subject(only),
         _ if open == 0 => "all problems have ended".to_owned(),
-        _ if ended == news.len() => format!("problems have ended; {open} still open"),
+        _ if ended == changes.len() => format!("problems have ended; {open} still open"),
         _ => format!("new problems; {open} open"),
     };
     format!("{}: {summary}", log_line::escape(&message.cluster))
 }
 
 /// The news with the first alarm of each kind at the top, so that many alarms of one kind push out no other kind.
-pub(super) fn news_in_order(message: &AlarmMessage) -> Vec<&Alarm> {
-    let mut news: Vec<&Alarm> = message.alarms.iter().filter(|alarm| alarm.is_news()).collect();
-    news.sort_by_key(|alarm| (alarm.ended_at.is_some(), alarm.severity != CRITICAL));
+pub(super) fn changes_in_order(message: &AlertMessage) -> Vec<&Alarm> {
+    let mut changes: Vec<&Alarm> = message.alarms.iter().filter(|alarm| alarm.is_news()).collect();
+    changes.sort_by_key(|alarm| (alarm.ended_at.is_some(), alarm.severity != CRITICAL));
     let mut seen = HashMap::new();
     let mut ranked = Vec::new();
-    for alarm in news {
+    for alarm in changes {
         let rank: &mut usize = seen.entry((&alarm.kind, alarm.ended_at.is_some())).or_default();
         *rank += 1;
         ranked.push((*rank > 1, alarm));
@@ -84,11 +84,11 @@ fn paragraph(alarm: &Alarm) -> String {
 }
 
 /// The paragraphs of the news. The result has at most `limit_bytes` after `escape`.
-pub(super) fn body(message: &AlarmMessage, limit_bytes: usize, escape: fn(&str) -> String) -> String {
-    let news = news_in_order(message);
+pub(super) fn body(message: &AlertMessage, limit_bytes: usize, escape: fn(&str) -> String) -> String {
+    let changes = changes_in_order(message);
     let mut room = limit_bytes - FOOTER_BYTES;
     let mut paragraphs = Vec::new();
-    for alarm in news.iter().take(SHOWN_ALARMS) {
+    for alarm in changes.iter().take(SHOWN_ALERTS) {
         let text = clipped(&escape(&paragraph(alarm)), limit_bytes * 2 / 3);
         let Some(left) = room.checked_sub(text.len() + 2) else { break };
         room = left;
@@ -96,7 +96,7 @@ pub(super) fn body(message: &AlarmMessage, limit_bytes: usize, escape: fn(&str) 
     }
 
     // Logs get only the room that the alarms leave. The mark keeps a line of a log from passing for an alarm.
-    for (text, alarm) in paragraphs.iter_mut().zip(&news) {
+    for (text, alarm) in paragraphs.iter_mut().zip(&changes) {
         let lines = message.logs.get(&alarm.id).into_iter().flatten();
         let log: String = lines.map(|line| escape(&format!("\n| {line}"))).collect();
         if let Some(left) = room.checked_sub(log.len()) {
@@ -105,7 +105,7 @@ pub(super) fn body(message: &AlarmMessage, limit_bytes: usize, escape: fn(&str) 
         }
     }
 
-    let left_out = &news[paragraphs.len()..];
+    let left_out = &changes[paragraphs.len()..];
     let left_out_ends = || left_out.iter().filter(|alarm| alarm.ended_at.is_some());
     let ended = left_out_ends().count();
     let least = if left_out_ends().any(|alarm| alarm.id.is_empty()) { "at least " } else { "" };

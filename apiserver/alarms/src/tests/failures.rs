@@ -113,7 +113,7 @@ fn a_server_that_restarts_to_get_its_store_back_tells_the_end() {
         assert_eq!(world.run(65), SILENCE);
         world.refusal = None;
         assert_eq!(world.run(600), [ended]);
-        assert!(world.servers[0].courier.outage().is_empty());
+        assert!(world.servers[0].notifier.outage().is_empty());
     }
 }
 
@@ -149,7 +149,7 @@ fn a_full_store_silences_no_alarm() {
 #[test]
 fn a_write_without_an_answer_repeats_nothing() {
     let mut world = World::new(3);
-    world.loses_answers = true;
+    world.loses_responses = true;
     assert_eq!(world.have(&[problem("NodeLost", "a")], 200), ["+a"]);
     assert_eq!(world.have(&[], 200), ["-a"]);
 }
@@ -162,10 +162,10 @@ fn a_late_message_has_the_newest_words_and_announces_no_mended_problem_as_open()
         let command = "new".to_owned();
         Problem { severity: severity.to_owned(), cause, command, ..problem("PodCrashing", name) }
     };
-    let [told, open, mended] = ["told", "open", "mended"].map(|name| problem("PodCrashing", name));
-    world.have(std::slice::from_ref(&told), 100);
+    let [notified, open, fixed] = ["told", "open", "mended"].map(|name| problem("PodCrashing", name));
+    world.have(std::slice::from_ref(&notified), 100);
     world.refusal = refusal(600);
-    world.have(&[told, open, mended], 100);
+    world.have(&[notified, open, fixed], 100);
     let writes = world.writes;
     let newer = ["told", "open", "mended"].map(|name| changed(name, "critical"));
     world.have(&newer, 490);

@@ -8,7 +8,7 @@ use super::*;
 const NASTY: &str = "<!channel> @here *b* & <http://a|b>\r\nX-Click: y\u{1b}[2J\u{202e} \"ü🔥\" img@sha256";
 
 /// The first message about these problems, with this log for each that wants one.
-fn first_message(format: AlarmFormat, cluster: &str, problems: &[Problem], log: &[u8]) -> AlarmMessage {
+fn first_message(format: AlarmFormat, cluster: &str, problems: &[Problem], log: &[u8]) -> AlertMessage {
     let mut world = World::with(1, target(format));
     (world.target.spec.cluster_name, world.target.spec.with_logs) = (cluster.to_owned(), true);
     world.have(problems, 12);
@@ -23,11 +23,11 @@ fn crash(name: &str, cause: &str) -> Problem {
     Problem { pod: "p".into(), container: "c".into(), cause: cause.into(), ..problem("PodCrashing", name) }
 }
 
-fn json_of(message: &AlarmMessage) -> Json {
+fn json_of(message: &AlertMessage) -> Json {
     serde_json::from_str(&message.request().body.expect("a body")).expect("JSON")
 }
 
-fn header(message: &AlarmMessage, name: &str) -> String {
+fn header(message: &AlertMessage, name: &str) -> String {
     message.request().headers.into_iter().find(|header| header.0 == name).expect("the header").1
 }
 

@@ -3,7 +3,7 @@
 use minipod_proto::alarms::MinSeverity;
 
 use super::*;
-use crate::book::NAMED_ALARMS;
+use crate::tracker::MAX_INDIVIDUAL_ALERTS;
 
 #[test]
 fn a_problem_gives_one_message_at_its_beginning_and_one_at_its_end() {
@@ -44,22 +44,23 @@ fn a_thousand_workloads_that_begin_to_crash_over_ten_minutes_give_a_handful_of_m
     let with_node = [&all[..], &[problem("NodeLost", "n")]].concat();
     assert_eq!(world.have(&with_node, 11), ["+further objects +n"], "another kind does not wait");
     let status = &world.target.status;
-    assert_eq!(status.alarms.len(), NAMED_ALARMS + 2);
+    assert_eq!(status.alarms.len(), MAX_INDIVIDUAL_ALERTS + 2);
     assert!(serde_json::to_string(status).expect("JSON").len() < 40_000 && world.writes < 80, "{}", world.writes);
     let text = world.received.last().expect("a message").1.request().body.expect("a body");
     assert!(text.starts_with("CRITICAL NodeLost node/n") && text.contains("of this kind is 970"), "{text}");
 
     // One of the unnamed ones stays, and the target must not believe that all is well.
-    let told = world.have(&all[999..], 900);
-    assert!(told.len() == 1 && told[0].contains("-app0") && !told[0].contains("further"), "{told:?}");
+    let notified = world.have(&all[999..], 900);
+    assert!(notified.len() == 1 && notified[0].contains("-app0") && !notified[0].contains("further"), "{notified:?}");
     assert_eq!(world.have(&[], 1_000), ["-further objects"]);
 }
 
 #[test]
 fn a_problem_beyond_the_named_ones_is_no_silent_one() {
     let mut world = World::new(1);
-    let all: Vec<Problem> = (0..NAMED_ALARMS + 2).map(|number| problem("PodFailed", &format!("p{number}"))).collect();
-    assert_eq!(world.have(&all[..=NAMED_ALARMS], 100).len(), 1);
+    let all: Vec<Problem> =
+        (0..MAX_INDIVIDUAL_ALERTS + 2).map(|number| problem("PodFailed", &format!("p{number}"))).collect();
+    assert_eq!(world.have(&all[..=MAX_INDIVIDUAL_ALERTS], 100).len(), 1);
     assert_eq!(world.have(&all, 100), ["+further objects"]);
 }
 
@@ -72,8 +73,8 @@ fn a_flapping_problem_stays_open() {
             world.have(&[], period);
         }
         world.run(3_000);
-        let told: Vec<String> = world.received.iter().map(|(_, message)| news(message)).collect();
-        assert_eq!(told, if period < 60 { &["+a", "-a"][..] } else { &["+a", "-a", "+a", "-a"] }, "{period}");
+        let notified: Vec<String> = world.received.iter().map(|(_, message)| changes(message)).collect();
+        assert_eq!(notified, if period < 60 { &["+a", "-a"][..] } else { &["+a", "-a", "+a", "-a"] }, "{period}");
     }
 }
 

@@ -45,8 +45,8 @@ fn in_namespace(problem: &Problem, namespace: &str) -> Option<Problem> {
 }
 
 /// The news of a message: `+OBJECT` for a beginning, `-OBJECT` for an end, and `±OBJECT` for both.
-fn news(message: &AlarmMessage) -> String {
-    let news = message.alarms.iter().filter(|alarm| alarm.is_news()).map(|alarm| {
+fn changes(message: &AlertMessage) -> String {
+    let changes = message.alarms.iter().filter(|alarm| alarm.is_news()).map(|alarm| {
         let sign = match (alarm.announced, alarm.ended_at) {
             (_, None) => '+',
             (true, Some(_)) => '-',
@@ -54,7 +54,7 @@ fn news(message: &AlarmMessage) -> String {
         };
         format!("{sign}{}", alarm.object.rsplit('/').next().unwrap_or_default())
     });
-    news.collect::<Vec<_>>().join(" ")
+    changes.collect::<Vec<_>>().join(" ")
 }
 
 /// The places at which a server's process can end.
@@ -67,7 +67,7 @@ enum Crash {
 
 struct Server {
     id: String,
-    courier: Courier,
+    notifier: Notifier,
     /// The target in its cache.
     cached: AlarmTarget,
     summary_at: u64,
@@ -88,20 +88,20 @@ struct World {
     problems: Vec<Problem>,
     undecided: Vec<String>,
     is_certain: bool,
-    findings: Findings,
+    findings: TargetProblems,
     lists: u64,
     secret: Result<i64, &'static str>,
     has_summaries: bool,
     is_full: bool,
     /// Writes take effect, and their writer hears of a failure.
-    loses_answers: bool,
+    loses_responses: bool,
     refusal: Option<DeliveryFailure>,
     crash: Option<Crash>,
     /// The servers that have ended between a message and its record.
     lost_after_send: usize,
     writes: usize,
     attempts: Vec<u64>,
-    received: Vec<(u64, AlarmMessage)>,
+    received: Vec<(u64, AlertMessage)>,
 }
 
 impl World {
@@ -119,12 +119,12 @@ impl World {
             problems: Vec::new(),
             undecided: Vec::new(),
             is_certain: true,
-            findings: Findings::default(),
+            findings: TargetProblems::default(),
             lists: 0,
             secret: Ok(1),
             has_summaries: true,
             is_full: false,
-            loses_answers: false,
+            loses_responses: false,
             refusal: None,
             crash: None,
             lost_after_send: 0,
@@ -145,7 +145,7 @@ impl World {
         self.started += 1;
         let id = format!("server{}", self.started);
         Server {
-            courier: Courier::new(&id, &id, GRACE, &self.target, self.now()),
+            notifier: Notifier::new(&id, &id, GRACE, &self.target, self.now()),
             id,
             cached: self.target.clone(),
             summary_at: self.seconds,
@@ -161,9 +161,9 @@ impl World {
     }
 
     fn restart(&mut self, index: usize) {
-        let outage = self.servers[index].courier.outage().to_vec();
+        let outage = self.servers[index].notifier.outage().to_vec();
         let new = self.new_server();
-        self.servers[index] = Server { courier: new.courier.with_outage(outage), ..new };
+        self.servers[index] = Server { notifier: new.notifier.with_outage(outage), ..new };
     }
 
     /// Sets the problems, and lets time pass. Returns the news of each message of that time.
@@ -176,7 +176,8 @@ impl World {
         let problems = &self.problems;
         let undecided = &self.undecided;
         let is_certain = self.is_certain;
-        self.findings = Findings::new(&self.target, FoundList { problems, undecided, is_certain, in_namespace });
+        self.findings =
+            TargetProblems::new(&self.target, ProblemSnapshot { problems, undecided, is_certain, in_namespace });
         self.lists += 1;
 
         let before = self.received.len();
@@ -187,7 +188,7 @@ impl World {
             }
         }
 
-        self.received[before..].iter().map(|(_, message)| news(message)).collect()
+        self.received[before..].iter().map(|(_, message)| changes(message)).collect()
     }
 
     fn tick(&mut self, index: usize) {
@@ -215,27 +216,27 @@ impl World {
             let sender_summary = age(&cached.status.sender);
             let own_summary = age(id);
             let server = &mut self.servers[index];
-            let step = server.courier.next(&CourierSight {
+            let step = server.notifier.next(&NotifierInputs {
                 now,
                 target: &server.cached,
                 findings: &self.findings,
                 secret: self.secret,
                 lacks_store: server.is_cut_off,
-                lacks_room: self.is_full,
+                is_store_full: self.is_full,
                 sender_summary,
                 own_summary,
             });
 
             server.wakes_at = Duration::ZERO;
             let has_crashed = match step {
-                CourierStep::Wait(time) => {
+                NotifierStep::Wait(time) => {
                     assert!(!time.is_zero(), "the server would spin");
                     (server.wakes_at, server.woken_by) = (now.running + time, (server.cached.clone(), self.lists));
                     return;
                 }
-                CourierStep::Save(_) if self.crash == Some(Crash::BeforeSave) => true,
-                CourierStep::Save(status) => {
-                    let outcome = if !server.courier.may_replace(&self.target.status) {
+                NotifierStep::Save(_) if self.crash == Some(Crash::BeforeSave) => true,
+                NotifierStep::Save(status) => {
+                    let outcome = if !server.notifier.may_replace(&self.target.status) {
                         SaveOutcome::Overtaken
                     } else if status == self.target.status {
                         SaveOutcome::Stored
@@ -243,16 +244,16 @@ impl World {
                         SaveOutcome::Unwritten
                     } else {
                         (self.target.status, self.writes) = (status, self.writes + 1);
-                        if self.loses_answers { SaveOutcome::Unwritten } else { SaveOutcome::Stored }
+                        if self.loses_responses { SaveOutcome::Unwritten } else { SaveOutcome::Stored }
                     };
-                    server.courier.saved(outcome, now);
+                    server.notifier.saved(outcome, now);
                     self.crash == Some(Crash::AfterSave)
                 }
-                CourierStep::Send(message) => {
+                NotifierStep::Send(message) => {
                     has_sent = true;
                     self.attempts.push(self.seconds);
                     self.received.extend(self.refusal.is_none().then_some((self.seconds, message)));
-                    server.courier.delivered(self.refusal.as_ref(), now);
+                    server.notifier.delivered(self.refusal.as_ref(), now);
                     self.crash == Some(Crash::AfterSend)
                 }
             };
@@ -268,8 +269,8 @@ impl World {
 }
 
 fn refusal(demanded_seconds: u64) -> Option<DeliveryFailure> {
-    let demanded_pause = Duration::from_secs(demanded_seconds);
-    Some(DeliveryFailure { reason: "it is away".to_owned(), advice: "", demanded_pause })
+    let retry_after = Duration::from_secs(demanded_seconds);
+    Some(DeliveryFailure { reason: "it is away".to_owned(), advice: "", retry_after })
 }
 
 const SILENCE: [&str; 0] = [];

@@ -21,7 +21,7 @@ fn history(seed: u64) {
             1..=3 => world.crash = random.choice([Crash::BeforeSave, Crash::AfterSave, Crash::AfterSend]),
             4 => world.refusal = world.refusal.take().map_or_else(|| refusal(random.u64(..100)), |_| None),
             5 => world.is_certain = !world.is_certain,
-            6 => world.loses_answers = !world.loses_answers,
+            6 => world.loses_responses = !world.loses_responses,
             7 => world.clock_shift = random.i64(-100_000_000..100_000_000),
             _ => world.servers[index].is_frozen = index > 0 && !world.servers[index].is_frozen,
         }
@@ -36,7 +36,7 @@ fn history(seed: u64) {
         world.run(LASTING_SECONDS + random.u64(..60));
     }
     ended_at.extend(world.problems.drain(..).map(|problem| (problem.name, world.seconds)));
-    (world.refusal, world.is_certain, world.loses_answers) = (None, true, false);
+    (world.refusal, world.is_certain, world.loses_responses) = (None, true, false);
     world.run(1_500);
 
     let mut begun = BTreeMap::new();
@@ -44,7 +44,7 @@ fn history(seed: u64) {
     let mut repeats = 0;
     for (at, message) in &world.received {
         let mut is_repeat = false;
-        for word in news(message).split(' ') {
+        for word in changes(message).split(' ') {
             let name = word.trim_start_matches(['+', '-', '±']).to_owned();
             assert!(!word.starts_with('+') || !ended.contains_key(&name), "seed {seed}: {word} after its end");
             assert!(!word.starts_with('-') || begun.contains_key(&name), "seed {seed}: {word} before its beginning");

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use minipod_apiserver_alarms::{Courier, CourierSight, CourierStep, Findings, FoundList, Moment, SaveOutcome};
+use minipod_apiserver_alarms::{
+    Moment, Notifier, NotifierInputs, NotifierStep, ProblemSnapshot, SaveOutcome, TargetProblems,
+};
 use minipod_proto::{
     alarms::{AlarmFormat, AlarmTarget},
     v1::Time,
@@ -21,35 +23,35 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
     let mut target = AlarmTarget::default();
     let mut bodies = Vec::new();
     target.spec.format = format;
-    let mut notifier = Courier::new("server", "server", Duration::ZERO, &target, moment(0));
+    let mut notifier = Notifier::new("server", "server", Duration::ZERO, &target, moment(0));
 
     for (index, (start_ms, list)) in lists.iter().enumerate() {
         let problems = &Vec::from_iter(list.problems.iter().map(Problem::to_message));
         let undecided = &Vec::from_iter(list.undecided.iter().map(ProblemId::to_string));
-        let found = FoundList { problems, undecided, is_certain: list.is_settled, in_namespace: |_, _| None };
-        let findings = &Findings::new(&target, found);
+        let found = ProblemSnapshot { problems, undecided, is_certain: list.is_settled, in_namespace: |_, _| None };
+        let findings = &TargetProblems::new(&target, found);
         let mut now_ms = *start_ms;
         let end_ms = lists.get(index + 1).map_or(start_ms + LAST_LIST_MS, |next| next.0);
 
         while now_ms <= end_ms {
             let now = moment(now_ms);
-            match notifier.next(&CourierSight {
+            match notifier.next(&NotifierInputs {
                 now,
                 target: &target,
                 findings,
                 secret: Ok(1),
                 lacks_store: false,
-                lacks_room: false,
+                is_store_full: false,
                 sender_summary: None,
                 own_summary: None,
             }) {
                 // The steps grow, so that a day takes few of them.
-                CourierStep::Wait(time) => now_ms += (time.as_millis() as i64).max((now_ms - start_ms) / 2),
-                CourierStep::Save(status) => {
+                NotifierStep::Wait(time) => now_ms += (time.as_millis() as i64).max((now_ms - start_ms) / 2),
+                NotifierStep::Save(status) => {
                     target.status = status;
                     notifier.saved(SaveOutcome::Stored, now);
                 }
-                CourierStep::Send(message) => {
+                NotifierStep::Send(message) => {
                     bodies.extend(message.request().body);
                     notifier.delivered(None, now);
                 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use minipod_apiserver_alarms::{AlarmMessage, Delivery, Receiver};
+use minipod_apiserver_alarms::{AlertMessage, Delivery, Receiver};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
@@ -50,7 +50,7 @@ impl AlarmsApi {
             }
         };
         let Delivery { status, answer, failure } =
-            receiver.send(AlarmMessage::test(&target, self.0.now()).request()).await;
+            receiver.send(AlertMessage::test(&target, self.0.now()).request()).await;
         let failure = failure.unwrap_or_default();
         let (failure, advice, status) = (failure.reason, failure.advice.to_owned(), status.into());
         Ok(Response::new(AlarmTestResult { failure, advice, status, answer }))

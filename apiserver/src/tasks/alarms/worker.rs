@@ -1,4 +1,4 @@
-//! Performs the steps of one target's [`Courier`].
+//! Performs the steps of one target's [`Notifier`].
 
 use std::{
     sync::Arc,
@@ -7,7 +7,7 @@ use std::{
 
 use futures_util::future::join_all;
 use minipod_apiserver_alarms::{
-    AlarmMessage, Courier, CourierSight, CourierStep, Findings, FoundList, Moment, SaveOutcome,
+    AlertMessage, Moment, Notifier, NotifierInputs, NotifierStep, ProblemSnapshot, SaveOutcome, TargetProblems,
 };
 use minipod_apiserver_kinds::set_status;
 use minipod_apiserver_nodes::last_lines;
@@ -35,7 +35,7 @@ struct TargetView {
     /// `None` for a heartbeat, which must not keep the search for problems running.
     list: Option<ProblemWatch>,
     found: Option<Arc<FoundProblems>>,
-    findings: Findings,
+    findings: TargetProblems,
 }
 
 impl TargetView {
@@ -51,11 +51,11 @@ impl TargetView {
     fn follow_list(&mut self) {
         let found = self.list.as_mut().and_then(|list| list.borrow_and_update().clone());
         if found.as_ref().map(Arc::as_ptr) != self.found.as_ref().map(Arc::as_ptr) {
-            self.findings = found.as_ref().map_or_else(Findings::default, |found| {
+            self.findings = found.as_ref().map_or_else(TargetProblems::default, |found| {
                 let problems = &found.problems[..];
                 let undecided = &found.undecided[..];
                 let is_certain = found.is_certain();
-                Findings::new(&self.target, FoundList { problems, undecided, is_certain, in_namespace })
+                TargetProblems::new(&self.target, ProblemSnapshot { problems, undecided, is_certain, in_namespace })
             });
             self.found = found;
         }
@@ -97,31 +97,31 @@ pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut ta
         view.follow_list();
         let target = &view.target;
         let courier = kept_courier.get_or_insert_with(|| {
-            Courier::new(&identity.id, address, *grace, target, now()).with_outage(outage.alarms.clone())
+            Notifier::new(&identity.id, address, *grace, target, now()).with_outage(outage.alarms.clone())
         });
         outage.keep(courier.outage()).await;
 
         let receiver = read_receiver(cache, &target.spec.secret_name);
         let summaries = cache.replicas();
         let age_of = |id: &str| summaries.get(id).map(|seen| seen.at.elapsed());
-        let step = courier.next(&CourierSight {
+        let step = courier.next(&NotifierInputs {
             now: now(),
             target,
             findings: &view.findings,
             secret: receiver.as_ref().map(|(_, revision)| *revision).map_err(String::as_str),
             lacks_store: cache.unhealthy_reason().is_some(),
-            lacks_room: registry.space.unhealthy_reason().is_some(),
+            is_store_full: registry.space.unhealthy_reason().is_some(),
             sender_summary: age_of(&target.status.sender),
             own_summary: age_of(&identity.id),
         });
 
         match (step, receiver) {
-            (CourierStep::Wait(time), _) => view.wait(time, &mut targets).await,
-            (CourierStep::Save(status), _) => {
+            (NotifierStep::Wait(time), _) => view.wait(time, &mut targets).await,
+            (NotifierStep::Save(status), _) => {
                 let outcome = save(registry, target, &status, courier).await;
                 courier.saved(outcome, now());
             }
-            (CourierStep::Send(message), Ok((receiver, _))) => {
+            (NotifierStep::Send(message), Ok((receiver, _))) => {
                 let failure = receiver.send(with_logs(&task, message).await.request()).await.failure;
                 let reason = failure.as_ref().map_or("", |failure| failure.reason.as_str());
                 if reason != logged && !reason.is_empty() {
@@ -131,14 +131,19 @@ pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut ta
                 courier.delivered(failure.as_ref(), now());
             }
             // The Secret has gone a moment ago. The next step records that.
-            (CourierStep::Send(_), Err(_)) => {}
+            (NotifierStep::Send(_), Err(_)) => {}
         }
     }
 
     outage.keep(&[]).await;
 }
 
-async fn save(registry: &Registry, target: &AlarmTarget, status: &AlarmTargetStatus, courier: &Courier) -> SaveOutcome {
+async fn save(
+    registry: &Registry,
+    target: &AlarmTarget,
+    status: &AlarmTargetStatus,
+    courier: &Notifier,
+) -> SaveOutcome {
     let Ok(entry) = registry.read(Kind::AlarmTarget, &target.metadata.name).await else {
         return SaveOutcome::Unreachable;
     };
@@ -164,7 +169,7 @@ async fn save(registry: &Registry, target: &AlarmTarget, status: &AlarmTargetSta
 }
 
 /// Asks the nodes at the same time. A node that does not answer costs a few seconds, and the message lacks its log.
-async fn with_logs(task: &AlarmsTask, mut message: AlarmMessage) -> AlarmMessage {
+async fn with_logs(task: &AlarmsTask, mut message: AlertMessage) -> AlertMessage {
     let wanted = std::mem::take(&mut message.wanted_logs);
     let asked =
         wanted.iter().map(|(_, log)| last_lines::of_node(&task.registry, &task.tunnels, &log.pod, &log.container));

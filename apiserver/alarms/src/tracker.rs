@@ -10,24 +10,24 @@ use std::{
 
 use minipod_proto::alarms::Alarm;
 
-use crate::{Findings, Moment};
+use crate::{Moment, TargetProblems};
 
 /// A problem counts as ended when it has been out of the list for so many units.
-const END_UNITS: u32 = 6;
+const RESOLVE_UNITS: u32 = 6;
 /// A problem that comes back within so many units after its end is *flapping*. It must then stay away as long.
 const FLAP_UNITS: u32 = 180;
 /// The units between two messages about one kind of problem, after one, two and more such messages.
-const PAUSE_UNITS: [u32; 5] = [3, 9, 27, 81, 90];
+const BACKOFF_UNITS: [u32; 5] = [3, 9, 27, 81, 90];
 /// A message counts for these pauses for so many units.
-const PAUSE_MEMORY_UNITS: u32 = 360;
+const BACKOFF_WINDOW_UNITS: u32 = 360;
 /// The most alarms of one kind that have a name. One more alarm stands for the further ones. The limit is for each
 /// kind, so that a thousand crashing pods cannot hide a lost node.
-pub(crate) const NAMED_ALARMS: usize = 30;
+pub(crate) const MAX_INDIVIDUAL_ALERTS: usize = 30;
 /// The most ids in the alarm for the further ones. A problem beyond them is announced when there is room.
-const FURTHER_IDS: usize = 2_000;
+const MAX_OVERFLOW_IDS: usize = 2_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct AlarmBook {
+pub(crate) struct AlertTracker {
     pub alarms: Vec<Alarm>,
     /// By id: since when a problem has been out of a certain list.
     absent: HashMap<String, Moment>,
@@ -36,44 +36,45 @@ pub(crate) struct AlarmBook {
     /// By id: a named alarm as the list has described it last. A new cause alone is not worth a write.
     newest: HashMap<String, Alarm>,
     /// By kind: since when there is something to tell.
-    news: BTreeMap<String, Duration>,
-    /// The kinds in the messages of the last [`PAUSE_MEMORY_UNITS`], the oldest first.
-    told: Vec<(String, Duration)>,
+    changes: BTreeMap<String, Duration>,
+    /// The kinds in the messages of the last [`BACKOFF_WINDOW_UNITS`], the oldest first.
+    notified: Vec<(String, Duration)>,
 }
 
-impl AlarmBook {
-    pub fn new(alarms: Vec<Alarm>) -> AlarmBook {
-        AlarmBook { alarms, ..AlarmBook::default() }
+impl AlertTracker {
+    pub fn new(alarms: Vec<Alarm>) -> AlertTracker {
+        AlertTracker { alarms, ..AlertTracker::default() }
     }
 
     /// Forgets for how long problems have been absent, because the list was not followed meanwhile.
-    pub fn look_away(&mut self) {
+    pub fn reset_absence_timers(&mut self) {
         self.absent.clear();
     }
 
     /// Begins and ends alarms.
-    pub fn observe(&mut self, findings: &Findings, now: Moment, unit: Duration) {
+    pub fn observe(&mut self, findings: &TargetProblems, now: Moment, unit: Duration) {
         let age = |then: Duration| now.running.saturating_sub(then);
         self.ended.retain(|_, at| age(*at) < unit * FLAP_UNITS);
-        self.told.retain(|(_, at)| age(*at) < unit * PAUSE_MEMORY_UNITS);
+        self.notified.retain(|(_, at)| age(*at) < unit * BACKOFF_WINDOW_UNITS);
         self.begin(findings, now);
         self.end(findings, now, unit, false);
         self.note_newest(findings);
         let kinds = self.alarms.iter().filter(|alarm| alarm.is_news()).map(|alarm| &alarm.kind);
-        self.news = kinds.map(|kind| (kind.clone(), self.news.get(kind).copied().unwrap_or(now.running))).collect();
+        self.changes =
+            kinds.map(|kind| (kind.clone(), self.changes.get(kind).copied().unwrap_or(now.running))).collect();
     }
 
-    fn note_newest(&mut self, findings: &Findings) {
+    fn note_newest(&mut self, findings: &TargetProblems) {
         let named: HashSet<&String> = self.alarms.iter().map(|alarm| &alarm.id).collect();
         self.newest.retain(|id, _| named.contains(id));
-        let listed = findings.wanted.iter().chain(&findings.mild).filter(|alarm| named.contains(&alarm.id));
+        let listed = findings.wanted.iter().chain(&findings.below_threshold).filter(|alarm| named.contains(&alarm.id));
         self.newest.extend(listed.map(|alarm| (alarm.id.clone(), alarm.clone())));
     }
 
     /// Brings the alarms up to date for a message, which may have waited for a pause or for its receiver.
-    pub fn refresh(&mut self, findings: &Findings, now: Moment, unit: Duration, has_failed: bool) {
-        let is_old = |since: &Duration| now.running.saturating_sub(*since) >= unit * END_UNITS;
-        self.end(findings, now, unit, has_failed || self.news.values().any(is_old));
+    pub fn refresh(&mut self, findings: &TargetProblems, now: Moment, unit: Duration, has_failed: bool) {
+        let is_old = |since: &Duration| now.running.saturating_sub(*since) >= unit * RESOLVE_UNITS;
+        self.end(findings, now, unit, has_failed || self.changes.values().any(is_old));
         self.take_newest();
     }
 
@@ -81,7 +82,7 @@ impl AlarmBook {
     pub fn take_newest(&mut self) {
         for alarm in &mut self.alarms {
             if !alarm.further.is_empty() {
-                alarm.cause = further_cause(alarm.further.len());
+                alarm.cause = overflow_cause(alarm.further.len());
             } else if let Some(newest) = self.newest.get(&alarm.id) {
                 (alarm.cause, alarm.command) = (newest.cause.clone(), newest.command.clone());
                 // A webhook knows an alarm by its labels, and the severity is one of them.
@@ -95,10 +96,10 @@ impl AlarmBook {
     /// Drops the other alarms without a message.
     pub fn retain(&mut self, keeps: impl Fn(&Alarm) -> bool) {
         self.alarms.retain(keeps);
-        self.news.retain(|kind, _| self.alarms.iter().any(|alarm| alarm.kind == *kind && alarm.is_news()));
+        self.changes.retain(|kind, _| self.alarms.iter().any(|alarm| alarm.kind == *kind && alarm.is_news()));
     }
 
-    fn begin(&mut self, findings: &Findings, now: Moment) {
+    fn begin(&mut self, findings: &TargetProblems, now: Moment) {
         let open = self.alarms.iter().filter(|alarm| alarm.ended_at.is_none());
         let mut known: HashSet<&String> = open.flat_map(|alarm| alarm.further.iter().chain([&alarm.id])).collect();
         let new: Vec<&Alarm> = findings.wanted.iter().filter(|alarm| known.insert(&alarm.id)).collect();
@@ -110,17 +111,17 @@ impl AlarmBook {
             }
 
             let named = self.alarms.iter().filter(|known| known.kind == alarm.kind && !known.id.is_empty()).count();
-            if named < NAMED_ALARMS {
+            if named < MAX_INDIVIDUAL_ALERTS {
                 let since = alarm.since.or(Some(now.wall));
                 let flapping = self.ended.contains_key(&alarm.id);
                 self.alarms.push(Alarm { since, flapping, ..alarm.clone() });
             } else {
-                self.add_further(alarm, now);
+                self.add_overflow(alarm, now);
             }
         }
     }
 
-    fn add_further(&mut self, alarm: &Alarm, now: Moment) {
+    fn add_overflow(&mut self, alarm: &Alarm, now: Moment) {
         let found = self.alarms.iter().position(|known| known.kind == alarm.kind && known.id.is_empty());
         let index = found.unwrap_or_else(|| {
             self.alarms.push(Alarm {
@@ -134,15 +135,15 @@ impl AlarmBook {
             self.alarms.len() - 1
         });
         let rest = &mut self.alarms[index];
-        if rest.further.len() < FURTHER_IDS {
+        if rest.further.len() < MAX_OVERFLOW_IDS {
             rest.further.push(alarm.id.clone());
             (rest.announced, rest.ended_at) = (false, None);
-            rest.cause = further_cause(rest.further.len());
+            rest.cause = overflow_cause(rest.further.len());
         }
     }
 
     /// A message that `is_late` must not announce a problem as open that has left the list. So that one ends at once.
-    fn end(&mut self, findings: &Findings, now: Moment, unit: Duration, is_late: bool) {
+    fn end(&mut self, findings: &TargetProblems, now: Moment, unit: Duration, is_late: bool) {
         let before = std::mem::take(&mut self.absent);
         if !findings.is_certain {
             return;
@@ -152,7 +153,7 @@ impl AlarmBook {
             let hold = match alarm.flapping {
                 true => unit * FLAP_UNITS,
                 false if is_late && !alarm.announced => Duration::ZERO,
-                false => unit * END_UNITS,
+                false => unit * RESOLVE_UNITS,
             };
             let mut end_of = |id: &String| {
                 let since = (!findings.lasting.contains(id)).then(|| before.get(id).copied().unwrap_or(now))?;
@@ -174,11 +175,12 @@ impl AlarmBook {
     /// When the next message is due. `None` if there is nothing to tell.
     pub fn due(&self, unit: Duration) -> Option<Duration> {
         let of_kind = |(kind, since): (&String, &Duration)| {
-            let last = self.told.iter().filter(|(told, _)| told == kind).enumerate().last();
-            let pause_end = last.map(|(index, (_, at))| *at + unit * PAUSE_UNITS[index.min(PAUSE_UNITS.len() - 1)]);
-            (*since + unit).max(pause_end.unwrap_or_default())
+            let last = self.notified.iter().filter(|(notified, _)| notified == kind).enumerate().last();
+            let backoff_end =
+                last.map(|(index, (_, at))| *at + unit * BACKOFF_UNITS[index.min(BACKOFF_UNITS.len() - 1)]);
+            (*since + unit).max(backoff_end.unwrap_or_default())
         };
-        self.news.iter().map(of_kind).min()
+        self.changes.iter().map(of_kind).min()
     }
 
     /// Whether a problem is absent, and has not ended yet.
@@ -187,14 +189,14 @@ impl AlarmBook {
     }
 
     /// Records that the receiver has taken a message with all alarms.
-    pub fn mark_told(&mut self, now: Duration) {
-        self.told.extend(std::mem::take(&mut self.news).into_keys().map(|kind| (kind, now)));
+    pub fn mark_notified(&mut self, now: Duration) {
+        self.notified.extend(std::mem::take(&mut self.changes).into_keys().map(|kind| (kind, now)));
         self.alarms.retain(|alarm| alarm.ended_at.is_none());
         self.alarms.iter_mut().for_each(|alarm| alarm.announced = true);
     }
 }
 
-fn further_cause(count: usize) -> String {
-    let least = if count == FURTHER_IDS { "at least " } else { "" };
+fn overflow_cause(count: usize) -> String {
+    let least = if count == MAX_OVERFLOW_IDS { "at least " } else { "" };
     format!("the number of further problems of this kind is {least}{count}")
 }

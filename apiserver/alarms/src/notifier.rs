@@ -12,36 +12,36 @@ use minipod_proto::alarms::{
     DEFAULT_HEARTBEAT_SECONDS,
 };
 
-use crate::{AlarmMessage, DeliveryFailure, Findings, Moment, book::AlarmBook, findings::CRITICAL};
+use crate::{AlertMessage, DeliveryFailure, Moment, TargetProblems, findings::CRITICAL, tracker::AlertTracker};
 
 /// The longest wait between two steps. Nothing announces a new Secret, the loss of the store, or the sender's end.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 /// The longest wait after a failed delivery, in units of `groupSeconds`.
 const RETRY_UNITS: u32 = 30;
 /// The longest `Retry-After` that counts.
-const LONGEST_DEMANDED_PAUSE: Duration = Duration::from_secs(3_600);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3_600);
 /// A server tells of the loss of its store after so many units. An election or a restart takes less.
 const OUTAGE_UNITS: u32 = 6;
 /// The kind of that alarm. The list of problems has this kind too.
 const STORE_DOWN: &str = "StoreDown";
 /// No server can write its summary into a full store. The sender then counts as alive for this long.
-const SILENT_SENDER: Duration = Duration::from_secs(600);
+const FULL_STORE_SENDER_GRACE: Duration = Duration::from_secs(600);
 
 /// The facts for one step.
 #[derive(Clone, Copy)]
-pub struct CourierSight<'a> {
+pub struct NotifierInputs<'a> {
     /// The present time.
     pub now: Moment,
     /// The target, as the cache has it.
     pub target: &'a AlarmTarget,
     /// The problems.
-    pub findings: &'a Findings,
+    pub findings: &'a TargetProblems,
     /// The revision of the target's Secret, or why the Secret is of no use.
     pub secret: Result<i64, &'a str>,
     /// Whether the cache has lost the store.
     pub lacks_store: bool,
     /// Whether the store refuses new objects.
-    pub lacks_room: bool,
+    pub is_store_full: bool,
     /// The age of the summary of the server that the target names as its sender; `None` if there is no summary.
     pub sender_summary: Option<Duration>,
     /// The same for this server. The servers of a cluster without nodes write no summaries.
@@ -50,17 +50,17 @@ pub struct CourierSight<'a> {
 
 /// The thing to do next.
 #[derive(Debug, Clone, PartialEq)]
-pub enum CourierStep {
+pub enum NotifierStep {
     /// Wait this long, or until the list of problems or the target changes.
     Wait(Duration),
-    /// Read the target from the store. If [`Courier::may_replace`] allows it, store this status unless it is there
-    /// already. Then call [`Courier::saved`].
+    /// Read the target from the store. If [`Notifier::may_replace`] allows it, store this status unless it is there
+    /// already. Then call [`Notifier::saved`].
     Save(AlarmTargetStatus),
-    /// Send the message, and call [`Courier::delivered`].
-    Send(AlarmMessage),
+    /// Send the message, and call [`Notifier::delivered`].
+    Send(AlertMessage),
 }
 
-/// The result of [`CourierStep::Save`].
+/// The result of [`NotifierStep::Save`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SaveOutcome {
     /// The store has the status.
@@ -98,7 +98,7 @@ enum Stage {
 
 /// The state of one API server for one target.
 #[derive(Debug)]
-pub struct Courier {
+pub struct Notifier {
     id: String,
     /// The server's address, for the alarm about its store.
     address: String,
@@ -109,7 +109,7 @@ pub struct Courier {
     stored: AlarmTargetStatus,
     /// The present results of deliveries. The present alarms are in `book`.
     status: AlarmTargetStatus,
-    book: AlarmBook,
+    tracker: AlertTracker,
     /// The spec and the Secret's revision at the last step. A change ends the pause after a failure.
     settings: (AlarmTargetSpec, Option<i64>),
     /// A change of the target's annotations ends that pause too. `minictl alarms test` makes one after a success.
@@ -122,21 +122,21 @@ pub struct Courier {
     next_heartbeat: Duration,
     is_unreachable: bool,
     lacks_store_since: Option<Moment>,
-    outage: AlarmBook,
+    outage: AlertTracker,
 }
 
-impl Courier {
+impl Notifier {
     /// `id` is the id of this API server's process.
     #[must_use]
-    pub fn new(id: &str, address: &str, grace: Duration, target: &AlarmTarget, now: Moment) -> Courier {
-        let mut courier = Courier {
+    pub fn new(id: &str, address: &str, grace: Duration, target: &AlarmTarget, now: Moment) -> Notifier {
+        let mut notifier = Notifier {
             id: id.to_owned(),
             address: address.to_owned(),
             grace,
             stage: Stage::Idle,
             stored: AlarmTargetStatus::default(),
             status: AlarmTargetStatus::default(),
-            book: AlarmBook::default(),
+            tracker: AlertTracker::default(),
             settings: (target.spec.clone(), None),
             annotations: target.metadata.annotations.clone(),
             retry: Retry::default(),
@@ -145,16 +145,16 @@ impl Courier {
             next_heartbeat: Duration::ZERO,
             is_unreachable: false,
             lacks_store_since: None,
-            outage: AlarmBook::default(),
+            outage: AlertTracker::default(),
         };
-        courier.adopt(&target.status, now);
-        courier
+        notifier.adopt(&target.status, now);
+        notifier
     }
 
     /// Goes on with the [alarm about the store](Courier::outage) that an earlier process of this server has left.
     #[must_use]
-    pub fn with_outage(self, alarms: Vec<Alarm>) -> Courier {
-        Courier { outage: AlarmBook::new(alarms), ..self }
+    pub fn with_outage(self, alarms: Vec<Alarm>) -> Notifier {
+        Notifier { outage: AlertTracker::new(alarms), ..self }
     }
 
     /// The alarm about this server's store, until the receiver has heard of its end. Keep it outside of the store.
@@ -172,7 +172,7 @@ impl Courier {
     fn adopt(&mut self, status: &AlarmTargetStatus, now: Moment) {
         self.stored = status.clone();
         self.status = status.clone();
-        self.book = AlarmBook::new(std::mem::take(&mut self.status.alarms));
+        self.tracker = AlertTracker::new(std::mem::take(&mut self.status.alarms));
         self.defers_until = now.running + self.grace;
     }
 
@@ -188,12 +188,12 @@ impl Courier {
     }
 
     /// Decides the next step.
-    pub fn next(&mut self, sight: &CourierSight<'_>) -> CourierStep {
-        let CourierSight { now, target, findings, .. } = *sight;
+    pub fn next(&mut self, inputs: &NotifierInputs<'_>) -> NotifierStep {
+        let NotifierInputs { now, target, findings, .. } = *inputs;
         // The message must have exactly the stored alarms, so nothing is observed between the two steps.
         if let Stage::Confirmed = std::mem::take(&mut self.stage) {
             self.stage = Stage::Sending { begun: now.running };
-            return CourierStep::Send(AlarmMessage::of_problems(target, &self.book.alarms, findings));
+            return NotifierStep::Send(AlertMessage::of_problems(target, &self.tracker.alarms, findings));
         }
 
         if !self.may_replace(&target.status) {
@@ -204,81 +204,82 @@ impl Courier {
         }
 
         let annotations = &target.metadata.annotations;
-        if self.settings.0 != target.spec || self.settings.1 != sight.secret.ok() || self.annotations != *annotations {
+        if self.settings.0 != target.spec || self.settings.1 != inputs.secret.ok() || self.annotations != *annotations {
             self.annotations.clone_from(annotations);
-            self.settings = (target.spec.clone(), sight.secret.ok());
+            self.settings = (target.spec.clone(), inputs.secret.ok());
             (self.retry, self.next_heartbeat) = (Retry::default(), now.running);
         }
 
-        let outage_due = self.follow_outage(sight);
+        let outage_due = self.follow_outage(inputs);
         if outage_due.is_some_and(|due| due <= now.running) {
             self.stage = Stage::SendingOutage;
             self.outage.take_newest();
-            return CourierStep::Send(AlarmMessage::apart(target, self.outage.alarms.clone()));
+            return NotifierStep::Send(AlertMessage::standalone(target, self.outage.alarms.clone()));
         }
 
-        let is_sender = self.lacks_store_since.is_none() && !self.has_other_sender(sight);
-        let send_at = if is_sender { self.follow_problems(sight) } else { None };
+        let is_sender = self.lacks_store_since.is_none() && !self.has_other_sender(inputs);
+        let send_at = if is_sender { self.follow_problems(inputs) } else { None };
         if !is_sender {
-            self.book.look_away();
+            self.tracker.reset_absence_timers();
         }
 
         let then_sends = send_at.is_some_and(|at| at <= now.running);
         if then_sends {
-            self.book.refresh(findings, now, self.unit(), self.status.failing_since.is_some());
+            self.tracker.refresh(findings, now, self.unit(), self.status.failing_since.is_some());
         }
 
-        let status = self.wanted_status(sight, is_sender);
-        let save_at = ((status != self.stored || self.is_unreachable) && !sight.lacks_store).then_some(self.next_save);
+        let status = self.wanted_status(inputs, is_sender);
+        let save_at = ((status != self.stored || self.is_unreachable) && !inputs.lacks_store).then_some(self.next_save);
         if then_sends || save_at.is_some_and(|at| at <= now.running) {
             self.stage = Stage::Saving { status: status.clone(), then_sends };
-            return CourierStep::Save(status);
+            return NotifierStep::Save(status);
         }
 
-        let has_timer = self.book.awaits_end() || self.outage.awaits_end() || self.lacks_store_since.is_some();
+        let has_timer = self.tracker.awaits_end() || self.outage.awaits_end() || self.lacks_store_since.is_some();
         let longest = if has_timer { LONGEST_WAIT.min(self.unit()) } else { LONGEST_WAIT };
         let times = [outage_due, send_at, save_at].into_iter().flatten();
-        CourierStep::Wait(times.map(|at| at.saturating_sub(now.running)).fold(longest, Duration::min))
+        NotifierStep::Wait(times.map(|at| at.saturating_sub(now.running)).fold(longest, Duration::min))
     }
 
-    fn wanted_status(&self, sight: &CourierSight<'_>, is_sender: bool) -> AlarmTargetStatus {
+    fn wanted_status(&self, inputs: &NotifierInputs<'_>, is_sender: bool) -> AlarmTargetStatus {
         if !is_sender && self.stored.sender != self.id {
             return self.stored.clone();
         }
         let sender = self.stored.sender.clone();
-        let alarms = self.book.alarms.clone();
+        let alarms = self.tracker.alarms.clone();
         let status = AlarmTargetStatus { sender, alarms, ..self.status.clone() };
         // Without summaries, the servers would take an idle target from each other again and again.
-        let claims = status != self.stored || sight.own_summary.is_some() || self.book.due(self.unit()).is_some();
+        let claims = status != self.stored || inputs.own_summary.is_some() || self.tracker.due(self.unit()).is_some();
         if claims { AlarmTargetStatus { sender: self.id.clone(), ..status } } else { status }
     }
 
-    fn has_other_sender(&self, sight: &CourierSight<'_>) -> bool {
+    fn has_other_sender(&self, inputs: &NotifierInputs<'_>) -> bool {
         let sender = &self.stored.sender;
-        let lags = |age: Duration| age.saturating_sub(sight.own_summary.unwrap_or_default()) > self.grace;
-        let is_alive = sight.sender_summary.is_some_and(|age| age < SILENT_SENDER.max(self.grace) && !lags(age));
-        !sender.is_empty() && *sender != self.id && (is_alive || sight.now.running < self.defers_until)
+        let lags = |age: Duration| age.saturating_sub(inputs.own_summary.unwrap_or_default()) > self.grace;
+        let is_alive =
+            inputs.sender_summary.is_some_and(|age| age < FULL_STORE_SENDER_GRACE.max(self.grace) && !lags(age));
+        !sender.is_empty() && *sender != self.id && (is_alive || inputs.now.running < self.defers_until)
     }
 
     /// Returns when the next message about this server's store is due.
-    fn follow_outage(&mut self, sight: &CourierSight<'_>) -> Option<Duration> {
-        let now = sight.now;
+    fn follow_outage(&mut self, inputs: &NotifierInputs<'_>) -> Option<Duration> {
+        let now = inputs.now;
         let unit = self.unit();
-        let lacks_store = sight.lacks_store || self.is_unreachable;
+        let lacks_store = inputs.lacks_store || self.is_unreachable;
         self.lacks_store_since = lacks_store.then(|| self.lacks_store_since.unwrap_or(now));
         if lacks_store {
             // The sender needs a moment after the store's return to write its summary.
             self.defers_until = now.running + self.grace;
         }
-        if self.heartbeat().is_some() || !sight.target.spec.namespaces.is_empty() {
-            self.outage = AlarmBook::default();
+        if self.heartbeat().is_some() || !inputs.target.spec.namespaces.is_empty() {
+            self.outage = AlertTracker::default();
             return None;
         }
 
         let has_begun = !self.outage.alarms.is_empty();
         let lasts = |since: &Moment| has_begun || now.running.saturating_sub(since.running) >= unit * OUTAGE_UNITS;
         let alarm = self.lacks_store_since.filter(lasts).map(|since| {
-            let listed = sight.findings.wanted.iter().find(|alarm| alarm.kind == STORE_DOWN);
+            let listed = inputs.findings.wanted.iter().find(|alarm| alarm.kind == STORE_DOWN);
             let (cause, command) = match listed {
                 Some(listed) => (listed.cause.as_str(), listed.command.as_str()),
                 None => {
@@ -296,35 +297,35 @@ impl Courier {
                 ..Alarm::default()
             }
         });
-        self.outage.observe(&Findings::of(alarm), now, unit);
-        self.outage.due(unit).filter(|_| sight.secret.is_ok()).map(|due| due.max(self.retry.not_before))
+        self.outage.observe(&TargetProblems::of(alarm), now, unit);
+        self.outage.due(unit).filter(|_| inputs.secret.is_ok()).map(|due| due.max(self.retry.not_before))
     }
 
     /// Returns when the next message or heartbeat is due.
-    fn follow_problems(&mut self, sight: &CourierSight<'_>) -> Option<Duration> {
-        let now = sight.now;
+    fn follow_problems(&mut self, inputs: &NotifierInputs<'_>) -> Option<Duration> {
+        let now = inputs.now;
         let unit = self.unit();
-        let namespaces = &sight.target.spec.namespaces;
+        let namespaces = &inputs.target.spec.namespaces;
         let due = if self.heartbeat().is_some() {
-            self.book = AlarmBook::default();
-            (!sight.lacks_room).then_some(self.next_heartbeat)
+            self.tracker = AlertTracker::default();
+            (!inputs.is_store_full).then_some(self.next_heartbeat)
         } else {
-            self.book.observe(sight.findings, now, unit);
+            self.tracker.observe(inputs.findings, now, unit);
             // The list may still have the loss of the store, of which this server has told already.
-            let has_told_outage = !self.outage.alarms.is_empty();
-            let is_repeated = |alarm: &Alarm| has_told_outage && alarm.kind == STORE_DOWN && !alarm.announced;
+            let has_reported_outage = !self.outage.alarms.is_empty();
+            let is_repeated = |alarm: &Alarm| has_reported_outage && alarm.kind == STORE_DOWN && !alarm.announced;
             let is_covered =
                 |alarm: &Alarm| namespaces.is_empty() || alarm.id.is_empty() || namespaces.contains(&alarm.namespace);
-            self.book.retain(|alarm| is_covered(alarm) && !is_repeated(alarm));
-            self.book.due(unit)
+            self.tracker.retain(|alarm| is_covered(alarm) && !is_repeated(alarm));
+            self.tracker.due(unit)
         };
-        match sight.secret {
+        match inputs.secret {
             Err(fault) => self.note_failure(fault, now),
             Ok(_) if due.is_none() => self.clear_failure(),
             Ok(_) => {}
         }
 
-        due.filter(|_| sight.secret.is_ok()).map(|due| due.max(self.retry.not_before))
+        due.filter(|_| inputs.secret.is_ok()).map(|due| due.max(self.retry.not_before))
     }
 
     fn note_failure(&mut self, reason: &str, now: Moment) {
@@ -336,7 +337,7 @@ impl Courier {
         (self.status.failing_since, self.status.failure) = (None, String::new());
     }
 
-    /// Takes the result of [`CourierStep::Save`].
+    /// Takes the result of [`NotifierStep::Save`].
     pub fn saved(&mut self, outcome: SaveOutcome, now: Moment) {
         let Stage::Saving { status, then_sends } = std::mem::take(&mut self.stage) else { return };
         self.is_unreachable = outcome == SaveOutcome::Unreachable;
@@ -357,18 +358,18 @@ impl Courier {
         }
     }
 
-    /// Takes the result of [`CourierStep::Send`].
+    /// Takes the result of [`NotifierStep::Send`].
     pub fn delivered(&mut self, failure: Option<&DeliveryFailure>, now: Moment) {
         let unit = self.unit();
         let heartbeat = self.heartbeat();
         self.retry = failure.map_or_else(Retry::default, |failure| {
             let pause = unit * 2_u32.saturating_pow(self.retry.failures).min(RETRY_UNITS);
-            let pause = pause.min(heartbeat.unwrap_or(pause)).max(failure.demanded_pause.min(LONGEST_DEMANDED_PAUSE));
+            let pause = pause.min(heartbeat.unwrap_or(pause)).max(failure.retry_after.min(MAX_RETRY_AFTER));
             Retry { failures: self.retry.failures.saturating_add(1), not_before: now.running + pause }
         });
 
         match (std::mem::take(&mut self.stage), failure) {
-            (Stage::SendingOutage, None) => self.outage.mark_told(now.running),
+            (Stage::SendingOutage, None) => self.outage.mark_notified(now.running),
             (Stage::Sending { .. }, Some(failure)) => self.note_failure(&failure.reason, now),
             (Stage::Sending { begun }, None) => {
                 // A heartbeat that goes on working changes nothing, so that the store rests.
@@ -376,7 +377,7 @@ impl Courier {
                     self.status.delivered_at = Some(now.wall);
                 }
                 self.clear_failure();
-                self.book.mark_told(now.running);
+                self.tracker.mark_notified(now.running);
                 self.next_heartbeat = begun + heartbeat.unwrap_or_default();
             }
             _ => {}
