@@ -1,4 +1,4 @@
-//! Generates the messages and services of the files in `proto`.
+//! Generates the gRPC code for CSI and plugin registration from the files in `proto`.
 
 fn main() -> std::io::Result<()> {
     println!("cargo::rerun-if-changed=proto");

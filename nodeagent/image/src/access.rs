@@ -16,8 +16,8 @@ use super::Digest;
 use super::pull::Credentials;
 use super::recent_set::RecentSet;
 
-/// The permissions for an image, by repository, because a registry decides by repository. Empty: an older agent loaded
-/// the image and recorded no permissions. All pods may use such an image.
+/// The permissions for an image, by repository, because a registry decides by repository. Empty if an older agent
+/// loaded the image and recorded no permissions. All pods may use such an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Access(BTreeMap<String, Grant>);
@@ -45,7 +45,7 @@ struct Grant {
 pub(super) enum LayerAccess {
     /// Only pods with the same credentials as the pod that pulls the image.
     SameCredentials,
-    /// All pods to which the repository gives the image.
+    /// All pods that the repository allows to pull the image.
     RepositoryUsers,
 }
 
@@ -171,7 +171,7 @@ fn credentials_hash(image: &Digest, PodCredentials { registry, credentials }: &P
     let Credentials { user, password } = credentials;
     let mut hash = Sha256::new();
     for part in [image.as_str(), registry, user, password] {
-        // Each part is hashed with its length, so that moving the border between two parts (`ab`, `c` and `a`, `bc`)
+        // Each part is hashed with its length, so that moving the boundary between two parts (`ab`, `c` and `a`, `bc`)
         // changes the hash.
         hash.update((part.len() as u64).to_be_bytes());
         hash.update(part);

@@ -16,9 +16,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 /// The content of a registry's directory.
 #[derive(Debug)]
 pub struct Certs {
-    /// Trusted certificates, each accepted as an authority and as the registry's own certificate.
+    /// Trusted certificates, each accepted as a CA and as the registry's own certificate.
     pub trusted: Vec<CertificateDer<'static>>,
-    /// The node's client certificate for the registry, with the chain to its authority, and the private key.
+    /// The node's client certificate for the registry, with the chain to its CA, and the private key.
     pub identity: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
 }
 
@@ -29,7 +29,7 @@ pub enum CertsError {
     /// A file or directory cannot be read.
     #[error(transparent)]
     Read(#[from] FileError),
-    /// A file does not have the content that its name promises.
+    /// A file does not contain the PEM data that its extension implies.
     #[error("{}: want {wanted} as PEM", path.display())]
     Pem {
         /// The file.
@@ -53,8 +53,8 @@ pub enum CertsError {
 /// # Errors
 /// See [`CertsError`].
 pub fn read(dir: &Path, host: &str) -> Result<Option<Certs>, CertsError> {
-    // Host names come from pods and from redirections, so they are untrusted. A name such as `..` must not be able to
-    // lead out of `dir`.
+    // Host names come from pods and from redirects, so they are untrusted. A name such as `..` must not be able to lead
+    // out of `dir`.
     if matches!(host, "" | "." | "..") || host.contains(['/', '\0']) {
         return Ok(None);
     }
@@ -78,7 +78,7 @@ pub fn read(dir: &Path, host: &str) -> Result<Option<Certs>, CertsError> {
             }
             Some("cert") => {
                 let key = path.with_extension("key");
-                // Both files are read as one text, because some tools write the certificate and the key into one file.
+                // Both files are concatenated, because some tools write the certificate and the key into one file.
                 let both = [content(&path)?, b"\n".to_vec(), content(&key)?].concat();
                 let identity = certificates(&both).zip(PrivateKeyDer::from_pem_slice(&both).ok());
                 let wanted = "a certificate, and its key in the .key beside it,";
@@ -91,7 +91,7 @@ pub fn read(dir: &Path, host: &str) -> Result<Option<Certs>, CertsError> {
     Ok(Some(certs))
 }
 
-/// All certificates in a text. `None` if there is none, or one is malformed.
+/// All certificates in PEM data. `None` if there is none, or one is malformed.
 fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
     let found: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().ok()?;
     (!found.is_empty()).then_some(found)

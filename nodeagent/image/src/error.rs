@@ -11,7 +11,7 @@ pub enum ImageError {
     /// A file operation of the store failed.
     #[error(transparent)]
     Io(#[from] FileError),
-    /// The archive could not be read: it is cut short, or is not an archive.
+    /// The archive could not be read: it is truncated, or is not an archive.
     #[error("read the image archive: {0}")]
     Archive(#[source] io::Error),
     /// The archive is of no known kind, or contradicts itself.
@@ -56,7 +56,7 @@ pub enum ImageError {
     /// A plain root file system contains no name, so the caller has to give one.
     #[error("the archive names no image: give a name")]
     NeedsName,
-    /// An index has only images for other machines.
+    /// An index has only images for other platforms.
     #[error("{index} has no image for linux/{architecture}, only for {offered:?}: choose nodes by kubernetes.io/arch")]
     NoneForNode {
         /// The name of the index.
@@ -66,7 +66,7 @@ pub enum ImageError {
         /// The platforms in the index.
         offered: Vec<String>,
     },
-    /// An image for other machines would take the name of one that runs on this node.
+    /// An image for another architecture would take the name of one that runs on this node.
     #[error("{name} stays as it is, because {warning}. Choose the nodes with --node, or remove the old image first")]
     WouldNotRun {
         /// The name.
@@ -88,21 +88,21 @@ pub enum ImageError {
     /// A pod uses the image, so it cannot be removed.
     #[error("image {0:?} is in use")]
     InUse(String),
-    /// No pod uses the image now, but the cluster counts on it.
+    /// No pod uses the image now, but the cluster still needs it.
     #[error("image {0:?} is in use: a stopped workload needs it to wake, or a Sidecar's release to go back")]
     Needed(String),
-    /// The node does not have this blob of one of the cluster's images.
+    /// The node does not have this blob of a cluster image.
     #[error("blob {0} is not on this node")]
     BlobAbsent(String),
-    /// The node's disk has damaged a blob. From now on the node lacks it.
+    /// A blob is corrupt or unreadable on the node's disk, and counts as missing from here on.
     #[error("blob {digest} is damaged on this node's disk, and has to be sent again: {why}")]
     BlobDamaged {
         /// The blob.
         digest: String,
-        /// The sign of the damage.
+        /// How the corruption showed.
         why: String,
     },
-    /// No keeper has given a blob of one of the cluster's images.
+    /// No replica holder delivered a blob of a cluster image.
     #[error("{0}")]
     NotFetched(String),
     /// The user or group of the container cannot be found in the image.
@@ -119,7 +119,7 @@ pub enum ImageError {
 }
 
 impl ImageError {
-    /// Whether the disk had no room.
+    /// Whether the disk was full.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
@@ -127,12 +127,12 @@ impl ImageError {
     }
 }
 
-/// Makes an [`ImageError::TooBig`].
+/// Creates an [`ImageError::TooBig`].
 pub(super) fn too_big(limit: u64, unit: &'static str, detail: impl Into<String>) -> ImageError {
     ImageError::TooBig { limit, unit, detail: detail.into() }
 }
 
-/// Makes an [`ImageError::Io`] from the error of a file operation.
+/// Creates an [`ImageError::Io`] from the error of a file operation.
 pub(super) fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ImageError + use<> {
     let error = file_error(operation, path);
     move |source| error(source).into()

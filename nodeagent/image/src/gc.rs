@@ -20,7 +20,7 @@ pub struct GcPolicy {
     pub max_age_ms: u64,
 }
 
-/// The facts about an image that the decision needs.
+/// What garbage collection needs to know about an image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GcCandidate {
     /// The image's id.

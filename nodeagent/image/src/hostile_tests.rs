@@ -193,7 +193,7 @@ fn whiteouts_reach_nothing_but_their_own_layer() {
     fs::write(outside.join("kept"), "x").expect("write");
 
     let target = outside.to_str().expect("UTF-8");
-    // These whiteouts go through symlinks of their own layer, which are followed inside that layer. The end of this
+    // These whiteouts pass through symlinks of their own layer, which are followed inside that layer. The end of this
     // test checks that the node's files are unchanged.
     let items: [Item<'_>; 5] = [
         (SYMLINK, "a", target),

@@ -121,8 +121,8 @@ impl LayerStack {
         Ok((!corrected.is_empty()).then_some(CorrectedDirs(corrected)))
     }
 
-    /// Selects from `layers` the layers that contribute to the directory `path`. A directory with overlayfs' mark
-    /// "opaque" hides the layers below it, and so does a file that is not a directory.
+    /// Selects from `layers` the layers that contribute to the directory `path`. A directory with the overlayfs opaque
+    /// attribute hides the layers below it, and so does a file that is not a directory.
     fn layers_with(&self, layers: &[usize], path: &[u8]) -> std::io::Result<Vec<usize>> {
         let mut layers_with_dir = Vec::new();
         for layer in layers {

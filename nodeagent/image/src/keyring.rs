@@ -16,7 +16,7 @@ const MAX_CREDENTIALS: usize = 32;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Keyring {
     keys: Vec<Key>,
-    /// Registries whose login is in a credential helper (a program that stores passwords for docker):
+    /// Registries whose credentials are in a credential helper (a program that stores passwords for docker):
     /// `host[:port][/path]` and the helper's name.
     helpers: Vec<(String, String)>,
 }
@@ -37,19 +37,19 @@ impl Keyring {
         self.sort();
     }
 
-    /// Records that the login for a registry is in a credential helper of docker, such as `pass`.
+    /// Records that the credentials for a registry are in a credential helper of docker, such as `pass`.
     pub fn add_credential_helper(&mut self, scope: &str, helper: &str) {
         self.helpers.push((normalised(scope), helper.to_owned()));
     }
 
-    /// The credential helper that has the login for an image's repository.
+    /// The credential helper that has the credentials for an image's repository.
     #[must_use]
     pub fn helper_of(&self, repository: &str) -> Option<&str> {
         let (_, helper) = self.helpers.iter().find(|(scope, _)| covers_repository(scope, repository))?;
         Some(helper)
     }
 
-    /// All registries whose login is in a credential helper, each with the helper.
+    /// All registries whose credentials are in a credential helper, each with the helper.
     pub fn helpers(&self) -> impl Iterator<Item = (&str, &str)> {
         self.helpers.iter().map(|(scope, helper)| (scope.as_str(), helper.as_str()))
     }

@@ -91,7 +91,7 @@ impl Layers {
         }
     }
 
-    /// Moves an unpacked layer, which the caller has pinned, to its final place. The layer is not flushed yet.
+    /// Moves an unpacked layer, which the caller has pinned, to its final location. The layer is not flushed yet.
     pub(super) fn move_in(&self, from: &Path, diff: &Digest) -> Result<(), ImageError> {
         let layer_dir = self.layer_dir(diff);
         // Take the lock before the rename, so that a load which finds the layer also finds it in `unflushed`.
@@ -184,8 +184,8 @@ impl Layers {
 
             let mut to_remove = path.clone();
             if !name.starts_with(TEMPORARY_PREFIX) {
-                // Rename the layer first. If the agent ends during the removal, it finds the temporary name at its next
-                // startup and finishes the removal.
+                // Rename the layer first. If the agent exits during the removal, it finds the temporary name at its
+                // next startup and finishes the removal.
                 to_remove = self.dir.join(format!("{TEMPORARY_PREFIX}{name}"));
                 std::fs::rename(&path, &to_remove).map_err(io_error("move out", &path))?;
             }

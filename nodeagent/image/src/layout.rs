@@ -1,6 +1,6 @@
 //! The temporary directory in which a pull collects an image's blobs: its manifest, config and layers. The directory
-//! has the standard format "oci-layout", so the image store loads it like any archive. The work on one of the
-//! cluster's images has such a directory too.
+//! has the standard format "oci-layout", so the image store loads it like any archive. Loading or fetching a cluster
+//! image (see `cluster`) uses such a directory too.
 
 use std::path::PathBuf;
 use std::sync::Arc;

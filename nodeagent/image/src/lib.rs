@@ -1,39 +1,53 @@
-//! The images of a node: the image store, the registry client, and the unpacking of layers.
+//! Container images on a node: the node agent's image store, registry client and layer unpacking.
 //!
 //! # Entry points
 //!
-//! - [`ImageStore`] keeps images. It loads them from archives, saves them to archives, and gives a container the
-//!   directories of its image's layers.
+//! - [`ImageStore`] stores images. It loads them from archives, saves them to archives, and provides the layer
+//!   directories for a container's root file system.
 //! - [`pull::Puller`] pulls images from registries into a store.
-//! - [`cluster::ClusterImageStore`] has the table of the images that belong to the cluster. It keeps their blobs, and
-//!   fetches them into a store.
+//! - [`cluster::ClusterImageStore`] handles *cluster images*, which are uploaded with `minictl image load` and
+//!   distributed without a registry. It has the table of these images, stores their blobs, and fetches them into a
+//!   store.
 //! - [`secrets`] reads the credentials in a pod's imagePullSecrets.
-//! - [`gc`] chooses the images that the agent can remove.
+//! - [`gc`] selects the images to garbage-collect.
+//!
+//! # Other modules
+//!
+//! | modules | purpose |
+//! |---|---|
+//! | `store`, `record`, `layers`, `recent_set` | image records and unpacked layers on disk |
+//! | `access`, `keyring` | which pods may use an image, and which credentials match it |
+//! | `reference`, `registries`, `certs` | image references and registry configuration |
+//! | `registry`, `layout`, `progress` | a pull's HTTP client, download directory and progress |
+//! | `archive`, `tarball`, `zstd`, `save` | reading and writing archives |
+//! | `unpack`, `tree`, `implied` | unpacking untrusted layers safely |
+//! | `view`, `user` | reading an image's files, to resolve users and groups |
 //!
 //! # Tasks
 //!
-//! This crate starts no task that lives as long as the process. It has four kinds of short tasks:
+//! This crate starts no long-lived task, and four kinds of short ones:
 //!
-//! - A blocking task of tokio loads an archive.
-//! - After a failed pull, a task keeps the fetched data for ten minutes, for the next attempt, and then deletes it.
-//! - After an archive is described for the cluster, a task keeps its unpacked layers for a minute.
+//! - A blocking tokio task loads an archive.
+//! - After a failed pull, a task keeps the downloaded data for ten minutes, for the next attempt, and then deletes it.
+//! - After an archive is inspected for a load into the cluster, a task keeps its unpacked layers for a minute.
 //! - After a failed pull, a thread removes the layers that belong to no image.
 //!
 //! # Files
 //!
 //! The store keeps one JSON record per image in `<data-dir>/images`. It keeps each layer once, unpacked, in
-//! `<data-dir>/layers/<diff id>/fs`, ready to be a lower directory of an overlayfs mount. A node of a cluster with
-//! loaded images also has their table in `<data-dir>/images/cluster-table`. A *keeper* of such an image has its blobs
-//! in `<data-dir>/images/blobs`, because a tar that is made from an unpacked layer has another digest.
+//! `<data-dir>/layers/<diff id>/fs`, ready to be a lower directory of an overlayfs mount. If there are cluster images,
+//! their table is in `<data-dir>/images/cluster-table`. A *replica holder*, a node that serves such an image to the
+//! others, also has the original blobs in `<data-dir>/images/blobs`, because a tar rebuilt from an unpacked layer has a
+//! different digest.
 //!
 //! Terms of the OCI image specification: a *manifest* lists an image's *config* and its *layers*; an *index* lists
 //! manifests, one for each platform. All of these are stored and sent as *blobs*, named by their digest. A layer's
 //! *diff id* is the digest of its uncompressed tar.
 //!
-//! Images come from outside, so nothing in them is trusted. The store compares each blob with its digest and each layer
-//! with its diff id, and unpacking never leaves the layer's directory. The last step of a load renames the image's
-//! record into place, which makes the image visible. A crash leaves only temporary directories and layers without an
-//! image, which the next [`ImageStore::open`] removes.
+//! Images are untrusted input. The store verifies each blob against its digest and each layer against its diff id, and
+//! unpacking never leaves the layer's directory. The last step of a load renames the image's record into place, which
+//! makes the image visible. A crash leaves only temporary directories and unreferenced layers, which the next
+//! [`ImageStore::open`] removes.
 #![forbid(unsafe_code)]
 
 pub mod access;

@@ -1,4 +1,4 @@
-//! Archives with images for several kinds of processors.
+//! Tests of loading multi-architecture image archives.
 
 use serde_json::json;
 use tar::Builder;

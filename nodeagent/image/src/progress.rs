@@ -1,4 +1,4 @@
-//! The progress of a pull.
+//! Tracks how many bytes of an image pull have been downloaded.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,4 @@
-//! A set with a limited size, which forgets its oldest values.
+//! A bounded set that evicts its oldest values. Image records use it for digests and credential hashes.
 
 use serde::{Deserialize, Serialize};
 

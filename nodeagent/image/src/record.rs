@@ -37,7 +37,7 @@ impl Digest {
         Self(format!("{}{}", Self::PREFIX, hex::encode(hash)))
     }
 
-    /// The whole text, with `sha256:`.
+    /// The full string, including `sha256:`.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
@@ -63,7 +63,7 @@ impl std::fmt::Display for Digest {
     }
 }
 
-/// How to run the image's program. The container's spec overrides it.
+/// How to run the image's process. The container's spec overrides it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ImageConfig {
@@ -81,19 +81,20 @@ pub struct ImageConfig {
     pub stop_signal: String,
     /// `LABEL`, sorted by name.
     pub labels: BTreeMap<String, String>,
-    /// `VOLUME`: directories that the program writes to. Left out of the JSON when empty: the id of a plain root file
+    /// `VOLUME`: directories that the container writes to. Left out of the JSON when empty: the id of a plain root file
     /// system is a hash of this JSON, and must not change.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<String>,
 }
 
-/// How a name of an image is related to the cluster's image of that name.
+/// How an image's name relates to the cluster image (see `cluster`) of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) enum NameOrigin {
-    /// The cluster has given the name, and can take it back.
+    /// The name comes from a cluster image, and the cluster can withdraw it.
     Cluster,
-    /// A load into this node has given the name. It wins while the cluster's current version is this one.
+    /// The name comes from a node-local load. It takes precedence as long as this is the cluster image's current
+    /// version.
     Overrides { id: String, load: u64 },
 }
 
@@ -116,7 +117,7 @@ pub(super) fn platform_warning(image_arch: &str) -> Option<String> {
 pub struct ImageRecord {
     /// The digest of the image's config. It is the same wherever the image came from.
     pub id: Digest,
-    /// Normalised references that stand for this image now. Empty when all names have moved to newer images.
+    /// Normalised references that currently resolve to this image. Empty when all names have moved to newer images.
     pub names: Vec<String>,
     /// The digest of the manifest (or index) that the image came with the last time, if it had one.
     pub manifest_digest: Option<Digest>,
@@ -124,17 +125,18 @@ pub struct ImageRecord {
     /// multi-platform index, that of the manifest in it, or that of a manifest with differently compressed layers.
     #[serde(default)]
     pub digests: BTreeMap<String, RecentSet<Digest>>,
-    /// By image name: the digest that the name stands for in the registry. It is the digest of the index if the image
+    /// By image name: the digest that the name resolves to in the registry. It is the digest of the index if the image
     /// has one, otherwise of the manifest. A name that was loaded from a file has no entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pulled: BTreeMap<String, Digest>,
-    /// By image name. A name without an entry yields to the cluster's image of that name, and outlives it.
+    /// By image name. A name without an entry is overridden by the cluster image of that name, and survives its
+    /// deletion.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) name_origins: BTreeMap<String, NameOrigin>,
     /// Whether all names were from registries, when the image last lost one to a newer image.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_pulled: bool,
-    /// How to run the image's program.
+    /// How to run the image's process.
     pub config: ImageConfig,
     /// The architecture in the image's config, if it is not the node's. Otherwise empty.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -173,7 +175,7 @@ impl ImageRecord {
         pulled.into_iter().chain(names).collect()
     }
 
-    /// Whether the image may come from a file, so that no registry could give it back.
+    /// Whether the image may have been loaded from a file, in which case it cannot be pulled again.
     #[must_use]
     pub fn may_be_loaded(&self) -> bool {
         (self.names.is_empty() && !self.was_pulled) || self.names.iter().any(|name| self.pulled_as(name).is_none())
@@ -201,7 +203,7 @@ impl ImageRecord {
         self.names.iter().filter_map(|name| Some(Reference::parse(name).ok()?.repository))
     }
 
-    /// Whether `repository@digest` stands for this image.
+    /// Whether `repository@digest` resolves to this image.
     pub(super) fn is_known_as(&self, repository: &str, digest: &Digest) -> bool {
         match self.digests.get(repository) {
             Some(digests) => digests.contains(digest) || self.id == *digest,
@@ -214,7 +216,7 @@ impl ImageRecord {
         self.digests.values().any(|digests| digests.contains(manifest))
     }
 
-    /// Records that the tag in `reference` stands for `digest` in the registry. Ignores a reference with a digest.
+    /// Records that the tag in `reference` resolves to `digest` in the registry. Ignores a reference with a digest.
     pub(super) fn record_pulled(&mut self, reference: &Reference, digest: &Digest) {
         if let Some(name) = reference.name().filter(|_| reference.digest.is_none()) {
             self.pulled.insert(name, digest.clone());

@@ -96,7 +96,7 @@ fn is_domain(first: &str) -> bool {
     first == "localhost" || first.contains(['.', ':']) || first.bytes().any(|b| b.is_ascii_uppercase())
 }
 
-/// Whether a text is `host[:port]`. An IPv6 address needs brackets.
+/// Whether a string is `host[:port]`. An IPv6 address needs brackets.
 pub(super) fn is_registry(domain: &str) -> bool {
     let (host, port) = split_port(domain);
     let label_is_good = |label: &str| {

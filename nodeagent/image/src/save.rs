@@ -1,15 +1,15 @@
 //! Writes images as an archive: an OCI layout in one tar, with a `manifest.json` so that docker can load it too.
 //!
-//! The store keeps layers unpacked, so it has to make their tars again. The new tars contain the same files with their
+//! The store keeps layers unpacked, so it has to rebuild their tars. The new tars contain the same files with their
 //! owners, modes, links and attributes, and times in whole seconds. But they are not byte for byte the layers that the
 //! image came with, so they have other digests. An image that is saved, loaded and saved again keeps its digests.
 //!
 //! Every layer is read twice: once for its digest and size, and once for the archive. So the archive needs no temporary
 //! copy.
 //!
-//! A layer can delete files of the layers below it. A *whiteout* hides one name, and an *opaque* mark hides the content
-//! of a directory. On disk they are a character device and an extended attribute. In a tar they are empty files whose
-//! names begin with `.wh.`.
+//! A layer can delete files of the layers below it. A *whiteout* hides one name, and an *opaque* marker hides the
+//! content of a directory. On disk they are a character device and an extended attribute. In a tar they are empty files
+//! whose names begin with `.wh.`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{File, Metadata};
@@ -286,7 +286,7 @@ impl<W: Write> Layer<'_, W> {
         self.write(EntryType::Regular, name, meta, (b"", &attributes), (file.take(meta.len()), meta.len()))
     }
 
-    /// Adds an empty file whose name is a whiteout or an opaque mark.
+    /// Adds an empty file whose name is a whiteout or an opaque marker.
     fn write_marker(&mut self, name: &[u8]) -> Result<(), ImageError> {
         let header = new_header(EntryType::Regular, 0o644, 0);
         self.append(header, name, (b"", &[]), io::empty())

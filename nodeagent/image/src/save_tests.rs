@@ -142,7 +142,7 @@ fn a_saved_image_has_the_names_that_it_was_asked_for_by() {
         let mut bytes = Vec::new();
         here.save(&references, &mut bytes).expect("save");
 
-        // Loads the archive on a node where these names stand for newer images.
+        // Loads the archive on a node where these names refer to newer images.
         let there = tempfile::tempdir().expect("tempdir");
         let store = store(there.path());
         for name in all {

@@ -61,7 +61,7 @@ impl<R: Read> Tar<R> {
         &mut self.inner
     }
 
-    /// Whether the end marker was read. Otherwise the data may be cut short.
+    /// Whether the end marker was read. Otherwise the data may be truncated.
     pub(super) fn is_complete(&self) -> bool {
         self.ended
     }

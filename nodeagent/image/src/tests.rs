@@ -1,4 +1,5 @@
-//! Loads real archives. The tests make them, and malicious ones byte by byte. Needs root (owners, whiteouts).
+//! Tests of the image store with real archives, including malicious ones built byte by byte. Needs root (owners,
+//! whiteouts).
 
 use std::collections::HashSet;
 use std::fs;

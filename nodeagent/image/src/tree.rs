@@ -2,7 +2,7 @@
 //! descriptor with `RESOLVE_BENEATH | RESOLVE_NO_SYMLINKS`. The last part of a path is never followed if it is a
 //! symlink.
 //!
-//! The directory is an unpacked layer of an image. overlayfs stacks such layers, and two marks let a layer hide files
+//! The directory is an unpacked layer of an image. overlayfs stacks such layers, and two markers let a layer hide files
 //! of the layers below: a *whiteout* hides one name, and an *opaque* directory hides all content under its path.
 
 use std::ffi::{OsStr, OsString};
@@ -58,14 +58,14 @@ impl Attributes {
         *self == Self { mtime: self.mtime, ..other.clone() }
     }
 
-    /// All attributes as text, for a hash. Different attributes have different texts.
+    /// All attributes as a string, for hashing. Different attributes give different strings.
     pub(super) fn as_text(&self) -> String {
         format!("{self:?}")
     }
 }
 
 /// Whether an extended attribute belongs to the image. The others belong to the host: security labels of another
-/// machine, and the marks of overlayfs, which a layer must not be able to forge.
+/// machine, and the markers of overlayfs, which a layer must not be able to forge.
 pub(super) fn is_image_xattr(xattr: &[u8]) -> bool {
     xattr == b"security.capability" || xattr.starts_with(b"user.")
 }
@@ -89,7 +89,7 @@ pub(super) struct Dir(OwnedFd);
 pub(super) enum EntryKind {
     Nothing,
     Dir,
-    /// The mark of overlayfs that hides this name of the layers below.
+    /// The overlayfs marker that hides this name of the layers below.
     Whiteout,
     Other,
 }
@@ -206,7 +206,7 @@ impl Dir {
         }
     }
 
-    /// Makes an empty directory, mode 0755.
+    /// Creates an empty directory, mode 0755.
     pub(super) fn make_dir(&self, name: &[u8]) -> io::Result<Self> {
         mkdirat(&self.0, name, Mode::from_bits_truncate(0o755))?;
         let dir = self.open(name)?;
@@ -215,7 +215,7 @@ impl Dir {
         Ok(dir)
     }
 
-    /// Makes a new file and opens it for writing.
+    /// Creates a new file and opens it for writing.
     pub(super) fn make_file(&self, name: &[u8]) -> io::Result<File> {
         let flags = OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         Ok(File::from(openat(&self.0, name, flags, Mode::from_bits_truncate(0o600))?))
@@ -258,22 +258,22 @@ impl Dir {
         Ok(Attributes { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() & 0o7777, mtime, xattrs })
     }
 
-    /// Makes a symlink. Its target is not checked.
+    /// Creates a symlink. Its target is not checked.
     pub(super) fn make_symlink(&self, name: &[u8], text: &[u8]) -> io::Result<()> {
         Ok(symlinkat(text, &self.0, name)?)
     }
 
-    /// Makes a hard link to `from/old`. If that is a symlink, it is not followed.
+    /// Creates a hard link to `from/old`. If that is a symlink, it is not followed.
     pub(super) fn make_link(&self, name: &[u8], from: &Self, old: &[u8]) -> io::Result<()> {
         Ok(linkat(&from.0, old, &self.0, name, AtFlags::empty())?)
     }
 
-    /// Makes a named pipe.
+    /// Creates a named pipe.
     pub(super) fn make_fifo(&self, name: &[u8]) -> io::Result<()> {
         Ok(mknodat(&self.0, name, SFlag::S_IFIFO, Mode::from_bits_truncate(0o600), 0)?)
     }
 
-    /// Makes a whiteout: it hides this name of the layers below.
+    /// Creates a whiteout: it hides this name of the layers below.
     pub(super) fn make_whiteout(&self, name: &[u8]) -> io::Result<()> {
         Ok(mknodat(&self.0, name, SFlag::S_IFCHR, Mode::empty(), 0)?)
     }

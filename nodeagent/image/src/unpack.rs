@@ -70,7 +70,7 @@ pub(super) struct Unpacked {
     /// Directories without an entry of their own. The layer only implies them, because it has entries for files below
     /// them.
     pub(super) implied: BTreeSet<Vec<u8>>,
-    /// Whether the tar has its end marker. A layer without one may be cut short, which only a digest from the manifest
+    /// Whether the tar has its end marker. A layer without one may be truncated, which only a digest from the manifest
     /// can show.
     pub(super) is_complete: bool,
 }

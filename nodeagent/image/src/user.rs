@@ -15,7 +15,7 @@ pub struct ResolvedUser {
     pub home: String,
 }
 
-/// Resolves `name|uid[:group|gid]`. An empty text means root.
+/// Resolves `name|uid[:group|gid]`. An empty string means root.
 pub(super) fn resolve(text: &str, passwd: &str, group: &str) -> Result<ResolvedUser, ImageError> {
     let wrong = |reason: String| ImageError::User { user: text.to_owned(), reason };
     let (user, own_group) = match text.split_once(':') {

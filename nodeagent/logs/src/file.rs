@@ -3,7 +3,7 @@
 //!
 //! The pod's supervisor process writes the log at the same time. It *rotates* a full file: `x.log.1` becomes `x.log.2`,
 //! `x.log` becomes `x.log.1`, and a new `x.log` begins. Each line is `<time> <stream> <tag> <text>`. The tag `P` marks
-//! a piece of a longer line.
+//! a fragment of a longer line.
 
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
@@ -21,8 +21,8 @@ use super::lines::Entry;
 const BLOCK_BYTES: usize = 64 << 10;
 /// The number of bytes that is enough for the time, the stream and the tag at the beginning of a line.
 const HEAD_BYTES: usize = 64;
-/// Maximum number of times that the log's files are listed again because a rotation has changed them, and the pause
-/// before each repetition.
+/// Maximum number of times that the log's files are listed again because a rotation has changed them, and the delay
+/// before each retry.
 const MAX_LISTINGS: u32 = 1_000;
 const RETRY_DELAY: Duration = Duration::from_millis(1);
 /// How many times the reader looks for the newest file, or for its stored line number, before it accepts that there is
@@ -50,7 +50,7 @@ enum AfterLastLine {
     Wait,
     /// The same file has more to read.
     More,
-    /// Another program has emptied the file, so reading begins again at its start.
+    /// Another process has truncated the file, so reading begins again at its start.
     Restart,
     /// Reading continues with the next file.
     File(File),
@@ -259,7 +259,7 @@ fn successor(path: &Path, current: &File) -> io::Result<Option<File>> {
         Some(position) => Some(files.swap_remove(position - 1)),
         // Rotation has removed this file as the oldest one, so all others are newer.
         None if metadata.nlink() == 0 => files.pop(),
-        // Another program has moved this file away, so reading continues with the newest one.
+        // Another process has moved this file away, so reading continues with the newest one.
         None => files.into_iter().next(),
     };
     Ok(next.map(|(file, _)| file))
@@ -319,7 +319,7 @@ fn start_of_tail(file: &File, lines: u64) -> io::Result<(u64, u64)> {
             }
 
             let head = &buffer[position..read_bytes.min(position + HEAD_BYTES)];
-            // A piece with the tag `P` belongs to the line that ends after it. An incomplete line at the end of the
+            // A fragment with the tag `P` belongs to the line that ends after it. An incomplete line at the end of the
             // file counts as a line.
             if Entry::parse(head).is_none_or(|entry| entry.is_last) || start == length {
                 if found == lines {

@@ -1,16 +1,22 @@
-//! Reads containers' log files. They have the CRI format, `<RFC 3339 time> <stdout|stderr> <P|F> <text>`.
+//! Reads container logs for the node agent. The files are in CRI format: `<RFC 3339 time> <stdout|stderr> <P|F>
+//! <text>`.
 //!
-//! `P` marks a piece of a line that continues later, and `F` the last or only piece. Pieces of stdout can lie between
-//! pieces of stderr, so the reader joins the pieces of each line. A user who follows a log waits for the last piece
-//! only a second or two, and then gets the incomplete line.
+//! `P` (partial) marks a fragment of a line that continues later, and `F` (full) its last or only fragment. Fragments
+//! of stdout and stderr can be interleaved, so the reader reassembles each line. When following a log, it waits only a
+//! second or two for the last fragment, and then sends the incomplete line.
 //!
-//! The reader never loads a whole file. It reads blocks, and finds the last lines from the file's end.
+//! The reader never loads a whole file. It reads blocks, and finds the last lines by scanning backwards.
 //!
 //! # Entry points and tasks
 //!
-//! [`read_log`] starts a task that reads one log and sends it to the caller. The task ends when the log has been sent,
-//! or when the caller drops the stream. [`exists`] says whether a container's log still exists. [`retained`] keeps the
-//! logs of pods that are gone.
+//! [`read_log`] spawns a task that streams one log to the caller. The task finishes when the log has been sent, or when
+//! the caller drops the stream. [`exists`] checks whether a container's log still exists.
+//!
+//! # Modules
+//!
+//! - `file` reads a log's files across rotations.
+//! - `lines` reassembles and filters lines.
+//! - [`retained`] keeps the log tails of deleted pods.
 #![forbid(unsafe_code)]
 
 mod file;
@@ -49,13 +55,13 @@ pub struct LogOptions {
     pub tail_lines: Option<u64>,
     /// Only lines from this time on.
     pub since: Option<SystemTime>,
-    /// End after this many bytes, even within a line.
+    /// Stop after this many bytes, even within a line.
     pub limit_bytes: Option<u64>,
     /// Whether to begin each line with its time.
     pub timestamps: bool,
 }
 
-/// A piece of a log.
+/// A chunk of log output.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Chunk {
     /// The lines, or a part of a long line: at most 64 KiB.
@@ -67,12 +73,12 @@ pub struct Chunk {
 /// A log could not be read, or only in part.
 pub type LogError = minipod_fs::FileError;
 
-/// Returns a log as a stream of chunks. Dropping the stream ends the reading.
+/// Returns a log as a stream of chunks. Dropping the stream stops the reader.
 ///
 /// Without `follow` the stream ends at the end of the log. With `follow` it also waits for new lines and for a file
 /// that does not exist yet, and continues after rotations. It then ends when `writer_done` is ready and everything has
 /// been read. `writer_done` must be ready only when nothing more will be written to the log. Pass
-/// `std::future::pending()` to follow a log without an end.
+/// `std::future::pending()` to follow a log indefinitely.
 ///
 /// Must be called within a tokio runtime.
 pub fn read_log(
@@ -97,7 +103,8 @@ pub fn exists(path: &Path) -> bool {
     file::exists(path)
 }
 
-/// The numbers of the runs that have a log in a container's directory. A number comes once for each of its files.
+/// The attempt numbers (one per container start) that have a log in a container's directory. A number appears once for
+/// each of its files.
 pub fn attempts_in(dir: &Path) -> impl Iterator<Item = u32> + use<> {
     std::fs::read_dir(dir)
         .into_iter()
@@ -168,12 +175,12 @@ async fn changed(changes: Option<&DirWatcher>) {
     }
 }
 
-/// The kernel's reports about changes in the log's directory.
+/// An inotify watch on the log's directory.
 struct DirWatcher(AsyncFd<OwnedFd>);
 
 impl DirWatcher {
-    /// `None` if there are no reports, for example because the directory does not exist yet. The reader then checks the
-    /// file at intervals.
+    /// `None` if the directory cannot be watched, for example because it does not exist yet. The reader then polls the
+    /// file.
     fn new(path: &Path) -> Option<Self> {
         let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC).ok()?;
         let flags = AddWatchFlags::IN_MODIFY | AddWatchFlags::IN_CREATE | AddWatchFlags::IN_MOVED_TO;
@@ -188,7 +195,7 @@ impl DirWatcher {
     async fn wait(&self) {
         let Ok(mut ready) = self.0.readable().await else { return std::future::pending().await };
 
-        // A report only wakes the reader. The reports are read and discarded, to empty the kernel's queue.
+        // An event only wakes the reader. Events are read and discarded to drain the kernel's queue.
         let mut events = [0; 4096];
         let _ = ready.try_io(|fd| Ok(nix::unistd::read(fd.get_ref(), &mut events)?));
     }

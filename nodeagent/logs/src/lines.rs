@@ -1,7 +1,7 @@
-//! Turns the entries of a log file into the lines that a user reads.
+//! Turns the entries of a CRI log file into the lines that a user reads.
 //!
-//! A long line of a container is stored as several entries, its *pieces*. The last piece has the tag `F`, the others
-//! `P`. Pieces of stdout and stderr can alternate, so each stream is joined separately.
+//! A long line of a container is stored as several entries, its *fragments*. The last fragment has the tag `F`, the
+//! others `P`. Fragments of stdout and stderr can alternate, so each stream is joined separately.
 
 use std::time::UNIX_EPOCH;
 
@@ -9,7 +9,7 @@ use minipod_proto::v1::MicroTime;
 
 use super::{CHUNK_BYTES, LogOptions};
 
-/// The pieces of a line are collected until the last piece arrives. A line that is longer than this many bytes is sent
+/// The fragments of a line are collected until the last one arrives. A line that is longer than this many bytes is sent
 /// in parts.
 const MAX_LINE_BYTES: usize = 1 << 20;
 
@@ -46,14 +46,14 @@ impl<'a> Entry<'a> {
     }
 }
 
-/// Joins the pieces of lines, and selects the lines that the user wants.
+/// Joins the fragments of lines, and selects the lines that the user wants.
 pub(super) struct Lines {
     since: Option<String>,
     timestamps: bool,
     left_bytes: Option<u64>,
-    /// For stdout and stderr: the pieces of the incomplete line.
+    /// For stdout and stderr: the fragments of the incomplete line.
     fragments: [Vec<u8>; 2],
-    /// For stdout and stderr: whether earlier pieces of this line were already sent.
+    /// For stdout and stderr: whether earlier fragments of this line were already sent.
     partly_sent: [bool; 2],
     /// For stdout and stderr: whether this line was already incomplete at the last call of `flush_old_fragments`.
     was_incomplete: [bool; 2],
@@ -84,7 +84,7 @@ impl Lines {
     /// Adds a line of the file, without its line end.
     pub(super) fn add(&mut self, line: &[u8]) {
         let Some(entry) = Entry::parse(line) else {
-            // Another program has written this line. The user gets it unchanged.
+            // Another process has written this line. The user gets it unchanged.
             self.write(line);
             self.write(b"\n");
             return;
@@ -142,8 +142,8 @@ impl Lines {
         self.left_bytes == Some(0) && self.out.is_empty()
     }
 
-    /// Moves the pieces of a line to the output if the line was already incomplete at the previous call. Returns false
-    /// if there is no such line.
+    /// Moves the fragments of a line to the output if the line was already incomplete at the previous call. Returns
+    /// false if there is no such line.
     pub(super) fn flush_old_fragments(&mut self) -> bool {
         let mut any = false;
         for stream in [0, 1] {
@@ -167,7 +167,7 @@ impl Lines {
         true
     }
 
-    /// Ends all incomplete lines, because the next entries do not belong to them.
+    /// Terminates all incomplete lines, because the next entries do not belong to them.
     pub(super) fn end_partial_lines(&mut self) {
         for stream in [0, 1] {
             self.flush_fragments(stream);

@@ -1,3 +1,5 @@
+//! Tests of reading and following container logs, including across rotations.
+
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::path::Path;
@@ -8,7 +10,7 @@ use tokio_stream::StreamExt;
 
 use super::*;
 
-/// The limit of a wait that must end. It only ends a test that hangs, so it is long enough for a busy machine.
+/// The timeout for every wait. It only stops a hanging test, so it is generous enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn line(second: u32, stream: &str, tag: &str, text: &str) -> String {
@@ -270,7 +272,7 @@ async fn no_line_is_lost_or_repeated_while_files_are_rotated() {
                     count.store(n + 1, Ordering::SeqCst);
                 }
                 rotate(&path);
-                // This is much faster than any container. Without a pause, no reader could list all files between two
+                // This is much faster than any container. Without a delay, no reader could list all files between two
                 // rotations.
                 std::thread::sleep(Duration::from_millis(1));
             }

@@ -1,11 +1,10 @@
 //! The process that holds a pod's namespaces (the infra container).
 //!
-//! This process only waits, and reaps child processes. If the pod shares one PID namespace, this process is the first
-//! one in it, and the orphaned processes of all containers become its children. SIGTERM and SIGINT end this process.
-//! The kernel does not apply a signal's default action to the first process of a PID namespace, so this process waits
-//! for these two signals explicitly.
+//! This process only waits, and reaps child processes. If the pod shares one PID namespace, this process is PID 1, and
+//! the orphaned processes of all containers become its children. SIGTERM and SIGINT terminate it. The kernel does not
+//! apply a signal's default action to PID 1 of a PID namespace, so this process waits for these two signals explicitly.
 //!
-//! A node runs one such process per pod, so the program must be small. It uses no standard library and needs one page
+//! A node runs one such process per pod, so the binary must be small. It uses no standard library and needs one page
 //! for code and one for the stack.
 //!
 //! With any argument, such as `--version`, it prints a description and exits.

@@ -23,7 +23,7 @@ fn main() {
         if when_idle {
             pss_kb.push(pss);
         }
-        // On an idle node, the first pod must wait for an RCU grace period of the kernel. This pause makes every pod
+        // On an idle node, the first pod must wait for an RCU grace period of the kernel. This delay makes every pod
         // wait for one, so that all measurements are comparable.
         std::thread::sleep(Duration::from_millis(30));
     }
@@ -59,7 +59,7 @@ fn cpu_s(pid: u32) -> f64 {
     ticks / 100.0
 }
 
-/// Starts a supervisor and a sandbox, runs an init container to its end, and starts two containers. Then stops the pod.
+/// Starts a supervisor and a sandbox, runs an init container to completion, starts two containers, and stops the pod.
 /// Returns the times in milliseconds, in the order of `names` in `main`. Also returns the memory (PSS) of the
 /// supervisor and the infra container in kB, which is measured only with `when_idle` and is 0 otherwise.
 fn one_pod(when_idle: bool) -> ([f64; 6], u64) {

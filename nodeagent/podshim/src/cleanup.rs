@@ -26,7 +26,7 @@ pub enum CleanupError {
     /// An operation on a cgroup or on a file of the supervisor has failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The supervisor was killed but does not end.
+    /// The supervisor was killed but does not exit.
     #[error("the supervisor that holds {} does not end", .0.display())]
     StillThere(PathBuf),
 }
@@ -54,7 +54,7 @@ pub enum SupervisorLiveness {
     Live,
     /// The lock file exists but is not locked: the supervisor has died.
     Dead,
-    /// There is no lock file: there was no supervisor, or it ended normally.
+    /// There is no lock file: there was no supervisor, or it exited normally.
     Never,
 }
 
@@ -75,15 +75,15 @@ pub fn saved_events(dir: &Path) -> Vec<Event> {
     all.filter(|event| event.sequence > acknowledged).collect()
 }
 
-/// The results of runs that had ended, but had no event yet when the supervisor died. The supervisor sends that event
-/// only after the run's output is in the log.
+/// The exits for which the supervisor had not yet emitted an event when it died. It emits that event only after the
+/// run's output is in the log.
 #[must_use]
 pub fn unreported_exits(dir: &Path) -> Vec<Ended> {
     saved_state(dir).into_iter().flat_map(|state| state.runs).filter_map(|run| run.unreported_end).collect()
 }
 
 /// Kills all processes of the pod, including a supervisor that hangs. Then removes the pod's cgroups and the
-/// supervisor's files in `dir`. Blocks until the processes have ended.
+/// supervisor's files in `dir`. Blocks until the processes have exited.
 ///
 /// # Errors
 /// If something could not be removed. The call can be repeated.

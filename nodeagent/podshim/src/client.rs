@@ -1,6 +1,6 @@
-//! A connection to a pod's supervisor, as the supervisor sees it. The agent has one connection for requests and events.
-//! It opens another one for each *session*: a program that runs in a container (exec), or a user who is attached to a
-//! container's main process.
+//! The pod supervisor's (shim's) side of a connection from the node agent. The agent has one connection for requests
+//! and events, and opens another for each *session*: an exec in a container, or an attach to a container's main
+//! process.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::os::fd::OwnedFd;
@@ -30,7 +30,7 @@ pub struct Client {
     sent: usize,
     /// If the connection is subscribed to events: the connection still needs the events after this sequence number.
     pub subscribed_after: Option<u64>,
-    /// The program that this connection serves. A connection that serves a program serves nothing else.
+    /// The exec or attach session of this connection. A connection with a session serves nothing else.
     pub exec: Option<ExecSession>,
     /// Whether the connection is unusable: the other side has closed it or has sent an invalid frame, or sending has
     /// failed.
@@ -41,26 +41,26 @@ pub struct Client {
     pub interest: EpollFlags,
 }
 
-/// The state of a session. For an attached user, "the program" is the container's main process.
+/// The state of an exec or attach session. For attach, "the process" is the container's main process.
 #[derive(Debug)]
 pub struct ExecSession {
     /// The process id in the node's PID namespace.
     pub pid: u32,
     /// The id of the request that started the session.
     pub request: u64,
-    /// Whether the program has started.
+    /// Whether the process has started.
     pub started: bool,
-    /// The program's stdout and stderr, until they end.
+    /// The process's stdout and stderr, until they end.
     pub outputs: [Option<OwnedFd>; 2],
-    /// The program's stdin, until it is closed.
+    /// The process's stdin, until it is closed.
     pub input: Option<OwnedFd>,
-    /// Input that waits to be written to the program's stdin.
+    /// Input that waits to be written to the process's stdin.
     pub waiting_input: Vec<u8>,
     /// Whether the client has sent all input.
     pub input_ends: bool,
-    /// The program's exit code, when it has ended.
+    /// The exit code, once the process has exited.
     pub exited: Option<i32>,
-    /// After the program's end: the wait for the rest of its output.
+    /// Once the process has exited: the wait for the rest of its output.
     pub drain: Option<Drain>,
     /// The number of output bytes that were read.
     pub read_bytes: u64,
@@ -72,7 +72,7 @@ pub struct ExecSession {
     pub terminal: bool,
     /// For each output, whether epoll watches it.
     pub watched: [bool; 2],
-    /// Whether epoll watches the program's stdin.
+    /// Whether epoll watches the process's stdin.
     pub input_watched: bool,
 }
 
@@ -92,7 +92,7 @@ impl Client {
         }
     }
 
-    /// Whether the connection is still free to serve a program.
+    /// Whether the connection can still be used for an exec or attach session.
     pub fn can_begin_session(&self) -> bool {
         self.exec.is_none() && !self.finishing && self.subscribed_after.is_none()
     }
@@ -116,7 +116,7 @@ impl Client {
         self.outgoing.is_empty()
     }
 
-    /// Whether the connection still serves a program, or still has to send its last responses, such as the exit code.
+    /// Whether the connection still has a session, or still has to send its last responses, such as the exit code.
     pub fn is_unfinished(&self) -> bool {
         self.exec.is_some() || self.finishing
     }
@@ -154,8 +154,8 @@ impl Client {
     pub fn receive(&mut self) {
         let before = self.incoming.len();
         let outcome = (&self.stream).take(READ_BYTES).read_to_end(&mut self.incoming);
-        // A client may close the connection right after a request. The request comes first, and the next read finds the
-        // end again.
+        // A client may close the connection right after a request. Handle the request first: the next read reports EOF
+        // again.
         if self.incoming.len() == before && !outcome.is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
             self.broken = true;
         }

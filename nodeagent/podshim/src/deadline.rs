@@ -1,6 +1,6 @@
-//! The deadline of a pod that moves to another node when its node is lost. The pod must end on this node before it
-//! starts on the other node. So the pod runs only until a deadline, which the node agent renews as long as the agent
-//! reaches an API server.
+//! The fencing deadline of a pod that fails over to another node when its node is lost. The pod must stop on this node
+//! before it starts on the other node. So the pod runs only until a deadline, which the node agent renews as long as
+//! the agent reaches an API server.
 //!
 //! The agent writes the deadline into a file. The supervisor, the process that runs the pod's containers, reads the
 //! file again when its timer for the previous deadline fires. So a renewal does not have to wake the supervisor.
@@ -13,7 +13,8 @@ use prost::Message;
 const FILE: &str = "deadline";
 const NEW_FILE: &str = "deadline.new";
 
-/// The times at which the supervisor ends the pod's containers, in milliseconds on the boot clock (`CLOCK_BOOTTIME`).
+/// The times at which the supervisor terminates the pod's containers, in milliseconds on the boot clock
+/// (`CLOCK_BOOTTIME`).
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Deadline {
     /// At this time the containers get SIGTERM, and no container starts any more.

@@ -1,4 +1,5 @@
-//! The supervisor's own log. Its lines quote commands and paths of users, which must not begin another line.
+//! The pod supervisor's own error log. Messages quote user-supplied commands and paths, so they are escaped to prevent
+//! log injection.
 
 /// Like `eprintln!`, but always writes one line.
 macro_rules! log_error {

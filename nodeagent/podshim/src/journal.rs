@@ -1,9 +1,9 @@
 //! Saves the events and the state of a pod's supervisor, so that the agent can read them if the supervisor dies. An
-//! event says, for example, that a container has started or ended. Each event is saved before it is sent, and kept
+//! event says, for example, that a container has started or exited. Each event is saved before it is sent, and kept
 //! until the agent acknowledges its sequence number. The state is saved after every change.
 //!
 //! The files are not flushed to disk. If the supervisor dies, everything written is still there. If the machine fails,
-//! the pod ends anyway.
+//! the pod dies anyway.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -15,7 +15,7 @@ use minipod_podshim::protocol::{Event, EventKind, State, files, put_frame};
 use prost::Message as _;
 
 /// The largest number of unacknowledged events. At this number, the supervisor starts no more containers until the
-/// agent acknowledges some. Each run of a container causes two events: its start and its end.
+/// agent acknowledges some. Each run of a container causes two events: its start and its exit.
 const MAX_PENDING: usize = 1024;
 
 /// When the event file is larger than this and all its events are acknowledged, the supervisor starts a new file.

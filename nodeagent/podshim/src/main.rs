@@ -1,9 +1,9 @@
-//! `minipod-podshim`: the supervisor of one pod. It starts the pod's processes, collects their exit codes and writes
-//! their logs.
+//! `minipod-podshim`: the supervisor (shim) of one pod. It starts the pod's processes, reaps them and writes their
+//! logs.
 //!
 //! The agent starts the supervisor with the pod's socket as stdin and the locked lock file as stdout (see the agent's
 //! `pod/shim/spawn.rs`). The agent can also start it without a pod and assign one later (see `spare`). The supervisor
-//! survives the agent and ends on request. The main thread runs the loop in `supervisor`. A second thread, in `logs`,
+//! outlives the agent and exits on request. The main thread runs the loop in `supervisor`. A second thread, in `logs`,
 //! writes the containers' output. `child` holds the code that a new process runs between clone3 and exec.
 
 #![deny(unsafe_op_in_unsafe_fn)]
@@ -41,7 +41,7 @@ pub struct Args {
     pub uid: String,
     /// Name of the cgroup that holds all pods.
     pub cgroup_root: String,
-    /// Path of the infra container's program.
+    /// Path of the infra container's binary.
     pub pause: PathBuf,
 }
 
@@ -148,8 +148,8 @@ fn release_standard_streams() -> Result<(), String> {
     nix::unistd::dup2_stdout(&null).map_err(|errno| format!("release stdout: {errno}"))
 }
 
-/// Sets up this process: it starts its own session, leaves the agent's directory, becomes the parent of its
-/// descendants' orphans, and hides its data in /proc from the containers.
+/// Sets up this process: it starts its own session, leaves the agent's directory, becomes a subreaper, and hides its
+/// data in /proc from the containers.
 fn set_up_process() -> std::io::Result<()> {
     nix::unistd::setsid()?;
     nix::unistd::chdir("/")?;
@@ -160,7 +160,7 @@ fn set_up_process() -> std::io::Result<()> {
     sys::reset_ignored_signals();
     sys::use_one_arena();
 
-    // The program may be started through a file descriptor. Then the kernel would use the descriptor's number as the
+    // The binary may be started through a file descriptor. Then the kernel would use the descriptor's number as the
     // process's name.
     nix::sys::prctl::set_name(c"minipod-podshim")?;
     sys::become_subreaper()?;
@@ -169,7 +169,7 @@ fn set_up_process() -> std::io::Result<()> {
     Ok(())
 }
 
-/// Makes a pipe whose reading end does not block. Returns the reading end and the writing end.
+/// Creates a pipe whose reading end does not block. Returns the reading end and the writing end.
 pub fn pipe() -> std::io::Result<(OwnedFd, OwnedFd)> {
     let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC)?;
     fcntl(read.as_fd(), FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;

@@ -97,7 +97,7 @@ const FSCONFIG_CMD_CREATE: libc::c_uint = 6;
 const FSOPEN_CLOEXEC: libc::c_uint = 1;
 const FSMOUNT_CLOEXEC: libc::c_uint = 1;
 
-/// Makes a detached mount of a new file system of the type `kind`, with its options (`key=value` or `key`) and mount
+/// Creates a detached mount of a new file system of the type `kind`, with its options (`key=value` or `key`) and mount
 /// flags.
 ///
 /// # Errors

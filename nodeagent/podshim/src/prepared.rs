@@ -1,5 +1,5 @@
-//! Resources that are the same for every pod, made in advance so that a pod starts faster. A *spare* makes them: a pod
-//! supervisor that has no pod yet. A *sandbox* is the set of namespaces and the `/dev/shm` that a pod's containers
+//! Resources that are the same for every pod, created in advance so that a pod starts faster. A *spare* creates them: a
+//! pod supervisor that has no pod yet. A *sandbox* is the set of namespaces and the `/dev/shm` that a pod's containers
 //! share.
 //!
 //! The resources exist only as file descriptors of this process and are mounted nowhere, so they disappear with it. The
@@ -115,7 +115,7 @@ impl PreparedResources {
         Ok(prepared)
     }
 
-    /// Makes the resources. Afterwards this process is still in the new namespaces, also after an error.
+    /// Creates the resources. Afterwards this process is still in the new namespaces, also after an error.
     fn create_resources(&mut self) -> Result<(), String> {
         let text = |SetupError(refused): SetupError| {
             format!("{} {}: {}", refused.step, refused.object, Errno::from_raw(refused.errno))
@@ -140,7 +140,7 @@ impl PreparedResources {
     }
 }
 
-/// This process's present namespaces: those that containers of a sandbox share, and the mount namespace.
+/// This process's current namespaces: those that containers of a sandbox share, and the mount namespace.
 fn open_namespaces() -> std::io::Result<(Vec<(CloneFlags, OwnedFd)>, OwnedFd)> {
     let shared = SHARED_NAMESPACES.iter().map(|(kind, path)| Ok((*kind, File::open(path)?.into())));
     Ok((shared.collect::<std::io::Result<_>>()?, File::open(MOUNT_NAMESPACE)?.into()))

@@ -32,7 +32,7 @@ impl Pidfd {
     /// Sends a signal.
     ///
     /// # Errors
-    /// `ESRCH` if the process has ended, `EINVAL` if the signal does not exist.
+    /// `ESRCH` if the process has exited, `EINVAL` if the signal does not exist.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
         let no_info = std::ptr::null::<libc::siginfo_t>();
         // SAFETY: the descriptor is open, and without a siginfo pidfd_send_signal(2) reads no memory of this process.
@@ -75,8 +75,8 @@ impl ProcessInfo {
         Self::read(pid, &std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
     }
 
-    /// Reads fields 4, 6 and 22 of proc_pid_stat(5). Field 2 is the program's name in parentheses, which may contain
-    /// any character.
+    /// Reads fields 4, 6 and 22 of proc_pid_stat(5). Field 2 is the command name in parentheses, which may contain any
+    /// character.
     fn read(pid: u32, stat: &str) -> Option<Self> {
         let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(1);
         let parent = fields.next()?.parse().ok()?;

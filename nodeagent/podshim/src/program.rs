@@ -1,6 +1,6 @@
-//! Starts the program of a pod's supervisor (the parent of the pod's containers) so that no container can modify it.
+//! Starts the binary of a pod's supervisor (the parent of the pod's containers) so that no container can modify it.
 //!
-//! A container can execute `/proc/self/exe` of the supervisor and then reach the program's file through that process
+//! A container can execute `/proc/self/exe` of the supervisor and then reach the binary's file through that process
 //! (CVE-2019-5736). So the agent starts the supervisor from a separate read-only mount that is attached to no
 //! directory.
 
@@ -14,7 +14,7 @@ use nix::fcntl::AT_FDCWD;
 
 use crate::mounts::{open_tree, set_attributes};
 
-/// A program that can be started as long as this value exists.
+/// A binary that can be started as long as this value exists.
 #[derive(Debug)]
 pub struct Program {
     path: PathBuf,
@@ -22,7 +22,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// Makes a read-only mount of the program at `path`. If the file at `path` is replaced later, this value still
+    /// Creates a read-only mount of the binary at `path`. If the file at `path` is replaced later, this value still
     /// refers to the original file.
     ///
     /// # Errors
@@ -34,13 +34,13 @@ impl Program {
         Ok(Self { path: path.to_owned(), mount: Some(mount) })
     }
 
-    /// The program at `path`, without protection. Each start uses the file that is at `path` at that time.
+    /// The binary at `path`, without protection. Each start uses the file that is at `path` at that time.
     #[must_use]
     pub fn plain(path: PathBuf) -> Self {
         Self { path, mount: None }
     }
 
-    /// The program's path, for messages.
+    /// The binary's path, for messages.
     #[must_use]
     pub fn name(&self) -> &Path {
         &self.path

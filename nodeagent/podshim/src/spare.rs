@@ -3,7 +3,7 @@
 //!
 //! The spare's stdin is a socket to the agent. The agent sends the command line and the file descriptors of a pod
 //! through this socket, and from then on the spare is that pod's supervisor. If the agent dies before it has sent a
-//! pod, the spare ends too.
+//! pod, the spare exits too.
 
 use std::fs::File;
 use std::io::{Seek as _, SeekFrom, Write as _};
@@ -22,7 +22,7 @@ pub fn is_spare(words: &[String]) -> bool {
     words.first().is_some_and(|word| word == SPARE) && words.iter().skip(1).all(|word| word.trim().is_empty())
 }
 
-/// Waits for a pod. Returns `None` if the agent has ended. `network` is a network namespace that the spare has
+/// Waits for a pod. Returns `None` if the agent has exited. `network` is a network namespace that the spare has
 /// prepared. The agent gets it at once, so that it can set up the pod's network in parallel with the rest of the pod's
 /// start. Pods with the node's network or with a user namespace do not use it.
 ///
@@ -79,7 +79,7 @@ pub fn set_command_line(words: &[String]) -> std::io::Result<()> {
 
 /// Reads the fields `arg_start` and `arg_end` of proc_pid_stat(5).
 fn argument_memory(stat: &str) -> Option<(u64, u64)> {
-    // The program's name is in parentheses and may contain spaces.
+    // The command name is in parentheses and may contain spaces.
     let (_, fields) = stat.rsplit_once(") ")?;
     // The first of the remaining fields is field 3, and `arg_start` is field 48.
     let mut fields = fields.split(' ').skip(48 - 3).map(|field| field.trim().parse::<u64>());

@@ -123,13 +123,13 @@ pub fn close_in_child(fd: &impl AsFd) {
     unsafe { libc::close(fd.as_fd().as_raw_fd()) };
 }
 
-/// Ends this process without running any cleanup code of the parent.
+/// Exits this process without running any cleanup code of the parent.
 pub fn exit_now(code: i32) -> ! {
     // SAFETY: _exit(2) takes a number and does not return.
     unsafe { libc::_exit(code) }
 }
 
-/// A child that has ended and whose exit code was collected.
+/// A child that has exited and been reaped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExitedChild {
     /// Its process id.
@@ -140,8 +140,8 @@ pub struct ExitedChild {
     pub signal: i32,
 }
 
-/// Collects the exit code of an ended child. With `waits`, waits until a child ends; otherwise returns `None` if none
-/// has ended. This does not use nix's `waitpid`, which would lose a child that a real-time signal has killed.
+/// Reaps an exited child. With `waits`, waits until a child exits; otherwise returns `None` if none has exited. This
+/// does not use nix's `waitpid`, which would lose a child that a real-time signal has killed.
 pub fn reap(waits: bool) -> Result<Option<ExitedChild>> {
     let mut status = 0;
     // SAFETY: the kernel writes one int to `status`.
@@ -175,7 +175,7 @@ pub fn close_all() -> Result<()> {
     Ok(())
 }
 
-/// Executes an open program file. Returns only on an error.
+/// Executes an open binary. Returns only on an error.
 pub fn exec_fd(program: &OwnedFd, argv: &[CString]) -> Errno {
     let argv = pointers(argv);
     let no_env: [*const libc::c_char; 1] = [ptr::null()];
@@ -253,7 +253,7 @@ pub fn keep_capabilities(keep: bool) -> Result<()> {
     prctl(libc::PR_SET_KEEPCAPS, keep.into(), 0)
 }
 
-/// Ensures that no later exec gives the process more rights.
+/// Ensures that no later exec gives the process more privileges.
 pub fn set_no_new_privs() -> Result<()> {
     prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0)
 }
@@ -397,8 +397,8 @@ pub fn prlimit(resource: u32, new: Option<(u64, u64)>) -> Result<(u64, u64)> {
     Ok((old.rlim_cur, old.rlim_max))
 }
 
-/// Opens the program's side of a terminal, given its master side. This works even if the terminal's file is not
-/// visible. The terminal does not become the controlling terminal.
+/// Opens the slave side of a terminal, given its master side. This works even if the terminal's file is not visible.
+/// The terminal does not become the controlling terminal.
 pub fn open_terminal_peer(master: BorrowedFd<'_>) -> Result<OwnedFd> {
     let flags = libc::O_RDWR | libc::O_NOCTTY | libc::O_CLOEXEC;
     // SAFETY: the argument is a number. The result is a new descriptor or an error.

@@ -23,7 +23,7 @@ const PTMX_MAJOR: u64 = 5;
 const PTMX_MINOR: u64 = 2;
 
 /// Creates a terminal in the container of the process `pid`. Returns its master side, which does not block, and the
-/// side for programs, which belongs to `owner`.
+/// slave side, which belongs to `owner`.
 ///
 /// The path is resolved within the container's root. The result must be the `ptmx` device of a devpts file system,
 /// because the container may have replaced it.

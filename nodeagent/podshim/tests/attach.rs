@@ -1,4 +1,4 @@
-//! Attaching users to running containers.
+//! Tests of the pod supervisor's attach, with real containers.
 
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ fn the_first_user_gets_all_output_since_the_start() {
     assert!(out == numbers.as_bytes() && err == b"err\n" && code == 0, "{} bytes, {err:?}, {code}", out.len());
     assert_eq!(pod.output("once", 0).len(), numbers.len() + 4, "the log has it too");
 
-    // The container may also end before its client attaches.
+    // The container may also exit before its client attaches.
     for (name, is_attached) in [("brief", true), ("alone", false)] {
         let mut spec = pod.spec(name, "echo out; echo err >&2; exit 3");
         (spec.stdin, spec.stdin_once) = (true, true);
@@ -203,7 +203,7 @@ fn an_attached_client_that_does_not_read_blocks_nothing() {
     let mut user = pod.attach("a", true, None).expect("attached");
     user.input(Input::Stdin(b"\n".to_vec()));
 
-    // The user does not read. The container must still end, and its log must be complete.
+    // The user does not read. The container must still exit, and its log must be complete.
     assert_eq!(pod.agent.ended("a").exit_code, 0);
     let output = pod.output("a", 0);
     assert!(output.len() == 50_000_004 && output.ends_with("xend\n"), "{} bytes", output.len());
@@ -245,7 +245,7 @@ fn a_user_who_goes_while_input_waits_leaves_nothing_behind() {
     std::thread::sleep(Duration::from_millis(100));
     drop(user);
 
-    // The container now reads its input, so the pipe has room, but the user has disconnected.
+    // The container now reads its input, so the pipe is writable, but the user has disconnected.
     assert_eq!(pod.exec("a", &["touch", "/go"], false).expect("runs").finish().2, 0);
     until("the first line", || pod.output("a", 0), |output| output == "got one\n");
     assert!(!pod.spins(), "the supervisor spins");
@@ -255,8 +255,8 @@ fn a_user_who_goes_while_input_waits_leaves_nothing_behind() {
 #[test]
 fn a_client_of_a_previous_run_does_not_close_stdin_of_the_next() {
     let mut pod = Pod::new();
-    // This is more than all buffers can hold. So the user has not received the end of the first run when the next one
-    // begins.
+    // This is more than all buffers can hold. So the user has not received the exit code of the first run when the next
+    // one begins.
     let mut spec = pod.spec("a", "read go; head -c 2000000 /dev/zero");
     (spec.stdin, spec.stdin_once) = (true, true);
     pod.start(spec);
@@ -313,7 +313,7 @@ fn a_container_among_the_processes_of_another() {
         (refused.step.as_str(), refused.detail.as_str()),
         ("enter the processes of container", "it is not running")
     );
-    // When the target ends, the container in its PID namespace must end too.
+    // When the target exits, the container in its PID namespace must exit too.
     pod.kill("target", 0, libc::SIGKILL, 0);
     assert_eq!(pod.agent.ended("guest").exit_code, 137);
     assert_eq!(pod.agent.ended("target").exit_code, 137);

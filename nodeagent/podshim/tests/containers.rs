@@ -1,4 +1,5 @@
-//! Containers on the real kernel: how they start and end, their view of the system, and their rights.
+//! Tests of the pod supervisor on the real kernel: how containers start and exit, what they see of the system, and
+//! their privileges.
 
 use std::fs;
 use std::process::Command;
@@ -76,7 +77,7 @@ fn in_a_shared_pid_namespace_nothing_outlives_its_container() {
     let mut pod = Pod::with(SandboxSpec { share_pid: true, ..SandboxSpec::default() });
     pod.start(pod.spec("other", "sleep 1000"));
 
-    // The infra container adopts these orphans, but they must end with the container that started them.
+    // The infra container adopts these orphans, but they must die with the container that started them.
     let (ended, _) = pod.run("a", "(sleep 1001 &) ; (setsid sleep 1002 &) ; exit 3");
     assert_eq!(ended.exit_code, 3);
 
@@ -240,7 +241,7 @@ fn signals_and_grace() {
     assert_eq!(pod.agent.ended("asked-again").exit_code, 137);
     assert_eq!(pod.output("asked-again", 0), "ready\ngot it\n");
 
-    // A request for an ended or unknown container is not an error.
+    // A request for an exited or unknown container is not an error.
     pod.kill("deaf", 0, libc::SIGTERM, 0);
     pod.kill("nobody", 7, libc::SIGTERM, 0);
     // A stopped process must be killed too.
@@ -350,7 +351,7 @@ fn what_the_node_does_not_permit_is_a_warning() {
     assert_eq!(ended.exit_code, 0);
 
     // No process may exceed fs.nr_open, so there must be at least this warning. Another one, about the OOM score,
-    // depends on the node's rights.
+    // depends on the node's capabilities.
     assert!(started.warnings.iter().any(|warning| warning.contains("NOFILE")), "{:?}", started.warnings);
     pod.stop();
 }
@@ -588,7 +589,7 @@ fn mounts_below_a_volume() {
     mount(Some("tmpfs"), &later, Some("tmpfs"), MsFlags::empty(), Some("size=64k")).expect("mount");
     fs::write(later.join("mark"), "").expect("write");
     fs::write(volume.join("go"), "").expect("write");
-    // The containers can end in any order.
+    // The containers can exit in any order.
     let mut running = vec!["apart", "follows"];
     while !running.is_empty() {
         if let Some(EventKind::Ended(ended)) = pod.agent.event().kind {
@@ -711,14 +712,14 @@ fn output_that_flows_on_after_the_end_is_waited_for() {
     until("the second", || pod.output("first", 0), |output| output.contains("held"));
 
     let (_, _, code) = pod.exec("first", &["touch", "/go"], false).expect("runs").finish();
-    // The container may see the file and end before `touch` has exited. Its end then kills `touch`.
+    // The container may see the file and exit before `touch` has exited. Its exit then kills `touch`.
     assert!([0, 137].contains(&code), "{code}");
     assert_eq!(pod.agent.ended("first").exit_code, 7);
     assert!(pod.output("first", 0).ends_with("held\n1\n2\n3\n4\n5\n6\n7\n8\n9\n10\n"), "{}", pod.output("first", 0));
     pod.stop();
 }
 
-/// Users try `cat /proc/1/fd/1` to see a program's output. Each piece of output then goes to only one of the two
+/// Users try `cat /proc/1/fd/1` to see a program's output. Each chunk of output then goes to only one of the two
 /// readers.
 #[test]
 fn reading_stdout_inside_a_container_blocks_no_other_log() {
@@ -739,7 +740,7 @@ fn an_exit_is_saved_even_if_the_supervisor_dies_before_reporting_it() {
     pod.start(pod.spec("first", "echo $$; until [ -e /go ]; do sleep 0.02; done; exit 7"));
     let pid = until("its pid", || pod.output("first", 0), |output| output.ends_with('\n'));
 
-    // The second container keeps the output open, so the end of the first is reported later.
+    // The second container keeps the output open, so the exit of the first is reported later.
     pod.start(pod.spec("second", &format!("exec >/proc/{}/fd/1; echo held; sleep 1000", pid.trim())));
     until("the second", || pod.output("first", 0), |output| output.contains("held"));
     pod.exec("first", &["touch", "/go"], false).expect("runs").finish();
@@ -752,7 +753,7 @@ fn an_exit_is_saved_even_if_the_supervisor_dies_before_reporting_it() {
 /// Runs a container whose last line is `last_line`, and waits until its log has that line. A slow machine may take any
 /// time as long as the log grows.
 fn run_until_logged(pod: &mut Pod, spec: ContainerSpec, last_line: &str) {
-    /// The supervisor reports an end before the log is whole only if the log thread has stalled for this long.
+    /// The supervisor reports an exit before the log is complete only if the log thread has stalled for this long.
     const STALL: Duration = Duration::from_secs(2);
     let name = spec.name.clone();
     let path = spec.log.as_ref().expect("a log").path.clone();

@@ -1,4 +1,4 @@
-//! Runs the tests of `containers.rs` again with supervisors that were spares first, and so use prepared resources.
+//! Runs the tests of `containers.rs` again with pre-started (spare) supervisors, which use prepared resources.
 
 mod containers;
 mod support;

@@ -1,4 +1,4 @@
-//! Devices and hooks of containers that are not privileged.
+//! Tests of host devices and OCI hooks in unprivileged containers.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

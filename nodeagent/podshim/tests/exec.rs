@@ -1,4 +1,4 @@
-//! Running further programs in containers.
+//! Tests of the pod supervisor's exec, with real containers.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ fn exec_runs_inside_the_container_with_its_privileges() {
     let (out, _, _) = pod.exec("a", &["sh", "-c", script], false).expect("runs").finish();
     assert_eq!(String::from_utf8_lossy(&out), "/home\n1000\n1000 5\n0000000000000000\n1\n4\n");
 
-    // The program must be in the container's cgroups, so that its memory and processes count for the container.
+    // The command must be in the container's cgroups, so that its memory and processes count for the container.
     let cgroup = |pid: &str| {
         let command = ["cat".to_owned(), format!("/proc/{pid}/cgroup")];
         let words: Vec<&str> = command.iter().map(String::as_str).collect();
@@ -162,7 +162,7 @@ fn it_ends_with_its_user_and_with_its_container() {
     assert_eq!(process.finish().2, 143);
 }
 
-/// Like most apps, the container's main process does not collect the exit codes of orphans.
+/// Like most apps, the container's main process does not reap orphans.
 #[test]
 fn all_that_it_has_started_ends_with_it() {
     let mut pod = Pod::new();
@@ -176,7 +176,7 @@ fn all_that_it_has_started_ends_with_it() {
     };
 
     // A pipeline, a process in its own session, and an orphan. The shell would run `touch` if it saw one of its
-    // programs die.
+    // commands die.
     let script = "(sleep 1001 &); setsid sleep 1002 & sleep 1003 | sleep 1004 || touch /tmp/after; touch /tmp/after";
     for is_probe in [false, true] {
         let process = if is_probe { pod.probe("a", script) } else { pod.exec("a", &["sh", "-c", script], false) };
@@ -197,7 +197,7 @@ fn all_that_it_has_started_ends_with_it() {
         assert!(!pod.data.path().join("a.0.upper/tmp/after").exists());
     }
 
-    // Everything that a probe leaves must also end, except a daemon.
+    // Everything that a probe leaves behind must be killed, except a daemon.
     let before = orphans();
     let script = "sleep 1005 & (setsid sleep 1006 >/dev/null 2>&1 &); sleep 0.3; exit 3";
     assert_eq!(pod.probe("a", script).expect("runs").finish().2, 3);
@@ -234,7 +234,7 @@ fn output_held_open_by_others_does_not_hold_the_end() {
     let pod = pod_with("sleep 1000");
     let mut process = pod.exec("a", &["sh", "-c", "echo out; sleep 1000 & exit 4"], false).expect("runs");
     assert_eq!(process.finish().2, 4);
-    // The supervisor must report the end even if the other process continues to write.
+    // The supervisor must report the exit even if the other process continues to write.
     let script = "(while sleep 0.1; do echo more; done) & exit 5";
     let mut process = pod.exec("a", &["sh", "-c", script], false).expect("runs");
     assert_eq!(process.finish().2, 5);
@@ -243,7 +243,7 @@ fn output_held_open_by_others_does_not_hold_the_end() {
 #[test]
 fn a_slow_reader_gets_what_was_written_before_the_end() {
     let pod = pod_with("sleep 1000");
-    // All buffers together can hold this amount, so the program ends before the client reads anything.
+    // All buffers together can hold this amount, so the command exits before the client reads anything.
     let mut process = pod.exec("a", &["sh", "-c", "head -c 400000 /dev/zero; exit 3"], false).expect("runs");
     let pid = process.pid;
     // Wait longer than the supervisor waits for an idle output.
@@ -335,13 +335,13 @@ fn control_keys_send_signals_and_disconnecting_kills_the_session() {
         pod.exec("a", &["sh", "-c", "for p in /proc/[0-9]*; do cat $p/cmdline; done"], false).expect("runs").finish();
     assert!(!String::from_utf8_lossy(&out).contains("sleep\x001002"), "{}", String::from_utf8_lossy(&out));
 
-    // Even a large output must arrive completely, although the terminal closes when its program ends.
+    // Even a large output must arrive completely, although the terminal closes when its command exits.
     let script = "stty -opost; head -c 3000000 /dev/zero | tr '\\0' x";
     let (out, _, code) = pod.exec_on("a", &["sh", "-c", script], false, Some(window)).expect("runs").finish();
     assert_eq!((out.len(), code), (3_000_000, 0));
 }
 
-/// Several programs run at the same time, so that the kernel is sometimes late to move data between the two sides of a
+/// Several commands run at the same time, so that the kernel is sometimes late to move data between the two sides of a
 /// terminal.
 #[test]
 fn final_terminal_output_always_arrives() {

@@ -1,5 +1,5 @@
-//! The life of a pod's supervisor, the process that runs the pod's containers: agents that disconnect and return, and
-//! the deaths of all kinds of processes.
+//! Lifecycle tests of the pod supervisor (shim): the agent disconnects and reconnects, and each kind of process
+//! crashes.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -200,7 +200,7 @@ fn requests_that_do_not_fit_are_refused_and_harmless() {
     let other = pod.agent.request(RequestKind::CreateSandbox(SandboxSpec { attempt: 2, ..spec }));
     assert!(matches!(other, ResponseKind::Refused(refused) if refused.detail == "another one is up"));
 
-    // Invalid data on a connection must end only that connection.
+    // Invalid data on a connection must close only that connection.
     use std::io::{Read as _, Write as _};
     let socket = pod.dir.path().join(minipod_podshim::protocol::files::SOCKET);
     for noise in

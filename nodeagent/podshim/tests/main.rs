@@ -1,4 +1,4 @@
-//! The integration tests of the supervisor of a pod. They are modules of one program, because each program takes long to link.
+//! Integration tests of the pod supervisor (shim). They are modules of one test binary, because linking is slow.
 
 // Helpers.
 mod support;

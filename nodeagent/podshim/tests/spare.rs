@@ -34,7 +34,7 @@ fn an_assigned_spare_becomes_the_pods_supervisor() {
     let state = agent.subscribe();
     assert_eq!(state.shim_pid, spare.process.id());
 
-    // The supervisor now belongs to the pod. It must not end when the socket at its former stdin closes, and `ps` must
+    // The supervisor now belongs to the pod. It must not exit when the socket at its former stdin closes, and `ps` must
     // show the pod.
     drop(spare.socket);
     assert_eq!(command_line(), words);

@@ -1,4 +1,5 @@
-//! Pods with their own user ids on the real kernel. Root in such a pod must not be root on the node.
+//! Tests of pods with a user namespace (`hostUsers: false`), on the real kernel. Root in such a pod must not be root on
+//! the node.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -53,7 +54,7 @@ fn root_inside_is_somebody_else_outside() {
     let made = pod.data.path().join("a.0.upper/made").metadata().expect("made");
     assert_eq!((made.uid(), made.gid()), (5, 6));
 
-    // A further program must be the same root user, also on a terminal, which must belong to it.
+    // An exec command must run as the same root user, also on a terminal, which must belong to it.
     let (out, _, code) =
         pod.exec("a", &["sh", "-c", "id -u; readlink /proc/self/ns/user"], false).expect("runs").finish();
     let users = fs::read_link(format!("/proc/{pause}/ns/user")).expect("a namespace");

@@ -1,4 +1,4 @@
-//! The restrictions that the kernel enforces on the programs of a container: seccomp filters and AppArmor profiles.
+//! Container confinement for the node agent: seccomp filters and AppArmor profiles.
 //!
 //! # Entry points
 //!
@@ -7,7 +7,7 @@
 //!   container.
 //! - [`privileges`] has the kernel's capabilities by name.
 //!
-//! This crate starts no tasks. [`apparmor::Support::detect`] runs the program `apparmor_parser` and waits for its end.
+//! This crate starts no tasks. [`apparmor::Support::detect`] runs `apparmor_parser` and waits for it to exit.
 #![forbid(unsafe_code)]
 
 pub mod apparmor;

@@ -1,4 +1,4 @@
-//! Capabilities by name, and privileged containers.
+//! Maps the names of Linux capabilities to their bits, and detects privileged containers.
 
 use minipod_proto::v1::SecurityContext;
 
@@ -50,7 +50,7 @@ const CAPABILITIES: [&str; 41] = [
 /// The bits of all capabilities.
 pub const ALL_CAPABILITIES: u64 = (1 << CAPABILITIES.len()) - 1;
 
-/// Whether the container has all rights of the node's root user: all capabilities and devices, no masked paths, no
+/// Whether the container has all privileges of the node's root user: all capabilities and devices, no masked paths, no
 /// seccomp filter.
 #[must_use]
 pub fn is_privileged(context: &SecurityContext) -> bool {

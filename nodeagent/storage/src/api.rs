@@ -1,4 +1,5 @@
-//! Calls the service NodeVolumes of the API server, on the connection of the agent's session.
+//! Client for the API server's `NodeVolumes` gRPC service. It shares the connection of the node agent's session, its
+//! long-lived stream to an API server.
 
 use std::time::Duration;
 

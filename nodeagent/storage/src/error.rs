@@ -7,7 +7,7 @@ use minipod_fs::FileError;
 /// Why a volume is not mounted or not unmounted yet.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
-    /// The API server does not answer, or says what the volume waits for.
+    /// The API server is unreachable, or has reported what the volume is waiting for.
     #[error("{0}")]
     Api(String),
     /// The driver with this name has not registered.
@@ -24,10 +24,10 @@ pub enum MountError {
         call: &'static str,
         /// The code of the failure.
         code: tonic::Code,
-        /// The driver's words.
+        /// The driver's error message.
         message: String,
     },
-    /// The volume or the machine is not as the mount needs it.
+    /// The volume or the host is not in the state that the mount requires.
     #[error("{0}")]
     Precondition(String),
     /// A driver has reported an unmount that has not happened.
@@ -36,13 +36,13 @@ pub enum MountError {
     /// A file operation has failed.
     #[error(transparent)]
     File(#[from] FileError),
-    /// The pod or the agent is ending.
+    /// The pod is terminating, or the agent is shutting down.
     #[error("given up")]
     Cancelled,
 }
 
 impl MountError {
-    /// Whether a driver has refused a call, and does not go on with it.
+    /// Whether the driver has definitely failed the call, and is not still working on it.
     pub(crate) fn is_final(&self) -> bool {
         use tonic::Code::{Aborted, Cancelled, DeadlineExceeded, ResourceExhausted, Unavailable};
         let MountError::Driver { code, .. } = self else { return false };
@@ -50,7 +50,7 @@ impl MountError {
     }
 }
 
-/// Runs `work` on a thread of its own, because a disk or a file server may not answer.
+/// Runs `work` on a thread of its own, because a disk or a file server may hang.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, MountError> + Send + 'static,
 ) -> Result<T, MountError> {

@@ -1,5 +1,5 @@
-//! Mounts NFS shares and local disks. The machine's program `mount` does that: it knows all options, and unlike a
-//! system call it can be killed when a server does not answer.
+//! Mounts NFS shares and local disks by running the host's `mount` command. It supports all mount options and, unlike a
+//! system call, can be killed when a server does not respond.
 
 use std::fs::File;
 use std::io::{ErrorKind, Read};
@@ -18,12 +18,12 @@ use crate::error::{MountError, blocking};
 use crate::mount_points::{self, is_mounted};
 
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(30);
-/// A disk gets a file system only if this many bytes at its start are zero.
+/// A disk is formatted only if this many bytes at its start are zero.
 const BLANK_BYTES: u64 = 1 << 20;
 /// The exit code with which blkid says that it has found nothing.
 const NOTHING_FOUND: i32 = 2;
 
-/// The thing that is mounted.
+/// The kind of mount source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Source {
     Share,
@@ -34,7 +34,7 @@ pub(crate) enum Source {
 /// The arguments of `mount`, without the target.
 fn arguments(source: Source, volume: &VolumeDescription) -> Vec<String> {
     let (fs_type, first_option, what) = match source {
-        // The agent repeats a failed mount itself, and meanwhile shows the reason.
+        // The agent retries a failed mount itself, and meanwhile shows the reason.
         Source::Share => ("nfs", "retry=0", volume.nfs_share.as_str()),
         Source::Disk if volume.fs_type.is_empty() => ("auto", "defaults", volume.local_path.as_str()),
         Source::Disk => (volume.fs_type.as_str(), "defaults", volume.local_path.as_str()),
@@ -50,7 +50,7 @@ fn arguments(source: Source, volume: &VolumeDescription) -> Vec<String> {
     ["-t", fs_type, "-o", &options.join(","), "--", what].map(str::to_owned).into()
 }
 
-/// Mounts the volume at `target`, unless something is mounted there. Dropping the future kills the program.
+/// Mounts the volume at `target`, unless something is mounted there. Dropping the future kills the `mount` process.
 pub(crate) async fn mount(source: Source, volume: &VolumeDescription, target: &Path) -> Result<(), MountError> {
     mount_points::make(target)?;
     let lock = lock(target)?;
@@ -74,7 +74,7 @@ pub(crate) async fn mount(source: Source, volume: &VolumeDescription, target: &P
     }))
 }
 
-/// Unmounts all that is mounted at `target`. The kernel may wait for a dead server, to which it still has to write.
+/// Unmounts everything at `target`. The kernel may block if it still has data to flush to an unreachable server.
 pub(crate) async fn unmount(target: &Path) -> Result<(), MountError> {
     let target = target.to_owned();
     blocking(move || {
@@ -88,8 +88,8 @@ pub(crate) async fn unmount(target: &Path) -> Result<(), MountError> {
     .await
 }
 
-/// Locks the directory above `target`. The program `mount` inherits the lock. So if it outlives a killed agent, the
-/// next agent neither mounts a second time nor takes the volume for unmounted.
+/// Locks the parent directory of `target`. The `mount` process inherits the lock, so if it outlives a killed agent, the
+/// restarted agent neither mounts a second time nor considers the volume unmounted.
 fn lock(target: &Path) -> Result<File, MountError> {
     let dir = target.parent().unwrap_or(target);
     let file = File::open(dir).map_err(file_error("open", dir))?;
@@ -98,7 +98,7 @@ fn lock(target: &Path) -> Result<File, MountError> {
     Ok(file)
 }
 
-/// Makes a file system on a new disk. A disk with unknown content may be in use, so it stays as it is.
+/// Formats a blank disk. A disk with unknown content may be in use, so it stays as it is.
 pub(crate) async fn format_if_blank(volume: &VolumeDescription) -> Result<(), MountError> {
     let disk = volume.local_path.clone();
     let mut probe = Command::new("blkid");
@@ -140,7 +140,7 @@ pub(crate) async fn type_of(disk: &Path) -> Result<String, MountError> {
     }
 }
 
-/// The command that lets a mounted file system fill its disk. `None` if this type of file system has none.
+/// The command that grows a mounted file system to fill its disk. `None` if this type of file system has none.
 pub(crate) fn resize_command(fs_type: &str, disk: &Path, mount_point: &Path) -> Option<Command> {
     let (program, arguments, subject): (_, &[&str], _) = match fs_type {
         "ext3" | "ext4" => ("resize2fs", &[], disk),
@@ -172,13 +172,13 @@ async fn is_blank(disk: String) -> Result<bool, MountError> {
     .await
 }
 
-/// Kills a program and its helpers when it is dropped.
+/// Kills a command and its child processes on drop.
 struct ProcessGroup(Option<Pid>);
 
 impl Drop for ProcessGroup {
     fn drop(&mut self) {
         if let Some(group) = self.0 {
-            // An error means that the processes have ended.
+            // An error means that the processes have exited.
             let _ = killpg(group, Signal::SIGKILL);
         }
     }
@@ -197,7 +197,7 @@ async fn run(mut command: Command) -> Result<Output, MountError> {
     output
 }
 
-/// The error output of a program, on one line.
+/// A command's stderr, on one line.
 fn stderr_line(output: &Output) -> String {
     let words = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");
     if words.is_empty() { output.status.to_string() } else { words }

@@ -1,4 +1,5 @@
-//! The paths at which volumes are mounted, as pods know them. Drivers and backup programs rely on these paths.
+//! The kubelet-compatible paths at which volumes are mounted, as seen by pods that mount `/var/lib/kubelet`. CSI
+//! drivers and backup tools rely on these paths.
 
 use std::path::{Path, PathBuf};
 
@@ -11,7 +12,8 @@ const PODS: &str = "/var/lib/kubelet/pods";
 const CSI: &str = "/var/lib/kubelet/plugins/kubernetes.io/csi";
 const LOCAL: &str = "kubernetes.io~local-volume";
 
-/// The kinds of volumes that containers get without a mount on the node.
+/// The kinds of volumes that need no mount on the node, and appear under the kubelet's paths only as *mirrors*: bind
+/// mounts for backup tools.
 #[derive(Debug, Clone, Copy)]
 pub enum MirrorKind {
     /// The directory of a PersistentVolume.
@@ -30,12 +32,12 @@ impl MirrorKind {
     }
 }
 
-/// The directory above all volumes of a pod.
+/// The parent directory of all volumes of a pod.
 pub(crate) fn volumes(pod_uid: &str) -> PathBuf {
     [PODS, pod_uid, "volumes"].iter().collect()
 }
 
-/// The place of a volume for one pod.
+/// The target path of a volume for one pod.
 pub(crate) fn target(pod_uid: &str, volume: &VolumeDescription) -> PathBuf {
     let name = &volume.name;
     PathBuf::from(match &volume.csi {
@@ -46,7 +48,7 @@ pub(crate) fn target(pod_uid: &str, volume: &VolumeDescription) -> PathBuf {
     })
 }
 
-/// The place of a driver's volume for all pods of the node.
+/// The staging path of a CSI volume, shared by all pods on the node.
 pub(crate) fn staging(volume: &VolumeDescription, csi: &DriverVolume) -> PathBuf {
     PathBuf::from(match volume.block {
         true => format!("{CSI}/volumeDevices/staging/{}", volume.name),

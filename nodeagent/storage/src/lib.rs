@@ -1,21 +1,23 @@
-//! Mounts the volumes that minipod has not made: those of CSI drivers, NFS shares, and the disks of a node.
+//! Mounts externally provisioned volumes for the node agent: CSI volumes, NFS shares and local disks.
 //!
 //! ```text
 //!  mount     record ▸ report "in use" ▸ wait for the attachment ▸ stage ▸ publish ▸ expand
 //!  unmount   unpublish ▸ unstage, if no other pod has the volume ▸ remove the record ▸ report
 //! ```
 //!
-//! The record is on the disk before the first step and until after the last one, and each step can be repeated. So the
-//! agent, the driver or the machine may die at any point. This crate removes only empty directories and its own files.
+//! A *mount record* is on disk from before the first step until after the last, and every step is idempotent, so the
+//! agent, the driver or the machine may crash at any point. This crate removes only empty directories and its own
+//! files.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `mounter` | performs the steps |
-//! | [`csi`] | finds the drivers of the node, and calls them |
-//! | `file_systems` | mounts NFS shares and local disks with the machine's program `mount` |
-//! | `records` | keeps the records |
-//! | `layout` | chooses the paths, which are those of a kubelet |
-//! | `api` | asks the API server, and reports to it |
+//! | `mounter` | performs the steps above |
+//! | [`csi`] | discovers and calls the node's CSI drivers |
+//! | `file_systems` | mounts NFS shares and local disks with the host's `mount` command |
+//! | `records` | persists the mount records |
+//! | `layout` | chooses the paths, which are the same as the kubelet's |
+//! | `mount_points`, `locks` | manage mount points, and the per-pod and per-volume locks |
+//! | `api` | queries the API server, and reports to it |
 #![forbid(unsafe_code)]
 
 mod api;
@@ -32,5 +34,6 @@ pub use error::MountError;
 pub use layout::MirrorKind;
 pub use mounter::{MountRequest, MountedVolume, Mounter, MounterConfig, PodVolumeHooks};
 
-/// Turns a path as pods know it into the path on the machine. They differ on a node with its own `/var/lib/kubelet`.
+/// Maps a kubelet path, as pods specify it, to the real host path. They differ if the node keeps its `/var/lib/kubelet`
+/// elsewhere.
 pub type HostPathMapper = std::sync::Arc<dyn Fn(&std::path::Path) -> std::path::PathBuf + Send + Sync>;

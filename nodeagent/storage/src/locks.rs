@@ -1,4 +1,4 @@
-//! One lock for each name, so that a step which hangs holds up only its own pod and volume.
+//! Keyed locks, so that a hanging mount or unmount blocks only its own pod and volume.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -1,4 +1,5 @@
-//! Makes, checks and removes mount points. No function here enters a mount, so a dead file server blocks none of them.
+//! Creates, checks and removes mount points. No function here enters a mount, so a dead file server blocks none of
+//! them.
 
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
@@ -12,7 +13,7 @@ use nix::sys::stat::Mode;
 
 use crate::MountError;
 
-/// Makes a directory and its parents. Only root may enter them, because a volume may be open to all users.
+/// Creates a directory and its parents. Only root may enter them, because a volume may be open to all users.
 pub(crate) fn make(dir: &Path) -> Result<(), FileError> {
     if is_mounted(dir)? {
         return Ok(());
@@ -20,7 +21,7 @@ pub(crate) fn make(dir: &Path) -> Result<(), FileError> {
     std::fs::DirBuilder::new().recursive(true).mode(0o750).create(dir).map_err(file_error("create", dir))
 }
 
-/// Whether something is mounted at the path, also a directory of the same file system.
+/// Whether something is mounted at the path, including a bind mount from the same file system.
 pub(crate) fn is_mounted(path: &Path) -> Result<bool, FileError> {
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(true) };
     let flags = OFlag::O_PATH | OFlag::O_CLOEXEC;
@@ -32,7 +33,7 @@ pub(crate) fn is_mounted(path: &Path) -> Result<bool, FileError> {
     }
 }
 
-/// Removes a former mount point. One that has data stays: a pod has written there while the volume was not mounted.
+/// Removes a former mount point, unless it contains data that a pod wrote while the volume was not mounted.
 pub(crate) fn remove(path: &Path) -> Result<(), MountError> {
     if is_mounted(path)? {
         return Err(MountError::StillMounted(path.to_owned()));

@@ -1,5 +1,5 @@
 //! The records of the node's mounts: one JSON file for each volume of each pod. A record has all that an unmount needs,
-//! so a pod can end without the API server, and after its objects are deleted. It has no secrets.
+//! so a pod can be torn down without the API server, and after its objects are deleted. It has no secrets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,17 +25,17 @@ pub(crate) struct MountRecord {
     pub pod_uid: String,
     /// The name in the pod's `spec.volumes`.
     pub volume: String,
-    /// Empty for an inline volume.
+    /// The name of the PersistentVolumeClaim. Empty for an inline volume.
     pub claim: String,
     pub fs_group: Option<u32>,
-    /// As pods know it. No two records have the same.
+    /// The target as a kubelet path, not mapped to the host. Unique among the records.
     pub target: PathBuf,
     /// `None` for a file system that the agent mounts itself.
     pub csi: Option<CsiRecord>,
     pub progress: Progress,
     /// Whether the target has to be a mount point. Some drivers only write files there.
     pub is_mount_point: bool,
-    /// The boot of the machine in which the mount was made. No mount survives a reboot.
+    /// The boot id at the time of the mount. No mount survives a reboot.
     pub boot_id: String,
 }
 
@@ -53,7 +53,7 @@ pub(crate) struct CsiRecord {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Progress {
-    /// The driver has nothing to undo: it has got no call, or has refused the first one.
+    /// The driver has nothing to undo: it has not been called, or has rejected the first call.
     Reserved,
     /// A mount or an unmount has begun.
     #[default]
@@ -79,7 +79,7 @@ impl CsiRecord {
 #[derive(Debug)]
 struct Entry {
     record: MountRecord,
-    /// When to ask whether the volume has to be expanded or published again.
+    /// When to check whether the volume has to be expanded or published again.
     check_at: Option<Instant>,
 }
 
@@ -132,7 +132,7 @@ impl MountRecords {
         of_drivers.filter(|csi| csi.needs_attachment).map(CsiRecord::unique_name).collect()
     }
 
-    /// Plans a check of the selected records, unless an earlier one is planned.
+    /// Schedules a check of the selected records, unless an earlier one is scheduled.
     pub(crate) fn check_at(&self, time: Instant, selects: impl Fn(&MountRecord) -> bool) {
         for entry in lock(&self.entries).values_mut().filter(|entry| selects(&entry.record)) {
             entry.check_at = Some(entry.check_at.map_or(time, |planned| planned.min(time)));
@@ -150,7 +150,7 @@ impl MountRecords {
         due
     }
 
-    /// Returns when the record would survive a power cut.
+    /// Returns once the record is durable on disk.
     pub(crate) async fn save(&self, record: &MountRecord) -> Result<(), MountError> {
         if self.get(&record.target).as_ref() == Some(record) {
             return Ok(());
@@ -169,7 +169,8 @@ impl MountRecords {
         entries.insert(record.target.clone(), Entry { record, check_at });
     }
 
-    /// The record must not return after a power cut, because the volume and its driver may be gone by then.
+    /// Removes the record durably. It must not reappear after a power failure, because the volume and its driver may be
+    /// gone by then.
     pub(crate) async fn remove(&self, record: &MountRecord) -> Result<(), MountError> {
         let path = self.path(record);
         blocking(move || {

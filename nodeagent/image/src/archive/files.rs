@@ -1,4 +1,4 @@
-//! Finds and reads the files of an archive, wherever they are.
+//! Locates and reads the files of an image archive: a directory, a tar file, or files that were uploaded one by one.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -20,7 +20,7 @@ pub(crate) enum Archive {
     Dir(PathBuf),
     /// A tar file, and the offset and size in bytes of each file in it, by the file's name.
     Tar(PathBuf, HashMap<String, (u64, u64)>),
-    /// The files of a tar that have arrived one by one: the place of each, by its name.
+    /// The files of a tar that were uploaded one by one: the path on disk of each, by its name in the tar.
     Listed(HashMap<String, PathBuf>),
 }
 

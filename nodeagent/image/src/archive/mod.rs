@@ -32,7 +32,7 @@ pub(super) struct PlannedImage {
     /// unpacked.
     pub(super) id: Option<Digest>,
     /// The digests of the indexes that lead to the image, the outermost first, and of its manifest. In a registry, the
-    /// image's name stands for the first of these digests.
+    /// image's name resolves to the first of these digests.
     pub(super) manifests: Vec<Digest>,
     pub(super) config: ImageConfig,
     /// The config's file in the archive. Empty for a root file system.
@@ -45,12 +45,13 @@ pub(super) struct PlannedImage {
 }
 
 impl PlannedImage {
-    /// The architecture of the nodes that get this image. Some builders write their own into the config.
+    /// The architecture of the nodes that get this image. The index takes precedence, because some builders write the
+    /// build host's architecture into the config.
     pub(super) fn listed_architecture(&self) -> &str {
         self.indexed_architecture.as_ref().unwrap_or(&self.architecture)
     }
 
-    /// The image's id. That of a root file system follows from the diff ids.
+    /// The image's id. For a root file system it is derived from the diff ids.
     pub(super) fn id_with(&self, diff_ids: &[Digest]) -> Digest {
         let of_content = || Digest::of(&serde_json::to_vec(&(&self.config, diff_ids)).unwrap_or_default());
         self.id.clone().unwrap_or_else(of_content)
@@ -135,7 +136,7 @@ fn rootfs_image(entrypoint: Vec<String>, env: &[String]) -> PlannedImage {
     }
 }
 
-/// Reads `null` like an absent field, as OCI's config.md demands for all optional fields. Go programs write `null` for
+/// Reads `null` like an absent field, as OCI's config.md requires for all optional fields. Go programs write `null` for
 /// an empty list.
 fn or_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
@@ -152,7 +153,7 @@ struct Index {
 }
 
 impl Index {
-    /// The entries of index.json that a machine loads.
+    /// The entries of index.json that a node of this architecture loads.
     fn entries_for(&self, architecture: &str) -> impl Iterator<Item = &Descriptor> {
         self.manifests.iter().filter(move |entry| {
             platform_rank(entry, architecture).is_some()
@@ -160,7 +161,7 @@ impl Index {
         })
     }
 
-    /// The error for an index without an image for a machine.
+    /// The error for an index that has no image for this architecture.
     fn nothing_fits(&self, label: &str, architecture: &str) -> ImageError {
         if self.manifests.is_empty() {
             return ImageError::Malformed(format!("{label} has no image for linux/{architecture}"));
@@ -229,7 +230,7 @@ struct RootFs {
     diff_ids: Vec<Digest>,
 }
 
-/// The part `config` of an image's config. `null` means the same as an absent field.
+/// The `config` section of an image's config. `null` means the same as an absent field.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct ConfigBody {
@@ -292,7 +293,7 @@ fn add_image(images: &mut Vec<PlannedImage>, mut image: PlannedImage, entry: &De
     Ok(())
 }
 
-/// Whether two entries of index.json are variants with one name, of which `one` fits a machine better.
+/// Whether two entries of index.json are variants with one name, of which `one` fits the architecture better.
 fn is_better_variant(one: &Descriptor, other: &Descriptor, architecture: &str) -> bool {
     let name = |entry| image_names(entry).ok().filter(|names| !names.is_empty());
     let is_better =
@@ -300,8 +301,8 @@ fn is_better_variant(one: &Descriptor, other: &Descriptor, architecture: &str) -
     is_better && other.has_platform() && name(one).is_some_and(|names| Some(names) == name(other))
 }
 
-/// How well an entry of an index fits a machine; the lowest value fits best. The value is a rank, and the name of
-/// the CPU variant to break ties. `None`: the entry is for other machines.
+/// How well an entry of an index fits the architecture; the lowest value fits best. The value is a rank, and the name
+/// of the CPU variant to break ties. `None`: the entry is for another platform.
 fn platform_rank<'a>(entry: &'a Descriptor, architecture: &str) -> Option<(u8, &'a str)> {
     match &entry.platform {
         // The entry names no platform. Only the image's config will show whether the image fits.
@@ -417,11 +418,11 @@ pub(super) struct Config {
 
 /// Reads an image's config.
 ///
-/// With `required`, an image for another architecture than that one is an error. Callers give it when they chose
-/// the manifest from an index entry without a platform. Only the config can then reveal a wrong choice.
+/// With `required`, an image for another architecture than that one is an error. Callers pass it when they chose the
+/// manifest from an index entry without a platform. Only the config can then reveal a wrong choice.
 ///
 /// Otherwise any architecture is accepted: some builders write the architecture of their own machine, and the kernel
-/// may be able to run foreign programs (binfmt_misc).
+/// may be able to run binaries of other architectures (binfmt_misc).
 pub(super) fn parse_config(bytes: &[u8], digest: &Digest, required: Option<&str>) -> Result<Config, ImageError> {
     let file: ConfigFile = parse_json(&format!("config {digest}"), bytes)?;
     let os = if file.os.is_empty() { "linux" } else { &file.os };

@@ -1,4 +1,5 @@
-//! Plans the cluster's images: those of an archive for all architectures, and one version for this node.
+//! Multi-architecture load planning for *cluster images* (images uploaded with `minictl image load` and distributed by
+//! the cluster). Lists an archive's images for all architectures, or plans the load of one version on this node.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -51,7 +52,8 @@ pub(crate) fn plan_all(
         }
     }
 
-    // An image that is complete for no architecture fails the load. A missing file says more than a missing platform.
+    // An image that is complete for no architecture fails the load. A missing file is a more useful error than a
+    // missing platform.
     let lost = skipped.into_iter().filter(|(names, _)| !found_names.contains(names)).map(|(_, error)| error);
     match lost.min_by_key(|error| matches!(error, ImageError::NoneForNode { .. })) {
         Some(error) => Err(error),
@@ -110,7 +112,7 @@ fn architectures(archive: &Archive, index: &Index, limits: &Limits) -> Result<BT
     Ok(found)
 }
 
-/// Plans a version whose config is in `files`. Its id must follow from its config and its layers.
+/// Plans a version whose config is in `files`. Its id must match its config and its layers.
 pub(crate) fn plan_version(
     files: &Archive,
     version: &ImageVersion,

@@ -1,7 +1,8 @@
-//! The blobs of the cluster's images on this node, as files in `<data-dir>/images/blobs`.
+//! Stores this node's blobs (layers and configs) of *cluster images* in `<data-dir>/images/blobs`. Cluster images are
+//! uploaded with `minictl image load`, and nodes called *replica holders* keep their blobs for other nodes to fetch.
 //!
-//! A file gets its name, the digest, only after its content is checked and flushed. Each later read of a whole blob
-//! checks it again, and deletes a blob that the disk has changed.
+//! A file is renamed to its digest only after its content is verified and flushed. Every later read of a whole blob
+//! verifies it again, and deletes the blob if it is corrupt.
 
 use std::collections::HashSet;
 use std::fs::{DirBuilder, File};
@@ -28,26 +29,27 @@ const PART_PREFIX: &str = ".part-";
 /// The blobs on this node. All methods block.
 #[derive(Debug)]
 pub struct BlobStore {
-    /// Made with the first blob.
+    /// Created when the first blob is stored.
     dir: PathBuf,
     durable: bool,
     max_bytes: u64,
     next_part: AtomicU64,
-    /// Locked while a file gets or loses its name, and while a blob is found and held. Has the blobs that the disk has
-    /// failed to read. They count as missing, but stay, because the disk may recover and this may be the last copy.
+    /// The blobs that failed with a read error. They count as missing but are not deleted, because the disk may recover
+    /// and this may be the last copy. The lock is also held while a file is renamed or removed, and while a blob is
+    /// looked up and pinned.
     unreadable: Mutex<HashSet<String>>,
-    /// Never locked during work on the disk, because the session waits for it.
+    /// Never held during disk I/O, because the task that serves the agent's API server session takes this lock.
     pub(super) retention: Mutex<BlobRetention>,
-    /// Signals that blobs have come or were lost, or that the table has changed.
+    /// Notified when blobs are added or lost, or when the table of cluster images changes.
     pub(super) changed: Notify,
 }
 
-/// The digest in a message of the API server.
+/// Parses a digest received from the API server.
 pub(super) fn parse_digest(text: &str) -> Result<Digest, ImageError> {
     Digest::try_from(text.to_owned()).map_err(ImageError::Malformed)
 }
 
-/// Copies `content` into a new file, and describes the copy.
+/// Copies `content` into a new file. Returns the file with its digest and size.
 pub(super) fn write_file(content: impl Read, path: &Path) -> Result<(File, ImageBlob), ImageError> {
     let file = File::create(path).map_err(io_error("create", path))?;
     let mut hashing = Hashing::new(&file);
@@ -97,8 +99,8 @@ impl BlobStore {
         self.path(&blob.digest).is_ok_and(|path| path.metadata().is_ok_and(|file| file.len() == blob.bytes))
     }
 
-    /// The blobs that the node lacks. The others stay for an hour, in which the API server can make the node their
-    /// keeper.
+    /// The blobs that are not on this node. The others are pinned for an hour, which gives the API server time to make
+    /// this node their replica holder.
     #[must_use]
     pub fn missing(&self, blobs: &[ImageBlob]) -> Vec<ImageBlob> {
         let unreadable = lock(&self.unreadable);
@@ -111,7 +113,7 @@ impl BlobStore {
         missing
     }
 
-    /// Stores the blobs that follow each other in `content`. They stay as after [`Self::missing`].
+    /// Stores the blobs that are concatenated in `content`, and pins them as [`Self::missing`] does.
     ///
     /// # Errors
     /// At the first blob that does not match its digest or cannot be written. The blobs before it stay.
@@ -129,7 +131,7 @@ impl BlobStore {
         stored
     }
 
-    /// Stores one blob, and holds it.
+    /// Stores one blob and pins it.
     pub(super) fn add(&self, content: impl Read, expected: Option<&ImageBlob>) -> Result<ImageBlob, ImageError> {
         if !self.dir.is_dir() {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(io_error("create", &self.dir))?;
@@ -153,7 +155,8 @@ impl BlobStore {
         }
 
         let path = self.path(digest)?;
-        // The name is flushed under the lock, so that `missing` finds no blob that a power cut could take away.
+        // The rename is flushed under the lock, so that `missing` never finds a blob that a power failure could still
+        // lose.
         let mut unreadable = lock(&self.unreadable);
         lock(&self.retention).pin(digest, boot_ms());
         std::fs::rename(part, &path).map_err(io_error("move in", &path))?;
@@ -216,7 +219,7 @@ impl BlobStore {
         ImageError::BlobDamaged { digest: digest.to_owned(), why: why.to_owned() }
     }
 
-    /// Removes the blobs whose time is over. Returns whether any blob stays.
+    /// Removes expired blobs. Returns whether any blob remains.
     pub(super) fn remove_expired(&self, now_ms: u64) -> Result<bool, ImageError> {
         let _names_guard = lock(&self.unreadable);
         let digests = self.file_names()?.into_iter().map(|name| format!("sha256:{name}"));

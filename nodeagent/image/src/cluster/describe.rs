@@ -1,7 +1,8 @@
-//! Reads an archive whose files have arrived as blobs, and describes its images for the cluster.
+//! The node's part of `minictl image load` into the cluster: reads an archive whose files were uploaded as blobs, and
+//! describes its images to the API server.
 //!
-//! The keeper unpacks each new layer once. So a load fails as it would on a single node, and the diff ids in the
-//! cluster's table are proven.
+//! The replica holder (the node that stores the blobs) unpacks each new layer once. A bad archive therefore fails just
+//! as it would on a single node, and the diff ids in the table of cluster images are verified.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
@@ -18,15 +19,15 @@ use crate::error::{io_error, too_big};
 use crate::layout::Layout;
 use crate::{Digest, ImageError, LoadOptions, unpack};
 
-/// How long the unpacked layers wait for the order to provide the image, which then need not unpack them again.
+/// How long the unpacked layers are kept, so that the `provide` request that follows need not unpack them again.
 const KEEP_LAYERS: Duration = Duration::from_secs(60);
 
 /// The files of an archive as blobs of this node, by their paths.
 type FileBlobs = HashMap<String, ImageBlob>;
 
 impl ClusterImageStore {
-    /// Describes the images of an archive for all architectures. Afterwards the node has each blob of the result. No
-    /// name changes on the node.
+    /// Describes the images of an archive for all architectures. Afterwards the node has every blob of the result. The
+    /// node's image names do not change.
     ///
     /// # Errors
     /// As [`crate::ImageStore::load`]. Also when the node lacks one of the files.
@@ -49,7 +50,8 @@ impl ClusterImageStore {
         Ok(described)
     }
 
-    /// A blob of an earlier load may be damaged. The check removes it, so that the next load sends it.
+    /// Checks whether a corrupt blob from an earlier load caused `error`. The check deletes such a blob, so that the
+    /// next load uploads it again.
     fn diagnose_corruption(&self, files: &[ArchiveFile], error: ImageError) -> ImageError {
         use ImageError::{Archive, BlobDamaged, DigestMismatch, Io, Malformed};
         if !matches!(error, Archive(_) | DigestMismatch { .. } | Io(_) | Malformed(_)) {
@@ -88,7 +90,7 @@ impl ClusterImageStore {
         minipod_fs::remove::file(&plain)?;
         let diff_ids = self.verify_layers(layout, &planned, &self.as_archive(&blobs)?)?;
         if let Some(whole) = blobs.get("").filter(|_| planned.iter().all(|image| image.id.is_some())) {
-            // Its files are blobs of their own now.
+            // The archive's files are stored as separate blobs by this point.
             lock(&self.blobs.retention).release(&whole.digest);
             self.blobs.changed.notify_one();
         }
@@ -96,7 +98,7 @@ impl ClusterImageStore {
         Ok(planned.into_iter().map(|image| described(image, &blobs, &diff_ids)).collect())
     }
 
-    /// Opens an archive that has arrived as one blob. A compressed one is first written to `plain`.
+    /// Opens an archive that has arrived as one blob. A compressed one is first decompressed to `plain`.
     fn open_whole(&self, whole: &ImageBlob, plain: &Path) -> Result<Archive, ImageError> {
         let path = self.blobs.path(&whole.digest)?;
         let limits = self.store.limits();
@@ -112,7 +114,7 @@ impl ClusterImageStore {
         paths.collect::<Result<_, _>>().map(Archive::Listed)
     }
 
-    /// Makes a blob of each file of the image that is none yet, and gives each layer the digest of its blob.
+    /// Stores each file of the image as a blob unless it already is one, and sets each layer's blob digest.
     fn find_blobs(&self, image: &mut PlannedImage, source: &Archive, blobs: &mut FileBlobs) -> Result<(), ImageError> {
         if let Some(id) = &image.id {
             self.find_blob(&image.config_file, Some(id), source, blobs)?;
@@ -140,7 +142,7 @@ impl ClusterImageStore {
         }
     }
 
-    /// Unpacks the layers that no earlier load has proven. Returns the diff ids, by the digests of the blobs.
+    /// Unpacks the layers that no earlier load has verified. Returns the diff ids, by the digests of the blobs.
     fn verify_layers(
         &self,
         layout: &mut Layout,
@@ -152,7 +154,7 @@ impl ClusterImageStore {
         let mut diff_ids: HashMap<String, Digest> =
             known.filter_map(|layer| Some((layer.digest.clone(), Digest::parse(&layer.diff_id)?))).collect();
 
-        // A node unpacks one architecture, so the limits count for each one alone.
+        // A node unpacks one architecture, so the limits apply to each separately.
         for architecture in planned.iter().map(PlannedImage::listed_architecture).collect::<BTreeSet<_>>() {
             let images = planned.iter().filter(|image| image.listed_architecture() == architecture);
             let is_new = |layer: &&PlannedLayer| {
@@ -168,7 +170,7 @@ impl ClusterImageStore {
     }
 }
 
-/// Both maps have all files of the image.
+/// Both maps must cover all files of the image.
 fn described(image: PlannedImage, blobs: &FileBlobs, diff_ids: &HashMap<String, Digest>) -> DescribedImage {
     let mut layers = Vec::new();
     for ImageBlob { digest, bytes } in image.layers.iter().map(|layer| blobs[&layer.name].clone()) {

@@ -1,5 +1,6 @@
-//! Brings a version of one of the cluster's images into the image store. As a pull does, a fetch collects the blobs of
-//! the missing layers in a temporary directory, unpacks them, and removes the directory.
+//! Fetches a version of a *cluster image* (one uploaded with `minictl image load`) from its replica holders, the nodes
+//! that store its blobs. Like a registry pull, a fetch collects the blobs of the missing layers in a temporary
+//! directory, unpacks them into the image store, and removes the directory.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,20 +29,20 @@ use crate::record::architecture;
 use crate::store::ClusterName;
 use crate::{Digest, ImageError, ImageRecord, Reference};
 
-/// A read that breaks off, or ends with a wrong digest, is repeated: the API server then asks the other keeper.
+/// A read that is interrupted or fails the digest check is retried. The API server then uses the other replica holder.
 const READS_PER_BLOB: usize = 3;
-/// The longest wait for the next bytes. The API server may try several keepers in this time.
+/// The longest wait for the next bytes. The API server may try several replica holders in this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pieces that wait for the disk: 2 MiB.
+/// How many chunks may be queued for the disk writer: 2 MiB in total.
 const QUEUED_CHUNKS: usize = 8;
 
-/// The time and the text of the last failure under a lock.
+/// The time and message of the last failure under a fetch lock.
 type LastFailure = Option<(Instant, String)>;
 pub(super) type WeakFetchLock = Weak<Mutex<LastFailure>>;
 
-/// Gives the blobs that other nodes keep.
+/// Streams the blobs that other nodes store.
 pub trait BlobSource: Sync {
-    /// The bytes of a blob. An error is a sentence for users, and ends the read.
+    /// The bytes of a blob. An error is a user-facing message, and terminates the stream.
     fn read(&self, digest: &Digest) -> BoxStream<'_, Result<Bytes, String>>;
 }
 
@@ -49,7 +50,7 @@ impl ClusterImageStore {
     /// Unpacks a version for a pod, and marks it as used.
     ///
     /// # Errors
-    /// [`ImageError::NotFetched`] when no keeper gives a blob. Otherwise as [`crate::ImageStore::load`].
+    /// [`ImageError::NotFetched`] when no replica holder delivers a blob. Otherwise as [`crate::ImageStore::load`].
     pub fn fetch<'a>(
         self: &'a Arc<Self>,
         wanted: &'a NamedVersion,
@@ -62,7 +63,7 @@ impl ClusterImageStore {
     /// Unpacks a version at the end of a load into the cluster. A current version takes the name from any other image.
     ///
     /// # Errors
-    /// [`ImageError::WouldNotRun`] if it is for other machines, and the other image runs here. Otherwise as
+    /// [`ImageError::WouldNotRun`] if it is for another architecture, and the other image runs here. Otherwise as
     /// [`Self::fetch`].
     pub fn provide<'a>(
         self: &'a Arc<Self>,
@@ -102,7 +103,8 @@ impl ClusterImageStore {
         }
 
         let mut layout = run_blocking(|| Layout::create(&self.store))?;
-        // Images that lack the same layer take turns, so that it travels once. The order prevents a deadlock.
+        // Fetches that need the same layer are serialised, so that it is transferred once. Locking in sorted order
+        // prevents deadlocks.
         let mut layer_guards = Vec::new();
         for diff_id in self.missing_layers(&mut layout, version) {
             layer_guards.push(self.lock_fetch(&format!("layer {diff_id}")).await);
@@ -144,7 +146,7 @@ impl ClusterImageStore {
     }
 
     /// The diff ids of the layers whose blobs the fetch needs. A layer of a private image counts as missing, because
-    /// all pods may use the cluster's images.
+    /// all pods may use cluster images.
     fn missing_layers<'a>(&self, layout: &mut Layout, version: &'a ImageVersion) -> BTreeSet<&'a str> {
         let mut is_reused =
             |diff_id: &str| Digest::parse(diff_id).is_some_and(|diff| layout.reuse_layer(&diff, "", None));
@@ -152,7 +154,7 @@ impl ClusterImageStore {
         run_blocking(|| diff_ids.filter(|diff_id| !is_reused(diff_id)).collect())
     }
 
-    /// Puts checked blobs into the layout.
+    /// Collects verified blobs in the layout.
     async fn collect(
         self: &Arc<Self>,
         layout: &Layout,
@@ -175,7 +177,7 @@ impl ClusterImageStore {
             for read in 1..=READS_PER_BLOB {
                 received.store(0, Ordering::Relaxed);
                 match download(source.read(&digest), blob, &file, received).await {
-                    // Without any byte, the API server has tried all keepers.
+                    // If no byte arrived, the API server has already tried all replica holders.
                     Err(ImageError::NotFetched(_)) if read < READS_PER_BLOB && received.load(Ordering::Relaxed) > 0 => {
                     }
                     done => {
@@ -190,7 +192,7 @@ impl ClusterImageStore {
     }
 }
 
-/// Writes the pieces to `file`, and compares them with the blob's size and digest.
+/// Writes the chunks to `file`, and verifies the blob's size and digest.
 async fn download(
     mut chunks: BoxStream<'_, Result<Bytes, String>>,
     blob: &ImageBlob,
@@ -208,7 +210,7 @@ async fn download(
             if received.fetch_add(bytes, Ordering::Relaxed) + bytes > blob.bytes {
                 return Err(format!("blob {} has more than {} bytes", blob.digest, blob.bytes));
             }
-            // The writer has the reason for which it takes no more.
+            // If the writer has stopped receiving, its result carries the error.
             if bytes > 0 && sender.send(chunk).await.is_err() {
                 break;
             }

@@ -1,4 +1,5 @@
-//! The work on the disk that follows from the table, and the slow check of the kept blobs.
+//! Background maintenance of cluster images (see `mod.rs`) on a node: reconciles the files on disk with the image
+//! table, and *scrubs* the stored blobs, slowly re-reading them to detect corruption.
 
 use std::sync::Arc;
 
@@ -11,16 +12,16 @@ use super::ClusterImageStore;
 use crate::ImageError;
 use crate::error::io_error;
 
-/// The first check of all blobs begins this long after the agent's start, when its pods have started.
+/// The first scrub begins this long after the agent starts, when its pods are up.
 pub(super) const FIRST_SCRUB_MS: u64 = 3_600_000;
-/// The time between the beginnings of two checks of all blobs.
+/// The interval between the starts of two scrubs.
 const SCRUB_EVERY_MS: u64 = 7 * 24 * 3_600_000;
 
 #[derive(Debug)]
 pub(super) struct MaintenanceState {
-    /// The table that the file and the names of the images follow.
+    /// The table that was last saved to disk and applied to the image names.
     applied: Arc<ImageTable>,
-    /// The blobs that the running check has not read yet.
+    /// The blobs that the current scrub has not read yet.
     unchecked: Vec<ImageBlob>,
     next_scrub_ms: u64,
 }
@@ -34,9 +35,9 @@ impl MaintenanceState {
 /// The result of [`ClusterImageStore::reconcile`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MaintenanceOutcome {
-    /// Whether images of the node have got or lost names.
+    /// Whether any image on the node gained or lost a name.
     pub has_renamed: bool,
-    /// Whether the cluster counts on a blob that the node lacks.
+    /// Whether a blob that the table assigns to this node is missing.
     pub has_missing_blobs: bool,
     /// Whether nothing needs to be done before [`ClusterImageStore::changed`] returns.
     pub is_idle: bool,
@@ -48,10 +49,10 @@ impl ClusterImageStore {
         self.blobs.changed.notified().await;
     }
 
-    /// Removes the blobs whose time is over, saves the table, and lets the names of the unpacked images follow
-    /// it. The next call repeats a step that fails. `now_ms` is on the boot clock. Blocks.
+    /// Removes expired blobs, saves the table, and updates the names of the unpacked images to match it. The next call
+    /// retries a failed step. `now_ms` is on the boot clock. Blocks.
     pub fn reconcile(&self, now_ms: u64) -> MaintenanceOutcome {
-        // The removal comes first, because the other steps may need its room.
+        // The removal comes first, because the other steps may need the disk space.
         let has_blobs = logged(self.blobs.remove_expired(now_ms));
         let table = self.table();
         let has_renamed = logged(self.apply_table(&table));
@@ -80,8 +81,8 @@ impl ClusterImageStore {
         Ok(has_renamed)
     }
 
-    /// Reads the next kept blob, if a check is due. So the node notices damage while the other keeper still has a good
-    /// copy. Blocks.
+    /// Verifies the next blob, if a scrub is due. This detects corruption while the other replica holder still has a
+    /// good copy. Blocks.
     pub fn scrub(&self, now_ms: u64) {
         let mut state = lock(&self.maintenance);
         if state.unchecked.is_empty() && now_ms >= state.next_scrub_ms {
@@ -89,7 +90,7 @@ impl ClusterImageStore {
             state.next_scrub_ms = now_ms + SCRUB_EVERY_MS;
         }
         if let Some(blob) = state.unchecked.pop() {
-            // The blob store logs damage, and `tidy` finds the lack.
+            // The blob store logs corruption, and `reconcile` reports the missing blob.
             let _ = self.blobs.verify(&blob);
         }
     }

@@ -1,7 +1,9 @@
-//! This node's part in the images that belong to the cluster. docs/design/images.md has the whole design.
+//! The node's side of *cluster images*: images that are uploaded with `minictl image load` and distributed by the
+//! cluster, without a registry. See docs/design/images.md.
 //!
-//! The session brings a *table* of these images. Each name has *versions*, and each version has *keepers*: the nodes
-//! that hold its blobs. This file keeps the table, and decides which version a pod gets.
+//! The API server sends a *table* of these images over the agent's session (its long-lived stream). Each image name has
+//! *versions*, and each version has *replica holders*: the nodes that store its blobs. This file maintains the table
+//! and decides which version a pod gets.
 
 mod blobs;
 mod describe;
@@ -26,24 +28,25 @@ pub use self::maintenance::MaintenanceOutcome;
 use crate::record::architecture;
 use crate::{Digest, ImageError, ImageRecord, ImageStore};
 
-/// The table, the blobs that this node keeps, and the way of a version into the image store.
+/// Holds the table and this node's blobs, and fetches versions into the image store.
 #[derive(Debug)]
 pub struct ClusterImageStore {
     /// The blobs on this node.
     pub blobs: BlobStore,
     node: String,
     store: Arc<ImageStore>,
-    /// The table for a start of the agent without an API server.
+    /// The saved table, for when the agent starts while no API server is reachable.
     table_file: PathBuf,
     table: Mutex<Arc<ImageTable>>,
-    /// A table whose last message has not come yet, and whether it is a whole one.
+    /// A table whose last message has not arrived yet, and whether it is a full snapshot rather than an incremental
+    /// update.
     incoming_table: Mutex<Option<(ImageTable, bool)>>,
     /// By the ids of the images and layers that are being fetched.
     fetch_locks: Mutex<HashMap<String, fetch::WeakFetchLock>>,
     maintenance: Mutex<maintenance::MaintenanceState>,
 }
 
-/// A version of one of the cluster's images.
+/// A version of a cluster image.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NamedVersion {
     /// The image's normalised name.
@@ -78,14 +81,14 @@ impl ClusterImageStore {
         }))
     }
 
-    /// The present table.
+    /// The current table.
     #[must_use]
     pub fn table(&self) -> Arc<ImageTable> {
         lock(&self.table).clone()
     }
 
-    /// Takes a message of the session, and returns whether the table has changed. Does not touch the disk:
-    /// [`Self::tidy`] does the rest.
+    /// Applies an update from the API server, and returns whether the table changed. Does no disk I/O: that is left to
+    /// [`Self::reconcile`].
     pub fn apply_changes(&self, changes: &ClusterImageChanges) -> bool {
         let mut incoming_table = lock(&self.incoming_table);
         let old = self.table();
@@ -104,14 +107,15 @@ impl ClusterImageStore {
         has_changed
     }
 
-    /// The table stays valid for pods, but no blob goes until the next session has brought its own.
+    /// Call when the session closes. Pods keep using the table, but no blob is removed until the next session has sent
+    /// a fresh one.
     pub fn end_session(&self) {
         *lock(&self.incoming_table) = None;
         lock(&self.blobs.retention).end_session();
     }
 
-    /// The version that a pod's reference stands for. `None` if the cluster has none, or if an image of this node has
-    /// the better right to the name.
+    /// The version that a pod's image reference resolves to. `None` if the cluster has none, or if a node-local image
+    /// of that name takes precedence.
     #[must_use]
     pub fn find(&self, reference: &str) -> Option<NamedVersion> {
         let table = self.table();
@@ -120,20 +124,20 @@ impl ClusterImageStore {
         counts.then(|| NamedVersion { image: row.image.clone(), version: version.clone() })
     }
 
-    /// As [`Self::find`], for a pod with this imagePullPolicy. With `Always`, the registry says what a tag stands for.
+    /// As [`Self::find`], for a pod with this imagePullPolicy. With `Always`, the registry resolves tags.
     #[must_use]
     pub fn find_for(&self, reference: &str, policy: &str) -> Option<NamedVersion> {
         self.find(reference).filter(|_| policy != "Always" || has_digest(reference))
     }
 
-    /// The version, if it is unpacked. From now on it counts as used. The same image does not count if it came with a
-    /// pod's credentials: then the cluster has to bring its layers.
+    /// Returns the version if it is unpacked, and marks it as used. An identical image that was pulled with a pod's
+    /// credentials does not qualify: the layers must then be fetched from the cluster.
     #[must_use]
     pub fn get_for_use(&self, wanted: &NamedVersion) -> Option<Arc<ImageRecord>> {
         self.store.get_for_use(&wanted.version.id).filter(|record| record.is_for_all_pods())
     }
 
-    /// The id of the image that a pod with this reference gets, unless it asks a registry.
+    /// The id of the image that a pod with this reference gets, unless it pulls from a registry.
     #[must_use]
     pub fn id_of(&self, reference: &str) -> Option<Digest> {
         match self.find(reference) {

@@ -1,27 +1,28 @@
-//! Decides when a node removes a blob. No I/O; all times are on the boot clock, and none is stored.
+//! Decides when a node deletes a blob of a cluster image (see `mod.rs`). Does no I/O. All times are on the boot clock,
+//! and none is persisted.
 //!
-//! Only a *change* of the table removes a blob at once. A whole table that lacks a blob may come from a restored or a
-//! stale store, and the blob may be the last copy, so the operator gets a day to notice.
+//! Only an *incremental update* of the image table removes a blob at once. A full snapshot that omits a blob may come
+//! from a restored or stale datastore, and the blob may be the last copy, so the operator gets a day to notice.
 
 use std::collections::{HashMap, HashSet};
 
 use minipod_cluster_images::ImageTable;
 
-/// How long a blob waits for the load or the repair that has brought or found it.
+/// How long a blob stays pinned for the load or repair that uploaded or found it.
 pub(super) const PIN_MS: u64 = 3_600_000;
-/// How long a blob stays about which the cluster has said nothing.
+/// How long a blob is retained if the table does not mention it.
 pub(super) const UNREFERENCED_MS: u64 = 24 * PIN_MS;
 const AT_ONCE: u64 = 0;
 
-/// The reasons for which the blobs of a node stay.
+/// Tracks why, and until when, each of the node's blobs is retained.
 #[derive(Debug, Default)]
 pub(super) struct BlobRetention {
-    /// The digests of the blobs whose keeper this node is. `None` until the present session has brought its table: the
-    /// cluster may have made the node a keeper of anything meanwhile.
+    /// The digests of the blobs for which this node is a replica holder. `None` until the current API server session
+    /// has delivered its table, because any blob may have been assigned to the node in the meantime.
     assigned: Option<HashSet<String>>,
-    /// By digest: the time from which a blob may go, unless it is kept.
+    /// By digest: the time from which a blob may be deleted, unless it is in `assigned`.
     expiry_ms: HashMap<String, u64>,
-    /// The uploads that run. An upload may take longer than a hold, so the time of all holds stands still meanwhile.
+    /// The number of uploads in progress. An upload may outlast a pin, so pins do not age during uploads.
     uploads: usize,
 }
 
@@ -30,7 +31,7 @@ impl BlobRetention {
         self.keep_until(digest, now_ms + PIN_MS);
     }
 
-    /// Ends the hold of a blob that has served its purpose.
+    /// Unpins a blob that has served its purpose.
     pub(super) fn release(&mut self, digest: &str) {
         self.expiry_ms.insert(digest.to_owned(), AT_ONCE);
     }
@@ -59,13 +60,14 @@ impl BlobRetention {
         self.assigned = None;
     }
 
-    /// Follows the table from `old` to `new`. `is_complete`: the API server has sent the whole table, and no change.
+    /// Applies the change of the table from `old` to `new`. `is_complete` is true for a full snapshot, and false for an
+    /// incremental update.
     pub(super) fn apply_table(&mut self, node: &str, [old, new]: [&ImageTable; 2], is_complete: bool, now_ms: u64) {
         for (name, row) in &new.rows {
             let before = old.rows.get(name).map_or(&[][..], |row| &row.versions);
             for version in row.versions.iter().filter(|version| version.nodes.iter().any(|own| own == node)) {
                 if !before.iter().any(|old| old.id == version.id && old.nodes.iter().any(|own| own == node)) {
-                    // The cluster has recorded the copy, for which the holds were.
+                    // The table lists the replica, so the pins have served their purpose.
                     for blob in version.blobs() {
                         self.expiry_ms.remove(&blob.digest);
                     }
@@ -80,7 +82,7 @@ impl BlobRetention {
         self.assigned = Some(assigned);
     }
 
-    /// The digests in `present`, the blobs on the disk, that the node removes now.
+    /// Which of the blobs on disk (`present`) are due for deletion.
     pub(super) fn expired(&mut self, present: &HashSet<String>, now_ms: u64) -> Vec<String> {
         let Some(assigned) = &self.assigned else { return Vec::new() };
         self.expiry_ms.retain(|digest, _| present.contains(digest));
@@ -102,7 +104,8 @@ mod tests {
 
     use super::*;
 
-    /// Plays steps on a node that has the blob `b`, and returns the minute at which the blob goes, within a week.
+    /// Runs the steps on a node that has the blob `b`. Returns the minute at which the blob is deleted, if that is
+    /// within a week.
     fn minute_of_removal(steps: &str) -> Option<u64> {
         let version = |id: &str| ImageVersion {
             id: id.into(),
@@ -137,7 +140,8 @@ mod tests {
 
     #[test]
     fn only_an_incremental_update_removes_a_blob_at_once() {
-        // Each step takes a minute. `whole` and `change` bring a table in which the node keeps the listed versions.
+        // Each step takes a minute. `whole` (a snapshot) and `change` (an incremental update) deliver a table that
+        // assigns the listed versions to the node.
         for (steps, minute) in [
             ("wait", None),
             ("whole v1", None),

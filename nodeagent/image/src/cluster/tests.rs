@@ -1,4 +1,5 @@
-//! Loads archives into a keeper, and fetches their images to other nodes. The tests play the API server.
+//! Tests of cluster images: loads archives into a replica holder (the node that stores the blobs), and fetches the
+//! images to other nodes. The tests act as the API server.
 
 use std::fs;
 use std::io::Read as _;
@@ -25,13 +26,13 @@ use crate::{Digest, ImageError, ImageRecord, LoadOptions, Reference, platform_te
 
 const NAME: &str = "minipod.local/x:1";
 
-/// A node whose name is `keeper` in each table that makes it one.
+/// A node. Tables that make it a replica holder list it under the name `keeper`.
 struct TestNode {
     dir: tempfile::TempDir,
     cluster: Arc<ClusterImageStore>,
     /// The blobs that other nodes have asked for.
     reads: Mutex<Vec<Digest>>,
-    /// So many of the next reads have a changed byte.
+    /// How many of the next reads return a corrupted byte.
     bad_reads: Mutex<usize>,
 }
 
@@ -69,7 +70,7 @@ impl TestNode {
         self.cluster.describe(listing, options).await
     }
 
-    /// Returns the version of a load with this number, which this node keeps.
+    /// Stores the layers on this node, and returns their version with the load number `load`.
     async fn keep_layers(&self, layers: &[Vec<u8>], load: u64) -> ImageVersion {
         let version = self.describe(&files_of(&oci(layers, no_change)), "").await.expect("describe").remove(0).version;
         ImageVersion { load, current: true, nodes: vec!["keeper".into()], ..version }
@@ -256,7 +257,7 @@ async fn many_pods_and_a_second_version_fetch_each_blob_once() {
     assert_eq!((stored(NAME), stored(&pinned)), (second.id.clone(), first.id.clone()));
     assert!(node.cluster.find_for(NAME, "Always").is_none() && node.cluster.find_for(&pinned, "Always").is_some());
 
-    // The collector may remove an image that comes back.
+    // Garbage collection may remove an image that can be fetched again.
     assert!(node.cluster.can_refetch(&images[0]));
     node.receive_table(&[&ImageVersion { nodes: Vec::new(), ..second.clone() }], false);
     assert!(!node.cluster.can_refetch(&images[0]) && !node.cluster.can_refetch(&images[1]));
@@ -340,7 +341,7 @@ async fn a_load_into_one_node_wins_until_the_clusters_image_changes() {
     node.cluster.provide(&unchanged, &holder).await.expect("provide");
     assert_eq!(node.id_of(NAME), Some(second.id.clone()));
 
-    // The node had the name by itself, so a store from before the cluster's image does not take it away.
+    // The name came from a node-local load, so it survives a datastore restored from before the cluster image existed.
     node.receive_table(&[], true);
     assert_eq!(node.id_of(NAME), Some(second.id));
 }
@@ -363,8 +364,8 @@ async fn the_table_survives_a_restart_and_names_follow_it() {
     node.receive_table(&[&first], false);
     assert_eq!(named(), Some(first.id.clone()));
 
-    // Half a table has no effect, also not in the next session.
-    node.cluster.take(&ClusterImageChanges { is_complete: true, has_more: true, ..Default::default() });
+    // A partly received table has no effect, even in the next session.
+    node.cluster.apply_changes(&ClusterImageChanges { is_complete: true, has_more: true, ..Default::default() });
     assert!(node.cluster.find(NAME).is_some());
 
     node.cluster.end_session();

@@ -19,8 +19,8 @@ use crate::{Digest, ImageError, Reference};
 /// The lowest average speed at which a registry may send a blob. Without such a limit a registry could send one byte
 /// now and then for years.
 const MIN_BYTES_PER_S: u64 = 16 << 10;
-/// When an answer breaks off after at least this many bytes, the agent asks for the rest at once. After fewer bytes it
-/// pauses first, and gives up after several such answers.
+/// If a response is interrupted after at least this many bytes, the agent requests the rest at once. After fewer bytes
+/// it backs off first, and gives up after several such responses.
 const MIN_PROGRESS_BYTES: u64 = 64 << 10;
 
 /// A registry or mirror, and the credentials that the agent sends to it.
@@ -34,7 +34,7 @@ pub(super) struct PullAttempt<'a> {
     pub(super) credentials: Option<Credentials>,
     /// Set if `credentials` belong to the pod and not to the node.
     pub(super) pod_credentials: Option<PodCredentials>,
-    /// The credential helper that keeps the login for the image, if docker's config.json names one.
+    /// The credential helper that stores the credentials for the image, if docker's config.json names one.
     pub(super) helper: Option<String>,
 }
 
@@ -60,7 +60,7 @@ impl PullAttempt<'_> {
         self.image.digest.as_ref().map_or_else(tag, Digest::to_string)
     }
 
-    /// Asks the registry which manifest digest the image's reference stands for. If the registry does not send the
+    /// Asks the registry which manifest digest the image's reference resolves to. If the registry does not send the
     /// digest, the agent fetches the manifest (at most `limit` bytes) and computes the digest.
     pub(super) async fn digest(&self, limit: u64) -> Result<Digest, PullError> {
         let failed = |error| self.error("look up the manifest", error);
@@ -153,8 +153,8 @@ impl PullAttempt<'_> {
         tokio::time::timeout(time_limit, fetching).await.unwrap_or_else(slow)
     }
 
-    /// Requests the rest of a blob once, and appends the answer to `partial`. The error inside `Ok` says why the answer
-    /// ended. That error matters only if the blob is still incomplete.
+    /// Requests the rest of a blob once, and appends the response to `partial`. The error inside `Ok` says why the
+    /// response ended. That error matters only if the blob is still incomplete.
     async fn request_remainder(
         &self,
         blob: &Descriptor,

@@ -1,4 +1,4 @@
-//! The attempts of one image pull, in order. An attempt asks one registry or mirror, with one set of credentials.
+//! The attempts of one image pull, in order. An attempt contacts one registry or mirror, with one set of credentials.
 
 use std::collections::VecDeque;
 
@@ -43,7 +43,8 @@ impl<'a> PullAttempts<'a> {
         }
 
         match self.errors.iter_mut().find(|(other, _)| other == registry) {
-            // `NotFound` is kept: the registry accepted those credentials, so this answer says more than a refusal.
+            // `NotFound` is kept: the registry accepted those credentials, so this error is more informative than
+            // `Unauthorized`.
             Some((_, PullError::NotFound { .. })) if refused => {}
             Some((_, last)) => *last = error,
             None => self.errors.push((registry.clone(), error)),

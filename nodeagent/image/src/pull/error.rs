@@ -1,4 +1,4 @@
-//! The errors of a pull.
+//! Errors of an image pull, and the container `waiting` reasons that they map to.
 
 use minipod_component_base::report::chain;
 
@@ -19,18 +19,18 @@ pub enum PullError {
         /// The image's reference.
         image: String,
     },
-    /// The registry refuses the credentials, or wants some. Most registries give the same answer for an image that does
-    /// not exist, so that nobody can find out which images there are.
+    /// The registry rejects the credentials, or requires some. Most registries give the same response for an image that
+    /// does not exist, so that nobody can find out which images there are.
     #[error("registry {registry} refuses {image}: it has no such image, or wants credentials that allow it{}", helper_hint(helper.as_deref()))]
     Unauthorized {
         /// The registry's name.
         registry: String,
         /// The image's reference.
         image: String,
-        /// The credential helper that keeps the login for this registry, if docker's config.json names one.
+        /// The credential helper that stores the credentials for this registry, if docker's config.json names one.
         helper: Option<String>,
     },
-    /// The registry cannot be reached, broke off the connection, or violated the protocol.
+    /// The registry cannot be reached, dropped the connection, or violated the protocol.
     #[error("registry {registry}: {operation}")]
     Registry {
         /// The registry's name.

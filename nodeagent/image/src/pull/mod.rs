@@ -114,7 +114,7 @@ impl Puller {
         }
     }
 
-    /// Asks the registry whether `reference` still stands for the image `local_image`, and whether it accepts the
+    /// Asks the registry whether `reference` still resolves to the image `local_image`, and whether it accepts the
     /// credentials for that image. If so, records that pods with the accepted credentials may use the image, and
     /// returns true. A reference with a digest cannot change its meaning, so the agent asks the registry about such a
     /// reference only if `must_ask` is set.

@@ -1,4 +1,4 @@
-//! The address of a registry or mirror, as the agent's flags contain it.
+//! Parses the address of a registry or mirror, as given in the node agent's flags.
 
 use std::net::IpAddr;
 
@@ -121,13 +121,13 @@ impl Address {
     }
 }
 
-/// Whether a text is `host[:port]`. Underscores are allowed, unlike in an image's name, because host names may contain
-/// them.
+/// Whether a string is `host[:port]`. Underscores are allowed, unlike in an image's name, because host names may
+/// contain them.
 fn is_host(text: &str) -> bool {
     let (host, port) = reference::split_port(text);
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     let is_name = !host.is_empty() && host.bytes().all(is_word);
-    // Excludes texts such as 1.2.3.400, which is neither a name nor an address.
+    // Excludes strings such as 1.2.3.400, which is neither a name nor an address.
     let is_url_host = reqwest::Url::parse(&format!("https://{host}/")).is_ok();
     (is_name || reference::is_registry(host)) && is_url_host && port.is_none_or(|port| port.parse::<u16>().is_ok())
 }

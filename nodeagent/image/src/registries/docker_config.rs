@@ -10,7 +10,7 @@ use crate::keyring::Keyring;
 struct File {
     #[serde(default)]
     auths: BTreeMap<String, Entry>,
-    /// The default credential helper, a program that stores passwords for docker. It has the logins for the empty
+    /// The default credential helper, a program that stores passwords for docker. It has the credentials for the empty
     /// entries of `auths`.
     creds_store: Option<String>,
     /// Credential helpers by registry.
@@ -26,8 +26,8 @@ struct Entry {
     identitytoken: Option<String>,
 }
 
-/// Reads credentials. Entries without credentials are left out: docker writes them for a registry whose login is in a
-/// credential helper.
+/// Reads credentials. Entries without credentials are left out: docker writes them for a registry whose credentials are
+/// in a credential helper.
 ///
 /// # Errors
 /// A description of the problem. The description does not quote `text`, which contains passwords.

@@ -61,7 +61,7 @@ pub struct Registries {
     /// The file with the node's own credentials. The agent reads the file again for each pull, because tokens of some
     /// registries are valid for half a day only.
     pub credentials_file: Option<PathBuf>,
-    /// How long a registry may send nothing.
+    /// How long a connection to a registry may stay idle.
     pub idle_timeout: Duration,
     /// The directory that has a subdirectory of certificates for each registry, see `certs.rs`.
     pub certs_dir: PathBuf,

@@ -1,4 +1,4 @@
-//! Reads the header by which a registry asks for credentials.
+//! Parses the `WWW-Authenticate` header, with which a registry requests credentials.
 
 /// One `WWW-Authenticate` header (RFC 9110, section 11.6.1). Registries send a single challenge in each header.
 #[derive(Debug, PartialEq, Eq)]

@@ -22,14 +22,14 @@ pub(crate) struct Clients {
     pub(super) named: Client,
     /// For hosts that a registry redirects to.
     pub(super) redirected: Client,
-    /// How long a registry may send nothing.
+    /// How long a connection to a registry may stay idle.
     pub(super) idle_timeout: Duration,
     /// The directory in which the operator has a subdirectory of certificates for each registry.
     pub(super) certs_dir: PathBuf,
 }
 
 impl Clients {
-    /// Makes the clients for all pulls.
+    /// Creates the clients for all pulls.
     ///
     /// # Errors
     /// When TLS cannot be set up.
@@ -55,8 +55,8 @@ fn build_with_system_roots(client: impl Fn() -> ClientBuilder) -> Result<Client,
     client().build().or_else(|_| client().tls_certs_only([]).build())
 }
 
-/// The settings of all clients. A client does not follow redirections itself. `Registry::send` follows them, after it
-/// has checked the target.
+/// The settings of all clients. A client does not follow redirects itself. `Registry::send` follows them, after it has
+/// checked the target.
 fn client_builder(idle_timeout: Duration) -> ClientBuilder {
     Client::builder()
         .redirect(Policy::none())

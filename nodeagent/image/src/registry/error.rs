@@ -1,4 +1,4 @@
-//! Errors of a registry.
+//! Errors of HTTP requests to an image registry, with hints for fixing TLS problems.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
@@ -16,35 +16,35 @@ pub enum RegistryError {
     /// The registry has no such manifest or blob.
     #[error("it is not there")]
     NotFound,
-    /// The registry refuses the credentials, or wants some.
+    /// The registry rejects the credentials, or requires some.
     #[error("it wants credentials that allow it")]
     Unauthorized,
-    /// The registry cannot be reached, or broke off the connection.
+    /// The registry cannot be reached, or dropped the connection.
     #[error(transparent)]
     Http(#[from] reqwest::Error),
     /// The agent does not trust the registry's TLS certificate.
     #[error(transparent)]
     Untrusted(Box<UntrustedCertError>),
-    /// The registry answers without TLS.
+    /// The registry responds without TLS.
     #[error("{0} does not speak TLS: if it should not, start the agent with --registry-http={0}")]
     NoTls(String),
-    /// The registry closes the connection instead of answering.
+    /// The registry closes the connection instead of responding.
     #[error(transparent)]
     ConnectionClosed(Box<ConnectionClosedError>),
     /// The operator's certificates for the registry cannot be used.
     #[error("its certificates on this node")]
     Certs(#[source] Box<CertsError>),
-    /// The registry answers with an unexpected HTTP status.
+    /// The registry responds with an unexpected HTTP status.
     #[error("it answers {status}{reason}{}", retry_hint(*retry_after))]
     Status {
         /// The HTTP status.
         status: StatusCode,
-        /// `: ` and the reason in the answer; empty without a reason.
+        /// `: ` and the reason in the response; empty without a reason.
         reason: String,
-        /// The pause that the registry asks for.
+        /// The delay in the `Retry-After` header.
         retry_after: Option<Duration>,
     },
-    /// The registry ends a blob's content too early.
+    /// The registry sent only part of a blob.
     #[error("it has sent {bytes} of {of_bytes} bytes")]
     Truncated {
         /// Bytes that the agent has received.
@@ -52,13 +52,13 @@ pub enum RegistryError {
         /// Bytes that the manifest promises.
         of_bytes: u64,
     },
-    /// The answer is larger than the limit.
+    /// The response is larger than the limit.
     #[error("its answer has more than {limit} bytes")]
     TooBig {
         /// The limit.
         limit: u64,
     },
-    /// The answer takes longer than this limit.
+    /// The response takes longer than this limit.
     #[error("its answer is not complete after {} s", .0.as_secs())]
     TimedOut(Duration),
     /// The registry redirects to a host that the agent must not contact.
@@ -69,13 +69,13 @@ pub enum RegistryError {
         /// The reason.
         why: &'static str,
     },
-    /// The answer is not what the protocol demands.
+    /// The response violates the protocol.
     #[error("its answer is malformed: {0}")]
     Malformed(&'static str),
 }
 
-/// The agent does not trust a registry's certificate: no known authority has signed it, it is for another host, or it
-/// is expired or not valid yet.
+/// The agent does not trust a registry's certificate: no known CA has signed it, it is for another host, or it is
+/// expired or not valid yet.
 #[derive(Debug, thiserror::Error)]
 #[error("{host} is not trusted: {why}{}", certificate_hint(certs_dir.as_deref()))]
 pub struct UntrustedCertError {
@@ -115,7 +115,7 @@ impl UntrustedCertError {
     }
 }
 
-/// A registry that closes a TLS connection before it answers. Registries that require a client certificate do this: in
+/// A registry that closes a TLS connection before it responds. Registries that require a client certificate do this: in
 /// TLS 1.3 the client learns of the refusal only after its handshake, or finds the connection closed before it could
 /// read the reason (RFC 8446, section 4.4.2.4).
 #[derive(Debug, thiserror::Error)]
@@ -146,7 +146,7 @@ pub(super) fn tls_error(error: &reqwest::Error) -> Option<&rustls::Error> {
     None
 }
 
-/// The end of an error's text: the pause that the registry asks for.
+/// The suffix of an error message that states the `Retry-After` delay.
 fn retry_hint(retry_after: Option<Duration>) -> String {
     let seconds = retry_after.map_or(0, |delay| delay.as_secs());
     if seconds == 0 { String::new() } else { format!(" (it wants to be asked again in {seconds} s)") }

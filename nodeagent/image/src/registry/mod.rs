@@ -1,8 +1,8 @@
 //! The HTTP client for one registry: requests, credentials and tokens (OCI distribution specification 1.1, and Docker's
 //! token authentication).
 //!
-//! A pod can name any registry, so the agent trusts none of them. Every answer except a layer has a limit in bytes and
-//! in time. A registry may ask for credentials once per request. The agent checks the target of each redirection: the
+//! A pod can name any registry, so the agent trusts none of them. Every response except a layer has a limit in bytes
+//! and in time. A registry may ask for credentials once per request. The agent checks the target of each redirect: the
 //! target must speak TLS, and must not have a loopback or link-local address, such as that of a cloud's metadata
 //! service. Hosts that the node's operator has configured are exempt from this check.
 //!
@@ -32,13 +32,13 @@ use self::response::{body, status_error};
 pub(super) use self::retry::{Retries, is_transient};
 use super::registries::{Address, Credentials, Registries};
 
-/// Maximum number of redirections that one request follows, as in browsers and other container tools.
+/// Maximum number of redirects that one request follows, as in browsers and other container tools.
 const MAX_REDIRECTS: usize = 10;
-/// Maximum size of the answer to a token request. Real answers have a few kilobytes.
+/// Maximum size of the response to a token request. Real responses have a few kilobytes.
 const MAX_TOKEN_BYTES: u64 = 1 << 20;
-/// Time limit for a complete answer that is not a layer, as a multiple of the idle timeout.
+/// Time limit for a complete response that is not a layer, as a multiple of the idle timeout.
 const RESPONSE_TIMEOUT_FACTOR: u32 = 4;
-/// The first pause before a retry is the idle timeout divided by this: 250 ms for 30 s.
+/// The first back-off before a retry is the idle timeout divided by this: 250 ms for 30 s.
 const FIRST_BACKOFF_DIVISOR: u32 = 120;
 /// The client id that the agent sends to token servers that use OAuth.
 const CLIENT_ID: &str = "minipod";
@@ -84,12 +84,12 @@ pub(super) struct Registry {
     may_use_http: bool,
     /// Whether the agent has fallen back to plain HTTP.
     uses_http: AtomicBool,
-    /// Whether the registry has answered during this pull. Only then is a failed connection worth a retry.
+    /// Whether the registry has responded during this pull. Only then is a failed connection worth a retry.
     has_responded: AtomicBool,
 }
 
 impl Registry {
-    /// Makes the client for the requests of one pull to `address`.
+    /// Creates the client for the requests of one pull to `address`.
     ///
     /// # Errors
     /// When the address contains no valid host.
@@ -196,7 +196,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Limits the time for a complete answer. The idle timeout is not enough: a registry could send one byte now and
+    /// Limits the time for a complete response. The idle timeout is not enough: a registry could send one byte now and
     /// then.
     async fn with_timeout<T>(
         &self,
@@ -277,7 +277,7 @@ impl Registry {
         is_allowed && !self.uses_http.swap(true, Ordering::Relaxed)
     }
 
-    /// Sends a request and follows its redirections. Only the registry itself receives the credentials or token.
+    /// Sends a request and follows its redirects. Only the registry itself receives the credentials or token.
     async fn send(
         &self,
         method: &Method,
@@ -331,7 +331,7 @@ impl Registry {
     }
 
     /// The client for a host that the operator has installed certificates for; `None` without them. Such a host is
-    /// allowed as the target of a redirection.
+    /// allowed as the target of a redirect.
     fn client_with_certs(&self, url: &Url) -> Result<Option<Client>, RegistryError> {
         if url.scheme() != "https" {
             return Ok(None);
@@ -389,8 +389,8 @@ impl Registry {
         url.scheme() == "http" && self.plain_http.iter().any(named)
     }
 
-    /// Answers the registry's `WWW-Authenticate` headers: with the credentials themselves (Basic), or with a token from
-    /// the server that the header names (Bearer).
+    /// Responds to the registry's `WWW-Authenticate` headers: with the credentials themselves (Basic), or with a token
+    /// from the server that the header names (Bearer).
     async fn authorize(&self, headers: &HeaderMap) -> Result<Authorization, RegistryError> {
         let texts = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|text| text.to_str().ok());
         let challenges: Vec<Challenge<'_>> = texts.filter_map(Challenge::read).collect();
@@ -414,11 +414,11 @@ impl Registry {
         let realm = realm.ok_or(RegistryError::Malformed("it wants a token and does not say from where"))?;
         let request = self.token_request(realm.clone(), challenge.get("service"))?;
 
-        // This client follows no redirection, because the request contains credentials.
+        // This client follows no redirect, because the request contains credentials.
         let response = request.send().await.map_err(|error| self.connection_error(&realm, error))?;
         match response.status() {
             status if status.is_success() => {}
-            // The token server is down or limits requests. Other credentials would not help.
+            // The token server is down or rate-limiting. Other credentials would not help.
             status if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => {
                 return Err(status_error(response).await);
             }

@@ -1,4 +1,4 @@
-//! Reads a registry's answers. Limits their size, and cleans up error texts so that they can be shown to users.
+//! Reads a registry's HTTP responses. Limits their size, and sanitises error messages for display to users.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,12 +7,13 @@ use reqwest::{Response, StatusCode};
 
 use super::error::RegistryError;
 
-/// Maximum number of bytes that are read from the body of an error answer. Registries send a few hundred bytes of JSON.
+/// Maximum number of bytes that are read from the body of an error response. Registries send a few hundred bytes of
+/// JSON.
 const MAX_ERROR_BODY_BYTES: usize = 4 << 10;
 /// Maximum number of characters of an error's text that are shown.
 const MAX_SHOWN_CHARS: usize = 200;
 
-/// The whole body of an answer; an error if it has more than `limit` bytes.
+/// The whole body of a response; an error if it has more than `limit` bytes.
 pub(super) async fn body(mut response: Response, limit: u64) -> Result<Vec<u8>, RegistryError> {
     let mut bytes = Vec::new();
     while let Some(chunk) = response.chunk().await? {
@@ -24,7 +25,7 @@ pub(super) async fn body(mut response: Response, limit: u64) -> Result<Vec<u8>, 
     Ok(bytes)
 }
 
-/// Makes the error for an answer with an unexpected status.
+/// Builds the error for a response with an unexpected status.
 pub(super) async fn status_error(mut response: Response) -> RegistryError {
     let status = response.status();
     let retry_after = retry_after(response.headers(), minipod_clock::now());
@@ -43,8 +44,7 @@ pub(super) async fn status_error(mut response: Response) -> RegistryError {
     RegistryError::Status { status, reason: reason_in(status, &bytes), retry_after }
 }
 
-/// The pause that the header `Retry-After` asks for (RFC 9110, section 10.2.3). Its value is a number of seconds or a
-/// date.
+/// The delay in the `Retry-After` header (RFC 9110, section 10.2.3). Its value is a number of seconds or a date.
 fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     if let Ok(seconds) = text.parse() {
@@ -54,9 +54,9 @@ fn retry_after(headers: &HeaderMap, now: SystemTime) -> Option<Duration> {
     Some(date.duration_since(now).unwrap_or_default())
 }
 
-/// The reason in the body of an error answer, as `: REASON`. Empty if the body contains none. Registries send JSON (OCI
-/// distribution specification, "Error Codes"). The HTML page of a proxy says no more than the status, so it is left
-/// out.
+/// The reason in the body of an error response, as `: REASON`. Empty if the body contains none. Registries send JSON
+/// (OCI distribution specification, "Error Codes"). The HTML page of a proxy says no more than the status, so it is
+/// left out.
 fn reason_in(status: StatusCode, text: &[u8]) -> String {
     #[derive(serde::Deserialize)]
     struct ErrorResponse {

@@ -1,7 +1,7 @@
-//! Decides whether and when a pull repeats a request that has failed.
+//! Retry and back-off policy for the registry requests of an image pull.
 //!
-//! Registries limit requests, restart, and run behind proxies that fail for a moment. Such an outage of a few seconds
-//! must not end a pull.
+//! Registries rate-limit, restart, and run behind proxies that fail briefly. An outage of a few seconds must not fail a
+//! pull.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use reqwest::StatusCode;
 
 use super::error::RegistryError;
 
-/// Maximum number of requests for one manifest or blob before the pull gives up. Each pause is twice as long as the one
-/// before it. If the first pause is 250 ms, the last request follows about 8 s after the first.
+/// Maximum number of requests for one manifest or blob before the pull gives up. Each back-off is twice as long as the
+/// one before it. If the first back-off is 250 ms, the last request follows about 8 s after the first.
 const MAX_REQUESTS: u32 = 6;
-/// If the registry wants a longer pause than this, the pull fails. The pod tries again later, and the user can read the
-/// reason until then.
+/// If the registry requests a longer delay than this, the pull fails. The pod tries again later, and the user can read
+/// the reason until then.
 const MAX_BACKOFF: Duration = Duration::from_secs(20);
 
 /// Counts the failed requests for one manifest or blob.
@@ -23,9 +23,9 @@ pub(crate) struct Retries {
 }
 
 impl Retries {
-    /// Counts a failure, and returns how long to wait before the next request. `None`: give up, because a retry would
-    /// not help or a limit is reached. `first` is the first pause. A failed connection is retried only if the registry
-    /// has already answered during this pull (`has_responded`). If it has not, the registry's name is probably wrong.
+    /// Counts a failure, and returns the back-off before the next request. `None` means give up, because a retry would
+    /// not help or a limit is reached. `first` is the initial back-off. A failed connection is retried only if the
+    /// registry has already responded during this pull (`has_responded`). Otherwise its host name is probably wrong.
     pub(super) fn next_backoff(
         &mut self,
         error: &RegistryError,

@@ -36,7 +36,7 @@ pub(super) fn tls(certs: Certs) -> Result<ClientConfig, Error> {
 }
 
 /// Accepts a certificate that one of the `authorities` has signed, or that is one of the operator's (`pinned`). The
-/// second case is for self-signed certificates: openssl marks them as an authority's (`CA:TRUE`), and the usual
+/// second case is for self-signed certificates: openssl marks them as CA certificates (`CA:TRUE`), and the usual
 /// verification refuses a server with such a certificate.
 #[derive(Debug)]
 struct WithPinned {
@@ -88,7 +88,7 @@ impl ServerCertVerifier for WithPinned {
     }
 }
 
-/// Whether the only problem of a certificate is that no trusted authority has signed it.
+/// Whether the only problem of a certificate is that no trusted CA has signed it.
 fn lacks_an_issuer(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::UnknownIssuer)) || is_ca_cert_error(error)
 }

@@ -1,7 +1,7 @@
-//! Gives the names of the cluster's images to unpacked images, and takes them away.
+//! Tags and untags unpacked images with the names of *cluster images* (those uploaded with `minictl image load`).
 //!
-//! A pod's reference is looked up in the cluster's table first, so a pod never depends on these names. They are for
-//! `image ls`, `image save`, `image rm` and the node's status.
+//! A pod's image reference is looked up in the table of cluster images first, so pods never depend on these names. They
+//! exist for `image ls`, `image save`, `image rm` and the node's status.
 
 use minipod_cluster_images::{ImageTable, ImageVersion};
 use minipod_component_base::lock;
@@ -11,24 +11,24 @@ use crate::access::Access;
 use crate::record::{NameOrigin, architecture, platform_warning};
 use crate::{Digest, ImageError, ImageRecord, Reference};
 
-/// The place of a version among the cluster's images.
+/// The name and manifest digests that identify a version of a cluster image.
 #[derive(Debug)]
 pub(crate) struct ClusterName {
     pub(crate) reference: Reference,
     pub(crate) manifests: Vec<Digest>,
-    /// Whether the name stands for this version. Otherwise only `repository@digest` does.
+    /// Whether the name resolves to this version. Otherwise only `repository@digest` does.
     pub(crate) takes_name: bool,
 }
 
 impl ImageStore {
-    /// Whether `name` stands for the cluster's current version, although an image of this node may have the name.
+    /// Whether `name` resolves to the cluster's current version, although an image of this node may have the name.
     pub(crate) fn yields_name(&self, name: &str, current: &ImageVersion) -> bool {
         let overrides = NameOrigin::overriding(current);
         let is_overridden = self.find(name).is_some_and(|own| own.name_origins.get(name) == Some(&overrides));
         !is_overridden && self.check_platform_of(name, current).is_ok()
     }
 
-    /// Refuses a version for other machines if an image that runs here has the name, as a load does.
+    /// Rejects a version for another architecture if an image that runs here has the name, as a load does.
     pub(crate) fn check_platform_of(&self, name: &str, version: &ImageVersion) -> Result<(), ImageError> {
         match platform_warning(&version.architecture) {
             Some(warning) if self.find(name).is_some_and(|own| own.platform_warning().is_none()) => {
@@ -38,8 +38,8 @@ impl ImageStore {
         }
     }
 
-    /// Makes an unpacked image a version of the cluster's image. `None` if the node lacks it, or has it only for some
-    /// pods. Blocks.
+    /// Registers an unpacked image as a version of a cluster image. `None` if the image is not on the node, or only
+    /// some pods may use it. Blocks.
     pub(crate) fn adopt(&self, id: &Digest, name: &ClusterName) -> Result<Option<ImageRecord>, ImageError> {
         let _records_guard = lock(&self.records_lock);
         let found = self.find(id.as_str()).filter(|record| record.is_for_all_pods());
@@ -62,8 +62,8 @@ impl ImageStore {
         }
 
         if let Some(name) = name.reference.name().filter(|_| name.takes_name) {
-            // A name that a load gave to this node alone does not end with the cluster's image. A store that is
-            // restored from before that image has workloads that count on the name.
+            // A name from a node-local load must outlive the cluster image: a datastore restored from before that image
+            // existed has workloads that rely on the name.
             let was_own = self.find(&name).is_some_and(|old| {
                 old.name_origins.get(&name) != Some(&NameOrigin::Cluster) && !old.pulled.contains_key(&name)
             });
@@ -76,7 +76,7 @@ impl ImageStore {
         self.publish(record)
     }
 
-    /// Lets the names of the unpacked images follow a table. Returns whether a record has changed. Blocks.
+    /// Updates the names of the unpacked images to match the table. Returns whether a record has changed. Blocks.
     pub(crate) fn sync_names(&self, table: &ImageTable) -> Result<bool, ImageError> {
         let mut has_changed = false;
         for row in table.rows.values() {
@@ -103,7 +103,7 @@ impl ImageStore {
     }
 }
 
-/// The record without the names that the cluster has taken back. `None` if nothing changes.
+/// The record without the names that the cluster has withdrawn. `None` if nothing changes.
 fn without_withdrawn_names(old: &ImageRecord, table: &ImageTable) -> Option<ImageRecord> {
     let mut record = old.clone();
     for (name, origin) in &old.name_origins {

@@ -30,11 +30,11 @@ use crate::{Digest, ImageError, ImageRecord, implied};
 /// How far a load can trust the digests of its layers' blobs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum BlobTrust {
-    /// An archive claims them.
+    /// The archive states them, and they are unverified.
     Claimed,
     /// The node has compared each blob with its digest.
     Checked,
-    /// As `Checked`, and the load has to show that each blob unpacks to its layer.
+    /// As `Checked`, and the load has to verify that each blob unpacks to its layer.
     VerifyUnpack,
 }
 
@@ -132,8 +132,8 @@ impl ImageStore {
         working.await.unwrap_or_else(|error| Err(io_error("load an image into", &self.root)(io::Error::other(error))))
     }
 
-    /// Loads a version of one of the cluster's images. `layout` has the checked blobs of all layers that it has not
-    /// reused. Blocks.
+    /// Loads a version of a cluster image. `layout` has the verified blobs of all layers that it has not reused.
+    /// Blocks.
     pub(crate) fn load_version(
         &self,
         layout: &mut Layout,
@@ -149,7 +149,8 @@ impl ImageStore {
         self.publish_version(record, name)
     }
 
-    /// Shows that checked blobs unpack to their layers, and returns the diff ids. Adds the layers to `pinned`. Blocks.
+    /// Verifies that digest-checked blobs unpack to their layers, and returns the diff ids. Adds the layers to
+    /// `pinned`. Blocks.
     pub(crate) fn unpack_layers(
         &self,
         work_dir: &Path,
@@ -316,7 +317,7 @@ impl ImageStore {
             || self.layer_access(diff, repository, pod_credentials.as_ref()) == Some(LayerAccess::RepositoryUsers)
     }
 
-    /// Makes the extra layer for an image whose layers lack entries for some of their directories (see `implied.rs`).
+    /// Creates the extra layer for an image whose layers lack entries for some of their directories (see `implied.rs`).
     fn load_implied(&self, load: &mut Load<'_, '_>, layers: &[Digest]) -> Result<Option<Digest>, ImageError> {
         let layer_dirs: Vec<PathBuf> = layers.iter().rev().map(|layer| self.layers.layer_dir(layer)).collect();
         let Some(corrected) = implied::corrected_dirs(&layer_dirs, self.options.limits.directory_bytes)? else {

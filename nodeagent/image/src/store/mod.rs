@@ -122,7 +122,8 @@ pub struct LoadOptions {
     pub entrypoint: Vec<String>,
     /// Environment for a plain root file system, `NAME=value`. Empty: only a usual PATH.
     pub env: Vec<String>,
-    /// The cluster's images. A loaded image wins over the one of its name, until that one changes.
+    /// The table of cluster images. A locally loaded image overrides the cluster image of the same name until that one
+    /// changes.
     pub cluster_images: Arc<ImageTable>,
 }
 
@@ -154,7 +155,8 @@ pub struct ImageStore {
 
 impl Drop for ImageStore {
     fn drop(&mut self) {
-        // A child process has a copy of the file until its exec, which would keep the lock. Closing ends it otherwise.
+        // Unlock explicitly: a forked child holds a copy of the descriptor until it execs, which would keep the lock
+        // alive after this one is closed.
         let _ = self.lock.unlock();
     }
 }
@@ -204,7 +206,7 @@ impl ImageStore {
         Ok(Arc::new(store))
     }
 
-    /// The image that a reference stands for now. A reference is a name, `name@digest` or an image id.
+    /// The image that a reference currently resolves to. A reference is a name, `name@digest` or an image id.
     #[must_use]
     pub fn get(&self, reference: &str) -> Option<ImageRecord> {
         self.find(reference).map(|record| ImageRecord::clone(&record))
@@ -279,19 +281,19 @@ impl ImageStore {
         self.remove_unused(&found.id, u64::MAX).map(drop)
     }
 
-    /// The image that a reference stands for, for a pod that is about to use it. From now on the image counts as used,
+    /// The image that a reference resolves to, for a pod that is about to use it. From now on the image counts as used,
     /// so garbage collection keeps it. All pods of an image share its record.
     #[must_use]
     pub fn get_for_use(&self, reference: &str) -> Option<Arc<ImageRecord>> {
         let mut last_used = lock(&self.last_used);
-        // The lock of `last_used` covers both the search and the note that the image is used. The removal of an image
-        // takes the same lock, so it cannot happen in between.
+        // The lock of `last_used` covers both the lookup and marking the image as used. The removal of an image takes
+        // the same lock, so it cannot happen in between.
         let found = self.find(reference)?;
         last_used.insert(found.id.clone(), self.now_ms());
         Some(found)
     }
 
-    /// The present time, milliseconds since the epoch: the wall clock at the opening of the store, plus the time since
+    /// The current time, milliseconds since the epoch: the wall clock at the opening of the store, plus the time since
     /// then on the boot clock. So a change of the wall clock does not change how long an image seems to have been
     /// unused.
     #[must_use]
@@ -405,7 +407,7 @@ impl ImageStore {
     }
 
     /// The image's layers as lower directories for overlayfs, **uppermost first**, which is the order of `lowerdir=`. A
-    /// layer that the image has several times is listed once, at its uppermost place: overlayfs refuses a directory
+    /// layer that the image has several times is listed once, at its uppermost position: overlayfs refuses a directory
     /// that is listed twice, and the uppermost one hides the others.
     #[must_use]
     pub fn lower_dirs(&self, record: &ImageRecord) -> Vec<PathBuf> {

@@ -1,19 +1,19 @@
-//! Decides which kept logs a node gives up when it has too many.
+//! Decides which retained logs of deleted pods a node evicts when it exceeds a limit.
 //!
-//! Pods that have failed are one group, and the healthy pods another. The failed pods may always fill half of the
-//! limit, and so may the healthy ones. Within a group the largest namespace loses first, within that the largest
-//! workload, and within that the oldest pod. So a flood of pods mostly pushes out its own logs.
+//! Failed pods form one group and healthy pods another, and each group is guaranteed half of the limit. Within a group,
+//! eviction picks the largest namespace, then its largest workload, then that workload's oldest pod. A flood of pods
+//! therefore mostly evicts its own logs.
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// The facts about a kept pod that the decision needs.
+/// What eviction needs to know about a pod with retained logs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct PodUsage<'a> {
     pub has_failed: bool,
     pub namespace_uid: &'a str,
     /// Empty for a pod without a workload.
     pub workload: &'a str,
-    /// The pod's part of the limit: its bytes, or 1 for a limit of pods.
+    /// How much of the limit the pod uses: its bytes, or 1 for the limit on the pod count.
     pub amount: u64,
 }
 
@@ -25,10 +25,10 @@ struct Group<T> {
 }
 
 type Groups<'a, T> = BTreeMap<&'a str, Group<T>>;
-/// The positions of the pods, by namespace and workload.
+/// The indexes of the pods, by namespace and workload.
 type Namespaces<'a> = Groups<'a, Groups<'a, VecDeque<usize>>>;
 
-/// The positions of the pods that must go, so that the others fit into `limit`. The oldest pod comes first in `pods`.
+/// The indexes of the pods to evict so that the rest fit within `limit`. `pods` is sorted oldest first.
 pub(super) fn excess(pods: &[PodUsage], limit: u64) -> Vec<usize> {
     let mut groups: [Group<Namespaces>; 2] = Default::default();
     for (position, pod) in pods.iter().enumerate() {

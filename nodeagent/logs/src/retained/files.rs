@@ -1,10 +1,10 @@
-//! The files of kept logs.
+//! The on-disk layout of *retained logs*, the log tails that a node keeps after a pod is deleted.
 //!
 //! | file | content |
 //! |---|---|
-//! | `KEPT/UID/record` | the pod's [`GonePod`]. It is written last, so a directory without it is an interrupted copy |
-//! | `KEPT/UID/CONTAINER.last`, `.previous` | the end of a run's log |
-//! | `POD-LOGS/.pod` | the *note* of a pod that exists: its record so far, for the case that the node reboots |
+//! | `DIR/UID/record` | the deleted pod's [`GonePod`]. Written last, so a directory without it is an interrupted copy |
+//! | `DIR/UID/CONTAINER.last`, `.previous` | the log tail of the container's last or previous run |
+//! | `POD-LOGS/.pod` | the *checkpoint* of an existing pod: its record so far, in case the node reboots |
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::DirBuilderExt;
@@ -24,10 +24,11 @@ const CHECKPOINT: &str = ".pod";
 const MAX_CONTAINERS: usize = 40;
 const MAX_REASON_BYTES: usize = 32;
 const MAX_MESSAGE_BYTES: usize = 300;
-/// Most file systems give each file and each directory a multiple of this.
+/// Most file systems allocate a multiple of this for each file and directory.
 const BLOCK_BYTES: u64 = 4096;
 
-/// Whether a name is one component of a path. Names in a note could be wrong, because a hostPath can show the note.
+/// Whether a name is a single path component. Names in a checkpoint are untrusted, because a hostPath volume can expose
+/// the file to a pod.
 pub(super) fn is_path_component(name: &str) -> bool {
     matches!(Path::new(name).components().next(), Some(Component::Normal(first)) if first == name)
 }
@@ -53,13 +54,13 @@ pub(super) fn log_path(dir: &Path, container: &str, previous: bool) -> PathBuf {
     dir.join(format!("{container}.{}", if previous { "previous" } else { "last" }))
 }
 
-/// The record goes first, so that an interrupted removal leaves no record without its logs.
+/// The record is deleted first, so that an interrupted removal leaves no record without its logs.
 pub(super) fn remove(dir: &Path) -> io::Result<()> {
     let _ = fs::remove_file(dir.join(RECORD));
     minipod_fs::ignore_absence(fs::remove_dir_all(dir))
 }
 
-/// The space that a kept pod takes on the disk.
+/// The disk space that a pod's retained logs use.
 pub(super) fn disk_bytes(pod: &GonePod) -> u64 {
     let files = runs(pod).map(|run| run.bytes).chain([pod.encoded_len() as u64, BLOCK_BYTES]);
     files.map(|bytes| bytes.min(u32::MAX.into()).next_multiple_of(BLOCK_BYTES)).sum()
@@ -98,7 +99,7 @@ pub(super) fn complete(pod: &mut GonePod, pod_logs: &Path) {
     pod.message.truncate(pod.message.floor_char_boundary(MAX_MESSAGE_BYTES));
 }
 
-/// The runs of a container, the newest first. The newest counts as failed if its end is unknown.
+/// The runs of a container, the newest first. The newest counts as failed if its exit status is unknown.
 fn newest_runs(container: &GoneContainer, pod_logs: &Path) -> Vec<KeptRun> {
     let known = || container.last.iter().chain(&container.previous);
     let mut run_names: Vec<&str> =
@@ -122,7 +123,7 @@ fn newest_runs(container: &GoneContainer, pod_logs: &Path) -> Vec<KeptRun> {
     all
 }
 
-/// Copies the end of each run's log from `pod_logs` into the new directory `dir`, and writes the record. Returns false
+/// Copies the tail of each run's log from `pod_logs` into the new directory `dir`, and writes the record. Returns false
 /// and writes nothing for a healthy pod without any output.
 pub(super) fn copy(
     pod: &mut GonePod,

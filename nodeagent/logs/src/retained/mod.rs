@@ -1,8 +1,12 @@
-//! Keeps the ends of the logs of pods that are gone. docs/design/node.md has the reasons.
+//! *Retained logs*: the node keeps the log tails of deleted pods for a while, so that users can still read them. See
+//! docs/design/node.md. In the API, a deleted pod is a `GonePod` and a retained container run is a `KeptRun`.
 //!
-//! [`RetainedLogs`] has no task and no timer. Its callers bring the time, and all of its functions block, except
-//! [`RetainedLogs::update_origins`], [`RetainedLogs::forget_origin`] and [`RetainedLogs::pause`]. No function returns an error to a
-//! pod's step: a log that cannot be kept is only lost.
+//! A pod's *origin* is its namespace's uid and its owning workloads, as sent by the API server. Its *checkpoint* is a
+//! record saved beside its logs while it exists, in case it is deleted while the node is down.
+//!
+//! [`RetainedLogs`] has no task or timer: callers pass in the time. All its methods block, except
+//! [`RetainedLogs::update_origins`], [`RetainedLogs::forget_origin`] and [`RetainedLogs::pause`]. None of them fails a
+//! pod's start or teardown: a log that cannot be retained is simply lost.
 
 mod eviction;
 mod files;
@@ -23,38 +27,39 @@ use prost::Message;
 
 use eviction::PodUsage;
 
-/// All runs of a pod together keep at most this many times [`RetentionLimits::run_bytes`]. That bounds a pod's teardown.
+/// All runs of a pod together retain at most this many times [`RetentionLimits::run_bytes`]. This bounds the work of a
+/// pod's teardown.
 const MAX_FULL_RUNS_PER_POD: u64 = 8;
-/// A pod takes at most one such part of [`RetentionLimits::bytes`], so that the limit always has room for several pods.
+/// One pod uses at most [`RetentionLimits::bytes`] divided by this, so that several pods always fit.
 const POD_SHARE_DIVISOR: u64 = 4;
-/// [`RetainedLogs::leftovers`] leaves this much time for the next [`RetainedLogs::prune`].
+/// [`RetainedLogs::leftovers`] allows this much time for the next [`RetainedLogs::prune`] to delete expired logs.
 const PRUNE_GRACE_SECONDS: i64 = 3_600;
 
-/// How much a node keeps.
+/// Limits on a node's retained logs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RetentionLimits {
-    /// For how long after a pod's removal. 0: the node keeps nothing.
+    /// The retention period after a pod's deletion. 0 disables retention.
     pub seconds: i64,
     /// Disk space of all pods together.
     pub bytes: u64,
     /// Number of pods.
     pub pods: u64,
-    /// Size of the end of one run's log.
+    /// Size of the retained tail of one run's log.
     pub run_bytes: u64,
 }
 
-/// The kept logs of a node.
+/// The logs that a node retains for deleted pods.
 #[derive(Debug)]
 pub struct RetainedLogs {
     dir: PathBuf,
     limits: RetentionLimits,
-    /// No file is read or written under this lock, because the agent's session takes it.
+    /// Never held during file I/O, because the task that serves the agent's API server session takes this lock.
     state: Mutex<RetentionState>,
-    /// Held while a note is written, because the steps of a pod's containers run at the same time.
+    /// Held while a checkpoint is written, because the agent works on a pod's containers concurrently.
     checkpoint_lock: Mutex<()>,
-    /// Reads the records of earlier agents. The teardown of a pod does not wait for that.
+    /// Loads the records from before the agent's restart. Pod teardown does not wait for this.
     loading: Once,
-    /// Until then: the pods that this agent has copied. The loading leaves their directories alone.
+    /// Until loading is done: the pods whose logs this process has copied. Loading skips their directories.
     copied_early: Mutex<Option<HashSet<String>>>,
 }
 
@@ -69,7 +74,7 @@ struct RetentionState {
     is_paused: bool,
 }
 
-/// A kept pod in memory.
+/// The in-memory entry of a pod with retained logs.
 #[derive(Debug)]
 struct RetainedPod {
     /// The record without its containers.
@@ -100,7 +105,8 @@ impl RetentionState {
         self.namespaces.as_ref().is_some_and(|all| !all.contains(uid))
     }
 
-    /// Takes the pods out that do not fit into a limit. `amount_of` gives a pod's part of that limit.
+    /// Removes and returns the pods that must be evicted to meet `limit`. `amount_of` returns how much of the limit a
+    /// pod uses.
     fn take_excess(&mut self, limit: u64, amount_of: fn(&RetainedPod) -> u64) -> Vec<RetainedPod> {
         if self.pods.iter().map(amount_of).sum::<u64>() <= limit {
             return Vec::new();
@@ -125,7 +131,7 @@ impl RetentionState {
 }
 
 impl RetainedLogs {
-    /// Touches no file. The directory `dir` is made for the first pod.
+    /// Does no I/O. `dir` is created when the first pod's logs are retained.
     #[must_use]
     pub fn new(dir: PathBuf, limits: RetentionLimits) -> Self {
         let loading = Once::new();
@@ -133,7 +139,8 @@ impl RetainedLogs {
         Self { dir, limits, state: Mutex::default(), checkpoint_lock: Mutex::default(), loading, copied_early }
     }
 
-    /// Takes a message of the API server. Returns whether a namespace may be gone, so that [`Self::prune`] is due.
+    /// Applies an update from the API server. Returns whether a namespace may have been deleted, in which case
+    /// [`Self::prune`] is due.
     pub fn update_origins(&self, message: PodOrigins) -> bool {
         let PodOrigins { pods, all_namespaces, gone_namespaces } = message;
         let is_due = !all_namespaces.is_empty() || !gone_namespaces.is_empty();
@@ -153,17 +160,18 @@ impl RetainedLogs {
         is_due
     }
 
-    /// Call this when the API server has removed the pod's object. The pod's note still has its origin.
+    /// Call this when the API server has removed the pod's object. The pod's checkpoint still has its origin.
     pub fn forget_origin(&self, uid: &str) {
         lock(&self.state).origins.remove(uid);
     }
 
-    /// While the node is paused, it keeps the logs of no further pods.
+    /// Pauses or resumes retention. While it is paused, no additional logs are retained.
     pub fn pause(&self, is_paused: bool) {
         lock(&self.state).is_paused = is_paused;
     }
 
-    /// Deletes the kept logs of a pod that starts on the node. A restored store can bring a gone pod back.
+    /// Deletes the retained logs of a pod that starts on the node. Restoring the datastore can bring a deleted pod
+    /// back.
     pub fn forget_logs(&self, uid: &str) {
         if files::is_path_component(uid) && self.dir.join(uid).exists() {
             lock(&self.state).pods.retain(|kept| kept.head.uid != uid);
@@ -171,7 +179,7 @@ impl RetainedLogs {
         }
     }
 
-    /// Saves the record of a pod that exists, beside its logs. `pod` is as for [`Self::keep`].
+    /// Writes the checkpoint of an existing pod beside its logs. `pod` is as for [`Self::keep`].
     pub fn note(&self, pod_logs: &Path, pod: GonePod) {
         if self.limits.seconds == 0 || !files::is_path_component(&pod.uid) {
             return;
@@ -186,14 +194,15 @@ impl RetainedLogs {
         }
     }
 
-    /// Whether [`Self::note`] was never called for the pod, although its origin is known.
+    /// Whether the pod has no checkpoint yet, although its origin is known.
     #[must_use]
     pub fn needs_checkpoint(&self, pod_logs: &Path, uid: &str) -> bool {
         let has_origin = lock(&self.state).origins.contains_key(uid);
         has_origin && pod_logs.exists() && files::read_checkpoint(pod_logs).is_none()
     }
 
-    /// `None` if no API server has named the pod's namespace, so that nobody could read the logs.
+    /// Fills in the pod's origin. `None` if no API server has sent the uid of its namespace, in which case nobody could
+    /// read the logs.
     fn with_origin(&self, mut pod: GonePod, checkpoint: Option<&GonePod>) -> Option<GonePod> {
         let origin = lock(&self.state).origins.get(&pod.uid).cloned();
         let checkpoint = checkpoint.filter(|checkpoint| checkpoint.uid == pod.uid);
@@ -209,10 +218,11 @@ impl RetainedLogs {
         Some(pod)
     }
 
-    /// Copies the ends of the logs in `pod_logs`, which the caller then removes. A second call changes nothing.
+    /// Copies the tails of the logs in `pod_logs`, which the caller then removes. Idempotent.
     ///
-    /// `pod` has the facts that the agent knows: the pod's own controller as its workload, and every container with at
-    /// least the run name in `last`. Without `pod` the note counts.
+    /// `pod` is what the agent knows: the pod's direct controller as its workload, and every container with at least
+    /// `last.run_name` (its name on the node, which is versioned for an injected sidecar). If `pod` is `None`, the
+    /// checkpoint is used.
     pub fn keep(&self, pod_logs: &Path, pod: Option<GonePod>, now_ms: i64) {
         if self.limits.seconds == 0 || lock(&self.state).is_paused {
             return;
@@ -253,7 +263,7 @@ impl RetainedLogs {
         }
     }
 
-    /// Deletes the logs whose time is over, and those of namespaces that are gone.
+    /// Deletes expired logs, and those of deleted namespaces.
     pub fn prune(&self, timers: Timers) {
         self.load(timers);
         self.change(|state| {
@@ -293,11 +303,11 @@ impl RetainedLogs {
         list
     }
 
-    /// The file with a kept log, for [`crate::read_log`]. The file of an empty log does not exist.
+    /// The path of a retained log, for [`crate::read_log`]. An empty log has no file.
     ///
     /// # Errors
-    /// With the reason why there is no such log. The user's right is for the request's name, so a pod with another name
-    /// counts as missing, as does one of another namespace.
+    /// The reason why there is no such log. The user was authorized for the pod name in the request, so a pod with
+    /// another name or namespace counts as missing.
     pub fn log_file(&self, namespace_uid: &str, uid: &str, request: &LogsRequest) -> Result<PathBuf, String> {
         let dir = self.dir.join(uid);
         let pod = files::is_path_component(uid).then(|| files::read_record(&dir)).flatten();
@@ -351,7 +361,7 @@ impl RetainedLogs {
         });
     }
 
-    /// Changes the state, and then deletes the files of the pods that `take_evicted` has taken out.
+    /// Updates the state, and then deletes the files of the pods that `take_evicted` returns.
     fn change(&self, take_evicted: impl FnOnce(&mut RetentionState) -> Vec<RetainedPod>) {
         let evicted = take_evicted(&mut lock(&self.state));
         for pod in evicted {

@@ -1,3 +1,5 @@
+//! Tests of the log tails that a node retains for deleted pods.
+
 use std::io::Read;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
@@ -12,7 +14,7 @@ const START_MS: i64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 const LIMITS: RetentionLimits = RetentionLimits { seconds: 86_400, bytes: 1 << 20, pods: 10, run_bytes: 1_000 };
 
-/// The directories of a node, its agent's kept logs, and a clock that the test moves.
+/// The directories of a node, its agent's retained logs, and a clock that the test moves.
 struct TestNode {
     dir: tempfile::TempDir,
     retained: RetainedLogs,
@@ -50,7 +52,7 @@ impl TestNode {
         Self { retained: RetainedLogs::new(dir.path().join("kept"), limits), dir, timers: Timers::steady(START_MS) }
     }
 
-    /// Starts another agent when the clock shows `now_ms`.
+    /// Simulates an agent restart at `now_ms`.
     fn restart(&mut self, limits: RetentionLimits, now_ms: i64) {
         self.retained = RetainedLogs::new(self.dir.path().join("kept"), limits);
         self.timers = Timers { now_ms, steady_since_ms: now_ms };

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use minipod_fs::{FileError, file_error};
 
-/// The controllers of version 2 that a cgroup enables for its children. `io` only counts, for the node's metrics.
+/// The cgroup v2 controllers that a cgroup enables for its children. `io` is only used for accounting, in the node's
+/// metrics.
 const V2_CONTROLLERS: [&str; 5] = ["cpu", "memory", "pids", "cpuset", "io"];
 
-/// Creates a cgroup of version 1 and its parents. Returns false if the cgroup exists already.
+/// Creates a v1 cgroup and its parents. Returns false if the cgroup exists already.
 pub(super) fn create_v1(dir: &Path) -> Result<bool, FileError> {
     match fs::create_dir(dir) {
         Ok(()) => Ok(true),
@@ -18,7 +19,7 @@ pub(super) fn create_v1(dir: &Path) -> Result<bool, FileError> {
     }
 }
 
-/// Creates a cgroup of version 2 and its parents, and enables the controllers on each level below the mount point.
+/// Creates a v2 cgroup and its parents, and enables the controllers on each level below the mount point.
 pub(super) fn create_v2(dir: &Path) -> Result<(), FileError> {
     if let Some(parent) = dir.parent().filter(|parent| !parent.join("cgroup.subtree_control").exists()) {
         create_v2(parent)?;
@@ -105,7 +106,7 @@ pub(super) fn pids(dir: &Path) -> Vec<u32> {
     all
 }
 
-/// Whether a cgroup of version 2 enables controllers for its children.
+/// Whether a v2 cgroup enables controllers for its children.
 pub(super) fn has_enabled_controllers(dir: &Path) -> bool {
     fs::read_to_string(dir.join("cgroup.subtree_control")).is_ok_and(|controllers| !controllers.trim().is_empty())
 }

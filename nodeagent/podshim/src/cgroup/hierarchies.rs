@@ -10,7 +10,7 @@ use nix::mount::{MsFlags, mount};
 
 use super::CgroupHandle;
 
-/// The controllers of version 1 that minipod can use.
+/// The v1 controllers that minipod can use.
 pub(super) const V1_CONTROLLERS: [&str; 6] = ["cpu", "cpuacct", "memory", "pids", "freezer", "cpuset"];
 
 /// The size of one read of the list of mounts. The kernel prints only as many lines as a read asks for.
@@ -19,9 +19,9 @@ const READ_BYTES: usize = 1024;
 /// The cgroup hierarchies of this machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cgroups {
-    /// Version 1: the controllers and their mount points.
+    /// Cgroup v1: the controllers and their mount points.
     V1(Vec<(&'static str, PathBuf)>),
-    /// Version 2: the mount point of its only hierarchy.
+    /// Cgroup v2: the mount point of its only hierarchy.
     V2(PathBuf),
 }
 
@@ -77,7 +77,7 @@ impl Cgroups {
                             v1.push((name, point.to_owned()));
                         }
                     }
-                    // A controller of version 1 is missing in version 2, so a later mount changes nothing.
+                    // A controller that is bound to v1 is unavailable in v2, so later mounts cannot change the result.
                     if V1_CONTROLLERS.iter().all(|name| *name == "freezer" || has(&v1, name)) {
                         break;
                     }
@@ -116,7 +116,7 @@ impl Cgroups {
     }
 }
 
-/// Checks that the version 2 hierarchy at `point` has the controllers that every pod needs.
+/// Checks that the cgroup v2 hierarchy at `point` has the controllers that every pod needs.
 fn check_controllers(point: &Path, controllers: &str) -> Result<(), String> {
     let is_missing = |name: &&str| !controllers.split_ascii_whitespace().any(|word| word == *name);
     let Some(name) = ["memory", "pids"].into_iter().find(is_missing) else { return Ok(()) };
@@ -127,7 +127,7 @@ fn check_controllers(point: &Path, controllers: &str) -> Result<(), String> {
     ))
 }
 
-/// The mount point of the version 2 hierarchy, if the root of that mount is outside this process's cgroup namespace.
+/// The mount point of the cgroup v2 hierarchy, if the root of that mount is outside this process's cgroup namespace.
 /// The kernel shows such a root as `/..` (cgroup_namespaces(7)).
 fn hierarchy_outside_namespace(mounts: &[u8]) -> Option<PathBuf> {
     // The last mount covers the earlier ones.

@@ -1,4 +1,4 @@
-//! Converts limits to the files of a cgroup and their values, and fills in the cpuset files of cgroup version 1.
+//! Converts limits to the files of a cgroup and their values, and fills in the cpuset files of cgroup v1.
 
 use std::fs;
 use std::path::Path;
@@ -28,7 +28,7 @@ impl Setting {
     }
 }
 
-/// The files and values for a controller. Version 2 has one directory for all controllers, so it ignores `controller`.
+/// The files and values for a controller. Cgroup v2 has one directory for all controllers, so it ignores `controller`.
 pub(super) fn settings_of(controller: &str, v2: bool, limits: &Limits) -> Vec<Setting> {
     let period_us = if limits.cpu_period_us == 0 { DEFAULT_PERIOD_US } else { limits.cpu_period_us };
     let mut out = Vec::new();
@@ -93,7 +93,7 @@ pub(super) fn has_cpuset(limits: &Limits) -> bool {
     !limits.cpuset_cpus.is_empty() || !limits.cpuset_mems.is_empty()
 }
 
-/// Fills in the cpuset files of cgroup version 1, because no process can join a cgroup while they are empty. A value
+/// Fills in the cpuset files of cgroup v1, because no process can join a cgroup while they are empty. A value
 /// that `limits` lacks is copied from the parent.
 pub(super) fn fill_cpuset(dir: &Path, limits: &Limits) -> Result<(), FileError> {
     for (file, wanted) in [("cpuset.cpus", &limits.cpuset_cpus), ("cpuset.mems", &limits.cpuset_mems)] {

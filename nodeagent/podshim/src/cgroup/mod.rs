@@ -2,7 +2,7 @@
 //! container, and `<root>/<uid>/pause` for the process that holds the pod's namespaces. The pod's supervisor, which
 //! starts these processes, stays in its parent's cgroup.
 //!
-//! minipod uses cgroup version 2 if it has the controllers memory and pids. Otherwise it uses version 1, with the
+//! minipod uses cgroup v2 if it has the controllers memory and pids. Otherwise it uses cgroup v1, with the
 //! controllers cpu, cpuacct, memory, pids and cpuset, if they are mounted. Java reads its limits only if it finds cpu,
 //! cpuacct, memory and cpuset. So a container gets cgroups for these controllers even if they limit nothing.
 //!
@@ -40,9 +40,9 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Open files that a new process needs to join a cgroup before it runs anything else.
 #[derive(Debug, Default)]
 pub struct JoinFiles {
-    /// Version 2: the cgroup's directory, for clone3.
+    /// Cgroup v2: the cgroup's directory, for clone3.
     pub into: Option<OwnedFd>,
-    /// Version 1: the file `tasks` of each hierarchy, to which the process writes `0`. The process must have only one
+    /// Cgroup v1: the file `tasks` of each hierarchy, to which the process writes `0`. The process must have only one
     /// thread. `cgroup.procs` would be slower by some 10 ms: it takes a lock that all forks and exits of the machine
     /// share, after waiting for an RCU grace period. A thread that moves only itself needs neither the lock nor the
     /// wait.
@@ -63,7 +63,7 @@ impl CgroupHandle {
         Self { v2: self.v2, dirs: self.dirs.iter().map(|(controller, dir)| (*controller, dir.join(name))).collect() }
     }
 
-    /// The existing directories of this cgroup, each with its controller. In version 2 there is one directory, and the
+    /// The existing directories of this cgroup, each with its controller. In cgroup v2 there is one directory, and the
     /// controller's name is empty.
     #[must_use]
     pub fn directories(&self) -> Vec<(String, PathBuf)> {
@@ -87,7 +87,8 @@ impl CgroupHandle {
                 Ok(false) if *controller == "pids" && limits.pids_limit.is_none() => {
                     pids_max_to_reset = Some(dir.join("pids.max"))
                 }
-                // This cgroup would only show values to programs. If it cannot be created, containers run without it.
+                // This cgroup enforces no limit and only exposes values. If it cannot be created, containers run
+                // without it.
                 Err(_) if is_informational(controller, limits) => {}
                 result => {
                     result?;
@@ -139,7 +140,7 @@ impl CgroupHandle {
             settings.extend(of_controller.map(|setting| (dir, setting)));
         }
 
-        // Version 1: the limit of memory and swap together may never be below the memory limit. So when the limits
+        // Cgroup v1: the limit of memory and swap together may never be below the memory limit. So when the limits
         // increase, the combined limit must be set first.
         let is_increase = match (limits.memory_limit_bytes, self.memory_limit_bytes()) {
             (None, _) => true,
@@ -203,7 +204,7 @@ impl CgroupHandle {
     #[must_use]
     pub fn memory_limit_bytes(&self) -> Option<u64> {
         let text = self.read("memory", if self.v2 { "memory.max" } else { "memory.limit_in_bytes" })?;
-        // Version 1 shows the largest possible number if there is no limit.
+        // Cgroup v1 shows the largest possible number if there is no limit.
         text.trim().parse::<u64>().ok().filter(|limit| *limit < 1 << 62)
     }
 
@@ -249,8 +250,8 @@ impl CgroupHandle {
         Ok(cgroup_files)
     }
 
-    /// As [`CgroupHandle::join_files`], for a process that is to run in the same container as `pid`. A container with Docker
-    /// or systemd moves its processes to child cgroups and enables controllers for them. In version 2 no process can
+    /// As [`CgroupHandle::join_files`], for a new process in the same container as `pid`. A container with Docker
+    /// or systemd moves its processes to child cgroups and enables controllers for them. In cgroup v2 no process can
     /// join this cgroup then, so the new process joins the child cgroup of `pid`.
     ///
     /// # Errors
@@ -318,11 +319,11 @@ impl CgroupHandle {
         }
     }
 
-    /// Kills every process and waits until the cgroup is empty. Zombies do not count, so the caller need not collect
-    /// its children first.
+    /// Kills every process and waits until the cgroup is empty. Zombies do not count, so the caller need not reap its
+    /// children first.
     ///
     /// # Errors
-    /// If a process does not end in time.
+    /// If a process does not exit in time.
     pub fn kill_until_empty(&self) -> Result<(), FileError> {
         let began = Instant::now();
         while !self.is_empty() {
@@ -363,7 +364,7 @@ impl CgroupHandle {
     }
 }
 
-/// Whether this controller's cgroup limits nothing and only shows values to programs.
+/// Whether this controller's cgroup enforces no limit, and exists only for applications that read its values.
 fn is_informational(controller: &str, limits: &Limits) -> bool {
     controller == "cpuacct" || controller == "cpuset" && !has_cpuset(limits)
 }

@@ -1,15 +1,15 @@
-//! Lets the processes of a pod run that the agent has frozen.
+//! Thaws a pod that the node agent has paused with the cgroup freezer.
 
 use std::path::Path;
 
 use super::{Cgroups, dirs::write_value};
 
-/// The mount point of the controller freezer in version 1.
+/// The mount point of the controller freezer in cgroup v1.
 pub const V1_FREEZER: &str = "/sys/fs/cgroup/freezer";
 
 impl Cgroups {
-    /// Thaws a pod. A frozen process gets no signal, and in version 1 not even SIGKILL. A pod that is not frozen may
-    /// lack the file, so errors are ignored.
+    /// Thaws a pod. A frozen process gets no signal, and in cgroup v1 not even SIGKILL. A pod that is not frozen may
+    /// have no freezer file, so errors are ignored.
     pub fn thaw_pod(&self, cgroup_root: &str, uid: &str) {
         let _ = match self {
             Cgroups::V2(top) => write_value(&top.join(cgroup_root).join(uid).join("cgroup.freeze"), "0"),

@@ -1,5 +1,5 @@
-//! Makes a container's `/dev`: six devices of the node, the container's own terminals, and symbolic links. A privileged
-//! container also gets the node's other devices.
+//! Creates a container's `/dev`: six devices of the node, the container's own terminals, and symbolic links. A
+//! privileged container also gets the node's other devices.
 
 use std::ffi::{CStr, OsStr};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -32,7 +32,7 @@ const DEV_LINKS: [(&str, &str); 6] = [
 /// The group `tty`. Terminals belong to it, so that its members can write to them.
 pub const TERMINALS_GROUP: u32 = 5;
 
-/// Makes a `/dev` in advance, for any container without a user namespace. Assembles it at `mount_point` in this
+/// Creates a `/dev` in advance, for any container without a user namespace. Assembles it at `mount_point` in this
 /// process's mount namespace, and returns a detached copy.
 pub fn spare_dev(mount_point: OwnedFd) -> SetupResult<Tree> {
     let dev = make_dev(mount_point, TERMINALS_GROUP)?;
@@ -104,8 +104,8 @@ fn attach_node_device(dev: &OwnedFd, name: &Path, kind: SFlag) -> SetupResult<()
     }
 }
 
-/// Makes the mount point for a device. A directory lists the type of the mount point, so that is a device file too, if
-/// this process may make one. No driver has its number.
+/// Creates the mount point for a device. Directory listings report the file type of the mount point, so it is a device
+/// node too, if this process may create one. Its device number belongs to no driver.
 pub fn make_mount_point(dir: &OwnedFd, name: &(impl NixPath + ?Sized), kind: SFlag) -> Result<OwnedFd, Errno> {
     let make = |kind| mknodat(dir, name, kind, Mode::empty(), makedev(0, 1));
     make(kind).or_else(|_| make(SFlag::S_IFREG))?;

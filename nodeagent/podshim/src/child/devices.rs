@@ -1,4 +1,4 @@
-//! Gives a container single devices of the node.
+//! Exposes individual host devices to a container.
 //!
 //! Each device gets a new device file, so that `chmod` in the container does not change the node's file. That file
 //! becomes a mount of its own, which allows devices. This needs no cgroup, so it is the same for both cgroup versions.
@@ -28,12 +28,13 @@ use super::report::{Context as _, SetupError, SetupResult, c_string};
 use super::users::node_id;
 use crate::sys::{self, Tree};
 
-/// The argument with which this program only runs [`send_user_namespace`].
+/// The argument with which this binary only runs [`send_user_namespace`].
 pub const USER_NAMESPACE_FLAG: &str = "--send-user-namespace";
 /// The owner of read-only devices. The namespace of [`send_user_namespace`] has no id for it.
 const NOBODY: u32 = 65_534;
 
-/// Makes a detached mount for each device. The files are in the root's mount point, where the root later hides them.
+/// Creates a detached mount for each device. The device nodes are created in the directory on which the root file
+/// system is later mounted, which hides them.
 pub fn open_all(devices: &[Device], root: &Rootfs, range: Option<&IdRange>) -> SetupResult<Vec<Tree>> {
     let only_root = match devices.iter().find(|device| !device.is_writable()) {
         Some(device) => Some(user_namespace().node("make a user namespace for the read-only", &device.host_path)?),
@@ -104,14 +105,14 @@ pub fn attach(root: &OwnedFd, device: &Device, tree: Tree, is_privileged: bool) 
         return Ok(());
     }
     if let Some((dir, name)) = target.rsplit_once('/') {
-        // This fails if the file exists. The next step reports each other reason.
+        // This fails if the file exists. Any other error surfaces in the next step.
         let _ = make_mount_point(&open_mount_point(root, &format!("{dir}/"), true)?, name, kind);
     }
 
     sys::attach(tree, open_mount_point(root, target, false)?).node("mount device on", target)
 }
 
-/// A user namespace that has only the id 0. Another process makes it, because its maker can never leave it.
+/// A user namespace that maps only id 0. A separate process creates it, because the creator can never leave it.
 fn user_namespace() -> io::Result<OwnedFd> {
     let (here, there) = UnixStream::pair()?;
     let status = Command::new("/proc/self/exe").arg(USER_NAMESPACE_FLAG).stdin(OwnedFd::from(there)).status()?;

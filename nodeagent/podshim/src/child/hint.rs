@@ -1,5 +1,5 @@
-//! Explains why the kernel cannot execute a program. The error number alone is often unclear: for a script without an
-//! interpreter line, users only see "Exec format error".
+//! Explains why the kernel cannot execute a container's command. The errno alone is often unclear: for a script without
+//! an interpreter line, users only see "Exec format error".
 
 use std::ffi::{CStr, CString, OsStr};
 use std::io::Read as _;
@@ -71,8 +71,8 @@ fn not_a_program(head: &[u8], node_machine: &str) -> Option<String> {
     }
 }
 
-/// Explains E2BIG: names the argument or variable that is longer than `max_bytes`, with its size. If none is that long,
-/// gives the total size of all arguments and variables.
+/// Explains E2BIG: names the argument or environment variable that is longer than `max_bytes`, with its size. If none
+/// is that long, gives the total size of all arguments and variables.
 fn too_long(argv: &[CString], env: &[CString], max_bytes: usize) -> String {
     let bytes = |text: &CString| text.as_bytes_with_nul().len();
     let limit = format!("the kernel takes at most {} KiB for one", max_bytes >> 10);

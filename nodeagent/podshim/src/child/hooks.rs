@@ -1,4 +1,4 @@
-//! Runs the programs that prepare a container's root for its devices.
+//! Runs OCI `createContainer` hooks: host binaries that prepare a container's root file system for its devices.
 
 use std::fs::File;
 use std::io;
@@ -13,10 +13,10 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::report::{Context as _, SetupError, SetupResult};
 
-/// The time for all hooks of a container. The agent waits 30 s for a start.
+/// The total timeout for all hooks of a container. The agent's start request times out after 30 s.
 const TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(2);
-/// How much of the end of a failed hook's output the error has.
+/// How many trailing bytes of a failed hook's output are included in the error.
 const SHOWN_BYTES: usize = 512;
 
 /// Runs the hooks in their order, until one fails.

@@ -1,6 +1,6 @@
-//! Gives a container's new process its final rights before exec: limits, user, capabilities and filters. The process
-//! starts with the rights of its parent, the pod's supervisor. The order matters, because later steps remove rights
-//! that earlier ones need.
+//! Drops the privileges of a container's new process before exec: sets rlimits, user, capabilities and seccomp filter.
+//! The process starts with the privileges of its parent, the pod supervisor (shim). The order matters, because later
+//! steps remove privileges that earlier ones need.
 
 use minipod_podshim::protocol::{Capabilities, ContainerSpec, Rlimit};
 use nix::errno::Errno;
@@ -30,7 +30,7 @@ const RLIMITS: [&str; 16] = [
     "RTTIME",
 ];
 
-/// Sets the OOM score adjustment. Lowering it needs a right that the node may not have. In this case the process
+/// Sets the OOM score adjustment. Lowering it needs a capability that the node may not have. In this case the process
 /// reports a warning and continues.
 pub fn set_oom_score(score: i32, reporter: &mut Reporter) -> SetupResult<()> {
     let path = "/proc/self/oom_score_adj";
@@ -88,13 +88,13 @@ pub fn set_rlimits(limits: &[Rlimit], reporter: &mut Reporter) -> SetupResult<()
     Ok(())
 }
 
-/// Changes to the container's user and capabilities, and gives up all other rights.
+/// Changes to the container's user and capabilities, and drops all other privileges.
 pub fn drop_privileges(spec: &ContainerSpec, reporter: &mut Reporter) -> SetupResult<()> {
     let requested = spec.capabilities.unwrap_or_default();
     let capabilities = permitted(requested, reporter)?;
     let user = spec.user.clone().unwrap_or_default();
 
-    // Without no_new_privs, loading a filter needs rights that the following steps remove.
+    // Without no_new_privs, loading a filter needs capabilities that the following steps remove.
     if !spec.no_new_privs && !spec.seccomp_filter.is_empty() {
         load_filter(&spec.seccomp_filter)?;
     }

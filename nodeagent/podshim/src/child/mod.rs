@@ -1,12 +1,13 @@
-//! The steps of a new process between clone3 and exec.
+//! The setup steps that a new process runs between clone3 and exec.
 //!
 //! The process starts as a copy of the *supervisor*, the parent of all processes of a pod, with one thread. If a step
 //! fails, the process reports the step and the error to the supervisor. The process ends with exec or `_exit` and never
-//! returns to the supervisor's loop. `.node(…)` and `.container(…)` name the step, and say which side is at fault.
+//! returns to the supervisor's loop. `.node(…)` and `.container(…)` name the step, and say whether the node or the
+//! container's spec is to blame.
 //!
 //! There are three kinds of children. [`pause`] becomes the *infra container*, which holds the namespaces that the
-//! pod's containers share (the *sandbox*). [`container`] becomes a container's main process. [`exec`] runs an
-//! additional program in a running container.
+//! pod's containers share (the *sandbox*). [`container`] becomes a container's main process. [`exec`] runs a command in
+//! a running container.
 
 mod dev;
 pub mod devices;
@@ -83,7 +84,7 @@ pub enum SharedMemory {
 pub struct PauseChild<'a> {
     /// The description of the sandbox.
     pub spec: &'a SandboxSpec,
-    /// The open program file.
+    /// The open `minipod-pause` binary.
     pub program: &'a OwnedFd,
     /// The memory that the sandbox's containers share.
     pub shared_memory: SharedMemory,
@@ -120,14 +121,14 @@ pub struct ContainerChild<'a> {
     pub dev: Option<Tree>,
 }
 
-/// The settings of an additional program in a running container (exec).
+/// The settings of a command that runs in an existing container (exec).
 #[derive(Debug)]
 pub struct ExecChild<'a> {
     /// The description of the container.
     pub spec: &'a ContainerSpec,
     /// The program and its arguments.
     pub argv: &'a [String],
-    /// Variables to add to the container's environment.
+    /// Environment variables to add to those of the container.
     pub env: &'a [String],
     /// The pidfd of the container's main process.
     pub init: BorrowedFd<'a>,
@@ -165,7 +166,7 @@ pub fn pause(child: &PauseChild<'_>, common: &mut ChildContext) -> SetupResult<I
     }
 
     // For an infra container with its own user namespace, the supervisor sets the OOM score adjustment: lowering it
-    // needs rights on the node.
+    // needs privileges on the node.
     if child.userns_setup.is_none() {
         identity::set_oom_score(child.spec.oom_score_adj, &mut common.reporter)?;
     }
@@ -230,7 +231,7 @@ pub fn container(mut child: ContainerChild<'_>, common: &mut ChildContext) -> Se
     let spec = child.spec;
     join_cgroups(&common.cgroup_files)?;
 
-    // Devices and hooks run programs of the node, which must not inherit the container's profile.
+    // Device setup and hooks run host binaries, which must not inherit the container's AppArmor profile.
     let runs_programs = !spec.devices.is_empty() || !spec.hooks.is_empty();
     if !runs_programs {
         identity::set_apparmor_profile(&spec.apparmor_profile)?;
@@ -287,7 +288,7 @@ fn open_terminal(owner: u32, window: Window, (console, stdio): (&UnixStream, &mu
     Ok(())
 }
 
-/// The steps of an additional program in a running container (exec).
+/// The setup steps of a command that runs in an existing container (exec).
 pub fn exec(child: &ExecChild<'_>, common: &mut ChildContext) -> SetupResult<Infallible> {
     join_cgroups(&common.cgroup_files)?;
     identity::set_apparmor_profile(&child.spec.apparmor_profile)?;
@@ -326,7 +327,7 @@ fn exec_program(
     run_program(&texts, &env)
 }
 
-/// Searches for the program like a shell, and executes it.
+/// Looks up the command in PATH like a shell, and executes it.
 fn run_program(argv: &[CString], env: &[CString]) -> SetupResult<Infallible> {
     let empty = || SetupError::container("run the program", "", Errno::ENOENT).because("there is no command");
     let program = argv.first().filter(|program| !program.is_empty()).ok_or_else(empty)?;
@@ -373,7 +374,7 @@ fn run_program(argv: &[CString], env: &[CString]) -> SetupResult<Infallible> {
     })
 }
 
-/// Joins the cgroups of version 1. For version 2, clone3 has done so already.
+/// Joins the v1 cgroups. For cgroup v2, clone3 has done so already.
 fn join_cgroups(cgroup_files: &JoinFiles) -> SetupResult<()> {
     for tasks in &cgroup_files.tasks {
         write(tasks, b"0").node("join cgroup", format!("/proc/self/fd/{}", tasks.as_raw_fd()))?;

@@ -1,4 +1,4 @@
-//! Makes the container's root file system, from the image's layers and a writable directory, or from a single
+//! Mounts the container's root file system, from the image's layers and a writable directory, or from a single
 //! directory.
 
 use std::collections::BTreeSet;
@@ -110,7 +110,7 @@ fn mount_overlay(root: &Rootfs) -> SetupResult<()> {
     let mut result = Err(Errno::EINVAL);
     if upper_and_work.is_some() {
         // With `volatile`, overlayfs flushes nothing to disk. That is safe: after a crash of the machine the writable
-        // layer is discarded. Kernels without the option answer EINVAL.
+        // layer is discarded. Kernels without the option return EINVAL.
         result = mount_with(&format!("{options},volatile"));
     }
 

@@ -1,8 +1,8 @@
-//! The parent process of an exec probe, a program that checks the health of a container.
+//! A subreaper that runs as the parent of an exec probe.
 //!
-//! Normally, the container's main process adopts orphans, but most apps never collect their exit codes. So each process
-//! that a probe leaves behind would stay as a zombie forever and count against the pod's process limit. This additional
-//! process adopts the probe's orphans and ends together with the probe.
+//! Normally the container's main process adopts orphans, but most applications never reap them. Each process that a
+//! probe leaves behind would stay a zombie forever and count against the pod's PID limit. The subreaper adopts the
+//! probe's orphans instead, and exits together with the probe.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use crate::sys::{self, CloneSide};
 
 /// The name of this process in the container's process list.
 const NAME: &str = "probe";
-/// The maximum number of times that this process checks whether the probe's killed processes have ended, with [`CHECK_INTERVAL`]
-/// between the checks. The limit is for daemons: they leave the process group and survive the kill. The container's
-/// main process then adopts them.
+/// The maximum number of times that this process checks whether the probe's killed processes have exited, with
+/// [`CHECK_INTERVAL`] between the checks. The limit is for daemons: they leave the process group and survive the kill.
+/// The container's main process then adopts them.
 const MAX_CHECKS: u32 = 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// The exit code of this process if it cannot learn the program's exit code.
@@ -31,16 +31,15 @@ pub fn set_process_name() {
     let _ = crate::spare::set_command_line(&[NAME.to_owned()]);
 }
 
-/// Forks, and returns only in the child, which then executes the program. The calling process stays as the parent,
-/// collects orphans and exits with the program's exit code. If the fork fails, the function returns in the calling
-/// process.
+/// Forks, and returns only in the child, which then executes the probe. The calling process stays as the parent, reaps
+/// orphans and exits with the probe's exit code. If the fork fails, the function returns in the calling process.
 pub fn fork_with_reaper(spec: &ContainerSpec, common: &mut ChildContext) -> SetupResult<()> {
     // SAFETY: this process has one thread, and the parent's side ends with `_exit`.
     match unsafe { sys::clone3(0, None) } {
         Ok(CloneSide::Child) => sys::die_with_parent().node("bind the program's life to its parent", ""),
         Ok(CloneSide::Parent(program, _)) => {
-            // Close all descriptors: the program's streams, and the pipe that must close at the program's exec. Drop to
-            // the container's rights, but do not load its seccomp filter, which could forbid waiting. No process may
+            // Close all descriptors: the probe's streams, and the pipe that must close at the probe's exec. Drop to the
+            // container's privileges, but do not load its seccomp filter, which could forbid waiting. No process may
             // trace this one, so the filter is not needed for safety.
             let spec = ContainerSpec { seccomp_filter: Vec::new(), ..spec.clone() };
             let is_ready = sys::become_subreaper().is_ok()
@@ -49,12 +48,12 @@ pub fn fork_with_reaper(spec: &ContainerSpec, common: &mut ChildContext) -> Setu
                 && sys::forbid_tracing().is_ok();
             sys::exit_now(if is_ready { wait_for_exit(program) } else { UNKNOWN_EXIT_CODE })
         }
-        // The container has reached its process limit, so the program runs without this parent.
+        // The container has reached its process limit, so the probe runs without this parent.
         Err(_) => Ok(()),
     }
 }
 
-/// Waits for the program's end, then kills and collects the rest of its process group. Returns the program's exit code.
+/// Waits for the probe to exit, then kills and reaps the rest of its process group. Returns the probe's exit code.
 fn wait_for_exit(program: u32) -> i32 {
     let code = loop {
         match sys::reap(true) {

@@ -10,7 +10,7 @@ use minipod_podshim::protocol::{Fault, Refused, put_frame};
 use nix::errno::Errno;
 use prost::Message;
 
-/// A report. If the pipe closes without a failure, the program is running.
+/// A report. If the pipe closes without a failure, exec has succeeded.
 #[derive(Clone, PartialEq, Message)]
 pub struct ChildReport {
     /// The step that failed. The child then exits.
@@ -25,11 +25,11 @@ pub struct ChildReport {
     pub has_hostname: bool,
 }
 
-/// A failed step.
+/// A failed step of a process's setup. It wraps the error response for the agent.
 #[derive(Debug)]
 pub struct SetupError(pub Refused);
 
-/// The result of a step.
+/// The result of a setup step.
 pub type SetupResult<T> = Result<T, SetupError>;
 
 impl SetupError {
@@ -107,7 +107,7 @@ impl Reporter {
         self.send(&ChildReport { warning, ..ChildReport::default() });
     }
 
-    /// Reports the failure that ends the start.
+    /// Reports the failure that aborts the start.
     pub fn fail(&mut self, failure: SetupError) {
         self.send(&ChildReport { failed: Some(failure.0), ..ChildReport::default() });
     }

@@ -1,13 +1,13 @@
 //! Sets up the container's file system. All mounts are attached by file descriptor. The kernel resolves each path of
 //! the image once, within the container's root (`RESOLVE_IN_ROOT`), and the mount is attached to exactly that result.
 //!
-//! No mount of a container allows opening device files, except those of its single devices. So a container that can
-//! create device files gains nothing, with or without a devices cgroup. There are two exceptions: privileged
-//! containers, and containers with the capability SYS_ADMIN. With SYS_ADMIN, a container can make a new mount that
-//! allows device files. This capability is as powerful as all others together.
+//! No mount of a container allows opening device files, except those of its individually assigned devices. So a
+//! container that can create device files gains nothing, with or without a devices cgroup. There are two exceptions:
+//! privileged containers, and containers with the capability SYS_ADMIN. With SYS_ADMIN, a container can make a new
+//! mount that allows device files. This capability is as powerful as all others together.
 //!
 //! A [`Tree`] is the descriptor of a mount. `.node(…)` and `.container(…)` add the failed step to an error, and say
-//! which side is at fault.
+//! whether the node or the container's spec is to blame.
 
 use std::cell::RefCell;
 use std::ffi::CString;
@@ -47,7 +47,7 @@ pub struct MountResources<'a> {
     pub dev: RefCell<Option<Tree>>,
 }
 
-/// Makes the container's root from its spec, for [`change_root`]. If the pod has a user namespace, new files belong to
+/// Creates the container's root from its spec, for [`change_root`]. If the pod has a user namespace, new files belong to
 /// that namespace's root from here on.
 pub fn make(spec: &ContainerSpec, resources: &MountResources<'_>) -> SetupResult<OwnedFd> {
     let users = resources.users;
@@ -113,7 +113,7 @@ pub fn change_root(root: &OwnedFd) -> SetupResult<()> {
     match pivot_root(".", ".") {
         // The old root is now mounted over the new one.
         Ok(()) => umount2(".", MntFlags::MNT_DETACH).node("unmount", "the node's root")?,
-        // The present root is an initramfs, for which pivot_root fails. So move the new root over it.
+        // The current root is an initramfs, for which pivot_root fails. So move the new root over it.
         Err(Errno::EINVAL) => {
             mount(Some("."), "/", None::<&str>, MsFlags::MS_MOVE, None::<&str>).node("move", "the new root")?;
             chroot(".").node("change root to", "the new root")?;
@@ -276,7 +276,7 @@ pub fn file_system_options(text: &str) -> SetupResult<Vec<(CString, Option<CStri
         .collect()
 }
 
-/// Mounts the container's own cgroups. For version 2, this is the cgroup itself. For version 1, it is a tmpfs with one
+/// Mounts the container's own cgroups. For cgroup v2, this is the cgroup itself. For cgroup v1, it is a tmpfs with one
 /// directory for each hierarchy, named as in other runtimes (`memory`, `cpu,cpuacct`).
 fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(String, PathBuf)]) -> SetupResult<()> {
     let bind_mount = |dir: &Path| {
@@ -311,7 +311,7 @@ fn attach_cgroups(root: &OwnedFd, target: &str, readonly: u64, cgroups: &[(Strin
     sys::set_attributes(&top, false, MOUNT_ATTR_RDONLY, 0).node("make read-only", target)
 }
 
-/// Groups the controllers of version 1 by the directory that they share.
+/// Groups the v1 controllers by the directory that they share.
 fn hierarchies(cgroups: &[(String, PathBuf)]) -> Vec<(Vec<&str>, &Path)> {
     let mut all: Vec<(Vec<&str>, &Path)> = Vec::new();
     for (name, dir) in cgroups {

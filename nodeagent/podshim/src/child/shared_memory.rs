@@ -17,7 +17,7 @@ use super::report::{Context as _, SetupResult};
 use super::rootfs;
 use crate::sys::{self, Tree};
 
-/// Makes the tmpfs without mounting it.
+/// Creates the tmpfs without mounting it.
 pub fn make(options: &str) -> SetupResult<Tree> {
     let options = rootfs::file_system_options(options)?;
     let attributes = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV | MOUNT_ATTR_NOEXEC;

@@ -1,8 +1,8 @@
-//! Pods with a user namespace (`hostUsers: false`), whose user ids stand for other ids on the node.
+//! Pods with a user namespace (`hostUsers: false`), whose user ids map to other ids on the node.
 //!
 //! A container's new process prepares its mounts as the node's root, who may mount everything. But it creates files
 //! with the id of the pod's root, so that the container owns them. As the last step, the process enters the pod's user
-//! namespace. After that it has no rights on the node.
+//! namespace. After that it has no privileges on the node.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;

@@ -2,7 +2,7 @@
 //! which must not allocate memory (`logs/mod.rs` says why).
 //!
 //! A log line is `<time> <stdout|stderr> <tag> <text>`. The tag `F` (full) marks text that ends a line of the
-//! container's output. The tag `P` (partial) marks a piece of a line without its newline.
+//! container's output. The tag `P` (partial) marks a fragment of a line without its newline.
 
 use std::ffi::CString;
 use std::fs::File;
@@ -133,7 +133,7 @@ impl LogFiles {
     fn remove_partial_line(&self, written: &[u8]) -> usize {
         let complete_bytes = written.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
         let partial_bytes = written.len() - complete_bytes;
-        // Use the file's present length, because another process may have truncated the file.
+        // Use the file's current length, because another process may have truncated the file.
         let is_truncated = partial_bytes > 0
             && self
                 .file

@@ -5,13 +5,13 @@
 //!
 //! The log thread allocates and frees no memory after its start. The reason: the main thread creates processes with
 //! clone3, and the new processes use malloc. If the log thread held malloc's lock at that moment, the new process would
-//! hang. So the main thread allocates a [`LogTask`] with everything that one container's log needs, and sends the pointer
-//! through a pipe. When the output has ended, the log thread sends the pointer back, and the main thread frees the
-//! task.
+//! hang. So the main thread allocates a [`LogTask`] with everything that one container's log needs, and sends the
+//! pointer through a pipe. When the output has ended, the log thread sends the pointer back, and the main thread frees
+//! the task.
 //!
-//! Users who are attached to a container get a copy of its output through their own pipes (taps). A slow reader delays
-//! the container by [`TAP_TIMEOUT_MS`] at most. After that the reader loses output until it has read everything in its
-//! pipe.
+//! Users who are attached to a container get a copy of its output through their own pipes (*taps*). A slow reader
+//! delays the container by [`TAP_TIMEOUT_MS`] at most. After that the reader loses output until it has read everything
+//! in its pipe.
 
 mod lines;
 
@@ -47,7 +47,7 @@ const IDLE_MS: u16 = 1_000;
 const MESSAGE_TOKEN: u64 = u64::MAX;
 /// The largest number of users who are attached to a container at the same time.
 pub const MAX_TAPS: usize = 8;
-/// How long one piece of output may wait for all attached users together.
+/// How long one chunk of output may block on attached clients, in total.
 const TAP_TIMEOUT_MS: u64 = 200;
 /// The size of a message to the log thread. A new task is `[address, task id, 0]`. New taps are
 /// `[0, task id, two descriptors of 32 bits]`.
@@ -65,7 +65,7 @@ pub struct LogTask {
     progress: Arc<LogProgress>,
 }
 
-/// The log thread's progress with a container's output. The supervisor reads it when the container has ended.
+/// The log thread's progress with a container's output. The supervisor reads it when the container has exited.
 #[derive(Debug, Default)]
 pub struct LogProgress {
     /// The number of bytes that were read and written to the log.
@@ -77,7 +77,7 @@ pub struct LogProgress {
 }
 
 impl LogProgress {
-    /// The present state.
+    /// A snapshot of the progress.
     pub fn output_state(&self) -> OutputState {
         OutputState { bytes: self.bytes.load(Ordering::Relaxed), held_open: self.open.load(Ordering::Relaxed) != 0 }
     }
@@ -200,17 +200,17 @@ impl Logger {
     /// Gives a task to the thread. At most [`MAX_TASKS`] may be open.
     ///
     /// # Errors
-    /// If the thread has ended.
+    /// If the thread has exited.
     pub fn add(&mut self, task: Box<LogTask>) -> io::Result<()> {
         let id = task.id as usize;
         self.send([Box::into_raw(task).expose_provenance(), id, 0])
     }
 
     /// Copies the task's output to these pipes from now on. The thread closes them when the streams end. It closes them
-    /// at once if the task has ended or already has [`MAX_TAPS`] users.
+    /// at once if the task has finished or already has [`MAX_TAPS`] users.
     ///
     /// # Errors
-    /// If the thread has ended.
+    /// If the thread has exited.
     pub fn tap(&mut self, id: u64, pipes: [OwnedFd; 2]) -> io::Result<()> {
         let [stdout, stderr] = pipes.map(|pipe| pipe.into_raw_fd().cast_unsigned() as usize);
         self.send([0, id as usize, stdout << 32 | stderr])
@@ -225,7 +225,7 @@ impl Logger {
         self.messages.write_all(&bytes)
     }
 
-    /// This file is readable when a task has ended.
+    /// This file is readable when a task has finished.
     pub fn done(&self) -> &File {
         &self.done
     }
@@ -363,7 +363,7 @@ impl LogThread {
     }
 
     /// Takes ownership of descriptors that were sent as numbers. Adds them to the task `id` as taps. Closes them if the
-    /// task has ended or has no free slot for a tap.
+    /// task has finished or has no free slot for a tap.
     fn add_taps(&mut self, id: u64, numbers: [usize; 2]) {
         // SAFETY: `Logger::tap` sends each number once, and gives up the ownership of the descriptor with it.
         let mut pipes = numbers.map(|number| Some(unsafe { File::from_raw_fd(number as i32) }));

@@ -1,4 +1,5 @@
-//! The devices of a container, and the programs that prepare its root for them.
+//! Messages of the agent-to-supervisor protocol that describe a container's devices, and the hooks that prepare its
+//! root file system for them.
 
 use prost::Message;
 
@@ -38,7 +39,7 @@ impl Device {
     }
 }
 
-/// The kernel's name of a device.
+/// A device's type, and its major and minor numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct DeviceNumber {
     /// Whether it is a block device. Otherwise it is a character device.
@@ -52,7 +53,7 @@ pub struct DeviceNumber {
     pub minor: u32,
 }
 
-/// A program of the node that runs as root in the container's namespaces, when the container's mounts exist below
+/// A host binary that runs as root in the container's namespaces, when the container's mounts exist below
 /// [`super::Rootfs::target`]. The OCI runtime specification calls it a `createContainer` hook.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Hook {

@@ -1,4 +1,4 @@
-//! Converts messages to frames and back.
+//! Framing of the protocol between the node agent and the pod supervisor. `mod.rs` describes the format.
 
 use prost::Message;
 

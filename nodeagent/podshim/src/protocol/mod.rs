@@ -41,7 +41,7 @@ pub const VERSION: u16 = 1;
 pub const FEATURE_LEVEL: u32 = 10;
 /// The largest message in bytes. It is several times as large as the spec of a container with the largest environment.
 pub const MAX_MESSAGE_BYTES: usize = 4 << 20;
-/// The largest piece of output or input in one message, in bytes.
+/// The largest chunk of output or input in one message, in bytes.
 pub const MAX_DATA_BYTES: usize = 64 << 10;
 /// The size of the header before each message, in bytes.
 pub const HEAD_BYTES: usize = 8;
@@ -50,7 +50,7 @@ pub const HEAD_BYTES: usize = 8;
 pub mod files {
     /// The supervisor's socket.
     pub const SOCKET: &str = "shim.sock";
-    /// The lock file. The supervisor holds its lock (flock) as long as it lives, and removes the file when it ends
+    /// The lock file. The supervisor holds its lock (flock) as long as it lives, and removes the file when it exits
     /// normally.
     pub const LOCK: &str = "shim.lock";
     /// The supervisor's [`super::State`]. It is replaced through [`NEW_STATE`], see [`minipod_fs::replace`].

@@ -31,11 +31,11 @@ pub enum RequestKind {
     /// Create the sandbox. The response `SandboxStarted` comes as soon as its namespaces exist.
     #[prost(message, tag = "4")]
     CreateSandbox(SandboxSpec),
-    /// Start a container. The response is `Started` when its program runs, or else `Refused`. If the run exists
+    /// Start a container. The response is `Started` once its command is running, or else `Refused`. If the run exists
     /// already, a repeated request gets the same response and starts nothing.
     #[prost(message, tag = "5")]
     Start(Box<ContainerSpec>),
-    /// End a run. The response comes at once, and an event reports when the run has ended.
+    /// Terminate a run. The response comes at once, and an event reports the exit.
     #[prost(message, tag = "6")]
     Kill(Kill),
     /// Kill all processes, remove the pod's cgroups, respond and exit.
@@ -45,20 +45,20 @@ pub enum RequestKind {
     /// response.
     #[prost(uint64, tag = "8")]
     Acknowledge(u64),
-    /// Run a program in a container. After this, the connection serves only that process.
+    /// Run a command in a container. After this, the connection serves only that process.
     #[prost(message, tag = "9")]
     Exec(Exec),
     /// Input for the connection's process. There is no response.
     #[prost(message, tag = "10")]
     ExecInput(ExecInput),
     /// Attach to the streams of a container's main process. After this, the connection serves only that purpose. The
-    /// responses are like those to `Exec`. When the connection ends, the process keeps running.
+    /// responses are like those to `Exec`. When the connection closes, the process keeps running.
     #[prost(message, tag = "11")]
     Attach(Attach),
     /// Change the limits of a running pod. If a new memory limit is below the memory in use, no limit changes.
     #[prost(message, tag = "12")]
     Resize(Resize),
-    /// Drop the container with this name from the state, because the pod no longer has it. It must have ended.
+    /// Drop the container with this name from the state, because the pod no longer has it. It must have exited.
     #[prost(string, tag = "13")]
     Forget(String),
 }
@@ -69,7 +69,7 @@ pub struct Resize {
     /// Limits of the whole pod. Later sandboxes get them too.
     #[prost(message, optional, tag = "1")]
     pub pod: Option<Limits>,
-    /// Limits of containers. Runs that have ended are ignored.
+    /// Limits of containers. Runs that have exited are ignored.
     #[prost(message, repeated, tag = "2")]
     pub containers: Vec<ResizeContainer>,
 }
@@ -92,7 +92,7 @@ pub struct ResizeContainer {
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Empty {}
 
-/// Ends a run: sends the signal now, and KILL to the whole container after the grace period.
+/// Terminates a run: sends the signal now, and KILL to the whole container after the grace period.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Kill {
     /// The container's name.
@@ -101,7 +101,7 @@ pub struct Kill {
     /// The number of the run. Other runs of the container are not affected.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
-    /// The signal for the container's main process. Only the first request sends it, so that the program's handler runs
+    /// The signal for the container's main process. Only the first request sends it, so that the process's handler runs
     /// once.
     #[prost(int32, tag = "3")]
     pub signal: i32,
@@ -111,7 +111,7 @@ pub struct Kill {
     pub grace_ms: u64,
 }
 
-/// A program to run in a container, with the container's user and limits.
+/// A command to run in a container, with the container's user and limits.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Exec {
     /// The container's name.
@@ -120,21 +120,21 @@ pub struct Exec {
     /// The number of the run.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
-    /// The program and its arguments.
+    /// The command and its arguments.
     #[prost(string, repeated, tag = "3")]
     pub argv: Vec<String>,
-    /// Whether the agent will send `ExecInput`. Otherwise the program's stdin is the null device.
+    /// Whether the agent will send `ExecInput`. Otherwise the process's stdin is the null device.
     #[prost(bool, tag = "4")]
     pub stdin: bool,
-    /// Variables to add to the container's environment, as `NAME=value`.
+    /// Environment variables to add to those of the container, as `NAME=value`.
     #[prost(string, repeated, tag = "5")]
     pub env: Vec<String>,
-    /// If set, the program gets a terminal of this size instead of pipes. The terminal's output is sent as stdout.
+    /// If set, the process gets a terminal of this size instead of pipes. The terminal's output is sent as stdout.
     #[prost(message, optional, tag = "6")]
     pub terminal: Option<Window>,
-    /// Whether the program is a health probe. When a probe ends, the supervisor kills the rest of its process group and
-    /// collects its orphans, even if the container's main process collects none. The processes of any other program are
-    /// killed only if the connection closes before the program has ended.
+    /// Whether the command is an exec probe. When a probe exits, the supervisor kills the rest of its process group and
+    /// reaps its orphans, even if the container's main process reaps none. The processes of any other command are
+    /// killed only if the connection closes before it has exited.
     #[prost(bool, tag = "7")]
     pub is_probe: bool,
 }
@@ -160,7 +160,7 @@ pub struct Attach {
     pub from_start: bool,
 }
 
-/// Input for a program that runs on this connection.
+/// Input for a process that runs on this connection.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ExecInput {
     /// The input itself.
@@ -174,14 +174,14 @@ pub enum Input {
     /// Data for stdin, at most [`super::MAX_DATA_BYTES`].
     #[prost(bytes = "vec", tag = "1")]
     Stdin(Vec<u8>),
-    /// The end of stdin. If an attached container's stdin stays open, the supervisor answers with `Done` when it has
-    /// written all input. Supervisors of version 0.1.1 do not answer.
+    /// The end of stdin. If an attached container's stdin stays open, the supervisor responds with `Done` when it has
+    /// written all input. Supervisors of version 0.1.1 do not respond.
     #[prost(message, tag = "2")]
     StdinClosed(Empty),
     /// A signal, by its number.
     #[prost(int32, tag = "3")]
     Signal(i32),
-    /// The new size of the terminal. Programs without a terminal ignore it.
+    /// The new size of the terminal. Processes without a terminal ignore it.
     #[prost(message, tag = "4")]
     Resize(Window),
 }

@@ -25,7 +25,7 @@ pub enum ResponseKind {
     /// The request was carried out.
     #[prost(message, tag = "2")]
     Done(Empty),
-    /// The request was not carried out.
+    /// The request failed or was rejected.
     #[prost(message, tag = "3")]
     Refused(Refused),
     /// The supervisor's state.
@@ -34,7 +34,7 @@ pub enum ResponseKind {
     /// The sandbox's namespaces exist.
     #[prost(message, tag = "5")]
     SandboxStarted(SandboxStarted),
-    /// The program of a run has started.
+    /// The process of a run has started.
     #[prost(message, tag = "6")]
     Started(Started),
     /// An event.
@@ -45,22 +45,22 @@ pub enum ResponseKind {
     ExecOutput(ExecOutput),
 }
 
-/// The cause of a refusal.
+/// What is to blame for a failed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Fault {
     /// The node. Another attempt may succeed.
     Node = 0,
-    /// The container: its spec, image or program.
+    /// The container: its spec, image or process.
     Container = 1,
     /// The request. It does not fit the current state, for example because there is no such run or sandbox.
     Request = 2,
 }
 
-/// Why a request was not carried out.
+/// The error response: why a request failed or was rejected.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Refused {
-    /// The step that failed, such as `mount overlay`, `enter the working directory`, `run the program`.
+    /// The step that failed, such as `mount overlay`, `enter the working directory`, `run the process`.
     #[prost(string, tag = "1")]
     pub step: String,
     /// The object of that step, such as a path. It may be empty.
@@ -77,7 +77,7 @@ pub struct Refused {
     pub fault: i32,
 }
 
-/// The period during which the supervisor worked on a request. The agent makes a span of the pod's trace from it.
+/// The period during which the supervisor worked on a request. The agent records it as a span in the pod's trace.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct Timing {
     /// The beginning in microseconds since 1970.
@@ -99,7 +99,7 @@ pub struct SandboxStarted {
     pub timing: Option<Timing>,
 }
 
-/// The program of a run has started.
+/// The process of a run has started.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Started {
     /// The container's name.
@@ -120,13 +120,13 @@ pub struct Started {
     /// Settings that the node could not apply. The agent reports them as events of the pod.
     #[prost(string, repeated, tag = "6")]
     pub warnings: Vec<String>,
-    /// The period from the creation of the run's cgroup to the start of its program. Older supervisors do not report
+    /// The period from the creation of the run's cgroup to the start of its process. Older supervisors do not report
     /// it.
     #[prost(message, optional, tag = "7")]
     pub timing: Option<Timing>,
 }
 
-/// A run has ended.
+/// A run has exited.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Ended {
     /// The container's name.
@@ -145,7 +145,7 @@ pub struct Ended {
     #[prost(int32, tag = "5")]
     pub signal: i32,
     /// Whether the kernel's OOM killer has killed any process of the run. Always false if the supervisor killed the
-    /// run. The victim may be a child process, so this explains the run's end only if the exit code is 137 (SIGKILL).
+    /// run. The victim may be a child process, so this explains the run's exit only if the exit code is 137 (SIGKILL).
     #[prost(bool, tag = "6")]
     pub oom: bool,
     /// The start time in milliseconds since 1970.
@@ -154,12 +154,12 @@ pub struct Ended {
     /// The end time in milliseconds since 1970.
     #[prost(uint64, tag = "8")]
     pub finished_wall_ms: u64,
-    /// Whether the supervisor was already ending the pod, because its [`crate::deadline::Deadline`] had passed.
+    /// Whether the supervisor was already terminating the pod, because its [`crate::deadline::Deadline`] had passed.
     #[prost(bool, tag = "30")]
     pub by_deadline: bool,
 }
 
-/// The infra container has ended, and with it all containers of the sandbox.
+/// The infra container has exited, and with it all containers of the sandbox.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SandboxEnded {
     /// The number of the sandbox.
@@ -187,10 +187,10 @@ pub enum EventKind {
     /// A run has started.
     #[prost(message, tag = "2")]
     Started(Started),
-    /// A run has ended. All of its output is in the log.
+    /// A run has exited. All of its output is in the log.
     #[prost(message, tag = "3")]
     Ended(Ended),
-    /// The sandbox has ended.
+    /// The sandbox has terminated.
     #[prost(message, tag = "4")]
     SandboxEnded(SandboxEnded),
 }
@@ -203,7 +203,7 @@ pub enum SandboxPhase {
     None = 0,
     /// The infra container is running.
     Up = 1,
-    /// The infra container has ended.
+    /// The infra container has exited.
     Ended = 2,
 }
 
@@ -213,7 +213,7 @@ pub struct Run {
     /// The start of the run.
     #[prost(message, optional, tag = "1")]
     pub started: Option<Started>,
-    /// The end of the run, if it has ended.
+    /// The exit status, if the run has exited.
     #[prost(message, optional, tag = "2")]
     pub ended: Option<Ended>,
     /// The start time of the main process in clock ticks, from field 22 of /proc/PID/stat. Process id, start time and
@@ -230,7 +230,7 @@ pub struct Run {
     /// The effective capabilities of the main process at its start.
     #[prost(uint64, tag = "6")]
     pub capabilities: u64,
-    /// The container's working directory, in which the programs of exec requests start.
+    /// The container's working directory, in which exec commands start.
     #[prost(string, tag = "7")]
     pub cwd: String,
 }
@@ -271,12 +271,12 @@ pub struct State {
     /// The supervisor's start time, like [`Run::start_ticks`].
     #[prost(uint64, tag = "11")]
     pub shim_start_ticks: u64,
-    /// Whether the newest sandbox ends at the pod's [`crate::deadline::Deadline`].
+    /// Whether the newest sandbox is terminated at the pod's [`crate::deadline::Deadline`].
     #[prost(bool, tag = "30")]
     pub has_deadline: bool,
 }
 
-/// Output of a program that runs on this connection.
+/// Output of a process that runs on this connection.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ExecOutput {
     /// The output itself.
@@ -287,7 +287,7 @@ pub struct ExecOutput {
 /// The kinds of output.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum Output {
-    /// The program has started. The value is its process id in the node's PID namespace.
+    /// The process has started. The value is its process id in the node's PID namespace.
     #[prost(uint32, tag = "1")]
     Started(u32),
     /// Data from stdout, at most [`super::MAX_DATA_BYTES`].
@@ -296,7 +296,7 @@ pub enum Output {
     /// Data from stderr, at most [`super::MAX_DATA_BYTES`].
     #[prost(bytes = "vec", tag = "3")]
     Stderr(Vec<u8>),
-    /// The program has ended, and all output was sent. The value is the exit code, or 128 + the signal's number. This
+    /// The process has exited, and all output was sent. The value is the exit code, or 128 + the signal's number. This
     /// is the last message.
     #[prost(int32, tag = "4")]
     Exited(i32),

@@ -1,4 +1,4 @@
-//! Descriptions of a sandbox and of a container, with its mounts, limits and rights.
+//! Specs of a sandbox and of a container, with its mounts, limits and privileges.
 //!
 //! The agent sends them to the pod's *supervisor*, which starts the processes. The *sandbox* is the set of namespaces
 //! that a pod's containers share, and the *infra container* is the idle process that holds them. A *run* is one
@@ -47,7 +47,7 @@ pub struct SandboxSpec {
     /// `size=65536k,mode=1777`. If empty, the sandbox has no shared memory.
     #[prost(string, tag = "11")]
     pub shared_memory: String,
-    /// Whether the sandbox ends at the pod's [`crate::deadline::Deadline`].
+    /// Whether the sandbox is terminated at the pod's [`crate::deadline::Deadline`].
     #[prost(bool, tag = "30")]
     pub has_deadline: bool,
 }
@@ -91,10 +91,10 @@ pub struct Sysctl {
 /// Limits of a cgroup, as plain numbers for both cgroup versions. Absent values are not set.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Limits {
-    /// The CPU weight in version 1 (`cpu.shares`).
+    /// The CPU weight in cgroup v1 (`cpu.shares`).
     #[prost(uint64, optional, tag = "1")]
     pub cpu_shares: Option<u64>,
-    /// The CPU weight in version 2 (`cpu.weight`).
+    /// The CPU weight in cgroup v2 (`cpu.weight`).
     #[prost(uint64, optional, tag = "2")]
     pub cpu_weight: Option<u64>,
     /// CPU time per period, in microseconds.
@@ -115,7 +115,7 @@ pub struct Limits {
     /// The value of `cpuset.mems`. If empty, the parent cgroup's value applies.
     #[prost(string, tag = "8")]
     pub cpuset_mems: String,
-    /// Version 2: whether the OOM killer kills all processes of the cgroup instead of only one.
+    /// Cgroup v2: whether the OOM killer kills all processes of the cgroup instead of only one.
     #[prost(bool, tag = "9")]
     pub oom_group: bool,
 }
@@ -126,10 +126,10 @@ pub struct ContainerSpec {
     /// The container's name, unique within the pod. It must be a DNS label, because it is part of a cgroup's name.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The number of the run: 0, 1, 2 and so on during the pod's life.
+    /// The number of the run: 0, 1, 2 and so on during the pod's lifetime.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
-    /// The program and its arguments. If the program contains no slash, it is searched for in the environment's PATH.
+    /// The command and its arguments. If the command contains no slash, it is searched for in the environment's PATH.
     #[prost(string, repeated, tag = "3")]
     pub argv: Vec<String>,
     /// The environment, as `NAME=value`.
@@ -144,7 +144,7 @@ pub struct ContainerSpec {
     /// The capabilities of the process. If absent, it has none.
     #[prost(message, optional, tag = "7")]
     pub capabilities: Option<Capabilities>,
-    /// Whether to set PR_SET_NO_NEW_PRIVS, so that no later exec can give the process more rights.
+    /// Whether to set PR_SET_NO_NEW_PRIVS, so that no later exec can give the process more privileges.
     #[prost(bool, tag = "8")]
     pub no_new_privs: bool,
     /// Resource limits of the process.
@@ -199,7 +199,7 @@ pub struct ContainerSpec {
     /// Devices of the node, which are mounted after `mounts`.
     #[prost(message, repeated, tag = "24")]
     pub devices: Vec<Device>,
-    /// Programs that run in this order after all mounts, while the root is still writable.
+    /// Hooks that run in this order after all mounts, while the root is still writable.
     #[prost(message, repeated, tag = "25")]
     pub hooks: Vec<Hook>,
 }

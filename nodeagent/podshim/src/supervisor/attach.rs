@@ -1,13 +1,13 @@
-//! Attaches users to the streams of a container's main process. Each user has a connection.
+//! Implements attach in the pod supervisor: connects users to the streams of a container's main process. Each user has
+//! a connection.
 //!
 //! The log thread writes a copy of the output to each user's pipes. Input goes directly to the container's stdin pipe
-//! or terminal. In all other respects, the connection works like that of a program from an exec request, and ends when
-//! the container ends.
+//! or terminal. In all other respects, the connection works like an exec session, and closes when the container exits.
 //!
 //! Users can attach only after the container has started, and would miss its first lines. So for containers with open
-//! stdin, pipes keep the output from the first byte on (the *first output*). The first client gets it if it asks within
-//! [`FIRST_CLIENT_MS`]. A container with `stdin_once` exists for one client: if it exits early, the supervisor waits a
-//! moment for that client before it reports the exit.
+//! stdin, pipes keep the output from the first byte on (the *early output*). The first client gets it if it attaches
+//! within [`FIRST_CLIENT_MS`]. A container with `stdin_once` exists for one client: if it exits early, the supervisor
+//! waits a moment for that client before it reports the exit.
 
 use std::os::fd::{AsFd as _, OwnedFd};
 
@@ -22,7 +22,7 @@ use crate::client::{Client, ExecSession};
 use crate::logs::{LogTask, MAX_TAPS};
 use crate::terminal;
 
-/// How long the first output is kept for a client. Clients usually attach some milliseconds after the start, but a slow
+/// How long the early output is kept for a client. Clients usually attach some milliseconds after the start, but a slow
 /// network or a busy machine can take longer.
 const FIRST_CLIENT_MS: u64 = 10_000;
 
@@ -52,7 +52,7 @@ impl EarlyOutput {
     }
 }
 
-/// Makes a pipe for a copy of one stream.
+/// Creates a pipe for a copy of one stream.
 fn pipe() -> std::io::Result<(OwnedFd, OwnedFd)> {
     let (read, write) = nix::unistd::pipe2(nix::fcntl::OFlag::O_CLOEXEC | nix::fcntl::OFlag::O_NONBLOCK)?;
     crate::sys::set_pipe_size(read.as_fd(), super::container::PIPE_BYTES);
@@ -100,7 +100,7 @@ impl Supervisor {
         let log = container.log;
         let terminal = container.spec.terminal.is_some();
 
-        // Only the first client can get the first output. The container must not wait for a second client.
+        // Only the first client can get the early output. The container must not wait for a second client.
         let early_output = self.containers.get_mut(&attach.name).and_then(Container::take_early_output);
         let outputs = match early_output.filter(|_| attach.from_start) {
             Some(outputs) => outputs,
@@ -118,7 +118,7 @@ impl Supervisor {
         Ok(session)
     }
 
-    /// Makes pipes that get a copy of everything that is logged from now on.
+    /// Creates pipes that get a copy of everything that is logged from now on.
     fn tap(&mut self, log: Option<u64>) -> std::io::Result<[Option<OwnedFd>; 2]> {
         let (Some(log), Some(logger)) = (log, &mut self.logger) else { return Ok([None, None]) };
         let ((out, to_out), (err, to_err)) = (pipe()?, pipe()?);
@@ -136,8 +136,8 @@ impl Supervisor {
         }
     }
 
-    /// Ends the input of a container with `stdin_once`, after a user has disconnected or ended the input.
-    /// `has_sent_eof` says whether Ctrl-D was already written to the terminal.
+    /// Closes the stdin of a container with `stdin_once`, after a user has disconnected or sent EOF. `has_sent_eof`
+    /// says whether Ctrl-D was already written to the terminal.
     pub(super) fn release_stdin(&mut self, name: &str, has_sent_eof: bool) {
         let Some(container) = self.containers.get_mut(name).filter(|container| container.spec.stdin_once) else {
             return;
@@ -161,7 +161,7 @@ impl Supervisor {
         }
     }
 
-    /// Records that the main process of a container has ended. Attached users get the exit code after the last output.
+    /// Records that the main process of a container has exited. Attached users get the exit code after the last output.
     pub(super) fn notify_attached_of_exit(&mut self, name: &str, code: i32) {
         for session in self.clients.values_mut().filter_map(|client| client.exec.as_mut()) {
             if session.attached.as_deref() == Some(name) && session.exited.is_none() {

@@ -1,4 +1,4 @@
-//! Creates the supervisor's child processes, reads their reports, and collects their exit codes.
+//! Creates the supervisor's child processes, reads their reports, and reaps them.
 //!
 //! The supervisor is the parent of a pod's processes. Until its exec, a child sends a *report* through a pipe:
 //! warnings, and the step of its setup that failed, if any.
@@ -25,20 +25,20 @@ pub(super) enum Role {
     Pause,
     /// The main process of a container, by the container's name.
     Container(String),
-    /// A program that was started for a connection, by the connection's number.
+    /// An exec command, by the number of its connection.
     Exec(u64),
 }
 
-/// A child whose exit code was not collected yet.
+/// A child that has not been reaped yet.
 #[derive(Debug)]
 pub(super) struct Child {
     role: Role,
     pub(super) pidfd: Pidfd,
-    /// The child's report, until the child has executed its program.
+    /// The child's setup report, until it calls exec.
     report: Option<Report>,
 }
 
-/// The report of a child that has not executed its program yet.
+/// The setup report of a child that has not called exec yet.
 #[derive(Debug)]
 struct Report {
     pipe: File,
@@ -102,8 +102,7 @@ impl Supervisor {
         }
     }
 
-    /// Kills a child that cannot be used and removes its entry. Its exit code is later collected like that of an
-    /// orphan.
+    /// Kills a child that cannot be used and removes its entry. It is later reaped like an orphan.
     pub(super) fn abandon(&mut self, pid: u32) {
         let Some(child) = self.children.remove(&pid) else { return };
         let _ = child.pidfd.signal(libc::SIGKILL);
@@ -112,7 +111,7 @@ impl Supervisor {
         }
     }
 
-    /// Reads the report of a child. The pipe reaches end of file when the child executes its program or dies.
+    /// Reads the report of a child. The pipe reaches end of file when the child calls exec or dies.
     pub(super) fn read_report(&mut self, pid: u32) {
         let Some(child) = self.children.get_mut(&pid) else { return };
         let Some(report) = &mut child.report else { return };

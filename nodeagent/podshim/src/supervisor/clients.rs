@@ -1,8 +1,8 @@
 //! Handles the supervisor's connections: reads requests, and sends responses and events.
 //!
 //! The supervisor runs the containers of one pod, and its clients are connections of the node's agent. A connection
-//! *has room* while its queue of unsent responses is below a limit. While a connection has no room, the supervisor does
-//! not handle its requests.
+//! *has capacity* while its queue of unsent responses is below a limit. While a connection has no capacity, the
+//! supervisor does not handle its requests (backpressure).
 
 use minipod_podshim::protocol::{Empty, Fault, Refused, RequestKind, ResponseKind};
 use nix::sys::epoll::{EpollEvent, EpollFlags};
@@ -41,7 +41,7 @@ impl Supervisor {
         } else if events.intersects(EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR)
             && let Some(client) = self.clients.get_mut(&number)
         {
-            // The client has disconnected while its input waits for a program that does not read. There is no reason to
+            // The client has disconnected while its input waits for a process that does not read. There is no reason to
             // keep the input.
             client.broken = true;
         }
@@ -129,8 +129,8 @@ impl Supervisor {
                 continue;
             }
 
-            // Handle requests that had to wait until the connection had room. They were already read from the socket,
-            // so epoll does not report them.
+            // Handle requests that had to wait until the connection had capacity. They were already read from the
+            // socket, so epoll does not report them.
             self.serve_requests(number);
             self.update_interest(number);
         }
@@ -183,7 +183,7 @@ impl Supervisor {
         } else if exec.exited.is_none()
             && let Some(child) = self.children.get(&exec.pid)
         {
-            // The user has disconnected, so kill the program and everything that it has started.
+            // The user has disconnected, so kill the process and everything that it has started.
             if let Some(cgroup) = &exec.cgroup {
                 process_tree::kill(exec.pid, cgroup);
             }

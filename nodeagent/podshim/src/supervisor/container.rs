@@ -1,9 +1,9 @@
-//! Starts and kills the containers of a pod, and reports their ends to the agent.
+//! The pod supervisor's container lifecycle: starts and kills containers, and reports their exits to the agent.
 //!
 //! A *run* is one execution of a container, and goes through the [`Phase`]s. The *sandbox* is the set of namespaces
 //! that the containers share, and the *infra container* (`pause`) is the process that holds them.
 //!
-//! For a container with open stdin, the output since its start (the *first output*) is kept for the first client that
+//! For a container with open stdin, the output since its start (the *early output*) is kept for the first client that
 //! attaches, see `attach.rs`.
 
 use std::os::fd::{AsFd, OwnedFd};
@@ -34,13 +34,13 @@ use crate::child::{self, ChildContext, ContainerChild, Stdio};
 use crate::logs::{LogProgress, LogTask, Logger};
 use crate::terminal;
 
-/// When a container has ended: how long to wait for the rest of its output. Other processes may keep its pipe open, and
-/// a disk may hang. When a limit is reached, the supervisor reports the end without the remaining output.
+/// How long to wait for the rest of an exited container's output. Other processes may keep its pipe open, and a disk
+/// may hang. When a limit is reached, the supervisor reports the exit without the remaining output.
 pub(super) const DRAIN_LIMITS: DrainLimits = DrainLimits { idle_ms: 2_000, held_ms: 20_000 };
-/// How long an ended container's killed processes may take to leave its cgroup. After this time its end is reported in
-/// any case.
+/// How long the killed processes of an exited container may take to leave its cgroup. After that the exit is reported
+/// anyway.
 const MAX_EXIT_MS: u64 = 2_000;
-/// A container with `stdin_once` may exit before its client has attached. The report of its end waits this long for the
+/// A container with `stdin_once` may exit before its client has attached. Its exit event waits this long for the
 /// client. This time must be shorter than the times in [`DRAIN_LIMITS`].
 const CLIENT_WAIT_AFTER_EXIT_MS: u64 = 1_500;
 /// The size of a container's output pipe. The container can write this many bytes before the log thread must read them.
@@ -61,9 +61,9 @@ pub struct Container {
     kill_at_ms: Option<u64>,
     /// Whether this supervisor has killed the container.
     killed: bool,
-    /// The start requests that get their response when the program runs or has failed to start.
+    /// The start requests to respond to once exec has succeeded or the setup has failed.
     waiters: Vec<RequestId>,
-    /// The number of the container's log, while the log is open.
+    /// The id of the container's log task, while the log is open.
     pub log: Option<u64>,
     /// The progress of the log thread with this log.
     progress: Option<Arc<LogProgress>>,
@@ -72,16 +72,15 @@ pub struct Container {
     pub stdin: Option<OwnedFd>,
     /// The output since the start, which is kept for the first client.
     pub early_output: Option<EarlyOutput>,
-    /// Until the program has started: the socket on which the child sends its terminal, and the log that will read from
-    /// the terminal.
+    /// Set for a container with a terminal, until its command has started.
     console: Option<PendingConsole>,
     /// A handle on the main process.
     init: Option<Pidfd>,
-    /// Whether the main process is the first process of its own PID namespace.
+    /// Whether the main process is PID 1 of its own PID namespace.
     has_own_pids: bool,
 }
 
-/// The cgroup of an ended container whose processes were killed but have not left yet.
+/// The cgroup of an exited container whose processes were killed but have not left yet.
 #[derive(Debug)]
 pub struct LeftoverCgroup {
     cgroup: CgroupHandle,
@@ -122,13 +121,13 @@ struct ContainerStreams {
 /// The lifecycle of a run.
 #[derive(Debug)]
 enum Phase {
-    /// The process exists but has not executed its program yet.
+    /// The process is being set up and has not called exec yet.
     Starting,
-    /// The program is running.
+    /// The container's command is running.
     Running,
-    /// The main process has ended, but other processes or output remain.
+    /// The main process has exited, but other processes or output remain.
     Exiting { ended: Ended, since_ms: u64, drain: Drain },
-    /// The container has ended completely.
+    /// The exit has been reported.
     Exited(Ended),
 }
 
@@ -138,12 +137,12 @@ impl Container {
         !matches!(self.phase, Phase::Exited(_))
     }
 
-    /// Whether the container's program is running. Only then can other programs be started in the container.
+    /// Whether the container's command is running. Exec is possible only then.
     pub fn is_running(&self) -> bool {
         matches!(self.phase, Phase::Running)
     }
 
-    /// The exit code, if the container has ended but waits for its first client before the end is reported.
+    /// The exit code, if the container has exited but its exit event is delayed for the first client to attach.
     pub fn exit_code_for_client(&self) -> Option<i32> {
         match &self.phase {
             Phase::Exiting { ended, .. } if self.early_output.is_some() => Some(ended.exit_code),
@@ -173,7 +172,7 @@ impl Container {
         init.as_fd().try_clone_to_owned().node("copy a descriptor", "")
     }
 
-    /// The next time at which the supervisor must check this container, because one of its time limits ends.
+    /// The next time at which the supervisor must check this container, because one of its timeouts expires.
     pub fn deadline_ms(&self) -> Option<u64> {
         let due_ms = match self.phase {
             Phase::Starting | Phase::Running => self.kill_at_ms,
@@ -186,7 +185,7 @@ impl Container {
         due_ms.into_iter().chain(output_expiry_ms).min()
     }
 
-    /// The run as part of the supervisor's state. `None` until the program has started.
+    /// The run as part of the supervisor's state. `None` until the process has started.
     pub fn as_run(&self) -> Option<Run> {
         let (ended, unreported_end) = match &self.phase {
             Phase::Starting => return None,
@@ -206,8 +205,8 @@ impl Container {
         })
     }
 
-    /// Stops keeping the first output, so that the container no longer waits for a client. Returns the kept output if
-    /// nothing of it was lost.
+    /// Stops buffering the early output, so that the container does not block for a client any more. Returns the
+    /// buffered output if none of it was lost.
     pub fn take_early_output(&mut self) -> Option<[Option<OwnedFd>; 2]> {
         let output = self.early_output.take()?;
         let is_complete = self.progress.as_ref().is_some_and(|progress| progress.first_client.stop_keeping());
@@ -325,7 +324,8 @@ impl Supervisor {
             .and_then(|()| cgroup.join_files())
             .map_err(|error| cgroup_refused(&error))?;
 
-        // On a busy machine the new process may run before this one goes on. A later time would make its run too short.
+        // Read the clock before forking. On a busy machine the child may run first, and a later timestamp would
+        // understate its run time.
         let started_wall_ms = wall_ms();
         let resources = match self.fork_container(&spec, &cgroup, cgroup_files) {
             Ok(resources) => resources,
@@ -523,13 +523,13 @@ impl Supervisor {
         }
     }
 
-    /// Called when the container's program has started, or has failed to start.
+    /// Called when the container's main process has called exec, or has failed during setup.
     pub(super) fn container_started(&mut self, name: &str, pid: u32, failed: Option<Refused>, warnings: Vec<String>) {
         if failed.is_none()
             && self.containers.get(name).is_some_and(|container| container.pid() == pid)
             && let Err(SetupError(refused)) = self.take_console(name)
         {
-            // The program is already running, so go on without its output.
+            // The process is already running, so go on without its output.
             log_error!("{} {}: errno {}", refused.step, refused.object, refused.errno);
             if let Some(container) = self.containers.get_mut(name) {
                 container.log = None;
@@ -554,8 +554,7 @@ impl Supervisor {
                 }
             }
             Some(failed) => {
-                // The start has failed, so the same run number may be used again. The child's exit code will be
-                // collected soon.
+                // The start has failed, so the same run number may be used again. The child will be reaped soon.
                 if let Some(container) = self.containers.remove(name) {
                     self.leftovers.push(LeftoverCgroup { cgroup: container.cgroup, since_ms: now_ms() });
                     self.check_again_in(FIRST_CHECK_MS);
@@ -568,13 +567,13 @@ impl Supervisor {
         }
     }
 
-    /// Called when the main process of a container has ended.
+    /// Called when the main process of a container has exited.
     pub(super) fn container_exited(&mut self, name: &str, pid: u32, exit_code: i32, signal: i32) {
         // The process may belong to a failed start, and a newer start may use the same name.
         let Some(container) = self.containers.get_mut(name).filter(|container| container.pid() == pid) else { return };
 
-        // If the container has its own PID namespace, the kernel has already killed the container's other processes. If
-        // the cgroup still has processes then, `finish_exited_containers` kills them.
+        // If the container has its own PID namespace, the kernel has already killed its other processes.
+        // `finish_exited_containers` kills any that remain in the cgroup.
         if !container.has_own_pids {
             container.cgroup.kill();
         }
@@ -613,13 +612,13 @@ impl Supervisor {
             drain: Drain::begin(DRAIN_LIMITS, OutputState { held_open: true, ..output_state }, now_ms),
         };
 
-        // Save the state now. If the supervisor dies before the end is complete, the exit code is still known.
+        // Save the state now. If the supervisor dies before the exit is reported, the exit code is still known.
         self.state_changed = true;
         self.notify_attached_of_exit(name, exit_code);
     }
 
-    /// Removes the cgroup of each ended container whose output is written, and reports the container's end. Also tries
-    /// again to remove the cgroups in `leftovers`.
+    /// Removes the cgroup of each exited container whose output is written, and reports the exit. Also tries again to
+    /// remove the cgroups in `leftovers`.
     pub(super) fn finish_exited_containers(&mut self) {
         let now_ms = now_ms();
         let mut must_check_again = false;
@@ -675,7 +674,7 @@ impl Supervisor {
 
         if matches!(container.phase, Phase::Starting | Phase::Running) {
             let at_ms = now_ms().saturating_add(kill.grace_ms);
-            // Only the first kill request sends the signal, so that the program's signal handler runs once. The agent
+            // Only the first kill request sends the signal, so that the process's signal handler runs once. The agent
             // repeats the request when it has restarted or shortens the grace period.
             let is_first_request = container.kill_at_ms.is_none();
             container.kill_at_ms = Some(container.kill_at_ms.map_or(at_ms, |scheduled_ms| scheduled_ms.min(at_ms)));

@@ -1,7 +1,7 @@
-//! Ends a pod at its deadline. A pod has a deadline only if it moves to another node when its node is lost. The node
-//! agent renews the deadline in a file as long as it reaches an API server. Soon after the deadline the pod may start
-//! on another node. So this process, the pod's supervisor, ends the containers and their sandbox (the shared
-//! namespaces) even if the agent is dead.
+//! Self-fencing: terminates a pod at its deadline. A pod has a deadline only if it fails over to another node when its
+//! node is lost. The node agent renews the deadline in a file as long as it reaches an API server. Soon after the
+//! deadline the pod may start on another node. So this process, the pod's supervisor, stops the containers and their
+//! sandbox (the shared namespaces) even if the agent is dead.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::container::Container;
 use super::sandbox::Explain as _;
 use super::{Supervisor, Token, now_ms, refused};
 
-/// The message with which the sandbox ends, and with which the supervisor refuses starts after the deadline.
+/// The sandbox's termination message, and the reason for rejecting starts after the deadline.
 pub(super) const PASSED: &str = "the pod's deadline has passed";
 
 impl Supervisor {
@@ -62,7 +62,7 @@ impl Supervisor {
         self.drop_timer();
     }
 
-    /// The pod may sleep, and the agent that would wake it may be dead.
+    /// The pod may be frozen because it was idle, and the agent that would thaw it may be dead.
     fn thaw(&self) {
         if let Ok(cgroups) = Cgroups::detect() {
             cgroups.thaw_pod(&self.args.cgroup_root, &self.args.uid);

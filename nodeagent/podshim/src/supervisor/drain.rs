@@ -1,5 +1,5 @@
-//! Decides when to stop waiting for the output of an ended program. It makes no system calls: the caller passes the
-//! observations and the time.
+//! Decides when the pod supervisor stops waiting for the output of an exited process. It makes no system calls: the
+//! caller passes the observations and the time.
 //!
 //! As long as output arrives, the supervisor waits for all of it, because a slow disk or processor must not cut off the
 //! end of a log. It stops waiting when no output arrives for some time, or when another process keeps the pipe open for
@@ -23,7 +23,7 @@ pub struct OutputState {
     pub held_open: bool,
 }
 
-/// The wait for the rest of an output, which starts when its program ends.
+/// The wait for the rest of an output, which starts when its process exits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Drain {
     limits: DrainLimits,
@@ -33,7 +33,7 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// Starts to wait. Call it when the program has ended.
+    /// Starts to wait. Call it when the process has exited.
     pub fn begin(limits: DrainLimits, last_state: OutputState, now_ms: u64) -> Self {
         Self { limits, began_ms: now_ms, last_output_ms: now_ms, last_state }
     }
@@ -47,7 +47,7 @@ impl Drain {
         self.deadline_ms() <= now_ms
     }
 
-    /// Restarts the idle time. Call it while the receiver of the output accepts no data: that pause must not count as
+    /// Restarts the idle timer. Call it while the receiver of the output accepts no data: that stall must not count as
     /// the end of the output.
     pub fn wait_for_reader(&mut self, now_ms: u64) {
         self.last_output_ms = now_ms;
@@ -65,8 +65,8 @@ impl Drain {
 mod tests {
     use super::*;
 
-    /// Each entry of `looks` is one check: the time, the number of bytes so far, and whether the pipe is held open.
-    /// Returns the time of the first check at which the wait was over.
+    /// Each entry of `checks` has the time, the number of bytes so far, and whether the pipe is held open. Returns the
+    /// time of the first check at which the wait was over.
     fn given_up(checks: &[(u64, u64, bool)]) -> Option<u64> {
         let limits = DrainLimits { idle_ms: 100, held_ms: 1_000 };
         let mut drain = Drain::begin(limits, OutputState { bytes: 7, held_open: true }, 50);

@@ -1,8 +1,8 @@
-//! Runs additional programs in running containers (exec), and copies their input and output.
+//! Implements exec in the pod supervisor: runs commands in running containers, and copies their input and output.
 //!
-//! Each program has its own connection from the agent, the *client*. An [`ExecSession`] is the state of that
-//! connection. A user who is attached to a container's main process has a session too. A client *has room* while its
-//! queue of unsent responses is below a limit.
+//! Each command has its own connection from the agent, the *client*. An [`ExecSession`] is the state of that
+//! connection. A user who is attached to a container's main process has a session too. A client *has capacity* while
+//! its queue of unsent responses is below a limit.
 
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -26,17 +26,17 @@ use crate::child::{self, ChildContext, ExecChild, Stdio};
 use crate::client::{Client, ExecSession};
 use crate::terminal;
 
-/// If a program does not read its input, this many bytes are kept for it. After that, the supervisor reads no more from
+/// If a process does not read its input, this many bytes are kept for it. After that, the supervisor reads no more from
 /// the connection.
 const MAX_WAITING_INPUT_BYTES: usize = 256 << 10;
 /// The character (Ctrl-D) that ends the input on a terminal.
 pub(super) const END_OF_TRANSMISSION: u8 = 4;
-/// When a program has ended: how long to wait for the rest of its output. The program's own output is there at once.
-/// Only other processes that keep the pipe open can cause a wait.
+/// How long to wait for the rest of an exited command's output. Its own output is available at once, so only other
+/// processes that keep the pipe open can cause a wait.
 const DRAIN_LIMITS: DrainLimits = DrainLimits { idle_ms: 500, held_ms: 5_000 };
 
 impl ExecSession {
-    /// A session whose program has not started yet.
+    /// A session whose process has not started yet.
     pub fn new(
         (pid, request): (u32, u64),
         (outputs, input): ([Option<OwnedFd>; 2], Option<OwnedFd>),
@@ -61,7 +61,7 @@ impl ExecSession {
         }
     }
 
-    /// Whether the buffer for the program's input is below its limit.
+    /// Whether the buffer for the process's input is below its limit.
     pub fn has_input_capacity(&self) -> bool {
         self.waiting_input.len() < MAX_WAITING_INPUT_BYTES
     }
@@ -70,7 +70,7 @@ impl ExecSession {
         OutputState { bytes: self.read_bytes, held_open: self.outputs.iter().flatten().any(|pipe| !is_hung_up(pipe)) }
     }
 
-    /// Tells epoll to stop watching the program's streams. Closing them is not enough: the supervisor keeps a copy of a
+    /// Tells epoll to stop watching the process's streams. Closing them is not enough: the supervisor keeps a copy of a
     /// container's stdin, so epoll would report events for that stream forever.
     pub fn unwatch(&self, epoll: &Epoll) {
         let outputs =
@@ -81,7 +81,7 @@ impl ExecSession {
         }
     }
 
-    /// Records that the process has ended.
+    /// Records that the process has exited.
     pub fn ended(&mut self, code: i32, limits: DrainLimits) {
         self.exited = Some(code);
         self.drain = Some(Drain::begin(limits, self.output_state(), now_ms()));
@@ -105,8 +105,8 @@ impl ExecSession {
     }
 }
 
-/// The time at which to stop waiting for the output of an ended program. While the client reads slowly there is no such
-/// time, because the output must not be lost.
+/// The time at which to stop waiting for the output of an exited process. While the client reads slowly there is no
+/// such time, because the output must not be lost.
 pub(super) fn deadline_ms(client: &Client) -> Option<u64> {
     let exec = client.exec.as_ref().filter(|_| client.has_capacity())?;
     exec.drain.as_ref().map(Drain::deadline_ms)
@@ -125,8 +125,8 @@ impl Supervisor {
         self.begin_session(request_id, session);
     }
 
-    /// Gives a client the session that it has asked for, and returns the process id of the session's program. If
-    /// `session` is a refusal, sends it as the client's last response and returns `None`.
+    /// Gives a client the session that it has requested, and returns the PID of the session's process. If
+    /// `session` is an error, sends it as the client's last response and returns `None`.
     pub(super) fn begin_session(
         &mut self,
         request_id: RequestId,
@@ -209,7 +209,7 @@ impl Supervisor {
         Ok(ExecSession::new((pid, request_id.request), (ends.outputs, ends.input), exec.terminal.is_some()))
     }
 
-    /// Creates a terminal in the container's own devpts, so that programs in the container find it under its name.
+    /// Creates a terminal in the container's own devpts, so that processes in the container find it under its name.
     fn terminal_streams(&self, name: &str, window: Window, stdin: bool) -> Result<(Stdio, SupervisorEnds), SetupError> {
         let container = self.containers.get(name);
         let owner = container.and_then(|container| container.spec.user.as_ref()).map_or(0, |user| user.uid);
@@ -224,7 +224,7 @@ impl Supervisor {
         Ok((stdio, SupervisorEnds { outputs: [Some(master), None], input }))
     }
 
-    /// Called when the program of the connection `number` has started, or has failed to start.
+    /// Called when the process of the connection `number` has started, or has failed to start.
     pub(super) fn exec_started(&mut self, number: u64, failed: Option<Refused>) {
         let Some(client) = self.clients.get_mut(&number) else { return };
         let Some(session) = &mut client.exec else { return };
@@ -256,8 +256,8 @@ impl Supervisor {
 
         let Some(pipe) = slot else { return };
         if !has_capacity {
-            // The client is slow, so the program must wait. `update_exec_interest` watches the pipe again when the
-            // client has room.
+            // The client is slow, so the process must wait. `update_exec_interest` watches the pipe again when the
+            // client has capacity.
             let _ = self.epoll.delete(&*pipe);
             *watched = false;
             return;
@@ -364,7 +364,7 @@ impl Supervisor {
                 let _ = self.epoll.delete(input);
             }
 
-            // The program reads no more input. Discard the kept data and ignore later input.
+            // The process reads no more input. Discard the kept data and ignore later input.
             (session.input, session.input_watched) = (None, false);
             session.waiting_input = Vec::new();
             if let Some(name) = session.attached.clone().filter(|_| session.input_ends && session.exited.is_none()) {
@@ -384,8 +384,8 @@ impl Supervisor {
         }
     }
 
-    /// Reports the ends of programs whose output was completely sent. If other processes keep a pipe open for too long,
-    /// reports the end without waiting for more output.
+    /// Reports the exits of processes whose output was completely sent. If other processes keep a pipe open for too
+    /// long, reports the exit without waiting for more output.
     pub(super) fn finish_drained_execs(&mut self, now_ms: u64) {
         for client in self.clients.values_mut() {
             let has_capacity = client.has_capacity();
@@ -404,7 +404,7 @@ impl Supervisor {
     }
 }
 
-/// The supervisor's ends of a program's streams.
+/// The supervisor's ends of a process's streams.
 struct SupervisorEnds {
     outputs: [Option<OwnedFd>; 2],
     input: Option<OwnedFd>,
@@ -423,7 +423,7 @@ fn pipe_streams(with_input: bool) -> std::io::Result<(Stdio, SupervisorEnds)> {
     Ok((stdio, SupervisorEnds { outputs: [Some(out), Some(err)], input }))
 }
 
-/// The response that a program has started.
+/// The response that a process has started.
 pub(super) fn started_response(pid: u32) -> ResponseKind {
     output_response(Output::Started(pid))
 }

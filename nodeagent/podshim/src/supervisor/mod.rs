@@ -1,12 +1,17 @@
-//! The main loop of the *supervisor*, the process that runs the containers of one pod. It receives the agent's
-//! requests, starts processes and collects their exit codes, and sends events. This file has the loop and the shutdown.
+//! The event loop of the pod *supervisor* (shim), the process that runs the containers of one pod. It handles the node
+//! agent's requests, starts and reaps processes, and sends events. This file has the loop and the shutdown.
 //!
 //! The *sandbox* is the set of namespaces that the containers share, and the *infra container* (`pause`) is the process
 //! that holds them.
 //!
-//! The loop waits in epoll for several sources: the socket and its connections, SIGCHLD, the pipes of new processes
-//! that have not executed their program yet, finished logs from the log thread, and the streams of programs in
-//! containers. It also wakes up at the nearest deadline. The loop waits for no other process, except in the last steps of
+//! The loop waits in epoll for:
+//!
+//! - the listening socket and its connections (`clients.rs`);
+//! - SIGCHLD, and setup reports from children that have not called exec yet (`children.rs`);
+//! - logs that the log thread has finished (`container.rs`);
+//! - the streams of exec and attach sessions (`exec.rs`).
+//!
+//! It also wakes up at the nearest deadline. It never blocks on another process, except in the last steps of
 //! `finish_stop`.
 
 mod attach;
@@ -42,13 +47,13 @@ use crate::logs::Logger;
 use crate::prepared::PreparedResources;
 use crate::{Args, Inherited, sys};
 
-/// The largest number of containers in a pod, including ended ones.
+/// The largest number of containers in a pod, including exited ones.
 const MAX_CONTAINERS: usize = 256;
-/// The first pause between two checks whether killed processes have left their cgroup.
+/// The initial delay between checks of whether killed processes have left their cgroup.
 const FIRST_CHECK_MS: u64 = 2;
-/// The longest pause between such checks. A process that hangs in the kernel can stay as long as the machine runs.
+/// The longest delay between such checks. A process that hangs in the kernel can stay as long as the machine runs.
 const MAX_CHECK_DELAY_MS: u64 = 1_000;
-/// When all of the pod's processes have ended: how long the supervisor waits for clients that still read output.
+/// When all of the pod's processes have exited: how long the supervisor waits for clients that still read output.
 const MAX_READER_WAIT_MS: u64 = 2_000;
 /// After this time without an event, the supervisor releases unused memory.
 const IDLE_MS: u64 = 1_000;
@@ -62,15 +67,15 @@ enum Token {
     Listener,
     Child,
     Logs,
-    /// The timer that ends the pod when the agent stops renewing its deadline, see `deadline.rs`.
+    /// The timer that terminates the pod when the agent stops renewing its deadline, see `deadline.rs`.
     Deadline,
     /// A connection, by its number.
     Client(u64),
-    /// The pipe on which a child reports whether its program has started, by the child's process id.
+    /// The pipe on which a child reports the result of its setup, by the child's PID.
     Report(u32),
-    /// Stdout or stderr of a program, by its connection's number.
+    /// Stdout or stderr of an exec or attach session, by its connection's number.
     Output(u64, usize),
-    /// Stdin of a program, by its connection's number.
+    /// Stdin of an exec or attach session, by its connection's number.
     Input(u64),
 }
 
@@ -144,7 +149,7 @@ pub struct Supervisor {
     clients: BTreeMap<u64, Client>,
     /// The number for the next connection or log.
     next_number: u64,
-    /// Cgroups of ended containers that could not be removed yet.
+    /// Cgroups of exited containers that could not be removed yet.
     leftovers: Vec<LeftoverCgroup>,
     /// The time for the next check whether a container, the sandbox or the supervisor can finish.
     next_check_ms: Option<u64>,
@@ -162,7 +167,8 @@ impl Supervisor {
     /// Prepares everything that is needed before the first request.
     ///
     /// # Errors
-    /// If a part of the setup fails. No client is connected yet, so the error is a text for the pod's error file.
+    /// If a part of the setup fails. No client is connected yet, so the error is a message for the supervisor's error
+    /// log.
     pub fn new(args: Args, inherited: Inherited, prepared: PreparedResources) -> Result<Self, String> {
         let mut signals = SigSet::empty();
         signals.add(Signal::SIGCHLD);
@@ -322,13 +328,13 @@ impl Supervisor {
         }
     }
 
-    /// Schedules the next call of [`Self::finish_exited`], in at most `delay_ms`.
+    /// Schedules the next call of [`Self::finish_exited`] in at most `delay_ms`.
     fn check_again_in(&mut self, delay_ms: u64) {
         let at_ms = now_ms() + delay_ms;
         self.next_check_ms = Some(self.next_check_ms.map_or(at_ms, |scheduled_ms| scheduled_ms.min(at_ms)));
     }
 
-    /// Reports the ends of containers and of the sandbox, and completes the shutdown. Each of these happens only when
+    /// Reports the exits of containers and of the sandbox, and completes the shutdown. Each of these happens only when
     /// the processes concerned are gone.
     fn finish_exited(&mut self) {
         self.finish_exited_containers();
@@ -350,7 +356,7 @@ impl Supervisor {
         self.kill_all();
     }
 
-    /// Kills all containers, all programs in them and the infra container.
+    /// Kills all containers, their exec commands and the infra container.
     fn kill_all(&mut self) {
         for container in self.containers.values_mut() {
             container.kill_cgroup();
@@ -422,13 +428,13 @@ pub fn wall_us() -> u64 {
     u64::try_from(now.as_micros()).unwrap_or(u64::MAX)
 }
 
-/// The pause before the next check whether killed processes have left their cgroup. It equals the time since the kill,
-/// within limits, so each pause is about twice as long as the previous one.
+/// The delay before the next check whether killed processes have left their cgroup. It equals the time since the kill,
+/// within limits, so each delay is about twice as long as the previous one.
 fn check_delay_ms(killed_for_ms: u64) -> u64 {
     killed_for_ms.clamp(FIRST_CHECK_MS, MAX_CHECK_DELAY_MS)
 }
 
-/// Makes a refusal without an error number.
+/// Builds an error response without an errno.
 pub fn refused(step: &str, object: &str, fault: Fault) -> Refused {
     Refused { step: step.to_owned(), object: object.to_owned(), fault: fault.into(), ..Refused::default() }
 }

@@ -1,4 +1,4 @@
-//! Kills a program together with everything that it has started. For example, a probe's shell may have started several
+//! Kills an exec command together with all its descendants. For example, a probe's shell may have started several
 //! processes of a pipeline.
 
 use std::collections::BTreeSet;
@@ -10,10 +10,10 @@ use minipod_podshim::process::{Pidfd, ProcessInfo, same_process};
 /// being created.
 const MAX_SEARCHES: usize = 16;
 
-/// Kills a program and everything that it has started, within the cgroup `group`. `leader` is the process id of the
-/// leader of the program's session (setsid(2)), or of the process that adopts the program's orphans.
+/// Kills a command and everything that it has started, within `cgroup`. `leader` is the process id of the
+/// leader of the command's session (setsid(2)), or of the process that adopts the command's orphans.
 ///
-/// All processes get SIGSTOP before any gets SIGKILL. Otherwise a shell could see one of its programs end and run the
+/// All processes get SIGSTOP before any gets SIGKILL. Otherwise a shell could see one of its children exit and run the
 /// command after `||`.
 pub fn kill(leader: u32, cgroup: &CgroupHandle) {
     let mut known = BTreeSet::new();
@@ -27,7 +27,7 @@ pub fn kill(leader: u32, cgroup: &CgroupHandle) {
         }
 
         for process in new.iter().filter_map(|process| same_process(process.pid, process.start_ticks)) {
-            // An error means that the process has ended.
+            // An error means that the process has exited.
             let _ = process.signal(libc::SIGSTOP);
             stopped.push(process);
         }

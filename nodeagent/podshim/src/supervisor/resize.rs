@@ -1,4 +1,4 @@
-//! Changes the limits of a running pod.
+//! In-place pod resize: the pod supervisor changes the cgroup limits of a running pod and its containers.
 
 use minipod_fs::FileError;
 use minipod_podshim::cgroup::CgroupHandle;
@@ -70,8 +70,8 @@ impl Supervisor {
     }
 }
 
-/// Applies the changes in their order. After a refusal of the kernel, it restores the old limits in the opposite order,
-/// because the agent takes a failed resize for one that has changed nothing.
+/// Applies the changes in order. If the kernel rejects one, restores the old limits in reverse order, because the agent
+/// assumes that a failed resize has changed nothing.
 fn apply_or_undo(changes: &[LimitChange]) -> Result<(), FileError> {
     for (index, change) in changes.iter().enumerate() {
         let Err(error) = change.cgroup.replace_limits(&change.new) else { continue };
@@ -97,7 +97,7 @@ fn check_memory(subject: &str, cgroup: &CgroupHandle, limits: &Limits) -> Result
         return Ok(());
     }
 
-    // Programs match these words of the kubelet.
+    // Tools match on this wording, which is the kubelet's.
     let why = format!(
         "attempting to set {subject} memory limit ({limit}) below current usage ({used}): a limit below its current \
          usage would kill processes, so the node tries again later"

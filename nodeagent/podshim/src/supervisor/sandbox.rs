@@ -1,8 +1,8 @@
-//! Creates a pod's sandbox and handles its end.
+//! The pod supervisor's sandbox lifecycle: creation and teardown.
 //!
 //! The *sandbox* is the set of namespaces that the pod's containers share. The *infra container* (`pause`) is the idle
-//! process that holds them. When it ends, the supervisor kills all containers. The agent can then ask for a new sandbox
-//! with a higher number (`attempt`).
+//! process that holds them. When it exits, the supervisor kills all containers. The agent can then request a new
+//! sandbox with a higher number (`attempt`).
 
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -37,18 +37,18 @@ pub struct Sandbox {
     pub start_ticks: u64,
     /// Whether the host name and the kernel parameters are set.
     pub has_hostname: bool,
-    /// The reason for the end, if the sandbox could not start or has ended.
+    /// Why the sandbox failed to start or terminated.
     pub message: String,
-    /// The time when the infra container ended.
+    /// The time when the infra container exited.
     pub ended_ms: u64,
-    /// Whether the end was reported as an event.
+    /// Whether the exit was reported as an event.
     pub exit_reported: bool,
     /// The user namespace, if the pod has its own user ids.
     pub user_namespace: Option<OwnedFd>,
     /// Requests to start containers that came before the host name was set.
     pub waiting: Vec<(RequestId, ContainerSpec)>,
-    /// Whether the agent has failed to renew the pod's deadline in time (see `deadline.rs`). The sandbox then ends,
-    /// even if a renewal still arrives.
+    /// Whether the agent has failed to renew the pod's deadline in time (see `deadline.rs`). The sandbox is then
+    /// terminated, even if a renewal still arrives.
     pub is_expired: bool,
 }
 
@@ -68,7 +68,7 @@ impl Sandbox {
         self.spec.as_ref().is_some_and(|spec| spec.host_pid)
     }
 
-    /// Whether the sandbox ends at the pod's deadline.
+    /// Whether the sandbox is terminated at the pod's deadline.
     pub fn has_deadline(&self) -> bool {
         self.spec.as_ref().is_some_and(|spec| spec.has_deadline)
     }
@@ -127,8 +127,8 @@ impl Supervisor {
                 return Err(refusal("containers of the former one are still ending"));
             }
             _ if spec.attempt == 0 => return Err(refusal("sandboxes are numbered from 1")),
-            // Each number may be used only once. The report about the end of the sandbox with this number may still be
-            // on its way to the agent.
+            // Each number may be used only once: the exit event of the sandbox with this number may still be in flight
+            // to the agent.
             _ if spec.attempt <= self.sandbox.attempt() => return Err(refusal("the one of that number has ended")),
             _ => {}
         }
@@ -184,8 +184,8 @@ impl Supervisor {
         let pause_cgroup = self.pod_cgroup.child(PAUSE_CGROUP);
         let limits = spec.limits.clone().unwrap_or_default();
 
-        // The cgroup of an earlier sandbox still exists, and the pod may have been resized since. Higher limits need
-        // another order of writes than those of a new cgroup.
+        // The cgroup of an earlier sandbox still exists, and the pod may have been resized since. Raising limits
+        // requires a different write order than setting them on a new cgroup.
         if self.sandbox.attempt() > 0 && !self.pod_cgroup.directories().is_empty() {
             self.pod_cgroup.replace_limits(&limits)?;
         }
@@ -248,7 +248,7 @@ impl Supervisor {
 
         match map_users(pid, range, spec.oom_score_adj) {
             Ok(namespace) => {
-                // If the child has ended, nothing reads this byte. The main loop then handles its end.
+                // If the child has exited, nothing reads this byte. The main loop then handles its exit.
                 let _ = nix::unistd::write(&gate_writer, b"g");
                 Ok((pid, Some(namespace)))
             }
@@ -267,7 +267,7 @@ impl Supervisor {
         }
     }
 
-    /// Called when the infra container's program has started, or has failed to start.
+    /// Called when the infra container has called exec, or has failed during setup.
     pub(super) fn pause_started(&mut self, failed: Option<Refused>) {
         if let Some(failed) = failed {
             let errno = nix::errno::Errno::from_raw(failed.errno).desc();
@@ -277,7 +277,7 @@ impl Supervisor {
         }
     }
 
-    /// Called when the infra container has ended. Kills everything else in the sandbox.
+    /// Called when the infra container has exited. Kills everything else in the sandbox.
     pub(super) fn pause_exited(&mut self, code: i32, signal: i32) {
         if self.sandbox.message.is_empty() && self.stopping.is_none() {
             self.sandbox.message = format!("the infra container ended with exit code {code}, signal {signal}");
@@ -298,8 +298,8 @@ impl Supervisor {
         }
     }
 
-    /// Reports the end of the sandbox when its last container has ended, so that the next sandbox finds no leftover
-    /// processes or cgroups.
+    /// Reports the termination of the sandbox when its last container has exited, so that the next sandbox finds no
+    /// leftover processes or cgroups.
     pub(super) fn finish_sandbox(&mut self) {
         if self.sandbox.phase != SandboxPhase::Ended
             || self.sandbox.exit_reported
@@ -379,7 +379,7 @@ pub(super) fn cgroup_refused(error: &minipod_fs::FileError) -> Refused {
     refused
 }
 
-/// Adds an explanation to a refusal.
+/// Adds an explanation to an error response.
 pub(super) trait Explain {
     fn because(self, reason: &str) -> Self;
 }

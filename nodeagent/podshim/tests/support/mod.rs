@@ -1,5 +1,5 @@
-//! A pod on the real kernel. The tests start the compiled supervisor and send it requests over its socket, like the
-//! agent.
+//! Test harness: a pod on the real kernel. The tests start the compiled supervisor and send it requests over its
+//! socket, like the agent.
 //!
 //! The *supervisor* (`minipod-podshim`) runs the containers of one pod. A *spare* is a supervisor that has no pod yet.
 //! The *sandbox* is the set of namespaces that the containers share, and a *run* is one execution of a container.
@@ -22,7 +22,7 @@ use minipod_podshim::protocol::*;
 use minipod_podshim::{cleanup, fd_passing};
 use nix::sys::socket::{AddressFamily, MsgFlags, SockFlag, SockType, socketpair};
 
-/// The longest wait for anything.
+/// The timeout for every wait.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 const DEFAULT_CAPABILITIES: u64 = 0xa804_25fb;
 
@@ -126,7 +126,7 @@ impl Agent {
         }
     }
 
-    /// Waits for the end of a run. Events of other runs are kept for later calls.
+    /// Waits for a run to exit. Events of other runs are kept for later calls.
     pub fn ended(&mut self, name: &str) -> Ended {
         let mut others = VecDeque::new();
         loop {
@@ -171,8 +171,8 @@ pub fn rootfs() -> PathBuf {
     path
 }
 
-/// The infra container's program, in the same directory as the supervisor's. It is built if it is missing, which
-/// happens when cargo tests only this package.
+/// The infra container's binary, in the same directory as the supervisor's. It is built if it is missing, which happens
+/// when cargo tests only this package.
 pub fn pause() -> PathBuf {
     let path = Path::new(env!("CARGO_BIN_EXE_minipod-podshim")).with_file_name("minipod-pause");
     if !path.exists() {
@@ -226,7 +226,7 @@ impl Spare {
     }
 }
 
-/// Whether this test program tests spare supervisors that later got a pod.
+/// Whether this test binary tests spare supervisors that later got a pod.
 const OF_SPARES: bool = matches!(env!("CARGO_CRATE_NAME").as_bytes(), b"containers_of_spares");
 
 impl Pod {
@@ -346,7 +346,7 @@ impl Pod {
         self.try_start(spec).unwrap_or_else(|refused| panic!("not started: {refused:?}\n{}", self.error_log()))
     }
 
-    /// Runs a script until its end. Returns the result and the output.
+    /// Runs a script to completion. Returns the result and the output.
     pub fn run(&mut self, name: &str, script: &str) -> (Ended, String) {
         let spec = self.spec(name, script);
         self.run_spec(spec)
@@ -360,7 +360,7 @@ impl Pod {
         (ended, self.output(&name, attempt))
     }
 
-    /// The present output of a run, without times, stream names and tags.
+    /// The current output of a run, without times, stream names and tags.
     pub fn output(&self, name: &str, attempt: u32) -> String {
         let log = fs::read_to_string(self.data.path().join(format!("{name}.{attempt}.log"))).unwrap_or_default();
         let mut text = String::new();
@@ -489,7 +489,7 @@ impl Drop for Pod {
     }
 }
 
-/// A program in a container.
+/// An exec or attach session.
 pub struct Process {
     pub agent: Agent,
     pub pid: u32,
@@ -556,7 +556,7 @@ pub fn spawn_shim(dir: &Path, uid: &str, root: &str) -> Child {
         .expect("start the supervisor")
 }
 
-/// Repeats `look` until its result is `good`. Panics with the last result when the time is up.
+/// Polls `observe` until its result satisfies `good`. Panics with the last result on timeout.
 pub fn until<T: std::fmt::Debug>(what: &str, mut observe: impl FnMut() -> T, good: impl Fn(&T) -> bool) -> T {
     let began = Instant::now();
     loop {

@@ -4,8 +4,8 @@
 //! compiles and loads it. The agent does not contain the compiled profile, because its format depends on the kernel's
 //! features. Every system with AppArmor has the parser, because it compiles the system's own profiles at boot.
 //!
-//! The pod's supervisor (podshim) passes the profile's name to the kernel before it runs the container's program, and
-//! also before each additional program that it runs in the container (exec).
+//! The pod's supervisor (podshim) passes the profile's name to the kernel before it runs the container's command, and
+//! also before each exec command.
 
 use std::io::{self, Write as _};
 use std::path::Path;
@@ -16,7 +16,7 @@ use minipod_proto::v1::{AppArmorProfile, Container, Pod};
 
 use crate::privileges::is_privileged;
 
-/// The reason in the status of a pod that the node refuses, in the kubelet's words.
+/// The status reason of a pod that the node rejects, the same as the kubelet's.
 pub const REFUSAL_REASON: &str = "AppArmor";
 /// The name of the profile for RuntimeDefault.
 pub const DEFAULT_PROFILE: &str = "minipod-default";
@@ -97,8 +97,8 @@ pub fn profile(pod: &Pod, container: &Container, node: &Support, can_set: bool) 
     }
 }
 
-/// The message for a new pod that this node refuses, in the kubelet's words: the pod needs AppArmor, and the node does
-/// not support it. `None` if the node accepts the pod.
+/// The message for a new pod that this node rejects, worded as by the kubelet: the pod needs AppArmor, and the node
+/// does not support it. `None` if the node accepts the pod.
 #[must_use]
 pub fn refusal(pod: &Pod, node: &Support) -> Option<&'static str> {
     if *node != Support::None {
@@ -110,7 +110,7 @@ pub fn refusal(pod: &Pod, node: &Support) -> Option<&'static str> {
     let spec = pod.spec.as_ref()?;
     let of_pod = spec.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
 
-    // The profile of a helper fails only that helper's start.
+    // An injected sidecar's profile fails only that sidecar's start, not the whole pod.
     let own = spec.all_containers().filter(|container| spec.helper_run_as(&container.name).is_none());
     let mut of_containers = own.map(|container| requested_profile(pod, container));
     (needs_apparmor(of_pod) || of_containers.any(needs_apparmor))
@@ -118,7 +118,7 @@ pub fn refusal(pod: &Pod, node: &Support) -> Option<&'static str> {
 }
 
 impl Support {
-    /// Checks the kernel and loads the profile for RuntimeDefault. Blocks until the parser ends, for a fraction of a
+    /// Checks the kernel and loads the profile for RuntimeDefault. Blocks until the parser exits, for a fraction of a
     /// second.
     #[must_use]
     pub fn detect() -> Self {
@@ -155,7 +155,7 @@ fn is_listed(list: &str, name: &str) -> bool {
     list.lines().filter_map(|line| line.rsplit_once(" (")).any(|(listed, _)| listed == name)
 }
 
-/// Takes the profile for RuntimeDefault out of the kernel, if it is there.
+/// Unloads the RuntimeDefault profile from the kernel, if it is loaded.
 pub fn unload_default() {
     // An error means that the kernel has no AppArmor, or does not have the profile.
     let file = std::fs::File::options().write(true).open(Path::new(POLICY).join(".remove"));
@@ -183,7 +183,7 @@ fn load() -> Result<(), String> {
     let deadline = Instant::now() + PARSER_TIMEOUT;
     while child.try_wait().map_err(|error| describe("wait for", error))?.is_none() {
         if Instant::now() > deadline {
-            // An error means that the parser has already ended.
+            // An error means that the parser has already exited.
             let _ = child.kill();
         }
         std::thread::sleep(Duration::from_millis(5));

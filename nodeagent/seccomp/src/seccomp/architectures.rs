@@ -1,5 +1,5 @@
-//! The numbers of system calls on each architecture. Every build has the tables of all nodes, so that tests on one
-//! architecture check the other too.
+//! System call numbers for seccomp filters, by architecture. Every build has the tables of all supported architectures,
+//! so that tests on one check the other too.
 
 /// The system calls of one instruction set.
 #[derive(Debug)]
@@ -11,7 +11,7 @@ pub struct Architecture {
     /// The highest number in the kernel's regular table.
     pub newest: u32,
     regular: fn(&str) -> Option<u32>,
-    /// Names that profiles use, and that the crate syscalls lacks.
+    /// Names that profiles use and that the `syscalls` crate lacks.
     more: &'static [(&'static str, u32)],
 }
 
@@ -23,7 +23,7 @@ impl Architecture {
     }
 }
 
-/// A kind of node.
+/// A CPU family that nodes can have.
 #[derive(Debug)]
 pub struct Processor {
     /// Go's name, which profiles use in `includes` and `excludes`.
@@ -44,9 +44,9 @@ macro_rules! architecture {
     };
 }
 
-/// The crate calls this system call `fstatat`. arm64 has no other call for `stat`.
+/// The `syscalls` crate names this system call `fstatat`. arm64 has no other call for `stat`.
 const OF_AARCH64: &[(&str, u32)] = &[("newfstatat", 79)];
-/// A second name, and the private calls of arch/arm/include/uapi/asm/unistd.h. No program starts without `set_tls`.
+/// An alias, and the private calls of arch/arm/include/uapi/asm/unistd.h. No program starts without `set_tls`.
 const OF_ARM: &[(&str, u32)] = &[
     ("sync_file_range2", 341),
     ("breakpoint", 0xf_0001),
@@ -82,7 +82,7 @@ pub static NODE: &Processor = &AMD64;
 #[cfg(target_arch = "aarch64")]
 pub static NODE: &Processor = &ARM64;
 
-/// Whether any kind of node has this system call. One profile may serve a cluster with both kinds.
+/// Whether any supported architecture has this system call. One profile may serve a mixed-architecture cluster.
 pub fn is_system_call(name: &str) -> bool {
     [&AMD64, &ARM64].iter().flat_map(|processor| &processor.architectures).any(|known| known.number(name).is_some())
 }

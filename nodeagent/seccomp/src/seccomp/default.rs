@@ -1,4 +1,4 @@
-//! The profile for containers with RuntimeDefault. moby, containerd and podman allow the same system calls.
+//! The seccomp profile for containers with RuntimeDefault. moby, containerd and podman allow the same system calls.
 //!
 //! The profile lists the allowed system calls. A list of forbidden ones would be outdated with each new kernel.
 //! io_uring and userfaultfd are not allowed, because many security holes were found in them. A forbidden call fails

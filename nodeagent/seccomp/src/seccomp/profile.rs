@@ -104,7 +104,7 @@ fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Vec<T
     Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
-/// Facts about the container and the node that decide which entries apply.
+/// The properties of the container and the node that decide which entries apply.
 #[derive(Debug, Clone, Copy)]
 pub struct ProfileContext {
     /// The container's capabilities, bit n for capability n.

@@ -1,4 +1,4 @@
-//! Calls one driver, with a time limit and with errors that name the call.
+//! gRPC client for one CSI driver's node service. Each call has a timeout, and errors include the RPC name.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,13 +12,13 @@ use super::v1::node_client::NodeClient;
 use super::v1::{Capability, Empty, ExpandRequest, PublishRequest, StageRequest, UndoRequest};
 use crate::MountError;
 
-/// Drivers are written for this limit of Kubernetes. A driver may go on working after it.
+/// The timeout that Kubernetes uses, and that drivers expect. A driver may keep working after it expires.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Driver {
     pub name: String,
-    /// The path on the machine. Each call has its own connection, so a driver may restart at any time.
+    /// The host path. Each call has its own connection, so a driver may restart at any time.
     pub socket: PathBuf,
 }
 
@@ -80,7 +80,7 @@ impl Driver {
     }
 }
 
-/// Tells the driver the time limit.
+/// Sets the request's gRPC deadline.
 fn timed<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.set_timeout(CALL_TIMEOUT);
@@ -91,8 +91,8 @@ fn undo(handle: &str, path: &Path) -> Request<UndoRequest> {
     timed(UndoRequest { handle: handle.to_owned(), path: path.display().to_string() })
 }
 
-/// A driver does not find a volume with a wrong handle, or an inline volume that it has deleted in an earlier attempt.
-/// The caller still checks that nothing is mounted.
+/// Treats `NotFound` as success. A driver returns it for an invalid volume handle, or for an inline volume that it
+/// deleted in an earlier attempt. The caller still checks that nothing is mounted.
 fn ignore_not_found(response: Result<Empty, MountError>) -> Result<(), MountError> {
     match response {
         Ok(_) | Err(MountError::Driver { code: Code::NotFound, .. }) => Ok(()),

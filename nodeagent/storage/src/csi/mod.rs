@@ -7,13 +7,13 @@ pub(crate) mod registry;
 pub(crate) mod requests;
 pub(crate) mod socket;
 
-/// The calls of a driver.
+/// Generated code for the CSI node service.
 #[allow(missing_docs, clippy::all)]
 pub mod v1 {
     tonic::include_proto!("csi.v1");
 }
 
-/// The calls with which the agent registers a driver.
+/// Generated code for the kubelet's plugin registration service.
 #[allow(missing_docs, clippy::all)]
 pub mod registration {
     tonic::include_proto!("pluginregistration");

@@ -1,4 +1,4 @@
-//! The drivers that have registered on the node, and the sockets by which they do it.
+//! Tracks the CSI drivers that are registered on the node, and their registration sockets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -16,7 +16,8 @@ use crate::MountError;
 /// A pod and its driver often start together, as after a reboot. So a mount waits this long before it fails.
 const DRIVER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A socket in the registry's directory. A restarted driver makes a new one at the same path. Older ones sort first.
+/// A socket in the plugin registration directory. A restarted driver creates a new one at the same path. Older ones
+/// sort first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Socket {
     made: Option<SystemTime>,
@@ -53,7 +54,7 @@ pub(crate) struct Registered {
     pub info: NodeDriver,
 }
 
-/// During an upgrade, a driver may have two sockets. The newer one counts.
+/// During an upgrade, a driver may have two sockets. The newer one wins.
 #[derive(Debug, Default)]
 pub(crate) struct Registry(watch::Sender<BTreeMap<Socket, Registered>>);
 

@@ -9,7 +9,7 @@ use super::v1::{
 };
 use crate::records::MountRecord;
 
-/// Makes the requests for one volume of one pod.
+/// Creates the requests for one volume of one pod.
 pub(crate) struct Requests<'a> {
     pub volume: &'a VolumeDescription,
     pub csi: &'a DriverVolume,
@@ -30,7 +30,7 @@ impl Requests<'_> {
     }
 
     pub(crate) fn publish(&self) -> PublishRequest {
-        // The facts about the pod come last, so that the author of an inline volume cannot pose as another pod.
+        // The pod info attributes come last, so that the author of an inline volume cannot pose as another pod.
         let mut attributes = self.csi.attributes.clone();
         attributes.extend(self.csi.pod_attributes.clone());
         PublishRequest {
@@ -75,7 +75,7 @@ impl Requests<'_> {
         }
     }
 
-    /// As in Kubernetes, the first mode of the PersistentVolume counts.
+    /// As in Kubernetes, the PersistentVolume's first access mode is used.
     fn access_mode(&self) -> AccessMode {
         match self.volume.access_modes.first().map_or(ONE_NODE, String::as_str) {
             "ReadOnlyMany" => AccessMode::ManyReaders,

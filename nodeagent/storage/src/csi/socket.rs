@@ -1,4 +1,4 @@
-//! Connects to the gRPC server on a unix socket.
+//! Connects to a CSI driver's gRPC server on a unix socket.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -17,7 +17,7 @@ pub(crate) fn channel(socket: &Path) -> Channel {
     Endpoint::from_static("http://localhost").connect_with_connector_lazy(connector)
 }
 
-/// Goes through a descriptor, because the path may be longer than the 107 bytes of a socket's address.
+/// Connects through a file descriptor, because the path may be longer than the 107 bytes of a socket's address.
 async fn connect(socket: PathBuf) -> io::Result<TokioIo<UnixStream>> {
     let connected = async {
         let file = open(&socket, OFlag::O_PATH | OFlag::O_CLOEXEC, Mode::empty())?;

@@ -1,4 +1,4 @@
-//! The steps for the volumes of CSI drivers.
+//! Stages, publishes, expands and unmounts CSI volumes.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ use crate::{layout, mount_points};
 
 /// Some drivers read this file beside a mount point, to find their mounts after a restart.
 pub(super) const VOL_DATA_FILE: &str = "vol_data.json";
-/// Far below the ten minutes for which the shortest token is valid.
+/// Well below ten minutes, the shortest lifetime of a ServiceAccount token.
 const REPUBLISH_EVERY: Duration = Duration::from_secs(60);
 
 /// The content of [`VOL_DATA_FILE`].
@@ -66,7 +66,8 @@ impl Mounter {
         let _volume = unless_cancelled(given_up, async { Ok(lock.lock().await) }).await?;
         let requests = Requests { volume, csi, record: &record, capabilities: &capabilities };
         self.stage_and_publish(&driver, &requests, of_driver.staging.as_deref()).await?;
-        // The pod starts even if its volume cannot grow. The claim and the pod's events have the reason.
+        // The pod starts even if expansion fails. The error appears on the PersistentVolumeClaim (PVC) and in the pod's
+        // events.
         if csi.awaits_expansion
             && let Err(error) = self.expand(&driver, &requests).await
         {
@@ -96,7 +97,7 @@ impl Mounter {
             self.confirmed().insert(staging.to_owned());
         }
 
-        // The driver makes the target itself, as a directory or as a file.
+        // The driver creates the target itself, as a directory or as a file.
         self.prepare_path(record.target.parent().unwrap_or(&record.target), &record.target, requests).await?;
         if let Err(error) = driver.publish(requests.publish()).await {
             if is_first_call && error.is_final() && staging.is_none() {
@@ -118,7 +119,8 @@ impl Mounter {
         Ok(())
     }
 
-    /// Without a mount at the path, only the driver knows. It may have lost the mount in a restart.
+    /// Whether staging can be skipped. If nothing is mounted at the path, the driver must be called again, because it
+    /// may have lost the mount in a restart.
     fn is_staged(&self, staging: &Path) -> bool {
         self.confirmed().contains(staging) && mount_points::is_mounted(&(self.on_machine)(staging)).unwrap_or(false)
     }
@@ -132,7 +134,7 @@ impl Mounter {
         !self.records.select(shares).is_empty()
     }
 
-    /// After a call that has left nothing at `path`, the pod can end without its driver.
+    /// If a failed call has left nothing at `path`, records that the pod can be torn down without calling the driver.
     async fn forget_attempt(&self, record: &MountRecord, path: &Path) -> Result<(), MountError> {
         if self.remove_mount_point(path).await.is_ok() {
             self.records.save(&MountRecord { progress: Progress::Reserved, ..record.clone() }).await?;
@@ -140,7 +142,8 @@ impl Mounter {
         Ok(())
     }
 
-    /// The report comes first. The API server begins no detach after it, so an attachment that exists then stays.
+    /// Reports the volume as in use, then waits for its attachment. The API server starts no detach after that report,
+    /// so an attachment seen afterwards is stable.
     async fn await_attachment(&self, record: &MountRecord, given_up: &Notify) -> Result<DriverVolume, MountError> {
         if self.records.get(&record.target).is_none() {
             self.records.save(&MountRecord { progress: Progress::Reserved, ..record.clone() }).await?;
@@ -149,7 +152,7 @@ impl Mounter {
         driver_part(&unless_cancelled(given_up, self.api.describe_attached(record.name())).await?).cloned()
     }
 
-    /// Makes `dir`, and writes [`VOL_DATA_FILE`] beside the mount point of a file system.
+    /// Creates `dir`, and writes [`VOL_DATA_FILE`] beside the mount point of a file system.
     async fn prepare_path(&self, dir: &Path, mount_point: &Path, requests: &Requests<'_>) -> Result<(), MountError> {
         let vol_data = VolData {
             driver_name: &requests.csi.driver,
@@ -171,7 +174,8 @@ impl Mounter {
     }
 
     pub(super) async fn unmount_by_driver(&self, record: &MountRecord, csi: &CsiRecord) -> Result<(), MountError> {
-        // The lock is held until the record is gone. So of two pods that end together, the second unstages the volume.
+        // The lock is held until the record is gone. So of two pods that terminate together, the second unstages the
+        // volume.
         let mut _volume = None;
         if record.progress != Progress::Reserved {
             let driver = self.registry.driver(&csi.driver).await?;
@@ -191,7 +195,7 @@ impl Mounter {
         Ok(())
     }
 
-    /// Expands a mounted volume if its claim has grown, and publishes it again if its driver asks for that.
+    /// Expands a mounted volume if its PVC has grown, and publishes it again if its driver requires that.
     pub(super) async fn refresh(&self, record: &MountRecord, known: &CsiRecord) -> Result<(), MountError> {
         let _volume = self.volume_locks.of(&known.unique_name()).lock_owned().await;
         let volume = self.api.describe_attached(record.name()).await?;
@@ -264,7 +268,7 @@ impl Mounter {
     }
 }
 
-/// Whether the agent has to give the files to the pod's `fsGroup`. Some drivers do that themselves.
+/// Whether the agent has to change the files' group to the pod's `fsGroup`. Some drivers do that themselves.
 fn takes_group(csi: &DriverVolume, capabilities: &[Capability]) -> bool {
     csi.takes_group && !capabilities.contains(&Capability::MountGroup)
 }

@@ -1,5 +1,6 @@
-//! Grows the file systems of `local` volumes. An administrator enlarges the disk and the PersistentVolume, and marks
-//! the claim. A directory and a raw device need no work, so the node only confirms their new size.
+//! Expands the file systems of `local` volumes. An administrator enlarges the disk and the PersistentVolume, and marks
+//! the PersistentVolumeClaim (PVC) for expansion. Directories and raw block devices need no work, so the node only
+//! confirms their new size.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -31,7 +32,7 @@ impl PendingExpansions {
 }
 
 impl Mounter {
-    /// Call this for each volume of a pod whose claim waits for a node to expand it.
+    /// Call this for each volume of a pod whose PVC waits for a node to expand it.
     pub fn queue_expansion(&self, name: PodVolumeName) {
         let of_driver =
             self.records.select(|it| it.pod_uid == name.uid && it.volume == name.volume && it.csi.is_some());
@@ -70,7 +71,7 @@ impl Mounter {
         self.grow_local(name, &volume).await
     }
 
-    /// Grows the volume and reports the result. The caller has the lock of the pod.
+    /// Grows the volume and reports the result. The caller holds the pod's lock.
     pub(super) async fn grow_local(&self, name: &PodVolumeName, volume: &VolumeDescription) -> Result<(), MountError> {
         let (disk, kind) = find_local(volume).await?;
         let mut is_infeasible = false;

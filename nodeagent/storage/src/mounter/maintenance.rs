@@ -1,5 +1,5 @@
-//! Looks after the mounts while no step of their pod does: checks the volumes of running pods, and unmounts those of
-//! pods that were deleted while the machine was off.
+//! Background maintenance of mounts: periodically checks the volumes of running pods, and unmounts those of pods that
+//! were deleted while the node was down.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ const TICK: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 impl Mounter {
-    /// Checks soon whether the volume of a changed claim has to be expanded.
+    /// Schedules a check of whether the volume of a changed PersistentVolumeClaim must be expanded.
     pub fn on_claim_changed(&self, namespace: &str, name: &str) {
         self.records.check_at(Instant::now(), |record| record.namespace == namespace && record.claim == name);
     }

@@ -1,5 +1,5 @@
-//! Mounts and removes *mirrors*: bind mounts that show a directory of the node where a kubelet would have the volume.
-//! No container of the pod uses a mirror, so it needs no record. All functions block.
+//! Mounts and removes *mirrors*: bind mounts that expose a volume's directory to backup tools, at the path where a
+//! kubelet would have it. No container of the pod uses a mirror, so it needs no mount record. All functions block.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -13,7 +13,7 @@ use crate::layout::{self, MirrorKind};
 use crate::{MountError, mount_points};
 
 impl Mounter {
-    /// Makes the pod's directory. Velero's agent does not start unless each running pod has one.
+    /// Creates the pod's directory. Velero's agent does not start unless each running pod has one.
     ///
     /// # Errors
     /// When the directory cannot be made.
@@ -21,11 +21,11 @@ impl Mounter {
         mount_points::make(&(self.on_machine)(&layout::volumes(pod_uid)))
     }
 
-    /// Shows the directory `source` as the pod's volume `name`. `bind` mounts a source on a target. The caller passes
+    /// Exposes the directory `source` as the pod's volume `name`. `bind` mounts a source on a target. The caller passes
     /// it, because a private bind mount needs system calls that only `unsafe` code can make.
     ///
     /// # Errors
-    /// When the mount fails. No empty directory stays then, because a backup would take it for the volume.
+    /// When the mount fails. No empty directory stays then, because a backup would mistake it for the volume.
     pub fn mirror(
         &self,
         pod_uid: &str,
@@ -47,7 +47,7 @@ impl Mounter {
     /// Removes the pod's mirrors, and the directories that are empty then.
     ///
     /// # Errors
-    /// When a mirror stays.
+    /// When a mirror cannot be removed.
     pub fn remove_mirrors(&self, pod_uid: &str) -> Result<(), MountError> {
         for dir in [MirrorKind::Local, MirrorKind::EmptyDir].map(|kind| kind.dir(pod_uid)) {
             for entry in (self.on_machine)(&dir).read_dir().into_iter().flatten().flatten() {
@@ -65,7 +65,7 @@ impl Mounter {
     }
 }
 
-/// The removal of the mount point also ends the copies of the mount in containers, which would keep a disk busy.
+/// The removal of the mount point also detaches the copies of the mount in containers, which would keep a disk busy.
 fn remove(target: &Path) -> Result<(), MountError> {
     while umount2(target, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_ok() {}
     mount_points::remove(target)

@@ -1,4 +1,5 @@
-//! Mounts and unmounts the volumes of pods. A step first takes the lock of its pod, and then that of its volume.
+//! The node agent's `Mounter`, which mounts and unmounts the CSI, NFS and `local` volumes of pods. Lock order: first
+//! the pod's lock, then the volume's.
 
 mod driver_volumes;
 mod local_expansion;
@@ -33,31 +34,31 @@ pub struct MounterConfig {
     pub boot_id: String,
     /// The directory for the records. It must survive a reboot.
     pub records_dir: PathBuf,
-    /// Finds the node's `/var/lib/kubelet`.
+    /// Maps paths under `/var/lib/kubelet` to host paths.
     pub on_machine: HostPathMapper,
-    /// The connection of the agent's session, while there is one.
+    /// The agent's connection to an API server, while there is one.
     pub session: watch::Receiver<Option<Channel>>,
-    /// Hears what happens to the volumes of running pods.
+    /// Callbacks for the volumes of running pods.
     pub hooks: Arc<dyn PodVolumeHooks>,
 }
 
-/// The agent's part in the upkeep of mounted volumes.
+/// Callbacks into the agent, used by the background maintenance of mounted volumes.
 pub trait PodVolumeHooks: Send + Sync {
-    /// Tells the pod that its volume could not be renewed or expanded.
+    /// Emits a warning event for a pod whose volume could not be republished or expanded.
     fn warn(&self, name: &PodVolumeName, error: &MountError);
-    /// Gives the new files in `dir` to the pod's `fsGroup`. May block.
+    /// Applies the pod's `fsGroup` to the new files in `dir`. May block.
     fn reapply_fs_group(&self, name: &PodVolumeName, dir: &Path);
 }
 
-/// Asks for one volume of a pod.
+/// A request to mount one volume of a pod.
 #[derive(Debug)]
 pub struct MountRequest<'a> {
     /// The pod and its volume.
     pub name: PodVolumeName,
     /// The pod's `fsGroup`.
     pub fs_group: Option<u32>,
-    /// Notified when the pod ends. That ends a wait, but no call that changes a volume: the driver could finish that
-    /// call after the unmount.
+    /// The cancellation signal, notified when the pod terminates. It cancels waits, but never a call that changes a
+    /// volume: the driver could finish that call after the unmount.
     pub given_up: &'a Notify,
 }
 
@@ -70,10 +71,10 @@ pub enum MountedVolume {
     Directory {
         /// The path on the machine.
         path: PathBuf,
-        /// Whether the caller has to give the files to the pod's `fsGroup`.
+        /// Whether the caller has to change the files' group to the pod's `fsGroup`.
         takes_group: bool,
     },
-    /// The caller has to check or make this path.
+    /// The caller has to check or create this path.
     HostPath(HostPathVolumeSource),
 }
 
@@ -87,8 +88,8 @@ pub struct Mounter {
     registry: Registry,
     pod_locks: Locks,
     volume_locks: Locks,
-    /// The paths at which this process has seen a driver stage or publish a volume. After a restart the agent asks
-    /// again, because the machine may have restarted too.
+    /// The paths at which this process has seen a driver stage or publish a volume. After a restart the agent calls the
+    /// driver again, because the machine may have restarted too.
     confirmed: Mutex<BTreeSet<PathBuf>>,
     /// Held during a report, so that an older list never replaces a newer one.
     reporting: tokio::sync::Mutex<()>,
@@ -105,7 +106,7 @@ impl std::fmt::Debug for Mounter {
 }
 
 impl Mounter {
-    /// Takes over the mounts of an earlier agent.
+    /// Recovers the mounts from before the agent's restart.
     ///
     /// # Errors
     /// When a record cannot be read.
@@ -127,8 +128,9 @@ impl Mounter {
         }))
     }
 
-    /// Registers drivers, reports to the API server, expands volumes, and unmounts those of the pods whose uid
-    /// `is_deleted` selects. The search for drivers begins when `plugin_dirs_exist` is ready. Never returns.
+    /// Runs the background loops: registers drivers, reports to the API server, expands volumes, and unmounts the
+    /// volumes of pods for whose uid `is_deleted` is true. Driver discovery begins when `plugin_dirs_exist` is ready.
+    /// Never returns.
     pub async fn run(self: &Arc<Self>, plugin_dirs_exist: impl Future<Output = ()>, is_deleted: impl Fn(&str) -> bool) {
         if !(self.on_machine)(Path::new(layout::REGISTRY)).exists() {
             self.knows_drivers.send_replace(true);
@@ -180,7 +182,8 @@ impl Mounter {
             _ => {
                 let name = record.name();
                 let mounted = self.mount_file_system(record, &volume, given_up).await?;
-                // The pod starts even if its volume cannot grow. The claim and the pod's events have the reason.
+                // The pod starts even if expansion fails. The error appears on the PersistentVolumeClaim and in the
+                // pod's events.
                 if volume.grow_to_bytes > 0 && Box::pin(self.grow_local(&name, &volume)).await.is_err() {
                     self.queue_expansion(name);
                 }
@@ -295,7 +298,8 @@ async fn unless_cancelled<T>(
     }
 }
 
-/// The real path of a `local` volume, and its kind. A missing directory is not made, because its disk may be missing.
+/// The real path of a `local` volume, and its kind. A missing directory is not created, because its disk may be
+/// missing.
 async fn find_local(volume: &VolumeDescription) -> Result<(PathBuf, Source), MountError> {
     let stated = volume.local_path.clone();
     let wants_device = volume.block;

@@ -1,4 +1,5 @@
-//! Registers each driver that puts a socket into the registry's directory, and forgets it when the socket goes.
+//! Implements the kubelet's plugin registration: registers each CSI driver that creates a socket in the registration
+//! directory, and deregisters it when the socket disappears.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +15,7 @@ use crate::csi::registration::{Empty, Outcome, Plugin};
 use crate::csi::registry::{self, Registered, Socket};
 use crate::{csi, layout};
 
-/// The agent lists the directory instead of watching it, because a machine has few instances of inotify.
+/// The agent polls the directory instead of watching it, because inotify instances are scarce.
 const SCAN_EVERY: Duration = Duration::from_millis(500);
 /// The time that running drivers get after the agent's start, before it reports them as missing.
 const START_GRACE: Duration = Duration::from_secs(5);
@@ -66,7 +67,7 @@ impl Mounter {
         let plugin = await_response(client.get_info(Empty {})).await?;
         let admitted = self.admit(socket, plugin).await;
         let outcome = Outcome { is_registered: admitted.is_ok(), error: admitted.clone().err().unwrap_or_default() };
-        // A refused plugin logs the reason and ends, often without an answer.
+        // A rejected plugin logs the reason and exits, often without responding.
         let notified = await_response(client.notify_registration_status(outcome)).await;
         admitted.and(notified.map(drop))
     }
@@ -84,7 +85,7 @@ impl Mounter {
         let info = driver.node_info().await.map_err(|error| error.to_string())?;
         self.registry.insert(socket.clone(), Registered { driver, info });
 
-        // Without an API server the driver stays registered, so that pods can end. The report follows later.
+        // Without an API server the driver stays registered, so that pods can terminate. The report follows later.
         let mut response = self.report().await.unwrap_or_default();
         self.report_due.notify_one();
         if let Some(refusal) = response.refused_drivers.remove(&plugin.name) {

@@ -1,5 +1,5 @@
-//! Tells the API server which drivers the node has, and which volumes must stay attached. Each report has the whole
-//! lists, so it mends whatever an earlier one has left wrong.
+//! Reports to the API server which CSI drivers the node has, and which volumes must stay attached. Each report carries
+//! the complete lists, so it corrects any stale state from earlier ones.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use minipod_proto::v1::{NodeVolumesAnswer, NodeVolumesReport};
 use super::Mounter;
 use crate::MountError;
 
-/// The first pause after a failed report. It doubles up to [`REPEAT_EVERY`].
+/// The initial back-off after a failed report. It doubles up to [`REPEAT_EVERY`].
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// A node with drivers repeats its report, because somebody may have deleted or changed its CSINode.
 const REPEAT_EVERY: Duration = Duration::from_secs(60);
@@ -23,7 +23,8 @@ impl Mounter {
         self.api.report(report).await
     }
 
-    /// Reports in each new session, also empty lists: an earlier machine with this name may have left entries.
+    /// Reports after every reconnect to an API server, even if the lists are empty: an earlier node with this name may
+    /// have left entries.
     pub(super) async fn run_reporting(&self) {
         let mut session = self.api.session.clone();
         let mut retry_delay = None;
